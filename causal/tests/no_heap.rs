@@ -39,7 +39,7 @@ fn allocated<T>(work: impl FnOnce() -> T) -> (usize, usize) {
 }
 
 #[test]
-fn the_counter_counts() {
+fn counting_allocator_records_an_allocation() {
     assert_eq!(allocated(|| black_box(Box::new(7u64))), (1, 8));
 }
 

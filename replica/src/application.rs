@@ -130,64 +130,75 @@ pub enum Step<R> {
 pub struct Service<A: Application> {
     application: A,
     partition_of: fn(&[u8]) -> PartitionId,
-    under_way: BTreeMap<u64, UnderWay<A::Command>>,
-    asked: BTreeMap<RequestId, (u64, usize)>,
-    next_request: u64,
+    commands_in_flight: BTreeMap<u64, InFlightCommand<A::Command>>,
+    request_origins: BTreeMap<RequestId, (u64, usize)>,
+    next_request_id: u64,
 }
 
 #[derive(Debug)]
-struct UnderWay<C> {
+struct InFlightCommand<C> {
     command: C,
     quorum: Quorum,
     answers: Vec<Option<Answer>>,
-    missing: usize,
+    missing_answers: usize,
 }
 
 impl<A: Application> Service<A> {
     /// Creates a service that maps keys to partitions with `partition_of`.
     pub fn new(application: A, partition_of: fn(&[u8]) -> PartitionId) -> Self {
-        Self { application, partition_of, under_way: BTreeMap::new(), asked: BTreeMap::new(), next_request: 0 }
+        Self {
+            application,
+            partition_of,
+            commands_in_flight: BTreeMap::new(),
+            request_origins: BTreeMap::new(),
+            next_request_id: 0,
+        }
     }
 
     /// Starts a command under a number that the caller chooses. An in-flight command with that number is cancelled.
     pub fn command(&mut self, number: u64, command: A::Command, quorum: Quorum) -> Step<A::Reply> {
         self.forget(number);
         let asks = self.application.begin(&command);
-        self.ask(number, UnderWay { command, quorum, answers: Vec::new(), missing: 0 }, asks)
+        self.issue_requests(number, InFlightCommand { command, quorum, answers: Vec::new(), missing_answers: 0 }, asks)
     }
 
     /// Cancels a command, so that answers to its requests are ignored. O(requests in flight).
     pub fn forget(&mut self, number: u64) {
-        if self.under_way.remove(&number).is_some() {
-            self.asked.retain(|_, (of, _)| *of != number);
+        if self.commands_in_flight.remove(&number).is_some() {
+            self.request_origins.retain(|_, (of, _)| *of != number);
         }
     }
 
     /// Handles an answer from the core.
     pub fn answered(&mut self, id: RequestId, answer: Answer) -> Step<A::Reply> {
-        let Some((number, place)) = self.asked.remove(&id) else { return Step::Wait };
-        let Some(under_way) = self.under_way.get_mut(&number) else { return Step::Wait };
-        under_way.answers[place] = Some(answer);
-        under_way.missing -= 1;
-        if under_way.missing > 0 {
+        let Some((number, index)) = self.request_origins.remove(&id) else { return Step::Wait };
+        let Some(in_flight) = self.commands_in_flight.get_mut(&number) else { return Step::Wait };
+        in_flight.answers[index] = Some(answer);
+        in_flight.missing_answers -= 1;
+        if in_flight.missing_answers > 0 {
             return Step::Wait;
         }
-        match self.under_way.remove(&number) {
-            Some(done) => self.go_on(number, done),
+        match self.commands_in_flight.remove(&number) {
+            Some(done) => self.advance(number, done),
             None => Step::Wait,
         }
     }
 
-    fn go_on(&mut self, number: u64, mut done: UnderWay<A::Command>) -> Step<A::Reply> {
+    fn advance(&mut self, number: u64, mut done: InFlightCommand<A::Command>) -> Step<A::Reply> {
         let answers = std::mem::take(&mut done.answers).into_iter().flatten().collect();
         match self.application.proceed(&done.command, answers) {
             Next::Reply(reply) => Step::Done(number, reply),
-            Next::Ask(asks) => self.ask(number, done, asks),
+            Next::Ask(asks) => self.issue_requests(number, done, asks),
         }
     }
 
-    fn ask(&mut self, number: u64, mut under_way: UnderWay<A::Command>, asks: Vec<Ask>) -> Step<A::Reply> {
-        let quorum = under_way.quorum;
+    fn issue_requests(
+        &mut self,
+        number: u64,
+        mut in_flight: InFlightCommand<A::Command>,
+        asks: Vec<Ask>,
+    ) -> Step<A::Reply> {
+        let quorum = in_flight.quorum;
         let mut requests = Vec::new();
         for ask in asks {
             let partitions: Vec<(PartitionId, Vec<u8>)> = match &ask {
@@ -197,18 +208,18 @@ impl<A: Application> Service<A> {
             };
             let (Ask::Key(_, operation) | Ask::Everywhere(operation) | Ask::Partition(_, operation)) = ask;
             for (partition, key) in partitions {
-                self.next_request += 1;
-                let id = RequestId(self.next_request);
-                self.asked.insert(id, (number, requests.len()));
+                self.next_request_id += 1;
+                let id = RequestId(self.next_request_id);
+                self.request_origins.insert(id, (number, requests.len()));
                 let operation = operation.clone();
                 requests.push((id, Request { quorum, ..Request::new(partition, key, operation) }));
             }
         }
         if requests.is_empty() {
-            return self.go_on(number, under_way);
+            return self.advance(number, in_flight);
         }
-        (under_way.missing, under_way.answers) = (requests.len(), requests.iter().map(|_| None).collect());
-        self.under_way.insert(number, under_way);
+        (in_flight.missing_answers, in_flight.answers) = (requests.len(), requests.iter().map(|_| None).collect());
+        self.commands_in_flight.insert(number, in_flight);
         Step::Ask(requests)
     }
 }
@@ -227,11 +238,11 @@ mod tests {
     /// Counts the keys by looking at each.
     struct Listing;
 
-    /// What was counted so far, and which partitions were asked last.
+    /// The key count so far, and the partitions queried last.
     #[derive(Default)]
-    struct Counted {
-        keys: Cell<usize>,
-        asked: Cell<Vec<PartitionId>>,
+    struct ListingProgress {
+        key_count: Cell<usize>,
+        queried_partitions: Cell<Vec<PartitionId>>,
     }
 
     fn page(from: u64) -> Operation {
@@ -239,26 +250,26 @@ mod tests {
     }
 
     impl Application for Listing {
-        type Command = Counted;
+        type Command = ListingProgress;
         type Reply = usize;
 
-        fn begin(&self, counted: &Counted) -> Vec<Ask> {
-            counted.asked.set(PartitionId::all().collect());
+        fn begin(&self, progress: &ListingProgress) -> Vec<Ask> {
+            progress.queried_partitions.set(PartitionId::all().collect());
             vec![Ask::Everywhere(page(0))]
         }
 
-        fn proceed(&self, counted: &Counted, answers: Vec<Answer>) -> Next<usize> {
-            let (mut asks, mut asked) = (Vec::new(), Vec::new());
-            for (partition, answer) in counted.asked.take().into_iter().zip(answers) {
+        fn proceed(&self, progress: &ListingProgress, answers: Vec<Answer>) -> Next<usize> {
+            let (mut asks, mut queried) = (Vec::new(), Vec::new());
+            for (partition, answer) in progress.queried_partitions.take().into_iter().zip(answers) {
                 let Answer::Page(keys, next, _) = answer else { panic!("{answer:?} is no page") };
-                counted.keys.set(counted.keys.get() + keys.len());
+                progress.key_count.set(progress.key_count.get() + keys.len());
                 if let Some(next) = next {
                     asks.push(Ask::Partition(partition, page(next.0)));
-                    asked.push(partition);
+                    queried.push(partition);
                 }
             }
-            counted.asked.set(asked);
-            if asks.is_empty() { Next::Reply(counted.keys.get()) } else { Next::Ask(asks) }
+            progress.queried_partitions.set(queried);
+            if asks.is_empty() { Next::Reply(progress.key_count.get()) } else { Next::Ask(asks) }
         }
     }
 
@@ -267,10 +278,11 @@ mod tests {
     #[test]
     fn reusing_a_command_number_cancels_the_earlier_command_and_ignores_its_answers() {
         let mut service = Service::new(Listing, |_| PartitionId::of_slot(0));
-        let [first, second] = [(); 2].map(|()| match service.command(1, Counted::default(), Quorum::default()) {
-            Step::Ask(requests) => requests,
-            other => panic!("{other:?}"),
-        });
+        let [first, second] =
+            [(); 2].map(|()| match service.command(1, ListingProgress::default(), Quorum::default()) {
+                Step::Ask(requests) => requests,
+                other => panic!("{other:?}"),
+            });
         let mut answered = |id| service.answered(id, Answer::Page(Vec::new(), None, Default::default()));
         assert!(first.iter().all(|(id, _)| matches!(answered(*id), Step::Wait)));
         let last = second.iter().map(|(id, _)| answered(*id)).last();
@@ -280,7 +292,7 @@ mod tests {
     #[test]
     fn scan_of_all_partitions_pages_each_partition_from_its_own_cursor() {
         let mut service = Service::new(Listing, |_| PartitionId::of_slot(0));
-        let mut step = service.command(1, Counted::default(), Quorum::default());
+        let mut step = service.command(1, ListingProgress::default(), Quorum::default());
         let mut rounds = Vec::new();
         while let Step::Ask(requests) = step {
             rounds.push(requests.len());

@@ -134,12 +134,14 @@ impl Message {
             return message.understood(theirs).map(|message| Cow::Owned(message.into_owned()));
         }
         let reads_a_range = |request: &Request| matches!(request.operation, Operation::Read(Read::Within { .. }));
-        let looks = |request: &Request| matches!(request.operation, Operation::Read(Read::Call(_)));
+        let is_read_call = |request: &Request| matches!(request.operation, Operation::Read(Read::Call(_)));
         let needed = match self {
             Message::Forward(_, request) | Message::ForwardRead(_, request, _) if reads_a_range(request) => {
                 Capabilities::RANGES
             }
-            Message::Forward(_, request) | Message::ForwardRead(_, request, _) if looks(request) => Capabilities::LOOKS,
+            Message::Forward(_, request) | Message::ForwardRead(_, request, _) if is_read_call(request) => {
+                Capabilities::LOOKS
+            }
             Message::Fetch(_, _, _, Read::Within { .. }, _) => Capabilities::RANGES,
             Message::ForwardRead(ticket, request, _) if !theirs.has(Capabilities::READS_WITH_DIGEST) => {
                 return Some(Cow::Owned(Message::Forward(*ticket, request.clone())));
@@ -147,15 +149,15 @@ impl Message {
             Message::ForwardWrite(ticket, request) if !theirs.has(Capabilities::COUNTS_HOLDERS) => {
                 return Some(Cow::Owned(Message::Forward(*ticket, request.clone())));
             }
-            Message::DeltaFor(_, _, partition, medium, changes) if !theirs.has(Capabilities::COUNTS_HOLDERS) => {
-                return Some(Cow::Owned(Message::Delta(Ticket::NOBODY, *partition, *medium, changes.clone())));
+            Message::DeltaFor(_, _, partition, ack_level, changes) if !theirs.has(Capabilities::COUNTS_HOLDERS) => {
+                return Some(Cow::Owned(Message::Delta(Ticket::NOBODY, *partition, *ack_level, changes.clone())));
             }
             Message::ForwardedBy(_, ticket, partition, answer) if !theirs.has(Capabilities::RELAYED) => {
                 return Some(Cow::Owned(Message::Forwarded(*ticket, *partition, answer.clone())));
             }
             Message::DeltaWritten(..) => Capabilities::COUNTS_HOLDERS,
             Message::HeldUnder(..) | Message::FetchedAside(..) if !theirs.has(Capabilities::PLACED_ANSWERS) => {
-                return Some(Cow::Owned(self.unplaced()));
+                return Some(Cow::Owned(self.without_placement()));
             }
             Message::InspectStored(..) => Capabilities::STORED,
             Message::Unreadable(_) => Capabilities::UNREADABLE,
@@ -248,9 +250,9 @@ impl Message {
     }
 
     /// Returns the equivalent message without information about the sender's view.
-    fn unplaced(&self) -> Self {
+    fn without_placement(&self) -> Self {
         match self.clone() {
-            Message::HeldUnder(ticket, partition, medium, _) => Message::DeltaHeld(ticket, partition, medium),
+            Message::HeldUnder(ticket, partition, ack_level, _) => Message::DeltaHeld(ticket, partition, ack_level),
             Message::FetchedAside(ticket, partition, None) => Message::FetchedSame(ticket, partition),
             Message::FetchedAside(ticket, partition, Some(state)) => {
                 let (state, clock) = *state;
@@ -323,7 +325,7 @@ mod tests {
         }
     }
 
-    /// A node of an earlier release would end the link over a frame that it does not know.
+    /// A node of an earlier release would close the connection on an unknown frame.
     #[test]
     fn messages_are_downgraded_or_dropped_for_a_node_without_the_capability() {
         let partition = PartitionId::new(3).unwrap();
@@ -334,28 +336,28 @@ mod tests {
         let plain = with_digest.understood(Capabilities::default()).map(Cow::into_owned);
         assert_eq!(plain, Some(Message::Forward(Ticket(1), read)));
         let stored = Message::InspectStored(Ticket(1), partition, key.clone());
-        let passed_on = Message::Forward(Ticket(1), request(Operation::ExplainStored));
+        let forwarded = Message::Forward(Ticket(1), request(Operation::ExplainStored));
         let weighed = Message::Forward(Ticket(1), request(Operation::Weigh));
         let range = Message::Forward(Ticket(1), request(Operation::Read(Read::prefix(CellKind::Field, b"a", 1))));
-        let looks = Message::Forward(Ticket(1), request(Operation::Read(Read::Call(b"count".as_slice().into()))));
+        let read_call = Message::Forward(Ticket(1), request(Operation::Read(Read::Call(b"count".as_slice().into()))));
         let unreadable = Message::Unreadable(partition);
         let written = Message::DeltaWritten(Ticket(1), partition, AckLevel::Memory, Box::default(), Vec::new());
-        for message in [&stored, &passed_on, &weighed, &range, &looks, &unreadable, &written] {
+        for message in [&stored, &forwarded, &weighed, &range, &read_call, &unreadable, &written] {
             assert!(message.understood(Capabilities::default()).is_none(), "{message:?}");
         }
         let plain = Message::Inspect(Ticket(1), partition, key);
         assert!(plain.understood(Capabilities::default()).is_some());
         let write = request(Operation::Write(Write::Set(b"v".to_vec())));
-        let nobody = crate::NodeId(uuid::Uuid::from_u128(1));
+        let node = crate::NodeId(uuid::Uuid::from_u128(1));
         let count = crate::Answer::Count(7, crate::Receipt::default());
         let placed = [
             (
-                Message::ForwardedBy(nobody, Ticket(1), partition, count.clone()),
+                Message::ForwardedBy(node, Ticket(1), partition, count.clone()),
                 Message::Forwarded(Ticket(1), partition, count),
             ),
             (Message::ForwardWrite(Ticket(1), write.clone()), Message::Forward(Ticket(1), write)),
             (
-                Message::DeltaFor(nobody, Ticket(1), partition, AckLevel::Disk, Vec::new()),
+                Message::DeltaFor(node, Ticket(1), partition, AckLevel::Disk, Vec::new()),
                 Message::Delta(Ticket::NOBODY, partition, AckLevel::Disk, Vec::new()),
             ),
             (
@@ -368,7 +370,7 @@ mod tests {
             assert_eq!(placed.understood(Capabilities::default()).as_deref(), Some(unplaced));
             assert_eq!(placed.understood(Capabilities::OURS).as_deref(), Some(placed));
         }
-        for message in [&with_digest, &stored, &passed_on, &weighed] {
+        for message in [&with_digest, &stored, &forwarded, &weighed] {
             assert!(matches!(message.understood(Capabilities::OURS), Some(Cow::Borrowed(_))), "{message:?}");
         }
     }

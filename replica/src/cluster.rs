@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::cluster::interface::{ClusterAction, Gossip};
-use crate::cluster::liveness::Contact;
+use crate::cluster::liveness::PeerLink;
 use crate::cluster_metadata::Decisions;
 use crate::detector::{Detector, Health, Swim};
 use crate::id::{Actor, ClusterId, Incarnation, NodeId, PartitionId};
@@ -33,21 +33,21 @@ pub const SILENCE_MS: u64 = 1_500;
 pub struct Cluster {
     me: NodeId,
     /// This node replaces the members that had its address in an incarnation before this one.
-    joined_in: Incarnation,
+    join_incarnation: Incarnation,
     members: Members,
-    contacts: BTreeMap<NodeId, Contact>,
+    peer_links: BTreeMap<NodeId, PeerLink>,
     detector: Box<dyn Detector>,
-    health: Health,
+    local_health: Health,
     view: Arc<View>,
-    changed: bool,
+    has_member_changes: bool,
     /// Layout changes that an operator has staged and not committed.
-    staged: Vec<LayoutChange>,
-    commits_by_itself: bool,
-    decisions: Decisions,
-    /// The zones that nodes have declared in `decisions`.
+    staged_changes: Vec<LayoutChange>,
+    has_auto_layouts: bool,
+    metadata: Decisions,
+    /// The zones that nodes have declared in `metadata`.
     zones: BTreeMap<NodeId, String>,
     /// The members that always get heartbeats; `None` if all do.
-    neighbours: Option<BTreeSet<NodeId>>,
+    heartbeat_peers: Option<BTreeSet<NodeId>>,
 }
 
 impl Cluster {
@@ -56,32 +56,32 @@ impl Cluster {
     /// A node that joins or restarts holds the partitions that its entry lists. A node that founds a cluster holds all
     /// of them. A joining node replaces the members that had its address.
     #[must_use]
-    pub fn new(me: NodeId, mut own: Member, kept: Option<Members>, replicas: u8) -> Self {
+    pub fn new(me: NodeId, mut own: Member, stored: Option<Members>, replicas: u8) -> Self {
         let detector = Box::new(Swim::new(me, own.incarnation));
-        let before = kept.as_ref().filter(|kept| kept.nodes.len() > 1).and_then(|kept| kept.nodes.get(&me));
-        let joined_in = if before.is_some() { Incarnation(0) } else { Incarnation(u32::MAX) };
+        let before = stored.as_ref().filter(|kept| kept.nodes.len() > 1).and_then(|kept| kept.nodes.get(&me));
+        let join_incarnation = if before.is_some() { Incarnation(0) } else { Incarnation(u32::MAX) };
         own.replaces.extend(before.iter().flat_map(|before| &before.replaces));
-        let mut members = kept.unwrap_or_else(|| Members::new(replicas, BTreeMap::new()));
+        let mut members = stored.unwrap_or_else(|| Members::new(replicas, BTreeMap::new()));
         if members.nodes.is_empty() && own.filled != PartitionSet::none() {
             members.cluster = ClusterId(Some(me.0));
         }
         members.nodes.insert(me, own);
         let view = Arc::new(View::new(me, members.clone(), BTreeSet::from([me])));
-        let (contacts, health) = (BTreeMap::new(), Health::new());
+        let (peer_links, local_health) = (BTreeMap::new(), Health::new());
         Self {
             me,
-            joined_in,
+            join_incarnation,
             members,
-            contacts,
+            peer_links,
             detector,
-            health,
+            local_health,
             view,
-            changed: false,
-            staged: Vec::new(),
-            commits_by_itself: false,
-            decisions: Decisions::default(),
+            has_member_changes: false,
+            staged_changes: Vec::new(),
+            has_auto_layouts: false,
+            metadata: Decisions::default(),
             zones: BTreeMap::new(),
-            neighbours: None,
+            heartbeat_peers: None,
         }
     }
 
@@ -94,8 +94,8 @@ impl Cluster {
     /// Sets the cluster metadata that the node has stored.
     #[must_use]
     pub fn with_decisions(mut self, decisions: Decisions) -> Self {
-        self.decisions = decisions;
-        self.follow_zones();
+        self.metadata = decisions;
+        self.update_zones();
         self
     }
 
@@ -121,8 +121,8 @@ impl Cluster {
     /// The node may not yet have heard of the member that it replaced then. It replaces no later member at its address:
     /// where addresses are reassigned at every start, that member may be about to return at another one.
     #[must_use]
-    pub fn joined_in(self, run: Incarnation) -> Self {
-        Self { joined_in: self.joined_in.max(run), ..self }
+    pub fn joined_in(self, incarnation: Incarnation) -> Self {
+        Self { join_incarnation: self.join_incarnation.max(incarnation), ..self }
     }
 
     /// The actor under which this node commits layouts and metadata.
@@ -134,7 +134,7 @@ impl Cluster {
     /// Returns a digest of the member list and the cluster metadata.
     #[must_use]
     pub fn digest(&self) -> u64 {
-        self.members.digest() ^ self.decisions.digest()
+        self.members.digest() ^ self.metadata.digest()
     }
 
     /// Returns the current view.
@@ -146,14 +146,14 @@ impl Cluster {
     /// Emits the initial actions: the connections to open, the first view and any stored metadata.
     pub fn start(&mut self, out: &mut Vec<ClusterAction>) {
         if let Some(address) = self.members.nodes.get(&self.me).map(|own| own.peer_address) {
-            let replaced: Vec<_> = self.members.before_at(self.me, address, self.joined_in).collect();
+            let replaced: Vec<_> = self.members.predecessors_at(self.me, address, self.join_incarnation).collect();
             self.members.nodes.entry(self.me).and_modify(|own| own.replaces.extend(replaced));
         }
         self.connect(out);
-        self.changed = true;
+        self.has_member_changes = true;
         self.publish(0, out);
-        if !self.decisions.is_empty() {
-            out.push(ClusterAction::Decided(Arc::new(self.decisions.clone())));
+        if !self.metadata.is_empty() {
+            out.push(ClusterAction::Decided(Arc::new(self.metadata.clone())));
         }
     }
 
@@ -168,9 +168,9 @@ impl Cluster {
         }
         if changed > 0 {
             own.version += 1;
-            self.changed = true;
+            self.has_member_changes = true;
             self.publish(now_ms, out);
-            self.tell_all(out);
+            self.broadcast_members(out);
         }
     }
 
@@ -179,7 +179,7 @@ impl Cluster {
         let Some(own) = self.members.nodes.get_mut(&self.me) else { return };
         (own.peer_address, own.client_address, own.version) = (peer, client, own.version + 1);
         // Another member may have had the address, and return at a new one.
-        (self.joined_in, self.changed) = (Incarnation(0), true);
+        (self.join_incarnation, self.has_member_changes) = (Incarnation(0), true);
         self.connect(out);
         self.publish(now_ms, out);
     }
@@ -190,7 +190,7 @@ impl Cluster {
         }
     }
 
-    fn tell_all(&self, out: &mut Vec<ClusterAction>) {
+    fn broadcast_members(&self, out: &mut Vec<ClusterAction>) {
         for node in self.view.alive.iter().filter(|node| **node != self.me) {
             out.push(ClusterAction::Send(*node, Gossip::List(Box::new(self.members.clone()))));
         }
@@ -200,7 +200,7 @@ impl Cluster {
     /// writes meanwhile. This must be stored together with the new layouts, or the node would serve stale data after a
     /// crash. A node that never saw the layout that took the partition away keeps serving: every strict write counted
     /// it all along.
-    fn unfill_regained(&mut self, before: &View) {
+    fn mark_regained_stale(&mut self, before: &View) {
         let Some(own) = self.members.nodes.get_mut(&self.me) else { return };
         let mut has_lost = false;
         for partition in PartitionId::all() {
@@ -216,20 +216,20 @@ impl Cluster {
     }
 
     fn publish(&mut self, now_ms: u64, out: &mut Vec<ClusterAction>) {
-        let answers = |node: &&NodeId| {
+        let is_alive = |node: &&NodeId| {
             **node == self.me
                 || self
-                    .contacts
+                    .peer_links
                     .get(node)
-                    .is_some_and(|contact| contact.hears_me && self.is_heard(**node, *contact, now_ms))
+                    .is_some_and(|contact| contact.peer_hears_us && self.is_recently_seen(**node, *contact, now_ms))
         };
-        let alive: BTreeSet<NodeId> = self.members.current().map(|(node, _)| node).filter(answers).copied().collect();
-        if std::mem::take(&mut self.changed) {
+        let alive: BTreeSet<NodeId> = self.members.current().map(|(node, _)| node).filter(is_alive).copied().collect();
+        if std::mem::take(&mut self.has_member_changes) {
             let watched: Vec<_> = self.members.current().map(|(node, member)| (*node, member.incarnation)).collect();
-            self.detect(out, |detector, out| detector.watch(&mut watched.into_iter(), now_ms, out));
+            self.run_detector(out, |detector, out| detector.watch(&mut watched.into_iter(), now_ms, out));
             let before = Arc::clone(&self.view);
             self.view = Arc::new(before.followed_by(self.members.clone(), alive));
-            self.unfill_regained(&before);
+            self.mark_regained_stale(&before);
             self.choose_neighbours();
         } else if alive != self.view.alive {
             self.view = Arc::new(self.view.with_alive(alive));
@@ -254,7 +254,7 @@ mod tests {
         NodeId(Uuid::from_u128(n))
     }
 
-    /// Two machines that know each other and have not heard each other yet.
+    /// Two nodes that list each other and have exchanged no messages yet.
     fn pair() -> [Cluster; 2] {
         let member = |n: u16| {
             let at = |port: u16| ([127, 0, 0, 1], port + n).into();
@@ -264,19 +264,19 @@ mod tests {
         [1, 2].map(|n| Cluster::new(node(n.into()), member(n), Some(members.clone()), 3))
     }
 
-    /// Hands over what the one wants sent, and what comes back, but for what does not arrive.
-    fn talk(clusters: &mut [Cluster; 2], from: usize, now_ms: u64, arrives: impl Fn(usize, usize) -> bool) {
+    /// Ticks one node and delivers its gossip and the replies, where `arrives` allows.
+    fn exchange_gossip(clusters: &mut [Cluster; 2], from: usize, now_ms: u64, arrives: impl Fn(usize, usize) -> bool) {
         let mut out = Vec::new();
         clusters[from].tick(now_ms, &mut out);
-        let mut under_way: Vec<_> = out.into_iter().map(|action| (from, action)).collect();
-        while let Some((from, action)) = under_way.pop() {
+        let mut in_flight: Vec<_> = out.into_iter().map(|action| (from, action)).collect();
+        while let Some((from, action)) = in_flight.pop() {
             let (to, mut out) = (1 - from, Vec::new());
             if let ClusterAction::Send(_, gossip) = action
                 && arrives(from, to)
             {
                 clusters[to].receive(node(from as u128 + 1), gossip, now_ms, &mut out);
             }
-            under_way.extend(out.into_iter().map(|action| (to, action)));
+            in_flight.extend(out.into_iter().map(|action| (to, action)));
         }
     }
 
@@ -308,8 +308,8 @@ mod tests {
             }
         }
         for now_ms in [0, 100, 200] {
-            talk(&mut clusters, 1, now_ms, |_, _| true);
-            talk(&mut clusters, 0, now_ms, |_, _| true);
+            exchange_gossip(&mut clusters, 1, now_ms, |_, _| true);
+            exchange_gossip(&mut clusters, 0, now_ms, |_, _| true);
         }
         let load = |cluster: &Cluster| cluster.view().members.targets().load();
         assert_eq!(load(&clusters[0]), BTreeMap::from([(node(1), 1024)]));
@@ -318,27 +318,27 @@ mod tests {
         assert_eq!(load(&clusters[0]), BTreeMap::from([(node(1), 1024), (node(2), 1024)]));
     }
 
-    /// Requests were passed on to a node that was heard, by a link that was not there yet, and waited for nothing.
+    /// Regression: requests were forwarded to a peer before the outbound link existed, and got no reply.
     #[test]
     fn peer_with_one_way_link_does_not_count_as_alive() {
         let mut clusters = pair();
-        talk(&mut clusters, 0, 0, |from, _| from == 0);
+        exchange_gossip(&mut clusters, 0, 0, |from, _| from == 0);
         assert_eq!(clusters.each_ref().map(alive), [1, 1], "one way alone");
-        talk(&mut clusters, 0, 10, |_, _| true);
-        talk(&mut clusters, 1, 10, |_, _| true);
+        exchange_gossip(&mut clusters, 0, 10, |_, _| true);
+        exchange_gossip(&mut clusters, 1, 10, |_, _| true);
         assert_eq!(clusters.each_ref().map(alive), [2, 2]);
         for now_ms in (20..=20 + SILENCE_MS).step_by(100) {
-            talk(&mut clusters, 0, now_ms, |from, _| from == 0);
-            talk(&mut clusters, 1, now_ms, |from, _| from == 0);
+            exchange_gossip(&mut clusters, 0, now_ms, |from, _| from == 0);
+            exchange_gossip(&mut clusters, 1, now_ms, |from, _| from == 0);
         }
         assert_eq!(alive(&clusters[0]), 1, "it hears nothing");
         assert_eq!(alive(&clusters[1]), 1, "it is told that it is not heard");
-        talk(&mut clusters, 1, 3_000, |_, _| true);
-        talk(&mut clusters, 0, 3_000, |_, _| true);
+        exchange_gossip(&mut clusters, 1, 3_000, |_, _| true);
+        exchange_gossip(&mut clusters, 0, 3_000, |_, _| true);
         assert_eq!(clusters.each_ref().map(alive), [2, 2]);
     }
 
-    /// The disk of a node was copied, and both were started within one second: they minted under one name for as long
+    /// Regression: a node and a copy of its disk, started within one second, minted dots as the same actor for as long
     /// as they ran.
     #[test]
     fn two_clones_of_a_node_take_different_new_incarnations_after_gossip() {
@@ -347,21 +347,21 @@ mod tests {
         own.peer_address = ([127, 0, 0, 1], 9_000).into();
         let copy = Cluster::new(node(1), own, Some(original.members.clone()), 3);
         let (of_original, of_copy) = (original.members.clone(), copy.members.clone());
-        let hears = |mut cluster: Cluster, list: Members| {
+        let receive_list = |mut cluster: Cluster, list: Members| {
             let mut out = Vec::new();
             cluster.receive(node(2), Gossip::List(Box::new(list)), 0, &mut out);
             out.into_iter().find_map(|action| match action {
-                ClusterAction::Reincarnate(run) => Some(run),
+                ClusterAction::Reincarnate(incarnation) => Some(incarnation),
                 _ => None,
             })
         };
-        let runs = [hears(original, of_copy), hears(copy, of_original)];
-        assert!(runs.iter().all(|run| run.is_some_and(|run| run > Incarnation(1))), "{runs:?}");
-        assert_ne!(runs[0], runs[1]);
+        let incarnations = [receive_list(original, of_copy), receive_list(copy, of_original)];
+        assert!(incarnations.iter().all(|run| run.is_some_and(|run| run > Incarnation(1))), "{incarnations:?}");
+        assert_ne!(incarnations[0], incarnations[1]);
     }
 
-    /// Containers were given each other's addresses at a restart, and each took the other for replaced: the cluster fell
-    /// apart into single nodes for good.
+    /// Regression: containers swapped addresses at a restart, and each marked the other as replaced. The cluster split
+    /// into single nodes permanently.
     #[test]
     fn joining_node_replaces_the_member_at_its_address_but_a_restarting_node_does_not() {
         let [before, _] = pair();
@@ -370,21 +370,21 @@ mod tests {
             cluster.receive(node(9), Gossip::List(Box::new(before.members.clone())), 0, &mut Vec::new());
             cluster.members.current().map(|(node, _)| *node).collect::<Vec<_>>()
         };
-        let at_the_others = |run| Member {
+        let at_peer_address = |number| Member {
             peer_address: before.members.nodes[&node(2)].peer_address,
-            incarnation: Incarnation(run),
-            version: run.into(),
+            incarnation: Incarnation(number),
+            version: number.into(),
             ..before.members.nodes[&node(1)].clone()
         };
-        let back = Cluster::new(node(1), at_the_others(2), Some(before.members.clone()), 3);
+        let back = Cluster::new(node(1), at_peer_address(2), Some(before.members.clone()), 3);
         assert_eq!(current(back), [node(1), node(2)]);
 
-        assert_eq!(current(Cluster::new(node(3), at_the_others(2), None, 3)), [node(1), node(3)]);
-        // It ended before it had heard of the one whose place it takes.
-        let mut kept = before.members.clone();
-        kept.nodes.remove(&node(2));
-        kept.nodes.insert(node(3), at_the_others(2));
-        let again = || Cluster::new(node(3), at_the_others(3), Some(kept.clone()), 3);
+        assert_eq!(current(Cluster::new(node(3), at_peer_address(2), None, 3)), [node(1), node(3)]);
+        // The node exited before it learned of the member it replaces.
+        let mut stored = before.members.clone();
+        stored.nodes.remove(&node(2));
+        stored.nodes.insert(node(3), at_peer_address(2));
+        let again = || Cluster::new(node(3), at_peer_address(3), Some(stored.clone()), 3);
         assert_eq!(current(again().joined_in(Incarnation(2))), [node(1), node(3)]);
         assert_eq!(current(again().joined_in(Incarnation(1))), [node(1), node(2), node(3)], "it has come there since");
     }
@@ -392,13 +392,13 @@ mod tests {
     #[test]
     fn claim_to_replace_a_node_is_rejected_until_that_node_is_unreachable() {
         let mut clusters = pair();
-        talk(&mut clusters, 0, 0, |_, _| true);
-        talk(&mut clusters, 1, 0, |_, _| true);
+        exchange_gossip(&mut clusters, 0, 0, |_, _| true);
+        exchange_gossip(&mut clusters, 1, 0, |_, _| true);
         let [mut cluster, _] = clusters;
         let mut list = cluster.members.clone();
         let newcomer = Member { replaces: [node(2)].into(), ..list.nodes[&node(1)].clone() };
         list.nodes.insert(node(3), newcomer);
-        let mut hears = |now_ms| {
+        let mut receive_list = |now_ms| {
             let mut out = Vec::new();
             cluster.tick(now_ms, &mut out);
             cluster.receive(node(3), Gossip::List(Box::new(list.clone())), now_ms, &mut out);
@@ -406,9 +406,9 @@ mod tests {
                 out.iter().any(|action| matches!(action, ClusterAction::Doubted { by, .. } if *by == node(3)));
             (is_doubted, cluster.members.current().map(|(node, _)| *node).collect::<Vec<_>>())
         };
-        assert_eq!(hears(10), (true, vec![node(1), node(2)]));
-        (100..=SILENCE_MS).step_by(100).for_each(|now_ms| drop(hears(now_ms)));
-        assert_eq!(hears(SILENCE_MS + 100), (false, vec![node(1), node(3)]));
+        assert_eq!(receive_list(10), (true, vec![node(1), node(2)]));
+        (100..=SILENCE_MS).step_by(100).for_each(|now_ms| drop(receive_list(now_ms)));
+        assert_eq!(receive_list(SILENCE_MS + 100), (false, vec![node(1), node(3)]));
     }
 
     #[test]
@@ -419,8 +419,8 @@ mod tests {
             cluster.propose().expect("it can be done").plan.violations
         };
         assert!(violations(&mut clusters[0]).iter().any(|what| what.starts_with("2 does not answer: ")));
-        talk(&mut clusters, 0, 10, |_, _| true);
-        talk(&mut clusters, 1, 10, |_, _| true);
+        exchange_gossip(&mut clusters, 0, 10, |_, _| true);
+        exchange_gossip(&mut clusters, 1, 10, |_, _| true);
         assert!(!violations(&mut clusters[0]).iter().any(|what| what.contains("does not answer")));
     }
 
@@ -429,7 +429,7 @@ mod tests {
         let [mut cluster, _] = pair();
         let mut out = Vec::new();
         cluster.receive(node(2), Gossip::Beat { digest: 0, hears_you: false }, 0, &mut out);
-        let says_so = |action: &ClusterAction| matches!(action, ClusterAction::Send(_, Gossip::Beat { hears_you, .. }) if *hears_you);
-        assert!(out.iter().any(says_so), "{out:?}");
+        let is_reply = |action: &ClusterAction| matches!(action, ClusterAction::Send(_, Gossip::Beat { hears_you, .. }) if *hears_you);
+        assert!(out.iter().any(is_reply), "{out:?}");
     }
 }

@@ -78,8 +78,8 @@ impl Decisions {
 
     /// Iterates over the names that have values, each with its values. Concurrent writes leave several.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], impl Iterator<Item = &[u8]>)> {
-        let of = |siblings: &'_ Siblings<Actor, ByteString>| siblings.live().iter().len() > 0;
-        let decided = self.0.iter().filter(move |(_, siblings)| of(siblings));
+        let has_values = |siblings: &'_ Siblings<Actor, ByteString>| siblings.live().iter().len() > 0;
+        let decided = self.0.iter().filter(move |(_, siblings)| has_values(siblings));
         decided.map(|(name, siblings)| (name.0.as_slice(), siblings.live().iter().map(|(_, value)| value.0.as_slice())))
     }
 
@@ -192,11 +192,11 @@ mod tests {
     fn deleted_metadata_value_is_not_resurrected_by_merging_a_stale_copy() {
         let mut here = Decisions::default();
         here.decide(actor(1), b"a", Some(b"x")).expect("there is room");
-        let late = here.clone();
+        let stale = here.clone();
         here.decide(actor(1), b"a", None).expect("there is room");
-        assert!(!here.merge(&late));
+        assert!(!here.merge(&stale));
         assert_eq!((here.of(b"a").count(), here.iter().count()), (0, 0));
-        assert!(!here.is_empty() && here.digest() != late.digest());
+        assert!(!here.is_empty() && here.digest() != stale.digest());
     }
 
     #[test]
@@ -227,11 +227,11 @@ mod tests {
         let (mut here, mut there) = (decided(1, &[b"a", b"c", b"e"]), decided(2, &[b"b", b"d"]));
         assert_eq!(here.decide(actor(1), b"x", Some(&long)), Err(Undecided::TooMuch), "there are the names as well");
         assert_eq!(here.decide(actor(1), b"a", Some(&long)), Ok(()), "one takes the place of another");
-        let late = there.clone();
-        assert!(there.merge(&here) && here.merge(&late));
+        let stale = there.clone();
+        assert!(there.merge(&here) && here.merge(&stale));
         assert_eq!(here, there);
         assert_eq!(here.iter().map(|(name, _)| name).collect::<Vec<_>>(), [b"a", b"b", b"c"]);
-        assert!(MAX_DECISIONS_BYTES < 4 * long.len() + 4 && !here.merge(&late), "what has gone does not come back");
+        assert!(MAX_DECISIONS_BYTES < 4 * long.len() + 4 && !here.merge(&stale), "what has gone does not come back");
     }
 
     #[test]

@@ -24,11 +24,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::id::{Actor, Dot, Incarnation, NodeId};
 
 /// The shift of the incarnation above the counter.
-const RUN_BITS: u32 = 30;
+const COUNTER_BITS: u32 = 30;
 
 /// The maximum number of events of one incarnation in one partition. A node starts a new incarnation before it gets
 /// there.
-pub const MAX_RUN_EVENTS: u64 = (1 << RUN_BITS) - 1;
+pub const MAX_RUN_EVENTS: u64 = (1 << COUNTER_BITS) - 1;
 
 /// A causal context: the set of events that have been seen.
 ///
@@ -50,22 +50,22 @@ pub struct Context(CausalContext<NodeId>);
 /// Formats each interval as `actor:first-last`, or as `dot..dot` if it spans incarnations.
 impl fmt::Debug for Context {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let stretch = |(first, last): (Dot, Dot)| match first.actor == last.actor {
+        let interval = |(first, last): (Dot, Dot)| match first.actor == last.actor {
             true => format!("{}:{}-{}", first.actor, first.counter, last.counter),
             false => format!("{}..{}", first, last),
         };
-        f.debug_set().entries(self.stretches().map(stretch)).finish()
+        f.debug_set().entries(self.stretches().map(interval)).finish()
     }
 }
 
-fn place(actor: &Actor, counter: u64) -> u64 {
-    u64::from(actor.incarnation.0) << RUN_BITS | counter
+fn index_of(actor: &Actor, counter: u64) -> u64 {
+    u64::from(actor.incarnation.0) << COUNTER_BITS | counter
 }
 
 /// The dot at an index of a node's row. A seal has the counter 0.
-pub(crate) fn dot_at(node: NodeId, place: u64) -> Dot {
-    let incarnation = Incarnation((place >> RUN_BITS) as u32);
-    Dot { actor: Actor { node, incarnation }, counter: place & MAX_RUN_EVENTS }
+pub(crate) fn dot_at(node: NodeId, index: u64) -> Dot {
+    let incarnation = Incarnation((index >> COUNTER_BITS) as u32);
+    Dot { actor: Actor { node, incarnation }, counter: index & MAX_RUN_EVENTS }
 }
 
 impl Context {
@@ -92,17 +92,17 @@ impl Context {
     /// last. O(intervals).
     #[must_use]
     pub fn events(&self) -> u64 {
-        let of_stretch = |(first, last): (Dot, Dot)| match first.actor == last.actor {
+        let of_interval = |(first, last): (Dot, Dot)| match first.actor == last.actor {
             true => (last.counter + 1).saturating_sub(first.counter.max(1)),
             false => last.counter.max(1),
         };
-        self.stretches().map(of_stretch).sum()
+        self.stretches().map(of_interval).sum()
     }
 
     /// Returns whether the context contains this event. O(log nodes + log intervals).
     #[must_use]
     pub fn contains(&self, dot: &Dot) -> bool {
-        self.0.contains(&causal::Dot { actor: dot.actor.node, counter: place(&dot.actor, dot.counter) })
+        self.0.contains(&causal::Dot { actor: dot.actor.node, counter: index_of(&dot.actor, dot.counter) })
     }
 
     /// Adds an event, and returns whether it was new.
@@ -111,15 +111,15 @@ impl Context {
     /// If the counter is 0 or greater than [`MAX_RUN_EVENTS`].
     pub fn insert(&mut self, dot: Dot) -> bool {
         assert!((1..=MAX_RUN_EVENTS).contains(&dot.counter), "a dot's counter must be from 1 to 2^30 - 1");
-        self.0.insert(causal::Dot { actor: dot.actor.node, counter: place(&dot.actor, dot.counter) })
+        self.0.insert(causal::Dot { actor: dot.actor.node, counter: index_of(&dot.actor, dot.counter) })
     }
 
     /// Returns the greatest counter seen of an actor, or 0 if there is none.
     #[must_use]
     pub fn max(&self, actor: &Actor) -> u64 {
-        let (first, last) = (place(actor, 1), place(actor, MAX_RUN_EVENTS));
-        let runs = self.0.of(&actor.node).map_or(&[][..], |row| row.runs());
-        let greatest = runs.iter().rev().find(|run| run.first <= last).map_or(0, |run| run.last.min(last));
+        let (first, last) = (index_of(actor, 1), index_of(actor, MAX_RUN_EVENTS));
+        let intervals = self.0.of(&actor.node).map_or(&[][..], |row| row.runs());
+        let greatest = intervals.iter().rev().find(|run| run.first <= last).map_or(0, |run| run.last.min(last));
         if greatest < first { 0 } else { greatest & MAX_RUN_EVENTS }
     }
 
@@ -163,22 +163,22 @@ impl Context {
 
     /// Adds the inclusive interval between two dots of one node, and returns whether that interval is valid.
     pub fn insert_stretch(&mut self, first: &Dot, last: &Dot) -> bool {
-        let run = Run { first: place(&first.actor, first.counter), last: place(&last.actor, last.counter) };
+        let run = Run { first: index_of(&first.actor, first.counter), last: index_of(&last.actor, last.counter) };
         let are_counters = first.counter.max(last.counter) <= MAX_RUN_EVENTS;
-        let is_one = are_counters && first.actor.node == last.actor.node && (1..=run.last).contains(&run.first);
-        if is_one {
+        let is_valid = are_counters && first.actor.node == last.actor.node && (1..=run.last).contains(&run.first);
+        if is_valid {
             self.0.insert_run(first.actor.node, run);
         }
-        is_one
+        is_valid
     }
 
     /// Adds an interval after all others.
-    pub(crate) fn push(&mut self, node: NodeId, run: Run) {
-        self.0.insert_run(node, run);
+    pub(crate) fn push(&mut self, node: NodeId, interval: Run) {
+        self.0.insert_run(node, interval);
     }
 
     /// The intervals as row indexes, ascending.
-    pub(crate) fn runs(&self) -> impl Iterator<Item = (NodeId, Run)> + '_ {
+    pub(crate) fn intervals(&self) -> impl Iterator<Item = (NodeId, Run)> + '_ {
         self.0.runs().map(|(node, run)| (*node, run))
     }
 
@@ -192,7 +192,7 @@ impl Context {
     #[must_use]
     pub fn everything_until(actor: &Actor) -> Self {
         let mut all = Self::new();
-        all.0.insert_run(actor.node, Run { first: 1, last: place(actor, MAX_RUN_EVENTS).min(MAX_COUNTER) });
+        all.0.insert_run(actor.node, Run { first: 1, last: index_of(actor, MAX_RUN_EVENTS).min(MAX_COUNTER) });
         all
     }
 
@@ -200,37 +200,37 @@ impl Context {
     #[must_use]
     pub fn everything_of(actor: &Actor) -> Self {
         let mut all = Self::new();
-        let first = place(actor, 1);
-        all.0.insert_run(actor.node, Run { first, last: place(actor, MAX_RUN_EVENTS) });
+        let first = index_of(actor, 1);
+        all.0.insert_run(actor.node, Run { first, last: index_of(actor, MAX_RUN_EVENTS) });
         all
     }
 
     /// Records that all events of this node's earlier incarnations are present.
     pub(crate) fn seal(&mut self, actor: &Actor) {
         if actor.incarnation.0 > 0 {
-            self.0.insert(causal::Dot { actor: actor.node, counter: place(actor, 0) });
+            self.0.insert(causal::Dot { actor: actor.node, counter: index_of(actor, 0) });
         }
     }
 
     /// Returns whether the context has this incarnation's seal.
     pub(crate) fn is_sealed(&self, actor: &Actor) -> bool {
-        self.0.contains(&causal::Dot { actor: actor.node, counter: place(actor, 0) })
+        self.0.contains(&causal::Dot { actor: actor.node, counter: index_of(actor, 0) })
     }
 
     /// Returns whether everything before this incarnation counts as seen.
     pub(crate) fn is_filled_up_to(&self, actor: &Actor) -> bool {
         let row = self.0.of(&actor.node).map_or(&[][..], |row| row.runs());
-        row.first().is_some_and(|run| run.first == 1 && run.last >= place(actor, 0))
+        row.first().is_some_and(|run| run.first == 1 && run.last >= index_of(actor, 0))
     }
 
     /// Returns whether the context has anything of this or a later incarnation of the node.
     pub(crate) fn reaches(&self, actor: &Actor) -> bool {
-        self.0.of(&actor.node).is_some_and(|row| row.runs().last().is_some_and(|run| run.last >= place(actor, 0)))
+        self.0.of(&actor.node).is_some_and(|row| row.runs().last().is_some_and(|run| run.last >= index_of(actor, 0)))
     }
 
     /// Counts everything before this incarnation as seen.
     pub(crate) fn fill(&mut self, actor: &Actor) {
-        self.0.insert_run(actor.node, Run { first: 1, last: place(actor, 0) });
+        self.0.insert_run(actor.node, Run { first: 1, last: index_of(actor, 0) });
     }
 
     /// Returns the possible events that `other` has and this context lacks. Everything before a seal counts as present.
@@ -264,16 +264,17 @@ impl Context {
 }
 
 /// The indexes from `first` to `more` events later, if they are in range. The interval may begin with a seal.
-pub(crate) fn stretch_from(first: &Dot, more: u64) -> Option<Run> {
-    let first = (first.counter <= MAX_RUN_EVENTS).then(|| place(&first.actor, first.counter)).filter(|at| *at > 0)?;
+pub(crate) fn interval_from(first: &Dot, more: u64) -> Option<Run> {
+    let first =
+        (first.counter <= MAX_RUN_EVENTS).then(|| index_of(&first.actor, first.counter)).filter(|at| *at > 0)?;
     let last = first.checked_add(more).filter(|last| *last <= MAX_COUNTER)?;
     Some(Run { first, last })
 }
 
 /// The last seal in an interval.
-fn seal_in(run: &Run) -> Option<u64> {
-    let last = run.last >> RUN_BITS << RUN_BITS;
-    (last >= run.first && last > 0).then_some(last)
+fn seal_in(interval: &Run) -> Option<u64> {
+    let last = interval.last >> COUNTER_BITS << COUNTER_BITS;
+    (last >= interval.first && last > 0).then_some(last)
 }
 
 /// Converts a context that has one row per incarnation.
@@ -283,10 +284,10 @@ fn seal_in(run: &Run) -> Option<u64> {
 impl TryFrom<&CausalContext<Actor>> for Context {
     type Error = Actor;
 
-    fn try_from(by_run: &CausalContext<Actor>) -> Result<Self, Actor> {
+    fn try_from(by_actor: &CausalContext<Actor>) -> Result<Self, Actor> {
         let mut context = Self::new();
-        for (actor, run) in by_run.runs() {
-            let [first, last] = [run.first, run.last].map(|counter| Dot { actor: *actor, counter });
+        for (actor, interval) in by_actor.runs() {
+            let [first, last] = [interval.first, interval.last].map(|counter| Dot { actor: *actor, counter });
             if !context.insert_stretch(&first, &last) {
                 return Err(*actor);
             }
@@ -303,14 +304,14 @@ impl TryFrom<&Context> for CausalContext<Actor> {
     type Error = Actor;
 
     fn try_from(context: &Context) -> Result<Self, Actor> {
-        let mut by_run = Self::new();
+        let mut by_actor = Self::new();
         for (first, last) in context.stretches() {
             if first.actor != last.actor || first.counter == 0 {
                 return Err(last.actor);
             }
-            by_run.insert_run(first.actor, Run { first: first.counter, last: last.counter });
+            by_actor.insert_run(first.actor, Run { first: first.counter, last: last.counter });
         }
-        Ok(by_run)
+        Ok(by_actor)
     }
 }
 
@@ -357,54 +358,54 @@ mod tests {
     use super::{Context, MAX_RUN_EVENTS};
     use crate::id::{Actor, Dot, Incarnation, NodeId};
 
-    fn run(n: u32) -> Actor {
+    fn incarnation(n: u32) -> Actor {
         Actor { node: NodeId(uuid::Uuid::from_u128(5)), incarnation: Incarnation(n) }
     }
 
-    fn seen(dots: &[(u32, u64)]) -> Context {
-        dots.iter().map(|(of, counter)| Dot::new(run(*of), *counter)).collect()
+    fn context(dots: &[(u32, u64)]) -> Context {
+        dots.iter().map(|(of, counter)| Dot::new(incarnation(*of), *counter)).collect()
     }
 
     #[test]
     fn hundred_retired_incarnations_merge_into_one_interval() {
         let mut clock = Context::new();
         for n in 1..=100 {
-            clock.seal(&run(n));
-            clock.fill(&run(n));
-            clock.extend([Dot::new(run(n), 1), Dot::new(run(n), 2)]);
+            clock.seal(&incarnation(n));
+            clock.fill(&incarnation(n));
+            clock.extend([Dot::new(incarnation(n), 1), Dot::new(incarnation(n), 2)]);
         }
         assert_eq!(clock.stretches().count(), 1);
-        assert!(clock.contains(&Dot::new(run(7), 77)), "nobody will ever mint it");
-        assert_eq!((clock.max(&run(100)), clock.max(&run(101))), (2, 0));
-        assert_eq!((clock.events(), seen(&[(3, 1), (3, 2), (5, 7)]).events()), (2, 3));
+        assert!(clock.contains(&Dot::new(incarnation(7), 77)), "nobody will ever mint it");
+        assert_eq!((clock.max(&incarnation(100)), clock.max(&incarnation(101))), (2, 0));
+        assert_eq!((clock.events(), context(&[(3, 1), (3, 2), (5, 7)]).events()), (2, 3));
     }
 
-    /// Of two replicas with the same events, one has filled what the other has only sealed; a third has neither, and
-    /// may lack some.
+    /// Three replicas have the same events. One has filled the gaps, one has only sealed, and one has done neither, so
+    /// it may be missing events.
     #[test]
     fn sealed_clock_covers_filled_gaps_but_unsealed_clock_does_not() {
-        let events = seen(&[(3, 1), (3, 2), (7, 1)]);
+        let events = context(&[(3, 1), (3, 2), (7, 1)]);
         let mut sealed = events.clone();
-        sealed.seal(&run(7));
+        sealed.seal(&incarnation(7));
         let mut filled = sealed.clone();
-        filled.fill(&run(7));
+        filled.fill(&incarnation(7));
         assert!(sealed.has_all_of(&filled) && filled.has_all_of(&sealed) && events.has_all_of(&sealed));
         assert!(!events.has_all_of(&filled), "it may have lost something since it was asked");
         assert!(!Context::new().has_all_of(&sealed));
-        filled.extend([Dot::new(run(7), 2)]);
-        assert_eq!(sealed.lacking(&filled), seen(&[(7, 2)]));
+        filled.extend([Dot::new(incarnation(7), 2)]);
+        assert_eq!(sealed.lacking(&filled), context(&[(7, 2)]));
         assert_eq!(filled.lacking(&sealed), Context::new());
-        let mut news = seen(&[(7, 1), (7, 2)]);
-        news.seal(&run(7));
-        assert_eq!(Context::new().lacking(&news), seen(&[(7, 1), (7, 2)]), "a seal by itself is no event");
+        let mut newer = context(&[(7, 1), (7, 2)]);
+        newer.seal(&incarnation(7));
+        assert_eq!(Context::new().lacking(&newer), context(&[(7, 1), (7, 2)]), "a seal by itself is no event");
     }
 
     #[test]
     fn dots_of_adjacent_incarnations_stay_distinct_at_the_maximum_counter() {
-        let all = seen(&[(3, 1), (3, MAX_RUN_EVENTS), (4, 1), (5, 9)]);
-        assert_eq!(all.until(&run(4)), seen(&[(3, 1), (3, MAX_RUN_EVENTS), (4, 1)]));
-        assert_eq!(all.intersection(&Context::everything_of(&run(3))), seen(&[(3, 1), (3, MAX_RUN_EVENTS)]));
-        assert_eq!(all.max(&run(3)), MAX_RUN_EVENTS);
-        assert!(all.dots().eq([(3, 1), (3, MAX_RUN_EVENTS), (4, 1), (5, 9)].map(|(n, c)| Dot::new(run(n), c))));
+        let all = context(&[(3, 1), (3, MAX_RUN_EVENTS), (4, 1), (5, 9)]);
+        assert_eq!(all.until(&incarnation(4)), context(&[(3, 1), (3, MAX_RUN_EVENTS), (4, 1)]));
+        assert_eq!(all.intersection(&Context::everything_of(&incarnation(3))), context(&[(3, 1), (3, MAX_RUN_EVENTS)]));
+        assert_eq!(all.max(&incarnation(3)), MAX_RUN_EVENTS);
+        assert!(all.dots().eq([(3, 1), (3, MAX_RUN_EVENTS), (4, 1), (5, 9)].map(|(n, c)| Dot::new(incarnation(n), c))));
     }
 }

@@ -30,21 +30,21 @@ use causal::HybridClock;
 use crate::context::Context;
 use crate::core::active_expiry::ActiveExpiry;
 use crate::core::clock::MAX_DRIFT_MS;
-use crate::core::coordinate::{Hedges, InPlace, Parked, Pending, WriteBack};
-use crate::core::durability::Held;
-use crate::core::in_flight::InFlight;
+use crate::core::coordinate::{Hedges, OrderingQueue, PendingRequest, QueuedRequest, WriteBack};
+use crate::core::durability::Deferred;
+use crate::core::in_flight::RepairsInFlight;
 use crate::core::jobs::Jobs;
 use crate::core::previous_owners::PreviousOwners;
-use crate::core::streams::Streams;
-use crate::core::verify::Scrubbing;
-use crate::core::zones::LagProbes;
+use crate::core::streams::OutboundStreams;
+use crate::core::verify::ScrubProgress;
+use crate::core::zones::ZoneLagSamples;
 use crate::error::StoreError;
 use crate::id::{Actor, NodeId, PARTITIONS, PartitionId};
 use crate::layout::View;
 use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Failure};
 use crate::partition::procedure::{NoProcedures, Procedures};
-use crate::partition::{Budget, Partition};
+use crate::partition::{IndexBudget, Partition};
 use crate::quorum::Route;
 use crate::record;
 use crate::store::{Batch, BatchSeq, Edits, Store};
@@ -66,9 +66,9 @@ pub use zones::ZoneLag;
 const TICKS_PER_ROUND: u64 = 10;
 /// A longer gap between events means that the process was paused. Other nodes, whose failure timeout is longer than
 /// this, may have gone on without it.
-const STOPPED_MS: u64 = 1_000;
+const PAUSE_THRESHOLD_MS: u64 = 1_000;
 /// An anti-entropy answer that takes longer than this is treated as lost.
-const ANSWER_MS: u64 = 2_000;
+const ANSWER_TIMEOUT_MS: u64 = 2_000;
 
 /// The replication state machine for a share of a node's partitions.
 #[derive(Debug)]
@@ -77,47 +77,47 @@ pub struct Core {
     settings: Settings,
     view: Option<Arc<View>>,
     partitions: Vec<Option<Box<Partition>>>,
-    pending: BTreeMap<Ticket, Pending>,
+    pending: BTreeMap<Ticket, PendingRequest>,
     /// Retried writes that are not answered yet.
-    repeated: BTreeSet<RequestId>,
-    scales: ReadBudget,
+    retried_writes: BTreeSet<RequestId>,
+    read_budget: ReadBudget,
     hedges: Hedges,
-    refused_to_stand_in: u64,
+    refused_hint_count: u64,
     /// Partitions with no reachable owner for which this node had no room to take a write.
-    too_full_for: BTreeSet<PartitionId>,
-    in_place: BTreeMap<Route, InPlace>,
-    parked: BTreeMap<PartitionId, Vec<Parked>>,
-    bringing: BTreeMap<PartitionId, Vec<WriteBack>>,
+    hints_full_for: BTreeSet<PartitionId>,
+    ordering_queues: BTreeMap<Route, OrderingQueue>,
+    session_waiters: BTreeMap<PartitionId, Vec<QueuedRequest>>,
+    write_backs: BTreeMap<PartitionId, Vec<WriteBack>>,
     next_ticket: u64,
     /// The ticket of the last forwarded write, by partition.
     last_write_forwarded: Box<[Ticket]>,
     /// The ticket of the last forwarded write that is known to have been executed, by partition.
     last_write_executed: Box<[Ticket]>,
-    held: BTreeMap<BatchSeq, Vec<Held>>,
+    awaiting_flush: BTreeMap<BatchSeq, Vec<Deferred>>,
     last_batch: BatchSeq,
-    flushed: BatchSeq,
+    flushed_batch: BatchSeq,
     hlc: HybridClock,
     /// Time of the last warning that another node's clock is too far ahead.
-    clock_said_ms: Option<u64>,
-    ticks: u64,
+    skew_warned_at_ms: Option<u64>,
+    tick_count: u64,
     /// Partitions to compare at the next tick, out of turn, because their replicas or the reachable ones have changed.
-    compared_next: BTreeSet<u16>,
-    amnesia: bool,
+    sync_next_tick: BTreeSet<u16>,
+    needs_incarnation: bool,
     /// Partitions that this node would serve again after it may have lost them, and whose need for a bootstrap it has
     /// not announced yet.
-    returning: BTreeSet<PartitionId>,
-    scrubbing: Scrubbing,
-    streams: Streams,
-    in_flight: InFlight,
+    needs_bootstrap: BTreeSet<PartitionId>,
+    scrub: ScrubProgress,
+    outbound_streams: OutboundStreams,
+    repairs_in_flight: RepairsInFlight,
     jobs: Jobs,
     active_expiry: ActiveExpiry,
     /// Time of the last event.
-    handled_ms: u64,
-    formers: PreviousOwners,
-    logs_are_too_large: bool,
-    lag: LagProbes,
-    /// The clocks that some other node must report before it is known to hold all that this one has acknowledged.
-    unshared: BTreeMap<PartitionId, (SoleWrites, Context)>,
+    last_event_ms: u64,
+    previous_owners: PreviousOwners,
+    is_over_log_limit: bool,
+    lag_samples: ZoneLagSamples,
+    /// The clocks that a peer must report to confirm that it holds every write acknowledged here.
+    unreplicated: BTreeMap<PartitionId, (SoleWrites, Context)>,
     /// The sum over the partitions. Each tick recomputes it.
     usage: Usage,
     procedures: Arc<dyn Procedures>,
@@ -134,20 +134,21 @@ impl Core {
         share: impl Iterator<Item = PartitionId>,
         store: &dyn Store,
     ) -> Result<Self, StoreError> {
-        let (mut partitions, orders): (Vec<_>, _) = ((0..PARTITIONS).map(|_| None).collect(), Budget::default());
-        let mut formers = PreviousOwners::default();
-        let mut unshared = BTreeMap::new();
+        let (mut partitions, rank_budget): (Vec<_>, _) =
+            ((0..PARTITIONS).map(|_| None).collect(), IndexBudget::default());
+        let mut previous_owners = PreviousOwners::default();
+        let mut unreplicated = BTreeMap::new();
         for id in share {
-            if let Some(kept) = store.get(&record::formers(id))? {
-                formers.load(id, &kept)?;
+            if let Some(stored) = store.get(&record::previous_owners(id))? {
+                previous_owners.load(id, &stored)?;
             }
             let mut partition = Partition::load(id, me, store)?;
-            partition.answer_bytes = settings.answer_bytes;
-            partition.cell_bytes = settings.cell_bytes;
-            partition.state_bytes = settings.state_bytes;
-            partition.request_bytes = settings.request_bytes;
-            partition.keep_orders_within(orders.clone());
-            unshared.insert(id, (SoleWrites::Unknown, partition.clock().clone()));
+            partition.max_answer_bytes = settings.answer_bytes;
+            partition.max_cell_bytes = settings.cell_bytes;
+            partition.max_state_bytes = settings.state_bytes;
+            partition.max_request_bytes = settings.request_bytes;
+            partition.set_index_budget(rank_budget.clone());
+            unreplicated.insert(id, (SoleWrites::Unknown, partition.clock().clone()));
             partitions[usize::from(id.number())] = Some(Box::new(partition));
         }
         Ok(Self {
@@ -156,38 +157,38 @@ impl Core {
             view: None,
             partitions,
             pending: BTreeMap::new(),
-            repeated: BTreeSet::new(),
-            scales: ReadBudget::default(),
+            retried_writes: BTreeSet::new(),
+            read_budget: ReadBudget::default(),
             hedges: Hedges::default(),
-            refused_to_stand_in: 0,
-            too_full_for: BTreeSet::new(),
-            in_place: BTreeMap::new(),
-            parked: BTreeMap::new(),
-            bringing: BTreeMap::new(),
+            refused_hint_count: 0,
+            hints_full_for: BTreeSet::new(),
+            ordering_queues: BTreeMap::new(),
+            session_waiters: BTreeMap::new(),
+            write_backs: BTreeMap::new(),
             // Answers to an earlier incarnation's messages must not match this one's tickets.
             next_ticket: u64::from(me.incarnation.0) << 32,
             last_write_forwarded: vec![Ticket(0); usize::from(PARTITIONS)].into(),
             last_write_executed: vec![Ticket(0); usize::from(PARTITIONS)].into(),
-            held: BTreeMap::new(),
+            awaiting_flush: BTreeMap::new(),
             last_batch: BatchSeq::default(),
-            flushed: BatchSeq::default(),
+            flushed_batch: BatchSeq::default(),
             hlc: HybridClock::new(MAX_DRIFT_MS),
-            clock_said_ms: None,
-            ticks: 0,
-            compared_next: BTreeSet::new(),
-            returning: BTreeSet::new(),
-            scrubbing: Scrubbing::default(),
-            streams: Streams::default(),
-            in_flight: InFlight::default(),
+            skew_warned_at_ms: None,
+            tick_count: 0,
+            sync_next_tick: BTreeSet::new(),
+            needs_bootstrap: BTreeSet::new(),
+            scrub: ScrubProgress::default(),
+            outbound_streams: OutboundStreams::default(),
+            repairs_in_flight: RepairsInFlight::default(),
             jobs: Jobs::default(),
             active_expiry: ActiveExpiry::default(),
-            handled_ms: 0,
-            formers,
-            logs_are_too_large: false,
-            lag: LagProbes::default(),
-            unshared,
+            last_event_ms: 0,
+            previous_owners,
+            is_over_log_limit: false,
+            lag_samples: ZoneLagSamples::default(),
+            unreplicated,
             usage: Usage::default(),
-            amnesia: false,
+            needs_incarnation: false,
             procedures: Arc::new(NoProcedures),
         })
     }
@@ -200,8 +201,14 @@ impl Core {
 
     /// Sets the budget that counts the memory of pending answers. Several cores can share one.
     #[must_use]
-    pub fn with_scales(self, scales: ReadBudget) -> Self {
-        Self { scales, ..self }
+    pub fn with_read_budget(self, read_budget: ReadBudget) -> Self {
+        Self { read_budget, ..self }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_scales(self, read_budget: ReadBudget) -> Self {
+        self.with_read_budget(read_budget)
     }
 
     /// Replaces the settings, from the next event on.
@@ -209,11 +216,11 @@ impl Core {
         let limits = (settings.cell_bytes, settings.state_bytes, settings.request_bytes);
         if limits != (self.settings.cell_bytes, self.settings.state_bytes, self.settings.request_bytes) {
             for partition in self.partitions.iter_mut().flatten() {
-                (partition.cell_bytes, partition.state_bytes, partition.request_bytes) = limits;
+                (partition.max_cell_bytes, partition.max_state_bytes, partition.max_request_bytes) = limits;
             }
         }
         if settings.stand_in_bytes > self.settings.stand_in_bytes {
-            self.too_full_for.clear();
+            self.hints_full_for.clear();
         }
         self.settings = settings;
     }
@@ -221,13 +228,13 @@ impl Core {
     /// Handles one event and appends the resulting actions to `out`.
     pub fn handle(&mut self, now: Now, event: Event, store: &dyn Store, out: &mut Vec<Action>) {
         let start = out.len();
-        if now.mono_ms > self.handled_ms + STOPPED_MS {
-            self.was_stopped(now.mono_ms);
+        if now.mono_ms > self.last_event_ms + PAUSE_THRESHOLD_MS {
+            self.on_process_pause(now.mono_ms);
         }
-        self.handled_ms = now.mono_ms;
+        self.last_event_ms = now.mono_ms;
         let mut step = Step::new(now, store, out);
         // Most events concern one partition.
-        let mut only = match &event {
+        let mut only_partition = match &event {
             Event::Client(_, request) => Some(request.partition),
             Event::Peer(_, message) => Some(message.partition()),
             _ => None,
@@ -238,33 +245,33 @@ impl Core {
                 if let Some(message) = self.jobs.admit(from, message, now) {
                     let partition = message.partition();
                     self.on_peer(&mut step, from, message);
-                    self.resume(&mut step, partition);
+                    self.resume_waiters(&mut step, partition);
                 }
             }
             Event::Flushed(seq) => self.on_flushed(&mut step, seq),
             Event::Tick => self.on_tick(&mut step),
             Event::Due => {}
             Event::View(view) => self.on_view(&mut step, view),
-            Event::Ended(node) => self.on_ended(&mut step, node),
-            Event::Scrub => self.scrub_now(),
+            Event::Ended(node) => self.on_node_exit(&mut step, node),
+            Event::Scrub => self.start_scrub(),
             Event::Reincarnate(incarnation) => {
                 self.me.incarnation = incarnation;
-                self.amnesia = false;
+                self.needs_incarnation = false;
                 let me = self.me;
-                self.partitions.iter_mut().flatten().for_each(|partition| partition.become_actor(me));
+                self.partitions.iter_mut().flatten().for_each(|partition| partition.set_actor(me));
             }
         }
         if self.due_ms().is_some_and(|due_ms| due_ms <= now.mono_ms) {
-            self.hedge(&mut step);
+            self.send_hedges(&mut step);
             self.send_streams(&mut step);
             self.sweep_next(&mut step);
-            only = None;
+            only_partition = None;
         }
-        if !self.in_place.is_empty() {
-            self.go_on_behind_reads(&mut step, only);
+        if !self.ordering_queues.is_empty() {
+            self.dispatch_queued(&mut step, only_partition);
         }
-        if !self.repeated.is_empty() {
-            self.doubt_repeated(&mut step.out[start..]);
+        if !self.retried_writes.is_empty() {
+            self.mark_retries_uncertain(&mut step.out[start..]);
         }
         if !step.edits.is_empty() {
             let batch = Batch { seq: self.last_batch, edits: step.edits };
@@ -276,7 +283,7 @@ impl Core {
     /// Without it the work waits for the next [`Event::Tick`].
     #[must_use]
     pub fn due_ms(&self) -> Option<u64> {
-        let work = [self.hedges.next_ms(), self.streams.next_ms(), self.active_expiry.next_ms()];
+        let work = [self.hedges.next_ms(), self.outbound_streams.next_ms(), self.active_expiry.next_ms()];
         work.into_iter().flatten().min()
     }
 
@@ -300,7 +307,7 @@ impl Core {
     /// Returns the partition being scrubbed, or `None` between scrubs.
     #[must_use]
     pub fn scrubs(&self) -> Option<u16> {
-        self.scrubbing.at()
+        self.scrub.current_partition()
     }
 
     /// Returns the number of keys in this core's partitions.
@@ -313,8 +320,8 @@ impl Core {
     /// each other, every key counts once.
     #[must_use]
     pub fn coordinated_keys(&self) -> u64 {
-        let is_own = |id| self.view.as_ref().is_some_and(|view| view.coordinator(id) == Some(self.me.node));
-        self.partitions.iter().flatten().filter(|slot| is_own(slot.id)).map(|slot| slot.live_keys()).sum()
+        let is_coordinator = |id| self.view.as_ref().is_some_and(|view| view.coordinator(id) == Some(self.me.node));
+        self.partitions.iter().flatten().filter(|local| is_coordinator(local.id)).map(|local| local.live_keys()).sum()
     }
 
     /// Returns the size of the key and cell records in this core's partitions, or `None` until the scrub has read all
@@ -327,43 +334,43 @@ impl Core {
 
     /// Returns and resets the counts of hedged reads.
     pub fn take_hedges(&mut self) -> HedgeCount {
-        self.hedges.take_count()
+        self.hedges.take_stats()
     }
 
     /// Returns the bytes held for unreachable owners, and the writes refused for lack of room since the last call.
     pub fn take_standing(&mut self) -> HintStats {
-        HintStats { bytes: self.standing_bytes(), refused: std::mem::take(&mut self.refused_to_stand_in) }
+        HintStats { bytes: self.hint_bytes(), refused: std::mem::take(&mut self.refused_hint_count) }
     }
 
     /// Returns and resets the number of expired keys that this core has removed.
     pub fn take_ended_keys(&mut self) -> u64 {
-        self.active_expiry.take_keys()
+        self.active_expiry.take_expired_keys()
     }
 
     fn on_tick(&mut self, step: &mut Step<'_>) {
-        self.ticks += 1;
+        self.tick_count += 1;
         // This comes first, because a round does not see earlier changes of the same event.
-        let mut next = std::mem::take(&mut self.compared_next);
-        let in_turn = ((self.ticks % TICKS_PER_ROUND) as u16..PARTITIONS).step_by(TICKS_PER_ROUND as usize);
-        next.extend(in_turn.filter(|number| self.partitions[usize::from(*number)].is_some()));
-        for number in next {
-            self.apart(step, |this, step| this.compare(step, number));
+        let mut due = std::mem::take(&mut self.sync_next_tick);
+        let in_turn = ((self.tick_count % TICKS_PER_ROUND) as u16..PARTITIONS).step_by(TICKS_PER_ROUND as usize);
+        due.extend(in_turn.filter(|number| self.partitions[usize::from(*number)].is_some()));
+        for number in due {
+            self.with_separate_edits(step, |this, step| this.sync_partition(step, number));
         }
-        self.expire(step);
-        self.resume_all(step);
-        if self.logs_are_too_large || self.ticks.is_multiple_of(TICKS_PER_ROUND) {
-            self.bound_logs(step);
+        self.expire_requests(step);
+        self.resume_all_waiters(step);
+        if self.is_over_log_limit || self.tick_count.is_multiple_of(TICKS_PER_ROUND) {
+            self.truncate_logs(step);
         }
         self.scrub(step);
-        self.measure();
+        self.recompute_usage();
     }
 
-    fn ticket(&mut self) -> Ticket {
+    fn new_ticket(&mut self) -> Ticket {
         self.next_ticket += 1;
         Ticket(self.next_ticket)
     }
 
-    fn has(&self, partition: PartitionId) -> bool {
+    fn has_partition(&self, partition: PartitionId) -> bool {
         self.partitions[usize::from(partition.number())].is_some()
     }
 
@@ -373,13 +380,13 @@ impl Core {
     }
 
     /// Returns the approximate bytes held for unreachable owners.
-    fn standing_bytes(&self) -> u64 {
-        self.partitions.iter().flatten().map(|partition| partition.standing_bytes()).sum()
+    fn hint_bytes(&self) -> u64 {
+        self.partitions.iter().flatten().map(|partition| partition.hint_bytes()).sum()
     }
 
     /// Returns how many more bytes may be held for unreachable owners.
-    fn room_to_stand_in(&self) -> u64 {
-        self.settings.stand_in_bytes.saturating_sub(self.standing_bytes())
+    fn free_hint_bytes(&self) -> u64 {
+        self.settings.stand_in_bytes.saturating_sub(self.hint_bytes())
     }
 }
 
@@ -391,12 +398,12 @@ struct Step<'s> {
     edits: Edits,
     may_start_jobs: bool,
     /// Whether the last attempt failed because its budget was spent.
-    is_exhausted: bool,
+    is_over_budget: bool,
 }
 
 impl<'s> Step<'s> {
     fn new(now: Now, store: &'s dyn Store, out: &'s mut Vec<Action>) -> Self {
-        Self { now, store, out, edits: Edits::new(), may_start_jobs: true, is_exhausted: false }
+        Self { now, store, out, edits: Edits::new(), may_start_jobs: true, is_over_budget: false }
     }
 }
 
@@ -412,7 +419,7 @@ impl Origin {
         match self {
             Origin::Client(id) => Action::Answer(id, answer),
             Origin::Node(node, ticket, partition) => {
-                Action::Send(node, Message::Forwarded(ticket, partition, answer.into_sent()))
+                Action::Send(node, Message::Forwarded(ticket, partition, answer.into_wire_form()))
             }
         }
     }

@@ -16,13 +16,13 @@ use crate::record::KeyHash;
 use crate::partition::reduced::Reduced;
 
 /// The maximum number of pages in flight, which limits the delay for other requests at one node.
-const PAGES_AT_ONCE: usize = 8;
+const MAX_PAGES_IN_FLIGHT: usize = 8;
 /// The number of keys per page.
 const PAGE_KEYS: u32 = 256;
 /// The total number of retries for pages that fail because owners change or nodes stop.
-const AGAIN: u32 = 256;
+const MAX_RETRIES: u32 = 256;
 /// The maximum size of the result.
-const RESULT_BYTES: usize = 64 * 1024 * 1024;
+const MAX_RESULT_BYTES: usize = 64 * 1024 * 1024;
 
 /// A map-reduce query over partitions. It is a state machine: pass its requests to a core or node, and the answers
 /// back.
@@ -60,14 +60,14 @@ const RESULT_BYTES: usize = 64 * 1024 * 1024;
 /// ```
 #[derive(Debug)]
 pub struct Sweep {
-    job: ByteString,
-    partitions: usize,
-    done: usize,
-    waiting: VecDeque<(PartitionId, KeyHash)>,
-    asked: BTreeMap<RequestId, (PartitionId, KeyHash)>,
-    next: u64,
+    encoded_job: ByteString,
+    partition_count: usize,
+    done_count: usize,
+    queued_pages: VecDeque<(PartitionId, KeyHash)>,
+    pages_in_flight: BTreeMap<RequestId, (PartitionId, KeyHash)>,
+    next_request_id: u64,
     /// The number of retries left.
-    again: u32,
+    retries_left: u32,
     results: Reduced,
     receipt: Receipt,
 }
@@ -75,16 +75,16 @@ pub struct Sweep {
 impl Sweep {
     /// Creates a query that runs `job` over these partitions.
     pub fn new(job: impl Into<ByteString>, partitions: impl IntoIterator<Item = PartitionId>) -> Self {
-        let waiting: VecDeque<_> = partitions.into_iter().map(|partition| (partition, KeyHash(0))).collect();
-        let (asked, results) = (BTreeMap::new(), Reduced::default());
+        let queued_pages: VecDeque<_> = partitions.into_iter().map(|partition| (partition, KeyHash(0))).collect();
+        let (pages_in_flight, results) = (BTreeMap::new(), Reduced::default());
         Self {
-            job: job.into(),
-            partitions: waiting.len(),
-            done: 0,
-            waiting,
-            asked,
-            next: 0,
-            again: AGAIN,
+            encoded_job: job.into(),
+            partition_count: queued_pages.len(),
+            done_count: 0,
+            queued_pages,
+            pages_in_flight,
+            next_request_id: 0,
+            retries_left: MAX_RETRIES,
             results,
             receipt: Receipt::default(),
         }
@@ -92,14 +92,14 @@ impl Sweep {
 
     /// Returns the request for the next page, or `None` if enough are in flight or none is left.
     pub fn next_request(&mut self) -> Option<(RequestId, Request)> {
-        if self.asked.len() >= PAGES_AT_ONCE {
+        if self.pages_in_flight.len() >= MAX_PAGES_IN_FLIGHT {
             return None;
         }
-        let (partition, from) = self.waiting.pop_front()?;
-        self.next += 1;
-        let id = RequestId(self.next);
-        self.asked.insert(id, (partition, from));
-        let operation = Operation::Map { job: self.job.clone(), from, count_keys: PAGE_KEYS };
+        let (partition, from) = self.queued_pages.pop_front()?;
+        self.next_request_id += 1;
+        let id = RequestId(self.next_request_id);
+        self.pages_in_flight.insert(id, (partition, from));
+        let operation = Operation::Map { job: self.encoded_job.clone(), from, count_keys: PAGE_KEYS };
         Some((id, Request::new(partition, Vec::new(), operation)))
     }
 
@@ -109,31 +109,31 @@ impl Sweep {
     /// The [`Failure`] of the page or of reducing it, which ends the query. [`Failure::TooMuch`] if the result exceeds
     /// 64 MiB.
     pub fn answered(&mut self, id: RequestId, answer: Answer, procedures: &dyn Procedures) -> Result<(), Failure> {
-        let Some((partition, from)) = self.asked.remove(&id) else { return Ok(()) };
+        let Some((partition, from)) = self.pages_in_flight.remove(&id) else { return Ok(()) };
         let (page, next) = match answer {
             Answer::Mapped(page, next, receipt) => {
                 self.receipt.add(&receipt);
                 (page, next)
             }
-            Answer::Failed(Failure::NotAnOwner | Failure::NoQuorum { .. }) if self.again > 0 => {
-                self.again -= 1;
-                self.waiting.push_back((partition, from));
+            Answer::Failed(Failure::NotAnOwner | Failure::NoQuorum { .. }) if self.retries_left > 0 => {
+                self.retries_left -= 1;
+                self.queued_pages.push_back((partition, from));
                 return Ok(());
             }
             Answer::Failed(why) => return Err(why),
             _ => return Err(Failure::NotUnderstood),
         };
         for (name, value) in page {
-            self.results.add(procedures, &self.job.0, name, value)?;
+            self.results.add(procedures, &self.encoded_job.0, name, value)?;
         }
-        if self.results.bytes() > RESULT_BYTES {
-            return Err(Failure::TooMuch { limit_bytes: RESULT_BYTES as u64 });
+        if self.results.bytes() > MAX_RESULT_BYTES {
+            return Err(Failure::TooMuch { limit_bytes: MAX_RESULT_BYTES as u64 });
         }
         match next {
             Some(next) if next <= from => return Err(Failure::NotUnderstood),
             // Finish a started partition first.
-            Some(next) => self.waiting.push_front((partition, next)),
-            None => self.done += 1,
+            Some(next) => self.queued_pages.push_front((partition, next)),
+            None => self.done_count += 1,
         }
         Ok(())
     }
@@ -141,13 +141,13 @@ impl Sweep {
     /// Returns whether every partition is complete.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        self.done == self.partitions
+        self.done_count == self.partition_count
     }
 
     /// Returns the number of completed partitions and the total.
     #[must_use]
     pub fn progress(&self) -> (usize, usize) {
-        (self.done, self.partitions)
+        (self.done_count, self.partition_count)
     }
 
     /// Returns the owners that have answered so far.

@@ -34,7 +34,7 @@ pub trait Detector: Debug + Send {
     fn watch(&mut self, nodes: &mut dyn Iterator<Item = (NodeId, Incarnation)>, now_ms: u64, out: &mut Vec<Word>);
 
     /// Handles a message from another node's detector.
-    fn hear(&mut self, word: &[u8], now_ms: u64, out: &mut Vec<Word>);
+    fn hear(&mut self, message: &[u8], now_ms: u64, out: &mut Vec<Word>);
 
     /// Advances time. Timeouts are scaled by `stretch_percent`, from 100 to [`MAX_STRETCH_PERCENT`].
     fn tick(&mut self, now_ms: u64, stretch_percent: u64, out: &mut Vec<Word>);

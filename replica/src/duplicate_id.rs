@@ -25,25 +25,25 @@ pub enum Objection {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Caller {
+struct ConnectedPeer {
     /// The connection's number, so that an old connection that closes late does not release its successor's id.
-    connection: u64,
+    connection_id: u64,
     address: SocketAddr,
-    heard_at_ms: u64,
+    last_seen_ms: u64,
 }
 
 /// The peers that are connected to this node, by id.
 #[derive(Debug)]
 pub struct Callers {
     me: NodeId,
-    by_node: BTreeMap<NodeId, Caller>,
+    peers: BTreeMap<NodeId, ConnectedPeer>,
 }
 
 impl Callers {
     /// Creates an empty table for the node `me`.
     #[must_use]
     pub fn new(me: NodeId) -> Self {
-        Self { me, by_node: BTreeMap::new() }
+        Self { me, peers: BTreeMap::new() }
     }
 
     /// Returns the reason, if any, to refuse a peer that says it listens at `address`.
@@ -52,7 +52,7 @@ impl Callers {
         if node == self.me {
             return Some(Objection::Mine);
         }
-        let another = self.by_node.get(&node).filter(|caller| caller.address != address && caller.talks(now_ms))?;
+        let another = self.peers.get(&node).filter(|caller| caller.address != address && caller.is_active(now_ms))?;
         Some(Objection::InUse(another.address))
     }
 
@@ -60,11 +60,17 @@ impl Callers {
     ///
     /// # Errors
     /// The [`Objection`] if another process now has the id. The connection must then be closed.
-    pub fn hear(&mut self, node: NodeId, address: SocketAddr, connection: u64, now_ms: u64) -> Result<(), Objection> {
+    pub fn hear(
+        &mut self,
+        node: NodeId,
+        address: SocketAddr,
+        connection_id: u64,
+        now_ms: u64,
+    ) -> Result<(), Objection> {
         match self.objection(node, address, now_ms) {
             Some(why) => Err(why),
             None => {
-                self.by_node.insert(node, Caller { connection, address, heard_at_ms: now_ms });
+                self.peers.insert(node, ConnectedPeer { connection_id, address, last_seen_ms: now_ms });
                 Ok(())
             }
         }
@@ -74,20 +80,20 @@ impl Callers {
     /// list says.
     #[must_use]
     pub fn address(&self, node: NodeId, now_ms: u64) -> Option<SocketAddr> {
-        self.by_node.get(&node).filter(|caller| caller.talks(now_ms)).map(|caller| caller.address)
+        self.peers.get(&node).filter(|caller| caller.is_active(now_ms)).map(|caller| caller.address)
     }
 
     /// Records a closed connection, and returns whether it was the node's latest. If so, the id is released and may
     /// return at another address.
-    pub fn ended(&mut self, node: NodeId, connection: u64) -> bool {
-        let is_its_last = self.by_node.get(&node).is_some_and(|caller| caller.connection == connection);
-        is_its_last && self.by_node.remove(&node).is_some()
+    pub fn ended(&mut self, node: NodeId, connection_id: u64) -> bool {
+        let is_latest = self.peers.get(&node).is_some_and(|caller| caller.connection_id == connection_id);
+        is_latest && self.peers.remove(&node).is_some()
     }
 }
 
-impl Caller {
-    fn talks(&self, now_ms: u64) -> bool {
-        now_ms.saturating_sub(self.heard_at_ms) < SILENCE_MS
+impl ConnectedPeer {
+    fn is_active(&self, now_ms: u64) -> bool {
+        now_ms.saturating_sub(self.last_seen_ms) < SILENCE_MS
     }
 }
 
@@ -112,11 +118,11 @@ mod tests {
         let in_use = Some(Objection::InUse(address(1)));
         assert_eq!(callers.objection(node, address(2), SILENCE_MS - 1), in_use);
         assert_eq!(callers.objection(node, address(1), SILENCE_MS - 1), None, "it may dial again");
-        let told = [SILENCE_MS - 1, SILENCE_MS].map(|now_ms| callers.address(node, now_ms));
-        assert_eq!(told, [Some(address(1)), None], "what is meant for it goes there as long as it talks");
+        let addresses = [SILENCE_MS - 1, SILENCE_MS].map(|now_ms| callers.address(node, now_ms));
+        assert_eq!(addresses, [Some(address(1)), None], "what is meant for it goes there as long as it talks");
     }
 
-    /// Both were heard from then on, each by its own connection.
+    /// Regression: both were accepted, each on its connection.
     #[test]
     fn silent_process_is_refused_after_another_process_takes_its_node_id() {
         let node = NodeId(Uuid::from_u128(2));

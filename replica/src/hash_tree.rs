@@ -54,13 +54,13 @@ impl HashTree {
     /// Returns the digest of all keys. O(leaves).
     #[must_use]
     pub fn root(&self) -> u64 {
-        self.leaves.iter().fold(0, |sum, leaf| sum ^ leaf)
+        self.leaves.iter().fold(0, |digest, leaf| digest ^ leaf)
     }
 
     /// Returns the digests of the inner nodes.
     #[must_use]
     pub fn nodes(&self) -> Vec<u64> {
-        self.leaves.chunks(FANOUT).map(|leaves| leaves.iter().fold(0, |sum, leaf| sum ^ leaf)).collect()
+        self.leaves.chunks(FANOUT).map(|leaves| leaves.iter().fold(0, |digest, leaf| digest ^ leaf)).collect()
     }
 
     /// Returns the digests of an inner node's leaves, or an empty slice if there is no such node.

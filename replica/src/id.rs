@@ -53,25 +53,25 @@ impl Incarnation {
     pub const FROM_S: u64 = 1_767_225_600;
 
     /// An upper bound on valid incarnations, which leaves room for successors.
-    pub(crate) const LAST: Self = Self(u32::MAX / 2);
+    pub(crate) const MAX: Self = Self(u32::MAX / 2);
 
     /// The latest incarnation that can have started by this time.
-    pub(crate) fn by(wall_ms: u64) -> Self {
+    pub(crate) fn latest_at(wall_ms: u64) -> Self {
         Self(u32::try_from((wall_ms / 1_000).saturating_sub(Self::FROM_S)).unwrap_or(u32::MAX))
     }
 
     /// Returns the incarnation for a start at `seconds` after [`Self::FROM_S`].
     ///
     /// It is greater than `self` and at least `seconds`, so that a restored data directory does not reuse an
-    /// incarnation. If the clock is not ahead of `self`, `chance` picks a step of up to [`Self::STRIDE`] to separate
+    /// incarnation. If the clock is not ahead of `self`, `random` picks a step of up to [`Self::STRIDE`] to separate
     /// two copies of a directory.
     ///
     /// A clock that is decades ahead is ignored. Peers would reject an incarnation that leaves no room for successors,
     /// and the node would stay locked out after its clock was corrected.
     #[must_use]
-    pub fn next(self, seconds: u32, chance: u64) -> Self {
-        let seconds = if seconds < Self::LAST.0 / 2 { seconds } else { 0 };
-        let step = chance % Self::STRIDE;
+    pub fn next(self, seconds: u32, random: u64) -> Self {
+        let seconds = if seconds < Self::MAX.0 / 2 { seconds } else { 0 };
+        let step = random % Self::STRIDE;
         if seconds > self.0 { Self(seconds) } else { Self(self.0.saturating_add(1 + step as u32)) }
     }
 
@@ -187,9 +187,9 @@ mod tests {
     /// One start with a clock far in the future must not get a node refused for ever.
     #[test]
     fn next_incarnation_ignores_a_wall_clock_that_is_decades_ahead() {
-        let run = Incarnation(30_000_000);
-        assert_eq!(run.next(30_000_007, 5), Incarnation(30_000_007));
-        assert_eq!(run.next(Incarnation::LAST.0, 5), Incarnation(30_000_006));
-        assert_eq!(run.next(u32::MAX, 0), Incarnation(30_000_001));
+        let incarnation = Incarnation(30_000_000);
+        assert_eq!(incarnation.next(30_000_007, 5), Incarnation(30_000_007));
+        assert_eq!(incarnation.next(Incarnation::MAX.0, 5), Incarnation(30_000_006));
+        assert_eq!(incarnation.next(u32::MAX, 0), Incarnation(30_000_001));
     }
 }

@@ -17,9 +17,9 @@ use std::sync::Arc;
 
 use crate::digest::{hash_of, mix};
 use crate::id::{NodeId, PartitionId};
-use crate::quorum::{AckLevel, Need, Receipt, Route, Verdict};
+use crate::quorum::{AckLevel, QuorumCounts, QuorumState, Receipt, Route};
 pub use decided::{Change as LayoutChange, Layout, Layouts, MAX_REPLICAS, Proposal, Refused};
-pub(crate) use decided::{check, equal_shares, propose};
+pub(crate) use decided::{check_change, equal_shares, propose};
 use members::ranked;
 pub use members::{DEFAULT_REPLICAS, Member, Members, PartitionSet, Presence};
 use zones::Zones;
@@ -34,34 +34,34 @@ pub struct Replicas {
     /// Previous owners that have not reported dropping the partition.
     pub former: Vec<NodeId>,
     /// The quorum set of each current layout.
-    by_layout: Vec<ByLayout>,
+    layout_quorums: Vec<LayoutQuorum>,
     /// The zone to which these are limited, if any.
     zone: Option<Arc<str>>,
 }
 
 /// The quorum set of one layout.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct ByLayout {
+struct LayoutQuorum {
     /// The members of [`Replicas::serving`] that count for this layout.
-    quorum: Vec<NodeId>,
+    serving_owners: Vec<NodeId>,
     /// The layout's target owners.
-    targets: Vec<NodeId>,
+    target_owners: Vec<NodeId>,
     /// The number of copies on lost disks that are not rebuilt yet. A write that a majority accepted may be left on
     /// fewer nodes.
-    lost: usize,
+    lost_copies: usize,
 }
 
-impl ByLayout {
+impl LayoutQuorum {
     /// The current or target number of owners, whichever is greater.
     fn owners(&self) -> usize {
-        self.quorum.len().max(self.targets.len())
+        self.serving_owners.len().max(self.target_owners.len())
     }
 
     /// The number of owners that a write needs. A majority of the current owners is raised to a majority of the target
     /// owners.
-    fn asked(&self, need: Need, majority: u8) -> usize {
-        let asked = usize::from(need.nodes.max(need.owners));
-        if asked == usize::from(majority) { asked.max(self.owners() / 2 + 1) } else { asked }
+    fn required_owners(&self, need: QuorumCounts, majority: u8) -> usize {
+        let requested = usize::from(need.nodes.max(need.owners));
+        if requested == usize::from(majority) { requested.max(self.owners() / 2 + 1) } else { requested }
     }
 }
 
@@ -77,20 +77,20 @@ impl Replicas {
         let by_layout = |layout: &(Vec<NodeId>, usize)| {
             let (quorum, targets) = (of(layout), layout.0.clone());
             let lost = targets.iter().filter(|node| lost.contains(node)).count().min(layout.1 - quorum.len());
-            ByLayout { quorum, targets, lost }
+            LayoutQuorum { serving_owners: quorum, target_owners: targets, lost_copies: lost }
         };
-        let mut by_layout: Vec<ByLayout> = layouts.iter().map(by_layout).collect();
-        by_layout.dedup();
+        let mut layout_quorums: Vec<LayoutQuorum> = layouts.iter().map(by_layout).collect();
+        layout_quorums.dedup();
         let mut serving: Vec<NodeId> = Vec::new();
-        serving.extend(by_layout.iter().flat_map(|layout| &layout.quorum));
+        serving.extend(layout_quorums.iter().flat_map(|layout| &layout.serving_owners));
         let mut seen = BTreeSet::new();
         serving.retain(|node| seen.insert(*node));
         let targets = layouts.iter().flat_map(|(targets, _)| targets);
         let mut filling: Vec<NodeId> = targets.clone().filter(|node| !seen.contains(node)).copied().collect();
-        let mut asked = BTreeSet::new();
-        filling.retain(|node| asked.insert(*node));
+        let mut listed = BTreeSet::new();
+        filling.retain(|node| listed.insert(*node));
         let former = filled.iter().filter(|node| !seen.contains(node)).copied().collect();
-        Self { serving, filling, former, by_layout, zone: None }
+        Self { serving, filling, former, layout_quorums, zone: None }
     }
 
     /// Iterates over the nodes that receive every write: serving and bootstrapping replicas.
@@ -105,7 +105,7 @@ impl Replicas {
     }
 
     fn quorums(&self) -> impl Iterator<Item = &Vec<NodeId>> {
-        self.by_layout.iter().map(|layout| &layout.quorum)
+        self.layout_quorums.iter().map(|layout| &layout.serving_owners)
     }
 
     /// Returns the number of serving replicas per layout; the greatest, if there are sibling layouts.
@@ -127,23 +127,24 @@ impl Replicas {
 
     /// Returns the smallest majority of the target owners of any layout.
     pub(crate) fn least_target_majority(&self) -> u8 {
-        self.by_layout.iter().map(|layout| layout.targets.len() as u8 / 2 + 1).min().unwrap_or(0)
+        self.layout_quorums.iter().map(|layout| layout.target_owners.len() as u8 / 2 + 1).min().unwrap_or(0)
     }
 
     /// Returns whether fewer replicas serve than a layout has target owners.
     pub(crate) fn has_vacancy(&self) -> bool {
-        self.by_layout.iter().any(|layout| layout.quorum.len() < layout.targets.len())
+        self.layout_quorums.iter().any(|layout| layout.serving_owners.len() < layout.target_owners.len())
     }
 
     /// The number of copies per layout, including lost ones that are not rebuilt yet.
     pub(crate) fn owners_with_lost(&self) -> u8 {
-        self.by_layout.iter().map(|layout| layout.quorum.len() + layout.lost).max().unwrap_or(0) as u8
+        self.layout_quorums.iter().map(|layout| layout.serving_owners.len() + layout.lost_copies).max().unwrap_or(0)
+            as u8
     }
 
     /// Returns whether there is one layout, no copy is lost or moving, and every owner is reachable. Any quorum that the
     /// owners can form is then possible.
     pub(crate) fn is_healthy(&self, alive: &BTreeSet<NodeId>) -> bool {
-        matches!(self.by_layout[..], [ByLayout { lost: 0, .. }])
+        matches!(self.layout_quorums[..], [LayoutQuorum { lost_copies: 0, .. }])
             && self.filling.is_empty()
             && self.serving.iter().all(|node| alive.contains(node))
     }
@@ -159,88 +160,100 @@ impl Replicas {
     pub fn reached(&self, nodes: &[NodeId], needed: u8) -> bool {
         let count = |quorum: &Vec<NodeId>| quorum.iter().filter(|node| nodes.contains(node)).count();
         let is_enough = |quorum: &Vec<NodeId>| count(quorum) >= usize::from(needed).min(quorum.len()).max(1);
-        !self.by_layout.is_empty() && self.quorums().all(is_enough)
+        !self.layout_quorums.is_empty() && self.quorums().all(is_enough)
     }
 
     /// The state of a request's quorum, given the nodes that have answered and those that are `possible`.
-    pub(crate) fn verdict(&self, need: Need, receipt: &Receipt, possible: &[NodeId]) -> Verdict {
+    pub(crate) fn verdict(&self, need: QuorumCounts, receipt: &Receipt, possible: &[NodeId]) -> QuorumState {
         let done = receipt.all();
         let on_disk = usize::from(need.on_disk);
         let holders = receipt.holders.iter().filter(|holder| holder.medium == AckLevel::Disk);
-        let on_disk_now = holders.filter(|holder| !need.strict || self.serving.contains(&holder.node)).count();
-        if self.is_enough(need, &done, possible) && on_disk_now >= on_disk {
-            Verdict::Reached
-        } else if self.is_enough(need, possible, possible)
+        let on_disk_now = holders.filter(|holder| !need.is_strict || self.serving.contains(&holder.node)).count();
+        if self.is_quorum(need, &done, possible) && on_disk_now >= on_disk {
+            QuorumState::Reached
+        } else if self.is_quorum(need, possible, possible)
             && possible.len() >= on_disk
             // Once all nodes have acknowledged, no further one will report the write on disk.
             && !possible.iter().all(|node| receipt.contains(*node))
         {
-            Verdict::Open
+            QuorumState::Waiting
         } else {
-            Verdict::Hopeless
+            QuorumState::Impossible
         }
     }
 
-    /// The state of a write's quorum. `also` lists bootstrapping replicas that hold the write, `alive` the live nodes,
-    /// and `before` the previous owners that may still act as owners.
+    /// The state of a write's quorum. `bootstrapping` lists such replicas that hold the write, `alive` the live nodes,
+    /// and `previous` the earlier owners that may still act as owners.
     pub(crate) fn verdict_of_write(
         &self,
-        need: Need,
+        need: QuorumCounts,
         receipt: &Receipt,
-        also: &[NodeId],
+        bootstrapping: &[NodeId],
         possible: &[NodeId],
-        (alive, before): (&BTreeSet<NodeId>, &BTreeSet<NodeId>),
-    ) -> Verdict {
-        let holds = |node: &NodeId| also.contains(node) || receipt.contains(*node);
-        let by_then = |could: &dyn Fn(&NodeId) -> bool| match need.strict {
-            true => self.meets_every_read_quorum(need, before, could),
+        (alive, previous): (&BTreeSet<NodeId>, &BTreeSet<NodeId>),
+    ) -> QuorumState {
+        let holds = |node: &NodeId| bootstrapping.contains(node) || receipt.contains(*node);
+        let is_safe = |could: &dyn Fn(&NodeId) -> bool| match need.is_strict {
+            true => self.meets_every_read_quorum(need, previous, could),
             false => self.has_target_quorum(need, alive, could),
         };
-        let is_told = |node: &NodeId| holds(node) || (alive.contains(node) && !before.contains(node));
+        let may_hold = |node: &NodeId| holds(node) || (alive.contains(node) && !previous.contains(node));
         match self.verdict(need, receipt, possible) {
-            Verdict::Reached if by_then(&holds) => Verdict::Reached,
-            Verdict::Hopeless => Verdict::Hopeless,
+            QuorumState::Reached if is_safe(&holds) => QuorumState::Reached,
+            QuorumState::Impossible => QuorumState::Impossible,
             // Live previous owners will eventually report their status.
-            _ if by_then(&is_told) || before.iter().any(|node| alive.contains(node)) => Verdict::Open,
-            _ => Verdict::Hopeless,
+            _ if is_safe(&may_hold) || previous.iter().any(|node| alive.contains(node)) => QuorumState::Waiting,
+            _ => QuorumState::Impossible,
         }
     }
 
     /// Returns whether no read quorum can miss the write during a move, in any node's view. Of the serving,
     /// bootstrapping and previous owners, no more may lack it than a read leaves out. (Model:
     /// `tests/tests/all/models/moves.rs`.)
-    fn meets_every_read_quorum(&self, need: Need, before: &BTreeSet<NodeId>, holds: &dyn Fn(&NodeId) -> bool) -> bool {
-        let few = |layout: &ByLayout| self.lacking(layout, before, holds) <= self.left_out(layout, need);
-        (self.filling.is_empty() && before.is_empty()) || self.by_layout.iter().all(few)
+    fn meets_every_read_quorum(
+        &self,
+        need: QuorumCounts,
+        previous: &BTreeSet<NodeId>,
+        holds: &dyn Fn(&NodeId) -> bool,
+    ) -> bool {
+        let has_few_missing =
+            |layout: &LayoutQuorum| self.count_missing(layout, previous, holds) <= self.skipped_by_read(layout, need);
+        (self.filling.is_empty() && previous.is_empty()) || self.layout_quorums.iter().all(has_few_missing)
     }
 
     /// Returns whether enough target owners hold the write, and no more live replicas lack it than a read leaves out.
-    fn has_target_quorum(&self, need: Need, alive: &BTreeSet<NodeId>, holds: &dyn Fn(&NodeId) -> bool) -> bool {
-        let is_under_way = |layout: &&ByLayout| layout.targets.iter().any(|node| self.filling.contains(node));
+    fn has_target_quorum(&self, need: QuorumCounts, alive: &BTreeSet<NodeId>, holds: &dyn Fn(&NodeId) -> bool) -> bool {
+        let is_moving = |layout: &&LayoutQuorum| layout.target_owners.iter().any(|node| self.filling.contains(node));
         let holds_or_is_away = |node: &NodeId| holds(node) || !alive.contains(node);
-        self.by_layout.iter().filter(is_under_way).all(|layout| {
-            let held = layout.targets.iter().filter(|node| holds(node)).count();
-            let answering = layout.targets.iter().filter(|node| alive.contains(node)).count();
-            held >= layout.asked(need, self.majority()).min(answering)
-                && self.lacking(layout, &BTreeSet::new(), &holds_or_is_away) <= self.left_out(layout, need)
+        self.layout_quorums.iter().filter(is_moving).all(|layout| {
+            let held = layout.target_owners.iter().filter(|node| holds(node)).count();
+            let reachable = layout.target_owners.iter().filter(|node| alive.contains(node)).count();
+            held >= layout.required_owners(need, self.majority()).min(reachable)
+                && self.count_missing(layout, &BTreeSet::new(), &holds_or_is_away) <= self.skipped_by_read(layout, need)
         })
     }
 
     /// The number of serving, target and previous owners that lack a write.
-    fn lacking(&self, layout: &ByLayout, before: &BTreeSet<NodeId>, holds: &dyn Fn(&NodeId) -> bool) -> usize {
-        let in_play: BTreeSet<&NodeId> = layout.quorum.iter().chain(&layout.targets).chain(before).collect();
-        in_play.into_iter().filter(|node| !holds(node)).count()
+    fn count_missing(
+        &self,
+        layout: &LayoutQuorum,
+        previous: &BTreeSet<NodeId>,
+        holds: &dyn Fn(&NodeId) -> bool,
+    ) -> usize {
+        let involved: BTreeSet<&NodeId> =
+            layout.serving_owners.iter().chain(&layout.target_owners).chain(previous).collect();
+        involved.into_iter().filter(|node| !holds(node)).count()
     }
 
     /// The number of owners that a read with the same quorum leaves out.
-    fn left_out(&self, layout: &ByLayout, need: Need) -> usize {
-        layout.owners().saturating_sub(layout.asked(need, self.majority()))
+    fn skipped_by_read(&self, layout: &LayoutQuorum, need: QuorumCounts) -> usize {
+        layout.owners().saturating_sub(layout.required_owners(need, self.majority()))
     }
 
     /// Returns whether `nodes` is a quorum in every current layout, given that only `possible` can answer.
-    fn is_enough(&self, need: Need, nodes: &[NodeId], possible: &[NodeId]) -> bool {
+    fn is_quorum(&self, need: QuorumCounts, nodes: &[NodeId], possible: &[NodeId]) -> bool {
         let stand_ins = |of: &[NodeId]| of.iter().filter(|node| !self.serving.contains(node)).count();
-        let by_layout = |ByLayout { quorum, lost, .. }: &ByLayout| {
+        let by_layout = |LayoutQuorum { serving_owners: quorum, lost_copies: lost, .. }: &LayoutQuorum| {
             let owners = |of: &[NodeId]| quorum.iter().filter(|node| of.contains(node)).count();
             // Stand-ins count only up to the number of this layout's absent owners.
             let absent = quorum.len() - owners(possible);
@@ -248,7 +261,7 @@ impl Replicas {
             owners(nodes) + stand_ins(nodes).min(absent) >= wanted
                 && owners(nodes) >= usize::from(need.owners).min(quorum.len() + lost)
         };
-        !nodes.is_empty() && !self.by_layout.is_empty() && self.by_layout.iter().all(by_layout)
+        !nodes.is_empty() && !self.layout_quorums.is_empty() && self.layout_quorums.iter().all(by_layout)
     }
 }
 
@@ -272,7 +285,7 @@ impl View {
     /// Computes the owners of every partition. O(partitions x members log members).
     #[must_use]
     pub fn new(me: NodeId, members: Members, alive: BTreeSet<NodeId>) -> Self {
-        Self::with_replicas(me, members, alive, |_| None).with_members_located()
+        Self::with_replicas(me, members, alive, |_| None).with_member_zones()
     }
 
     /// Returns whether this node is the only member of its cluster, and owns all data.
@@ -288,7 +301,7 @@ impl View {
         let moved = members.moved_since(&self.members);
         let as_before = |partition: PartitionId| &self.replicas[usize::from(partition.number())];
         let known = |it| (!moved.contains(it)).then(|| Arc::clone(as_before(it)));
-        Self { zones: self.zones.clone(), ..Self::with_replicas(self.me, members, alive, known) }.with_members_located()
+        Self { zones: self.zones.clone(), ..Self::with_replicas(self.me, members, alive, known) }.with_member_zones()
     }
 
     fn with_replicas(
@@ -298,7 +311,8 @@ impl View {
         known: impl Fn(PartitionId) -> Option<Arc<Replicas>>,
     ) -> Self {
         let current: Vec<NodeId> = members.current().map(|(node, _)| *node).collect();
-        let place = |partition| known(partition).unwrap_or_else(|| Arc::new(members.place(&current, partition)));
+        let place =
+            |partition| known(partition).unwrap_or_else(|| Arc::new(members.compute_replicas(&current, partition)));
         // Every request reads its replicas, and few nodes give few distinct lists. Sharing keeps them in the CPU cache.
         let mut distinct: BTreeSet<Arc<Replicas>> = BTreeSet::new();
         let shared = |replicas: Arc<Replicas>| {
@@ -332,7 +346,7 @@ impl View {
     }
 
     /// The destination of reads and writes: the first live owner, or else the first stand-in.
-    pub(crate) fn asked_first(&self, route: Route) -> Option<NodeId> {
+    pub(crate) fn first_hop(&self, route: Route) -> Option<NodeId> {
         self.coordinator_for(route.partition, route.locality).or_else(|| self.stand_ins_on(route).first().copied())
     }
 
@@ -347,16 +361,16 @@ impl View {
 
     /// As [`View::stand_ins`]. For the replicas of one zone, only nodes of that zone stand in.
     pub(crate) fn stand_ins_on(&self, route: Route) -> Vec<NodeId> {
-        let replicas = self.on(route);
+        let replicas = self.replicas_on(route);
         let absent = replicas.serving.iter().filter(|node| !self.alive.contains(node)).count();
         if absent == 0 {
             return Vec::new();
         }
         let is_near = |node: &NodeId| replicas.zone.as_deref().is_none_or(|zone| zone == self.zone(*node));
-        let answers = |node: &NodeId| self.alive.contains(node) && is_near(node);
-        let filling = replicas.filling.iter().copied().filter(answers);
+        let is_candidate = |node: &NodeId| self.alive.contains(node) && is_near(node);
+        let filling = replicas.filling.iter().copied().filter(is_candidate);
         let others = self.members.current().map(|(node, _)| *node);
-        let others: Vec<NodeId> = others.filter(|node| answers(node) && !replicas.contains(*node)).collect();
+        let others: Vec<NodeId> = others.filter(|node| is_candidate(node) && !replicas.contains(*node)).collect();
         filling.chain(ranked(&others, route.partition)).take(absent).collect()
     }
 
@@ -379,7 +393,7 @@ mod tests {
     use super::{LayoutChange, Member, Members, PartitionSet, Presence, Refused, View};
     use crate::id::{Actor, ClusterId, Incarnation, NodeId, PARTITIONS, PartitionId};
     use crate::placement::Role;
-    use crate::quorum::{AckLevel, Holder, Part, Quorum, QuorumKind, Receipt, Verdict};
+    use crate::quorum::{AckLevel, Holder, Part, Quorum, QuorumKind, QuorumState, Receipt};
     use std::collections::BTreeSet;
     use uuid::Uuid;
 
@@ -428,7 +442,7 @@ mod tests {
         assert_eq!(filled.replicas(moved[1]).serving, before.replicas(moved[1]).serving);
     }
 
-    /// One after the other, of each kind of change, and the same computed from nothing.
+    /// Applies each kind of change in turn, and compares with a freshly computed view.
     #[test]
     fn incrementally_updated_view_equals_a_view_computed_from_scratch() {
         let mut members = members(5, 4);
@@ -444,24 +458,24 @@ mod tests {
                 it.nodes.get_mut(&node(1)).unwrap().lost.set(PartitionId::of_slot(99), Presence::In);
             },
             &|it| it.nodes.get_mut(&node(2)).unwrap().version += 1,
-            &|it| committed(it, 1, &[LayoutChange::Leave(node(2))]),
+            &|it| commit_changes(it, 1, &[LayoutChange::Leave(node(2))]),
             &|it| {
                 it.nodes.insert(node(6), it.nodes[&node(5)].clone());
             },
             &|it| {
                 it.nodes.get_mut(&node(6)).unwrap().replaces.insert(node(3));
             },
-            &|it| committed(it, 1, &[LayoutChange::Remove(node(4)), LayoutChange::Replicas(2)]),
+            &|it| commit_changes(it, 1, &[LayoutChange::Remove(node(4)), LayoutChange::Replicas(2)]),
         ];
         for (n, change) in changes.iter().enumerate() {
             change(&mut members);
             view = view.followed_by(members.clone(), BTreeSet::new());
-            let anew = View::new(node(1), members.clone(), BTreeSet::new());
-            assert_eq!((view.placement, &view.replicas), (anew.placement, &anew.replicas), "after change {n}");
+            let fresh = View::new(node(1), members.clone(), BTreeSet::new());
+            assert_eq!((view.placement, &view.replicas), (fresh.placement, &fresh.replicas), "after change {n}");
         }
     }
 
-    fn committed(members: &mut Members, by: u128, changes: &[LayoutChange]) {
+    fn commit_changes(members: &mut Members, by: u128, changes: &[LayoutChange]) {
         let proposal = super::propose(members, changes).unwrap();
         members.commit(Actor { node: node(by), incarnation: Incarnation(1) }, proposal.layout);
     }
@@ -469,24 +483,24 @@ mod tests {
     #[test]
     fn node_joining_after_a_layout_commit_owns_nothing_until_the_next_commit() {
         let mut members = members(3, 3);
-        committed(&mut members, 1, &[]);
+        commit_changes(&mut members, 1, &[]);
         let before = View::new(node(1), members.clone(), BTreeSet::new());
         members.nodes.insert(node(4), super::tests::members(4, 3).nodes[&node(4)].clone());
         let joined = View::new(node(1), members.clone(), BTreeSet::new());
         assert!(PartitionId::all().all(|p| joined.replicas(p) == before.replicas(p)));
-        committed(&mut members, 2, &[LayoutChange::Role(node(4), Role::default())]);
+        commit_changes(&mut members, 2, &[LayoutChange::Role(node(4), Role::default())]);
         let view = View::new(node(1), members, BTreeSet::new());
         assert_eq!(PartitionId::all().filter(|p| view.replicas(*p).filling == [node(4)]).count(), 768);
     }
 
-    /// Of what two operators said at once, all holds that they said of different nodes.
+    /// Concurrent changes by two operators to different nodes all take effect.
     #[test]
     fn concurrent_layouts_each_need_a_quorum_until_a_later_commit_replaces_both() {
         let mut one = members(6, 6);
-        committed(&mut one, 1, &[LayoutChange::Replicas(3)]);
+        commit_changes(&mut one, 1, &[LayoutChange::Replicas(3)]);
         let mut other = one.clone();
-        committed(&mut one, 1, &[LayoutChange::Leave(node(1)), LayoutChange::Leave(node(2))]);
-        committed(&mut other, 2, &[LayoutChange::Leave(node(5)), LayoutChange::Leave(node(6))]);
+        commit_changes(&mut one, 1, &[LayoutChange::Leave(node(1)), LayoutChange::Leave(node(2))]);
+        commit_changes(&mut other, 2, &[LayoutChange::Leave(node(5)), LayoutChange::Leave(node(6))]);
         assert!(one.merge(&other) && !one.merge(&other) && other.merge(&one));
         assert_eq!((one.layouts.iter().len(), one.digest()), (2, other.digest()));
         let view = View::new(node(1), one.clone(), BTreeSet::new());
@@ -501,7 +515,7 @@ mod tests {
         assert!(half.len() > 1 && !replicas.reached(&half, 2), "a quorum of one layout is none of the other");
         half.extend(&second.owners.of(partition)[1..]);
         assert!(replicas.reached(&half, 2));
-        committed(&mut one, 3, &[]);
+        commit_changes(&mut one, 3, &[]);
         assert!(other.merge(&one));
         let (_, only) = other.layouts.iter().next().unwrap();
         assert_eq!(other.layouts.iter().len(), 1);
@@ -512,7 +526,7 @@ mod tests {
     fn replacement_node_inherits_the_role_and_partitions_of_the_old_node() {
         let mut members = members(4, 4);
         let role = Role { zone: "attic".to_owned(), capacity: 3 };
-        committed(&mut members, 1, &[LayoutChange::Role(node(4), role.clone())]);
+        commit_changes(&mut members, 1, &[LayoutChange::Role(node(4), role.clone())]);
         let before = View::new(node(1), members.clone(), BTreeSet::new());
         let newcomer = Member {
             replaces: BTreeSet::from([node(4)]),
@@ -535,12 +549,12 @@ mod tests {
     fn lost_copies_count_towards_the_strict_read_majority_until_rebuilt() {
         let mut members = members(3, 3);
         members.nodes.get_mut(&node(1)).unwrap().filled = PartitionSet::none();
-        let heir = Member {
+        let replacement = Member {
             replaces: BTreeSet::from([node(2)]),
             filled: PartitionSet::none(),
             ..members.nodes[&node(2)].clone()
         };
-        members.nodes.insert(node(4), heir);
+        members.nodes.insert(node(4), replacement);
         let partition = PartitionId::new(0).unwrap();
         let strict_read = |members: &Members, by: &[NodeId]| {
             let view = View::new(node(3), members.clone(), BTreeSet::new());
@@ -549,16 +563,16 @@ mod tests {
             let need = Quorum { kind: QuorumKind::Strict, ..Quorum::default() }.need(replicas.majority_with_lost());
             replicas.verdict(need, &Receipt { holders: holders.collect() }, &replicas.serving)
         };
-        assert_eq!(strict_read(&members, &[node(3)]), Verdict::Hopeless);
+        assert_eq!(strict_read(&members, &[node(3)]), QuorumState::Impossible);
         members.nodes.get_mut(&node(1)).unwrap().filled = PartitionSet::all();
-        assert_eq!(strict_read(&members, &[node(3)]), Verdict::Open);
-        assert_eq!(strict_read(&members, &[node(1), node(3)]), Verdict::Reached);
-        // Where a cluster grows from one node, that one has everything.
+        assert_eq!(strict_read(&members, &[node(3)]), QuorumState::Waiting);
+        assert_eq!(strict_read(&members, &[node(1), node(3)]), QuorumState::Reached);
+        // If a cluster grows from one node, that node has all writes.
         members.nodes.remove(&node(4));
         for n in [1, 2] {
             members.nodes.get_mut(&node(n)).unwrap().filled = PartitionSet::none();
         }
-        assert_eq!(strict_read(&members, &[node(3)]), Verdict::Reached);
+        assert_eq!(strict_read(&members, &[node(3)]), QuorumState::Reached);
     }
 
     /// All three owners change, and two old and two new ones have a write. The remaining old and new owner must not
@@ -566,7 +580,7 @@ mod tests {
     #[test]
     fn write_during_a_move_of_all_owners_waits_until_no_read_quorum_can_miss_it() {
         let mut members = members(6, 6);
-        committed(&mut members, 1, &[1, 2, 3].map(|n| LayoutChange::Leave(node(n))));
+        commit_changes(&mut members, 1, &[1, 2, 3].map(|n| LayoutChange::Leave(node(n))));
         for n in 4..=6 {
             members.nodes.get_mut(&node(n)).unwrap().filled = PartitionSet::none();
         }
@@ -574,16 +588,16 @@ mod tests {
         let view = View::new(node(1), members, all.clone());
         let replicas = view.replicas(partition);
         let need = Quorum::default().need(replicas.majority());
-        let verdict = |owners: &[u128], to_come: &[u128], alive: &BTreeSet<_>| {
+        let verdict = |owners: &[u128], new_owners: &[u128], alive: &BTreeSet<_>| {
             let holders = owners.iter().map(|n| Holder { node: node(*n), part: Part::Owner, medium: AckLevel::Memory });
-            let (receipt, to_come) = (Receipt { holders: holders.collect() }, to_come.iter().map(|n| node(*n)));
-            let in_sight = (alive, &BTreeSet::new());
-            replicas.verdict_of_write(need, &receipt, &to_come.collect::<Vec<_>>(), &replicas.serving, in_sight)
+            let (receipt, new_owners) = (Receipt { holders: holders.collect() }, new_owners.iter().map(|n| node(*n)));
+            let known_nodes = (alive, &BTreeSet::new());
+            replicas.verdict_of_write(need, &receipt, &new_owners.collect::<Vec<_>>(), &replicas.serving, known_nodes)
         };
-        assert_eq!(verdict(&[1, 2], &[4, 5], &all), Verdict::Open);
-        assert_eq!(verdict(&[1, 2], &[4, 5, 6], &all), Verdict::Reached);
-        let answering = all.iter().copied().filter(|it| *it != node(6)).collect();
-        assert_eq!(verdict(&[1, 2], &[4, 5], &answering), Verdict::Reached, "who is away is not waited for");
+        assert_eq!(verdict(&[1, 2], &[4, 5], &all), QuorumState::Waiting);
+        assert_eq!(verdict(&[1, 2], &[4, 5, 6], &all), QuorumState::Reached);
+        let reachable = all.iter().copied().filter(|it| *it != node(6)).collect();
+        assert_eq!(verdict(&[1, 2], &[4, 5], &reachable), QuorumState::Reached, "who is away is not waited for");
     }
 
     #[test]
@@ -613,12 +627,12 @@ mod tests {
     fn node_stays_a_member_until_all_concurrent_layouts_remove_it() {
         let mut one = members(4, 4);
         let mut other = one.clone();
-        committed(&mut one, 1, &[LayoutChange::Remove(node(4))]);
+        commit_changes(&mut one, 1, &[LayoutChange::Remove(node(4))]);
         assert_eq!(one.current().count(), 3);
-        committed(&mut other, 2, &[]);
+        commit_changes(&mut other, 2, &[]);
         one.merge(&other);
         assert_eq!(one.current().count(), 4, "the other side may count on it");
-        committed(&mut one, 1, &[]);
+        commit_changes(&mut one, 1, &[]);
         assert_eq!(one.current().count(), 3);
     }
 

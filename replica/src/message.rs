@@ -15,7 +15,7 @@ use crate::quorum::AckLevel;
 use crate::record::CellState;
 use crate::residual::Residual;
 
-pub(crate) use claims::{Horizon, LastEvent};
+pub(crate) use claims::{IncarnationLimit, LastEvent};
 
 /// A correlation id that matches a reply to its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -42,18 +42,18 @@ pub struct Change {
 impl Change {
     /// Returns whether the change is well-formed: a counter run begins at a dot of its author, and a value or TTL cell
     /// has no name.
-    pub(crate) fn is_sound(&self) -> bool {
+    pub(crate) fn is_well_formed(&self) -> bool {
         let names_value = matches!(&self.place, Place::Cell(_, id) if id.kind.is_single() && !id.name.is_empty());
         let is_minted = match &self.entry {
             Some(entry) => is_valid_entry(&self.dot, entry),
-            None => is_event(&self.dot),
+            None => is_valid_dot(&self.dot),
         };
         is_minted && !names_value
     }
 }
 
 /// Returns whether the dot's counter is in range.
-fn is_event(dot: &Dot) -> bool {
+fn is_valid_dot(dot: &Dot) -> bool {
     (1..=MAX_RUN_EVENTS).contains(&dot.counter)
 }
 
@@ -63,23 +63,23 @@ fn is_valid_entry(dot: &Dot, entry: &Entry) -> bool {
         Content::Tally(tally) => (1..=dot.counter).contains(&tally.run),
         _ => true,
     };
-    is_event(dot) && is_own_run && have_seen_events(entry.content.seen())
+    is_valid_dot(dot) && is_own_run && are_valid_counter_runs(entry.content.seen())
 }
 
 /// Returns whether all these counter runs begin at valid dots.
-pub(crate) fn have_seen_events(seen: &[Seen]) -> bool {
-    seen.iter().all(|seen| is_event(&seen.run))
+pub(crate) fn are_valid_counter_runs(seen: &[Seen]) -> bool {
+    seen.iter().all(|seen| is_valid_dot(&seen.run))
 }
 
 impl Message {
     /// Returns whether the message is well-formed. Packed payloads are validated when they are unpacked.
-    pub(crate) fn is_sound(&self) -> bool {
+    pub(crate) fn is_well_formed(&self) -> bool {
         let of_request = |request: &Request| match &request.operation {
             Operation::Write(
                 Write::PutObserved(_, _, observed)
                 | Write::PutIfCurrent(_, _, observed)
                 | Write::RemoveObserved(_, observed),
-            ) => have_seen_events(&observed.seen),
+            ) => are_valid_counter_runs(&observed.seen),
             _ => true,
         };
         match self {
@@ -89,11 +89,11 @@ impl Message {
             Message::Delta(.., changes)
             | Message::DeltaFor(.., changes)
             | Message::DeltaWritten(.., changes)
-            | Message::Relay(.., changes) => changes.iter().all(Change::is_sound),
-            Message::FetchedState(_, _, state, _) => state.is_sound(),
-            Message::FetchedAside(_, _, Some(state)) => state.0.is_sound(),
+            | Message::Relay(.., changes) => changes.iter().all(Change::is_well_formed),
+            Message::FetchedState(_, _, state, _) => state.is_well_formed(),
+            Message::FetchedAside(_, _, Some(state)) => state.0.is_well_formed(),
             Message::Verify(_, comparison) => match &comparison.what {
-                Compared::States(states) => states.iter().all(KeyState::is_sound),
+                Compared::States(states) => states.iter().all(KeyState::is_well_formed),
                 _ => true,
             },
             _ => true,
@@ -168,9 +168,9 @@ impl KeyState {
         self.cells.iter().map(|(id, state)| (id, state)).collect()
     }
 
-    fn is_sound(&self) -> bool {
+    fn is_well_formed(&self) -> bool {
         let mut live = self.cells.iter().flat_map(|(_, cell)| cell.live.iter());
-        live.all(|(dot, entry)| is_valid_entry(dot, entry)) && self.events.iter().all(|(dot, _)| is_event(dot))
+        live.all(|(dot, entry)| is_valid_entry(dot, entry)) && self.events.iter().all(|(dot, _)| is_valid_dot(dot))
     }
 }
 
@@ -406,12 +406,12 @@ mod tests {
     fn queueing_time_is_subtracted_from_a_forwarded_requests_timeout_or_drops_it() {
         let partition = PartitionId::of_slot(1);
         let request = |timeout_ms| Request { timeout_ms, ..Request::new(partition, "k", Operation::Count) };
-        let asked = |timeout_ms| Message::Forward(Ticket(1), request(timeout_ms));
-        assert_eq!(asked(Some(500)).after(200), Some(asked(Some(300))));
-        assert_eq!(asked(Some(500)).after(500), None);
-        assert_eq!(asked(None).after(u64::MAX), Some(asked(None)));
+        let forwarded = |timeout_ms| Message::Forward(Ticket(1), request(timeout_ms));
+        assert_eq!(forwarded(Some(500)).after(200), Some(forwarded(Some(300))));
+        assert_eq!(forwarded(Some(500)).after(500), None);
+        assert_eq!(forwarded(None).after(u64::MAX), Some(forwarded(None)));
         assert_eq!(
-            (asked(Some(500)).timeout_ms(), Message::Pull(partition, Default::default()).timeout_ms()),
+            (forwarded(Some(500)).timeout_ms(), Message::Pull(partition, Default::default()).timeout_ms()),
             (Some(500), None)
         );
     }

@@ -290,12 +290,12 @@ impl Read {
     }
 
     /// Returns whether it asks for the cell of a string and nothing else.
-    pub(crate) fn is_of_value(&self) -> bool {
+    pub(crate) fn is_value_only(&self) -> bool {
         matches!(self, Read::Cells(ids) if matches!(&ids[..], [id] if id.kind == CellKind::Value && id.name.is_empty()))
     }
 
     /// The read to send to other owners.
-    pub(crate) fn of_others(&self) -> Self {
+    pub(crate) fn for_peers(&self) -> Self {
         match self {
             Read::Call(_) => Read::All,
             read => read.clone(),
@@ -304,12 +304,12 @@ impl Read {
 
     /// Reduces a whole key to the requested part. An owner whose state differs is asked for the whole key, whichever
     /// part is read.
-    pub(crate) fn pick(&self, mut found: Found) -> Found {
-        let (kind, places) = match self {
+    pub(crate) fn select_from(&self, mut found: Found) -> Found {
+        let (kind, indexes) = match self {
             Read::All => return found,
-            Read::Cells(asked) => {
-                let asked: std::collections::BTreeSet<&CellId> = asked.iter().collect();
-                found.cells.retain(|(id, _)| id.kind == CellKind::Deadline || asked.contains(id));
+            Read::Cells(ids) => {
+                let ids: std::collections::BTreeSet<&CellId> = ids.iter().collect();
+                found.cells.retain(|(id, _)| id.kind == CellKind::Deadline || ids.contains(id));
                 return found;
             }
             Read::Summary | Read::Call(_) => {
@@ -318,11 +318,11 @@ impl Read {
             }
             Read::Slice { kind, from, to } => {
                 let count = found.counts.of(*kind);
-                (*kind, places(count, *from, *to))
+                (*kind, index_range(count, *from, *to))
             }
             Read::After { kind, name, count } => {
-                let behind = |id: &CellId| name.as_ref().is_none_or(|name| id.name > name.0);
-                found.cells.retain(|(id, _)| id.kind != *kind || behind(id));
+                let is_after = |id: &CellId| name.as_ref().is_none_or(|name| id.name > name.0);
+                found.cells.retain(|(id, _)| id.kind != *kind || is_after(id));
                 (*kind, 0..u64::from(*count))
             }
             Read::Within { kind, from, below, count } => {
@@ -334,27 +334,27 @@ impl Read {
                 (*kind, 0..u64::from(*count))
             }
             Read::Before { kind, name, count } => {
-                let before = |id: &CellId| name.as_ref().is_none_or(|name| id.name < name.0);
-                found.cells.retain(|(id, _)| id.kind != *kind || before(id));
-                let there = found.of(*kind).count() as u64;
-                (*kind, there.saturating_sub(u64::from(*count))..there)
+                let is_before = |id: &CellId| name.as_ref().is_none_or(|name| id.name < name.0);
+                found.cells.retain(|(id, _)| id.kind != *kind || is_before(id));
+                let present = found.of(*kind).count() as u64;
+                (*kind, present.saturating_sub(u64::from(*count))..present)
             }
         };
         let mut at = 0;
         found.cells.retain(|(id, cell)| {
-            let is_one = id.kind == kind && reading::is_present(&cell.live);
-            at += u64::from(is_one);
-            is_one && places.contains(&(at - 1))
+            let is_match = id.kind == kind && reading::is_present(&cell.live);
+            at += u64::from(is_match);
+            is_match && indexes.contains(&(at - 1))
         });
         found
     }
 }
 
 /// Converts an inclusive range of indexes, negative from the end, to a range within `count`.
-pub(crate) fn places(count: u64, from: i64, to: i64) -> std::ops::Range<u64> {
-    let place = |at: i64| if at < 0 { count.checked_sub(at.unsigned_abs()) } else { Some(at.unsigned_abs()) };
-    let from = place(from).unwrap_or(0);
-    let to = place(to).map_or(0, |to| to.saturating_add(1).min(count));
+pub(crate) fn index_range(count: u64, from: i64, to: i64) -> std::ops::Range<u64> {
+    let index = |at: i64| if at < 0 { count.checked_sub(at.unsigned_abs()) } else { Some(at.unsigned_abs()) };
+    let from = index(from).unwrap_or(0);
+    let to = index(to).map_or(0, |to| to.saturating_add(1).min(count));
     from..to.max(from)
 }
 
@@ -440,7 +440,7 @@ impl Answer {
         };
         match self {
             Answer::Found(found) => of_found(found),
-            Answer::Said(found, said) => of_found(found) + said.0.len(),
+            Answer::Said(found, reply) => of_found(found) + reply.0.len(),
             Answer::Written(written) => written.said.0.len(),
             Answer::Page(keys, ..) => keys.iter().map(|(key, _)| CELL_BYTES + key.0.len()).sum(),
             _ => 0,
@@ -479,23 +479,23 @@ impl Answer {
     }
 
     /// Converts the answer to its wire form.
-    pub(crate) fn into_sent(self) -> Self {
+    pub(crate) fn into_wire_form(self) -> Self {
         match self {
             Answer::Found(mut found) if !found.said.0.is_empty() => {
-                let said = std::mem::take(&mut found.said);
-                Answer::Said(Box::new(found), said)
+                let reply = std::mem::take(&mut found.said);
+                Answer::Said(Box::new(found), reply)
             }
             answer => answer,
         }
     }
 
     /// Restores an answer from the wire form that node `from` sent.
-    pub(crate) fn received(self, from: NodeId) -> Self {
+    pub(crate) fn restore_from_wire(self, from: NodeId) -> Self {
         match self {
             Answer::Page(keys, next, _) => Answer::Page(keys, next, Receipt::read_by(from)),
             Answer::Count(count, _) => Answer::Count(count, Receipt::read_by(from)),
             Answer::Mapped(mapped, next, _) => Answer::Mapped(mapped, next, Receipt::read_by(from)),
-            Answer::Said(found, said) => Answer::Found(Found { said, ..*found }),
+            Answer::Said(found, reply) => Answer::Found(Found { said: reply, ..*found }),
             answer => answer,
         }
     }

@@ -1,6 +1,6 @@
 //! A compact encoding of contexts, cells and keys, in which actors are numbers.
 //!
-//! An actor table ([`Names`]) resolves the numbers. On disk each partition has one, and on the wire each
+//! An [`ActorTable`] resolves the numbers. On disk each partition has one, and on the wire each
 //! [`message`](crate::pack::message) carries its own.
 //!
 //! ```text
@@ -34,26 +34,26 @@ const EPOCH: u64 = 1_735_689_600_000 << 16;
 
 /// An actor table: actors and their numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Names {
-    actors: SmallVec<[Actor; NEWEST]>,
-    numbers: BTreeMap<Actor, u64>,
+pub(crate) struct ActorTable {
+    actors: SmallVec<[Actor; RECENT_ACTORS]>,
+    number_by_actor: BTreeMap<Actor, u64>,
     /// The number of actors that are already on disk.
-    kept: usize,
+    stored_count: usize,
 }
 
 /// The number of most recently added actors to search first. They author most writes.
-const NEWEST: usize = 3;
+const RECENT_ACTORS: usize = 3;
 
-impl Names {
+impl ActorTable {
     /// Creates a table from stored or received actors, in the order of their numbers.
-    pub(crate) fn known(actors: Vec<Actor>) -> Self {
-        let numbers = actors.iter().copied().zip(0..).collect();
-        Self { kept: actors.len(), actors: actors.into(), numbers }
+    pub(crate) fn from_actors(actors: Vec<Actor>) -> Self {
+        let number_by_actor = actors.iter().copied().zip(0..).collect();
+        Self { stored_count: actors.len(), actors: actors.into(), number_by_actor }
     }
 
-    /// Returns whether an actor occurred twice among the `introduced` ones.
-    fn is_ambiguous(&self, introduced: usize) -> bool {
-        self.numbers.len() != introduced
+    /// Returns whether an actor occurred twice among the `actor_count` given.
+    fn has_duplicates(&self, actor_count: usize) -> bool {
+        self.number_by_actor.len() != actor_count
     }
 
     pub(crate) fn actors(&self) -> &[Actor] {
@@ -62,10 +62,10 @@ impl Names {
 
     /// The number of an actor; the next free one if it has none. O(log actors).
     fn number(&mut self, actor: &Actor) -> u64 {
-        if let Some(back) = self.actors.iter().rev().take(NEWEST).position(|known| known == actor) {
+        if let Some(back) = self.actors.iter().rev().take(RECENT_ACTORS).position(|known| known == actor) {
             return (self.actors.len() - 1 - back) as u64;
         }
-        *self.numbers.entry(*actor).or_insert_with(|| {
+        *self.number_by_actor.entry(*actor).or_insert_with(|| {
             self.actors.push(*actor);
             self.actors.len() as u64 - 1
         })
@@ -77,8 +77,8 @@ impl Names {
     }
 
     /// Returns the actors that are not on disk yet, with their numbers, and marks them as stored.
-    pub(crate) fn take_fresh(&mut self) -> impl Iterator<Item = (u32, Actor)> + '_ {
-        let first = std::mem::replace(&mut self.kept, self.actors.len());
+    pub(crate) fn take_unstored(&mut self) -> impl Iterator<Item = (u32, Actor)> + '_ {
+        let first = std::mem::replace(&mut self.stored_count, self.actors.len());
         self.actors[first..].iter().enumerate().map(move |(at, actor)| ((first + at) as u32, *actor))
     }
 }
@@ -90,33 +90,33 @@ fn damaged(why: &str) -> StoreError {
 
 /// Whether an entry's counter totals have a fractional part, which is rare.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Sums {
+enum Totals {
     Whole,
-    Broken,
+    Fractional,
 }
 
-impl Sums {
+impl Totals {
     fn of(content: &Content<Actor>) -> Self {
         let of_tally = match content {
             Content::Tally(tally) => tally.total.is_whole() && tally.reset.total.is_whole(),
             _ => true,
         };
         let are_whole = of_tally && content.seen().iter().all(|seen| seen.mark.total.is_whole());
-        if are_whole { Self::Whole } else { Self::Broken }
+        if are_whole { Self::Whole } else { Self::Fractional }
     }
 }
 
 /// Writes packed bytes.
 pub(crate) struct Packer<'n> {
     bytes: Vec<u8>,
-    names: &'n mut Names,
-    counter: u64,
-    at: u64,
+    actors: &'n mut ActorTable,
+    last_counter: u64,
+    last_timestamp: u64,
 }
 
 impl<'n> Packer<'n> {
-    pub(crate) fn new(names: &'n mut Names, bytes: Vec<u8>) -> Self {
-        Self { bytes, names, counter: 0, at: EPOCH }
+    pub(crate) fn new(actors: &'n mut ActorTable, bytes: Vec<u8>) -> Self {
+        Self { bytes, actors, last_counter: 0, last_timestamp: EPOCH }
     }
 
     pub(crate) fn into_bytes(self) -> Vec<u8> {
@@ -150,68 +150,68 @@ impl<'n> Packer<'n> {
     }
 
     pub(crate) fn dot(&mut self, dot: &Dot) {
-        let actor = self.names.number(&dot.actor);
+        let actor = self.actors.number(&dot.actor);
         self.number(actor);
-        self.signed(dot.counter.wrapping_sub(self.counter) as i64);
-        self.counter = dot.counter;
+        self.signed(dot.counter.wrapping_sub(self.last_counter) as i64);
+        self.last_counter = dot.counter;
     }
 
     pub(crate) fn context(&mut self, context: &Context) {
         if context.is_empty() {
             return self.byte(0);
         }
-        self.number(context.runs().count() as u64);
-        for (node, run) in context.runs() {
-            let first = context::dot_at(node, run.first);
-            let actor = self.names.number(&first.actor);
+        self.number(context.intervals().count() as u64);
+        for (node, interval) in context.intervals() {
+            let first = context::dot_at(node, interval.first);
+            let actor = self.actors.number(&first.actor);
             self.number(actor);
             self.number(first.counter);
-            self.number(run.last - run.first);
+            self.number(interval.last - interval.first);
         }
     }
 
-    fn seen(&mut self, seen: &[Seen], sums: Sums) {
+    fn seen(&mut self, seen: &[Seen], totals: Totals) {
         self.number(seen.len() as u64);
         for seen in seen {
             self.dot(&seen.run);
-            self.mark(seen.mark, sums);
+            self.mark(seen.mark, totals);
         }
     }
 
-    fn mark(&mut self, mark: Mark, sums: Sums) {
+    fn mark(&mut self, mark: Mark, totals: Totals) {
         self.number(mark.upto);
-        self.sum(mark.total, sums);
+        self.total(mark.total, totals);
     }
 
-    fn sum(&mut self, sum: Decimal, sums: Sums) {
+    fn total(&mut self, sum: Decimal, totals: Totals) {
         self.signed(sum.whole());
-        if sums == Sums::Broken {
+        if totals == Totals::Fractional {
             self.signed(sum.part());
         }
     }
 
     fn entry(&mut self, entry: &Entry) {
-        self.signed(entry.at.0.wrapping_sub(self.at) as i64);
-        self.at = entry.at.0;
+        self.signed(entry.at.0.wrapping_sub(self.last_timestamp) as i64);
+        self.last_timestamp = entry.at.0;
         let (tag, seen) = match &entry.content {
             Content::Value { seen, .. } => (0, seen.as_slice()),
             Content::Member => (1, &[][..]),
             Content::Tally(_) => (2, &[][..]),
             Content::Reset { seen } => (3, seen.as_slice()),
         };
-        let sums = Sums::of(&entry.content);
-        self.byte(tag | u8::from(!seen.is_empty()) << 2 | u8::from(sums == Sums::Broken) << 3);
+        let totals = Totals::of(&entry.content);
+        self.byte(tag | u8::from(!seen.is_empty()) << 2 | u8::from(totals == Totals::Fractional) << 3);
         match &entry.content {
             Content::Value { bytes, .. } => self.bytes(bytes),
             Content::Tally(Tally { run, total, reset }) => {
                 self.number(*run);
-                self.sum(*total, sums);
-                self.mark(*reset, sums);
+                self.total(*total, totals);
+                self.mark(*reset, totals);
             }
             Content::Member | Content::Reset { .. } => {}
         }
         if !seen.is_empty() {
-            self.seen(seen, sums);
+            self.seen(seen, totals);
         }
     }
 
@@ -233,36 +233,36 @@ impl<'n> Packer<'n> {
 
 /// Reads packed bytes; nothing is allocated beyond what they can hold.
 pub(crate) struct Unpacker<'b> {
-    rest: &'b [u8],
-    names: &'b Names,
-    counter: u64,
-    at: u64,
+    remaining: &'b [u8],
+    actors: &'b ActorTable,
+    last_counter: u64,
+    last_timestamp: u64,
 }
 
 impl<'b> Unpacker<'b> {
-    pub(crate) fn new(names: &'b Names, bytes: &'b [u8]) -> Self {
-        Self { rest: bytes, names, counter: 0, at: EPOCH }
+    pub(crate) fn new(actors: &'b ActorTable, bytes: &'b [u8]) -> Self {
+        Self { remaining: bytes, actors, last_counter: 0, last_timestamp: EPOCH }
     }
 
-    /// Fails if any bytes are left.
+    /// Returns whether all bytes are read.
     pub(crate) fn is_at_end(&self) -> bool {
-        self.rest.is_empty()
+        self.remaining.is_empty()
     }
 
     pub(crate) fn end(self) -> Result<(), StoreError> {
-        if self.rest.is_empty() { Ok(()) } else { Err(damaged("trailing bytes")) }
+        if self.remaining.is_empty() { Ok(()) } else { Err(damaged("trailing bytes")) }
     }
 
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], StoreError> {
-        let (first, rest) = self.rest.split_first_chunk().ok_or_else(|| damaged("unexpected end of data"))?;
-        self.rest = rest;
+        let (first, rest) = self.remaining.split_first_chunk().ok_or_else(|| damaged("unexpected end of data"))?;
+        self.remaining = rest;
         Ok(*first)
     }
 
     #[inline]
     pub(crate) fn byte(&mut self) -> Result<u8, StoreError> {
-        let (first, rest) = self.rest.split_first().ok_or_else(|| damaged("unexpected end of data"))?;
-        self.rest = rest;
+        let (first, rest) = self.remaining.split_first().ok_or_else(|| damaged("unexpected end of data"))?;
+        self.remaining = rest;
         Ok(*first)
     }
 
@@ -290,25 +290,25 @@ impl<'b> Unpacker<'b> {
     /// Reads a count of items, each of which takes at least one byte.
     pub(crate) fn count(&mut self) -> Result<usize, StoreError> {
         let count = self.number()?;
-        let count = usize::try_from(count).ok().filter(|count| *count <= self.rest.len());
+        let count = usize::try_from(count).ok().filter(|count| *count <= self.remaining.len());
         count.ok_or_else(|| damaged("a count exceeds the remaining bytes"))
     }
 
     pub(crate) fn bytes(&mut self) -> Result<Vec<u8>, StoreError> {
         let len = self.count()?;
-        let (bytes, rest) = self.rest.split_at(len);
-        self.rest = rest;
+        let (bytes, rest) = self.remaining.split_at(len);
+        self.remaining = rest;
         Ok(bytes.to_vec())
     }
 
     pub(crate) fn dot(&mut self) -> Result<Dot, StoreError> {
         let number = self.number()?;
-        let actor = self.names.actor(number)?;
-        let counter = self.counter.wrapping_add(self.signed()? as u64);
+        let actor = self.actors.actor(number)?;
+        let counter = self.last_counter.wrapping_add(self.signed()? as u64);
         if !(1..=MAX_RUN_EVENTS).contains(&counter) {
             return Err(damaged("a dot is out of range"));
         }
-        self.counter = counter;
+        self.last_counter = counter;
         Ok(Dot::new(actor, counter))
     }
 
@@ -317,41 +317,41 @@ impl<'b> Unpacker<'b> {
         let (mut context, mut before): (_, Option<(NodeId, u64)>) = (Context::new(), None);
         for _ in 0..self.count()? {
             let number = self.number()?;
-            let first = Dot { actor: self.names.actor(number)?, counter: self.number()? };
-            let run = context::stretch_from(&first, self.number()?);
-            let run = run.ok_or_else(|| damaged("an interval is out of range"))?;
+            let first = Dot { actor: self.actors.actor(number)?, counter: self.number()? };
+            let interval = context::interval_from(&first, self.number()?);
+            let interval = interval.ok_or_else(|| damaged("an interval is out of range"))?;
             // Intervals of one node must have a gap between them.
-            if before.is_some_and(|before| before >= (first.actor.node, run.first - 1)) {
+            if before.is_some_and(|before| before >= (first.actor.node, interval.first - 1)) {
                 return Err(damaged("a context is not in order"));
             }
-            before = Some((first.actor.node, run.last));
-            context.push(first.actor.node, run);
+            before = Some((first.actor.node, interval.last));
+            context.push(first.actor.node, interval);
         }
         Ok(context)
     }
 
-    fn seen(&mut self, sums: Sums) -> Result<Vec<Seen>, StoreError> {
+    fn seen(&mut self, totals: Totals) -> Result<Vec<Seen>, StoreError> {
         let count = self.count()?;
-        (0..count).map(|_| Ok(Seen { run: self.dot()?, mark: self.mark(sums)? })).collect()
+        (0..count).map(|_| Ok(Seen { run: self.dot()?, mark: self.mark(totals)? })).collect()
     }
 
-    fn mark(&mut self, sums: Sums) -> Result<Mark, StoreError> {
-        Ok(Mark { upto: self.number()?, total: self.sum(sums)? })
+    fn mark(&mut self, totals: Totals) -> Result<Mark, StoreError> {
+        Ok(Mark { upto: self.number()?, total: self.total(totals)? })
     }
 
-    fn sum(&mut self, sums: Sums) -> Result<Decimal, StoreError> {
+    fn total(&mut self, totals: Totals) -> Result<Decimal, StoreError> {
         let whole = self.signed()?;
-        let part = if sums == Sums::Broken { self.signed()? } else { 0 };
+        let part = if totals == Totals::Fractional { self.signed()? } else { 0 };
         Decimal::from_parts(whole, part).ok_or_else(|| damaged("invalid counter total"))
     }
 
     fn entry(&mut self) -> Result<Entry, StoreError> {
-        self.at = self.at.wrapping_add(self.signed()? as u64);
-        let at = Hlc(self.at);
+        self.last_timestamp = self.last_timestamp.wrapping_add(self.signed()? as u64);
+        let at = Hlc(self.last_timestamp);
         let tag = self.byte()?;
-        let (has_seen, sums) = match tag {
-            0..=7 => (tag & 4 != 0, Sums::Whole),
-            8..=15 => (tag & 4 != 0, Sums::Broken),
+        let (has_seen, totals) = match tag {
+            0..=7 => (tag & 4 != 0, Totals::Whole),
+            8..=15 => (tag & 4 != 0, Totals::Fractional),
             _ => return Err(damaged("invalid entry tag")),
         };
         let bytes = if tag & 3 == 0 { self.bytes()? } else { Vec::new() };
@@ -359,14 +359,14 @@ impl<'b> Unpacker<'b> {
             2 => {
                 let run = self.number()?;
                 // The run of the dot that was just read.
-                if !(1..=self.counter).contains(&run) {
+                if !(1..=self.last_counter).contains(&run) {
                     return Err(damaged("a counter run begins after its last dot"));
                 }
-                Some(Tally { run, total: self.sum(sums)?, reset: self.mark(sums)? })
+                Some(Tally { run, total: self.total(totals)?, reset: self.mark(totals)? })
             }
             _ => None,
         };
-        let seen = if has_seen { self.seen(sums)? } else { Vec::new() };
+        let seen = if has_seen { self.seen(totals)? } else { Vec::new() };
         let content = match (tag & 3, tally) {
             (0, _) => Content::Value { bytes, seen },
             (1, _) if !has_seen => Content::Member,
@@ -374,7 +374,7 @@ impl<'b> Unpacker<'b> {
             (3, _) => Content::Reset { seen },
             _ => return Err(damaged("invalid entry tag")),
         };
-        if sums != Sums::of(&content) {
+        if totals != Totals::of(&content) {
             return Err(damaged("whole counter totals are marked as fractional"));
         }
         Ok(Entry { at, content })
@@ -410,7 +410,7 @@ impl<'b> Unpacker<'b> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Names, Packer, Unpacker};
+    use super::{ActorTable, Packer, Unpacker};
     use crate::context::Context;
     use crate::id::{Actor, Cell, Dot, Entry, Incarnation, NodeId, Seen};
     use crate::record::CellState;
@@ -450,28 +450,28 @@ mod tests {
     quickcheck! {
         fn cells_and_contexts_round_trip(dots: Vec<(u8, u64)>, residual: Vec<(u8, u64)>, other: Vec<(u8, u64)>) -> bool {
             let (cell, context) = (cell(&dots, &residual), context(&other));
-            let mut names = Names::default();
-            let mut packer = Packer::new(&mut names, Vec::new());
+            let mut actors = ActorTable::default();
+            let mut packer = Packer::new(&mut actors, Vec::new());
             packer.cell(&cell);
             packer.context(&context);
             let bytes = packer.into_bytes();
-            let mut unpacker = Unpacker::new(&names, &bytes);
+            let mut unpacker = Unpacker::new(&actors, &bytes);
             let same = (unpacker.cell().unwrap(), unpacker.context().unwrap()) == (cell, context);
             same && unpacker.end().is_ok()
         }
 
         fn decoding_random_or_corrupted_cell_bytes_never_panics(bytes: Vec<u8>, dots: Vec<(u8, u64)>) -> bool {
-            let mut names = Names::default();
-            let mut packer = Packer::new(&mut names, Vec::new());
+            let mut actors = ActorTable::default();
+            let mut packer = Packer::new(&mut actors, Vec::new());
             packer.cell(&cell(&dots, &[]));
             let mut packed = packer.into_bytes();
-            let mut unpacker = Unpacker::new(&names, &bytes);
+            let mut unpacker = Unpacker::new(&actors, &bytes);
             let _ = (unpacker.cell(), unpacker.context());
             // And good bytes with one of them changed.
             for byte in &bytes {
                 let at = usize::from(*byte) % packed.len();
                 packed[at] ^= byte;
-                let _ = Unpacker::new(&names, &packed).cell();
+                let _ = Unpacker::new(&actors, &packed).cell();
             }
             true
         }
@@ -479,15 +479,15 @@ mod tests {
 
     #[test]
     fn non_canonical_encodings_of_contexts_and_cells_are_rejected() {
-        let names = Names::known(vec![dot(1, 0).actor, dot(2, 0).actor]);
-        let context = |bytes: &[u8]| Unpacker::new(&names, bytes).context();
+        let actors = ActorTable::from_actors(vec![dot(1, 0).actor, dot(2, 0).actor]);
+        let context = |bytes: &[u8]| Unpacker::new(&actors, bytes).context();
         assert!(context(&[2, 0, 1, 2, 1, 1, 2]).is_ok());
         assert!(context(&[2, 0, 1, 2, 0, 5, 0]).is_ok());
         assert!(context(&[2, 1, 1, 2, 0, 1, 2]).is_err(), "nodes out of order");
         assert!(context(&[2, 0, 5, 0, 0, 1, 2]).is_err(), "stretches out of order");
         assert!(context(&[2, 0, 1, 2, 0, 4, 0]).is_err(), "one stretch in two parts");
         assert!(context(&[1, 0, 0x80, 0x80, 0x80, 0x80, 4, 0]).is_err(), "a counter that no run comes to");
-        let cell = |bytes: &[u8]| Unpacker::new(&names, bytes).cell();
+        let cell = |bytes: &[u8]| Unpacker::new(&actors, bytes).cell();
         let (first, second) = ([0, 2, 0, 1], [0, 2, 0, 1]); // member: actor, counter difference, clock difference, tag
         assert!(cell(&[&[2 << 1][..], &first, &second].concat()).is_ok());
         let backwards = [0, 1, 0, 1]; // zigzag: one less
@@ -497,19 +497,19 @@ mod tests {
 
     #[test]
     fn short_string_record_has_nine_bytes_of_overhead_besides_value_and_timestamp() {
-        let (mut names, mut live) = (Names::default(), Cell::new());
+        let (mut actors, mut live) = (ActorTable::default(), Cell::new());
         let at = Hlc(1_767_225_600_000 << 16);
         live.insert(
             dot(1, 999_998),
             Entry { at, content: Content::Value { bytes: b"abc".to_vec(), seen: Vec::new() } },
         );
         let record = crate::record::KeyRecord {
-            digest: crate::model::place::of_cell(&crate::model::place::CellId::value(), &live),
-            value_digest: crate::model::place::of_cell(&crate::model::place::CellId::value(), &live),
+            digest: crate::model::place::cell_digest(&crate::model::place::CellId::value(), &live),
+            value_digest: crate::model::place::cell_digest(&crate::model::place::CellId::value(), &live),
             value: CellState { live, residual: crate::Residual::default() },
             ..crate::record::KeyRecord::default()
         };
-        let bytes = super::key::pack(&record, &mut names);
+        let bytes = super::key::pack(&record, &mut actors);
         assert_eq!(bytes.len() - 3 - 8, 9, "{bytes:?}");
     }
 }

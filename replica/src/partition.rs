@@ -53,14 +53,14 @@ pub(crate) use cells::{OpenCell, OpenKey};
 pub use eviction::{Evictable, Evicted, EvictionCandidate};
 pub(crate) use inspect::KeyView;
 pub use keys::{Keys, Start, VisitCell};
-pub(crate) use merge::Joined;
 pub use merge::MergeNote;
+pub(crate) use merge::Merged;
 pub use noted::{Noted, WriteNote};
-pub(crate) use rank_index::Budget;
+pub(crate) use rank_index::IndexBudget;
 pub use reach::Locate;
-pub(crate) use reach::{Span, Spanned};
+pub(crate) use reach::{CallSpan, SpanOutcome};
 pub(crate) use sync::Backlog;
-pub(crate) use write::{Moment, Order, Sweep};
+pub(crate) use write::{Sweep, WriteEnv, WriteOp};
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,23 +73,23 @@ use crate::id::{Actor, Dot, Incarnation, NodeId, PartitionId};
 use crate::message::claims::Roster;
 use crate::message::{ClockNote, LastEvent};
 use crate::model::place::Place;
-use crate::pack::{Names, key};
-use crate::partition::bounds_cache::Ends;
-use crate::partition::expiry::Verdicts;
-use crate::partition::expiry_index::{Census, Expiring};
+use crate::pack::{ActorTable, key};
+use crate::partition::bounds_cache::BoundsCache;
+use crate::partition::expiry::ExpiryCache;
+use crate::partition::expiry_index::{ExpiredKeys, TtlTotals};
 use crate::partition::field_index::DueFields;
 use crate::partition::lag::LagSamples;
-use crate::partition::log::Log;
-use crate::partition::lost::Lost;
-use crate::partition::rank_index::Orders;
+use crate::partition::log::DotLog;
+use crate::partition::lost::LostDots;
+use crate::partition::rank_index::RankIndexes;
 use crate::partition::stability::Stability;
-use crate::partition::stream::Inbound;
-use crate::partition::verify::Sums;
-use crate::partition::write_elision::Shown;
+use crate::partition::stream::InboundStream;
+use crate::partition::verify::Checksums;
+use crate::partition::write_elision::ObservedCounter;
 use crate::record::{self, DotTable, Meta};
 use crate::store::{BatchSeq, Store, Txn};
 
-pub(crate) use verify::{NO_QUESTION, Scrubbed};
+pub(crate) use verify::{NO_TICKET, ScrubReport};
 
 /// The last report from another replica.
 #[derive(Clone, Debug, Default)]
@@ -97,33 +97,33 @@ pub(crate) struct Peer {
     /// Its last reported clock, which is durable there.
     pub(crate) clock: Context,
     /// Whether it has reported since the last view change.
-    pub(crate) is_fresh: bool,
+    pub(crate) has_fresh_report: bool,
     /// The local wall-clock time of the report.
-    pub(crate) heard_ms: u64,
+    pub(crate) last_seen_ms: u64,
     /// Whether it counted this node among the replicas.
-    pub(crate) counts_me: bool,
+    pub(crate) sees_me_as_replica: bool,
     /// Its placement at that time, and whether it served under it.
-    pub(crate) placement: u64,
-    pub(crate) serves: bool,
+    pub(crate) layout_digest: u64,
+    pub(crate) is_serving: bool,
     /// The last clock sent to it, with the placement at that time.
-    pub(crate) told: Option<(u64, Context)>,
+    pub(crate) last_sent_clock: Option<(u64, Context)>,
     /// If it held nothing: the number of events that its incarnation had minted in this partition.
-    retired: Option<u64>,
+    minted_if_empty: Option<u64>,
 }
 
 impl Peer {
     /// Returns whether it served the partition under this placement, so that its report can be relied on.
-    pub(crate) fn serves_by(&self, placement: u64) -> bool {
-        self.serves && self.placement == placement
+    pub(crate) fn serves_under(&self, placement: u64) -> bool {
+        self.is_serving && self.layout_digest == placement
     }
 }
 
 /// The part of the cluster view that concerns one partition.
 pub(crate) struct PartitionView {
     /// The other replicas.
-    pub(crate) others: Vec<NodeId>,
+    pub(crate) other_replicas: Vec<NodeId>,
     /// Previous owners, excluding this node.
-    pub(crate) former: Vec<NodeId>,
+    pub(crate) previous_owners: Vec<NodeId>,
     /// Whether this node is a replica.
     pub(crate) is_replica: bool,
     /// The members and their incarnations.
@@ -137,133 +137,133 @@ pub(crate) struct Partition {
     pub(crate) id: PartitionId,
     /// Whether this node has started, paused or lost contact with a majority, and not caught up since. Until it has, it
     /// leaves coordination to another owner if it can, because it would decide on stale state.
-    pub(crate) was_away: bool,
-    /// The time of the start or pause that set `was_away`, until this node has caught up with the reachable holders.
+    pub(crate) is_catching_up: bool,
+    /// The time of the start or pause that set `is_catching_up`, until this node has all that reachable holders have.
     /// Local requests go by this while no majority is reachable.
-    pub(crate) resumed_ms: Option<u64>,
+    pub(crate) resumed_at_ms: Option<u64>,
     /// Whether a stream has begun since the copy was last complete. If so, it must not count in reads.
-    incomplete: bool,
+    is_incomplete: bool,
     /// Whether other owners may have taken writes under a layout that this node skipped. If so, it catches up before it
     /// serves reads.
-    pub(crate) is_behind: bool,
+    pub(crate) has_skipped_layout: bool,
     /// Whether this node is a replica. Otherwise it holds data only on behalf of the replicas.
     is_replica: bool,
-    dirty: bool,
+    is_dirty: bool,
     me: Actor,
-    /// The last batch that changed anything here: what reads depend on.
+    /// The last batch that changed this partition. Reads depend on it.
     pub(crate) last_batch: BatchSeq,
-    shown: Shown,
-    pub(crate) request_bytes: usize,
+    max_observed: ObservedCounter,
+    pub(crate) max_request_bytes: usize,
     /// The other replicas: serving and bootstrapping owners.
-    others: Vec<NodeId>,
+    other_replicas: Vec<NodeId>,
     pub(crate) roster: Arc<Roster>,
     /// No key expires before this time.
     next_expiry_ms: Option<u64>,
     /// The actor table: maps the numbers in records to actors.
-    names: Names,
+    actors: ActorTable,
     meta: Meta,
-    sums: Sums,
+    checksums: Checksums,
     /// Rank indexes of large keys.
-    orders: RefCell<Orders>,
+    rank_indexes: RefCell<RankIndexes>,
     /// The keys that have expired and are still stored.
-    census: RefCell<Census>,
-    /// The totals of the expiry index, once a census has asked for them.
-    expiring: RefCell<Option<Box<Expiring>>>,
-    due_fields: RefCell<DueFields>,
+    expired_keys: RefCell<ExpiredKeys>,
+    /// The totals of the expiry index, cached from their first use.
+    ttl_totals: RefCell<Option<Box<TtlTotals>>>,
+    field_expiries: RefCell<DueFields>,
     /// The approximate size of one answer to a pull or stream request.
-    pub(crate) answer_bytes: usize,
-    pub(crate) cell_bytes: u64,
-    pub(crate) state_bytes: usize,
+    pub(crate) max_answer_bytes: usize,
+    pub(crate) max_cell_bytes: u64,
+    pub(crate) max_state_bytes: usize,
     /// Former owners that have not dropped their data yet, and may still bring events.
-    former: Vec<NodeId>,
+    previous_owners: Vec<NodeId>,
     pub(crate) peers: BTreeMap<NodeId, Peer>,
     stability: Stability,
-    lately: LagSamples,
-    log: Log,
-    lost: Lost,
-    inbound: Option<Inbound>,
+    lag_samples: LagSamples,
+    log: DotLog,
+    lost_dots: LostDots,
+    inbound: Option<InboundStream>,
     /// The number of copies that every majority write is known to have, from the views since this node last served the
     /// partition. 0 if it has not served it since its start.
-    pub(crate) fewest_copies: u8,
+    pub(crate) min_write_copies: u8,
     /// The paths of records that the scrub could not read.
-    pub(crate) unreadable: BTreeSet<Vec<u8>>,
+    pub(crate) damaged_paths: BTreeSet<Vec<u8>>,
     /// The last stream source that reported damaged records.
-    pub(crate) unreadable_at: Option<NodeId>,
+    pub(crate) damaged_peer: Option<NodeId>,
     /// Dots merged into cells without being added to the clock. Some may be ahead of it.
-    pub(crate) ahead: Context,
+    pub(crate) ahead_of_clock: Context,
     /// The number of unsuccessful attempts to show that no such dot is still live.
-    looks_for_uncounted: u32,
+    ahead_scan_attempts: u32,
     /// The node of the outstanding pull, and when it was sent.
-    asked: Option<(NodeId, u64)>,
+    pending_pull: Option<(NodeId, u64)>,
     /// Incarnations up to this one started so long ago that their predecessors may be sealed.
-    pub(crate) long_ago: Incarnation,
+    pub(crate) max_sealable: Incarnation,
     /// Whether records may exist despite an empty clock, left by a stream or repair before this node lost ownership.
-    debris: bool,
+    may_have_garbage: bool,
     /// Whether the clock may have caught up with some residuals.
-    strip_due: bool,
+    has_residuals_to_prune: bool,
     /// Cached expiry states of large keys.
-    verdicts: RefCell<Verdicts>,
+    expiry_cache: RefCell<ExpiryCache>,
     /// Cached bounds of lists and streams.
-    ends: RefCell<Ends>,
-    nothing: Context,
+    bounds_cache: RefCell<BoundsCache>,
+    empty_context: Context,
 }
 
 impl Partition {
     pub(crate) fn load(id: PartitionId, me: Actor, store: &dyn Store) -> Result<Self, StoreError> {
-        let (names, meta) = Self::load_meta(id, &Txn::new(store, BTreeMap::new()))?;
+        let (actors, meta) = Self::load_meta(id, &Txn::new(store, BTreeMap::new()))?;
         // The stored count belongs to an earlier incarnation.
-        let meta = Meta { minted: 0, ..meta };
+        let meta = Meta { minted_events: 0, ..meta };
         Ok(Self {
             id,
             me,
-            answer_bytes: usize::MAX,
-            cell_bytes: u64::MAX,
-            state_bytes: usize::MAX,
-            request_bytes: usize::MAX,
+            max_answer_bytes: usize::MAX,
+            max_cell_bytes: u64::MAX,
+            max_state_bytes: usize::MAX,
+            max_request_bytes: usize::MAX,
             meta,
-            names,
-            others: Vec::new(),
+            actors,
+            other_replicas: Vec::new(),
             peers: BTreeMap::new(),
             stability: Stability::default(),
-            lately: LagSamples::default(),
-            log: Log::default(),
-            lost: Lost::default(),
-            shown: Shown::default(),
-            sums: Sums::default(),
+            lag_samples: LagSamples::default(),
+            log: DotLog::default(),
+            lost_dots: LostDots::default(),
+            max_observed: ObservedCounter::default(),
+            checksums: Checksums::default(),
             inbound: None,
-            fewest_copies: 0,
-            unreadable_at: None,
-            asked: None,
-            incomplete: false,
-            unreadable: BTreeSet::new(),
-            is_behind: false,
-            was_away: false,
-            resumed_ms: None,
-            ahead: Context::new(),
-            looks_for_uncounted: 0,
-            former: Vec::new(),
+            min_write_copies: 0,
+            damaged_peer: None,
+            pending_pull: None,
+            is_incomplete: false,
+            damaged_paths: BTreeSet::new(),
+            has_skipped_layout: false,
+            is_catching_up: false,
+            resumed_at_ms: None,
+            ahead_of_clock: Context::new(),
+            ahead_scan_attempts: 0,
+            previous_owners: Vec::new(),
             is_replica: true,
             roster: Arc::default(),
-            strip_due: true,
+            has_residuals_to_prune: true,
             next_expiry_ms: Some(0),
-            census: RefCell::default(),
-            expiring: RefCell::default(),
-            due_fields: RefCell::default(),
-            verdicts: RefCell::default(),
-            ends: RefCell::default(),
-            orders: RefCell::default(),
-            debris: true,
-            long_ago: Incarnation(0),
+            expired_keys: RefCell::default(),
+            ttl_totals: RefCell::default(),
+            field_expiries: RefCell::default(),
+            expiry_cache: RefCell::default(),
+            bounds_cache: RefCell::default(),
+            rank_indexes: RefCell::default(),
+            may_have_garbage: true,
+            max_sealable: Incarnation(0),
             last_batch: BatchSeq::default(),
-            dirty: false,
-            nothing: Context::new(),
+            is_dirty: false,
+            empty_context: Context::new(),
         })
     }
 
-    fn load_meta(id: PartitionId, txn: &Txn<'_>) -> Result<(Names, Meta), StoreError> {
-        let (prefix, mut actors, mut damaged) = (record::names(id), Vec::new(), None);
+    fn load_meta(id: PartitionId, txn: &Txn<'_>) -> Result<(ActorTable, Meta), StoreError> {
+        let (prefix, mut actors, mut damaged) = (record::actor_table(id), Vec::new(), None);
         txn.scan(&prefix, &prefix, &mut |path, actor| {
-            let expected = record::name(id, actors.len() as u32);
+            let expected = record::actor_entry(id, actors.len() as u32);
             match record::decode::<Actor>(actor) {
                 Ok(actor) if path == expected => actors.push(actor),
                 Ok(_) => damaged = Some(StoreError(format!("partition {id}: actor {} is missing", actors.len()))),
@@ -271,92 +271,112 @@ impl Partition {
             }
             if damaged.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        let names = damaged.map_or(Ok(Names::known(actors)), Err)?;
+        let table = damaged.map_or(Ok(ActorTable::from_actors(actors)), Err)?;
         let meta = txn.get(&record::meta(id))?;
-        let meta = meta.map_or(Ok(Meta::default()), |bytes| key::unpack_meta(&bytes, &names))?;
-        Ok((names, meta))
+        let meta = meta.map_or(Ok(Meta::default()), |bytes| key::unpack_meta(&bytes, &table))?;
+        Ok((table, meta))
     }
 
     /// Returns a copy for a job, which takes the large caches with it.
     pub(crate) fn fork(&mut self) -> Self {
         // Clients may read here while the job runs, so it must not skip writes as unobserved.
-        self.show();
-        let (census, due_fields) = (self.census.take(), self.due_fields.take());
-        let copy = Self { census: census.into(), due_fields: due_fields.into(), ..self.clone() };
-        self.orders.swap(&copy.orders);
+        self.mark_observed();
+        let (expired_keys, field_expiries) = (self.expired_keys.take(), self.field_expiries.take());
+        let copy = Self { expired_keys: expired_keys.into(), field_expiries: field_expiries.into(), ..self.clone() };
+        self.rank_indexes.swap(&copy.rank_indexes);
         copy
     }
 
-    /// Takes the state of a job's copy, except for what has been learned here about other nodes meanwhile.
+    /// Takes the state of a job's copy, but keeps the peer state that was updated here meanwhile.
     pub(crate) fn replace_with(&mut self, copy: Self) {
-        let (peers, ahead) = (std::mem::take(&mut self.peers), std::mem::take(&mut self.ahead));
-        let Self { was_away, resumed_ms, asked, cell_bytes, state_bytes, request_bytes, .. } = *self;
-        *self = Self { peers, ahead, was_away, resumed_ms, asked, cell_bytes, state_bytes, request_bytes, ..copy };
+        let (peers, ahead_of_clock) = (std::mem::take(&mut self.peers), std::mem::take(&mut self.ahead_of_clock));
+        let Self {
+            is_catching_up,
+            resumed_at_ms,
+            pending_pull,
+            max_cell_bytes,
+            max_state_bytes,
+            max_request_bytes,
+            ..
+        } = *self;
+        *self = Self {
+            peers,
+            ahead_of_clock,
+            is_catching_up,
+            resumed_at_ms,
+            pending_pull,
+            max_cell_bytes,
+            max_state_bytes,
+            max_request_bytes,
+            ..copy
+        };
     }
 
     /// Sets the memory budget for rank indexes.
-    pub(crate) fn keep_orders_within(&mut self, budget: Budget) {
-        self.orders.get_mut().within(budget);
+    pub(crate) fn set_index_budget(&mut self, budget: IndexBudget) {
+        self.rank_indexes.get_mut().set_budget(budget);
     }
 
     /// Ends an event that failed before it changed anything. Drops the rank indexes that it built.
-    pub(crate) fn forget_touched_orders(&mut self) {
-        self.sums.settle();
-        self.orders.get_mut().forget_touched();
+    pub(crate) fn abort_event(&mut self) {
+        self.checksums.commit();
+        self.rank_indexes.get_mut().roll_back();
     }
 
     /// Ages caches and lag samples by one round.
     pub(crate) fn age(&mut self, now_ms: u64) {
-        self.orders.get_mut().age();
-        self.lately.note(&self.meta.clock, now_ms);
+        self.rank_indexes.get_mut().age();
+        self.lag_samples.sample(&self.meta.clock, now_ms);
     }
 
     /// Returns the events that are too old to still be in flight to a reachable replica.
-    pub(crate) fn due(&self) -> Context {
-        self.lately.due_of(&self.meta.clock)
+    pub(crate) fn overdue_dots(&self) -> Context {
+        self.lag_samples.overdue_in(&self.meta.clock)
     }
 
     /// Mints under a new incarnation from now on.
-    pub(crate) fn become_actor(&mut self, me: Actor) {
+    pub(crate) fn set_actor(&mut self, me: Actor) {
         self.me = me;
-        self.meta.minted = 0;
+        self.meta.minted_events = 0;
     }
 
-    pub(crate) fn set_view(&mut self, picture: PartitionView) {
-        let PartitionView { others, former, is_replica, roster } = picture;
-        self.peers.retain(|node, _| roster.runs.contains_key(node));
+    pub(crate) fn set_view(&mut self, view: PartitionView) {
+        let PartitionView { other_replicas: others, previous_owners: previous, is_replica, roster } = view;
+        self.peers.retain(|node, _| roster.incarnations.contains_key(node));
         for (node, peer) in &mut self.peers {
-            peer.is_fresh = false;
+            peer.has_fresh_report = false;
             // An earlier incarnation's count does not apply to the new one.
-            peer.retired = peer.retired.filter(|_| roster.runs.get(node) == self.roster.runs.get(node));
+            peer.minted_if_empty =
+                peer.minted_if_empty.filter(|_| roster.incarnations.get(node) == self.roster.incarnations.get(node));
         }
-        (self.others, self.former, self.is_replica, self.roster) = (others, former, is_replica, roster);
+        (self.other_replicas, self.previous_owners, self.is_replica, self.roster) =
+            (others, previous, is_replica, roster);
         // Earlier members may have seen any event, and current ones have yet to report on retired incarnations.
-        self.show();
+        self.mark_observed();
         self.forget_reports();
         // A returning node has missed the writes made in its absence.
-        self.lately = LagSamples::all_of(&self.meta.clock);
+        self.lag_samples = LagSamples::all_overdue(&self.meta.clock);
     }
 
     /// Adds to the bytes held for unreachable owners.
-    pub(crate) fn count_standing(&mut self, bytes: u64) {
-        self.meta.standing_bytes += bytes;
-        self.dirty = true;
+    pub(crate) fn add_hint_bytes(&mut self, bytes: u64) {
+        self.meta.hint_bytes += bytes;
+        self.is_dirty = true;
     }
 
     /// Returns the approximate bytes held for unreachable owners.
-    pub(crate) fn standing_bytes(&self) -> u64 {
-        if self.is_replica { 0 } else { self.meta.standing_bytes }
+    pub(crate) fn hint_bytes(&self) -> u64 {
+        if self.is_replica { 0 } else { self.meta.hint_bytes }
     }
 
     /// Returns the non-replicas whose last report says that they hold data of this partition.
     pub(crate) fn stand_ins_with_data(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let holds = |(node, peer): &(&NodeId, &Peer)| !self.others.contains(node) && !peer.clock.is_empty();
+        let holds = |(node, peer): &(&NodeId, &Peer)| !self.other_replicas.contains(node) && !peer.clock.is_empty();
         self.peers.iter().filter(holds).map(|(node, _)| *node)
     }
 
     /// Returns the number of events minted if this node holds nothing. It is sent with the clock.
-    pub(crate) fn retired(&self) -> Option<u64> {
+    pub(crate) fn minted_if_empty(&self) -> Option<u64> {
         (!self.holds_anything()).then(|| self.minted())
     }
 
@@ -370,11 +390,11 @@ impl Partition {
 
     /// Returns whether this is the cluster's only node, so that no event can arrive from elsewhere.
     pub(crate) fn is_alone(&self) -> bool {
-        self.others.is_empty() && self.roster.runs.len() < 2
+        self.other_replicas.is_empty() && self.roster.incarnations.len() < 2
     }
 
     pub(crate) fn has_other_replicas(&self) -> bool {
-        !self.others.is_empty()
+        !self.other_replicas.is_empty()
     }
 
     /// Returns whether this node serves or is bootstrapping the partition.
@@ -382,8 +402,8 @@ impl Partition {
         self.is_replica
     }
 
-    pub(crate) fn is_filling(&self) -> bool {
-        self.incomplete
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.is_incomplete
     }
 
     pub(crate) fn holds_anything(&self) -> bool {
@@ -392,7 +412,7 @@ impl Partition {
 
     /// Returns the number of events that this actor has minted here.
     pub(crate) fn minted(&self) -> u64 {
-        self.meta.minted.max(self.meta.clock.max(&self.me))
+        self.meta.minted_events.max(self.meta.clock.max(&self.me))
     }
 
     /// The last event that this actor has minted here; its counter is 0 if there is none.
@@ -405,83 +425,83 @@ impl Partition {
     }
 
     /// Records a clock that another replica has reported.
-    pub(crate) fn hear(&mut self, from: NodeId, clock: Context, note: ClockNote, wall_ms: u64) {
+    pub(crate) fn record_clock(&mut self, from: NodeId, clock: Context, note: ClockNote, wall_ms: u64) {
         let peer = self.peers.entry(from).or_default();
-        (peer.clock, peer.is_fresh, peer.heard_ms) = (clock, true, wall_ms);
-        (peer.counts_me, peer.retired) = (note.counts_you, note.retired);
-        (peer.placement, peer.serves) = (note.placement, note.serves);
+        (peer.clock, peer.has_fresh_report, peer.last_seen_ms) = (clock, true, wall_ms);
+        (peer.sees_me_as_replica, peer.minted_if_empty) = (note.counts_you, note.retired);
+        (peer.layout_digest, peer.is_serving) = (note.placement, note.serves);
     }
 
     /// Returns whether there may be records to drop once this node is not a replica.
-    pub(crate) fn has_debris(&self) -> bool {
-        self.debris
+    pub(crate) fn may_have_garbage(&self) -> bool {
+        self.may_have_garbage
     }
 
     /// Returns whether residuals may be ready to strip. During a stream the clock has yet to catch up.
-    pub(crate) fn may_strip(&self) -> bool {
-        self.strip_due && self.inbound.is_none()
+    pub(crate) fn can_prune_residuals(&self) -> bool {
+        self.has_residuals_to_prune && self.inbound.is_none()
     }
 
     pub(crate) fn residual(&self) -> &Context {
         &self.meta.residual
     }
 
-    /// Notes that `node` was asked for what is missing here.
-    pub(crate) fn ask(&mut self, node: NodeId, now_ms: u64) {
-        self.asked = Some((node, now_ms));
+    /// Records that a pull was sent to `node`.
+    pub(crate) fn start_pull(&mut self, node: NodeId, now_ms: u64) {
+        self.pending_pull = Some((node, now_ms));
     }
 
-    pub(crate) fn answered(&mut self, by: NodeId) {
-        self.asked = self.asked.filter(|(node, _)| *node != by);
+    pub(crate) fn finish_pull(&mut self, by: NodeId) {
+        self.pending_pull = self.pending_pull.filter(|(node, _)| *node != by);
     }
 
-    pub(crate) fn is_asking_anybody(&self) -> bool {
-        self.asked.is_some()
+    pub(crate) fn is_pulling(&self) -> bool {
+        self.pending_pull.is_some()
     }
 
-    pub(crate) fn is_asking(&self, node: NodeId) -> bool {
-        self.asked.is_some_and(|(asked, _)| asked == node)
+    pub(crate) fn is_pulling_from(&self, node: NodeId) -> bool {
+        self.pending_pull.is_some_and(|(source, _)| source == node)
     }
 
     /// Marks the copy as caught up with another owner, so that it counts in reads again.
-    pub(crate) fn is_complete(&mut self) {
-        self.incomplete = false;
+    pub(crate) fn mark_complete(&mut self) {
+        self.is_incomplete = false;
     }
 
-    pub(crate) fn expire_questions(&mut self, now_ms: u64, after_ms: u64) {
-        self.asked = self.asked.filter(|(_, at_ms)| now_ms.saturating_sub(*at_ms) < after_ms);
+    pub(crate) fn time_out_pull(&mut self, now_ms: u64, timeout_ms: u64) {
+        self.pending_pull = self.pending_pull.filter(|(_, at_ms)| now_ms.saturating_sub(*at_ms) < timeout_ms);
     }
 
     /// Returns whether the current event has changed anything.
     pub(crate) fn is_dirty(&self) -> bool {
-        self.dirty
+        self.is_dirty
     }
 
-    /// Goes back to what the store has, after an event that failed half-way.
-    pub(crate) fn forget_changes(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
+    /// Reloads the state from the store, after an event that failed half-way.
+    pub(crate) fn roll_back(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
         // The stored count may belong to an earlier incarnation.
-        let minted = self.meta.minted;
-        (self.names, self.meta) = Self::load_meta(self.id, txn)?;
-        self.meta.minted = minted;
-        (self.stability, self.log, self.lost) = (Stability::default(), Log::default(), Lost::default());
-        (self.inbound, self.asked, self.dirty) = (None, None, false);
-        self.sums.forget();
-        self.ends.get_mut().clear();
-        self.orders.get_mut().forget_touched();
+        let minted = self.meta.minted_events;
+        (self.actors, self.meta) = Self::load_meta(self.id, txn)?;
+        self.meta.minted_events = minted;
+        (self.stability, self.log, self.lost_dots) = (Stability::default(), DotLog::default(), LostDots::default());
+        (self.inbound, self.pending_pull, self.is_dirty) = (None, None, false);
+        self.checksums.invalidate();
+        self.bounds_cache.get_mut().clear();
+        self.rank_indexes.get_mut().roll_back();
         self.next_expiry_ms = Some(0);
         self.forget_expiry_caches();
         Ok(())
     }
 
     /// Returns whether this node has everything that a replica has reported since the last view change.
-    pub(crate) fn knows_all_of(&self, node: &NodeId) -> bool {
-        self.peers.get(node).is_some_and(|peer| peer.is_fresh && self.meta.clock.has_all_of(&peer.clock))
+    pub(crate) fn has_caught_up_with(&self, node: &NodeId) -> bool {
+        self.peers.get(node).is_some_and(|peer| peer.has_fresh_report && self.meta.clock.has_all_of(&peer.clock))
     }
 
     /// Adds an event to the clock, and logs its place until every replica has it.
     fn add_to_clock(&mut self, txn: &mut Txn<'_>, dot: Dot, place: &Place) {
         self.meta.clock.insert(dot);
-        self.dirty = true;
+        self.is_dirty = true;
         if !self.is_alone() {
             self.log(txn, dot, place);
         }
@@ -489,30 +509,30 @@ impl Partition {
 
     /// Adds the partition's metadata record to the event's edits, so that clock and cells share one batch.
     pub(crate) fn save_meta(&mut self, txn: &mut Txn<'_>) {
-        self.orders.get_mut().settle();
-        if std::mem::take(&mut self.dirty) {
+        self.rank_indexes.get_mut().commit();
+        if std::mem::take(&mut self.is_dirty) {
             if !self.meta.residual.is_empty() {
                 self.meta.residual = self.meta.residual.minus(&self.meta.clock);
             }
-            txn.put(record::meta(self.id), key::pack_meta(&self.meta, &mut self.names));
-            for (number, actor) in self.names.take_fresh() {
-                txn.put(record::name(self.id, number), record::encode(&actor));
+            txn.put(record::meta(self.id), key::pack_meta(&self.meta, &mut self.actors));
+            for (number, actor) in self.actors.take_unstored() {
+                txn.put(record::actor_entry(self.id, number), record::encode(&actor));
             }
         }
     }
 
     /// Removes every record. Keeps the dot counter, so that no dot is reused if the partition returns.
     pub(crate) fn drop_all(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
-        let tables = [record::keys(self.id), record::cells_of_all(self.id), record::residuals(self.id)];
+        let tables = [record::keys(self.id), record::all_cells(self.id), record::residuals(self.id)];
         let tables = tables.into_iter().chain([
-            record::names(self.id),
+            record::actor_table(self.id),
             record::expiry_index(self.id),
             record::field_index(self.id),
         ]);
-        for prefix in tables.chain([DotTable::Log.all(self.id), DotTable::Resets.all(self.id)]) {
+        for prefix in tables.chain([DotTable::Log.prefix(self.id), DotTable::Resets.prefix(self.id)]) {
             if txn.removes_prefix(&prefix, self.meta.live_keys) {
                 txn.remove_prefix(&prefix);
-                self.dirty = true;
+                self.is_dirty = true;
                 continue;
             }
             let mut paths = Vec::new();
@@ -520,18 +540,18 @@ impl Partition {
                 paths.push(path.to_vec());
                 ControlFlow::Continue(())
             })?;
-            self.dirty |= !paths.is_empty();
+            self.is_dirty |= !paths.is_empty();
             paths.into_iter().for_each(|path| txn.remove(path));
         }
-        self.dirty |= self.holds_anything();
-        (self.names, self.meta) = (Names::default(), Meta { minted: self.minted(), ..Meta::default() });
-        (self.stability, self.log, self.lost) = (Stability::default(), Log::default(), Lost::default());
-        (self.inbound, self.asked) = (None, None);
-        self.sums = Sums::default();
+        self.is_dirty |= self.holds_anything();
+        (self.actors, self.meta) = (ActorTable::default(), Meta { minted_events: self.minted(), ..Meta::default() });
+        (self.stability, self.log, self.lost_dots) = (Stability::default(), DotLog::default(), LostDots::default());
+        (self.inbound, self.pending_pull) = (None, None);
+        self.checksums = Checksums::default();
         self.forget_expiry_caches();
-        self.ends.get_mut().clear();
-        self.orders.get_mut().clear();
-        (self.debris, self.incomplete, self.ahead) = (false, false, Context::new());
+        self.bounds_cache.get_mut().clear();
+        self.rank_indexes.get_mut().clear();
+        (self.may_have_garbage, self.is_incomplete, self.ahead_of_clock) = (false, false, Context::new());
         Ok(())
     }
 }

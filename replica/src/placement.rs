@@ -50,9 +50,9 @@ impl Default for Role {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owners {
     nodes: Vec<NodeId>,
-    each: u8,
-    /// By partition, `each` of them: numbers in `nodes`.
-    slots: Vec<u16>,
+    replica_count: u8,
+    /// Indexes into `nodes`, `replica_count` per partition.
+    owner_indexes: Vec<u16>,
 }
 
 impl Owners {
@@ -61,21 +61,21 @@ impl Owners {
     pub fn from_fn(mut of: impl FnMut(PartitionId) -> Vec<NodeId>) -> Self {
         let all: Vec<Vec<NodeId>> = PartitionId::all().map(&mut of).collect();
         let nodes: Vec<NodeId> = all.iter().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect();
-        let each = all.iter().map(Vec::len).min().unwrap_or(0);
+        let replica_count = all.iter().map(Vec::len).min().unwrap_or(0);
         let number = |node: &NodeId| nodes.binary_search(node).unwrap_or(0) as u16;
-        let slots = all.iter().flat_map(|owners| owners.iter().take(each)).map(number).collect();
-        Self { nodes, each: each as u8, slots }
+        let owner_indexes = all.iter().flat_map(|owners| owners.iter().take(replica_count)).map(number).collect();
+        Self { nodes, replica_count: replica_count as u8, owner_indexes }
     }
 
     /// Returns the owners of a partition in preference order. The order varies by partition, which spreads
     /// coordination.
     #[must_use]
     pub fn of(&self, partition: PartitionId) -> Vec<NodeId> {
-        let (each, at) = (usize::from(self.each), usize::from(partition.number()));
-        let slots = self.slots.get(at * each..(at + 1) * each).unwrap_or_default();
+        let (replica_count, at) = (usize::from(self.replica_count), usize::from(partition.number()));
+        let owner_indexes = self.owner_indexes.get(at * replica_count..(at + 1) * replica_count).unwrap_or_default();
         let mut owners: Vec<NodeId> =
-            slots.iter().filter_map(|number| self.nodes.get(usize::from(*number)).copied()).collect();
-        owners.sort_by_key(|node| std::cmp::Reverse((score(*node, partition), *node)));
+            owner_indexes.iter().filter_map(|number| self.nodes.get(usize::from(*number)).copied()).collect();
+        owners.sort_by_key(|node| std::cmp::Reverse((rendezvous_score(*node, partition), *node)));
         owners.dedup(); // a table from a peer may contain duplicates
         owners
     }
@@ -84,7 +84,7 @@ impl Owners {
     #[must_use]
     pub fn load(&self) -> BTreeMap<NodeId, u32> {
         let mut load: BTreeMap<NodeId, u32> = self.nodes.iter().map(|node| (*node, 0)).collect();
-        for number in &self.slots {
+        for number in &self.owner_indexes {
             if let Some(count) = self.nodes.get(usize::from(*number)).and_then(|node| load.get_mut(node)) {
                 *count += 1;
             }
@@ -94,7 +94,7 @@ impl Owners {
 }
 
 /// The rank of a node for a partition: by rendezvous hashing (Thaler and Ravishankar 1998).
-pub(crate) fn score(node: NodeId, partition: PartitionId) -> u64 {
+pub(crate) fn rendezvous_score(node: NodeId, partition: PartitionId) -> u64 {
     mix(hash_of(node.0.as_bytes()) ^ mix(u64::from(partition.number()) + 1))
 }
 
@@ -142,24 +142,24 @@ pub struct Plan {
 pub fn plan(roles: &BTreeMap<NodeId, Role>, replicas: u8, before: &Owners) -> Plan {
     let nodes: Vec<(NodeId, &Role)> = roles.iter().map(|(node, role)| (*node, role)).collect();
     let zones: Vec<&str> = roles.values().map(|role| role.zone.as_str()).collect::<BTreeSet<_>>().into_iter().collect();
-    let each = usize::from(replicas).min(nodes.len());
+    let copies = usize::from(replicas).min(nodes.len());
     let mut violations = Vec::new();
     if nodes.len() < usize::from(replicas) {
-        violations.push(format!("{} nodes for {replicas} replicas: partitions have {each} owners", nodes.len()));
+        violations.push(format!("{} nodes for {replicas} replicas: partitions have {copies} owners", nodes.len()));
     }
-    if each == 0 {
+    if copies == 0 {
         return Plan { owners: Owners::default(), moves: Vec::new(), load: BTreeMap::new(), violations };
     }
     let zone_of: Vec<usize> =
         nodes.iter().map(|(_, role)| zones.iter().position(|zone| *zone == role.zone).unwrap_or(0)).collect();
-    let in_zone = in_one_zone(each, zones.len(), &zone_of);
-    if in_zone > 1 && zones.len() > 1 {
-        let (zones, most) = (zones.len(), in_zone);
+    let per_zone = min_per_zone(copies, zones.len(), &zone_of);
+    if per_zone > 1 && zones.len() > 1 {
+        let (zones, most) = (zones.len(), per_zone);
         violations
-            .push(format!("{zones} zones for {each} replicas: a zone holds up to {most} replicas of a partition"));
+            .push(format!("{zones} zones for {copies} replicas: a zone holds up to {most} replicas of a partition"));
     }
-    let fair = fair_shares(&nodes, &zone_of, zones.len(), each, in_zone);
-    let assigned = assign(&nodes, &zone_of, zones.len(), each, in_zone, &fair, before);
+    let fair = fair_shares(&nodes, &zone_of, zones.len(), copies, per_zone);
+    let assigned = assign(&nodes, &zone_of, zones.len(), copies, per_zone, &fair, before);
     let owners = Owners::from_fn(|partition| {
         assigned[usize::from(partition.number())].iter().map(|number| nodes[*number].0).collect()
     });
@@ -170,31 +170,31 @@ pub fn plan(roles: &BTreeMap<NodeId, Role>, replicas: u8, before: &Owners) -> Pl
 }
 
 /// The least number of replicas of a partition that one zone has to hold.
-fn in_one_zone(each: usize, zones: usize, zone_of: &[usize]) -> usize {
+fn min_per_zone(copies: usize, zones: usize, zone_of: &[usize]) -> usize {
     let size = |zone: usize| zone_of.iter().filter(|of| **of == zone).count();
     let room = |most: usize| (0..zones).map(|zone| size(zone).min(most)).sum::<usize>();
-    (1..each).find(|most| room(*most) >= each).unwrap_or(each)
+    (1..copies).find(|most| room(*most) >= copies).unwrap_or(copies)
 }
 
-/// Shares in proportion to capacity; whatever is more than a node or a zone can hold goes to the others.
-fn fair_shares(nodes: &[(NodeId, &Role)], zone_of: &[usize], zones: usize, each: usize, in_zone: usize) -> Vec<f64> {
+/// Shares in proportion to capacity. The excess over a node's or a zone's limit goes to the others.
+fn fair_shares(nodes: &[(NodeId, &Role)], zone_of: &[usize], zones: usize, copies: usize, per_zone: usize) -> Vec<f64> {
     let all = f64::from(PARTITIONS);
     let capacity: Vec<f64> = nodes.iter().map(|(_, role)| f64::from(role.capacity.max(1))).collect();
-    // The share at a level of filling: proportional to capacity up to what a node holds, and then to what a zone holds.
+    // The shares at a fill level: proportional to capacity, capped first per node and then per zone.
     let at_level = |level: f64| -> Vec<f64> {
         let filled = |zone: usize, level: f64| -> f64 {
             (0..nodes.len()).filter(|n| zone_of[*n] == zone).map(|n| (capacity[n] * level).min(all)).sum()
         };
         let levels: Vec<f64> = (0..zones)
             .map(|zone| {
-                let most = all * in_zone as f64;
+                let most = all * per_zone as f64;
                 if filled(zone, level) <= most { level } else { bisect(level, |lower| filled(zone, lower) <= most) }
             })
             .collect();
         (0..nodes.len()).map(|n| (capacity[n] * levels[zone_of[n]]).min(all)).collect()
     };
-    let wanted = all * each as f64;
-    let level = bisect(all * each as f64, |level| at_level(level).iter().sum::<f64>() <= wanted);
+    let wanted = all * copies as f64;
+    let level = bisect(all * copies as f64, |level| at_level(level).iter().sum::<f64>() <= wanted);
     at_level(level)
 }
 
@@ -209,15 +209,15 @@ fn bisect(most: f64, is_small_enough: impl Fn(f64) -> bool) -> f64 {
 }
 
 /// The cost of a second replica in one zone. It exceeds that of all moves, so every zone is used before any is shared.
-const SHARED_ZONE: i32 = 16_384;
+const SHARED_ZONE_COST: i32 = 16_384;
 
 /// By partition, the numbers of its owners.
 fn assign(
     nodes: &[(NodeId, &Role)],
     zone_of: &[usize],
     zones: usize,
-    each: usize,
-    in_zone: usize,
+    copies: usize,
+    per_zone: usize,
     fair: &[f64],
     before: &Owners,
 ) -> Vec<Vec<usize>> {
@@ -228,29 +228,29 @@ fn assign(
     let node_at = |node: usize| 2 + partitions + partitions * zones + node;
     let mut flow = Flow::new(2 + partitions + partitions * zones + nodes.len());
     for (node, share) in fair.iter().enumerate() {
-        flow.arc(node_at(node), sink, (share - 1e-6).ceil() as u32, 0);
+        flow.add_arc(node_at(node), sink, (share - 1e-6).ceil() as u32, 0);
     }
     let seed = nodes.iter().fold(0, |seed, (node, _)| mix(seed ^ hash_of(node.0.as_bytes())));
     let (all, mut used) = (Vec::from_iter(PartitionId::all()), vec![0; partitions * nodes.len()]);
     for at in shuffled(partitions, seed) {
         let seed = mix(!seed ^ at as u64);
-        flow.arc(source, partition_at(at), each as u32, 0);
+        flow.add_arc(source, partition_at(at), copies as u32, 0);
         for zone in shuffled(zones, seed) {
-            flow.arc(partition_at(at), zone_at(at, zone), 1, 0);
-            if in_zone > 1 {
-                flow.arc(partition_at(at), zone_at(at, zone), in_zone as u32 - 1, SHARED_ZONE);
+            flow.add_arc(partition_at(at), zone_at(at, zone), 1, 0);
+            if per_zone > 1 {
+                flow.add_arc(partition_at(at), zone_at(at, zone), per_zone as u32 - 1, SHARED_ZONE_COST);
             }
         }
         let kept = before.of(all[at]);
         for number in shuffled(nodes.len(), !seed) {
             let cost = i32::from(!kept.contains(&nodes[number].0));
-            used[at * nodes.len() + number] = flow.arc(zone_at(at, zone_of[number]), node_at(number), 1, cost);
+            used[at * nodes.len() + number] = flow.add_arc(zone_at(at, zone_of[number]), node_at(number), 1, cost);
         }
     }
     let proof = flow.run(source, sink);
     debug_assert!(flow.is_cheapest(&proof), "as few moves as can be");
     let owners = used.chunks(nodes.len()).map(|arcs| {
-        let owned = arcs.iter().enumerate().filter(|(_, arc)| flow.used(**arc) > 0);
+        let owned = arcs.iter().enumerate().filter(|(_, arc)| flow.flow_through(**arc) > 0);
         owned.map(|(number, _)| number).collect()
     });
     owners.collect()
@@ -268,8 +268,8 @@ fn moves(before: &Owners, after: &Owners) -> Vec<Move> {
     let of = |partition| {
         let (old, new) = (before.of(partition), after.of(partition));
         let mut left = old.clone().into_iter().filter(|node| !new.contains(node)).collect::<Vec<_>>().into_iter();
-        let come: Vec<NodeId> = new.into_iter().filter(|node| !old.contains(node)).collect();
-        come.into_iter().map(move |to| Move { partition, from: left.next(), to }).collect::<Vec<_>>()
+        let added: Vec<NodeId> = new.into_iter().filter(|node| !old.contains(node)).collect();
+        added.into_iter().map(move |to| Move { partition, from: left.next(), to }).collect::<Vec<_>>()
     };
     PartitionId::all().flat_map(of).collect()
 }
@@ -296,7 +296,7 @@ mod tests {
         (0..nodes).map(|n| (node(n), role(n % zones, capacity(n)))).collect()
     }
 
-    /// As many owners as there must be, in different zones as far as there are any, and no node above its fair share.
+    /// Checks the number of owners, their spread over the available zones, and that no node exceeds its fair share.
     fn check(planned: &Plan, roles: &Roles, replicas: usize) {
         let zones: BTreeSet<&str> = roles.values().map(|role| role.zone.as_str()).collect();
         for partition in PartitionId::all() {
@@ -312,30 +312,29 @@ mod tests {
         assert!((fair - f64::from(PARTITIONS) * replicas.min(roles.len()) as f64).abs() < 1e-3, "{fair}");
     }
 
-    /// No assignment within the same bounds can leave more where it is than fits into the bounds of nodes and zones,
-    /// whatever becomes of the others. (Perhaps none leaves as much: that the plan is the cheapest is proved where it
-    /// is made.)
-    fn least_moves(planned: &Plan, roles: &Roles, replicas: usize, before: &Owners) -> usize {
+    /// A lower bound on moves: no assignment can keep more replicas in place than the node and zone limits allow.
+    /// The bound may be unreachable; `assign` itself proves that the plan is the cheapest.
+    fn min_moves(planned: &Plan, roles: &Roles, replicas: usize, before: &Owners) -> usize {
         let zones: Vec<&str> =
             roles.values().map(|role| role.zone.as_str()).collect::<BTreeSet<_>>().into_iter().collect();
-        let in_zone = replicas.div_ceil(zones.len()) as u32;
+        let per_zone = replicas.div_ceil(zones.len()) as u32;
         let (partitions, nodes) = (usize::from(PARTITIONS), roles.len());
         let mut flow = Flow::new(2 + partitions * zones.len() + nodes);
         let mut kept = Vec::new();
         for (number, (node, role)) in roles.iter().enumerate() {
             let at = 2 + partitions * zones.len() + number;
-            flow.arc(at, 1, (planned.load[node].0 - 1e-6).ceil() as u32, 0);
+            flow.add_arc(at, 1, (planned.load[node].0 - 1e-6).ceil() as u32, 0);
             let zone = zones.iter().position(|zone| *zone == role.zone).unwrap();
             for partition in PartitionId::all().filter(|partition| before.of(*partition).contains(node)) {
-                kept.push(flow.arc(2 + usize::from(partition.number()) * zones.len() + zone, at, 1, 0));
+                kept.push(flow.add_arc(2 + usize::from(partition.number()) * zones.len() + zone, at, 1, 0));
             }
         }
         for place in 0..partitions * zones.len() {
-            flow.arc(0, 2 + place, in_zone, 0);
+            flow.add_arc(0, 2 + place, per_zone, 0);
         }
         let proof = flow.run(0, 1);
         assert!(flow.is_cheapest(&proof));
-        partitions * replicas.min(nodes) - kept.iter().map(|arc| flow.used(*arc) as usize).sum::<usize>()
+        partitions * replicas.min(nodes) - kept.iter().map(|arc| flow.flow_through(*arc) as usize).sum::<usize>()
     }
 
     #[test]
@@ -361,7 +360,7 @@ mod tests {
                 }
                 let planned = plan(&after, replicas, &first.owners);
                 check(&planned, &after, replicas.into());
-                let least = least_moves(&planned, &after, replicas.into(), &first.owners);
+                let least = min_moves(&planned, &after, replicas.into(), &first.owners);
                 let moves = planned.moves.len();
                 assert!(moves >= least, "{what} at {nodes} nodes: {moves} moves, {least} are needed");
             }
@@ -384,7 +383,7 @@ mod tests {
         let mut thirteen = twelve;
         thirteen.insert(node(12), role(0, 1));
         let planned = plan(&thirteen, 3, &before);
-        let least = least_moves(&planned, &thirteen, 3, &before);
+        let least = min_moves(&planned, &thirteen, 3, &before);
         assert_eq!(planned.moves.len(), least);
         assert!(planned.moves.iter().all(|it| it.to == node(12) && it.from.is_some()));
     }

@@ -131,12 +131,12 @@ impl Quorum {
         Self { nodes: Some(owners), kind: QuorumKind::Strict, ..Self::default() }
     }
 
-    pub(crate) fn need(self, majority: u8) -> Need {
+    pub(crate) fn need(self, majority: u8) -> QuorumCounts {
         let nodes = self.nodes.unwrap_or(majority).max(1);
-        let strict = self.kind == QuorumKind::Strict;
-        let owners = if strict { nodes } else { 0 };
-        Need {
-            strict,
+        let is_strict = self.kind == QuorumKind::Strict;
+        let owners = if is_strict { nodes } else { 0 };
+        QuorumCounts {
+            is_strict,
             nodes,
             owners: self.owners.unwrap_or(0).max(owners),
             on_disk: self.on_disk.unwrap_or(0),
@@ -148,35 +148,41 @@ impl Quorum {
 
 /// A quorum in numbers.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Need {
+pub(crate) struct QuorumCounts {
     pub(crate) nodes: u8,
     pub(crate) owners: u8,
     pub(crate) on_disk: u8,
     /// Whether only owners count towards `on_disk`.
-    pub(crate) strict: bool,
+    pub(crate) is_strict: bool,
     pub(crate) write_back: bool,
     pub(crate) locality: Locality,
 }
 
-impl Need {
+impl QuorumCounts {
     /// Any one node.
-    pub(crate) const ANYBODY: Need =
-        Need { nodes: 1, owners: 0, on_disk: 0, strict: false, write_back: false, locality: Locality::Cluster };
+    pub(crate) const ANY_NODE: QuorumCounts = QuorumCounts {
+        nodes: 1,
+        owners: 0,
+        on_disk: 0,
+        is_strict: false,
+        write_back: false,
+        locality: Locality::Cluster,
+    };
 
-    pub(crate) fn greatest(self) -> u8 {
+    pub(crate) fn max_count(self) -> u8 {
         self.nodes.max(self.owners).max(self.on_disk)
     }
 }
 
 /// The state of a request's quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum QuorumState {
     /// Enough have taken part.
     Reached,
     /// Not yet.
-    Open,
+    Waiting,
     /// Too few nodes are left to reach the quorum.
-    Hopeless,
+    Impossible,
 }
 
 /// The durability level at which a node holds a write.
@@ -223,7 +229,7 @@ impl Receipt {
 
     /// Adds the nodes of another receipt, without duplicates. O(holders x holders).
     pub fn add(&mut self, other: &Receipt) {
-        other.holders.iter().for_each(|holder| self.note(*holder));
+        other.holders.iter().for_each(|holder| self.record(*holder));
     }
 
     /// Iterates over the nodes that took part in this role.
@@ -238,7 +244,7 @@ impl Receipt {
     }
 
     /// Records an acknowledgement. A second one from the same node may raise its level.
-    pub(crate) fn note(&mut self, holder: Holder) {
+    pub(crate) fn record(&mut self, holder: Holder) {
         match self.holders.iter_mut().find(|known| known.node == holder.node) {
             Some(known) => known.medium = known.medium.max(holder.medium),
             None => self.holders.push(holder),

@@ -41,13 +41,13 @@ pub(crate) struct Meta {
     /// Dots removed from the whole partition that are not in the clock.
     pub(crate) residual: Context,
     /// Own events minted before the partition was last dropped here.
-    pub(crate) minted: u64,
+    pub(crate) minted_events: u64,
     /// Keys with anything present.
     pub(crate) live_keys: u64,
-    /// Those of them in other namespaces than the default one.
-    pub(crate) namespaced: KeysByNamespace,
+    /// The number of those keys in each namespace but the default one.
+    pub(crate) keys_by_namespace: KeysByNamespace,
     /// The approximate bytes received as a stand-in since the partition was last dropped here.
-    pub(crate) standing_bytes: u64,
+    pub(crate) hint_bytes: u64,
 }
 
 /// A stored cell: its live entries, and the removed dots that the clock does not cover yet.
@@ -60,7 +60,7 @@ pub struct CellState {
 }
 
 impl CellState {
-    pub(crate) fn is_nothing(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.live.is_empty() && self.residual.is_empty()
     }
 
@@ -119,9 +119,9 @@ pub(crate) struct KeyRecord {
     /// How many cells are present.
     pub(crate) counts: Counts,
     /// Whether the key has a TTL cell.
-    pub(crate) has_deadline: bool,
+    pub(crate) has_ttl: bool,
     /// How many cell records there are.
-    pub(crate) cells: u64,
+    pub(crate) cell_count: u64,
     /// Exclusive or of the digests of all cells' live dots.
     pub(crate) digest: u64,
     /// The digest of `value`, which is part of `digest`.
@@ -129,8 +129,8 @@ pub(crate) struct KeyRecord {
 }
 
 impl KeyRecord {
-    pub(crate) fn is_nothing(&self) -> bool {
-        self.cells == 0 && self.residual.is_empty() && self.value.is_nothing()
+    pub(crate) fn is_empty(&self) -> bool {
+        self.cell_count == 0 && self.residual.is_empty() && self.value.is_empty()
     }
 
     pub(crate) fn is_present(&self) -> bool {
@@ -138,7 +138,7 @@ impl KeyRecord {
     }
 
     pub(crate) fn kind(&self) -> Option<CellKind> {
-        self.counts.shown(crdt::reading::is_present(&self.value.live))
+        self.counts.visible_kind(crdt::reading::is_present(&self.value.live))
     }
 
     pub(crate) fn kinds_present(&self) -> u8 {
@@ -168,7 +168,7 @@ pub(crate) fn key_hash(key: &[u8]) -> KeyHash {
     KeyHash(hash_of(key) >> 16)
 }
 
-fn start(table: u8, partition: PartitionId) -> Vec<u8> {
+fn table_prefix(table: u8, partition: PartitionId) -> Vec<u8> {
     let mut key = Vec::with_capacity(32);
     key.push(table);
     key.extend_from_slice(&partition.number().to_be_bytes());
@@ -176,22 +176,22 @@ fn start(table: u8, partition: PartitionId) -> Vec<u8> {
 }
 
 pub(crate) fn meta(partition: PartitionId) -> Vec<u8> {
-    start(b'M', partition)
+    table_prefix(b'M', partition)
 }
 
 /// The prefix of the partition's actor table.
-pub(crate) fn names(partition: PartitionId) -> Vec<u8> {
-    start(b'A', partition)
+pub(crate) fn actor_table(partition: PartitionId) -> Vec<u8> {
+    table_prefix(b'A', partition)
 }
 
-pub(crate) fn name(partition: PartitionId, number: u32) -> Vec<u8> {
-    let mut out = names(partition);
+pub(crate) fn actor_entry(partition: PartitionId, number: u32) -> Vec<u8> {
+    let mut out = actor_table(partition);
     out.extend_from_slice(&number.to_be_bytes());
     out
 }
 
 pub(crate) fn keys(partition: PartitionId) -> Vec<u8> {
-    start(b'K', partition)
+    table_prefix(b'K', partition)
 }
 
 pub(crate) fn keys_from(partition: PartitionId, hash: KeyHash) -> Vec<u8> {
@@ -200,15 +200,15 @@ pub(crate) fn keys_from(partition: PartitionId, hash: KeyHash) -> Vec<u8> {
     from
 }
 
-pub(crate) fn cells_of_all(partition: PartitionId) -> Vec<u8> {
-    start(b'C', partition)
+pub(crate) fn all_cells(partition: PartitionId) -> Vec<u8> {
+    table_prefix(b'C', partition)
 }
 
-/// Returns the path of a key in a table, with room for `more` bytes.
-fn of_key(table: u8, partition: PartitionId, (key, hash): (&[u8], u64), more: usize) -> Vec<u8> {
+/// Returns the path of a key in a table, with capacity for `spare_bytes` more.
+fn key_path(table: u8, partition: PartitionId, (key, hash): (&[u8], u64), spare_bytes: usize) -> Vec<u8> {
     let ([p, q], [a, b, c, d, e, f, ..]) = (partition.number().to_be_bytes(), hash.to_be_bytes());
     let [w, x, y, z] = (key.len() as u32).to_be_bytes();
-    let mut out = Vec::with_capacity(13 + key.len() + more);
+    let mut out = Vec::with_capacity(13 + key.len() + spare_bytes);
     out.extend_from_slice(&[table, p, q, a, b, c, d, e, f, w, x, y, z]);
     out.extend_from_slice(key);
     out
@@ -216,12 +216,12 @@ fn of_key(table: u8, partition: PartitionId, (key, hash): (&[u8], u64), more: us
 
 /// As [`key_record`], given the key with its hash.
 pub(crate) fn hashed_key_record(partition: PartitionId, key: (&[u8], u64)) -> Vec<u8> {
-    of_key(b'K', partition, key, 0)
+    key_path(b'K', partition, key, 0)
 }
 
 /// As [`cell`], given the key with its hash.
 pub(crate) fn hashed_cell(partition: PartitionId, key: (&[u8], u64), cell: &CellId) -> Vec<u8> {
-    let mut out = of_key(b'C', partition, key, 1 + cell.name.len());
+    let mut out = key_path(b'C', partition, key, 1 + cell.name.len());
     out.push(cell.kind.code());
     out.extend_from_slice(&cell.name);
     out
@@ -232,7 +232,7 @@ pub(crate) fn key_record(partition: PartitionId, key: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn cells(partition: PartitionId, key: &[u8]) -> Vec<u8> {
-    of_key(b'C', partition, (key, hash_of(key)), 1)
+    key_path(b'C', partition, (key, hash_of(key)), 1)
 }
 
 /// A key that sorts after all cells of a key and before those of the next.
@@ -247,7 +247,7 @@ pub(crate) fn cell(partition: PartitionId, key: &[u8], cell: &CellId) -> Vec<u8>
 }
 
 pub(crate) fn residuals(partition: PartitionId) -> Vec<u8> {
-    start(b'X', partition)
+    table_prefix(b'X', partition)
 }
 
 /// The record that marks a key or cell as having a residual.
@@ -280,17 +280,17 @@ pub(crate) fn cell_in(record: &[u8]) -> Result<CellId, StoreError> {
 }
 
 /// The record of previous owners that may still act as owners.
-pub(crate) fn formers(partition: PartitionId) -> Vec<u8> {
-    start(b'F', partition)
+pub(crate) fn previous_owners(partition: PartitionId) -> Vec<u8> {
+    table_prefix(b'F', partition)
 }
 
 /// The prefix of the expiry index, which is ordered by time.
 pub(crate) fn expiry_index(partition: PartitionId) -> Vec<u8> {
-    start(b'E', partition)
+    table_prefix(b'E', partition)
 }
 
 /// An entry of the expiry index.
-pub(crate) fn ending(partition: PartitionId, at_ms: u64, key: &[u8]) -> Vec<u8> {
+pub(crate) fn expiry_entry(partition: PartitionId, at_ms: u64, key: &[u8]) -> Vec<u8> {
     let mut out = expiry_index(partition);
     out.extend_from_slice(&at_ms.to_be_bytes());
     out.extend_from_slice(key);
@@ -298,7 +298,7 @@ pub(crate) fn ending(partition: PartitionId, at_ms: u64, key: &[u8]) -> Vec<u8> 
 }
 
 /// The expiry time and the key in an entry of the expiry index.
-pub(crate) fn ending_in(record: &[u8]) -> Result<(u64, &[u8]), StoreError> {
+pub(crate) fn expiry_in(record: &[u8]) -> Result<(u64, &[u8]), StoreError> {
     let (at_ms, key) =
         record[3..].split_first_chunk().ok_or_else(|| StoreError("an expiry index entry is damaged".to_owned()))?;
     Ok((u64::from_be_bytes(*at_ms), key))
@@ -306,17 +306,17 @@ pub(crate) fn ending_in(record: &[u8]) -> Result<(u64, &[u8]), StoreError> {
 
 /// The prefix of the expiry index of hash fields, which is ordered by time.
 pub(crate) fn field_index(partition: PartitionId) -> Vec<u8> {
-    start(b'T', partition)
+    table_prefix(b'T', partition)
 }
 
 /// An entry of the expiry index of hash fields.
-pub(crate) fn field_ending(partition: PartitionId, at_ms: u64, key: &[u8], field: &[u8]) -> Vec<u8> {
+pub(crate) fn field_entry(partition: PartitionId, at_ms: u64, key: &[u8], field: &[u8]) -> Vec<u8> {
     [&field_index(partition), &at_ms.to_be_bytes()[..], &(key.len() as u32).to_be_bytes(), key, field].concat()
 }
 
 /// The expiry time, the key and the field in such an entry.
-pub(crate) fn field_ending_in(record: &[u8]) -> Result<(u64, &[u8], &[u8]), StoreError> {
-    let (at_ms, rest) = ending_in(record)?;
+pub(crate) fn field_entry_in(record: &[u8]) -> Result<(u64, &[u8], &[u8]), StoreError> {
+    let (at_ms, rest) = expiry_in(record)?;
     let parts =
         rest.split_first_chunk().and_then(|(len, rest)| rest.split_at_checked(u32::from_be_bytes(*len) as usize));
     let (key, field) = parts.ok_or_else(|| StoreError("an expiry index entry is damaged".to_owned()))?;
@@ -347,12 +347,12 @@ pub(crate) enum DotTable {
 }
 
 impl DotTable {
-    pub(crate) fn all(self, partition: PartitionId) -> Vec<u8> {
-        start(if matches!(self, DotTable::Log) { b'L' } else { b'R' }, partition)
+    pub(crate) fn prefix(self, partition: PartitionId) -> Vec<u8> {
+        table_prefix(if matches!(self, DotTable::Log) { b'L' } else { b'R' }, partition)
     }
 
     pub(crate) fn record(self, partition: PartitionId, dot: &Dot) -> Vec<u8> {
-        let mut out = self.all(partition);
+        let mut out = self.prefix(partition);
         out.extend_from_slice(dot.actor.node.0.as_bytes());
         out.extend_from_slice(&dot.actor.incarnation.0.to_be_bytes());
         out.extend_from_slice(&dot.counter.to_be_bytes());

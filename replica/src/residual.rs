@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::context::Context;
 
-static NOTHING: LazyLock<Context> = LazyLock::new(Context::new);
+static EMPTY: LazyLock<Context> = LazyLock::new(Context::new);
 
 /// A pointer-sized [`Context`] that is usually empty. It holds removed dots that a clock does not cover yet.
 ///
@@ -54,7 +54,7 @@ impl Deref for Residual {
     type Target = Context;
 
     fn deref(&self) -> &Context {
-        self.0.as_deref().unwrap_or(&NOTHING)
+        self.0.as_deref().unwrap_or(&EMPTY)
     }
 }
 

@@ -61,12 +61,12 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::sim::checks::Majorities;
-use crate::sim::copies::{Lines, Twins};
+use crate::sim::checks::QuorumCheck;
+use crate::sim::copies::{Connections, Twins};
 use crate::sim::disk::Disk;
 use crate::sim::faults::ActiveFaults;
 use crate::sim::network::{Network, Packet};
-use crate::sim::scene::Stage;
+use crate::sim::scene::ScenarioState;
 use crate::{
     Actor, Answer, BatchSeq, Callers, Capabilities, Cluster, ClusterId, Contents, Context, Core, DEFAULT_REPLICAS,
     Decisions, Dot, Event, HEARTBEAT_MS, Incarnation, JobResult, Locality, Member, Members, MemoryStore, NoProcedures,
@@ -110,7 +110,7 @@ pub struct Plan {
 
 impl Plan {
     /// Returns whether the partition's owners may change.
-    fn moves(&self) -> bool {
+    fn has_moves(&self) -> bool {
         self.join || self.layouts || (self.automatic && self.zones > 1) || self.scene == Some(Scene::Bridge)
     }
 }
@@ -182,7 +182,7 @@ const CONVERGENCE_MS: u64 = 5_000;
 pub const START_WALL_MS: u64 = 1_700_000_000_000;
 
 #[derive(Debug)]
-enum What {
+enum SimEvent {
     Arrive {
         from: usize,
         to: usize,
@@ -190,28 +190,28 @@ enum What {
     },
     Tick {
         node: usize,
-        life: u32,
+        boot_id: u32,
     },
-    Beat {
+    Heartbeat {
         node: usize,
-        life: u32,
+        boot_id: u32,
     },
     Sync {
         node: usize,
-        life: u32,
+        boot_id: u32,
         upto: BatchSeq,
     },
     /// A job's thread is done.
-    Finish {
+    JobDone {
         node: usize,
-        life: u32,
+        boot_id: u32,
         result: JobResult,
     },
-    Ask {
+    Request {
         node: usize,
         id: RequestId,
     },
-    /// A slow node is done with one thing.
+    /// A slow node has handled one event.
     Wake {
         node: usize,
     },
@@ -219,13 +219,13 @@ enum What {
         node: usize,
     },
     /// A joining node looks for a member of the cluster.
-    Find {
+    Discover {
         node: usize,
-        life: u32,
+        boot_id: u32,
     },
     Client,
     Fault,
-    Relief {
+    ClearFaults {
         node: usize,
     },
     Scene {
@@ -236,21 +236,21 @@ enum What {
     Layout,
     Rot,
     Copy,
-    TurnOff,
+    StopTwin,
     Upgrade,
-    Decide,
+    SetMetadata,
 }
 
-impl What {
+impl SimEvent {
     /// The node that handles this event, if any.
     fn node(&self) -> Option<usize> {
         match self {
-            What::Arrive { to: node, .. }
-            | What::Tick { node, .. }
-            | What::Beat { node, .. }
-            | What::Sync { node, .. }
-            | What::Finish { node, .. }
-            | What::Ask { node, .. } => Some(*node),
+            SimEvent::Arrive { to: node, .. }
+            | SimEvent::Tick { node, .. }
+            | SimEvent::Heartbeat { node, .. }
+            | SimEvent::Sync { node, .. }
+            | SimEvent::JobDone { node, .. }
+            | SimEvent::Request { node, .. } => Some(*node),
             _ => None,
         }
     }
@@ -258,32 +258,32 @@ impl What {
 
 struct Node {
     id: NodeId,
-    life: u32,
+    boot_id: u32,
     incarnation: Incarnation,
     /// Its first incarnation at its address.
-    joined_in: Incarnation,
-    running: Option<(Core, Cluster)>,
-    kept: Members,
+    first_incarnation: Incarnation,
+    process: Option<(Core, Cluster)>,
+    saved_members: Members,
     disk: Disk,
     backup: Option<MemoryStore>,
     /// Whether it was ever restored from an old disk, copied, or started as a copy.
-    restored: bool,
+    is_restored: bool,
     /// Whether it is shut down permanently.
-    is_off: bool,
+    is_decommissioned: bool,
     /// Its connected peers.
-    callers: Callers,
-    can: Capabilities,
-    decisions: Decisions,
+    connected_peers: Callers,
+    capabilities: Capabilities,
+    cluster_metadata: Decisions,
     wall_offset_ms: i64,
-    troubles: ActiveFaults,
+    faults: ActiveFaults,
     /// Events that arrived while it was busy.
-    waiting: VecDeque<What>,
-    /// Its clients' removals of everything that are not answered yet.
-    clears: BTreeSet<RequestId>,
+    queued_events: VecDeque<SimEvent>,
+    /// Its clients' unanswered partition clears.
+    pending_clears: BTreeSet<RequestId>,
     /// The time until which a forwarded clear may be pending here.
-    passed_clear_until_ms: u64,
+    forwarded_clear_until_ms: u64,
     /// The dots that other nodes returned for its reads.
-    told: Context,
+    fetched_dots: Context,
     busy_until_ms: u64,
 }
 
@@ -306,31 +306,31 @@ pub trait Clients {
 }
 
 struct World<'c> {
-    dice: Dice,
+    rng: Dice,
     plan: Plan,
     now_ms: u64,
-    queue: BTreeMap<(u64, u64), What>,
-    queued: u64,
+    event_queue: BTreeMap<(u64, u64), SimEvent>,
+    last_event_seq: u64,
     nodes: Vec<Node>,
     network: Network,
-    lines: Lines,
+    connections: Connections,
     twins: Option<Twins>,
     /// The machine on which each actor mints.
-    minters: BTreeMap<Actor, usize>,
+    actor_machines: BTreeMap<Actor, usize>,
     /// The events known to the node that is about to clear the partition.
-    knew: Context,
+    known_before_clear: Context,
     /// When the last event was minted.
-    minted_ms: u64,
-    requests: BTreeMap<RequestId, Request>,
-    next_request: u64,
+    last_minted_ms: u64,
+    pending_requests: BTreeMap<RequestId, Request>,
+    last_request_id: u64,
     clients: &'c mut dyn Clients,
     procedures: Arc<dyn Procedures>,
     oracle: Oracle,
-    majorities: Majorities,
+    quorum_check: QuorumCheck,
     /// The layouts that have been in some node's view.
-    layouts: BTreeSet<Dot>,
-    stage: Stage,
-    alarm: Option<String>,
+    seen_layouts: BTreeSet<Dot>,
+    scenario: ScenarioState,
+    violation: Option<String>,
     outcome: Outcome,
     trace: DefaultHasher,
 }
@@ -339,8 +339,8 @@ struct World<'c> {
 #[must_use]
 pub fn run(seed: u64, plan: &Plan, clients: &mut dyn Clients) -> Outcome {
     let mut world = World::new(seed, plan.clone(), clients);
-    world.live();
-    let violation = world.alarm.take().or_else(|| world.verdict());
+    world.run_events();
+    let violation = world.violation.take().or_else(|| world.final_violation());
     Outcome { violation, trace: world.trace.finish(), ..world.outcome }
 }
 
@@ -351,230 +351,237 @@ fn partition() -> PartitionId {
 impl<'c> World<'c> {
     fn new(seed: u64, plan: Plan, clients: &'c mut dyn Clients) -> Self {
         let mut world = Self {
-            dice: Dice::new(seed),
+            rng: Dice::new(seed),
             now_ms: 0,
-            queue: BTreeMap::new(),
-            queued: 0,
+            event_queue: BTreeMap::new(),
+            last_event_seq: 0,
             nodes: Vec::new(),
             network: Network::default(),
-            lines: Lines::default(),
+            connections: Connections::default(),
             twins: None,
-            minters: BTreeMap::new(),
-            knew: Context::new(),
-            minted_ms: 0,
-            requests: BTreeMap::new(),
-            next_request: 0,
+            actor_machines: BTreeMap::new(),
+            known_before_clear: Context::new(),
+            last_minted_ms: 0,
+            pending_requests: BTreeMap::new(),
+            last_request_id: 0,
             procedures: clients.procedures(),
             clients,
             oracle: Oracle::default(),
-            majorities: Majorities::default(),
-            layouts: BTreeSet::new(),
-            stage: Stage::default(),
-            alarm: None,
+            quorum_check: QuorumCheck::default(),
+            seen_layouts: BTreeSet::new(),
+            scenario: ScenarioState::default(),
+            violation: None,
             outcome: Outcome::default(),
             trace: DefaultHasher::new(),
             plan,
         };
         let members: BTreeMap<NodeId, Member> =
             (0..world.plan.nodes).map(|n| (id(n), member(n, PartitionSet::all()))).collect();
-        let kept = Members { cluster: ClusterId(Some(id(0).0)), ..Members::new(world.plan.replicas, members) };
+        let saved_members = Members { cluster: ClusterId(Some(id(0).0)), ..Members::new(world.plan.replicas, members) };
         for n in 0..world.plan.nodes {
-            world.add(n, kept.clone());
+            world.add_node(n, saved_members.clone());
         }
-        world.at(300, What::Client);
-        world.at(500, What::Fault);
-        world.at(world.plan.troubled_ms, What::Heal);
+        world.schedule(300, SimEvent::Client);
+        world.schedule(500, SimEvent::Fault);
+        world.schedule(world.plan.troubled_ms, SimEvent::Heal);
         if world.plan.layouts {
-            world.at(700, What::Layout);
+            world.schedule(700, SimEvent::Layout);
         } else if world.plan.scene == Some(Scene::Bridge) && !world.plan.join {
             // A final commit replaces any sibling layouts that the scene leaves.
-            world.at(world.plan.troubled_ms + 5_000, What::Layout);
+            world.schedule(world.plan.troubled_ms + 5_000, SimEvent::Layout);
         }
         if world.plan.scene.is_some() {
-            world.at(900, What::Scene { step: 0 });
+            world.schedule(900, SimEvent::Scene { step: 0 });
         }
         if world.plan.rot {
-            world.at(world.plan.troubled_ms + world.plan.calm_ms * 2 / 5, What::Rot);
+            world.schedule(world.plan.troubled_ms + world.plan.calm_ms * 2 / 5, SimEvent::Rot);
         }
         if world.plan.join {
-            world.at(world.plan.troubled_ms / 3, What::Join);
+            world.schedule(world.plan.troubled_ms / 3, SimEvent::Join);
         }
         if world.plan.upgrades {
-            world.at(800, What::Upgrade);
-            world.at(600, What::Decide);
+            world.schedule(800, SimEvent::Upgrade);
+            world.schedule(600, SimEvent::SetMetadata);
         }
         if world.plan.copies {
-            world.at(1_000, What::Copy);
+            world.schedule(1_000, SimEvent::Copy);
         }
         world
     }
 
-    fn add(&mut self, n: usize, kept: Members) {
-        self.put_up(id(n), kept);
+    fn add_node(&mut self, n: usize, saved_members: Members) {
+        self.add_machine(id(n), saved_members);
         self.start(n);
     }
 
-    /// Puts up a machine for a node.
-    fn put_up(&mut self, id: NodeId, kept: Members) {
+    /// Adds a machine for a node.
+    fn add_machine(&mut self, id: NodeId, saved_members: Members) {
         self.nodes.push(Node {
             id,
-            life: 0,
+            boot_id: 0,
             incarnation: Incarnation(0),
-            joined_in: Incarnation(0),
-            running: None,
-            kept,
+            first_incarnation: Incarnation(0),
+            process: None,
+            saved_members,
             disk: Disk::new(self.nodes.len() % 3 != 1),
             backup: None,
-            restored: false,
-            is_off: false,
-            callers: Callers::new(id),
-            can: if self.plan.upgrades { Capabilities::default() } else { Capabilities::OURS },
-            decisions: Decisions::default(),
-            wall_offset_ms: self.dice.between(0, 2_000) as i64 - 1_000,
-            troubles: ActiveFaults::default(),
-            waiting: VecDeque::new(),
-            clears: BTreeSet::new(),
-            passed_clear_until_ms: 0,
-            told: Context::new(),
+            is_restored: false,
+            is_decommissioned: false,
+            connected_peers: Callers::new(id),
+            capabilities: if self.plan.upgrades { Capabilities::default() } else { Capabilities::OURS },
+            cluster_metadata: Decisions::default(),
+            wall_offset_ms: self.rng.between(0, 2_000) as i64 - 1_000,
+            faults: ActiveFaults::default(),
+            queued_events: VecDeque::new(),
+            pending_clears: BTreeSet::new(),
+            forwarded_clear_until_ms: 0,
+            fetched_dots: Context::new(),
             busy_until_ms: 0,
         });
     }
 
-    fn at(&mut self, time_ms: u64, what: What) {
-        self.queued += 1;
-        self.queue.insert((time_ms, self.queued), what);
+    fn schedule(&mut self, time_ms: u64, event: SimEvent) {
+        self.last_event_seq += 1;
+        self.event_queue.insert((time_ms, self.last_event_seq), event);
     }
 
-    fn live(&mut self) {
+    fn run_events(&mut self) {
         let end = self.plan.troubled_ms + self.plan.calm_ms;
-        while let Some(((time, _), what)) = self.queue.pop_first() {
+        while let Some(((time, _), event)) = self.event_queue.pop_first() {
             // A key that expires near the end causes an event, which also needs time to become stable.
-            let rests = (self.minted_ms + CONVERGENCE_MS).min(end + self.plan.calm_ms);
-            if time > end.max(rests) || self.alarm.is_some() {
+            let quiet_at = (self.last_minted_ms + CONVERGENCE_MS).min(end + self.plan.calm_ms);
+            if time > end.max(quiet_at) || self.violation.is_some() {
                 break;
             }
             self.now_ms = time;
-            (time, std::mem::discriminant(&what)).hash(&mut self.trace);
-            self.happen(what);
+            (time, std::mem::discriminant(&event)).hash(&mut self.trace);
+            self.dispatch(event);
         }
     }
 
-    /// What comes while a node is busy waits for its turn.
-    fn happen(&mut self, what: What) {
-        match what {
-            What::Wake { node } => self.wake(node),
-            what => match what.node() {
-                Some(node) if self.is_busy(node) => self.nodes[node].waiting.push_back(what),
+    /// Handles an event, or queues it if its node is busy.
+    fn dispatch(&mut self, event: SimEvent) {
+        match event {
+            SimEvent::Wake { node } => self.wake(node),
+            event => match event.node() {
+                Some(node) if self.is_busy(node) => self.nodes[node].queued_events.push_back(event),
                 Some(node) => {
-                    self.happen_now(what);
-                    self.take_time(node);
+                    self.handle(event);
+                    self.simulate_slowness(node);
                 }
-                None => self.happen_now(what),
+                None => self.handle(event),
             },
         }
     }
 
     fn is_busy(&self, n: usize) -> bool {
-        self.nodes[n].busy_until_ms > self.now_ms || !self.nodes[n].waiting.is_empty()
+        self.nodes[n].busy_until_ms > self.now_ms || !self.nodes[n].queued_events.is_empty()
     }
 
     /// A slow node does nothing else for a while.
-    fn take_time(&mut self, n: usize) {
-        let step_ms = self.nodes[n].troubles.step_ms;
-        if step_ms > 0 && self.nodes[n].running.is_some() {
-            let until = self.now_ms + self.dice.between(step_ms / 2, step_ms * 2).max(1);
+    fn simulate_slowness(&mut self, n: usize) {
+        let step_ms = self.nodes[n].faults.event_delay_ms;
+        if step_ms > 0 && self.nodes[n].process.is_some() {
+            let until = self.now_ms + self.rng.between(step_ms / 2, step_ms * 2).max(1);
             self.nodes[n].busy_until_ms = until;
             self.count(Fault::SlowStep);
-            self.at(until, What::Wake { node: n });
+            self.schedule(until, SimEvent::Wake { node: n });
         }
     }
 
     fn wake(&mut self, n: usize) {
         while self.nodes[n].busy_until_ms <= self.now_ms
-            && let Some(what) = self.nodes[n].waiting.pop_front()
+            && let Some(event) = self.nodes[n].queued_events.pop_front()
         {
-            self.happen_now(what);
-            self.take_time(n);
+            self.handle(event);
+            self.simulate_slowness(n);
         }
     }
 
-    fn happen_now(&mut self, what: What) {
-        match what {
-            What::Arrive { from, to, packet } => self.arrive(from, to, packet),
-            What::Tick { node, life } if self.nodes[node].life == life => {
-                self.core(node, Event::Tick);
-                self.at(self.now_ms + TICK_MS, What::Tick { node, life });
+    fn handle(&mut self, event: SimEvent) {
+        match event {
+            SimEvent::Arrive { from, to, packet } => self.arrive(from, to, packet),
+            SimEvent::Tick { node, boot_id } if self.nodes[node].boot_id == boot_id => {
+                self.core_event(node, Event::Tick);
+                self.schedule(self.now_ms + TICK_MS, SimEvent::Tick { node, boot_id });
             }
-            What::Beat { node, life } if self.nodes[node].life == life => {
-                self.cluster(node, |cluster, now, out| cluster.tick(now, out));
-                self.at(self.now_ms + HEARTBEAT_MS, What::Beat { node, life });
+            SimEvent::Heartbeat { node, boot_id } if self.nodes[node].boot_id == boot_id => {
+                self.on_cluster(node, |cluster, now, out| cluster.tick(now, out));
+                self.schedule(self.now_ms + HEARTBEAT_MS, SimEvent::Heartbeat { node, boot_id });
             }
-            What::Sync { node, life, upto } if self.nodes[node].life == life => self.sync(node, upto),
-            What::Finish { node, life, result } if self.nodes[node].life == life => self.finish(node, result),
-            What::Tick { .. } | What::Beat { .. } | What::Sync { .. } | What::Finish { .. } | What::Wake { .. } => {}
-            What::Ask { node, id } => {
-                if let Some(request) = self.requests.get(&id).cloned() {
-                    self.core(node, Event::Client(id, request));
+            SimEvent::Sync { node, boot_id, upto } if self.nodes[node].boot_id == boot_id => self.sync(node, upto),
+            SimEvent::JobDone { node, boot_id, result } if self.nodes[node].boot_id == boot_id => {
+                self.finish_job(node, result)
+            }
+            SimEvent::Tick { .. }
+            | SimEvent::Heartbeat { .. }
+            | SimEvent::Sync { .. }
+            | SimEvent::JobDone { .. }
+            | SimEvent::Wake { .. } => {}
+            SimEvent::Request { node, id } => {
+                if let Some(request) = self.pending_requests.get(&id).cloned() {
+                    self.core_event(node, Event::Client(id, request));
                 }
             }
-            What::Restart { node } => self.start(node),
-            What::Find { node, life } => self.find(node, life),
-            What::Client => self.client(),
-            What::Fault => self.fault(),
-            What::Relief { node } => self.nodes[node].relieve(),
-            What::Scene { step } => self.play(step),
-            What::Heal => self.heal(),
-            What::Layout => self.operate(),
-            What::Rot => self.rot(),
-            What::Copy => self.copy(),
-            What::Upgrade => self.upgrade(),
-            What::Decide => self.decide(),
-            What::TurnOff => self.turn_off(),
-            What::Join => {
-                self.add(self.nodes.len(), unjoined_members());
+            SimEvent::Restart { node } => self.start(node),
+            SimEvent::Discover { node, boot_id } => self.discover(node, boot_id),
+            SimEvent::Client => self.send_request(),
+            SimEvent::Fault => self.inject_fault(),
+            SimEvent::ClearFaults { node } => self.nodes[node].clear_faults(),
+            SimEvent::Scene { step } => self.run_scenario(step),
+            SimEvent::Heal => self.heal(),
+            SimEvent::Layout => self.change_layout(),
+            SimEvent::Rot => self.corrupt_record(),
+            SimEvent::Copy => self.copy_node(),
+            SimEvent::Upgrade => self.upgrade(),
+            SimEvent::SetMetadata => self.set_metadata(),
+            SimEvent::StopTwin => self.stop_twin(),
+            SimEvent::Join => {
+                self.add_node(self.nodes.len(), unjoined_members());
             }
         }
     }
 
-    fn client(&mut self) {
+    fn send_request(&mut self) {
         if self.now_ms >= self.plan.troubled_ms {
             return;
         }
-        let pause = self.dice.between(1, 80);
-        self.at(self.now_ms + pause, What::Client);
-        if self.stage.is_quiet {
+        let pause = self.rng.between(1, 80);
+        self.schedule(self.now_ms + pause, SimEvent::Client);
+        if self.scenario.are_clients_paused {
             return;
         }
-        self.next_request += 1;
-        let id = RequestId(self.next_request);
-        let mut request = self.clients.next(id, &mut self.dice, partition());
-        if self.plan.zones > 1 && self.dice.percent(70) {
+        self.last_request_id += 1;
+        let id = RequestId(self.last_request_id);
+        let mut request = self.clients.next(id, &mut self.rng, partition());
+        if self.plan.zones > 1 && self.rng.percent(70) {
             request.quorum.locality = Locality::Zone;
         }
-        self.majorities.asked(id, &request);
-        self.requests.insert(id, request);
-        let node = self.dice.below(self.nodes.len());
-        self.at(self.now_ms, What::Ask { node, id });
+        self.quorum_check.on_request(id, &request);
+        self.pending_requests.insert(id, request);
+        let node = self.rng.below(self.nodes.len());
+        self.schedule(self.now_ms, SimEvent::Request { node, id });
     }
 
-    fn answered(&mut self, id: RequestId, answer: Answer) {
-        let Some(request) = self.requests.remove(&id) else { return };
-        self.nodes.iter_mut().for_each(|node| _ = node.clears.remove(&id));
-        self.clients.answered(id, &mut self.dice, &request, &answer);
+    fn on_answer(&mut self, id: RequestId, answer: Answer) {
+        let Some(request) = self.pending_requests.remove(&id) else { return };
+        self.nodes.iter_mut().for_each(|node| _ = node.pending_clears.remove(&id));
+        self.clients.answered(id, &mut self.rng, &request, &answer);
         match answer {
             Answer::Written(written) => {
                 self.outcome.acknowledged += written.own.context.len();
                 self.check_receipt(&written);
                 self.oracle.acknowledged(&written.own.context);
-                self.majorities.wrote(id, &written.own.context);
+                self.quorum_check.on_write(id, &written.own.context);
             }
             Answer::Found(found) => {
                 self.oracle.shown(&found.cells);
-                if !self.plan.moves() {
+                if !self.plan.has_moves() {
                     self.oracle.check_concurrent(&found.cells);
                 }
-                let missed = self.majorities.read(id, &request, &found, &self.oracle, &mut self.outcome.compared);
-                self.alarm = self.alarm.take().or(missed);
+                let missed =
+                    self.quorum_check.check_read(id, &request, &found, &self.oracle, &mut self.outcome.compared);
+                self.violation = self.violation.take().or(missed);
             }
             _ => {}
         }

@@ -154,7 +154,7 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemoryStore {
     records: BTreeMap<Vec<u8>, Vec<u8>>,
-    removes_prefixes: bool,
+    allows_prefix_removal: bool,
 }
 
 impl MemoryStore {
@@ -167,7 +167,7 @@ impl MemoryStore {
     /// Creates an empty store that accepts every [prefix removal](removed_prefix).
     #[must_use]
     pub fn with_prefix_removal() -> Self {
-        Self { removes_prefixes: true, ..Self::default() }
+        Self { allows_prefix_removal: true, ..Self::default() }
     }
 
     /// Applies a batch.
@@ -198,7 +198,7 @@ impl MemoryStore {
 
 impl Store for MemoryStore {
     fn removes_prefix(&self, _: &[u8], _: u64) -> bool {
-        self.removes_prefixes
+        self.allows_prefix_removal
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {

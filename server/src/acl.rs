@@ -20,9 +20,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 pub(crate) use access::Access;
-pub(crate) use access::{Denied, Wanted};
+pub(crate) use access::{Denied, Required};
 pub(crate) use catalog::{CATEGORIES, Catalog, CommandId};
-pub(crate) use log::{AclLog, Occasion};
+pub(crate) use log::{AclLog, LogContext};
 pub use rights::Rights;
 pub(crate) use user::Definition;
 pub use user::User;
@@ -33,16 +33,16 @@ use crate::error::Error;
 /// The user of unauthenticated connections.
 pub(crate) const DEFAULT: &str = "default";
 /// The maximum number of users.
-const USERS: usize = 65_536;
+const MAX_USERS: usize = 65_536;
 
 /// The users of a node.
 pub struct Acl {
     users: RwLock<BTreeMap<String, Arc<User>>>,
     default: Arc<User>,
     /// The definition of `default` if the ACL file has none.
-    without_file: Definition,
+    default_fallback: Definition,
     /// Serializes changes.
-    changes: Mutex<()>,
+    change_lock: Mutex<()>,
     file: Option<PathBuf>,
     /// The log of denied commands and logins.
     pub(crate) log: AclLog,
@@ -51,18 +51,18 @@ pub struct Acl {
 impl Acl {
     /// Loads the users. The command catalog must be installed.
     pub(crate) fn open(options: &ServeOptions) -> Result<Self, Error> {
-        let mut definition = Definition::of_everybody();
+        let mut definition = Definition::unrestricted();
         if let Some(password) = &options.requirepass {
             definition.set_password(password.as_bytes());
         }
         let default = Arc::new(User::new(DEFAULT, definition.clone()));
         let users = BTreeMap::from([(DEFAULT.to_owned(), Arc::clone(&default))]);
         let file = options.aclfile.clone();
-        let (users, changes) = (RwLock::new(users), Mutex::new(()));
-        let acl = Self { users, default, without_file: definition, changes, file, log: AclLog::default() };
+        let (users, change_lock) = (RwLock::new(users), Mutex::new(()));
+        let acl = Self { users, default, default_fallback: definition, change_lock, file, log: AclLog::default() };
         if let Some(path) = &acl.file {
-            let read = file::read(path).map_err(|why| Error::Acl(path.clone(), why))?;
-            acl.take_file(read, path).map_err(|why| Error::Setting(path.display().to_string(), why))?;
+            let loaded = file::read(path).map_err(|why| Error::Acl(path.clone(), why))?;
+            acl.apply_file(loaded, path).map_err(|why| Error::Setting(path.display().to_string(), why))?;
             if options
                 .requirepass
                 .as_ref()
@@ -94,7 +94,7 @@ impl Acl {
     #[must_use]
     pub fn authenticate(&self, name: &[u8], password: &[u8]) -> Option<Arc<User>> {
         let user = self.user(std::str::from_utf8(name).ok()?)?;
-        user.definition().admits(password).then_some(user)
+        user.definition().accepts_password(password).then_some(user)
     }
 
     /// The user of this name.
@@ -109,7 +109,7 @@ impl Acl {
 
     /// Creates or changes a user. Changes nothing if a rule is invalid.
     pub(crate) fn set(&self, name: &str, rules: &[&[u8]]) -> Result<Arc<User>, String> {
-        let _one = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.change_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let known = self.user(name);
         let mut definition =
             known.as_ref().map_or_else(Definition::default, |user| Definition::clone(&user.definition()));
@@ -119,7 +119,7 @@ impl Acl {
                 user.define(definition);
                 Ok(user)
             }
-            None if self.users().len() >= USERS => Err(format!("too many users: the limit is {USERS}")),
+            None if self.users().len() >= MAX_USERS => Err(format!("too many users: the limit is {MAX_USERS}")),
             None => {
                 let user = Arc::new(User::new(name, definition));
                 self.with(|users| users.insert(name.to_owned(), Arc::clone(&user)));
@@ -130,22 +130,22 @@ impl Acl {
 
     /// Removes a user and returns whether it existed. `default` is never removed.
     pub(crate) fn remove(&self, name: &str) -> bool {
-        let _one = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.change_lock.lock().unwrap_or_else(PoisonError::into_inner);
         name != DEFAULT && self.with(|users| users.remove(name)).is_some()
     }
 
     /// Replaces all users with those of a file. Returns the names of those that were removed or changed.
-    fn replace(&self, mut read: BTreeMap<String, Definition>) -> Vec<String> {
-        let _one = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
-        read.entry(DEFAULT.to_owned()).or_insert_with(|| self.without_file.clone());
+    fn replace(&self, mut loaded: BTreeMap<String, Definition>) -> Vec<String> {
+        let _guard = self.change_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        loaded.entry(DEFAULT.to_owned()).or_insert_with(|| self.default_fallback.clone());
         let mut changed = Vec::new();
         self.with(|users| {
             users.retain(|name, _| {
-                let stays = read.contains_key(name);
+                let stays = loaded.contains_key(name);
                 changed.extend((!stays).then(|| name.clone()));
                 stays
             });
-            for (name, definition) in read {
+            for (name, definition) in loaded {
                 match users.get(&name) {
                     Some(user) if *user.definition() == definition => {}
                     Some(user) => {
@@ -162,17 +162,17 @@ impl Acl {
     /// Reloads the ACL file. Returns the names of the users that were removed or changed.
     pub(crate) fn load(&self, may_open: bool) -> Result<Vec<String>, String> {
         let path = self.file.as_ref().ok_or(NO_FILE)?;
-        let read = file::read(path)?;
-        if !may_open && !self.is_open() && read.get(DEFAULT).unwrap_or(&self.without_file).is_open() {
+        let loaded = file::read(path)?;
+        if !may_open && !self.is_open() && loaded.get(DEFAULT).unwrap_or(&self.default_fallback).is_open() {
             return Err("the file would let clients in without a password: use ACL LOAD if that is intended".to_owned());
         }
-        self.take_file(read, path)
+        self.apply_file(loaded, path)
     }
 
     /// Applies the users of the file, unless that would undo `--requirepass`. Warns if it leaves the node open.
-    fn take_file(&self, read: BTreeMap<String, Definition>, path: &Path) -> Result<Vec<String>, String> {
-        if read.get(DEFAULT).unwrap_or(&self.without_file).is_open() {
-            if !self.without_file.is_open() {
+    fn apply_file(&self, loaded: BTreeMap<String, Definition>, path: &Path) -> Result<Vec<String>, String> {
+        if loaded.get(DEFAULT).unwrap_or(&self.default_fallback).is_open() {
+            if !self.default_fallback.is_open() {
                 return Err(
                     "its user default needs no password, but --requirepass sets one: remove one of the two".to_owned()
                 );
@@ -182,13 +182,13 @@ impl Acl {
                 path.display()
             );
         }
-        Ok(self.replace(read))
+        Ok(self.replace(loaded))
     }
 
     /// Writes all users to the file.
     pub(crate) fn save(&self) -> Result<(), String> {
         let path = self.file.as_ref().ok_or(NO_FILE)?;
-        let _one = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.change_lock.lock().unwrap_or_else(PoisonError::into_inner);
         file::write(path, &self.users()).map_err(|why| {
             tracing::error!("cannot save the users to {}: {why}", path.display());
             "There was an error trying to save the ACLs. Please check the server logs for more information".to_owned()

@@ -38,33 +38,33 @@ pub struct Client {
     pub kill: Notify,
     /// The queue for push messages.
     pub inbox: Subscriber,
-    now: Mutex<Now>,
-    has_left: AtomicBool,
+    state: Mutex<ClientState>,
+    is_closed: AtomicBool,
     /// Bytes in its buffers: commands not yet executed, and replies not yet written.
     buffered_bytes: AtomicU64,
     /// Exempts it from eviction.
-    is_spared: AtomicBool,
+    is_no_evict: AtomicBool,
     /// It is being evicted, so its buffers no longer count.
-    is_leaving: AtomicBool,
+    is_evicted: AtomicBool,
     /// The number of commands queued since `MULTI`, or -1 outside a transaction.
-    gathered: AtomicI64,
+    queued_commands: AtomicI64,
     /// Whether its command is blocked.
-    waits: AtomicBool,
+    is_blocked: AtomicBool,
     /// The seconds since it was last active. It is far below 0 while a command is in flight.
     idle_s: AtomicI64,
 }
 
 /// Marks a client as blocked until dropped.
-pub(crate) struct Waits(Arc<Client>);
+pub(crate) struct BlockedGuard(Arc<Client>);
 
-impl Drop for Waits {
+impl Drop for BlockedGuard {
     fn drop(&mut self) {
-        self.0.waits.store(false, Ordering::Relaxed);
+        self.0.is_blocked.store(false, Ordering::Relaxed);
     }
 }
 
 #[derive(Clone, Debug)]
-struct Now {
+struct ClientState {
     name: String,
     user: String,
     command: &'static str,
@@ -73,10 +73,10 @@ struct Now {
     sub: &'static str,
     protocol: i64,
     /// Subscriptions to channels, patterns and shard channels.
-    following: [usize; 3],
+    subscriptions: [usize; 3],
     /// Extra flags for `CLIENT LIST`.
     role: &'static str,
-    made_with: [String; 2],
+    lib_info: [String; 2],
     /// With tracking on, the id of the client that receives its invalidations; 0 is itself.
     redirect: Option<u64>,
     database: Namespace,
@@ -93,18 +93,18 @@ impl Client {
     #[must_use]
     pub fn new(id: u64, address: String, local_address: String, inbox: Subscriber) -> Self {
         let since = Instant::now();
-        let (name, sub, made_with) = (String::new(), "", <[String; 2]>::default());
+        let (name, sub, lib_info) = (String::new(), "", <[String; 2]>::default());
         let user = DEFAULT.to_owned();
-        let now = Now {
+        let state = ClientState {
             name,
             user,
             command: "NULL",
             at: since,
             sub,
             protocol: 2,
-            following: [0; 3],
+            subscriptions: [0; 3],
             role: "",
-            made_with,
+            lib_info,
             redirect: None,
             database: Namespace::default(),
             socket: Some(-1),
@@ -119,34 +119,34 @@ impl Client {
             since,
             kill: Notify::new(),
             inbox,
-            now: Mutex::new(now),
-            has_left: AtomicBool::new(false),
+            state: Mutex::new(state),
+            is_closed: AtomicBool::new(false),
             buffered_bytes: AtomicU64::new(0),
-            is_spared: AtomicBool::new(false),
-            is_leaving: AtomicBool::new(false),
-            gathered: AtomicI64::new(-1),
-            waits: AtomicBool::new(false),
+            is_no_evict: AtomicBool::new(false),
+            is_evicted: AtomicBool::new(false),
+            queued_commands: AtomicI64::new(-1),
+            is_blocked: AtomicBool::new(false),
             idle_s: AtomicI64::new(0),
         }
     }
 
     /// Returns the bytes that count towards `maxmemory-clients`.
     fn held_bytes(&self) -> u64 {
-        match self.is_leaving.load(Ordering::Relaxed) {
+        match self.is_evicted.load(Ordering::Relaxed) {
             true => 0,
-            false => self.buffered_bytes.load(Ordering::Relaxed) + self.inbox.waiting_bytes(),
+            false => self.buffered_bytes.load(Ordering::Relaxed) + self.inbox.queued_bytes(),
         }
     }
 
     /// Marks the client as blocked until the guard is dropped.
-    pub(crate) fn begin_to_wait(self: &Arc<Self>) -> Waits {
-        self.waits.store(true, Ordering::Relaxed);
-        Waits(Arc::clone(self))
+    pub(crate) fn mark_blocked(self: &Arc<Self>) -> BlockedGuard {
+        self.is_blocked.store(true, Ordering::Relaxed);
+        BlockedGuard(Arc::clone(self))
     }
 
     /// Records the number of commands queued for `EXEC`; `None` outside a transaction.
-    pub(crate) fn note_gathered(&self, commands: Option<usize>) {
-        self.gathered.store(commands.map_or(-1, |commands| commands as i64), Ordering::Relaxed);
+    pub(crate) fn note_queued(&self, commands: Option<usize>) {
+        self.queued_commands.store(commands.map_or(-1, |commands| commands as i64), Ordering::Relaxed);
     }
 
     /// Restarts the idle time. It does not run while a command is in flight.
@@ -155,99 +155,99 @@ impl Client {
     }
 
     pub(crate) fn note_socket(&self, descriptor: Option<i32>) {
-        self.with(|now| now.socket = descriptor);
+        self.with(|state| state.socket = descriptor);
     }
 
     /// Records the bytes of unread input, of room for more, of queued commands and of unsent replies.
     pub(crate) fn note_buffers(&self, buffers: [usize; 4]) {
-        self.with(|now| now.buffers = buffers);
+        self.with(|state| state.buffers = buffers);
     }
 
     pub(crate) fn note_watched(&self, keys: usize) {
-        self.with(|now| now.watched = keys);
+        self.with(|state| state.watched = keys);
     }
 
     pub(crate) fn note_database(&self, database: Namespace) {
-        self.with(|now| now.database = database);
+        self.with(|state| state.database = database);
     }
 
     /// Returns whether the connection has closed.
     #[must_use]
     pub fn has_left(&self) -> bool {
-        self.has_left.load(Ordering::Relaxed)
+        self.is_closed.load(Ordering::Relaxed)
     }
 
     /// Sets whether the client is exempt from eviction (`CLIENT NO-EVICT`).
     pub fn spare(&self, is_spared: bool) {
-        self.is_spared.store(is_spared, Ordering::Relaxed);
+        self.is_no_evict.store(is_spared, Ordering::Relaxed);
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut Now) -> T) -> T {
-        work(&mut self.now.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with<T>(&self, work: impl FnOnce(&mut ClientState) -> T) -> T {
+        work(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Records the start of a command.
     pub fn begin(&self, command: &'static str, at: Instant) {
-        self.with(|now| {
-            (now.command, now.at, now.sub, now.commands) = (command, at, "", now.commands + 1);
+        self.with(|state| {
+            (state.command, state.at, state.sub, state.commands) = (command, at, "", state.commands + 1);
         });
     }
 
     /// Records the current subcommand: a known name, never arbitrary client input.
     pub fn begin_sub(&self, sub: &'static str) {
-        self.with(|now| now.sub = sub);
+        self.with(|state| state.sub = sub);
     }
 
     /// Sets the client library's name (`place` 0) or version (`place` 1).
-    pub fn set_library(&self, place: usize, what: &str) {
-        self.with(|now| what.clone_into(&mut now.made_with[place]));
+    pub fn set_library(&self, place: usize, value: &str) {
+        self.with(|state| value.clone_into(&mut state.lib_info[place]));
     }
 
     /// Returns the current or last command.
     #[must_use]
     pub fn command(&self) -> &'static str {
-        self.with(|now| now.command)
+        self.with(|state| state.command)
     }
 
     /// Sets the client's name.
     pub fn rename(&self, name: &str) {
-        self.with(|now| name.clone_into(&mut now.name));
+        self.with(|state| name.clone_into(&mut state.name));
     }
 
     /// Returns the client's name.
     #[must_use]
     pub fn name(&self) -> String {
-        self.with(|now| now.name.clone())
+        self.with(|state| state.name.clone())
     }
 
     /// Sets the client's user.
     pub fn belong_to(&self, user: &str) {
-        self.with(|now| user.clone_into(&mut now.user));
+        self.with(|state| user.clone_into(&mut state.user));
     }
 
     /// Returns whether the client is logged in as this user.
     #[must_use]
     pub fn belongs_to(&self, user: &str) -> bool {
-        self.with(|now| now.user == user)
+        self.with(|state| state.user == user)
     }
 
     /// Records the client that receives its invalidations (0 is itself), or `None` if tracking is off.
     pub fn track(&self, redirect: Option<u64>) {
-        self.with(|now| now.redirect = redirect);
+        self.with(|state| state.redirect = redirect);
     }
 
     /// Records the protocol version, the subscription counts and the role flag (`O` for a monitor).
-    pub fn describe(&self, protocol: i64, following: [usize; 3], role: &'static str) {
-        self.with(|now| (now.protocol, now.following, now.role) = (protocol, following, role));
+    pub fn describe(&self, protocol: i64, subscriptions: [usize; 3], role: &'static str) {
+        self.with(|state| (state.protocol, state.subscriptions, state.role) = (protocol, subscriptions, role));
     }
 
     /// Returns whether the client has this type in `CLIENT LIST` and `CLIENT KILL`. No client is a Redis replica.
     #[must_use]
     pub fn is_of(&self, kind: ClientType) -> bool {
-        let follows = self.with(|now| now.following.iter().sum::<usize>() > 0);
+        let is_subscriber = self.with(|state| state.subscriptions.iter().sum::<usize>() > 0);
         match kind {
-            ClientType::Normal => !follows,
-            ClientType::Pubsub => follows,
+            ClientType::Normal => !is_subscriber,
+            ClientType::Pubsub => is_subscriber,
             ClientType::Replica => false,
         }
     }
@@ -255,28 +255,40 @@ impl Client {
     /// A line of CLIENT LIST.
     #[must_use]
     pub fn line(&self) -> String {
-        let now = self.with(|now| now.clone());
-        let Now {
-            name, user, command, at, sub, protocol, following, role, redirect, database, watched, commands, ..
-        } = now;
-        let ([library, version], [unread, room, queued, unsent]) = (now.made_with, now.buffers);
-        let (descriptor, unix) = now.socket.map_or((-1, "U"), |descriptor| (descriptor, ""));
-        let [channels, patterns, shards] = following;
+        let state = self.with(|now| now.clone());
+        let ClientState {
+            name,
+            user,
+            command,
+            at,
+            sub,
+            protocol,
+            subscriptions,
+            role,
+            redirect,
+            database,
+            watched,
+            commands,
+            ..
+        } = state;
+        let ([library, version], [unread, room, queued, unsent]) = (state.lib_info, state.buffers);
+        let (descriptor, unix) = state.socket.map_or((-1, "U"), |descriptor| (descriptor, ""));
+        let [channels, patterns, shards] = subscriptions;
         let (age, idle) = (self.since.elapsed().as_secs(), at.elapsed().as_secs());
-        let follows = if following.iter().sum::<usize>() > 0 { "P" } else { "" };
+        let pubsub = if subscriptions.iter().sum::<usize>() > 0 { "P" } else { "" };
         let tracks = if redirect.is_some() { "t" } else { "" };
-        let spared = if self.is_spared.load(Ordering::Relaxed) { "e" } else { "" };
-        let gathered = self.gathered.load(Ordering::Relaxed);
-        let gathers = if gathered >= 0 { "x" } else { "" };
-        let waits = if self.waits.load(Ordering::Relaxed) { "b" } else { "" };
-        let flags = [role, follows, gathers, waits, tracks, unix, spared].concat();
+        let no_evict = if self.is_no_evict.load(Ordering::Relaxed) { "e" } else { "" };
+        let multi = self.queued_commands.load(Ordering::Relaxed);
+        let in_multi = if multi >= 0 { "x" } else { "" };
+        let blocked = if self.is_blocked.load(Ordering::Relaxed) { "b" } else { "" };
+        let flags = [role, pubsub, in_multi, blocked, tracks, unix, no_evict].concat();
         let flags = if flags.is_empty() { "N" } else { &flags };
-        let omem = unsent as u64 + self.inbox.waiting_bytes();
+        let omem = unsent as u64 + self.inbox.queued_bytes();
         let redirect = redirect.map_or(-1, |id| id as i64);
         let sub = if sub.is_empty() { String::new() } else { format!("|{}", sub.to_ascii_lowercase()) };
         format!(
             "id={} addr={} laddr={} fd={descriptor} name={name} age={age} idle={idle} flags={flags} db={database} sub={channels} \
-             psub={patterns} ssub={shards} multi={gathered} watch={watched} qbuf={unread} qbuf-free={room} argv-mem=0 \
+             psub={patterns} ssub={shards} multi={multi} watch={watched} qbuf={unread} qbuf-free={room} argv-mem=0 \
              multi-mem={queued} rbs=0 rbp=0 obl=0 oll=0 omem={omem} tot-mem={} events=r cmd={}{sub} user={user} \
              redir={redirect} resp={protocol} lib-name={library} lib-ver={version} tot-cmds={commands}",
             self.id,
@@ -302,8 +314,8 @@ pub enum ClientType {
 impl ClientType {
     /// Parses a type name.
     #[must_use]
-    pub fn parse(word: &str) -> Option<Self> {
-        match word.to_ascii_lowercase().as_str() {
+    pub fn parse(name: &str) -> Option<Self> {
+        match name.to_ascii_lowercase().as_str() {
             "normal" => Some(Self::Normal),
             "pubsub" => Some(Self::Pubsub),
             "master" | "replica" | "slave" => Some(Self::Replica),
@@ -317,7 +329,7 @@ impl ClientType {
 pub struct Clients {
     all: Mutex<BTreeMap<u64, Arc<Client>>>,
     buffered_bytes: AtomicU64,
-    seats: Arc<AtomicU64>,
+    permits: Arc<AtomicU64>,
 }
 
 /// One of the `maxclients` connection slots. Dropping it frees the slot.
@@ -331,12 +343,12 @@ impl Drop for ConnectionPermit {
 }
 
 impl Clients {
-    /// Takes a slot for a new connection, unless `most` are in use. Counting at accept time keeps a burst of
+    /// Takes a slot for a new connection, unless `max` are in use. Counting at accept time keeps a burst of
     /// connections from passing the limit together.
-    pub(crate) fn seat(&self, most: u64) -> Option<ConnectionPermit> {
-        let before = self.seats.fetch_add(1, Ordering::Relaxed);
-        let seat = ConnectionPermit(Arc::clone(&self.seats));
-        (before < most).then_some(seat)
+    pub(crate) fn try_permit(&self, max: u64) -> Option<ConnectionPermit> {
+        let before = self.permits.fetch_add(1, Ordering::Relaxed);
+        let permit = ConnectionPermit(Arc::clone(&self.permits));
+        (before < max).then_some(permit)
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut BTreeMap<u64, Arc<Client>>) -> T) -> T {
@@ -351,7 +363,7 @@ impl Clients {
     /// Unregisters a client.
     pub fn leave(&self, id: u64) {
         if let Some(client) = self.with(|all| all.remove(&id)) {
-            client.has_left.store(true, Ordering::Relaxed);
+            client.is_closed.store(true, Ordering::Relaxed);
             self.set_buffered(&client, 0);
         }
     }
@@ -365,29 +377,31 @@ impl Clients {
     /// whether it did.
     pub(crate) fn note_buffered(&self, client: &Client, bytes: u64, limit_bytes: u64) -> bool {
         self.set_buffered(client, bytes);
-        self.buffered_bytes() > limit_bytes && self.keep_within(limit_bytes)
+        self.buffered_bytes() > limit_bytes && self.evict_if_over(limit_bytes)
     }
 
     /// Evicts the largest client if all buffers, including pub/sub backlogs, exceed the limit. Also runs every second.
-    pub(crate) fn keep_within(&self, limit_bytes: u64) -> bool {
+    pub(crate) fn evict_if_over(&self, limit_bytes: u64) -> bool {
         if limit_bytes == 0 {
             return false;
         }
         let each = self.all().into_iter().map(|client| (client.held_bytes(), client)).collect::<Vec<_>>();
         let all_bytes = each.iter().map(|(bytes, _)| bytes).sum::<u64>();
-        let may_go = each.into_iter().filter(|(bytes, client)| *bytes > 0 && !client.is_spared.load(Ordering::Relaxed));
-        let Some((own_bytes, most)) = may_go.max_by_key(|(bytes, _)| *bytes).filter(|_| all_bytes > limit_bytes) else {
+        let victims =
+            each.into_iter().filter(|(bytes, client)| *bytes > 0 && !client.is_no_evict.load(Ordering::Relaxed));
+        let Some((own_bytes, largest)) = victims.max_by_key(|(bytes, _)| *bytes).filter(|_| all_bytes > limit_bytes)
+        else {
             return false;
         };
         tracing::warn!(
             "evicting client {} at {}: it holds {own_bytes} of the {all_bytes} bytes in client buffers (maxmemory-clients)",
-            most.id,
-            most.address,
+            largest.id,
+            largest.address,
         );
         // Stop counting it at once, so that no other client is evicted for its memory.
-        self.set_buffered(&most, 0);
-        most.is_leaving.store(true, Ordering::Relaxed);
-        most.kill.notify_one();
+        self.set_buffered(&largest, 0);
+        largest.is_evicted.store(true, Ordering::Relaxed);
+        largest.kill.notify_one();
         true
     }
 
@@ -397,7 +411,7 @@ impl Clients {
         for client in if limit_s > 0 { self.all() } else { Vec::new() } {
             let is_idle =
                 u64::try_from(client.idle_s.fetch_add(1, Ordering::Relaxed)).is_ok_and(|idle_s| idle_s >= limit_s);
-            if is_idle && client.with(|now| now.following == [0; 3] && now.role.is_empty()) {
+            if is_idle && client.with(|state| state.subscriptions == [0; 3] && state.role.is_empty()) {
                 client.kill.notify_one();
             }
         }
@@ -433,7 +447,7 @@ mod tests {
     use super::pubsub::{PubSub, Topic};
     use super::*;
 
-    /// Whoever has nothing in buffers cannot help it, and must not pay for one that is spared.
+    /// Evicting a client with empty buffers frees nothing, even if the largest is exempt.
     #[test]
     fn eviction_picks_the_largest_client_but_skips_no_evict_and_empty_ones() {
         let clients = Clients::default();
@@ -458,7 +472,7 @@ mod tests {
     #[test]
     fn pubsub_backlog_counts_towards_maxmemory_clients() {
         let (clients, pubsub) = (Clients::default(), PubSub::default());
-        let followers = [1, 2].map(|id| {
+        let subscribers = [1, 2].map(|id| {
             let (inbox, messages) = Subscriber::new(id);
             pubsub.subscribe(Topic::Channel, b"news", &inbox);
             let client = Arc::new(Client::new(id, String::new(), String::new(), inbox));
@@ -466,9 +480,9 @@ mod tests {
             (client, messages)
         });
         pubsub.publish(Topic::Channel, b"news", &[0; 1_000]);
-        assert!(!clients.keep_within(10_000) && !clients.keep_within(0));
-        assert!(clients.keep_within(1_500), "one of them goes");
-        assert!(!clients.keep_within(1_500), "which will do");
-        drop(followers);
+        assert!(!clients.evict_if_over(10_000) && !clients.evict_if_over(0));
+        assert!(clients.evict_if_over(1_500), "one of them goes");
+        assert!(!clients.evict_if_over(1_500), "which will do");
+        drop(subscribers);
     }
 }

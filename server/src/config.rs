@@ -438,8 +438,8 @@ impl ServeOptions {
 
     /// Returns the free space of the data directory's disk, or `None` if the node is in memory or the query fails.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
-        let room = rustix::fs::statvfs(&self.data).ok().filter(|_| !self.is_in_memory())?;
-        Some(room.f_bavail.saturating_mul(room.f_frsize))
+        let stats = rustix::fs::statvfs(&self.data).ok().filter(|_| !self.is_in_memory())?;
+        Some(stats.f_bavail.saturating_mul(stats.f_frsize))
     }
 }
 

@@ -12,7 +12,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
             continue;
         }
         if t < text.len()
-            && let Some(used) = one(&pattern[p..], text[t])
+            && let Some(used) = match_byte(&pattern[p..], text[t])
         {
             (p, t) = (p + used, t + 1);
             continue;
@@ -29,17 +29,17 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
 }
 
 /// Returns the number of pattern bytes that one character consumes, if it matches.
-fn one(pattern: &[u8], byte: u8) -> Option<usize> {
+fn match_byte(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [] => None,
         [b'?', ..] => Some(1),
         [b'\\', escaped, ..] => (*escaped == byte).then_some(2),
-        [b'[', rest @ ..] => class(rest, byte).map(|used| used + 1),
+        [b'[', rest @ ..] => match_class(rest, byte).map(|used| used + 1),
         [literal, ..] => (*literal == byte).then_some(1),
     }
 }
 
-fn class(rest: &[u8], byte: u8) -> Option<usize> {
+fn match_class(rest: &[u8], byte: u8) -> Option<usize> {
     let negated = rest.first() == Some(&b'^');
     let (mut at, mut found) = (usize::from(negated), false);
     loop {

@@ -40,34 +40,34 @@ use crate::config::MAX_VALUE_BYTES;
 use crate::error::Error;
 use crate::http::commands::Commands;
 use crate::http::concurrency_limit::ConcurrencyLimit;
-use crate::net::tls::{Duplex, HANDSHAKE_TIME};
+use crate::net::tls::{Duplex, TLS_TIMEOUT};
 use crate::node::Node;
 use crate::node::drain::{Drain, Stage};
 use crate::node::ready::{wait_for_contact, wait_for_decisions};
 use crate::os::file_limit;
 
 /// The maximum number of open connections. Further ones wait to be accepted.
-const CONNECTIONS: usize = 1_024;
+const MAX_CONNECTIONS: usize = 1_024;
 /// The time that a client may stall while reading a response.
-const WRITE_TIME: Duration = Duration::from_secs(30);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The response to a remote client in protected mode.
 const DENIED: &str = "HTTP/1.1 403 Forbidden\r\ncontent-type: application/json\r\ncache-control: no-store\r\nconnection: close\r\n\r\n\
     {\"error\":\"DENIED\",\"message\":\"this node has no password, so it accepts local connections only: \
     start it with --requirepass, or with --unprotected\"}";
 /// The timeout for request headers, and the shorter one used while more than half of the connections are in use.
-const HEAD_TIME: Duration = Duration::from_secs(10);
-const HEAD_TIME_IF_MANY: Duration = Duration::from_secs(1);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
+const BUSY_HEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum size of a JSON body, which takes many times more memory once parsed.
-const JSON_BYTES: usize = 4 * 1024 * 1024;
+const MAX_JSON_BYTES: usize = 4 * 1024 * 1024;
 /// The OpenAPI description of all routes.
-const DESCRIPTION: &str = include_str!("http/openapi.json");
+const OPENAPI: &str = include_str!("http/openapi.json");
 
 /// The state shared by all handlers.
 #[derive(Clone)]
 struct App {
     node: Arc<Node>,
     commands: Commands,
-    turns: ConcurrencyLimit,
+    limit: ConcurrencyLimit,
 }
 
 /// Returns all routes except the web page's files.
@@ -75,8 +75,8 @@ fn routes() -> Vec<(&'static str, MethodRouter<App>)> {
     vec![
         ("/kv", get(keys::list)),
         ("/kv/{*key}", get(keys::read).put(keys::write).post(keys::write).delete(keys::remove)),
-        ("/types/{*key}", get(types::read).post(types::change).layer(DefaultBodyLimit::max(JSON_BYTES))),
-        ("/command", post(types::command).layer(DefaultBodyLimit::max(JSON_BYTES))),
+        ("/types/{*key}", get(types::read).post(types::change).layer(DefaultBodyLimit::max(MAX_JSON_BYTES))),
+        ("/command", post(types::command).layer(DefaultBodyLimit::max(MAX_JSON_BYTES))),
         (sync::PATH, get(sync::upgrade)),
         ("/status", get(operations::status)),
         ("/merges", get(operations::merges)),
@@ -88,7 +88,7 @@ fn routes() -> Vec<(&'static str, MethodRouter<App>)> {
 }
 
 fn router(app: App) -> Router {
-    let router = routes().into_iter().fold(page::router(), |router, (path, served)| router.route(path, served));
+    let router = routes().into_iter().fold(page::router(), |router, (path, handler)| router.route(path, handler));
     let guard = axum::middleware::from_fn_with_state(app.clone(), guard::check);
     router
         .fallback(problem::route_not_found)
@@ -103,7 +103,7 @@ fn router(app: App) -> Router {
 pub(crate) struct Listener<L> {
     pub(crate) listener: L,
     /// Whether its connections use TLS.
-    pub(crate) by_tls: bool,
+    pub(crate) uses_tls: bool,
 }
 
 /// Serves the listeners, if there are any, on a dedicated thread, so that large requests do not block a worker.
@@ -112,56 +112,57 @@ pub(crate) struct Listener<L> {
 /// the node accepts clients.
 pub(crate) fn start(
     node: &Arc<Node>,
-    doors: Vec<Listener<std::net::TcpListener>>,
+    listeners: Vec<Listener<std::net::TcpListener>>,
 ) -> Result<oneshot::Sender<()>, Error> {
-    let (opens, opened) = oneshot::channel();
-    if doors.is_empty() {
-        return Ok(opens);
+    let (ready, on_ready) = oneshot::channel();
+    if listeners.is_empty() {
+        return Ok(ready);
     }
     let runtime = Builder::new_current_thread().enable_all().build().map_err(Error::Thread)?;
-    let ours =
-        |Listener { listener, by_tls }| TcpListener::from_std(listener).map(|listener| Listener { listener, by_tls });
-    let doors = runtime.block_on(async { doors.into_iter().map(ours).collect::<Result<Vec<_>, _>>() });
-    let doors = doors.map_err(Error::Thread)?;
+    let to_async = |Listener { listener, uses_tls }| {
+        TcpListener::from_std(listener).map(|listener| Listener { listener, uses_tls })
+    };
+    let listeners = runtime.block_on(async { listeners.into_iter().map(to_async).collect::<Result<Vec<_>, _>>() });
+    let listeners = listeners.map_err(Error::Thread)?;
     let node = Arc::clone(node);
     let body = move || {
         LocalSet::new().block_on(&runtime, async move {
-            let (commands, turns) = (Commands::start(&node), ConcurrencyLimit::default());
-            let router = router(App { node: Arc::clone(&node), commands, turns: turns.clone() });
-            let begins = async {
+            let (commands, limit) = (Commands::start(&node), ConcurrencyLimit::default());
+            let router = router(App { node: Arc::clone(&node), commands, limit: limit.clone() });
+            let start_up = async {
                 // If the signal never comes, the process is exiting.
-                let _ = opened.await;
+                let _ = on_ready.await;
                 wait_for_contact(&node).await;
                 wait_for_decisions(&node).await;
-                turns.begin();
+                limit.start();
                 std::future::pending::<()>().await;
             };
-            let room = Arc::new(Semaphore::new(file_limit::for_others(CONNECTIONS)));
-            let serves =
-                doors.into_iter().map(|door| serve(door, router.clone(), Arc::clone(&room), Arc::clone(&node)));
-            let door = Drain::door(&node);
+            let permits = Arc::new(Semaphore::new(file_limit::for_others(MAX_CONNECTIONS)));
+            let accepting =
+                listeners.into_iter().map(|it| serve(it, router.clone(), Arc::clone(&permits), Arc::clone(&node)));
+            let guard = Drain::listener_guard(&node);
             tokio::select! {
-                _ = join_all(serves) => {}
-                () = begins => {}
-                () = node.drain.reached(Stage::Closing) => turns.end(),
+                _ = join_all(accepting) => {}
+                () = start_up => {}
+                () = node.drain.reached(Stage::Closing) => limit.close_if_not_started(),
             }
-            drop(door);
+            drop(guard);
             // The listeners are closed. Connections close after their responses, and this thread ends with the process.
             std::future::pending::<()>().await;
         });
     };
     std::thread::Builder::new().name("http".to_owned()).spawn(body).map_err(Error::Thread)?;
-    Ok(opens)
+    Ok(ready)
 }
 
 async fn serve(
-    Listener { listener, by_tls }: Listener<TcpListener>,
+    Listener { listener, uses_tls }: Listener<TcpListener>,
     router: Router,
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     node: Arc<Node>,
 ) {
     loop {
-        let permit = Arc::clone(&room).acquire_owned().await;
+        let permit = Arc::clone(&permits).acquire_owned().await;
         match listener.accept().await {
             Ok((stream, from)) if node.is_closed_to(from.ip()) => {
                 // The connection closes whether or not the write succeeds.
@@ -169,14 +170,14 @@ async fn serve(
             }
             Ok((stream, from)) => {
                 let (router, node) = (router.clone(), Arc::clone(&node));
-                let are_many = room.available_permits() < file_limit::for_others(CONNECTIONS) / 2;
-                let head_time = if are_many { HEAD_TIME_IF_MANY } else { HEAD_TIME };
-                let tls = by_tls.then(|| node.certificates.for_clients()).flatten();
+                let is_busy = permits.available_permits() < file_limit::for_others(MAX_CONNECTIONS) / 2;
+                let time_limit = if is_busy { BUSY_HEADER_TIMEOUT } else { HEADER_TIMEOUT };
+                let tls = uses_tls.then(|| node.certificates.for_clients()).flatten();
                 tokio::task::spawn_local(async move {
                     match tls {
-                        None => serve_connection(stream, (from, head_time), router, &node).await,
-                        Some(tls) => match timeout(HANDSHAKE_TIME, tls.accept(stream)).await {
-                            Ok(Ok(stream)) => serve_connection(stream, (from, head_time), router, &node).await,
+                        None => serve_connection(stream, (from, time_limit), router, &node).await,
+                        Some(tls) => match timeout(TLS_TIMEOUT, tls.accept(stream)).await {
+                            Ok(Ok(stream)) => serve_connection(stream, (from, time_limit), router, &node).await,
                             Ok(Err(why)) => tracing::info!("the TLS handshake with {from} failed: {why}"),
                             Err(_) => tracing::info!("the TLS handshake with {from} timed out"),
                         },
@@ -194,15 +195,15 @@ async fn serve(
 
 async fn serve_connection(
     stream: impl Duplex + Send + 'static,
-    (from, head_time): (SocketAddr, Duration),
+    (from, time_limit): (SocketAddr, Duration),
     router: Router,
     node: &Arc<Node>,
 ) {
-    let (page, drained) = (Drain::page(node), node.drain.reached(Stage::Draining));
+    let (guard, drained) = (Drain::http_guard(node), node.drain.reached(Stage::Draining));
     let mut connection = http1::Builder::new();
-    connection.timer(TokioTimer::new()).header_read_timeout(head_time);
+    connection.timer(TokioTimer::new()).header_read_timeout(time_limit);
     let mut stream = TimeoutStream::new(stream);
-    stream.set_write_timeout(Some(WRITE_TIME));
+    stream.set_write_timeout(Some(WRITE_TIMEOUT));
     let routes = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(from);
@@ -210,27 +211,27 @@ async fn serve_connection(
     });
     let served = connection.serve_connection(TokioIo::new(Box::pin(stream)), service).with_upgrades();
     let mut served = std::pin::pin!(served);
-    let ended = tokio::select! {
-        ended = &mut served => ended,
+    let result = tokio::select! {
+        result = &mut served => result,
         () = drained => {
             served.as_mut().graceful_shutdown();
             served.await
         }
     };
-    if let Err(why) = ended {
+    if let Err(why) = result {
         tracing::debug!("the HTTP connection from {from} ended: {why}");
     }
-    drop(page);
+    drop(guard);
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{DESCRIPTION, routes};
+    use super::{OPENAPI, routes};
 
     /// Clients discover routes through the OpenAPI description.
     #[test]
     fn openapi_description_lists_exactly_the_served_routes() {
-        let described: serde_json::Value = serde_json::from_str(DESCRIPTION).unwrap();
+        let described: serde_json::Value = serde_json::from_str(OPENAPI).unwrap();
         let mut described: Vec<&str> = described["paths"].as_object().unwrap().keys().map(String::as_str).collect();
         let mut routed: Vec<String> = routes().iter().map(|(path, _)| path.replace("{*", "{")).collect();
         described.sort_unstable();

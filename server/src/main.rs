@@ -119,10 +119,10 @@ enum Task {
 }
 
 fn main() -> ExitCode {
-    let say = std::panic::take_hook();
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |why| {
         if !server::storage::engine::bears_panic() {
-            say(why);
+            default_hook(why);
             // The threads depend on each other, so one panic aborts the process.
             std::process::abort();
         }
@@ -145,29 +145,29 @@ fn main() -> ExitCode {
 fn parse() -> Result<Task, Error> {
     let command = Arguments::command().mut_subcommand("serve", sources::with_environment);
     let mut given = std::env::args_os();
-    let begin: Vec<OsString> = given.by_ref().take(2).collect();
-    if begin.get(1).is_none_or(|task| task != "serve") {
+    let leading: Vec<OsString> = given.by_ref().take(2).collect();
+    if leading.get(1).is_none_or(|task| task != "serve") {
         return Ok(Arguments::from_arg_matches(&command.get_matches()).unwrap_or_else(|why| why.exit()).task);
     }
     let serve = command.find_subcommand("serve").cloned().unwrap_or_default();
     sources::check_environment(&serve)?;
     let Translated { flags: given, ignored, .. } = redis::translate(given, &serve)?;
     // The first pass ignores errors, as the file may supply a flag that another flag requires.
-    let lenient = command.clone().ignore_errors(true).try_get_matches_from(begin.iter().chain(&given));
-    let said = lenient.as_ref().ok().and_then(|matches| matches.subcommand_matches("serve"));
-    let Some(said) = said else {
-        let matches = command.get_matches_from(begin.into_iter().chain(given));
+    let lenient = command.clone().ignore_errors(true).try_get_matches_from(leading.iter().chain(&given));
+    let first_pass = lenient.as_ref().ok().and_then(|matches| matches.subcommand_matches("serve"));
+    let Some(first_pass) = first_pass else {
+        let matches = command.get_matches_from(leading.into_iter().chain(given));
         return Ok(Arguments::from_arg_matches(&matches).unwrap_or_else(|why| why.exit()).task);
     };
-    let file = match said.get_one::<PathBuf>("config") {
+    let file = match first_pass.get_one::<PathBuf>("config") {
         Some(path) => File::read(path, &serve)?,
         None => File::default(),
     };
-    let flags = file.as_flags(&serve, said).into_iter().map(OsString::from);
-    let matches = command.get_matches_from(begin.into_iter().chain(flags).chain(given));
+    let flags = file.as_flags(&serve, first_pass).into_iter().map(OsString::from);
+    let matches = command.get_matches_from(leading.into_iter().chain(flags).chain(given));
     let mut task = Arguments::from_arg_matches(&matches).unwrap_or_else(|why| why.exit()).task;
     if let (Task::Serve(options), Some((_, matches))) = (&mut task, matches.subcommand()) {
-        options.in_force = sources::in_force(&serve, matches, said, &file);
+        options.in_force = sources::in_force(&serve, matches, first_pass, &file);
         options.ignored = [file.ignored(), &ignored].concat();
     }
     Ok(task)
@@ -209,8 +209,8 @@ fn serve(options: ServeOptions) -> Result<(), Error> {
     hangups.reload(Arc::clone(&running.node))?;
     let signals = Signals::caught()?;
     let node = &running.node;
-    let (plain, secret) = (node.http_address.map(|at| ("http", at)), node.https_address.map(|at| ("https", at)));
-    for (scheme, address) in plain.into_iter().chain(secret) {
+    let (plain, tls) = (node.http_address.map(|at| ("http", at)), node.https_address.map(|at| ("https", at)));
+    for (scheme, address) in plain.into_iter().chain(tls) {
         tracing::info!("the web page is at {scheme}://{address}/");
     }
     let name = node.view().name(node.id);
@@ -231,9 +231,9 @@ fn serve(options: ServeOptions) -> Result<(), Error> {
     if stops_with_parent {
         let node = Arc::clone(node);
         std::thread::spawn(move || {
-            let mut nothing = [0; 64];
+            let mut buffer = [0; 64];
             // End of input or an error means that the parent has exited.
-            while std::io::stdin().read(&mut nothing).is_ok_and(|read| read > 0) {}
+            while std::io::stdin().read(&mut buffer).is_ok_and(|read| read > 0) {}
             node.stop.notify_one();
         });
     }

@@ -39,18 +39,18 @@ use crate::clients::tracking::Tracking;
 use crate::config::{Config, ServeOptions};
 use crate::keyspace::buckets::Buckets;
 use crate::keyspace::cursors::Cursors;
-use crate::keyspace::document::{Documents, Open};
+use crate::keyspace::document::{Documents, OpenDocument};
 use crate::keyspace::functions::Functions;
 use crate::keyspace::merge_report;
 use crate::keyspace::scripts::Scripts;
 use crate::keyspace::slots::Slots;
 use crate::keyspace::stream::LastGiven;
-use crate::keyspace::stream::progress::Searches;
+use crate::keyspace::stream::progress::SearchCache;
 use crate::keyspace::token::Seals;
 use crate::net::tls::Certificates;
 use crate::node::cross_slot::CrossSlotUse;
 use crate::node::drain::Drain;
-use crate::node::holdings::Holdings;
+use crate::node::holdings::PartitionChanges;
 use crate::node::mailbox::ToWorker;
 use crate::node::memory::Memory;
 use crate::peer::{PeerFrame, Peers};
@@ -101,13 +101,13 @@ pub struct Node {
     /// The mapping of keys to slots.
     pub slots: Slots,
     /// Whether it is joining a cluster for the first time.
-    pub(crate) joins_afresh: bool,
+    pub(crate) is_first_join: bool,
     /// If it brings keys into that cluster, whether they are in one slot.
-    pub(crate) brings_in_one_slot: Option<bool>,
+    pub(crate) brought_keys_in_one_slot: Option<bool>,
     /// Whether it had one-slot buckets before it joined.
-    pub(crate) brings_slot_buckets: bool,
+    pub(crate) had_slot_buckets: bool,
     /// Changes to its partitions that are not yet announced.
-    pub(crate) holdings: Holdings,
+    pub(crate) partition_changes: PartitionChanges,
     /// Connected clients.
     pub clients: Clients,
     /// The state of `CLIENT PAUSE`.
@@ -123,11 +123,14 @@ pub struct Node {
     /// Command latencies.
     pub latencies: Latencies,
     /// The memory held by reads that wait for other nodes.
+    pub read_budget: ReadBudget,
+    /// A second handle to `read_budget`, under its released name.
+    #[doc(hidden)]
     pub scales: ReadBudget,
     /// The last stream entry id that it issued.
     pub last_given: LastGiven,
     /// Consumer groups that are known to have no late entries.
-    pub(crate) searches: Searches,
+    pub(crate) searches: SearchCache,
     /// Scan cursors.
     pub cursors: Cursors,
     /// Blocked clients.
@@ -152,7 +155,7 @@ pub struct Node {
     pub(crate) cluster: Mutex<Cluster>,
     pub(crate) view: RwLock<Arc<View>>,
     /// Whether some partition has no reachable owner.
-    pub(crate) has_orphans: AtomicBool,
+    pub(crate) has_orphan_partitions: AtomicBool,
     /// Whether it is the only member of its cluster.
     pub(crate) is_standalone: AtomicBool,
     /// Whether another member has been reachable since the start.
@@ -166,7 +169,7 @@ pub struct Node {
     pub(crate) memory: Memory,
     pub(crate) inboxes: Vec<UnboundedSender<ToWorker>>,
     /// Per worker, whether its disk backlog is over the limit.
-    pub(crate) busy: Vec<AtomicBool>,
+    pub(crate) is_worker_busy: Vec<AtomicBool>,
     pub(crate) scrubs: Scrubs,
     pub(crate) live_bytes: LiveBytes,
     pub(crate) tasks: tasks::Tasks,
@@ -210,7 +213,7 @@ impl Node {
     /// Returns whether an owner of the partition is reachable.
     #[must_use]
     pub fn sees_owner(&self, partition: PartitionId) -> bool {
-        !self.has_orphans.load(Ordering::Relaxed) || self.view().coordinator(partition).is_some()
+        !self.has_orphan_partitions.load(Ordering::Relaxed) || self.view().coordinator(partition).is_some()
     }
 
     /// Returns whether this is the only node, on which a command, script or transaction can use keys of any slots.
@@ -228,30 +231,35 @@ impl Node {
     /// Returns whether a conditional command may have to read from other nodes first.
     #[must_use]
     pub fn asks_first(&self) -> bool {
-        self.config.conditional_quorum.get() > 0 || self.has_orphans.load(Ordering::Relaxed)
+        self.config.conditional_quorum.get() > 0 || self.has_orphan_partitions.load(Ordering::Relaxed)
     }
 
     /// Opens the document of a key, which may not exist.
-    pub(crate) fn document<'a>(&'a self, key: &'a [u8], keys: &Keys<'_, '_>) -> Result<Open<'a>, Failure> {
+    pub(crate) fn document<'a>(&'a self, key: &'a [u8], keys: &Keys<'_, '_>) -> Result<OpenDocument<'a>, Failure> {
         self.documents.open(key, keys, &self.view(), &self.config)
     }
 
     /// Sends a worker a message.
-    pub fn tell(&self, worker: usize, message: ToWorker) {
+    pub fn send_to_worker(&self, worker: usize, message: ToWorker) {
         if let Some(inbox) = self.inboxes.get(worker) {
             // A worker exits only with the process.
             let _ = inbox.send(message);
         }
     }
 
+    #[doc(hidden)]
+    pub fn tell(&self, worker: usize, message: ToWorker) {
+        self.send_to_worker(worker, message);
+    }
+
     /// Sends an event to the replica core of every worker.
-    pub(crate) fn tell_all(&self, event: &Event) {
-        (0..self.workers()).for_each(|worker| self.tell(worker, ToWorker::Event(event.clone())));
+    pub(crate) fn send_to_workers(&self, event: &Event) {
+        (0..self.workers()).for_each(|worker| self.send_to_worker(worker, ToWorker::Event(event.clone())));
     }
 
     /// Records whether a worker's disk backlog is over the limit.
     pub(crate) fn set_busy(&self, worker: usize, is_busy: bool) {
-        if let Some(busy) = self.busy.get(worker) {
+        if let Some(busy) = self.is_worker_busy.get(worker) {
             busy.store(is_busy, Ordering::Relaxed);
         }
     }
@@ -259,7 +267,7 @@ impl Node {
     /// Returns whether any worker's disk backlog is over the limit.
     #[must_use]
     pub fn is_busy(&self) -> bool {
-        self.busy.iter().any(|busy| busy.load(Ordering::Relaxed))
+        self.is_worker_busy.iter().any(|busy| busy.load(Ordering::Relaxed))
     }
 
     /// Returns whether clients from this address are refused. Without a password or `--unprotected`, only loopback is
@@ -300,20 +308,20 @@ impl Node {
                 ),
                 ClusterAction::Doubted { by, replaced } => {
                     let view = cluster.view();
-                    self.peers.note_usurper(&view.name(by), &view.name(replaced));
+                    self.peers.warn_of_false_replacement(&view.name(by), &view.name(replaced));
                 }
                 ClusterAction::Decided(decisions) => {
                     if !self.is_yet_to_join() {
                         self.disk.put(DECISIONS, identity::encode(decisions.as_ref()));
                     }
-                    self.buckets.live_by(&decisions);
-                    self.functions.live_by(&decisions);
-                    self.seals.live_by(&decisions);
-                    self.cross_slot.live_by(&decisions);
-                    if self.slots.live_by(&decisions)
+                    self.buckets.apply(&decisions);
+                    self.functions.apply(&decisions);
+                    self.seals.apply(&decisions);
+                    self.cross_slot.apply(&decisions);
+                    if self.slots.apply(&decisions)
                         && let Some(Err(why)) = self.node_file.as_ref().map(NodeFile::keep_one_slot)
                     {
-                        disk::stop(&EngineError::from(why));
+                        disk::exit_on_failure(&EngineError::from(why));
                     }
                 }
             }
@@ -321,8 +329,8 @@ impl Node {
     }
 
     /// Reads the membership state machine.
-    pub(crate) fn cluster<T>(&self, look: impl FnOnce(&Cluster) -> T) -> T {
-        look(&self.cluster.lock().unwrap_or_else(PoisonError::into_inner))
+    pub(crate) fn cluster<T>(&self, read: impl FnOnce(&Cluster) -> T) -> T {
+        read(&self.cluster.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Returns whether the node has yet to find the cluster that it is joining. Until then its state on disk is
@@ -332,18 +340,18 @@ impl Node {
     }
 
     /// Writes the member list, with its layouts, and waits until it is on disk.
-    pub(crate) fn keep_members(&self) {
+    pub(crate) fn save_members(&self) {
         if self.is_yet_to_join() {
             return;
         }
         // Under the lock: an older list must not come after a newer one.
         self.cluster(|cluster| self.disk.put_and_wait(MEMBERS, identity::encode(&cluster.view().members)));
         let members = self.view().members.clone();
-        self.save_metadata(|plate| plate.members = Some(members));
+        self.save_metadata(|metadata| metadata.members = Some(members));
     }
 
     /// Writes the cluster metadata and waits until it is on disk.
-    pub(crate) fn keep_decisions(&self) {
+    pub(crate) fn save_decisions(&self) {
         if self.is_yet_to_join() {
             return;
         }
@@ -352,10 +360,10 @@ impl Node {
     }
 
     /// Changes the node file and waits until it is on disk.
-    pub(crate) fn save_metadata(&self, how: impl FnOnce(&mut NodeMetadata)) {
-        let kept = self.node_file.as_ref().map_or(Ok(()), |node_file| node_file.change(how));
-        if let Err(why) = kept {
-            disk::stop(&EngineError::from(why));
+    pub(crate) fn save_metadata(&self, change: impl FnOnce(&mut NodeMetadata)) {
+        let saved = self.node_file.as_ref().map_or(Ok(()), |node_file| node_file.change(change));
+        if let Err(why) = saved {
+            disk::exit_on_failure(&EngineError::from(why));
         }
     }
 
@@ -364,7 +372,7 @@ impl Node {
     #[doc(hidden)]
     pub fn assume_view(&self, view: Arc<View>) -> Arc<View> {
         let has_orphans = PartitionId::all().any(|partition| view.coordinator(partition).is_none());
-        self.has_orphans.store(has_orphans, Ordering::Relaxed);
+        self.has_orphan_partitions.store(has_orphans, Ordering::Relaxed);
         self.is_standalone.store(view.is_alone(), Ordering::Relaxed);
         std::mem::replace(&mut *self.view.write().unwrap_or_else(PoisonError::into_inner), view)
     }
@@ -373,7 +381,7 @@ impl Node {
         let before = self.assume_view(Arc::clone(&view));
         if before.members != view.members && !self.is_yet_to_join() {
             if before.members.are_yet_to_join() {
-                // What the node decided while it was alone must not come to the others with its next start.
+                // Metadata from when the node was alone must not reach the others at its next start.
                 self.disk.put(DECISIONS, identity::encode(decisions));
             }
             self.disk.put(MEMBERS, identity::encode(&view.members));
@@ -384,8 +392,8 @@ impl Node {
         self.has_met_member.fetch_or(view.alive.len() > 1, Ordering::Relaxed);
         self.log_reachability(&before, &view);
         self.rooms.note_new_view();
-        self.tracking.own_others(self.id, &before, &view);
-        self.tell_all(&Event::View(view));
+        self.tracking.handle_view_change(self.id, &before, &view);
+        self.send_to_workers(&Event::View(view));
     }
 
     fn log_reachability(&self, before: &View, now: &View) {
@@ -408,11 +416,11 @@ impl Node {
             incarnation.0
         );
         let next = Identity { incarnation, ..next };
-        self.save_metadata(|plate| plate.identity = next);
+        self.save_metadata(|metadata| metadata.identity = next);
         self.disk.put_and_wait(IDENTITY, identity::encode(&next));
         self.incarnation.store(incarnation.0, Ordering::SeqCst);
         for worker in 0..self.workers() {
-            self.tell(worker, ToWorker::Reincarnate(incarnation));
+            self.send_to_worker(worker, ToWorker::Reincarnate(incarnation));
         }
     }
 

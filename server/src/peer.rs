@@ -30,9 +30,9 @@ use tokio::sync::mpsc::UnboundedSender;
 use crate::os::file_limit;
 use crate::peer::after_send::AfterSend;
 use crate::peer::fault::Faults;
-use crate::peer::frame::{FRAME_BYTES, encode};
+use crate::peer::frame::{MAX_FRAME_BYTES, encode};
 use crate::peer::lane::{LaneSender, Outgoing};
-use crate::peer::warnings::Complaints;
+use crate::peer::warnings::RecentWarnings;
 
 pub use counters::Counters;
 pub use credit::CreditGuard;
@@ -52,30 +52,30 @@ pub const IN_ORDER_BYTES: usize = lane::BULK_BYTES / 2;
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const REDIAL_TIME: Duration = Duration::from_millis(200);
 /// How often the same refusal is logged.
-pub(crate) const SAY_AGAIN_TIME: Duration = Duration::from_secs(60);
+pub(crate) const LOG_REPEAT_TIME: Duration = Duration::from_secs(60);
 /// How long a refusal must persist before the node accepts it.
-pub(crate) const REFUSED_TIME: Duration = Duration::from_millis(REFUSED_MS);
+pub(crate) const REFUSAL_GRACE_TIME: Duration = Duration::from_millis(REFUSED_MS);
 
 /// The heartbeat period of both ends of a connection.
 const HEARTBEAT_TIME: Duration = Duration::from_millis(SILENCE_MS);
 /// A connection is closed after this many missed heartbeats, because a middlebox may keep it open and forward nothing.
 /// A node that is stopped for a few seconds keeps its connections.
 const MISSED_HEARTBEATS: u32 = 6;
-pub(crate) const SILENT_TIME: Duration = Duration::from_millis(MISSED_HEARTBEATS as u64 * SILENCE_MS);
+pub(crate) const SILENCE_TIMEOUT: Duration = Duration::from_millis(MISSED_HEARTBEATS as u64 * SILENCE_MS);
 /// The TCP user timeout. A peer that lost power sends nothing, and the kernel would retransmit to it for minutes.
-const VANISHED_TIME: Duration = Duration::from_millis(4 * SILENCE_MS);
+const TCP_USER_TIMEOUT: Duration = Duration::from_millis(4 * SILENCE_MS);
 
 /// The keepalive time in a large cluster, most of whose connections are idle.
 const QUIET_KEEPALIVE_TIME: Duration = Duration::from_secs(600);
 
 /// Sets the socket options of all peer connections.
-pub(crate) fn tune(stream: &TcpStream, view: &View) -> std::io::Result<()> {
+pub(crate) fn configure_socket(stream: &TcpStream, view: &View) -> std::io::Result<()> {
     let idle = if view.members.current().count() > FULL_MESH_NODES { QUIET_KEEPALIVE_TIME } else { HEARTBEAT_TIME };
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(idle).with_interval(HEARTBEAT_TIME))?;
     #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(VANISHED_TIME))?;
+    socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))?;
     Ok(())
 }
 
@@ -102,41 +102,41 @@ pub struct Peers {
     pub(crate) links: RwLock<BTreeMap<NodeId, Link>>,
     pub(crate) after_send: AfterSend,
     callers: Mutex<Callers>,
-    wanted: UnboundedSender<(NodeId, SocketAddr)>,
+    link_requests: UnboundedSender<(NodeId, SocketAddr)>,
     pub(crate) faults: RwLock<Faults>,
-    faults_set: Mutex<HashMap<u64, usize>>,
-    chance: AtomicU64,
+    fault_acks: Mutex<HashMap<u64, usize>>,
+    sequence: AtomicU64,
     /// The injected delay of frames to other zones.
     zone_delay: Duration,
     /// Set if this node has dialled itself under another address and the dialler has not noticed yet.
-    pub(crate) met_itself: AtomicBool,
+    pub(crate) has_dialled_itself: AtomicBool,
     /// The peers that object to this node's membership.
     objectors: Mutex<BTreeSet<NodeId>>,
-    pub(crate) complaints: Complaints,
+    pub(crate) member_warnings: RecentWarnings,
     /// Warnings about non-members are limited separately, so that they cannot crowd out those about members.
-    pub(crate) complaints_of_strangers: Complaints,
+    pub(crate) non_member_warnings: RecentWarnings,
     /// Limits connections from non-members.
-    pub(crate) guests: Semaphore,
+    pub(crate) non_member_permits: Semaphore,
 }
 
 impl Peers {
-    pub(crate) fn new(me: NodeId, wanted: UnboundedSender<(NodeId, SocketAddr)>, zone_delay: Duration) -> Self {
+    pub(crate) fn new(me: NodeId, link_requests: UnboundedSender<(NodeId, SocketAddr)>, zone_delay: Duration) -> Self {
         Self {
             me,
             counters: Counters::default(),
             links: RwLock::default(),
             after_send: AfterSend::default(),
             callers: Mutex::new(Callers::new(me)),
-            wanted,
+            link_requests,
             faults: RwLock::default(),
-            faults_set: Mutex::default(),
-            chance: AtomicU64::new(1),
+            fault_acks: Mutex::default(),
+            sequence: AtomicU64::new(1),
             zone_delay,
-            met_itself: AtomicBool::new(false),
+            has_dialled_itself: AtomicBool::new(false),
             objectors: Mutex::default(),
-            complaints: Complaints::default(),
-            complaints_of_strangers: Complaints::default(),
-            guests: Semaphore::new(file_limit::for_others(GUESTS)),
+            member_warnings: RecentWarnings::default(),
+            non_member_warnings: RecentWarnings::default(),
+            non_member_permits: Semaphore::new(file_limit::for_others(MAX_NON_MEMBERS)),
         }
     }
 
@@ -160,7 +160,7 @@ impl Peers {
         let address = self.with_callers(|callers| callers.address(node, now_ms)).unwrap_or(address);
         let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
         if links.get(&node).is_none_or(|link| link.address != address) {
-            let _ = self.wanted.send((node, address));
+            let _ = self.link_requests.send((node, address));
         }
     }
 
@@ -173,17 +173,17 @@ impl Peers {
     }
 
     /// Moves the link to a node to the address that it now advertises.
-    pub(crate) fn follow(&self, node: NodeId, address: SocketAddr) {
+    pub(crate) fn update_address(&self, node: NodeId, address: SocketAddr) {
         let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
         if links.get(&node).is_some_and(|link| link.address != address) {
-            let _ = self.wanted.send((node, address));
+            let _ = self.link_requests.send((node, address));
         }
     }
 
     /// Sends a frame. It is lost if there is no link or an injected fault drops it.
     pub fn send(&self, to: NodeId, frame: &PeerFrame) {
         let faults = self.faults.read().unwrap_or_else(PoisonError::into_inner);
-        if faults.separate(self.me, to) || self.is_dropped(faults.drop_percent) {
+        if faults.separate(self.me, to) || self.should_drop(faults.drop_percent) {
             return;
         }
         self.enqueue(to, frame, Duration::from_millis(faults.delay_ms.into()));
@@ -193,7 +193,7 @@ impl Peers {
     pub(crate) fn send_turn(&self, to: NodeId, messages: &mut Vec<Message>) {
         let faults = self.faults.read().unwrap_or_else(PoisonError::into_inner);
         if !faults.separate(self.me, to) {
-            messages.retain(|_| !self.is_dropped(faults.drop_percent));
+            messages.retain(|_| !self.should_drop(faults.drop_percent));
             self.enqueue_messages(to, messages.iter(), Duration::from_millis(faults.delay_ms.into()));
         }
     }
@@ -204,14 +204,15 @@ impl Peers {
     }
 
     /// Sends a frame, ignoring injected faults.
-    pub(crate) fn send_at_once(&self, to: NodeId, frame: &PeerFrame) {
+    pub(crate) fn send_ignoring_faults(&self, to: NodeId, frame: &PeerFrame) {
         self.enqueue(to, frame, Duration::ZERO);
     }
 
-    fn is_dropped(&self, percent: u8) -> bool {
+    fn should_drop(&self, percent: u8) -> bool {
         // Which ones are lost does not matter; a cheap sequence will do.
         percent > 0
-            && self.chance.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed) >> 32 & 0xffff < u64::from(percent) * 655
+            && self.sequence.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed) >> 32 & 0xffff
+                < u64::from(percent) * 655
     }
 
     fn enqueue(&self, to: NodeId, frame: &PeerFrame, delay: Duration) {
@@ -231,7 +232,7 @@ impl Peers {
             _ => encode(frame),
         };
         let is_gossip = matches!(frame, PeerFrame::Gossip(_));
-        self.put(to, &link.requests, Outgoing { bytes, is_gossip, ..Outgoing::default() }, delay);
+        self.queue_frame(to, &link.requests, Outgoing { bytes, is_gossip, ..Outgoing::default() }, delay);
     }
 
     fn enqueue_messages<'m>(&self, to: NodeId, messages: impl ExactSizeIterator<Item = &'m Message>, delay: Duration) {
@@ -240,18 +241,18 @@ impl Peers {
         let Some(theirs) = links().get(&to).map(|link| link.requests.capabilities()) else { return };
         turn::pack(messages, theirs, |lane, frame| {
             if let Some(link) = links().get(&to) {
-                self.put(to, link.lane(lane), frame, delay);
+                self.queue_frame(to, link.lane(lane), frame, delay);
             }
         });
     }
 
-    fn put(&self, to: NodeId, lane: &LaneSender, frame: Outgoing, delay: Duration) {
+    fn queue_frame(&self, to: NodeId, lane: &LaneSender, frame: Outgoing, delay: Duration) {
         let len = frame.bytes.len();
-        if len > FRAME_BYTES {
+        if len > MAX_FRAME_BYTES {
             // The peer would close the link at every attempt.
-            tracing::error!("a message of {len} bytes to {to} is over the limit of {FRAME_BYTES} and was not sent");
+            tracing::error!("a message of {len} bytes to {to} is over the limit of {MAX_FRAME_BYTES} and was not sent");
         } else if !lane.send(frame, if lane.is_remote() { delay + self.zone_delay } else { delay }) {
-            self.counters.dropped_full();
+            self.counters.count_dropped_full();
         }
     }
 
@@ -260,7 +261,7 @@ impl Peers {
         let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
         let nodes: Vec<NodeId> = links.keys().copied().collect();
         drop(links);
-        nodes.iter().for_each(|node| self.send_at_once(*node, frame));
+        nodes.iter().for_each(|node| self.send_ignoring_faults(*node, frame));
         nodes.len()
     }
 
@@ -285,23 +286,23 @@ impl Peers {
     }
 
     /// Returns whether an injected netsplit separates this node from `other`.
-    pub(crate) fn is_cut_from(&self, other: NodeId) -> bool {
+    pub(crate) fn is_split_from(&self, other: NodeId) -> bool {
         self.faults.read().unwrap_or_else(PoisonError::into_inner).separate(self.me, other)
     }
 
     /// Returns a number that is unique in this process.
-    pub(crate) fn next_number(&self) -> u64 {
-        self.chance.fetch_add(1, Ordering::Relaxed)
+    pub(crate) fn next_id(&self) -> u64 {
+        self.sequence.fetch_add(1, Ordering::Relaxed)
     }
 
     pub(crate) fn with_callers<R>(&self, work: impl FnOnce(&mut Callers) -> R) -> R {
         work(&mut self.callers.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(crate) fn with_faults_set<R>(&self, work: impl FnOnce(&mut HashMap<u64, usize>) -> R) -> R {
-        work(&mut self.faults_set.lock().unwrap_or_else(PoisonError::into_inner))
+    pub(crate) fn with_fault_acks<R>(&self, work: impl FnOnce(&mut HashMap<u64, usize>) -> R) -> R {
+        work(&mut self.fault_acks.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 /// The maximum number of connections from nodes that are not members (yet).
-pub(crate) const GUESTS: usize = 1_024;
+pub(crate) const MAX_NON_MEMBERS: usize = 1_024;

@@ -91,20 +91,20 @@ impl Idle {
             let view = Arc::clone(cluster.view());
             idle.core(n, Event::View(view));
         }
-        idle.pass(2_000);
+        idle.pass_time(2_000);
         for partition in PartitionId::all() {
             let write = replica::Operation::Write(replica::Write::Set(vec![0]));
             let request = replica::Request::new(partition, "key", write);
             idle.core(number(view.replicas(partition).serving[0]), Event::Client(replica::RequestId(0), request));
         }
-        idle.pass(10_000);
+        idle.pass_time(10_000);
         idle
     }
 
     /// Measures the traffic for this many virtual seconds.
     pub fn measure(&mut self, seconds: u64) -> Traffic {
         self.sent = Traffic::default();
-        self.pass(seconds * 1_000);
+        self.pass_time(seconds * 1_000);
         let sharers = self.nodes.iter().map(|node| {
             let view = node.cluster.view();
             node.core.share().flat_map(|partition| view.replicas(partition).all()).collect::<BTreeSet<_>>().len() - 1
@@ -123,18 +123,18 @@ impl Idle {
     /// agree on each, or `None` if they do not within a minute.
     pub fn stop_and_continue(&mut self) -> [Option<u64>; 2] {
         [Some(0), None].map(|stopped| {
-            let began_ms = self.now_ms;
+            let start_ms = self.now_ms;
             self.stopped = stopped;
             let count = self.nodes.len() - usize::from(stopped.is_some());
             while self.nodes[1..].iter().any(|node| node.cluster.view().alive.len() != count) {
-                self.pass(STEP_MS);
-                (self.now_ms < began_ms + 60_000).then_some(())?;
+                self.pass_time(STEP_MS);
+                (self.now_ms < start_ms + 60_000).then_some(())?;
             }
-            Some(self.now_ms - began_ms)
+            Some(self.now_ms - start_ms)
         })
     }
 
-    fn pass(&mut self, ms: u64) {
+    fn pass_time(&mut self, ms: u64) {
         for _ in 0..ms / STEP_MS {
             self.now_ms += STEP_MS;
             for n in 0..self.nodes.len() {

@@ -14,7 +14,7 @@ use crate::procedures::{DONE, Lists, QUEUE};
 
 /// What a client has read of a cell, to write with later.
 #[derive(Clone, Debug)]
-pub(crate) struct Memory {
+pub(crate) struct PastRead {
     key: &'static str,
     cell: CellId,
     observed: Observed,
@@ -22,7 +22,7 @@ pub(crate) struct Memory {
 
 /// What clients are fond of.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Taste {
+pub(crate) enum Mix {
     #[default]
     Everything,
     /// Counting, and setting counters back.
@@ -33,39 +33,39 @@ pub(crate) enum Taste {
 
 #[derive(Debug, Default)]
 pub(crate) struct Workload {
-    taste: Taste,
-    memories: Vec<Memory>,
-    written: u64,
+    mix: Mix,
+    past_reads: Vec<PastRead>,
+    value_count: u64,
     sessions: [Session; SESSIONS],
     /// Whose request it was.
-    asked: BTreeMap<RequestId, usize>,
+    session_of: BTreeMap<RequestId, usize>,
     /// What was taken from the queue, by answers.
-    taken: BTreeMap<Vec<u8>, Context>,
+    popped: BTreeMap<Vec<u8>, Context>,
     violation: Option<String>,
 }
 
-const MEMORIES: usize = 64;
+const MAX_PAST_READS: usize = 64;
 const SESSIONS: usize = 3;
 /// A key that ends.
-const LEASE: &str = "lease";
+const TTL_KEY: &str = "lease";
 /// The longest value a client may write.
 const VALUE_BYTES: usize = 32 * 1024 * 1024;
 /// A key as long as any may be: no command is about more than two cells of it where the limits are low.
-const LONG: &str = match std::str::from_utf8(&[b'k'; 16 * 1024]) {
+const LONG_KEY: &str = match std::str::from_utf8(&[b'k'; 16 * 1024]) {
     Ok(key) => key,
     Err(_) => "",
 };
 /// A key of hundreds of cells, more than are sent for a read where the limits are low.
-const CROWD: &str = "crowd";
+const BIG_SET: &str = "crowd";
 /// How much the siblings of a cell may come to.
 const CELL_BYTES: usize = 48 * 1024 * 1024;
 
 impl Clients for Workload {
-    fn next(&mut self, asked: RequestId, dice: &mut Dice, partition: PartitionId) -> Request {
-        let (key, operation) = match self.taste {
-            Taste::Counters if dice.percent(85) => self.count(dice),
-            Taste::Large if dice.percent(50) => self.large(dice),
-            _ => self.anything(dice),
+    fn next(&mut self, id: RequestId, dice: &mut Dice, partition: PartitionId) -> Request {
+        let (key, operation) = match self.mix {
+            Mix::Counters if dice.percent(85) => self.counter_op(dice),
+            Mix::Large if dice.percent(50) => self.large_op(dice),
+            _ => self.any_op(dice),
         };
         let number = |dice: &mut Dice| [Some(1), Some(2), None][dice.below(3)];
         let kind = if dice.percent(30) { QuorumKind::Strict } else { QuorumKind::Sloppy };
@@ -80,14 +80,14 @@ impl Clients for Workload {
         let may_wait = operation != Operation::Write(Write::Clear);
         let session = (may_wait && dice.percent(30)).then(|| dice.below(SESSIONS));
         if let Some(session) = session {
-            self.asked.insert(asked, session);
+            self.session_of.insert(id, session);
         }
         let session = session.map(|session| Box::new(self.sessions[session].seen().clone()));
         Request { quorum, session, ..Request::new(partition, key, operation) }
     }
 
-    fn answered(&mut self, asked: RequestId, dice: &mut Dice, request: &Request, answer: &Answer) {
-        if let Some(session) = self.asked.remove(&asked) {
+    fn answered(&mut self, id: RequestId, dice: &mut Dice, request: &Request, answer: &Answer) {
+        if let Some(session) = self.session_of.remove(&id) {
             let broken = self.sessions[session].hear(request, answer);
             self.violation = self.violation.take().or(broken);
         }
@@ -95,14 +95,14 @@ impl Clients for Workload {
             (Answer::Found(found), _) => self.remember(dice, &request.key, found),
             (Answer::Written(written), Operation::Write(Write::Call(call))) => {
                 if !written.said.0.is_empty() {
-                    self.taken.insert(written.said.0.clone(), written.own.context.clone());
+                    self.popped.insert(written.said.0.clone(), written.own.context.clone());
                 }
                 if call.0.starts_with(b"!") {
-                    self.complain("a call that failed half-way is said to be written");
+                    self.report_violation("a call that failed half-way is said to be written");
                 }
             }
             (Answer::Written(_), Operation::Write(Write::PutObserved(_, values, _))) if self.is_too_large(values) => {
-                self.complain("siblings were written that no message can carry");
+                self.report_violation("siblings were written that no message can carry");
             }
             _ => {}
         }
@@ -113,7 +113,7 @@ impl Clients for Workload {
         let queued = cells.filter(|(_, ((key, cell), _))| key == QUEUE.as_bytes() && cell.kind == CellKind::Item);
         for (owner, (_, state)) in queued {
             // What was taken on a machine that was turned off for good may be back.
-            let was_taken = |element: &[u8]| self.taken.get(element).is_some_and(|taken| owner.clock.covers(taken));
+            let was_taken = |element: &[u8]| self.popped.get(element).is_some_and(|taken| owner.clock.covers(taken));
             if let Some(back) = reading::winner(&state.live).filter(|element| was_taken(element)) {
                 let back = String::from_utf8_lossy(&back);
                 self.violation.get_or_insert(format!("{back} was taken from the queue, and is in it again"));
@@ -128,25 +128,25 @@ impl Clients for Workload {
 }
 
 /// A moment in or soon after the run, by a clock that is right; or never.
-fn deadline(dice: &mut Dice) -> ByteString {
+fn expiry(dice: &mut Dice) -> ByteString {
     let at_ms =
         if dice.percent(20) { NEVER.to_vec() } else { (START_WALL_MS + dice.between(0, 20_000)).to_string().into() };
     ByteString(at_ms)
 }
 
 impl Workload {
-    pub(crate) fn new(taste: Taste) -> Self {
-        Self { taste, ..Self::default() }
+    pub(crate) fn new(mix: Mix) -> Self {
+        Self { mix, ..Self::default() }
     }
 
-    fn complain(&mut self, what: &str) {
-        self.violation.get_or_insert(what.to_owned());
+    fn report_violation(&mut self, message: &str) {
+        self.violation.get_or_insert(message.to_owned());
     }
 
-    fn anything(&mut self, dice: &mut Dice) -> (&'static str, Operation) {
+    fn any_op(&mut self, dice: &mut Dice) -> (&'static str, Operation) {
         match dice.below(32) {
-            0..=2 => ("cart", Operation::Write(Write::Set(self.fresh()))),
-            3 | 4 => self.with_memory(dice),
+            0..=2 => ("cart", Operation::Write(Write::Set(self.unique()))),
+            3 | 4 => self.context_write(dice),
             5 => ("cart", Operation::Read(Read::Cells(vec![CellId::value()]))),
             6 => ("hits", Operation::Read(Read::Cells(vec![CellId::value()]))),
             7 => ("tags", Operation::Read(Read::All)),
@@ -156,7 +156,9 @@ impl Workload {
             }
             11 | 12 => ("tags", Operation::Write(Write::Add(self.members(dice)))),
             13 => ("tags", Operation::Write(Write::Remove(CellKind::Member, self.members(dice)))),
-            14 => ("user", Operation::Write(Write::Put(CellKind::Field, vec![(name(dice), ByteString(self.fresh()))]))),
+            14 => {
+                ("user", Operation::Write(Write::Put(CellKind::Field, vec![(name(dice), ByteString(self.unique()))])))
+            }
             15 => ("user", Operation::Write(Write::Remove(CellKind::Field, vec![name(dice)]))),
             16 => ("user", Operation::Write(Write::IncrementBy(CellId::field("n"), "0.1".parse().unwrap_or_default()))),
             17 => (["tags", "user", "cart"][dice.below(3)], Operation::Write(Write::RemoveKey)),
@@ -175,9 +177,9 @@ impl Workload {
             23 | 24 => (QUEUE, Operation::Write(Write::Call(self.push(dice)))),
             25 => (QUEUE, Operation::Write(Write::Call(["pop first", "pop last", "move"][dice.below(3)].into()))),
             26 => ([QUEUE, DONE][dice.below(2)], Operation::Read(Read::All)),
-            27 => (LEASE, Operation::Write(Write::Set(self.fresh()))),
-            28 => (LEASE, Operation::Write(Write::Put(CellKind::Deadline, vec![("".into(), deadline(dice))]))),
-            29 => ([LEASE, "tags"][dice.below(2)], Operation::Read(Read::All)),
+            27 => (TTL_KEY, Operation::Write(Write::Set(self.unique()))),
+            28 => (TTL_KEY, Operation::Write(Write::Put(CellKind::Deadline, vec![("".into(), expiry(dice))]))),
+            29 => ([TTL_KEY, "tags"][dice.below(2)], Operation::Read(Read::All)),
             30 if dice.percent(4) => ("cart", Operation::Write(Write::Set(self.huge(dice)))),
             30 if dice.percent(1) => self.too_large(),
             30 if dice.percent(10) => {
@@ -189,52 +191,52 @@ impl Workload {
 
     /// The limits are lower where they are to be met.
     fn scale(&self) -> usize {
-        if self.taste == Taste::Large { 1_024 } else { 1 }
+        if self.mix == Mix::Large { 1_024 } else { 1 }
     }
 
     fn is_too_large(&self, values: &[ByteString]) -> bool {
         values.iter().map(|value| value.0.len()).sum::<usize>() > CELL_BYTES / self.scale()
     }
 
-    fn count(&mut self, dice: &mut Dice) -> (&'static str, Operation) {
+    fn counter_op(&mut self, dice: &mut Dice) -> (&'static str, Operation) {
         let by = dice.between(1, 5) as i64 - 2;
         let write = match dice.below(12) {
             0..=5 => return ("hits", Operation::Write(Write::Increment(CellId::value(), by))),
             6 => Write::Set(b"10".to_vec()),
             7 | 8 => Write::RemoveKey,
-            9 => return self.with_memory(dice),
+            9 => return self.context_write(dice),
             _ => return ("hits", Operation::Read(Read::Cells(vec![CellId::value()]))),
         };
         ("hits", Operation::Write(write))
     }
 
-    fn large(&mut self, dice: &mut Dice) -> (&'static str, Operation) {
+    fn large_op(&mut self, dice: &mut Dice) -> (&'static str, Operation) {
         let write = match dice.below(8) {
-            0 | 1 => return ("cart", Operation::Write(Write::Set(self.filled(dice, VALUE_BYTES)))),
+            0 | 1 => return ("cart", Operation::Write(Write::Set(self.padded(dice, VALUE_BYTES)))),
             2 => {
-                let values = (0..3).map(|_| ByteString(self.filled(dice, CELL_BYTES / 2))).collect();
-                let seen = self.memories.iter().rev().find(|memory| memory.key == "cart");
-                let seen = seen.map(|memory| memory.observed.clone()).unwrap_or_default();
+                let values = (0..3).map(|_| ByteString(self.padded(dice, CELL_BYTES / 2))).collect();
+                let seen = self.past_reads.iter().rev().find(|read| read.key == "cart");
+                let seen = seen.map(|read| read.observed.clone()).unwrap_or_default();
                 return ("cart", Operation::Write(Write::PutObserved(CellId::value(), values, Box::new(seen))));
             }
             3 | 4 => {
                 let first = dice.below(800);
                 Write::Add((first..first + 40).map(|n| ByteString(format!("m{n}").into_bytes())).collect())
             }
-            5 => Write::Put(CellKind::Field, vec![(name(dice), ByteString(self.filled(dice, VALUE_BYTES)))]),
+            5 => Write::Put(CellKind::Field, vec![(name(dice), ByteString(self.padded(dice, VALUE_BYTES)))]),
             6 if dice.percent(20) => Write::RemoveKey,
             6 => Write::Add(vec![name(dice), name(dice)]),
-            _ => return ([LONG, CROWD][dice.below(2)], Operation::Read(Read::All)),
+            _ => return ([LONG_KEY, BIG_SET][dice.below(2)], Operation::Read(Read::All)),
         };
         (
-            if matches!(write, Write::Add(ref members) if members.len() > 2) { CROWD } else { LONG },
+            if matches!(write, Write::Add(ref members) if members.len() > 2) { BIG_SET } else { LONG_KEY },
             Operation::Write(write),
         )
     }
 
     /// A value of any length up to this.
-    fn filled(&mut self, dice: &mut Dice, bytes: usize) -> Vec<u8> {
-        let mut value = self.fresh();
+    fn padded(&mut self, dice: &mut Dice, bytes: usize) -> Vec<u8> {
+        let mut value = self.unique();
         let len = dice.between(0, (bytes / self.scale()) as u64 + 1) as usize;
         value.resize(len.max(value.len()), b'.');
         value
@@ -242,12 +244,12 @@ impl Workload {
 
     fn push(&mut self, dice: &mut Dice) -> ByteString {
         let how = ["<", ">", "|", "!"][dice.below(4)];
-        [how.as_bytes(), &self.fresh()].concat().into()
+        [how.as_bytes(), &self.unique()].concat().into()
     }
 
     /// Larger than any answer of anti-entropy is meant to be.
     fn huge(&mut self, dice: &mut Dice) -> Vec<u8> {
-        let mut value = self.fresh();
+        let mut value = self.unique();
         value.resize(dice.between(200_000, 3_000_000) as usize / self.scale(), b'.');
         value
     }
@@ -259,31 +261,31 @@ impl Workload {
         ("cart", Operation::Write(Write::PutObserved(CellId::value(), values, Box::default())))
     }
 
-    fn fresh(&mut self) -> Vec<u8> {
-        self.written += 1;
-        format!("v{}", self.written).into_bytes()
+    fn unique(&mut self) -> Vec<u8> {
+        self.value_count += 1;
+        format!("v{}", self.value_count).into_bytes()
     }
 
     fn members(&self, dice: &mut Dice) -> Vec<ByteString> {
         (0..dice.below(3) + 1).map(|_| name(dice)).collect()
     }
 
-    fn with_memory(&mut self, dice: &mut Dice) -> (&'static str, Operation) {
-        if self.memories.is_empty() {
+    fn context_write(&mut self, dice: &mut Dice) -> (&'static str, Operation) {
+        if self.past_reads.is_empty() {
             let nothing = Box::<Observed>::default();
             return (
                 "cart",
-                Operation::Write(Write::PutObserved(CellId::value(), vec![ByteString(self.fresh())], nothing)),
+                Operation::Write(Write::PutObserved(CellId::value(), vec![ByteString(self.unique())], nothing)),
             );
         }
-        let Memory { key, cell, observed } = self.memories[dice.below(self.memories.len())].clone();
+        let PastRead { key, cell, observed } = self.past_reads[dice.below(self.past_reads.len())].clone();
         let observed = Box::new(observed);
         let write = match dice.below(3) {
             _ if cell.kind == CellKind::Member => Write::RemoveObserved(cell, observed),
             0 => Write::RemoveObserved(cell, observed),
-            1 => Write::PutObserved(cell, vec![ByteString(self.fresh()), ByteString(self.fresh())], observed),
-            2 if dice.percent(30) => Write::PutIfCurrent(cell, vec![ByteString(self.fresh())], observed),
-            _ => Write::PutObserved(cell, vec![ByteString(self.fresh())], observed),
+            1 => Write::PutObserved(cell, vec![ByteString(self.unique()), ByteString(self.unique())], observed),
+            2 if dice.percent(30) => Write::PutIfCurrent(cell, vec![ByteString(self.unique())], observed),
+            _ => Write::PutObserved(cell, vec![ByteString(self.unique())], observed),
         };
         (key, Operation::Write(write))
     }
@@ -296,12 +298,12 @@ impl Workload {
         for (cell, state) in &found.cells {
             let context = state.live.dots().copied().collect();
             let observed = Observed { context, seen: reading::tallies(&state.live).reset() };
-            let memory = Memory { key, cell: cell.clone(), observed };
-            if self.memories.len() < MEMORIES {
-                self.memories.push(memory);
+            let read = PastRead { key, cell: cell.clone(), observed };
+            if self.past_reads.len() < MAX_PAST_READS {
+                self.past_reads.push(read);
             } else {
-                let at = dice.below(MEMORIES);
-                self.memories[at] = memory;
+                let at = dice.below(MAX_PAST_READS);
+                self.past_reads[at] = read;
             }
         }
     }

@@ -129,7 +129,7 @@ fn crdts_counter_register_set_and_list_pass() {
 }
 
 #[test]
-fn its_maps_fail() {
+fn crdts_maps_fail_the_checks() {
     for outcome in [by_operations::<Registers>(), by_states::<Registers>(), by_states::<Sets>()] {
         let Err(Error::Failed(failure)) = outcome else { panic!("{outcome:?}") };
         println!("{failure}\n");

@@ -98,7 +98,7 @@ fn failure_can_be_saved_replayed_and_rendered_as_html() {
 }
 
 #[test]
-fn text_stays_text_in_a_page() {
+fn html_diagram_escapes_markup() {
     let row = laws::Row::new("<b>".to_owned(), Some(0), None, vec!["</td><script>".to_owned()]);
     let page = laws::Diagram::new("<i>".to_owned(), vec![row]).to_html();
     assert!(!page.contains("<b>") && !page.contains("<i>") && page.matches("<script>").count() == 1);

@@ -20,17 +20,16 @@ impl Cluster {
     /// Without them, shares are as even as rendezvous hashing makes them.
     #[must_use]
     pub fn with_automatic_layouts(self) -> Self {
-        Self { commits_by_itself: true, ..self }
+        Self { has_auto_layouts: true, ..self }
     }
 
     /// Commits a layout of equal shares if one is due and this node is the claimant.
     pub(super) fn commit_equal_shares(&mut self, now_ms: u64, out: &mut Vec<ClusterAction>) {
-        if self.commits_by_itself && self.members.layouts.are_automatic() && self.is_claimant() && self.is_layout_due()
-        {
+        if self.has_auto_layouts && self.members.layouts.are_automatic() && self.is_claimant() && self.is_layout_due() {
             let (roles, replicas) = self.automatic_roles();
             let (layout, plan) = equal_shares(&self.members, roles, replicas);
             out.push(ClusterAction::SharedOut(Box::new(plan)));
-            self.live_by(layout, now_ms, out);
+            self.apply_layout(layout, now_ms, out);
         }
     }
 
@@ -57,12 +56,15 @@ impl Cluster {
             return current.len() > usize::from(members.replicas)
                 || (current.len() > 1 && replicas != members.replicas);
         };
-        let heir = |node: &NodeId| if current.contains(node) { Some(*node) } else { members.successor(*node) };
-        let bearers: BTreeMap<NodeId, Role> =
-            first.roles.iter().filter_map(|(node, role)| Some((heir(node)?, role.clone()))).collect();
+        let successor = |node: &NodeId| if current.contains(node) { Some(*node) } else { members.successor(*node) };
+        let current_roles: BTreeMap<NodeId, Role> =
+            first.roles.iter().filter_map(|(node, role)| Some((successor(node)?, role.clone()))).collect();
         // Two claimants that cannot hear each other would replace each other's equal siblings forever.
-        let is_to_go = |sibling: &Layout| sibling != first || self.view.alive == current;
-        bearers != roles || first.replicas != replicas || first.roles.len() != current.len() || layouts.any(is_to_go)
+        let should_replace = |sibling: &Layout| sibling != first || self.view.alive == current;
+        current_roles != roles
+            || first.replicas != replicas
+            || first.roles.len() != current.len()
+            || layouts.any(should_replace)
     }
 }
 
@@ -82,16 +84,16 @@ mod tests {
         NodeId(Uuid::from_u128(at as u128 + 1))
     }
 
-    /// Membership machines, and between which of them nothing arrives.
-    struct Net {
+    /// Membership state machines, and the links that are down.
+    struct TestNetwork {
         nodes: Vec<Cluster>,
         now_ms: u64,
-        is_cut: fn(usize, usize) -> bool,
+        is_link_down: fn(usize, usize) -> bool,
     }
 
-    impl Net {
+    impl TestNetwork {
         fn of(count: u16) -> Self {
-            let mut net = Self { nodes: Vec::new(), now_ms: 0, is_cut: |_, _| false };
+            let mut net = Self { nodes: Vec::new(), now_ms: 0, is_link_down: |_, _| false };
             (0..count).for_each(|port| net.join(port, 0));
             net
         }
@@ -101,36 +103,38 @@ mod tests {
             let filled = if at == 0 { PartitionSet::all() } else { PartitionSet::none() };
             let own = Member::starting(at.to_string(), address, address, Incarnation(at as u32 + 1), filled);
             self.nodes.push(Cluster::new(id(at), own, None, 3).with_automatic_layouts());
-            self.at(at, |node, now_ms, out| node.linked(id(by), now_ms, out));
-            self.beat(2);
-            self.at(at, |node, now_ms, out| node.set_filled(&[PartitionId::of_slot(0)], Presence::In, now_ms, out));
+            self.on_node(at, |node, now_ms, out| node.linked(id(by), now_ms, out));
+            self.run_heartbeats(2);
+            self.on_node(at, |node, now_ms, out| {
+                node.set_filled(&[PartitionId::of_slot(0)], Presence::In, now_ms, out)
+            });
         }
 
-        fn at(&mut self, at: usize, work: impl FnOnce(&mut Cluster, u64, &mut Vec<ClusterAction>)) {
+        fn on_node(&mut self, at: usize, work: impl FnOnce(&mut Cluster, u64, &mut Vec<ClusterAction>)) {
             let mut out = Vec::new();
             work(&mut self.nodes[at], self.now_ms, &mut out);
-            let mut under_way: VecDeque<_> = out.drain(..).map(|action| (at, action)).collect();
-            while let Some((from, action)) = under_way.pop_front() {
+            let mut in_flight: VecDeque<_> = out.drain(..).map(|action| (at, action)).collect();
+            while let Some((from, action)) = in_flight.pop_front() {
                 let ClusterAction::Send(to, gossip) = action else { continue };
                 let to = to.0.as_u128() as usize - 1;
-                if from != to && !(self.is_cut)(from, to) && !(self.is_cut)(to, from) {
+                if from != to && !(self.is_link_down)(from, to) && !(self.is_link_down)(to, from) {
                     self.nodes[to].receive(id(from), gossip, self.now_ms, &mut out);
                     assert!(self.members(to).layouts.commits() < 50, "commits come to no end");
-                    under_way.extend(out.drain(..).map(|action| (to, action)));
+                    in_flight.extend(out.drain(..).map(|action| (to, action)));
                 }
             }
         }
 
-        fn beat(&mut self, times: usize) {
+        fn run_heartbeats(&mut self, times: usize) {
             for _ in 0..times {
                 self.now_ms += HEARTBEAT_MS;
-                (0..self.nodes.len()).for_each(|at| self.at(at, Cluster::tick));
+                (0..self.nodes.len()).for_each(|at| self.on_node(at, Cluster::tick));
             }
         }
 
-        fn cut(&mut self, is_cut: fn(usize, usize) -> bool) {
-            self.is_cut = is_cut;
-            self.beat(20);
+        fn netsplit(&mut self, is_link_down: fn(usize, usize) -> bool) {
+            self.is_link_down = is_link_down;
+            self.run_heartbeats(20);
         }
 
         fn members(&self, at: usize) -> &Members {
@@ -144,7 +148,7 @@ mod tests {
 
     #[test]
     fn joining_node_gets_its_exact_share_and_no_other_replica_moves() {
-        let mut net = Net::of(3);
+        let mut net = TestNetwork::of(3);
         assert_eq!(net.members(0).layouts.commits(), 0, "each owns everything");
         for at in 3..9 {
             let before = net.members(0).targets();
@@ -161,36 +165,36 @@ mod tests {
 
     #[test]
     fn automatic_layouts_stop_after_an_operator_commits_a_layout() {
-        let mut net = Net::of(4);
-        net.at(2, |node, now_ms, out| node.commit(node.propose().unwrap().id, now_ms, out).unwrap());
+        let mut net = TestNetwork::of(4);
+        net.on_node(2, |node, now_ms, out| node.commit(node.propose().unwrap().id, now_ms, out).unwrap());
         net.join(4, 0);
         assert_eq!((net.owned_by(4), net.members(4).layouts.are_automatic()), (0, false));
     }
 
     #[test]
     fn node_joining_the_minority_side_of_a_netsplit_owns_nothing_until_it_heals() {
-        let mut net = Net::of(5);
-        net.cut(|one, other| [0, 5].contains(&one) && ![0, 5].contains(&other));
+        let mut net = TestNetwork::of(5);
+        net.netsplit(|one, other| [0, 5].contains(&one) && ![0, 5].contains(&other));
         net.join(5, 0);
         assert_eq!(net.owned_by(5), 0);
-        net.cut(|_, _| false);
+        net.netsplit(|_, _| false);
         assert_eq!(net.owned_by(5), 512);
     }
 
     #[test]
     fn two_disconnected_layout_committers_leave_two_sibling_layouts_that_merge_after_healing() {
-        let mut net = Net::of(5);
-        net.cut(|one, other| (one, other) == (0, 1));
+        let mut net = TestNetwork::of(5);
+        net.netsplit(|one, other| (one, other) == (0, 1));
         net.join(5, 2);
         assert_eq!((net.owned_by(5), net.members(5).layouts.iter().len()), (512, 2));
-        net.cut(|_, _| false);
+        net.netsplit(|_, _| false);
         assert_eq!((net.owned_by(5), net.members(5).layouts.iter().len()), (512, 1));
     }
 
     #[test]
     fn replacement_node_inherits_the_old_nodes_share_without_a_new_layout() {
-        let mut net = Net::of(4);
-        net.cut(|one, _| one == 3);
+        let mut net = TestNetwork::of(4);
+        net.netsplit(|one, _| one == 3);
         net.join(3, 0);
         assert_eq!((net.owned_by(4), net.members(4).layouts.commits()), (768, 1));
     }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use crate::cluster::Cluster;
-use crate::cluster::interface::{ClusterAction, Gossip, LAST_VERSION};
+use crate::cluster::interface::{ClusterAction, Gossip, MAX_VERSION};
 use crate::digest::hash_of;
 use crate::id::{Incarnation, NodeId};
 use crate::layout::{Member, Members};
@@ -17,27 +17,27 @@ impl Cluster {
         self.heard(from, now_ms, out);
         match gossip {
             Gossip::Beat { digest, hears_you } => {
-                self.on_beat(from, (digest, hears_you), now_ms, out);
+                self.on_heartbeat(from, (digest, hears_you), now_ms, out);
                 if !self.watches(from) {
                     out.push(ClusterAction::Send(from, Gossip::Echo { digest: self.digest() }));
                 }
             }
-            Gossip::Echo { digest } => self.on_beat(from, (digest, true), now_ms, out),
+            Gossip::Echo { digest } => self.on_heartbeat(from, (digest, true), now_ms, out),
             Gossip::List(mut list) => {
                 // A node that hears of a later incarnation of itself must step past it, so third parties may not use up
                 // the range.
                 let leaves_room =
-                    |it: &Member| it.incarnation.0 < Incarnation::LAST.0 / 2 && it.version < LAST_VERSION / 2;
+                    |it: &Member| it.incarnation.0 < Incarnation::MAX.0 / 2 && it.version < MAX_VERSION / 2;
                 list.nodes.retain(|node, member| *node == from || leaves_room(member));
                 if let Some(replaced) = self.drop_false_replacements(from, &mut list) {
                     out.push(ClusterAction::Doubted { by: from, replaced });
                 }
                 self.merge(*list, now_ms, out);
             }
-            Gossip::Detector(word) => self.detect(out, |detector, out| detector.hear(&word, now_ms, out)),
+            Gossip::Detector(message) => self.run_detector(out, |detector, out| detector.hear(&message, now_ms, out)),
             Gossip::Decided(cluster, decisions) => {
-                if self.members.cluster.may_meet(cluster) && self.decisions.merge(&decisions) {
-                    match self.neighbours {
+                if self.members.cluster.may_meet(cluster) && self.metadata.merge(&decisions) {
+                    match self.heartbeat_peers {
                         None => self.publish_metadata(out),
                         Some(_) => self.apply_metadata(out),
                     }
@@ -46,12 +46,18 @@ impl Cluster {
         }
     }
 
-    fn on_beat(&mut self, from: NodeId, (digest, hears_you): (u64, bool), now_ms: u64, out: &mut Vec<ClusterAction>) {
+    fn on_heartbeat(
+        &mut self,
+        from: NodeId,
+        (digest, hears_you): (u64, bool),
+        now_ms: u64,
+        out: &mut Vec<ClusterAction>,
+    ) {
         // If this node stalled, a peer that did not hear it is no evidence of a failed link.
-        let counts = hears_you || !self.health.is_bad(now_ms);
-        let contact = self.contacts.get_mut(&from).filter(|contact| contact.hears_me != hears_you && counts);
+        let counts = hears_you || !self.local_health.has_stalled(now_ms);
+        let contact = self.peer_links.get_mut(&from).filter(|contact| contact.peer_hears_us != hears_you && counts);
         if let Some(contact) = contact {
-            contact.hears_me = hears_you;
+            contact.peer_hears_us = hears_you;
             self.publish(now_ms, out);
         }
         if digest != self.digest() {
@@ -78,9 +84,9 @@ impl Cluster {
         let is_member = self.members.current().any(|(node, _)| *node == from);
         list.nodes.retain(|node, member| {
             let known = self.members.nodes.get(node).map(|known| &known.replaces);
-            let is_news = |replaced: &&NodeId| !known.is_some_and(|known| known.contains(*replaced));
-            let is_heard = |replaced: &&NodeId| *replaced != node && self.view.alive.contains(*replaced);
-            let replaced = member.replaces.iter().filter(is_news).find(is_heard);
+            let is_new = |replaced: &&NodeId| !known.is_some_and(|known| known.contains(*replaced));
+            let is_alive = |replaced: &&NodeId| *replaced != node && self.view.alive.contains(*replaced);
+            let replaced = member.replaces.iter().filter(is_new).find(is_alive);
             let replaced = replaced.filter(|_| *node == from || !is_member);
             doubted = doubted.or(replaced.copied());
             replaced.is_none()
@@ -93,26 +99,26 @@ impl Cluster {
             return;
         }
         let own = self.members.nodes.get(&self.me).cloned();
-        let theirs_of_me = list.nodes.get(&self.me).map(|member| (member.incarnation, member.peer_address));
+        let their_entry = list.nodes.get(&self.me).map(|member| (member.incarnation, member.peer_address));
         // A node restored from an old disk may not know every node that it replaced.
         let replaced = list.nodes.get(&self.me).map(|member| member.replaces.clone()).unwrap_or_default();
         let mut changed = self.members.merge(&list);
         if let Some(mut own) = own {
             // The same incarnation at another address is a copy of this node. The address picks each copy's next
             // incarnation.
-            let is_not_mine = |(run, address): &(Incarnation, SocketAddr)| {
-                *run > own.incarnation || (*run == own.incarnation && *address != own.peer_address)
+            let is_not_mine = |(incarnation, address): &(Incarnation, SocketAddr)| {
+                *incarnation > own.incarnation || (*incarnation == own.incarnation && *address != own.peer_address)
             };
-            if let Some((later, _)) = theirs_of_me.filter(is_not_mine) {
+            if let Some((later, _)) = their_entry.filter(is_not_mine) {
                 // The step differs at each meeting, so two addresses that collide once do not keep colliding.
-                let chance = hash_of(format!("{} {}", own.peer_address, later.0).as_bytes());
-                own.incarnation = later.next(0, chance);
+                let random = hash_of(format!("{} {}", own.peer_address, later.0).as_bytes());
+                own.incarnation = later.next(0, random);
                 out.push(ClusterAction::Reincarnate(own.incarnation));
             }
             own.replaces.extend(replaced);
-            own.replaces.extend(self.members.before_at(self.me, own.peer_address, self.joined_in));
+            own.replaces.extend(self.members.predecessors_at(self.me, own.peer_address, self.join_incarnation));
             // A later member at this address is this node's successor, not its predecessor.
-            self.joined_in = self.joined_in.min(own.incarnation);
+            self.join_incarnation = self.join_incarnation.min(own.incarnation);
             let known = self.members.nodes.get(&self.me).map_or(0, |member| member.version);
             if self.members.nodes.get(&self.me) != Some(&own) {
                 own.version = own.version.max(known) + 1;
@@ -121,12 +127,12 @@ impl Cluster {
             }
         }
         if changed {
-            self.changed = true;
+            self.has_member_changes = true;
             self.connect(out);
             self.publish(now_ms, out);
-            // In a large cluster, news of other nodes spreads by the digests in heartbeats.
-            if self.neighbours.is_none() {
-                self.tell_all(out);
+            // In a large cluster, other nodes' updates spread by the digests in heartbeats.
+            if self.heartbeat_peers.is_none() {
+                self.broadcast_members(out);
             }
             self.commit_equal_shares(now_ms, out);
         }

@@ -11,7 +11,7 @@ use crate::layout::{Member, Members, View};
 use crate::placement::Plan;
 
 /// An upper bound that no member entry's version reaches.
-pub(super) const LAST_VERSION: u64 = u64::MAX / 2;
+pub(super) const MAX_VERSION: u64 = u64::MAX / 2;
 
 /// A message between the membership state machines of two nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,8 +43,7 @@ impl Gossip {
     pub fn is_sound(&self) -> bool {
         match self {
             Self::List(list) => {
-                let is_sound =
-                    |member: &Member| member.incarnation < Incarnation::LAST && member.version < LAST_VERSION;
+                let is_sound = |member: &Member| member.incarnation < Incarnation::MAX && member.version < MAX_VERSION;
                 list.nodes.values().all(is_sound)
             }
             _ => true,

@@ -17,30 +17,30 @@ const LINK_SILENCE_MS: u64 = 2_500;
 
 /// The state of the link to another node, in both directions.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Contact {
-    heard_at_ms: u64,
-    pub(super) hears_me: bool,
+pub(super) struct PeerLink {
+    last_seen_ms: u64,
+    pub(super) peer_hears_us: bool,
 }
 
 impl Cluster {
     /// Handles a new connection to a node, which may not know this one yet.
     pub fn linked(&mut self, node: NodeId, now_ms: u64, out: &mut Vec<ClusterAction>) {
-        out.push(ClusterAction::Send(node, self.beat(node, now_ms)));
+        out.push(ClusterAction::Send(node, self.heartbeat(node, now_ms)));
         self.send_list(node, out);
     }
 
     /// Records that a message of any kind has arrived from a node.
     pub fn heard(&mut self, from: NodeId, now_ms: u64, out: &mut Vec<ClusterAction>) {
-        let before = self.contacts.get(&from).copied();
-        let hears_me = before.is_some_and(|contact| contact.hears_me);
-        self.contacts.insert(from, Contact { heard_at_ms: now_ms, hears_me });
-        if before.is_none_or(|contact| !self.is_heard(from, contact, now_ms)) {
+        let before = self.peer_links.get(&from).copied();
+        let peer_hears_us = before.is_some_and(|contact| contact.peer_hears_us);
+        self.peer_links.insert(from, PeerLink { last_seen_ms: now_ms, peer_hears_us });
+        if before.is_none_or(|contact| !self.is_recently_seen(from, contact, now_ms)) {
             // The peer needs this heartbeat to count this node as alive.
-            out.push(ClusterAction::Send(from, self.beat(from, now_ms)));
+            out.push(ClusterAction::Send(from, self.heartbeat(from, now_ms)));
         }
         // A removed or replaced node gets the list only when its digest differs, not on every message.
-        let counts = || self.members.current().any(|(node, _)| *node == from);
-        if before.is_none() || (hears_me && !self.view.alive.contains(&from) && counts()) {
+        let is_member = || self.members.current().any(|(node, _)| *node == from);
+        if before.is_none() || (peer_hears_us && !self.view.alive.contains(&from) && is_member()) {
             self.send_list(from, out);
             self.publish(now_ms, out);
         }
@@ -48,47 +48,50 @@ impl Cluster {
 
     /// Handles the loss of the connection to or from a node.
     pub fn lost(&mut self, node: NodeId, now_ms: u64, out: &mut Vec<ClusterAction>) {
-        self.contacts.remove(&node);
+        self.peer_links.remove(&node);
         self.publish(now_ms, out);
     }
 
-    pub(super) fn detect(
+    pub(super) fn run_detector(
         &mut self,
         out: &mut Vec<ClusterAction>,
         work: impl FnOnce(&mut dyn Detector, &mut Vec<Word>),
     ) {
-        let mut words = Vec::new();
-        work(self.detector.as_mut(), &mut words);
-        out.extend(words.into_iter().map(|(to, word)| ClusterAction::Send(to, Gossip::Detector(word))));
+        let mut messages = Vec::new();
+        work(self.detector.as_mut(), &mut messages);
+        out.extend(messages.into_iter().map(|(to, message)| ClusterAction::Send(to, Gossip::Detector(message))));
     }
 
     /// Returns whether the node was heard recently. The timeout is longer if others hear the node, or if this node has
     /// stalled.
-    pub(super) fn is_heard(&self, node: NodeId, contact: Contact, now_ms: u64) -> bool {
-        let usual_ms = match self.detector.opinion(node) {
+    pub(super) fn is_recently_seen(&self, node: NodeId, contact: PeerLink, now_ms: u64) -> bool {
+        let timeout_ms = match self.detector.opinion(node) {
             Opinion::Alive => LINK_SILENCE_MS,
             Opinion::Doubtful | Opinion::Down => SILENCE_MS,
         };
-        now_ms.saturating_sub(contact.heard_at_ms) < usual_ms * self.health.stretch_percent() / 100
+        now_ms.saturating_sub(contact.last_seen_ms) < timeout_ms * self.local_health.timeout_percent() / 100
     }
 
     /// Sends heartbeats and checks timeouts. Call it every [`HEARTBEAT_MS`](crate::HEARTBEAT_MS).
     pub fn tick(&mut self, now_ms: u64, out: &mut Vec<ClusterAction>) {
-        let deaf_ms = self.health.tick(now_ms);
-        for contact in self.contacts.values_mut() {
-            contact.heard_at_ms = (contact.heard_at_ms + deaf_ms).min(now_ms);
+        let stall_ms = self.local_health.tick(now_ms);
+        for contact in self.peer_links.values_mut() {
+            contact.last_seen_ms = (contact.last_seen_ms + stall_ms).min(now_ms);
         }
-        let unwatched: Vec<NodeId> = self.contacts.keys().copied().filter(|node| !self.watches(*node)).collect();
+        let unwatched: Vec<NodeId> = self.peer_links.keys().copied().filter(|node| !self.watches(*node)).collect();
         for node in unwatched {
-            self.contacts.entry(node).and_modify(|contact| contact.heard_at_ms = now_ms);
+            self.peer_links.entry(node).and_modify(|contact| contact.last_seen_ms = now_ms);
         }
-        let stretch_percent = self.health.stretch_percent();
-        self.detect(out, |detector, out| detector.tick(now_ms, stretch_percent, out));
+        let stretch_percent = self.local_health.timeout_percent();
+        self.run_detector(out, |detector, out| detector.tick(now_ms, stretch_percent, out));
         self.publish(now_ms, out);
         self.commit_equal_shares(now_ms, out);
         let digest = self.digest();
         for (node, _) in self.members.current().filter(|(node, _)| **node != self.me && self.watches(**node)) {
-            out.push(ClusterAction::Send(*node, Gossip::Beat { digest, hears_you: self.hears(*node, now_ms) }));
+            out.push(ClusterAction::Send(
+                *node,
+                Gossip::Beat { digest, hears_you: self.is_receiving_from(*node, now_ms) },
+            ));
         }
     }
 
@@ -96,7 +99,7 @@ impl Cluster {
     /// partition with it, and the two that are next to it in the order of ids.
     #[must_use]
     pub fn is_neighbour(&self, node: NodeId) -> bool {
-        self.neighbours.as_ref().is_none_or(|neighbours| neighbours.contains(&node))
+        self.heartbeat_peers.as_ref().is_none_or(|neighbours| neighbours.contains(&node))
     }
 
     pub(super) fn watches(&self, node: NodeId) -> bool {
@@ -105,7 +108,7 @@ impl Cluster {
 
     pub(super) fn choose_neighbours(&mut self) {
         let ring: Vec<NodeId> = self.members.current().map(|(node, _)| *node).collect();
-        self.neighbours = ring.binary_search(&self.me).ok().filter(|_| ring.len() > FULL_MESH_NODES).map(|at| {
+        self.heartbeat_peers = ring.binary_search(&self.me).ok().filter(|_| ring.len() > FULL_MESH_NODES).map(|at| {
             let mut neighbours = BTreeSet::from([1, ring.len() - 1].map(|step| ring[(at + step) % ring.len()]));
             for replicas in PartitionId::all().map(|partition| self.view.replicas(partition)) {
                 let holders = || replicas.all().chain(replicas.former.iter().copied());
@@ -117,11 +120,11 @@ impl Cluster {
         });
     }
 
-    fn hears(&self, node: NodeId, now_ms: u64) -> bool {
-        self.contacts.get(&node).is_some_and(|contact| self.is_heard(node, *contact, now_ms))
+    fn is_receiving_from(&self, node: NodeId, now_ms: u64) -> bool {
+        self.peer_links.get(&node).is_some_and(|contact| self.is_recently_seen(node, *contact, now_ms))
     }
 
-    fn beat(&self, to: NodeId, now_ms: u64) -> Gossip {
-        Gossip::Beat { digest: self.digest(), hears_you: self.hears(to, now_ms) }
+    fn heartbeat(&self, to: NodeId, now_ms: u64) -> Gossip {
+        Gossip::Beat { digest: self.digest(), hears_you: self.is_receiving_from(to, now_ms) }
     }
 }

@@ -11,7 +11,7 @@ impl Cluster {
     /// Returns the cluster metadata.
     #[must_use]
     pub fn decisions(&self) -> &Decisions {
-        &self.decisions
+        &self.metadata
     }
 
     /// Sets a cluster-wide value, or deletes it if `value` is `None`.
@@ -19,7 +19,7 @@ impl Cluster {
     /// # Errors
     /// [`Undecided`] if a size limit would be exceeded.
     pub fn decide(&mut self, name: &[u8], value: Option<&[u8]>, out: &mut Vec<ClusterAction>) -> Result<(), Undecided> {
-        self.decisions.decide(self.actor(), name, value)?;
+        self.metadata.decide(self.actor(), name, value)?;
         self.publish_metadata(out);
         Ok(())
     }
@@ -34,16 +34,16 @@ impl Cluster {
         value: Option<&[u8]>,
         out: &mut Vec<ClusterAction>,
     ) -> Result<(), Undecided> {
-        if !self.decisions.declared(name).filter(|(node, _)| *node == self.me).map(|(_, own)| own).eq(value) {
-            self.decisions.declare(self.actor(), name, value)?;
+        if !self.metadata.declared(name).filter(|(node, _)| *node == self.me).map(|(_, own)| own).eq(value) {
+            self.metadata.declare(self.actor(), name, value)?;
             self.publish_metadata(out);
         }
         Ok(())
     }
 
     pub(super) fn apply_metadata(&mut self, out: &mut Vec<ClusterAction>) {
-        out.push(ClusterAction::Decided(Arc::new(self.decisions.clone())));
-        if self.follow_zones() {
+        out.push(ClusterAction::Decided(Arc::new(self.metadata.clone())));
+        if self.update_zones() {
             out.push(ClusterAction::View(Arc::clone(&self.view)));
         }
     }
@@ -56,8 +56,8 @@ impl Cluster {
     }
 
     pub(super) fn send_metadata(&self, to: NodeId, out: &mut Vec<ClusterAction>) {
-        if !self.decisions.is_empty() {
-            let decided = Gossip::Decided(self.members.cluster, Box::new(self.decisions.clone()));
+        if !self.metadata.is_empty() {
+            let decided = Gossip::Decided(self.members.cluster, Box::new(self.metadata.clone()));
             out.push(ClusterAction::Send(to, decided));
         }
     }

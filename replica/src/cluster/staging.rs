@@ -3,14 +3,14 @@
 use crate::cluster::Cluster;
 use crate::cluster::interface::ClusterAction;
 use crate::id::NodeId;
-use crate::layout::{Layout, LayoutChange, Proposal, Refused, check, propose};
+use crate::layout::{Layout, LayoutChange, Proposal, Refused, check_change, propose};
 use crate::placement::{DEFAULT_ZONE, Role};
 
 impl Cluster {
     /// Returns the changes staged on this node. They do not survive a restart.
     #[must_use]
     pub fn staged(&self) -> &[LayoutChange] {
-        &self.staged
+        &self.staged_changes
     }
 
     /// Stages a layout change, to be [proposed](Self::propose) and committed with the others.
@@ -18,20 +18,20 @@ impl Cluster {
     /// # Errors
     /// [`Refused`] if the change is invalid.
     pub fn stage(&mut self, change: LayoutChange) -> Result<(), Refused> {
-        check(&change, &self.members, &self.view.alive)?;
+        check_change(&change, &self.members, &self.view.alive)?;
         let node_of = |change: &LayoutChange| match change {
             LayoutChange::Role(node, _) | LayoutChange::Leave(node) | LayoutChange::Remove(node) => Some(*node),
             LayoutChange::Replicas(_) => None,
         };
         // A later change replaces an earlier one for the same node, or for the number of replicas.
-        self.staged.retain(|other| node_of(other) != node_of(&change));
-        self.staged.push(change);
+        self.staged_changes.retain(|other| node_of(other) != node_of(&change));
+        self.staged_changes.push(change);
         Ok(())
     }
 
     /// Discards the staged changes.
     pub fn revert(&mut self) {
-        self.staged.clear();
+        self.staged_changes.clear();
     }
 
     /// Computes the owners and moves that a commit would cause, without changing anything.
@@ -40,15 +40,16 @@ impl Cluster {
     /// [`Refused`] if the staged changes cannot be applied.
     pub fn propose(&self) -> Result<Proposal, Refused> {
         // Check again: a node staged for removal may have returned.
-        self.staged.iter().try_for_each(|change| check(change, &self.members, &self.view.alive))?;
+        self.staged_changes.iter().try_for_each(|change| check_change(change, &self.members, &self.view.alive))?;
         // A role in the default zone takes the zone that its node has declared.
         let located = self.members.decided().into_iter().filter_map(|(node, role)| {
             let zone = self.zones.get(&node).filter(|zone| role.zone == DEFAULT_ZONE && **zone != role.zone)?;
             Some(LayoutChange::Role(node, Role { zone: zone.clone(), ..role }))
         });
-        let mut proposal = propose(&self.members, &located.chain(self.staged.iter().cloned()).collect::<Vec<_>>())?;
+        let mut proposal =
+            propose(&self.members, &located.chain(self.staged_changes.iter().cloned()).collect::<Vec<_>>())?;
         let silent = |node: &NodeId| self.members.nodes.get(node).filter(|_| !self.view.alive.contains(node));
-        proposal.plan.violations.extend(self.staged.iter().filter_map(|change| match change {
+        proposal.plan.violations.extend(self.staged_changes.iter().filter_map(|change| match change {
             LayoutChange::Leave(node) => Some(format!(
                 "{} does not answer: it hands over its partitions when it returns (stage REMOVE if it never will)",
                 silent(node)?.name
@@ -71,16 +72,16 @@ impl Cluster {
         if proposal.id != id {
             return Err(Refused::OtherPlan { now: proposal.id });
         }
-        self.staged.clear();
-        self.live_by(proposal.layout, now_ms, out);
+        self.staged_changes.clear();
+        self.apply_layout(proposal.layout, now_ms, out);
         Ok(())
     }
 
     /// Replaces the current layouts with this one, and gossips it.
-    pub(super) fn live_by(&mut self, layout: Layout, now_ms: u64, out: &mut Vec<ClusterAction>) {
+    pub(super) fn apply_layout(&mut self, layout: Layout, now_ms: u64, out: &mut Vec<ClusterAction>) {
         self.members.commit(self.actor(), layout);
-        self.changed = true;
+        self.has_member_changes = true;
         self.publish(now_ms, out);
-        self.tell_all(out);
+        self.broadcast_members(out);
     }
 }

@@ -38,14 +38,14 @@ impl Cluster {
     /// Returns the number that [`Cluster::set_replicas_per_zone`] has set, on any node.
     #[must_use]
     pub fn replicas_per_zone(&self) -> Option<u8> {
-        self.decisions.of(REPLICAS_PER_ZONE).filter_map(|value| value.first().copied()).max().filter(|it| *it > 0)
+        self.metadata.of(REPLICAS_PER_ZONE).filter_map(|value| value.first().copied()).max().filter(|it| *it > 0)
     }
 
     /// Updates the view with the declared zones, and returns whether they have changed.
-    pub(super) fn follow_zones(&mut self) -> bool {
+    pub(super) fn update_zones(&mut self) -> bool {
         let is_valid = |zone: &&str| (1..=MAX_ZONE_BYTES).contains(&zone.len()) && !zone.contains(char::is_control);
         let zone = |(node, zone)| Some((node, std::str::from_utf8(zone).ok().filter(is_valid)?.to_owned()));
-        let zones: BTreeMap<NodeId, String> = self.decisions.declared(ZONE).filter_map(zone).collect();
+        let zones: BTreeMap<NodeId, String> = self.metadata.declared(ZONE).filter_map(zone).collect();
         let has_changed = zones != self.zones;
         if has_changed {
             self.view = Arc::new(self.view.as_ref().clone().with_zones(zones.clone()));
@@ -59,8 +59,8 @@ impl Cluster {
         let zone = |node: &NodeId| self.zones.get(node).map_or(DEFAULT_ZONE, |zone| zone);
         let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
         self.members.current().for_each(|(node, _)| *sizes.entry(zone(node)).or_default() += 1);
-        let replicas = self.replicas_per_zone().map_or(self.members.replicas(), |each| {
-            let all: usize = sizes.values().map(|size| usize::from(each).min(*size)).sum();
+        let replicas = self.replicas_per_zone().map_or(self.members.replicas(), |per_zone| {
+            let all: usize = sizes.values().map(|size| usize::from(per_zone).min(*size)).sum();
             all.min(MAX_REPLICAS.into()) as u8
         });
         let role = |node: &NodeId| Role { zone: zone(node).to_owned(), ..Role::default() };

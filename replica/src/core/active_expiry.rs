@@ -9,38 +9,38 @@ use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::{Change, Message, Ticket};
 use crate::operation::{Failure, Write};
-use crate::partition::{Moment, Order, Partition, Sweep};
+use crate::partition::{Partition, Sweep, WriteEnv, WriteOp};
 use crate::quorum::AckLevel;
 use crate::store::Txn;
 
 /// The most keys that one sweep removes.
-const KEYS_AT_ONCE: usize = 32;
+const KEYS_PER_SWEEP: usize = 32;
 /// The pause between sweeps, which leaves time for clients.
-const REST_MS: u64 = 1;
+const SWEEP_PAUSE_MS: u64 = 1;
 
 /// The queue of partitions with expired keys.
 #[derive(Debug, Default)]
 pub(super) struct ActiveExpiry {
-    partitions: VecDeque<PartitionId>,
-    next_ms: u64,
+    due_partitions: VecDeque<PartitionId>,
+    next_sweep_ms: u64,
     /// Keys removed since the count was last taken.
-    keys: u64,
+    expired_keys: u64,
 }
 
 impl ActiveExpiry {
     pub(super) fn add(&mut self, partition: PartitionId) {
-        if !self.partitions.contains(&partition) {
-            self.partitions.push_back(partition);
+        if !self.due_partitions.contains(&partition) {
+            self.due_partitions.push_back(partition);
         }
     }
 
     /// Returns when the next sweep is due.
     pub(super) fn next_ms(&self) -> Option<u64> {
-        (!self.partitions.is_empty()).then_some(self.next_ms)
+        (!self.due_partitions.is_empty()).then_some(self.next_sweep_ms)
     }
 
-    pub(super) fn take_keys(&mut self) -> u64 {
-        std::mem::take(&mut self.keys)
+    pub(super) fn take_expired_keys(&mut self) -> u64 {
+        std::mem::take(&mut self.expired_keys)
     }
 }
 
@@ -50,94 +50,98 @@ impl Core {
         if self.active_expiry.next_ms().is_none_or(|next_ms| next_ms > step.now.mono_ms) {
             return;
         }
-        let (Some(view), Some(partition)) = (self.view.clone(), self.active_expiry.partitions.pop_front()) else {
+        let (Some(view), Some(partition)) = (self.view.clone(), self.active_expiry.due_partitions.pop_front()) else {
             return;
         };
-        self.active_expiry.next_ms = step.now.mono_ms + REST_MS;
-        // Not through `apart`: the event may just have rewritten one of these keys.
-        if !self.jobs.has(partition) {
-            self.end_keys(step, &view, partition);
+        self.active_expiry.next_sweep_ms = step.now.mono_ms + SWEEP_PAUSE_MS;
+        // No separate edits: the event may just have rewritten one of these keys.
+        if !self.jobs.is_busy(partition) {
+            self.expire_keys(step, &view, partition);
         }
     }
 
-    /// Returns the time up to which this node may sweep, and on what grounds. `heard_ms` gives the last time at which
+    /// Returns the time up to which this node may sweep, and the reason. `synced_ms` gives the last time at which
     /// it had everything that a replica had.
     ///
-    /// A client may have renewed a key, so every replica must have been heard since the key expired, and stand-ins must
+    /// A client may have renewed a key, so every replica must have reported since the key expired, and stand-ins must
     /// have handed over. While one of them is silent a majority of the owners is enough, once the grace period is over.
-    fn sweepable(
+    fn sweep_limit(
         &self,
         view: &View,
-        slot: &Partition,
+        local: &Partition,
         now_ms: u64,
-        heard_ms: impl Fn(&NodeId) -> Option<u64>,
+        synced_ms: impl Fn(&NodeId) -> Option<u64>,
     ) -> Option<(u64, Sweep)> {
-        let replicas = view.replicas(slot.id);
+        let replicas = view.replicas(local.id);
         // While this node catches up, another one coordinates the writes.
-        if self.amnesia
-            || slot.was_away
-            || view.coordinator(slot.id) != Some(self.me.node)
-            || slot.stand_ins_with_data().any(|it| view.alive.contains(&it))
+        if self.needs_incarnation
+            || local.is_catching_up
+            || view.coordinator(local.id) != Some(self.me.node)
+            || local.stand_ins_with_data().any(|it| view.alive.contains(&it))
         {
             return None;
         }
         let mut others = replicas.all().filter(|node| *node != self.me.node && view.alive.contains(node));
-        let until_ms = others.try_fold(now_ms, |until_ms, node| Some(until_ms.min(heard_ms(&node)?)))?;
-        if replicas.all().chain(slot.stand_ins_with_data()).all(|node| view.alive.contains(&node)) {
-            return Some((until_ms, Sweep::AllHeard));
+        let until_ms = others.try_fold(now_ms, |until_ms, node| Some(until_ms.min(synced_ms(&node)?)))?;
+        if replicas.all().chain(local.stand_ins_with_data()).all(|node| view.alive.contains(&node)) {
+            return Some((until_ms, Sweep::AllOwnersSeen));
         }
-        let (grace_ms, answering) =
+        let (grace_ms, reachable) =
             (self.settings.expiry_grace_ms, replicas.serving.iter().filter(|it| view.alive.contains(it)));
-        let has_majority = answering.count() >= usize::from(replicas.majority());
+        let has_majority = reachable.count() >= usize::from(replicas.majority());
         (grace_ms > 0 && has_majority).then(|| (until_ms.saturating_sub(grace_ms), Sweep::AfterGrace))
     }
 
     /// The sweep that the clocks received from other replicas allow now, if a key is due by it.
-    fn due_sweep(&self, view: &View, slot: &Partition, now_ms: u64) -> Option<(u64, Sweep)> {
-        let heard_ms =
-            |node: &NodeId| slot.peers.get(node).filter(|_| slot.knows_all_of(node)).map(|peer| peer.heard_ms);
-        self.sweepable(view, slot, now_ms, heard_ms).filter(|(until_ms, _)| slot.may_expire(*until_ms))
+    fn due_sweep(&self, view: &View, local: &Partition, now_ms: u64) -> Option<(u64, Sweep)> {
+        let synced_ms = |node: &NodeId| {
+            local.peers.get(node).filter(|_| local.has_caught_up_with(node)).map(|peer| peer.last_seen_ms)
+        };
+        self.sweep_limit(view, local, now_ms, synced_ms).filter(|(until_ms, _)| local.may_expire(*until_ms))
     }
 
     /// Queues a sweep that was waiting for a replica's clock.
-    pub(super) fn sweep_if_heard(&mut self, step: &Step<'_>, view: &View, partition: PartitionId) {
-        let slot =
-            self.partitions[usize::from(partition.number())].as_ref().filter(|slot| slot.may_expire(step.now.wall_ms));
-        if slot.is_some_and(|slot| self.due_sweep(view, slot, step.now.wall_ms).is_some()) {
+    pub(super) fn queue_sweep_if_due(&mut self, step: &Step<'_>, view: &View, partition: PartitionId) {
+        let local = self.partitions[usize::from(partition.number())]
+            .as_ref()
+            .filter(|local| local.may_expire(step.now.wall_ms));
+        if local.is_some_and(|local| self.due_sweep(view, local, step.now.wall_ms).is_some()) {
             self.active_expiry.add(partition);
         }
     }
 
-    /// Sweeps a few keys, or asks the other replicas for their clocks if that is all it takes.
-    fn end_keys(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
-        let Some(slot) = self.partitions[usize::from(partition.number())].as_ref() else { return };
+    /// Sweeps a few keys, or asks the other replicas for their clocks if only those are missing.
+    fn expire_keys(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
+        let Some(local) = self.partitions[usize::from(partition.number())].as_ref() else { return };
         let (now_ms, me) = (step.now.wall_ms, self.me.node);
         let others: Vec<NodeId> = view.replicas(partition).all().filter(|node| *node != me).collect();
-        let Some((until_ms, sweep)) = self.due_sweep(view, slot, now_ms) else {
+        let Some((until_ms, sweep)) = self.due_sweep(view, local, now_ms) else {
             if self
-                .sweepable(view, slot, now_ms, |_| Some(now_ms))
-                .is_some_and(|(until_ms, _)| slot.may_expire(until_ms))
+                .sweep_limit(view, local, now_ms, |_| Some(now_ms))
+                .is_some_and(|(until_ms, _)| local.may_expire(until_ms))
             {
                 for node in others.into_iter().filter(|node| view.alive.contains(node)) {
-                    self.tell(step, view, partition, node, true);
+                    self.send_clock(step, view, partition, node, true);
                 }
             }
             return;
         };
-        let (moment, procedures) = (self.moment(step.now), Arc::clone(&self.procedures));
+        let (env, procedures) = (self.env(step.now), Arc::clone(&self.procedures));
         let remove = move |p: &mut Partition, txn: &mut Txn<'_>| {
             let (mut changes, before) = (Vec::new(), p.live_keys());
-            for (wall_ms, key) in p.ended(txn, until_ms, KEYS_AT_ONCE)? {
-                let moment = Moment { wall_ms, sweep: Some(sweep), ..moment };
+            for (wall_ms, key) in p.due_keys(txn, until_ms, KEYS_PER_SWEEP)? {
+                let env = WriteEnv { wall_ms, sweep: Some(sweep), ..env };
                 changes.extend(
-                    p.write(txn, &key, &Order { write: &Write::RemoveKey, moment, procedures: procedures.as_ref() })?.1,
+                    p.write(txn, &key, &WriteOp { write: &Write::RemoveKey, env, procedures: procedures.as_ref() })?.1,
                 );
             }
             Ok((changes, before.saturating_sub(p.live_keys()), p.may_expire(now_ms)))
         };
         // A large key is swept by a job. An attempt in place could notify the small ones twice.
-        let is_long = self.budget(step, partition).and_then(|records| {
-            self.quietly(step, partition, |p, txn| p.has_large_due(txn, (until_ms, KEYS_AT_ONCE), records))
+        let is_long = self.record_budget(step, partition).and_then(|records| {
+            self.transact_or_warn(step, partition, |p, txn| {
+                p.has_large_due_key(txn, (until_ms, KEYS_PER_SWEEP), records)
+            })
         });
         if is_long == Some(true) {
             self.start_job(
@@ -149,7 +153,7 @@ impl Core {
                 },
             );
         } else {
-            let swept = self.on_partition(step, partition, remove);
+            let swept = self.transact(step, partition, remove);
             self.send_sweep(step, partition, &others, swept);
         }
     }
@@ -164,7 +168,7 @@ impl Core {
     ) {
         match swept {
             Ok((changes, keys, has_more)) => {
-                self.active_expiry.keys += keys;
+                self.active_expiry.expired_keys += keys;
                 if has_more {
                     self.active_expiry.add(partition);
                 }

@@ -4,41 +4,41 @@ use causal::{FarFuture, Hlc, HybridClock};
 
 use crate::core::{Action, Core, Now, Step};
 use crate::id::NodeId;
-use crate::partition::Moment;
+use crate::partition::WriteEnv;
 
 /// Clock readings further ahead than this are not followed.
 pub(super) const MAX_DRIFT_MS: u64 = 60_000;
 
 /// The shortest interval between two warnings about such readings.
-const SAY_AGAIN_MS: u64 = 60_000;
+const WARNING_INTERVAL_MS: u64 = 60_000;
 
 impl Core {
     /// Returns the timestamps for a write made now.
-    pub(super) fn moment(&mut self, now: Now) -> Moment {
+    pub(super) fn env(&mut self, now: Now) -> WriteEnv {
         if self.hlc.last().millis() > now.wall_ms + MAX_DRIFT_MS {
             // The wall clock was set back. Reset, so that new writes are not dated in the future.
             self.hlc = HybridClock::new(MAX_DRIFT_MS);
         }
-        Moment {
-            at: self.hlc.tick(now.wall_ms),
+        WriteEnv {
+            timestamp: self.hlc.tick(now.wall_ms),
             wall_ms: now.wall_ms,
             is_blind: false,
-            labels_ttls: self.settings.labels_ttls,
+            can_label_ttls: self.settings.labels_ttls,
             sweep: None,
         }
     }
 
     /// Advances the clock past another node's timestamp, unless that is too far ahead. There is no warning, because a
     /// relayed timestamp says nothing about the sender's clock.
-    pub(super) fn follow(&mut self, at: Hlc, wall_ms: u64) {
+    pub(super) fn observe_hlc(&mut self, at: Hlc, wall_ms: u64) {
         let _too_far_ahead = self.hlc.observe(at, wall_ms);
     }
 
-    /// Like [`Self::follow`], for a write that `writer` has just made. Warns if its clock is too far ahead.
-    pub(super) fn follow_writer(&mut self, step: &mut Step<'_>, writer: NodeId, at: Hlc) {
+    /// Like [`Self::observe_hlc`], for a new write by `writer`. Warns if its clock is too far ahead.
+    pub(super) fn observe_writer_hlc(&mut self, step: &mut Step<'_>, writer: NodeId, at: Hlc) {
         let Err(FarFuture { ahead_ms, .. }) = self.hlc.observe(at, step.now.wall_ms) else { return };
-        if self.clock_said_ms.is_none_or(|said_ms| step.now.mono_ms >= said_ms + SAY_AGAIN_MS) {
-            self.clock_said_ms = Some(step.now.mono_ms);
+        if self.skew_warned_at_ms.is_none_or(|warned_ms| step.now.mono_ms >= warned_ms + WARNING_INTERVAL_MS) {
+            self.skew_warned_at_ms = Some(step.now.mono_ms);
             step.out.push(Action::ClockAhead(writer, ahead_ms));
         }
     }

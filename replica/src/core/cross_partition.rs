@@ -8,12 +8,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::core::coordinate::CALL_BYTES_PER_RECORD;
-use crate::core::durability::Until;
+use crate::core::durability::WaitFor;
 use crate::core::{Action, Core, Now, RequestId, Step};
 use crate::id::{PARTITIONS, PartitionId};
 use crate::operation::{Answer, Failure, Written};
 use crate::partition::procedure::Procedures;
-use crate::partition::{Locate, Moment, Partition, Span, Spanned};
+use crate::partition::{CallSpan, Locate, Partition, SpanOutcome, WriteEnv};
 use crate::quorum::{AckLevel, Holder, Part, Quorum, Receipt};
 use crate::record::{self, partition_of_record};
 use crate::store::{Batch, Edits, Store, Txn};
@@ -61,9 +61,9 @@ pub enum Crossed {
 pub struct CrossJob {
     call: CrossCall,
     /// Each with the index of its core.
-    copies: Vec<(usize, Box<Partition>)>,
-    cores: usize,
-    moment: Moment,
+    partition_copies: Vec<(usize, Box<Partition>)>,
+    core_count: usize,
+    env: WriteEnv,
     procedures: Arc<dyn Procedures>,
 }
 
@@ -72,7 +72,7 @@ pub struct CrossJob {
 pub struct CrossJobResult {
     job: CrossJob,
     /// `None` if it needed a partition that it did not have.
-    written: Option<Result<Written, Failure>>,
+    outcome: Option<Result<Written, Failure>>,
     edits: Vec<Edits>,
 }
 
@@ -95,7 +95,7 @@ impl fmt::Debug for CrossJobResult {
 }
 
 /// Divides edits among cores.
-fn divided(edits: Edits, cores: usize, core_of: impl Fn(PartitionId) -> Option<usize>) -> Vec<Edits> {
+fn split_by_core(edits: Edits, cores: usize, core_of: impl Fn(PartitionId) -> Option<usize>) -> Vec<Edits> {
     if cores == 1 {
         return vec![edits];
     }
@@ -110,23 +110,23 @@ impl CrossJob {
     /// Iterates over the partitions whose records it reads. The shell must [release](Core::release_partition) each after
     /// the job.
     pub fn partitions(&self) -> impl Iterator<Item = PartitionId> + '_ {
-        self.copies.iter().map(|(_, copy)| copy.id)
+        self.partition_copies.iter().map(|(_, copy)| copy.id)
     }
 
     /// Does the work. `store` must hold the records of its partitions.
     pub fn run(mut self, store: &dyn Store) -> CrossJobResult {
-        let (mut slots, mut core_of): (Vec<_>, Vec<_>) = (0..PARTITIONS).map(|_| (None, None)).unzip();
-        for (core, copy) in self.copies.drain(..) {
+        let (mut locals, mut core_of): (Vec<_>, Vec<_>) = (0..PARTITIONS).map(|_| (None, None)).unzip();
+        for (core, copy) in self.partition_copies.drain(..) {
             let at = usize::from(copy.id.number());
-            (slots[at], core_of[at]) = (Some(copy), Some(core));
+            (locals[at], core_of[at]) = (Some(copy), Some(core));
         }
         let mut txn = Txn::new(store, Edits::new());
-        let span = Span::new(vec![&mut slots], Vec::new(), &*self.call.locate, self.call.partitions[0]);
-        let ran = span.map(|span| span.call(&mut txn, &self.call.call, &*self.procedures, self.moment));
-        let written = ran.filter(|(_, spanned)| spanned.missed.is_none()).map(|(written, _)| written);
-        let edits = divided(txn.into_edits(), self.cores, |id| core_of[usize::from(id.number())]);
-        self.copies = core_of.into_iter().flatten().zip(slots.into_iter().flatten()).collect();
-        CrossJobResult { job: self, written, edits }
+        let span = CallSpan::new(vec![&mut locals], Vec::new(), &*self.call.locate, self.call.partitions[0]);
+        let ran = span.map(|span| span.call(&mut txn, &self.call.call, &*self.procedures, self.env));
+        let outcome = ran.filter(|(_, spanned)| spanned.unavailable.is_none()).map(|(written, _)| written);
+        let edits = split_by_core(txn.into_edits(), self.core_count, |id| core_of[usize::from(id.number())]);
+        self.partition_copies = core_of.into_iter().flatten().zip(locals.into_iter().flatten()).collect();
+        CrossJobResult { job: self, outcome, edits }
     }
 }
 
@@ -155,13 +155,13 @@ impl Core {
         if !cores.iter().all(is_alone) {
             return Crossed::NotAlone;
         }
-        if call.quorum.need(1).greatest() > 1 {
+        if call.quorum.need(1).max_count() > 1 {
             return failed(Failure::TooManyOwners { owners: 1 });
         }
-        if cores.iter().any(|core| core.amnesia) {
+        if cores.iter().any(|core| core.needs_incarnation) {
             return failed(Failure::NotAnOwner);
         }
-        if call.quorum.need(1).on_disk > 0 && cores[0].promised(AckLevel::Disk) != AckLevel::Disk {
+        if call.quorum.need(1).on_disk > 0 && cores[0].granted_ack_level(AckLevel::Disk) != AckLevel::Disk {
             let answered = vec![cores[0].me.node];
             return failed(Failure::NoQuorum { needed: 1, answered, silent: Vec::new(), may_take_effect: false });
         }
@@ -170,50 +170,53 @@ impl Core {
             return Crossed::Busy;
         }
         // The call's timestamp must follow the earlier writes of every core, and precede their later ones.
-        let moments: Vec<Moment> = cores.iter_mut().map(|core| core.moment(now)).collect();
-        let moment = Moment { at: moments.iter().map(|it| it.at).max().unwrap_or_default(), ..moments[0] };
-        cores.iter_mut().for_each(|core| core.follow(moment.at, now.wall_ms));
+        let moments: Vec<WriteEnv> = cores.iter_mut().map(|core| core.env(now)).collect();
+        let env = WriteEnv { timestamp: moments.iter().map(|it| it.timestamp).max().unwrap_or_default(), ..moments[0] };
+        cores.iter_mut().for_each(|core| core.observe_hlc(env.timestamp, now.wall_ms));
         let (procedures, mut txn) = (Arc::clone(&cores[0].procedures), Txn::new(store, Edits::new()));
-        txn.limit(cores[0].settings.job_records.filter(|_| may_be_job && procedures.may_become_job(&call.call)));
+        txn.set_budget(cores[0].settings.job_records.filter(|_| may_be_job && procedures.may_become_job(&call.call)));
         let mut needed: BTreeSet<PartitionId> = call.partitions.iter().copied().collect();
-        if txn.expect(call.call.len() as u64 / CALL_BYTES_PER_RECORD).is_ok() {
-            let slots = cores.iter_mut().map(|core| &mut core.partitions[..]).collect();
-            let Some(span) = Span::new(slots, busy.clone(), &*call.locate, call.partitions[0]) else {
+        if txn.check_budget(call.call.len() as u64 / CALL_BYTES_PER_RECORD).is_ok() {
+            let locals = cores.iter_mut().map(|core| &mut core.partitions[..]).collect();
+            let Some(span) = CallSpan::new(locals, busy.clone(), &*call.locate, call.partitions[0]) else {
                 return Crossed::NeedsAllCores;
             };
-            let (written, spanned) = span.call(&mut txn, &call.call, &*procedures, moment);
-            match spanned.missed {
+            let (written, spanned) = span.call(&mut txn, &call.call, &*procedures, env);
+            match spanned.unavailable {
                 Some(missed) if busy.contains(&missed) => return Crossed::Busy,
                 Some(_) => return Crossed::NeedsAllCores,
-                None if spanned.is_exhausted => needed.extend(spanned.touched),
+                None if spanned.is_over_budget => needed.extend(spanned.touched),
                 None => {
-                    let edits = divided(txn.into_edits(), cores.len(), |id| cores.iter().position(|it| it.has(id)));
+                    let edits = split_by_core(txn.into_edits(), cores.len(), |id| {
+                        cores.iter().position(|it| it.has_partition(id))
+                    });
                     return Self::commit_across(cores, now, call, (written, &spanned), edits, store);
                 }
             }
         }
         let mut reserve = |id| cores.iter_mut().enumerate().find_map(|(at, core)| Some((at, core.reserve(id)?)));
-        let copies = needed.into_iter().filter_map(&mut reserve).collect();
-        Crossed::Long(CrossJob { call: call.clone(), copies, cores: cores.len(), moment, procedures })
+        let partition_copies = needed.into_iter().filter_map(&mut reserve).collect();
+        Crossed::Long(CrossJob { call: call.clone(), partition_copies, core_count: cores.len(), env, procedures })
     }
 
     /// Commits the result of a job, given the same cores in the same order. Gives [`Crossed::Busy`] if the result is
     /// discarded: the call must then be made again, without becoming a job.
     pub fn finish_across(cores: &mut [&mut Core], now: Now, result: CrossJobResult, store: &dyn Store) -> Crossed {
-        let CrossJobResult { job, written, edits } = result;
-        let Some(written) = written.filter(|_| job.copies.iter().all(|(at, it)| cores[*at].is_as_reserved(it.id)))
+        let CrossJobResult { job, outcome, edits } = result;
+        let Some(outcome) =
+            outcome.filter(|_| job.partition_copies.iter().all(|(at, it)| cores[*at].is_reservation_valid(it.id)))
         else {
             return Crossed::Busy;
         };
         let touched = job.partitions().collect();
-        for (at, copy) in job.copies.into_iter().filter(|_| written.is_ok()) {
-            if let Some(slot) = &mut cores[at].partitions[usize::from(copy.id.number())] {
-                slot.replace_with(*copy);
+        for (at, copy) in job.partition_copies.into_iter().filter(|_| outcome.is_ok()) {
+            if let Some(local) = &mut cores[at].partitions[usize::from(copy.id.number())] {
+                local.replace_with(*copy);
             }
         }
-        cores.iter_mut().for_each(|core| core.measure());
-        let spanned = Spanned { touched, ..Spanned::default() };
-        Self::commit_across(cores, now, &job.call, (written, &spanned), edits, store)
+        cores.iter_mut().for_each(|core| core.recompute_usage());
+        let spanned = SpanOutcome { touched, ..SpanOutcome::default() };
+        Self::commit_across(cores, now, &job.call, (outcome, &spanned), edits, store)
     }
 
     /// Numbers the batches, and holds the answer until all that the call has read or written is as durable as promised.
@@ -221,29 +224,29 @@ impl Core {
         cores: &mut [&mut Core],
         now: Now,
         call: &CrossCall,
-        (written, spanned): (Result<Written, Failure>, &Spanned),
+        (written, spanned): (Result<Written, Failure>, &SpanOutcome),
         edits: Vec<Edits>,
         store: &dyn Store,
     ) -> Crossed {
-        let asked = if call.quorum.need(1).on_disk > 0 { AckLevel::Disk } else { AckLevel::Memory };
-        let medium = cores[0].promised(asked);
+        let requested = if call.quorum.need(1).on_disk > 0 { AckLevel::Disk } else { AckLevel::Memory };
+        let ack_level = cores[0].granted_ack_level(requested);
         let (mut batches, mut awaited) = (Vec::with_capacity(cores.len()), Vec::with_capacity(cores.len()));
         for (core, edits) in cores.iter_mut().zip(edits) {
             core.last_batch.0 += u64::from(!edits.is_empty());
-            for (id, before) in &spanned.written {
-                if let Some(slot) = &mut core.partitions[usize::from(id.number())] {
-                    core.usage.change(*before, slot.size());
+            for (id, before) in &spanned.sizes_before {
+                if let Some(local) = &mut core.partitions[usize::from(id.number())] {
+                    core.usage.adjust(*before, local.size());
                 }
             }
             for id in &spanned.touched {
-                if let Some(slot) = &mut core.partitions[usize::from(id.number())]
+                if let Some(local) = &mut core.partitions[usize::from(id.number())]
                     && edits.contains_key(&record::meta(*id))
                 {
-                    slot.last_batch = core.last_batch;
+                    local.last_batch = core.last_batch;
                 }
             }
-            let last = spanned.touched.iter().map(|id| core.batch_of(*id)).max().unwrap_or_default();
-            awaited.push(core.waits_for(core.held_until(medium, last)));
+            let last = spanned.touched.iter().map(|id| core.last_batch_of(*id)).max().unwrap_or_default();
+            awaited.push(core.awaited_batch(core.ack_condition(ack_level, last)));
             batches.push((!edits.is_empty()).then_some(Batch { seq: core.last_batch, edits }));
         }
         let first = &mut *cores[0];
@@ -255,10 +258,14 @@ impl Core {
             }
             awaited[0] = Some(first.last_batch);
         }
-        let receipt = Receipt { holders: vec![Holder { node: first.me.node, part: Part::Owner, medium }] };
+        let receipt = Receipt { holders: vec![Holder { node: first.me.node, part: Part::Owner, medium: ack_level }] };
         let answer = written.map_or_else(Answer::Failed, |written| Answer::Written(Written { receipt, ..written }));
         let Some(seq) = awaited[0] else { return Crossed::Done { batches, answer: Some(answer) } };
-        first.release(&mut Step::new(now, store, &mut Vec::new()), Until::OnDisk(seq), Action::Answer(call.id, answer));
+        first.emit_after(
+            &mut Step::new(now, store, &mut Vec::new()),
+            WaitFor::OnDisk(seq),
+            Action::Answer(call.id, answer),
+        );
         Crossed::Done { batches, answer: None }
     }
 }

@@ -10,7 +10,7 @@ use crate::store::BatchSeq;
 /// An action or acknowledgement that waits for a batch to be flushed.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "moved once into its queue and once out; a box would cost more")]
-pub(super) enum Held {
+pub(super) enum Deferred {
     /// An action, with the memory reservation for its answer.
     Action(Action, #[expect(dead_code, reason = "it reserves memory until dropped")] Option<Reservation>),
     /// This node's own acknowledgement of a write.
@@ -21,7 +21,7 @@ pub(super) enum Held {
 
 /// The durability that an action waits for.
 #[derive(Clone, Copy)]
-pub(super) enum Until {
+pub(super) enum WaitFor {
     /// The configured durability, as promised to clients and coordinators.
     Promised(BatchSeq),
     /// A flush, for state that other nodes will rely on permanently.
@@ -30,67 +30,67 @@ pub(super) enum Until {
 
 impl Core {
     pub(super) fn on_flushed(&mut self, step: &mut Step<'_>, seq: BatchSeq) {
-        self.flushed = self.flushed.max(seq);
-        let later = self.held.split_off(&BatchSeq(seq.0 + 1));
-        for held in std::mem::replace(&mut self.held, later).into_values().flatten() {
-            match held {
-                Held::Action(action, _) => step.out.push(action),
-                Held::OwnWrite(ticket, medium) => self.on_held(step, self.me.node, ticket, medium, None),
-                Held::OwnReport(ticket, report) => self.on_inspected(step, self.me.node, ticket, *report),
+        self.flushed_batch = self.flushed_batch.max(seq);
+        let later = self.awaiting_flush.split_off(&BatchSeq(seq.0 + 1));
+        for deferred in std::mem::replace(&mut self.awaiting_flush, later).into_values().flatten() {
+            match deferred {
+                Deferred::Action(action, _) => step.out.push(action),
+                Deferred::OwnWrite(ticket, ack_level) => self.on_write_ack(step, self.me.node, ticket, ack_level, None),
+                Deferred::OwnReport(ticket, report) => self.on_inspected(step, self.me.node, ticket, *report),
             }
         }
     }
 
     /// The last batch that changed the partition.
-    pub(super) fn batch_of(&self, partition: PartitionId) -> BatchSeq {
+    pub(super) fn last_batch_of(&self, partition: PartitionId) -> BatchSeq {
         self.partitions[usize::from(partition.number())].as_ref().map_or(BatchSeq::default(), |p| p.last_batch)
     }
 
-    pub(super) fn release(&mut self, step: &mut Step<'_>, until: Until, action: Action) {
-        match self.waits_for(until) {
+    pub(super) fn emit_after(&mut self, step: &mut Step<'_>, until: WaitFor, action: Action) {
+        match self.awaited_batch(until) {
             Some(seq) => {
-                let weight = self.scales.reserve_for_action(&action);
-                self.hold(seq, Held::Action(action, weight));
+                let reservation = self.read_budget.reserve_for_action(&action);
+                self.defer(seq, Deferred::Action(action, reservation));
             }
             None => step.out.push(action),
         }
     }
 
-    pub(super) fn hold(&mut self, until: BatchSeq, held: Held) {
+    pub(super) fn defer(&mut self, until: BatchSeq, deferred: Deferred) {
         // Usually one item waits per batch, and the default capacity of four exceeds the allocator's fast size classes.
-        self.held.entry(until).or_insert_with(|| Vec::with_capacity(1)).push(held);
+        self.awaiting_flush.entry(until).or_insert_with(|| Vec::with_capacity(1)).push(deferred);
     }
 
     /// The batch that an answer about the partition has to wait for.
-    pub(super) fn waits_for_promise(&self, partition: PartitionId) -> Option<BatchSeq> {
-        self.waits_for(Until::Promised(self.batch_of(partition)))
+    pub(super) fn unflushed_batch_of(&self, partition: PartitionId) -> Option<BatchSeq> {
+        self.awaited_batch(WaitFor::Promised(self.last_batch_of(partition)))
     }
 
-    pub(super) fn waits_for(&self, until: Until) -> Option<BatchSeq> {
+    pub(super) fn awaited_batch(&self, until: WaitFor) -> Option<BatchSeq> {
         let seq = match (until, self.settings.durability) {
-            (Until::Promised(_), Durability::Applied | Durability::Volatile) => return None,
-            (Until::Promised(seq), Durability::Flushed) | (Until::OnDisk(seq), _) => seq,
+            (WaitFor::Promised(_), Durability::Applied | Durability::Volatile) => return None,
+            (WaitFor::Promised(seq), Durability::Flushed) | (WaitFor::OnDisk(seq), _) => seq,
         };
-        (seq > self.flushed).then_some(seq)
+        (seq > self.flushed_batch).then_some(seq)
     }
 
-    /// Returns the level of this node's acknowledgement when `asked` is requested.
-    pub(super) fn promised(&self, asked: AckLevel) -> AckLevel {
+    /// Returns the level of this node's acknowledgement for the `requested` one.
+    pub(super) fn granted_ack_level(&self, requested: AckLevel) -> AckLevel {
         match self.settings.durability {
             Durability::Flushed => AckLevel::Disk,
-            Durability::Applied => asked,
+            Durability::Applied => requested,
             Durability::Volatile => AckLevel::Memory,
         }
     }
 
     /// Returns the report, or an empty one if it is to describe a disk that this node does not have.
-    pub(super) fn told_of(&self, report: OwnerReport, medium: AckLevel) -> OwnerReport {
-        let is_there = medium == AckLevel::Memory || self.settings.durability != Durability::Volatile;
-        if is_there { report } else { OwnerReport::default() }
+    pub(super) fn report_at_level(&self, report: OwnerReport, ack_level: AckLevel) -> OwnerReport {
+        let is_available = ack_level == AckLevel::Memory || self.settings.durability != Durability::Volatile;
+        if is_available { report } else { OwnerReport::default() }
     }
 
-    /// Returns what an acknowledgement at this level must wait for.
-    pub(super) fn held_until(&self, medium: AckLevel, seq: BatchSeq) -> Until {
-        if medium == AckLevel::Disk { Until::OnDisk(seq) } else { Until::Promised(seq) }
+    /// Returns the wait condition for an ack at this level.
+    pub(super) fn ack_condition(&self, ack_level: AckLevel, seq: BatchSeq) -> WaitFor {
+        if ack_level == AckLevel::Disk { WaitFor::OnDisk(seq) } else { WaitFor::Promised(seq) }
     }
 }

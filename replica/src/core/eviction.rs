@@ -20,7 +20,7 @@ pub struct Usage {
 
 impl Usage {
     /// Records the change of a partition's size.
-    pub(super) fn change(&mut self, before: (u64, u64), after: (u64, u64)) {
+    pub(super) fn adjust(&mut self, before: (u64, u64), after: (u64, u64)) {
         self.bytes = (self.bytes + after.0).saturating_sub(before.0);
         self.records = (self.records + after.1).saturating_sub(before.1);
     }
@@ -33,9 +33,9 @@ impl Core {
         self.usage
     }
 
-    pub(super) fn measure(&mut self) {
+    pub(super) fn recompute_usage(&mut self) {
         self.usage = Usage::default();
-        self.partitions.iter().flatten().for_each(|partition| self.usage.change((0, 0), partition.size()));
+        self.partitions.iter().flatten().for_each(|partition| self.usage.adjust((0, 0), partition.size()));
     }
 
     /// As [`Core::evict_from`] any key. Returns whether it removed a key that clients could see.
@@ -56,14 +56,15 @@ impl Core {
         let Some(view) = self.view.clone() else { return Evicted::Nothing };
         let replicas = view.replicas(partition);
         // During a stream, a key's data may have arrived without the removal of its TTL.
-        let is_partial = self.partitions[usize::from(partition.number())].as_ref().is_none_or(|slot| slot.is_filling());
-        if self.amnesia || self.jobs.has(partition) || !replicas.contains(self.me.node) || is_partial {
+        let is_partial =
+            self.partitions[usize::from(partition.number())].as_ref().is_none_or(|local| local.is_incomplete());
+        if self.needs_incarnation || self.jobs.is_busy(partition) || !replicas.contains(self.me.node) || is_partial {
             return Evicted::Nothing;
         }
         let start = out.len();
         let mut step = Step::new(now, store, out);
-        let moment = self.moment(now);
-        let removed = self.on_partition(&mut step, partition, |p, txn| p.evict(txn, key, which, moment));
+        let env = self.env(now);
+        let removed = self.transact(&mut step, partition, |p, txn| p.evict(txn, key, which, env));
         let Ok((evicted, changes)) = removed else { return Evicted::Nothing };
         for node in replicas.all().filter(|node| *node != self.me.node && !changes.is_empty()) {
             step.out

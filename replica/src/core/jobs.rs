@@ -20,10 +20,10 @@ use crate::partition::Partition;
 use crate::store::{Batch, BatchSeq, Edits, Store, Txn};
 
 /// The continuation of a job. Its last argument says whether the result was committed.
-type Sequel = Box<dyn FnOnce(&mut Core, &mut Step<'_>, bool) + Send>;
+type Continuation = Box<dyn FnOnce(&mut Core, &mut Step<'_>, bool) + Send>;
 
-/// Work on a partition. It returns its sequel, and whether it succeeded.
-type Work = Box<dyn FnOnce(&mut Partition, &mut Txn<'_>) -> (Sequel, bool) + Send>;
+/// Work on a partition. It returns its continuation and a success flag.
+type Work = Box<dyn FnOnce(&mut Partition, &mut Txn<'_>) -> (Continuation, bool) + Send>;
 
 /// Work that a shell must [run](Job::run), usually on another thread. See [`Settings::job_records`](crate::Settings).
 #[must_use = "its partition waits until it is finished"]
@@ -38,7 +38,7 @@ pub struct JobResult {
     partition: Box<Partition>,
     is_ok: bool,
     edits: Edits,
-    sequel: Sequel,
+    continuation: Continuation,
 }
 
 impl fmt::Debug for Job {
@@ -63,9 +63,9 @@ impl Job {
     /// Does the work. `store` must hold the partition's records, with all batches that the core has written.
     pub fn run(self, store: &dyn Store) -> JobResult {
         let (Self { mut partition, work }, mut txn) = (self, Txn::new(store, Edits::new()));
-        let (sequel, is_ok) = work(&mut partition, &mut txn);
+        let (continuation, is_ok) = work(&mut partition, &mut txn);
         partition.save_meta(&mut txn);
-        JobResult { partition, is_ok, edits: if is_ok { txn.into_edits() } else { Edits::new() }, sequel }
+        JobResult { partition, is_ok, edits: if is_ok { txn.into_edits() } else { Edits::new() }, continuation }
     }
 }
 
@@ -90,23 +90,23 @@ pub struct JobOutcome {
 
 /// A job under way, and the state that its result depends on.
 #[derive(Debug)]
-struct Running {
+struct RunningJob {
     me: Actor,
     view: Option<Arc<View>>,
     last_batch: BatchSeq,
     /// Events with their arrival times.
-    waiting: Vec<(Event, u64)>,
+    queued_events: Vec<(Event, u64)>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Jobs {
     /// The jobs that the shell has not taken yet.
-    new: Vec<Job>,
-    running: BTreeMap<PartitionId, Running>,
+    unstarted: Vec<Job>,
+    running: BTreeMap<PartitionId, RunningJob>,
 }
 
 impl Jobs {
-    pub(super) fn has(&self, partition: PartitionId) -> bool {
+    pub(super) fn is_busy(&self, partition: PartitionId) -> bool {
         self.running.contains_key(&partition)
     }
 
@@ -115,15 +115,15 @@ impl Jobs {
     }
 
     /// Keeps an event until the partition's job has ended.
-    pub(super) fn wait(&mut self, partition: PartitionId, event: Event, now: Now) {
-        self.running.entry(partition).and_modify(|running| running.waiting.push((event, now.mono_ms)));
+    pub(super) fn queue_event(&mut self, partition: PartitionId, event: Event, now: Now) {
+        self.running.entry(partition).and_modify(|running| running.queued_events.push((event, now.mono_ms)));
     }
 
     /// Returns a peer's message, unless it must wait. Answers and quorum reads change nothing, and have deadlines.
     pub(super) fn admit(&mut self, from: NodeId, message: Message, now: Now) -> Option<Message> {
         use Message::{DeltaHeld, DeltaRefused, Fetch, FetchedSame, Forwarded, ForwardedBy, HeldUnder};
         if self.running.is_empty()
-            || !self.has(message.partition())
+            || !self.is_busy(message.partition())
             || matches!(
                 message,
                 DeltaHeld(..)
@@ -137,7 +137,7 @@ impl Jobs {
         {
             return Some(message);
         }
-        self.wait(message.partition(), Event::Peer(from, message), now);
+        self.queue_event(message.partition(), Event::Peer(from, message), now);
         None
     }
 }
@@ -145,28 +145,28 @@ impl Jobs {
 impl Core {
     /// Takes the next job that an event has started. Call it after the event's actions.
     pub fn take_job(&mut self) -> Option<Job> {
-        self.jobs.new.pop()
+        self.jobs.unstarted.pop()
     }
 
     /// Ends a job, and appends the resulting actions to `out`.
     pub fn finish_job(&mut self, now: Now, result: JobResult, store: &dyn Store, out: &mut Vec<Action>) -> JobOutcome {
-        let JobResult { partition: copy, is_ok, edits, sequel } = result;
-        let is_committed = self.is_as_reserved(copy.id);
+        let JobResult { partition: copy, is_ok, edits, continuation } = result;
+        let is_committed = self.is_reservation_valid(copy.id);
         let waiting = self.release_partition(now, copy.id);
-        let Some(slot) = self.partitions[usize::from(copy.id.number())].as_mut() else {
+        let Some(local) = self.partitions[usize::from(copy.id.number())].as_mut() else {
             return JobOutcome { is_committed, waiting };
         };
         let (start, mut step) = (out.len(), Step::new(now, store, out));
         step.may_start_jobs = false;
         if is_committed && is_ok {
-            slot.replace_with(*copy);
+            local.replace_with(*copy);
             if !edits.is_empty() {
                 self.last_batch.0 += 1;
-                (slot.last_batch, step.edits) = (self.last_batch, edits);
+                (local.last_batch, step.edits) = (self.last_batch, edits);
             }
         }
-        self.measure();
-        sequel(self, &mut step, is_committed);
+        self.recompute_usage();
+        continuation(self, &mut step, is_committed);
         if !step.edits.is_empty() {
             step.out.insert(start, Action::Write(Batch { seq: self.last_batch, edits: step.edits }));
         }
@@ -175,19 +175,23 @@ impl Core {
 
     /// Makes events on a partition wait, and returns a copy of it for a job.
     pub(super) fn reserve(&mut self, partition: PartitionId) -> Option<Box<Partition>> {
-        let slot = self.partitions[usize::from(partition.number())].as_mut()?;
-        let running =
-            Running { me: self.me, view: self.view.clone(), last_batch: slot.last_batch, waiting: Vec::new() };
+        let local = self.partitions[usize::from(partition.number())].as_mut()?;
+        let running = RunningJob {
+            me: self.me,
+            view: self.view.clone(),
+            last_batch: local.last_batch,
+            queued_events: Vec::new(),
+        };
         self.jobs.running.insert(partition, running);
-        Some(Box::new(slot.fork()))
+        Some(Box::new(local.fork()))
     }
 
     /// Returns whether nothing that a job's result depends on has changed since the partition was reserved.
-    pub(super) fn is_as_reserved(&self, partition: PartitionId) -> bool {
+    pub(super) fn is_reservation_valid(&self, partition: PartitionId) -> bool {
         self.jobs.running.get(&partition).is_some_and(|running| {
             running.view.as_ref().map(Arc::as_ptr) == self.view.as_ref().map(Arc::as_ptr)
-                && (running.me, running.last_batch) == (self.me, self.batch_of(partition))
-                && !self.amnesia
+                && (running.me, running.last_batch) == (self.me, self.last_batch_of(partition))
+                && !self.needs_incarnation
         })
     }
 
@@ -203,14 +207,14 @@ impl Core {
             .running
             .remove(&partition)
             .into_iter()
-            .flat_map(|running| running.waiting)
+            .flat_map(|running| running.queued_events)
             .filter_map(in_time)
             .collect()
     }
 
     /// Returns the number of records beyond which work on this partition becomes a job, if it may.
-    pub(super) fn budget(&self, step: &Step<'_>, partition: PartitionId) -> Option<u64> {
-        self.settings.job_records.filter(|_| step.may_start_jobs && !self.jobs.has(partition))
+    pub(super) fn record_budget(&self, step: &Step<'_>, partition: PartitionId) -> Option<u64> {
+        self.settings.job_records.filter(|_| step.may_start_jobs && !self.jobs.is_busy(partition))
     }
 
     /// Starts a job. `then` gets the input back, with the outcome of `work`, or with `None` if that was discarded. If
@@ -228,6 +232,6 @@ impl Core {
             let is_ok = outcome.is_ok();
             (Box::new(move |core, step, is_committed| then(core, step, input, is_committed.then_some(outcome))), is_ok)
         });
-        self.jobs.new.push(Job { partition: copy, work });
+        self.jobs.unstarted.push(Job { partition: copy, work });
     }
 }

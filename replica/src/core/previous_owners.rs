@@ -20,43 +20,44 @@ use crate::record;
 
 impl Core {
     /// Updates the previous owners after a view change.
-    pub(super) fn note_formers(&mut self, step: &mut Step<'_>, before: Option<&View>, view: &View) {
+    pub(super) fn update_previous_owners(&mut self, step: &mut Step<'_>, before: Option<&View>, view: &View) {
         let members: BTreeSet<NodeId> = view.members.current().map(|(node, _)| *node).collect();
         let is_another_member = |node: &NodeId| *node != view.me && members.contains(node);
-        self.formers.keep(is_another_member);
-        let unseen = before.map(|before| owners_unseen(before, view));
-        let loaded = std::mem::take(&mut self.formers.loaded);
+        self.previous_owners.retain(is_another_member);
+        let unseen = before.map(|before| unseen_owners(before, view));
+        let loaded = std::mem::take(&mut self.previous_owners.stored_placement_digests);
         for partition in self.share().collect::<Vec<_>>() {
             let (were, are) = (before.map(|before| before.replicas(partition)), view.replicas(partition));
             let placement = before.map(|before| before.placement).or_else(|| loaded.get(&partition).copied());
-            let is_other = placement != Some(view.placement);
-            let between = unseen.as_ref().unwrap_or(if is_other { &members } else { &NOBODY });
-            let has_changed = self.formers.note(partition, (were, are), between.iter().copied(), is_another_member);
+            let is_new_placement = placement != Some(view.placement);
+            let between = unseen.as_ref().unwrap_or(if is_new_placement { &members } else { &NO_NODES });
+            let has_changed =
+                self.previous_owners.update(partition, (were, are), between.iter().copied(), is_another_member);
             if has_changed {
-                self.compared_next.insert(partition.number());
+                self.sync_next_tick.insert(partition.number());
             }
-            if has_changed || (is_other && are.all().count() < members.len()) {
-                self.keep_formers(step, partition);
+            if has_changed || (is_new_placement && are.all().count() < members.len()) {
+                self.store_previous_owners(step, partition);
             }
         }
     }
 
     /// Returns the previous owners that do not claim to hold the partition.
-    fn formers_in_doubt(&self, view: &View, partition: PartitionId) -> Vec<NodeId> {
+    fn unconfirmed_previous_owners(&self, view: &View, partition: PartitionId) -> Vec<NodeId> {
         let holders = &view.replicas(partition).former;
-        self.formers.of(partition).iter().copied().filter(|node| !holders.contains(node)).collect()
+        self.previous_owners.of(partition).iter().copied().filter(|node| !holders.contains(node)).collect()
     }
 
     /// Asks about those previous owners: all replicas, and one other member per round, since all replicas may be new.
     ///
-    /// A replica hears from reachable previous owners directly, and asks only about the others. A non-replica needs the
+    /// Reachable previous owners report to a replica directly, so it asks only about the rest. A non-replica needs the
     /// list only in case it coordinates, and does not keep asking about dead nodes.
-    pub(super) fn ask_after_formers(&self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
+    pub(super) fn query_previous_owners(&self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
         let is_wanted = |node: &NodeId| view.alive.contains(node) != self.is_replica(partition);
-        if !self.formers_in_doubt(view, partition).iter().any(is_wanted) {
+        if !self.unconfirmed_previous_owners(view, partition).iter().any(is_wanted) {
             return;
         }
-        let round = (self.ticks / TICKS_PER_ROUND) as usize;
+        let round = (self.tick_count / TICKS_PER_ROUND) as usize;
         for (at, node) in view.alive.iter().enumerate().filter(|(_, node)| **node != self.me.node) {
             if view.replicas(partition).contains(*node) || at == round % view.alive.len() {
                 step.out.push(Action::Send(*node, Message::WhoMayOwn(partition)));
@@ -65,62 +66,62 @@ impl Core {
     }
 
     pub(super) fn on_who_may_own(&self, step: &mut Step<'_>, from: NodeId, partition: PartitionId) {
-        let Some(view) = self.view.as_ref().filter(|_| self.has(partition)) else { return };
-        let nodes = view.replicas(partition).all().chain(self.formers.of(partition).iter().copied());
+        let Some(view) = self.view.as_ref().filter(|_| self.has_partition(partition)) else { return };
+        let nodes = view.replicas(partition).all().chain(self.previous_owners.of(partition).iter().copied());
         step.out.push(Action::Send(from, Message::MayOwn(partition, view.placement, nodes.collect())));
     }
 
     pub(super) fn on_may_own(&mut self, step: &mut Step<'_>, partition: PartitionId, placement: u64, nodes: &[NodeId]) {
         let Some(view) = self.view.as_ref().filter(|view| view.placement == placement) else { return };
-        for node in self.formers_in_doubt(view, partition).into_iter().filter(|node| !nodes.contains(node)) {
-            self.forget_former(step, partition, node);
+        for node in self.unconfirmed_previous_owners(view, partition).into_iter().filter(|node| !nodes.contains(node)) {
+            self.drop_previous_owner(step, partition, node);
         }
     }
 
     /// Records that a node no longer considers itself an owner, so that writes stop waiting for it.
-    pub(super) fn forget_former(&mut self, step: &mut Step<'_>, partition: PartitionId, node: NodeId) {
-        if self.formers.forget(partition, node) {
-            self.keep_formers(step, partition);
-            self.settle_writes_of(step, partition);
+    pub(super) fn drop_previous_owner(&mut self, step: &mut Step<'_>, partition: PartitionId, node: NodeId) {
+        if self.previous_owners.remove(partition, node) {
+            self.store_previous_owners(step, partition);
+            self.reevaluate_writes(step, partition);
         }
     }
 
     /// Stores a partition's previous owners. No answer waits for this write.
-    fn keep_formers(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    fn store_previous_owners(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let Some(view) = &self.view else { return };
         if step.edits.is_empty() {
             self.last_batch.0 += 1;
         }
-        let kept = record::encode(&(self.formers.of(partition), view.placement));
-        step.edits.insert(record::formers(partition), Some(kept));
+        let encoded = record::encode(&(self.previous_owners.of(partition), view.placement));
+        step.edits.insert(record::previous_owners(partition), Some(encoded));
     }
 }
 
 /// Returns the nodes that may have owned partitions between two views without showing in either. Before the first
 /// layout every member could be an owner, and to a joining node all members are new.
-fn owners_unseen(before: &View, view: &View) -> BTreeSet<NodeId> {
+fn unseen_owners(before: &View, view: &View) -> BTreeSet<NodeId> {
     let (were, are) = (&before.members, &view.members);
-    let has_skipped = are.layouts.skip_some_of(&were.layouts);
+    let has_skipped = are.layouts.has_skipped_since(&were.layouts);
     let came_before_layouts = |node: &NodeId| were.layouts.commits() == 0 && !were.nodes.contains_key(node);
     are.current().map(|(node, _)| *node).filter(|node| has_skipped || came_before_layouts(node)).collect()
 }
 
 /// The empty set.
-static NOBODY: BTreeSet<NodeId> = BTreeSet::new();
+static NO_NODES: BTreeSet<NodeId> = BTreeSet::new();
 
 #[derive(Debug, Default)]
 pub(super) struct PreviousOwners {
-    nodes: BTreeMap<PartitionId, BTreeSet<NodeId>>,
+    by_partition: BTreeMap<PartitionId, BTreeSet<NodeId>>,
     /// The placement under which each stored list was written. Kept until the first view.
-    loaded: BTreeMap<PartitionId, u64>,
+    stored_placement_digests: BTreeMap<PartitionId, u64>,
 }
 
 impl PreviousOwners {
     /// Loads a partition's record. The older format has no placement.
-    pub(super) fn load(&mut self, partition: PartitionId, kept: &[u8]) -> Result<(), StoreError> {
-        self.set(partition, record::decode(kept)?);
-        if let Ok((_, placement)) = record::decode::<(Vec<NodeId>, u64)>(kept) {
-            self.loaded.insert(partition, placement);
+    pub(super) fn load(&mut self, partition: PartitionId, encoded: &[u8]) -> Result<(), StoreError> {
+        self.set(partition, record::decode(encoded)?);
+        if let Ok((_, placement)) = record::decode::<(Vec<NodeId>, u64)>(encoded) {
+            self.stored_placement_digests.insert(partition, placement);
         }
         Ok(())
     }
@@ -128,55 +129,55 @@ impl PreviousOwners {
     /// Updates the list from the old and new replicas of a partition, and returns whether it changed.
     ///
     /// `between` gives the nodes that may have owned it in the meantime.
-    fn note(
+    fn update(
         &mut self,
         partition: PartitionId,
         (were, are): (Option<&Replicas>, &Replicas),
         between: impl Iterator<Item = NodeId>,
-        counts: impl Fn(&NodeId) -> bool,
+        is_eligible: impl Fn(&NodeId) -> bool,
     ) -> bool {
         let mut between = between.peekable();
         if were == Some(are) && between.peek().is_none() {
             return false;
         }
         let were = were.cloned().unwrap_or_default();
-        let comes_to_light = are.former.iter().filter(|node| !were.former.contains(node));
+        let newly_known = are.former.iter().filter(|node| !were.former.contains(node));
         let before = self.of(partition).clone();
-        let mut formers: BTreeSet<NodeId> = before.iter().copied().chain(between).collect();
-        formers.extend(were.all().chain(comes_to_light.copied()));
-        formers.retain(|node| counts(node) && !are.contains(*node));
-        let has_changed = formers != before;
-        self.set(partition, formers);
+        let mut owners: BTreeSet<NodeId> = before.iter().copied().chain(between).collect();
+        owners.extend(were.all().chain(newly_known.copied()));
+        owners.retain(|node| is_eligible(node) && !are.contains(*node));
+        let has_changed = owners != before;
+        self.set(partition, owners);
         has_changed
     }
 
     /// Replaces a partition's list.
-    fn set(&mut self, partition: PartitionId, formers: BTreeSet<NodeId>) {
-        if formers.is_empty() {
-            self.nodes.remove(&partition);
+    fn set(&mut self, partition: PartitionId, owners: BTreeSet<NodeId>) {
+        if owners.is_empty() {
+            self.by_partition.remove(&partition);
         } else {
-            self.nodes.insert(partition, formers);
+            self.by_partition.insert(partition, owners);
         }
     }
 
     /// Removes a node, and returns whether it was listed.
-    fn forget(&mut self, partition: PartitionId, node: NodeId) -> bool {
-        let Some(formers) = self.nodes.get_mut(&partition) else { return false };
-        let was = formers.remove(&node);
-        if formers.is_empty() {
-            self.nodes.remove(&partition);
+    fn remove(&mut self, partition: PartitionId, node: NodeId) -> bool {
+        let Some(owners) = self.by_partition.get_mut(&partition) else { return false };
+        let was_listed = owners.remove(&node);
+        if owners.is_empty() {
+            self.by_partition.remove(&partition);
         }
-        was
+        was_listed
     }
 
     /// Keeps only the nodes that satisfy the predicate.
-    fn keep(&mut self, is_there: impl Fn(&NodeId) -> bool) {
-        self.nodes.values_mut().for_each(|formers| formers.retain(&is_there));
-        self.nodes.retain(|_, formers| !formers.is_empty());
+    fn retain(&mut self, is_member: impl Fn(&NodeId) -> bool) {
+        self.by_partition.values_mut().for_each(|owners| owners.retain(&is_member));
+        self.by_partition.retain(|_, owners| !owners.is_empty());
     }
 
     /// Returns the previous owners of a partition.
     pub(super) fn of(&self, partition: PartitionId) -> &BTreeSet<NodeId> {
-        self.nodes.get(&partition).unwrap_or(&NOBODY)
+        self.by_partition.get(&partition).unwrap_or(&NO_NODES)
     }
 }

@@ -9,7 +9,7 @@ use crate::message::Message;
 use crate::operation::Answer;
 
 /// Smaller answers are not counted while they wait: the number of requests in flight bounds them.
-const WEIGHED_FROM_BYTES: usize = 4 * 1024;
+const MIN_RESERVED_BYTES: usize = 4 * 1024;
 
 /// A counter of the memory held by pending reads. Clones share it, so it can cover several cores.
 #[derive(Clone, Debug, Default)]
@@ -26,7 +26,7 @@ impl ReadBudget {
     /// Counts the values of an answer until the reservation is dropped.
     #[must_use]
     pub fn weigh_answer(&self, answer: &Answer) -> Reservation {
-        self.weigh(answer.size_bytes())
+        self.reserve(answer.size_bytes())
     }
 
     /// Counts the answer that an action carries, while the action waits for a flush.
@@ -40,24 +40,24 @@ impl ReadBudget {
     }
 
     pub(crate) fn reserve_if_large(&self, bytes: usize) -> Option<Reservation> {
-        (bytes >= WEIGHED_FROM_BYTES).then(|| self.weigh(bytes))
+        (bytes >= MIN_RESERVED_BYTES).then(|| self.reserve(bytes))
     }
 
-    pub(crate) fn weigh(&self, bytes: usize) -> Reservation {
+    pub(crate) fn reserve(&self, bytes: usize) -> Reservation {
         self.0.fetch_add(bytes, Ordering::Relaxed);
-        Reservation { scales: self.clone(), bytes }
+        Reservation { read_budget: self.clone(), bytes }
     }
 }
 
 /// Bytes counted in a [`ReadBudget`] until this is dropped.
 #[derive(Debug)]
 pub struct Reservation {
-    scales: ReadBudget,
+    read_budget: ReadBudget,
     bytes: usize,
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.scales.0.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.read_budget.0.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

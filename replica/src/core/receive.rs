@@ -1,34 +1,34 @@
 //! Validates the messages of other replicas and dispatches them.
 
-use crate::core::coordinate::Share;
+use crate::core::coordinate::ForwarderRole;
 use crate::core::{Action, Core, MergeReport, Step};
 use crate::id::NodeId;
-use crate::message::{Horizon, Message};
-use crate::partition::Joined;
+use crate::message::{IncarnationLimit, Message};
+use crate::partition::Merged;
 use crate::quorum::{AckLevel, Part};
 
 impl Core {
     pub(super) fn on_peer(&mut self, step: &mut Step<'_>, from: NodeId, message: Message) {
-        self.hedges.heard(from);
+        self.hedges.clear_slow(from);
         let partition = message.partition();
-        if !message.is_sound() {
-            let what = format!("partition {partition}: ignored invalid events from node {from}");
-            return step.out.push(Action::Alarm(what));
+        if !message.is_well_formed() {
+            let alarm = format!("partition {partition}: ignored invalid events from node {from}");
+            return step.out.push(Action::Alarm(alarm));
         }
         // An acknowledgement names no events.
-        let is_bare = matches!(message, Message::DeltaHeld(..) | Message::HeldUnder(..) | Message::FetchedSame(..));
-        if let Some(slot) = self.partitions[usize::from(partition.number())].as_ref().filter(|_| !is_bare) {
+        let is_ack = matches!(message, Message::DeltaHeld(..) | Message::HeldUnder(..) | Message::FetchedSame(..));
+        if let Some(local) = self.partitions[usize::from(partition.number())].as_ref().filter(|_| !is_ack) {
             // The peer may now learn of any event here.
-            slot.show();
-            if message.goes_beyond(&slot.last_event()) {
-                if !std::mem::replace(&mut self.amnesia, true) {
+            local.mark_observed();
+            if message.exceeds(&local.last_event()) {
+                if !std::mem::replace(&mut self.needs_incarnation, true) {
                     step.out.push(Action::Amnesia(Some(from)));
                 }
                 // A request is still answered, though no write is made before this node has a new incarnation.
                 if !message.is_request() {
                     return;
                 }
-            } else if message.goes_beyond(&Horizon::at(step.now.wall_ms, &slot.roster)) {
+            } else if message.exceeds(&IncarnationLimit::at(step.now.wall_ms, &local.roster)) {
                 step.out.push(Action::Disbelieved(from));
                 if !message.is_request() {
                     return;
@@ -38,28 +38,28 @@ impl Core {
         match message {
             Message::Forward(ticket, request) => self.on_forward(step, from, ticket, request, None),
             Message::ForwardRead(ticket, request, digest) => {
-                self.on_forward(step, from, ticket, request, Some(Share::Looked(digest)));
+                self.on_forward(step, from, ticket, request, Some(ForwarderRole::HasRead(digest)));
             }
             Message::ForwardWrite(ticket, request) => {
-                self.on_forward(step, from, ticket, request, Some(Share::Counts));
+                self.on_forward(step, from, ticket, request, Some(ForwarderRole::CountsAcks));
             }
             Message::Forwarded(ticket, _, answer) => self.on_forwarded(step, from, ticket, answer),
             Message::ForwardedBy(by, ticket, _, answer) => self.on_forwarded(step, by, ticket, answer),
-            Message::Delta(ticket, partition, medium, changes) => {
-                self.on_delta(step, (from, from), ticket, partition, medium, changes);
+            Message::Delta(ticket, partition, ack_level, changes) => {
+                self.on_delta(step, (from, from), ticket, partition, ack_level, changes);
             }
-            Message::DeltaFor(counting, ticket, partition, medium, changes) => {
-                self.on_delta(step, (from, counting), ticket, partition, medium, changes);
+            Message::DeltaFor(ack_to, ticket, partition, ack_level, changes) => {
+                self.on_delta(step, (from, ack_to), ticket, partition, ack_level, changes);
             }
-            Message::DeltaWritten(ticket, partition, medium, written, changes) => {
-                self.on_written(step, from, ticket, (partition, medium), written, changes);
+            Message::DeltaWritten(ticket, partition, ack_level, written, changes) => {
+                self.on_written(step, from, ticket, (partition, ack_level), written, changes);
             }
             Message::Relay(partition, rest, changes) => self.on_relay(step, from, partition, &rest, changes),
-            Message::DeltaHeld(ticket, _, medium) => self.on_held(step, from, ticket, medium, None),
-            Message::HeldUnder(ticket, _, medium, placement) => {
-                self.on_held(step, from, ticket, medium, Some(placement));
+            Message::DeltaHeld(ticket, _, ack_level) => self.on_write_ack(step, from, ticket, ack_level, None),
+            Message::HeldUnder(ticket, _, ack_level, placement) => {
+                self.on_write_ack(step, from, ticket, ack_level, Some(placement));
             }
-            Message::DeltaRefused(ticket, _) => self.on_nothing(step, from, ticket),
+            Message::DeltaRefused(ticket, _) => self.on_declined(step, from, ticket),
             Message::Fetch(ticket, partition, key, read, digest) => {
                 self.on_fetch(step, from, ticket, partition, &key.0, &read, digest);
             }
@@ -70,7 +70,7 @@ impl Core {
             Message::FetchedAside(ticket, _, state) => {
                 self.on_fetched(step, (from, Part::StandIn), ticket, state.map(|it| *it));
             }
-            Message::FetchedNothing(ticket, _) => self.on_nothing(step, from, ticket),
+            Message::FetchedNothing(ticket, _) => self.on_declined(step, from, ticket),
             Message::Inspect(ticket, partition, key) => {
                 self.on_inspect(step, (from, ticket), partition, &key.0, AckLevel::Memory);
             }
@@ -82,8 +82,8 @@ impl Core {
             Message::Verify(partition, comparison) => self.on_verify(step, from, partition, *comparison),
             Message::Close(partition, actor) => self.on_close(step, from, partition, actor),
             Message::Closed(partition, actor, dots) => {
-                if let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() {
-                    slot.hear_closed(from, &actor, dots);
+                if let Some(local) = self.partitions[usize::from(partition.number())].as_mut() {
+                    local.record_fence_report(from, &actor, dots);
                 }
             }
             Message::Pull(partition, clock) => self.on_pull(step, from, partition, &clock),
@@ -97,10 +97,10 @@ impl Core {
         }
     }
 
-    pub(super) fn report(&self, step: &mut Step<'_>, from: NodeId, joined: Joined) {
+    pub(super) fn report_merges(&self, step: &mut Step<'_>, from: NodeId, joined: Merged) {
         let merged = joined.merges.into_iter().map(|note| Action::Merged(MergeReport { from, note }));
         step.out.extend(merged);
-        if let Some(dot) = joined.double_spent {
+        if let Some(dot) = joined.reused_dot {
             step.out.push(Action::Alarm(format!(
                 "dot {dot} names different writes here and on node {from}: two processes have written as the same actor"
             )));

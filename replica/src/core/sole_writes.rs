@@ -20,19 +20,19 @@ impl Core {
     /// Returns whether this core holds writes that no other node does, although their partitions have other replicas.
     pub fn sole_writes(&mut self) -> SoleWrites {
         let Some(view) = &self.view else { return SoleWrites::Unknown };
-        self.unshared.retain(|partition, (_, events)| {
-            let Some(slot) = &self.partitions[usize::from(partition.number())] else { return false };
+        self.unreplicated.retain(|partition, (_, events)| {
+            let Some(local) = &self.partitions[usize::from(partition.number())] else { return false };
             let has_others = view.replicas(*partition).all().any(|node| node != view.me);
-            has_others && slot.holds_anything() && !slot.peers.values().any(|peer| peer.clock.has_all_of(events))
+            has_others && local.holds_anything() && !local.peers.values().any(|peer| peer.clock.has_all_of(events))
         });
-        self.unshared.values().map(|(kind, _)| *kind).max().unwrap_or(SoleWrites::None)
+        self.unreplicated.values().map(|(kind, _)| *kind).max().unwrap_or(SoleWrites::None)
     }
 
     /// Records that the latest write to a partition was sent to no other node.
-    pub(super) fn note_sole_write(&mut self, partition: PartitionId) {
-        let slot = self.partitions[usize::from(partition.number())].as_ref();
-        if let Some(slot) = slot.filter(|slot| slot.has_other_replicas()) {
-            self.unshared.insert(partition, (SoleWrites::Some, slot.clock().clone()));
+    pub(super) fn record_sole_write(&mut self, partition: PartitionId) {
+        let local = self.partitions[usize::from(partition.number())].as_ref();
+        if let Some(local) = local.filter(|local| local.has_other_replicas()) {
+            self.unreplicated.insert(partition, (SoleWrites::Some, local.clock().clone()));
         }
     }
 }

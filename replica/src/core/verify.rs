@@ -1,7 +1,7 @@
 //! Verification: compares the checksums of replicas with equal clocks, and drives the scrub. The coordinator asks the
 //! other owners while the partition is idle, and descends the [`HashTree`](crate::HashTree) where they differ.
 //!
-//! A difference is repaired only after it was seen [`SUSPICIONS`] times, each time under a clock that all owners share,
+//! A difference is repaired only after [`MISMATCHES_TO_REPAIR`] sightings, each under a clock that all owners share,
 //! because read repair can be ahead of the clock while an event is in flight. Checksums differ by the XOR of the
 //! differing keys, so writes to other keys in between do not change the difference.
 
@@ -13,29 +13,29 @@ use crate::hash_tree::{FANOUT, HashTree};
 use crate::id::{NodeId, PARTITIONS, PartitionId};
 use crate::message::{Compared, Comparison, KeyState, Message, Ticket};
 use crate::operation::ByteString;
-use crate::partition::{NO_QUESTION, Partition, Scrubbed};
+use crate::partition::{NO_TICKET, Partition, ScrubReport};
 use crate::quorum::AckLevel;
 
 /// The number of times that a difference must be seen before it is repaired.
-const SUSPICIONS: u32 = 3;
+const MISMATCHES_TO_REPAIR: u32 = 3;
 /// The most tree nodes, leaves or keys that one step examines.
-const AT_ONCE: usize = 16;
+const ITEMS_PER_STEP: usize = 16;
 
 /// The progress of the scrub.
 #[derive(Debug, Default)]
-pub(super) struct Scrubbing {
+pub(super) struct ScrubProgress {
     /// The partition being read.
-    at: u16,
+    next_partition: u16,
     /// The end of the pause after a complete scrub.
-    rests_until_ms: Option<u64>,
+    paused_until_ms: Option<u64>,
     /// Partitions that could not be read, so that each is reported once.
-    given_up: BTreeSet<PartitionId>,
+    unreadable_partitions: BTreeSet<PartitionId>,
 }
 
-impl Scrubbing {
+impl ScrubProgress {
     /// Returns the partition being read, or `None` between scrubs.
-    pub(super) fn at(&self) -> Option<u16> {
-        self.rests_until_ms.is_none().then_some(self.at)
+    pub(super) fn current_partition(&self) -> Option<u16> {
+        self.paused_until_ms.is_none().then_some(self.next_partition)
     }
 }
 
@@ -43,37 +43,38 @@ impl Core {
     /// Continues the scrub within the budget of one tick.
     pub(super) fn scrub(&mut self, step: &mut Step<'_>) {
         let now_ms = step.now.mono_ms;
-        let mut left = (self.settings.scrub_bytes_per_s / 10).max(1) as usize;
-        if self.scrubbing.rests_until_ms.is_some_and(|until_ms| now_ms < until_ms) {
-            return self.scrub_unread(step, left);
+        let mut budget_bytes = (self.settings.scrub_bytes_per_s / 10).max(1) as usize;
+        if self.scrub.paused_until_ms.is_some_and(|until_ms| now_ms < until_ms) {
+            return self.scrub_unread(step, budget_bytes);
         }
-        if self.scrubbing.rests_until_ms.is_some() {
-            self.scrubbing = Scrubbing::default();
+        if self.scrub.paused_until_ms.is_some() {
+            self.scrub = ScrubProgress::default();
         }
-        while left > 0 && self.scrubbing.at < PARTITIONS {
-            let partition = PartitionId::new(self.scrubbing.at).filter(|partition| self.has(*partition));
-            let is_done = partition.is_none_or(|partition| self.scrub_one(step, partition, &mut left));
-            self.scrubbing.at += u16::from(is_done);
+        while budget_bytes > 0 && self.scrub.next_partition < PARTITIONS {
+            let partition =
+                PartitionId::new(self.scrub.next_partition).filter(|partition| self.has_partition(*partition));
+            let is_done = partition.is_none_or(|partition| self.scrub_one(step, partition, &mut budget_bytes));
+            self.scrub.next_partition += u16::from(is_done);
         }
-        if self.scrubbing.at == PARTITIONS {
-            self.scrubbing.rests_until_ms = Some(now_ms.saturating_add(self.settings.scrub_every_ms));
+        if self.scrub.next_partition == PARTITIONS {
+            self.scrub.paused_until_ms = Some(now_ms.saturating_add(self.settings.scrub_every_ms));
         }
     }
 
     /// Scrubs partitions acquired since the last scrub. Until then their size and checksums are unknown.
-    fn scrub_unread(&mut self, step: &mut Step<'_>, mut left: usize) {
-        let is_unread = |slot: &Partition| {
-            let is_known = slot.bytes().is_some() || self.scrubbing.given_up.contains(&slot.id);
-            !is_known && !slot.is_filling() && self.is_replica(slot.id)
+    fn scrub_unread(&mut self, step: &mut Step<'_>, mut budget_bytes: usize) {
+        let is_unread = |local: &Partition| {
+            let is_known = local.bytes().is_some() || self.scrub.unreadable_partitions.contains(&local.id);
+            !is_known && !local.is_incomplete() && self.is_replica(local.id)
         };
-        let unread = self.partitions.iter().flatten().filter(|slot| is_unread(slot)).map(|slot| slot.id);
+        let unread = self.partitions.iter().flatten().filter(|local| is_unread(local)).map(|local| local.id);
         for partition in unread.collect::<Vec<_>>() {
-            while left > 0 {
-                if self.scrub_one(step, partition, &mut left) {
+            while budget_bytes > 0 {
+                if self.scrub_one(step, partition, &mut budget_bytes) {
                     let is_read =
                         self.partitions[usize::from(partition.number())].iter().all(|it| it.bytes().is_some());
                     if !is_read {
-                        self.scrubbing.given_up.insert(partition);
+                        self.scrub.unreadable_partitions.insert(partition);
                     }
                     break;
                 }
@@ -82,16 +83,17 @@ impl Core {
     }
 
     /// Continues the scrub of one partition, and returns whether it is done.
-    fn scrub_one(&mut self, step: &mut Step<'_>, partition: PartitionId, left: &mut usize) -> bool {
-        if self.jobs.has(partition) {
-            *left = 0;
+    fn scrub_one(&mut self, step: &mut Step<'_>, partition: PartitionId, budget_bytes: &mut usize) -> bool {
+        if self.jobs.is_busy(partition) {
+            *budget_bytes = 0;
             return false;
         }
-        let most_cells = self.budget(step, partition).unwrap_or(u64::MAX);
-        let Some(found) = self.quietly(step, partition, |p, txn| p.scrub(txn, *left, most_cells)) else {
+        let max_cells = self.record_budget(step, partition).unwrap_or(u64::MAX);
+        let Some(found) = self.transact_or_warn(step, partition, |p, txn| p.scrub(txn, *budget_bytes, max_cells))
+        else {
             return true; // unreadable, and already reported
         };
-        *left = if found.is_at_large_key { 0 } else { left.saturating_sub(found.bytes) };
+        *budget_bytes = if found.is_at_large_key { 0 } else { budget_bytes.saturating_sub(found.scanned_bytes) };
         if found.is_at_large_key {
             self.start_job(
                 partition,
@@ -102,8 +104,8 @@ impl Core {
                     // The job would fail again, so go on as after any unreadable partition.
                     Some(Err(why)) => {
                         step.out.push(Action::Alarm(format!("partition {partition}: {why:?}")));
-                        core.scrubbing.given_up.insert(partition);
-                        core.scrubbing.at += u16::from(core.scrubbing.at == partition.number());
+                        core.scrub.unreadable_partitions.insert(partition);
+                        core.scrub.next_partition += u16::from(core.scrub.next_partition == partition.number());
                     }
                     None => {}
                 },
@@ -113,39 +115,39 @@ impl Core {
         found.is_done
     }
 
-    fn report_scrub(&mut self, step: &mut Step<'_>, partition: PartitionId, found: &Scrubbed) {
-        if found.is_first || !found.damage.is_empty() {
-            self.doubt(step, partition);
+    fn report_scrub(&mut self, step: &mut Step<'_>, partition: PartitionId, found: &ScrubReport) {
+        if found.is_first_pass || !found.damage.is_empty() {
+            self.request_verification(step, partition);
         }
         step.out.extend(found.damage.iter().map(|damage| Action::Alarm(format!("partition {partition}: {damage}"))));
     }
 
     /// Begins a scrub now, if none is under way.
-    pub(super) fn scrub_now(&mut self) {
-        if self.scrubbing.rests_until_ms.is_some() {
-            self.scrubbing = Scrubbing::default();
+    pub(super) fn start_scrub(&mut self) {
+        if self.scrub.paused_until_ms.is_some() {
+            self.scrub = ScrubProgress::default();
         }
     }
 
     /// Triggers a new comparison after damage was found, or may have occurred while the node was down. Notifies the
     /// coordinator, unless that is this node.
-    fn doubt(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    fn request_verification(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let Some(view) = self.view.clone() else { return };
-        let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() else { return };
-        match (view.coordinator(partition), slot.tree().map(HashTree::root)) {
+        let Some(local) = self.partitions[usize::from(partition.number())].as_mut() else { return };
+        match (view.coordinator(partition), local.tree().map(HashTree::root)) {
             (Some(to), Some(root)) if to != self.me.node => {
-                let comparison = Comparison { clock: slot.clock().clone(), what: Compared::Root(root, NO_QUESTION) };
+                let comparison = Comparison { clock: local.clock().clone(), what: Compared::Root(root, NO_TICKET) };
                 step.out.push(Action::Send(to, Message::Verify(partition, Box::new(comparison))));
             }
-            _ => view.replicas(partition).serving.iter().for_each(|node| slot.is_in_doubt(*node)),
+            _ => view.replicas(partition).serving.iter().for_each(|node| local.forget_comparison(*node)),
         }
     }
 
     /// Asks the other owners for their checksums, if this node is the coordinator and all clocks are equal.
     pub(super) fn verify(&mut self, step: &mut Step<'_>, partition: PartitionId) {
-        let slot = self.partitions[usize::from(partition.number())].as_ref();
-        if slot.is_some_and(|slot| !slot.unreadable.is_empty() && slot.agrees_with_any()) {
-            self.quietly(step, partition, |p, txn| p.drop_unreadable(txn));
+        let local = self.partitions[usize::from(partition.number())].as_ref();
+        if local.is_some_and(|local| !local.damaged_paths.is_empty() && local.agrees_with_any()) {
+            self.transact_or_warn(step, partition, |p, txn| p.drop_damaged(txn));
         }
         if !self.may_verify(partition) {
             return;
@@ -153,10 +155,10 @@ impl Core {
         let Some(view) = self.view.clone() else { return };
         let me = self.me.node;
         for node in view.replicas(partition).serving.iter().filter(|node| **node != me && view.alive.contains(node)) {
-            let ticket = self.ticket();
-            let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() else { return };
-            if let Some(root) = slot.should_verify(*node, step.now.mono_ms, self.settings.verify_every_ms, ticket) {
-                let comparison = Comparison { clock: slot.clock().clone(), what: Compared::Root(root, ticket) };
+            let ticket = self.new_ticket();
+            let Some(local) = self.partitions[usize::from(partition.number())].as_mut() else { return };
+            if let Some(root) = local.start_verifying(*node, step.now.mono_ms, self.settings.verify_every_ms, ticket) {
+                let comparison = Comparison { clock: local.clock().clone(), what: Compared::Root(root, ticket) };
                 step.out.push(Action::Send(*node, Message::Verify(partition, Box::new(comparison))));
             }
         }
@@ -166,10 +168,10 @@ impl Core {
     /// are equal.
     fn may_verify(&self, partition: PartitionId) -> bool {
         let Some(view) = &self.view else { return false };
-        let Some(slot) = self.partitions[usize::from(partition.number())].as_ref() else { return false };
+        let Some(local) = self.partitions[usize::from(partition.number())].as_ref() else { return false };
         let replicas = view.replicas(partition);
         let has_clock = |node: &NodeId| {
-            *node == self.me.node || slot.peers.get(node).is_some_and(|peer| peer.clock == *slot.clock())
+            *node == self.me.node || local.peers.get(node).is_some_and(|peer| peer.clock == *local.clock())
         };
         // An unreachable node may know of a removal that no other node has.
         view.members.current().all(|(node, _)| view.alive.contains(node))
@@ -177,9 +179,9 @@ impl Core {
             && replicas.filling.is_empty()
             && replicas.former.is_empty()
             && replicas.serving.iter().all(has_clock)
-            && slot.stand_ins_with_data().next().is_none()
+            && local.stand_ins_with_data().next().is_none()
             && self.can_be_read(partition)
-            && !self.amnesia
+            && !self.needs_incarnation
     }
 
     pub(super) fn on_verify(
@@ -189,53 +191,53 @@ impl Core {
         partition: PartitionId,
         comparison: Comparison,
     ) {
-        let asks = self.view.as_ref().is_some_and(|view| view.coordinator(partition) == Some(self.me.node));
-        let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() else { return };
-        if *slot.clock() != comparison.clock || slot.tree().is_none() {
+        let is_coordinator = self.view.as_ref().is_some_and(|view| view.coordinator(partition) == Some(self.me.node));
+        let Some(local) = self.partitions[usize::from(partition.number())].as_mut() else { return };
+        if *local.clock() != comparison.clock || local.tree().is_none() {
             return; // one side has changed; a later round compares again
         }
         let reply = match comparison.what {
-            Compared::Root(root, _) if asks => {
-                if slot.tree().is_some_and(|tree| tree.root() != root) {
-                    slot.is_in_doubt(from);
+            Compared::Root(root, _) if is_coordinator => {
+                if local.tree().is_some_and(|tree| tree.root() != root) {
+                    local.forget_comparison(from);
                 }
                 None
             }
-            Compared::Root(root, ticket) => slot.agrees(from, root).map(|tree| match tree.root() == root {
+            Compared::Root(root, ticket) => local.compare_root(from, root).map(|tree| match tree.root() == root {
                 true => Compared::Same(root, ticket),
                 false => Compared::Nodes(tree.nodes(), ticket),
             }),
             Compared::Same(root, ticket) => {
-                slot.is_verified(from, root, ticket);
+                local.record_match(from, root, ticket);
                 None
             }
-            Compared::Nodes(sums, ticket) => {
-                slot.suspect(from, &sums, ticket);
-                let suspected = slot.suspected(from, SUSPICIONS);
-                // A difference is followed only when it has been there for a while.
-                slot.tree().filter(|_| !suspected.is_empty()).map(|tree| {
-                    let differing = suspected.into_iter().take(AT_ONCE);
+            Compared::Nodes(node_digests, ticket) => {
+                local.record_mismatch(from, &node_digests, ticket);
+                let suspected = local.differing_tree_nodes(from, MISMATCHES_TO_REPAIR);
+                // Descend only into differences that have persisted.
+                local.tree().filter(|_| !suspected.is_empty()).map(|tree| {
+                    let differing = suspected.into_iter().take(ITEMS_PER_STEP);
                     Compared::Leaves(differing.map(|node| (node as u16, tree.leaves_of(node).to_vec())).collect())
                 })
             }
             Compared::Leaves(nodes) => {
-                let leaves = differing_leaves(slot, &nodes);
-                let digests = self.quietly(step, partition, |p, txn| {
-                    leaves.into_iter().map(|leaf| Ok((leaf, list(p.digests_of(txn, leaf.into())?)))).collect()
+                let leaves = differing_leaves(local, &nodes);
+                let digests = self.transact_or_warn(step, partition, |p, txn| {
+                    leaves.into_iter().map(|leaf| Ok((leaf, digest_list(p.digests_of(txn, leaf.into())?)))).collect()
                 });
                 digests.map(Compared::Digests)
             }
             Compared::Digests(leaves) => return self.on_digests(step, from, partition, leaves),
             Compared::Want(keys) => {
                 let limit = self.settings.answer_bytes;
-                let states = self.quietly(step, partition, |p, txn| whole_keys(p, txn, &keys, limit));
+                let states = self.transact_or_warn(step, partition, |p, txn| read_whole_keys(p, txn, &keys, limit));
                 states.map(Compared::States)
             }
-            Compared::States(states) => return self.heal(step, from, partition, states),
+            Compared::States(states) => return self.repair_keys(step, from, partition, states),
         };
         if let Some(what) = reply {
-            let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() else { return };
-            let comparison = Comparison { clock: slot.clock().clone(), what };
+            let Some(local) = self.partitions[usize::from(partition.number())].as_mut() else { return };
+            let comparison = Comparison { clock: local.clock().clone(), what };
             step.out.push(Action::Send(from, Message::Verify(partition, Box::new(comparison))));
         }
     }
@@ -249,12 +251,12 @@ impl Core {
         partition: PartitionId,
         mut leaves: Vec<(u16, Vec<(ByteString, u64)>)>,
     ) {
-        let Some(slot) = self.partitions[usize::from(partition.number())].as_ref() else { return };
-        if !self.may_verify(partition) || slot.suspected(from, SUSPICIONS).is_empty() {
+        let Some(local) = self.partitions[usize::from(partition.number())].as_ref() else { return };
+        if !self.may_verify(partition) || local.differing_tree_nodes(from, MISMATCHES_TO_REPAIR).is_empty() {
             return;
         }
-        leaves.truncate(AT_ONCE);
-        let own = self.quietly(step, partition, |p, txn| {
+        leaves.truncate(ITEMS_PER_STEP);
+        let own = self.transact_or_warn(step, partition, |p, txn| {
             leaves.iter().map(|(leaf, _)| p.digests_of(txn, (*leaf).into())).collect::<Result<Vec<_>, StoreError>>()
         });
         let (mut wanted, mut absent) = (Vec::new(), Vec::new());
@@ -265,41 +267,41 @@ impl Core {
             let known: BTreeSet<&Vec<u8>> = theirs.iter().map(|(key, _)| &key.0).collect();
             absent.extend(own.into_keys().filter(|key| !known.contains(key)));
         }
-        wanted.truncate(AT_ONCE);
+        wanted.truncate(ITEMS_PER_STEP);
         if !wanted.is_empty() {
-            let Some(slot) = self.partitions[usize::from(partition.number())].as_ref() else { return };
-            let comparison = Comparison { clock: slot.clock().clone(), what: Compared::Want(wanted) };
+            let Some(local) = self.partitions[usize::from(partition.number())].as_ref() else { return };
+            let comparison = Comparison { clock: local.clock().clone(), what: Compared::Want(wanted) };
             step.out.push(Action::Send(from, Message::Verify(partition, Box::new(comparison))));
         } else if !absent.is_empty() {
-            let nothing = |key: Vec<u8>| KeyState {
+            let empty_state = |key: Vec<u8>| KeyState {
                 key: ByteString(key),
                 residual: crate::Residual::default(),
                 cells: Vec::new(),
                 whole: true,
                 events: Vec::new(),
             };
-            let states = absent.into_iter().take(AT_ONCE).map(nothing).collect();
-            self.heal(step, from, partition, states);
+            let states = absent.into_iter().take(ITEMS_PER_STEP).map(empty_state).collect();
+            self.repair_keys(step, from, partition, states);
         }
     }
 
     /// Rewrites the values that only one of two replicas with equal clocks has.
-    fn heal(&mut self, step: &mut Step<'_>, from: NodeId, partition: PartitionId, states: Vec<KeyState>) {
-        let Some(slot) = self.partitions[usize::from(partition.number())].as_ref() else { return };
-        if !self.may_verify(partition) || slot.suspected(from, SUSPICIONS).is_empty() {
+    fn repair_keys(&mut self, step: &mut Step<'_>, from: NodeId, partition: PartitionId, states: Vec<KeyState>) {
+        let Some(local) = self.partitions[usize::from(partition.number())].as_ref() else { return };
+        if !self.may_verify(partition) || local.differing_tree_nodes(from, MISMATCHES_TO_REPAIR).is_empty() {
             return;
         }
-        let healed = self.quietly(step, partition, |p, txn| {
+        let repaired = self.transact_or_warn(step, partition, |p, txn| {
             let mut changes = Vec::new();
-            let mut joined = crate::partition::Joined::default();
+            let mut joined = crate::partition::Merged::default();
             for state in &states {
-                let (more, merged) = p.heal(txn, state)?;
+                let (more, merged) = p.reconcile(txn, state)?;
                 changes.extend(more);
                 joined.add(merged);
             }
             Ok((changes, joined))
         });
-        let Some((changes, joined)) = healed else { return };
+        let Some((changes, joined)) = repaired else { return };
         let names: Vec<String> =
             states.iter().map(|state| format!("{:?}", String::from_utf8_lossy(&state.key.0))).collect();
         step.out.push(Action::Alarm(format!(
@@ -307,7 +309,7 @@ impl Core {
             names.join(", "),
             changes.len()
         )));
-        self.report(step, from, joined);
+        self.report_merges(step, from, joined);
         let others: Vec<NodeId> = self.view.iter().flat_map(|view| view.replicas(partition).all()).collect();
         for node in others.into_iter().filter(|node| *node != self.me.node && !changes.is_empty()) {
             let delta = Message::Delta(Ticket::NOBODY, partition, AckLevel::Memory, changes.clone());
@@ -316,29 +318,29 @@ impl Core {
     }
 }
 
-fn list(digests: std::collections::BTreeMap<Vec<u8>, u64>) -> Vec<(ByteString, u64)> {
+fn digest_list(digests: std::collections::BTreeMap<Vec<u8>, u64>) -> Vec<(ByteString, u64)> {
     digests.into_iter().map(|(key, digest)| (ByteString(key), digest)).collect()
 }
 
-fn differing_leaves(slot: &Partition, nodes: &[(u16, Vec<u64>)]) -> Vec<u16> {
-    let Some(tree) = slot.tree() else { return Vec::new() };
-    let differing = nodes.iter().flat_map(|(node, sums)| {
+fn differing_leaves(local: &Partition, nodes: &[(u16, Vec<u64>)]) -> Vec<u16> {
+    let Some(tree) = local.tree() else { return Vec::new() };
+    let differing = nodes.iter().flat_map(|(node, digests)| {
         let own = tree.leaves_of(usize::from(*node));
-        let leaves = (0..own.len()).filter(|leaf| sums.get(*leaf) != own.get(*leaf));
+        let leaves = (0..own.len()).filter(|leaf| digests.get(*leaf) != own.get(*leaf));
         leaves.map(move |leaf| node * FANOUT as u16 + leaf as u16)
     });
-    differing.take(AT_ONCE).collect()
+    differing.take(ITEMS_PER_STEP).collect()
 }
 
-fn whole_keys(
-    slot: &Partition,
+fn read_whole_keys(
+    local: &Partition,
     txn: &crate::store::Txn<'_>,
     keys: &[ByteString],
     limit_bytes: usize,
 ) -> Result<Vec<KeyState>, StoreError> {
     let (mut states, mut bytes) = (Vec::new(), 0);
-    for key in keys.iter().take(AT_ONCE) {
-        let state = slot.whole_key(txn, &key.0)?;
+    for key in keys.iter().take(ITEMS_PER_STEP) {
+        let state = local.whole_key(txn, &key.0)?;
         bytes +=
             state.cells.iter().map(|(id, cell)| 64 + id.name.len() + crate::pack::key::size_of(cell)).sum::<usize>();
         if bytes > limit_bytes && !states.is_empty() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::context::Context;
-use crate::core::replicate::bytes_of;
+use crate::core::replicate::estimated_bytes;
 use crate::core::{Action, Core, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
@@ -29,24 +29,24 @@ impl ZoneLag {
 
 /// The state from which lag is computed.
 #[derive(Debug, Default)]
-pub(super) struct LagProbes {
+pub(super) struct ZoneLagSamples {
     /// For each partition and zone, a local clock that the zone has yet to confirm, and the time of that sample.
-    waiting: BTreeMap<PartitionId, BTreeMap<String, (Context, u64)>>,
+    unconfirmed: BTreeMap<PartitionId, BTreeMap<String, (Context, u64)>>,
     /// Decaying sums over recent deltas.
-    events: u64,
-    bytes: u64,
+    recent_events: u64,
+    recent_bytes: u64,
 }
 
-impl LagProbes {
+impl ZoneLagSamples {
     /// The assumed size of an event before any is seen.
-    const USUAL_BYTES: u64 = 128;
+    const DEFAULT_EVENT_BYTES: u64 = 128;
     /// The sums are halved at this many events.
     const WINDOW: u64 = 1 << 16;
 
-    pub(super) fn weigh(&mut self, changes: &[Change]) {
-        let shift = u32::from(self.events > Self::WINDOW);
-        self.events = (self.events >> shift) + changes.len() as u64;
-        self.bytes = (self.bytes >> shift) + bytes_of(changes);
+    pub(super) fn record_delta(&mut self, changes: &[Change]) {
+        let shift = u32::from(self.recent_events > Self::WINDOW);
+        self.recent_events = (self.recent_events >> shift) + changes.len() as u64;
+        self.recent_bytes = (self.recent_bytes >> shift) + estimated_bytes(changes);
     }
 }
 
@@ -78,59 +78,64 @@ impl Core {
         self.on_delta(step, (from, from), Ticket::NOBODY, partition, AckLevel::Memory, changes);
     }
 
-    /// Returns whether this node leaves it to its zone's relay to pull what another zone has just reported. It pulls
+    /// Returns whether this node leaves it to its zone's relay to pull the events that another zone reported. It pulls
     /// itself if it still lacks events at the next report.
     pub(super) fn leaves_pull_to_relay(&self, view: &View, partition: PartitionId, from: NodeId) -> bool {
         let is_behind_relay = view.has_zones()
             && view.is_remote(from)
             && view.relay(partition, view.zone(view.me)).is_some_and(|relay| relay != view.me);
-        let slot = self.partitions[usize::from(partition.number())].as_ref().filter(|_| is_behind_relay);
-        slot.is_some_and(|slot| slot.peers.get(&from).is_none_or(|peer| slot.clock().has_all_of(&peer.clock)))
+        let local = self.partitions[usize::from(partition.number())].as_ref().filter(|_| is_behind_relay);
+        local.is_some_and(|local| local.peers.get(&from).is_none_or(|peer| local.clock().has_all_of(&peer.clock)))
     }
 
-    /// Tells the replicas of this zone that events have arrived from another.
-    pub(super) fn tell_own_zone(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
+    /// Notifies this zone's replicas that events have arrived from another.
+    pub(super) fn notify_own_zone(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
         let is_near = |node: &NodeId| *node != view.me && !view.is_remote(*node) && view.alive.contains(node);
         for node in view.replicas(partition).all().filter(is_near) {
-            self.tell(step, view, partition, node, false);
+            self.send_clock(step, view, partition, node, false);
         }
     }
 
     /// Drops the samples that their zones have confirmed. With `now_ms`, takes a new one for each zone that is behind.
-    pub(super) fn probe_lag(&mut self, view: &View, partition: PartitionId, now_ms: Option<u64>) {
-        if !view.has_zones() && self.lag.waiting.is_empty() {
+    pub(super) fn sample_zone_lag(&mut self, view: &View, partition: PartitionId, now_ms: Option<u64>) {
+        if !view.has_zones() && self.lag_samples.unconfirmed.is_empty() {
             return;
         }
-        let Some(slot) = self.partitions[usize::from(partition.number())].as_ref() else { return };
+        let Some(local) = self.partitions[usize::from(partition.number())].as_ref() else { return };
         let remote = || view.replicas(partition).all().filter(|node| view.is_remote(*node));
-        let lacks = |zone: &str, clock: &Context| {
+        let is_missing = |zone: &str, clock: &Context| {
             let mut nodes = remote().filter(|node| view.zone(*node) == zone).peekable();
-            let has = |node: NodeId| slot.peers.get(&node).is_some_and(|peer| peer.clock.has_all_of(clock));
+            let has = |node: NodeId| local.peers.get(&node).is_some_and(|peer| peer.clock.has_all_of(clock));
             !clock.is_empty() && nodes.peek().is_some() && !nodes.any(has)
         };
-        let mut waiting = self.lag.waiting.remove(&partition).unwrap_or_default();
-        waiting.retain(|zone, (clock, _)| slot.holds_anything() && lacks(zone, clock));
+        let mut unconfirmed = self.lag_samples.unconfirmed.remove(&partition).unwrap_or_default();
+        unconfirmed.retain(|zone, (clock, _)| local.holds_anything() && is_missing(zone, clock));
         for zone in remote().map(|node| view.zone(node)) {
-            if let Some(now_ms) = now_ms.filter(|_| !waiting.contains_key(zone) && lacks(zone, slot.clock())) {
-                waiting.insert(zone.to_owned(), (slot.clock().clone(), now_ms));
+            if let Some(now_ms) = now_ms.filter(|_| !unconfirmed.contains_key(zone) && is_missing(zone, local.clock()))
+            {
+                unconfirmed.insert(zone.to_owned(), (local.clock().clone(), now_ms));
             }
         }
-        self.lag.waiting.extend((!waiting.is_empty()).then_some((partition, waiting)));
+        self.lag_samples.unconfirmed.extend((!unconfirmed.is_empty()).then_some((partition, unconfirmed)));
     }
 
     /// Returns the lag to each zone that has any. O(partitions that lag).
     #[must_use]
     pub fn zone_lag(&self, now_ms: u64) -> BTreeMap<String, ZoneLag> {
         let mut all: BTreeMap<String, ZoneLag> = BTreeMap::new();
-        let event_bytes = self.lag.bytes.checked_div(self.lag.events).unwrap_or(LagProbes::USUAL_BYTES);
-        for (partition, waiting) in &self.lag.waiting {
-            let (Some(view), Some(slot)) = (&self.view, &self.partitions[usize::from(partition.number())]) else {
+        let event_bytes = self
+            .lag_samples
+            .recent_bytes
+            .checked_div(self.lag_samples.recent_events)
+            .unwrap_or(ZoneLagSamples::DEFAULT_EVENT_BYTES);
+        for (partition, unconfirmed) in &self.lag_samples.unconfirmed {
+            let (Some(view), Some(local)) = (&self.view, &self.partitions[usize::from(partition.number())]) else {
                 continue;
             };
-            for (zone, (_, since_ms)) in waiting {
-                let peers = slot.peers.iter().filter(|(node, _)| view.zone(**node) == zone);
-                let events = peers.map(|(_, peer)| peer.clock.lacking(slot.clock()).events()).min();
-                let bytes = events.unwrap_or_else(|| slot.clock().events()).saturating_mul(event_bytes);
+            for (zone, (_, since_ms)) in unconfirmed {
+                let peers = local.peers.iter().filter(|(node, _)| view.zone(**node) == zone);
+                let events = peers.map(|(_, peer)| peer.clock.lacking(local.clock()).events()).min();
+                let bytes = events.unwrap_or_else(|| local.clock().events()).saturating_mul(event_bytes);
                 all.entry(zone.clone()).or_default().add(ZoneLag { ms: now_ms.saturating_sub(*since_ms), bytes });
             }
         }

@@ -6,44 +6,44 @@
 use crate::detector::{HEARTBEAT_MS, MAX_STRETCH_PERCENT};
 
 /// A tick that is this late counts as a stall.
-const LATE_MS: u64 = HEARTBEAT_MS;
+const STALL_MS: u64 = HEARTBEAT_MS;
 /// The increase of timeouts per missed tick, and their decrease per punctual one.
-const STRETCH_PERCENT: u64 = 25;
+const SCALE_STEP_PERCENT: u64 = 25;
 
 /// Tracks stalls of the local node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Health {
-    ticked_at_ms: Option<u64>,
-    stretch_percent: u64,
+    last_tick_ms: Option<u64>,
+    timeout_percent: u64,
 }
 
 impl Health {
     pub(crate) fn new() -> Self {
-        Self { ticked_at_ms: None, stretch_percent: 100 }
+        Self { last_tick_ms: None, timeout_percent: 100 }
     }
 
     /// Records a tick, and returns the length of the stall before it.
     pub(crate) fn tick(&mut self, now_ms: u64) -> u64 {
-        let due_ms = self.ticked_at_ms.map_or(now_ms, |at_ms| at_ms + HEARTBEAT_MS);
-        self.ticked_at_ms = Some(now_ms);
+        let due_ms = self.last_tick_ms.map_or(now_ms, |at_ms| at_ms + HEARTBEAT_MS);
+        self.last_tick_ms = Some(now_ms);
         let late_ms = now_ms.saturating_sub(due_ms);
-        if late_ms >= LATE_MS {
+        if late_ms >= STALL_MS {
             let missed = late_ms / HEARTBEAT_MS;
-            self.stretch_percent = (self.stretch_percent + missed * STRETCH_PERCENT).min(MAX_STRETCH_PERCENT);
+            self.timeout_percent = (self.timeout_percent + missed * SCALE_STEP_PERCENT).min(MAX_STRETCH_PERCENT);
             return late_ms;
         }
-        self.stretch_percent = self.stretch_percent.saturating_sub(STRETCH_PERCENT).max(100);
+        self.timeout_percent = self.timeout_percent.saturating_sub(SCALE_STEP_PERCENT).max(100);
         0
     }
 
     /// Returns whether this node has stalled recently, so that peers may have missed its heartbeats.
-    pub(crate) fn is_bad(&self, now_ms: u64) -> bool {
-        self.stretch_percent > 100 || self.ticked_at_ms.is_some_and(|at_ms| now_ms >= at_ms + HEARTBEAT_MS + LATE_MS)
+    pub(crate) fn has_stalled(&self, now_ms: u64) -> bool {
+        self.timeout_percent > 100 || self.last_tick_ms.is_some_and(|at_ms| now_ms >= at_ms + HEARTBEAT_MS + STALL_MS)
     }
 
     /// The current scale of timeouts, in percent.
-    pub(crate) fn stretch_percent(&self) -> u64 {
-        self.stretch_percent
+    pub(crate) fn timeout_percent(&self) -> u64 {
+        self.timeout_percent
     }
 }
 
@@ -56,15 +56,15 @@ mod tests {
     #[test]
     fn local_stall_lengthens_failure_timeouts_until_ticks_are_on_time_again() {
         let mut health = Health::new();
-        assert_eq!((health.tick(0), health.tick(HEARTBEAT_MS), health.stretch_percent()), (0, 0, 100));
-        assert!(!health.is_bad(HEARTBEAT_MS * 2) && health.is_bad(HEARTBEAT_MS * 3));
-        assert_eq!((health.tick(HEARTBEAT_MS * 4), health.stretch_percent()), (HEARTBEAT_MS * 2, 150));
+        assert_eq!((health.tick(0), health.tick(HEARTBEAT_MS), health.timeout_percent()), (0, 0, 100));
+        assert!(!health.has_stalled(HEARTBEAT_MS * 2) && health.has_stalled(HEARTBEAT_MS * 3));
+        assert_eq!((health.tick(HEARTBEAT_MS * 4), health.timeout_percent()), (HEARTBEAT_MS * 2, 150));
         assert_eq!(
-            (health.tick(HEARTBEAT_MS * 1_000), health.stretch_percent()),
+            (health.tick(HEARTBEAT_MS * 1_000), health.timeout_percent()),
             (HEARTBEAT_MS * 995, MAX_STRETCH_PERCENT)
         );
-        assert!(health.is_bad(HEARTBEAT_MS * 1_000));
+        assert!(health.has_stalled(HEARTBEAT_MS * 1_000));
         assert!((1_001..1_020).all(|beat| health.tick(HEARTBEAT_MS * beat) == 0));
-        assert!(health.stretch_percent() == 100 && !health.is_bad(HEARTBEAT_MS * 1_020));
+        assert!(health.timeout_percent() == 100 && !health.has_stalled(HEARTBEAT_MS * 1_020));
     }
 }

@@ -19,9 +19,9 @@ use crate::placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Owners, Plan, Role, plan};
 /// The maximum number of replicas of a partition.
 pub const MAX_REPLICAS: u8 = 9;
 
-/// Marks an automatic layout, whose `said_in` has only this nonexistent node. The marker needs no change of encoding,
+/// Marks an automatic layout, whose `role_versions` has only this nonexistent node. The encoding is unchanged,
 /// so nodes of earlier releases accept such a layout.
-const NOBODY: NodeId = NodeId(uuid::Uuid::nil());
+const AUTO_MARKER: NodeId = NodeId(uuid::Uuid::nil());
 
 /// An assignment of partitions to nodes, with the roles from which it was planned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,11 +30,11 @@ pub struct Layout {
     pub replicas: u8,
     /// The zone and capacity of each node that owns partitions.
     pub roles: BTreeMap<NodeId, Role>,
-    /// The round in which each node's role was last set or cleared. Between sibling layouts, the later round wins for
+    /// The version at which each node's role was last set or cleared. Between sibling layouts, the later one wins for
     /// each node.
-    said_in: BTreeMap<NodeId, u64>,
-    /// The round in which the number of replicas was last set.
-    replicas_said_in: u64,
+    role_versions: BTreeMap<NodeId, u64>,
+    /// The version at which the replica count was last set.
+    replicas_version: u64,
     /// Nodes that were removed permanently. No node waits for them.
     pub removed: BTreeSet<NodeId>,
     /// The owners of each partition.
@@ -54,7 +54,7 @@ impl Layouts {
     /// Returns whether no current layout was committed by an operator. All members then get equal shares.
     #[must_use]
     pub fn are_automatic(&self) -> bool {
-        self.iter().all(|(_, layout)| layout.replicas_said_in == 0 && layout.said_in.keys().eq([&NOBODY]))
+        self.iter().all(|(_, layout)| layout.replicas_version == 0 && layout.role_versions.keys().eq([&AUTO_MARKER]))
     }
 
     /// Returns the number of known commits.
@@ -64,9 +64,9 @@ impl Layouts {
     }
 
     /// Returns whether a layout that `before` did not know has been committed and already replaced.
-    pub(crate) fn skip_some_of(&self, before: &Self) -> bool {
-        let news = self.0.context().minus(before.0.context());
-        news.dots().any(|dot| self.0.dots().all(|live| *live != dot))
+    pub(crate) fn has_skipped_since(&self, before: &Self) -> bool {
+        let new_dots = self.0.context().minus(before.0.context());
+        new_dots.dots().any(|dot| self.0.dots().all(|live| *live != dot))
     }
 
     /// Replaces the current layouts with this one.
@@ -165,35 +165,35 @@ pub struct Proposal {
 
 /// Applies `staged` to the current layouts and plans the result.
 pub(crate) fn propose(members: &Members, staged: &[Change]) -> Result<Proposal, Refused> {
-    let mut decided = together(members);
-    decided.said_in.remove(&NOBODY);
-    let last = decided.said_in.values().copied().max().unwrap_or(0).max(decided.replicas_said_in);
-    let round = last.saturating_add(1);
+    let mut merged = merged_layout(members);
+    merged.role_versions.remove(&AUTO_MARKER);
+    let last = merged.role_versions.values().copied().max().unwrap_or(0).max(merged.replicas_version);
+    let version = last.saturating_add(1);
     for change in staged {
         match change {
-            Change::Role(node, role) => drop(decided.roles.insert(*node, role.clone())),
-            Change::Leave(node) => drop(decided.roles.remove(node)),
+            Change::Role(node, role) => drop(merged.roles.insert(*node, role.clone())),
+            Change::Leave(node) => drop(merged.roles.remove(node)),
             Change::Remove(node) => {
-                decided.roles.remove(node);
-                decided.removed.insert(*node);
+                merged.roles.remove(node);
+                merged.removed.insert(*node);
             }
-            Change::Replicas(wanted) => (decided.replicas, decided.replicas_said_in) = (*wanted, round),
+            Change::Replicas(wanted) => (merged.replicas, merged.replicas_version) = (*wanted, version),
         }
         if let Change::Role(node, _) | Change::Leave(node) | Change::Remove(node) = change {
-            decided.said_in.insert(*node, round);
+            merged.role_versions.insert(*node, version);
         }
     }
     let current: BTreeSet<NodeId> = members.current().map(|(node, _)| *node).collect();
-    if !(1..=MAX_REPLICAS).contains(&decided.replicas) {
-        return Err(Refused::Replicas(decided.replicas));
+    if !(1..=MAX_REPLICAS).contains(&merged.replicas) {
+        return Err(Refused::Replicas(merged.replicas));
     }
-    let Layout { roles, removed, .. } = &mut decided;
+    let Layout { roles, removed, .. } = &mut merged;
     roles.retain(|node, _| current.contains(node) && !removed.contains(node));
     if roles.is_empty() {
         return Err(Refused::NobodyLeft);
     }
-    let stays = members.current().filter(|(node, _)| !removed.contains(node));
-    let holders: Vec<&PartitionSet> = stays.map(|(_, member)| &member.filled).collect();
+    let remaining = members.current().filter(|(node, _)| !removed.contains(node));
+    let holders: Vec<&PartitionSet> = remaining.map(|(_, member)| &member.filled).collect();
     let is_held = |partition: &PartitionId| holders.iter().any(|filled| filled.contains(*partition));
     let gone = members.current().filter(|(node, _)| removed.contains(node));
     let gone: Vec<&PartitionSet> = gone.map(|(_, member)| &member.filled).collect();
@@ -204,50 +204,59 @@ pub(crate) fn propose(members: &Members, staged: &[Change]) -> Result<Proposal, 
     }
     let before = members.targets();
     let load_before = before.load();
-    let plan = plan(&decided.roles, decided.replicas, &before);
-    let layout = Layout { owners: plan.owners.clone(), ..decided };
-    let id = hash_of(&[&members.layouts.digest().to_be_bytes()[..], &layout.bytes()].concat());
+    let plan = plan(&merged.roles, merged.replicas, &before);
+    let layout = Layout { owners: plan.owners.clone(), ..merged };
+    let id = hash_of(&[&members.layouts.digest().to_be_bytes()[..], &layout.identity_bytes()].concat());
     Ok(Proposal { id, layout, plan, load_before })
 }
 
 /// The automatic layout for these roles that needs the fewest moves.
 pub(crate) fn equal_shares(members: &Members, roles: BTreeMap<NodeId, Role>, replicas: u8) -> (Layout, Plan) {
     let plan = plan(&roles, replicas, &members.targets());
-    (Layout { replicas, roles, said_in: [(NOBODY, 0)].into(), owners: plan.owners.clone(), ..together(members) }, plan)
+    (
+        Layout {
+            replicas,
+            roles,
+            role_versions: [(AUTO_MARKER, 0)].into(),
+            owners: plan.owners.clone(),
+            ..merged_layout(members)
+        },
+        plan,
+    )
 }
 
 /// Merges sibling layouts into one; with no layout, every member gets the default role. A replacement node inherits its
 /// predecessor's role.
-pub(super) fn together(members: &Members) -> Layout {
+pub(super) fn merged_layout(members: &Members) -> Layout {
     let layouts: Vec<&Layout> = members.layouts.iter().map(|(_, layout)| layout).collect();
     let Some((first, others)) = layouts.split_first() else {
         let roles = members.current().map(|(node, _)| (*node, Role::default())).collect();
         return Layout {
             replicas: members.replicas,
             roles,
-            said_in: BTreeMap::new(),
-            replicas_said_in: 0,
+            role_versions: BTreeMap::new(),
+            replicas_version: 0,
             removed: BTreeSet::new(),
             owners: Owners::default(),
         };
     };
     let mut all: Layout = (*first).clone();
     for other in others {
-        let nodes: BTreeSet<NodeId> = other.roles.keys().chain(other.said_in.keys()).copied().collect();
-        let said = |layout: &Layout, node: &NodeId| layout.said_in.get(node).copied().unwrap_or(0);
+        let nodes: BTreeSet<NodeId> = other.roles.keys().chain(other.role_versions.keys()).copied().collect();
+        let version_of = |layout: &Layout, node: &NodeId| layout.role_versions.get(node).copied().unwrap_or(0);
         for node in nodes {
-            let is_unknown = !all.roles.contains_key(&node) && !all.said_in.contains_key(&node);
-            if said(other, &node) <= said(&all, &node) && !is_unknown {
+            let is_unknown = !all.roles.contains_key(&node) && !all.role_versions.contains_key(&node);
+            if version_of(other, &node) <= version_of(&all, &node) && !is_unknown {
                 continue;
             }
             match other.roles.get(&node) {
                 Some(role) => drop(all.roles.insert(node, role.clone())),
                 None => drop(all.roles.remove(&node)),
             }
-            all.said_in.insert(node, said(other, &node));
+            all.role_versions.insert(node, version_of(other, &node));
         }
-        if other.replicas_said_in > all.replicas_said_in {
-            (all.replicas, all.replicas_said_in) = (other.replicas, other.replicas_said_in);
+        if other.replicas_version > all.replicas_version {
+            (all.replicas, all.replicas_version) = (other.replicas, other.replicas_version);
         }
         all.removed.extend(&other.removed);
     }
@@ -258,14 +267,14 @@ pub(super) fn together(members: &Members) -> Layout {
 
 impl Layout {
     /// The bytes that identify this layout.
-    fn bytes(&self) -> Vec<u8> {
+    fn identity_bytes(&self) -> Vec<u8> {
         let mut bytes = vec![self.replicas];
-        bytes.extend_from_slice(&self.replicas_said_in.to_be_bytes());
-        for (node, round) in &self.said_in {
+        bytes.extend_from_slice(&self.replicas_version.to_be_bytes());
+        for (node, version) in &self.role_versions {
             bytes.extend_from_slice(node.0.as_bytes());
-            bytes.extend_from_slice(&round.to_be_bytes());
+            bytes.extend_from_slice(&version.to_be_bytes());
         }
-        bytes.extend_from_slice(&(self.said_in.len() as u64).to_be_bytes());
+        bytes.extend_from_slice(&(self.role_versions.len() as u64).to_be_bytes());
         for (node, role) in &self.roles {
             bytes.extend_from_slice(node.0.as_bytes());
             bytes.extend_from_slice(&role.capacity.to_be_bytes());
@@ -280,7 +289,7 @@ impl Layout {
 }
 
 /// Checks whether a change can be staged.
-pub(crate) fn check(change: &Change, members: &Members, alive: &BTreeSet<NodeId>) -> Result<(), Refused> {
+pub(crate) fn check_change(change: &Change, members: &Members, alive: &BTreeSet<NodeId>) -> Result<(), Refused> {
     let is_removed = |node: &NodeId| members.layouts.iter().any(|(_, layout)| layout.removed.contains(node));
     match change {
         Change::Role(node, _) | Change::Leave(node) if is_removed(node) => Err(Refused::Removed(*node)),

@@ -9,7 +9,7 @@ use crate::digest::{hash_of, mix};
 use crate::id::{Actor, ClusterId, Incarnation, NodeId, PARTITIONS, PartitionId};
 use crate::layout::Replicas;
 use crate::layout::decided::{self, Layout, Layouts};
-use crate::placement::{Owners, Role, score};
+use crate::placement::{Owners, Role, rendezvous_score};
 
 /// The number of replicas of each partition in a new cluster.
 pub const DEFAULT_REPLICAS: u8 = 3;
@@ -52,8 +52,8 @@ impl PartitionSet {
     /// Adds the partitions that are in one of two sets only.
     fn add_differences(&mut self, one: &Self, other: &Self) {
         let word = |set: &Self, n: usize| set.0.get(n).copied().unwrap_or_default();
-        for (n, sum) in self.0.iter_mut().enumerate() {
-            *sum |= word(one, n) ^ word(other, n);
+        for (n, bits) in self.0.iter_mut().enumerate() {
+            *bits |= word(one, n) ^ word(other, n);
         }
     }
 }
@@ -136,14 +136,15 @@ impl Members {
         Self { cluster, ..Self::new(self.replicas, nodes.collect()) }
     }
 
-    /// The other nodes whose last known address is this one, with an incarnation before `run`.
-    pub(crate) fn before_at(
+    /// The other nodes whose last known address is this one, before the given incarnation.
+    pub(crate) fn predecessors_at(
         &self,
         node: NodeId,
         peer_address: SocketAddr,
-        run: Incarnation,
+        before_incarnation: Incarnation,
     ) -> impl Iterator<Item = NodeId> + '_ {
-        let was_there = move |member: &Member| member.peer_address == peer_address && member.incarnation < run;
+        let was_there =
+            move |member: &Member| member.peer_address == peer_address && member.incarnation < before_incarnation;
         self.nodes.iter().filter(move |(it, member)| **it != node && was_there(member)).map(|(before, _)| *before)
     }
 
@@ -170,7 +171,7 @@ impl Members {
     }
 
     /// Computes the replicas of a partition from the current members. O(members log members).
-    pub(super) fn place(&self, current: &[NodeId], partition: PartitionId) -> Replicas {
+    pub(super) fn compute_replicas(&self, current: &[NodeId], partition: PartitionId) -> Replicas {
         let ranked = ranked(current, partition);
         let is_filled = |node: &NodeId| self.nodes.get(node).is_some_and(|m| m.filled.contains(partition));
         let filled: Vec<NodeId> = ranked.iter().filter(|node| is_filled(node)).copied().collect();
@@ -218,7 +219,7 @@ impl Members {
     /// Returns the role of each node. Between sibling layouts, the latest change to each node wins.
     #[must_use]
     pub fn decided(&self) -> BTreeMap<NodeId, Role> {
-        decided::together(self).roles
+        decided::merged_layout(self).roles
     }
 
     /// Returns the number of replicas of each partition, if there are that many nodes.
@@ -231,9 +232,9 @@ impl Members {
     /// partitions.
     pub(crate) fn targets(&self) -> Owners {
         if let Some((_, layout)) = self.layouts.iter().next() {
-            let heir = |node: &NodeId| (*node, self.successor(*node).unwrap_or(*node));
-            let heirs: BTreeMap<NodeId, NodeId> = self.nodes.keys().map(heir).collect();
-            let of = |node: NodeId| heirs.get(&node).copied().unwrap_or(node);
+            let successor = |node: &NodeId| (*node, self.successor(*node).unwrap_or(*node));
+            let successors: BTreeMap<NodeId, NodeId> = self.nodes.keys().map(successor).collect();
+            let of = |node: NodeId| successors.get(&node).copied().unwrap_or(node);
             return Owners::from_fn(|partition| layout.owners.of(partition).into_iter().map(of).collect());
         }
         let current: Vec<NodeId> = self.current().map(|(node, _)| *node).collect();
@@ -308,7 +309,7 @@ impl Members {
 
 /// The nodes by their rank for a partition, the greatest first.
 pub(super) fn ranked(nodes: &[NodeId], partition: PartitionId) -> Vec<NodeId> {
-    let mut order: Vec<(u64, NodeId)> = nodes.iter().map(|node| (score(*node, partition), *node)).collect();
+    let mut order: Vec<(u64, NodeId)> = nodes.iter().map(|node| (rendezvous_score(*node, partition), *node)).collect();
     order.sort_unstable_by(|x, y| y.cmp(x));
     order.into_iter().map(|(_, node)| node).collect()
 }

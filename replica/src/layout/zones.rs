@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::id::{NodeId, PartitionId};
-use crate::layout::{ByLayout, Replicas, View};
+use crate::layout::{LayoutQuorum, Replicas, View};
 use crate::placement::DEFAULT_ZONE;
 use crate::quorum::{Locality, Nodes, Route};
 
@@ -15,26 +15,30 @@ use crate::quorum::{Locality, Nodes, Route};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Zones {
     /// The zones that nodes have declared. They take precedence over the roles in a layout.
-    pub(super) declared: Arc<BTreeMap<NodeId, String>>,
+    pub(super) declared_by_node: Arc<BTreeMap<NodeId, String>>,
     /// The zone of each current member.
-    of: Arc<BTreeMap<NodeId, Arc<str>>>,
+    zone_by_node: Arc<BTreeMap<NodeId, Arc<str>>>,
     /// Each partition's replicas for [`Locality::Zone`]; `None` if all members are in one zone.
-    local: Option<Arc<[Arc<Replicas>]>>,
+    local_replicas: Option<Arc<[Arc<Replicas>]>>,
 }
 
 impl Replicas {
     /// Returns the replicas in one zone.
-    fn within(&self, zone: &Arc<str>, is_in: impl Fn(&NodeId) -> bool) -> Self {
+    fn within_zone(&self, zone: &Arc<str>, is_in: impl Fn(&NodeId) -> bool) -> Self {
         let of = |nodes: &Vec<NodeId>| nodes.iter().copied().filter(&is_in).collect::<Vec<_>>();
-        let by_layout = self.by_layout.iter().map(|layout| {
-            let (quorum, targets) = (of(&layout.quorum), of(&layout.targets));
-            ByLayout { lost: layout.lost.min(targets.len().saturating_sub(quorum.len())), quorum, targets }
+        let layout_quorums = self.layout_quorums.iter().map(|layout| {
+            let (quorum, targets) = (of(&layout.serving_owners), of(&layout.target_owners));
+            LayoutQuorum {
+                lost_copies: layout.lost_copies.min(targets.len().saturating_sub(quorum.len())),
+                serving_owners: quorum,
+                target_owners: targets,
+            }
         });
         Self {
             serving: of(&self.serving),
             filling: of(&self.filling),
             former: of(&self.former),
-            by_layout: by_layout.filter(|layout| !layout.quorum.is_empty()).collect(),
+            layout_quorums: layout_quorums.filter(|layout| !layout.serving_owners.is_empty()).collect(),
             zone: Some(Arc::clone(zone)),
         }
     }
@@ -44,31 +48,36 @@ impl View {
     /// Returns the view with the zones that nodes have declared. Other nodes are in the zones of their roles.
     #[must_use]
     pub fn with_zones(mut self, declared: BTreeMap<NodeId, String>) -> Self {
-        self.zones.declared = Arc::new(declared);
-        self.with_members_located()
+        self.zones.declared_by_node = Arc::new(declared);
+        self.with_member_zones()
     }
 
-    pub(super) fn with_members_located(mut self) -> Self {
+    pub(super) fn with_member_zones(mut self) -> Self {
         let roles = if self.members.layouts.iter().len() > 0 { self.members.decided() } else { BTreeMap::new() };
-        let zone = |node: &NodeId| self.zones.declared.get(node).or(roles.get(node).map(|role| &role.zone));
+        let zone = |node: &NodeId| self.zones.declared_by_node.get(node).or(roles.get(node).map(|role| &role.zone));
         let zones = self.members.current().map(|(node, _)| (*node, zone(node).map_or(DEFAULT_ZONE, |it| it).into()));
-        self.zones.of = Arc::new(zones.collect());
+        self.zones.zone_by_node = Arc::new(zones.collect());
         self.with_local_replicas()
     }
 
     pub(super) fn with_local_replicas(mut self) -> Self {
-        let mut zones = self.zones.of.values();
+        let mut zones = self.zones.zone_by_node.values();
         let are_several = zones.next().is_some_and(|first| zones.any(|zone| zone != first));
         let mut known: BTreeMap<&Replicas, Arc<Replicas>> = BTreeMap::new();
-        let local = self.replicas.iter().map(|all| Arc::clone(known.entry(all).or_insert_with(|| self.nearest(all))));
-        self.zones.local = are_several.then(|| local.collect());
+        let local =
+            self.replicas.iter().map(|all| Arc::clone(known.entry(all).or_insert_with(|| self.nearest_replicas(all))));
+        self.zones.local_replicas = are_several.then(|| local.collect());
         self
     }
 
-    fn nearest(&self, all: &Arc<Replicas>) -> Arc<Replicas> {
+    fn nearest_replicas(&self, all: &Arc<Replicas>) -> Arc<Replicas> {
         let live = || all.serving.iter().filter(|node| self.alive.contains(node));
-        match live().find(|node| !self.is_remote(**node)).or(live().next()).and_then(|node| self.zones.of.get(node)) {
-            Some(zone) => Arc::new(all.within(zone, |node| self.zone(*node) == &**zone)),
+        match live()
+            .find(|node| !self.is_remote(**node))
+            .or(live().next())
+            .and_then(|node| self.zones.zone_by_node.get(node))
+        {
+            Some(zone) => Arc::new(all.within_zone(zone, |node| self.zone(*node) == &**zone)),
             None => Arc::clone(all),
         }
     }
@@ -76,19 +85,19 @@ impl View {
     /// Returns a member's zone.
     #[must_use]
     pub fn zone(&self, node: NodeId) -> &str {
-        self.zones.of.get(&node).map_or(DEFAULT_ZONE, |zone| zone)
+        self.zones.zone_by_node.get(&node).map_or(DEFAULT_ZONE, |zone| zone)
     }
 
     /// Returns the zones that have members.
     #[must_use]
     pub fn zones(&self) -> BTreeSet<&str> {
-        self.zones.of.values().map(|zone| &**zone).collect()
+        self.zones.zone_by_node.values().map(|zone| &**zone).collect()
     }
 
     /// Returns whether the members are in more than one zone.
     #[must_use]
     pub fn has_zones(&self) -> bool {
-        self.zones.local.is_some()
+        self.zones.local_replicas.is_some()
     }
 
     /// Returns whether a member is in another zone than this node.
@@ -100,7 +109,7 @@ impl View {
     /// Returns the replicas of a partition that take part in this node's requests of a locality.
     #[must_use]
     pub fn replicas_for(&self, partition: PartitionId, locality: Locality) -> &Replicas {
-        match (locality, &self.zones.local) {
+        match (locality, &self.zones.local_replicas) {
             (Locality::Zone, Some(local)) => &local[usize::from(partition.number())],
             _ => self.replicas(partition),
         }
@@ -119,7 +128,7 @@ impl View {
         replicas.serving.iter().filter(|node| self.alive.contains(node)).count() >= usize::from(replicas.majority())
     }
 
-    pub(crate) fn on(&self, route: Route) -> &Replicas {
+    pub(crate) fn replicas_on(&self, route: Route) -> &Replicas {
         self.replicas_for(route.partition, route.locality)
     }
 
@@ -131,7 +140,7 @@ impl View {
 
     /// Returns each relay of a zone that takes no part in a request, with the other replicas of that zone.
     pub(crate) fn relays(&self, route: Route) -> impl Iterator<Item = (NodeId, Nodes)> + '_ {
-        let (all, own) = (self.replicas(route.partition), self.on(route).zone.as_deref());
+        let (all, own) = (self.replicas(route.partition), self.replicas_on(route).zone.as_deref());
         let is_relay = move |node: &NodeId| {
             own.is_some_and(|own| own != self.zone(*node))
                 && self.relay(route.partition, self.zone(*node)) == Some(*node)

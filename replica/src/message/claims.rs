@@ -6,7 +6,7 @@
 //!
 //! Claims about a third node cannot be checked locally. That node eventually hears of them and takes a later
 //! incarnation. But it could never get past an incarnation years in the future, and all its writes would count as
-//! replaced, so such claims are rejected ([`Horizon`]).
+//! replaced, so such claims are rejected ([`IncarnationLimit`]).
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::operation::{Operation, Write};
 
 /// The margin by which an incarnation may be ahead of both the clock and the member list, as a few restarts may not
 /// have been gossiped yet.
-const AHEAD_S: u32 = 16 * Incarnation::STRIDE as u32;
+const MAX_AHEAD_S: u32 = 16 * Incarnation::STRIDE as u32;
 
 /// The last event that a node has minted.
 pub(crate) struct LastEvent(pub(crate) Dot);
@@ -31,21 +31,22 @@ impl Limit for LastEvent {
 
 /// The latest plausible incarnation of each member. That of a node with a wrong clock is accepted once it is in the
 /// member list.
-pub(crate) struct Horizon<'r> {
-    by_time: Incarnation,
+pub(crate) struct IncarnationLimit<'r> {
+    wall_clock_limit: Incarnation,
     roster: &'r Roster,
 }
 
-impl<'r> Horizon<'r> {
+impl<'r> IncarnationLimit<'r> {
     pub(crate) fn at(wall_ms: u64, roster: &'r Roster) -> Self {
-        Self { by_time: Incarnation::by(wall_ms), roster }
+        Self { wall_clock_limit: Incarnation::latest_at(wall_ms), roster }
     }
 }
 
-impl Limit for Horizon<'_> {
+impl Limit for IncarnationLimit<'_> {
     fn is_before(&self, dot: &Dot) -> bool {
-        let is_far_after = |run: &Incarnation| dot.actor.incarnation.0.saturating_sub(run.0) > AHEAD_S;
-        is_far_after(&self.by_time) && self.roster.runs.get(&dot.actor.node).is_some_and(is_far_after)
+        let is_far_after =
+            |incarnation: &Incarnation| dot.actor.incarnation.0.saturating_sub(incarnation.0) > MAX_AHEAD_S;
+        is_far_after(&self.wall_clock_limit) && self.roster.incarnations.get(&dot.actor.node).is_some_and(is_far_after)
     }
 }
 
@@ -80,12 +81,12 @@ pub(crate) trait Limit {
 
 impl Write {
     /// Returns whether the write replaces events beyond the limit.
-    pub(crate) fn goes_beyond(&self, last: &impl Limit) -> bool {
+    pub(crate) fn exceeds(&self, limit: &impl Limit) -> bool {
         match self {
             Write::PutObserved(_, _, observed)
             | Write::PutIfCurrent(_, _, observed)
             | Write::RemoveObserved(_, observed) => {
-                last.is_before_context(&observed.context) || last.is_before_some_of(&observed.seen)
+                limit.is_before_context(&observed.context) || limit.is_before_some_of(&observed.seen)
             }
             _ => false,
         }
@@ -94,40 +95,40 @@ impl Write {
 
 impl Message {
     /// Returns whether the message refers to events beyond the limit. O(message size).
-    pub(crate) fn goes_beyond(&self, last: &impl Limit) -> bool {
+    pub(crate) fn exceeds(&self, limit: &impl Limit) -> bool {
         match self {
             Message::Forward(_, request) | Message::ForwardRead(_, request, _) | Message::ForwardWrite(_, request) => {
                 // A session clock needs no check: it is only waited for, and never stored.
-                matches!(&request.operation, Operation::Write(write) if write.goes_beyond(last))
+                matches!(&request.operation, Operation::Write(write) if write.exceeds(limit))
             }
             Message::Delta(.., changes)
             | Message::DeltaFor(.., changes)
             | Message::DeltaWritten(.., changes)
-            | Message::Relay(.., changes) => changes.iter().any(|change| last.is_before_change(change)),
-            Message::FetchedState(_, _, state, clock) => last.is_before_context(clock) || last.is_before_key(state),
+            | Message::Relay(.., changes) => changes.iter().any(|change| limit.is_before_change(change)),
+            Message::FetchedState(_, _, state, clock) => limit.is_before_context(clock) || limit.is_before_key(state),
             Message::FetchedAside(_, _, Some(aside)) => {
-                last.is_before_context(&aside.1) || last.is_before_key(&aside.0)
+                limit.is_before_context(&aside.1) || limit.is_before_key(&aside.0)
             }
             Message::Clock(_, _, clock) | Message::Closed(_, _, clock) | Message::Pull(_, clock) => {
-                last.is_before_context(clock)
+                limit.is_before_context(clock)
             }
             Message::Verify(_, comparison) => {
                 let states = match &comparison.what {
                     Compared::States(states) => states.as_slice(),
                     _ => &[],
                 };
-                last.is_before_context(&comparison.clock) || states.iter().any(|key| last.is_before_key(key))
+                limit.is_before_context(&comparison.clock) || states.iter().any(|key| limit.is_before_key(key))
             }
             Message::Missing(_, missing) => {
-                last.is_before_context(&missing.clock)
-                    || last.is_before_context(&missing.residual)
-                    || missing.keys.iter().any(|key| last.is_before_key(key))
+                limit.is_before_context(&missing.clock)
+                    || limit.is_before_context(&missing.residual)
+                    || missing.keys.iter().any(|key| limit.is_before_key(key))
             }
             Message::Streamed(_, range) => {
-                last.is_before_context(&range.clock)
-                    || last.is_before_context(&range.residual)
-                    || range.noted.iter().any(|(_, noted)| last.is_before_context(noted))
-                    || range.keys.iter().any(|key| last.is_before_key(key))
+                limit.is_before_context(&range.clock)
+                    || limit.is_before_context(&range.residual)
+                    || range.noted.iter().any(|(_, noted)| limit.is_before_context(noted))
+                    || range.keys.iter().any(|key| limit.is_before_key(key))
             }
             // These carry no events that the receiver would store.
             Message::Forwarded(..)
@@ -156,23 +157,24 @@ impl Message {
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
     /// The current members, including this node, with their incarnations.
-    pub(crate) runs: BTreeMap<NodeId, Incarnation>,
+    pub(crate) incarnations: BTreeMap<NodeId, Incarnation>,
     /// The nodes that were replaced or removed.
-    pub(crate) gone: BTreeMap<NodeId, Gone>,
+    pub(crate) departed: BTreeMap<NodeId, DepartedNode>,
 }
 
 impl Roster {
     /// Returns whether the actor's node has restarted or left. Nothing is then accepted directly from that actor.
     pub(crate) fn has_fenced(&self, actor: &Actor) -> bool {
-        self.gone.contains_key(&actor.node) || self.runs.get(&actor.node).is_some_and(|run| *run > actor.incarnation)
+        self.departed.contains_key(&actor.node)
+            || self.incarnations.get(&actor.node).is_some_and(|incarnation| *incarnation > actor.incarnation)
     }
 }
 
 /// A node that is no longer a member.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Gone {
+pub(crate) struct DepartedNode {
     /// Its last incarnation in the member list.
-    pub(crate) run: Incarnation,
+    pub(crate) last_incarnation: Incarnation,
     /// Whether it was replaced, and so cannot return. A removed node can return through a sibling layout from its side
     /// of a netsplit.
     pub(crate) is_replaced: bool,

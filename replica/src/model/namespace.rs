@@ -84,7 +84,7 @@ pub(crate) struct KeysByNamespace(pub(crate) Vec<u64>);
 impl KeysByNamespace {
     /// Records that a key was present or not, and is now.
     #[inline]
-    pub(crate) fn note(&mut self, namespace: Namespace, (was, is): (bool, bool)) {
+    pub(crate) fn update(&mut self, namespace: Namespace, (was, is): (bool, bool)) {
         let Some(at) = namespace.index().checked_sub(1).filter(|_| was != is) else { return };
         self.0.resize(self.0.len().max(at + 1), 0);
         self.0[at] = (self.0[at] + u64::from(is)).saturating_sub(u64::from(was));

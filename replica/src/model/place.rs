@@ -74,30 +74,30 @@ impl CellKind {
     }
 
     /// Returns whether cells of this kind are read and removed at the ends of their order.
-    pub(crate) fn has_ends(self) -> bool {
+    pub(crate) fn is_queue_like(self) -> bool {
         matches!(self, Self::Item | Self::Entry)
     }
 }
 
 /// The number of present cells of each collection kind in a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "SentCounts", into = "SentCounts")]
+#[serde(from = "WireCounts", into = "WireCounts")]
 pub struct Counts([u64; CellKind::COUNTED.len()]);
 
 /// [`Counts`] in a message. The number of documents is in the high bits of the last number.
 #[derive(Serialize, Deserialize)]
-struct SentCounts([u64; CellKind::COLLECTIONS.len()]);
+struct WireCounts([u64; CellKind::COLLECTIONS.len()]);
 
 const DOCUMENTS_SHIFT: u32 = 48;
 
-impl From<Counts> for SentCounts {
+impl From<Counts> for WireCounts {
     fn from(Counts([members, fields, scores, items, entries, documents]): Counts) -> Self {
         Self([members, fields, scores, items, entries | documents.min(u16::MAX.into()) << DOCUMENTS_SHIFT])
     }
 }
 
-impl From<SentCounts> for Counts {
-    fn from(SentCounts([members, fields, scores, items, last]): SentCounts) -> Self {
+impl From<WireCounts> for Counts {
+    fn from(WireCounts([members, fields, scores, items, last]): WireCounts) -> Self {
         Self([members, fields, scores, items, last & ((1 << DOCUMENTS_SHIFT) - 1), last >> DOCUMENTS_SHIFT])
     }
 }
@@ -127,15 +127,15 @@ impl Counts {
         CellKind::COUNTED.into_iter().zip(self.0)
     }
 
-    /// The type that a key with these counts shows. `value` says whether it also has a string value.
-    pub(crate) fn shown(&self, value: bool) -> Option<CellKind> {
-        let value = value.then_some(CellKind::Value);
+    /// The type that a key with these counts shows. `has_value`: it also has a string value.
+    pub(crate) fn visible_kind(&self, has_value: bool) -> Option<CellKind> {
+        let value = has_value.then_some(CellKind::Value);
         value.or_else(|| self.iter().find(|(_, count)| *count > 0).map(|(kind, _)| kind))
     }
 
     /// The number of kinds present.
-    pub(crate) fn kinds(&self, value: bool) -> u8 {
-        u8::from(value) + self.0.iter().filter(|count| **count > 0).count() as u8
+    pub(crate) fn kinds(&self, has_value: bool) -> u8 {
+        u8::from(has_value) + self.0.iter().filter(|count| **count > 0).count() as u8
     }
 }
 
@@ -226,16 +226,16 @@ impl Place {
 
 /// The digest of one cell's live dots; 0 if it has none, so that absent and empty cells agree. Counter resets are left
 /// out, because each replica discards them at its own time.
-pub(crate) fn of_cell(id: &CellId, live: &Cell) -> u64 {
-    let counts = |(dot, entry): &(&Dot, &Entry)| {
+pub(crate) fn cell_digest(id: &CellId, live: &Cell) -> u64 {
+    let is_included = |(dot, entry): &(&Dot, &Entry)| {
         !matches!(entry.content, Content::Reset { .. }) || Label::field_ttl(dot, entry).is_some()
     };
-    let mut said = live.iter().filter(counts).peekable();
-    if said.peek().is_none() {
+    let mut entries = live.iter().filter(is_included).peekable();
+    if entries.peek().is_none() {
         return 0;
     }
     let start = fold(fold(OFFSET, &[id.kind as u8]), &id.name);
-    mix(said.fold(start, |hash, (dot, _)| {
+    mix(entries.fold(start, |hash, (dot, _)| {
         let hash = fold(hash, dot.actor.node.0.as_bytes());
         fold(fold(hash, &dot.actor.incarnation.0.to_le_bytes()), &dot.counter.to_le_bytes())
     }))

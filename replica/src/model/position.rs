@@ -136,7 +136,7 @@ mod tests {
     }
 
     quickcheck! {
-        /// Whatever is inserted wherever stands where it was put, in an ordinary vector as in the order of names.
+        /// After any insertions, name order equals the order of a `Vec` with the same insertions.
         fn positions_sort_in_list_order_after_random_inserts(places: Vec<(u16, bool)>) -> bool {
             let mut list: Vec<Vec<u8>> = Vec::new();
             for ((place, author), counter) in places.into_iter().zip(1..) {

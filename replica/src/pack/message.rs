@@ -20,23 +20,23 @@ use crate::id::{Actor, Dot, Incarnation, NodeId};
 use crate::message::{Cursor, KeyState, MissingKeys, StatedCell, StreamedRange};
 use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::ByteString;
-use crate::pack::{Names, Packer, Unpacker, damaged};
+use crate::pack::{ActorTable, Packer, Unpacker, damaged};
 use crate::residual::Residual;
 
 /// The maximum number of keys, cells and events in one response. A normal one of about 256 KiB has a hundredth of that,
 /// unless a key has very many events.
-const ANSWER_PARTS: usize = 1_048_576;
+const MAX_ANSWER_PARTS: usize = 1_048_576;
 
 /// Prefixes a body with the table of the actors that it names.
-fn with_names(write: impl FnOnce(&mut Packer<'_>)) -> Vec<u8> {
-    let mut names = Names::default();
-    let mut packer = Packer::new(&mut names, Vec::new());
+fn with_actor_table(write: impl FnOnce(&mut Packer<'_>)) -> Vec<u8> {
+    let mut table = ActorTable::default();
+    let mut packer = Packer::new(&mut table, Vec::new());
     write(&mut packer);
     let body = packer.into_bytes();
-    let mut nobody = Names::default();
-    let mut head = Packer::new(&mut nobody, Vec::with_capacity(body.len() + 24 * names.actors().len() + 8));
-    head.number(names.actors().len() as u64);
-    for actor in names.actors() {
+    let mut no_actors = ActorTable::default();
+    let mut head = Packer::new(&mut no_actors, Vec::with_capacity(body.len() + 24 * table.actors().len() + 8));
+    head.number(table.actors().len() as u64);
+    for actor in table.actors() {
         actor.node.0.as_bytes().iter().for_each(|byte| head.byte(*byte));
         head.number(actor.incarnation.0.into());
     }
@@ -46,8 +46,8 @@ fn with_names(write: impl FnOnce(&mut Packer<'_>)) -> Vec<u8> {
 }
 
 fn read<T>(bytes: &[u8], body: impl FnOnce(&mut Unpacker<'_>) -> Result<T, StoreError>) -> Result<T, StoreError> {
-    let nobody = Names::default();
-    let mut head = Unpacker::new(&nobody, bytes);
+    let no_actors = ActorTable::default();
+    let mut head = Unpacker::new(&no_actors, bytes);
     let mut actors = Vec::new();
     for _ in 0..head.count()? {
         let mut node = [0; 16];
@@ -58,21 +58,21 @@ fn read<T>(bytes: &[u8], body: impl FnOnce(&mut Unpacker<'_>) -> Result<T, Store
         actors.push(Actor { node: NodeId(uuid::Uuid::from_bytes(node)), incarnation: Incarnation(incarnation) });
     }
     let count = actors.len();
-    let names = Names::known(actors);
-    if names.is_ambiguous(count) {
+    let table = ActorTable::from_actors(actors);
+    if table.has_duplicates(count) {
         return Err(damaged("duplicate actor in the actor table"));
     }
-    let mut unpacker = Unpacker::new(&names, head.rest);
+    let mut unpacker = Unpacker::new(&table, head.remaining);
     let value = body(&mut unpacker)?;
     unpacker.end().map(|()| value)
 }
 
-fn write_kind(packer: &mut Packer<'_>, cell: &CellId) {
+fn write_cell_id(packer: &mut Packer<'_>, cell: &CellId) {
     packer.byte(cell.kind.code());
     packer.bytes(&cell.name);
 }
 
-fn read_kind(unpacker: &mut Unpacker<'_>) -> Result<CellId, StoreError> {
+fn read_cell_id(unpacker: &mut Unpacker<'_>) -> Result<CellId, StoreError> {
     let kind = CellKind::from_code(unpacker.byte()?).ok_or_else(|| damaged("unknown cell kind"))?;
     let name = unpacker.bytes()?;
     if kind.is_single() && !name.is_empty() {
@@ -106,7 +106,7 @@ fn write_key(packer: &mut Packer<'_>, key: &KeyState) {
     }
     for (id, cell) in &key.cells {
         if !is_string {
-            write_kind(packer, id);
+            write_cell_id(packer, id);
         }
         packer.cell(cell);
     }
@@ -134,7 +134,7 @@ fn write_place(packer: &mut Packer<'_>, place: &Place, key: &KeyState) {
             }
             packer.byte(2);
             packer.bytes(name);
-            write_kind(packer, id);
+            write_cell_id(packer, id);
         }
     }
 }
@@ -151,7 +151,7 @@ fn read_key(unpacker: &mut Unpacker<'_>) -> Result<KeyState, StoreError> {
         cells.push((CellId::value(), unpacker.cell()?));
     } else {
         for _ in 0..unpacker.count()? {
-            cells.push((read_kind(unpacker)?, unpacker.cell()?));
+            cells.push((read_cell_id(unpacker)?, unpacker.cell()?));
         }
     }
     let mut state = KeyState { key, residual, cells, whole: head & 1 == 1, events: Vec::new() };
@@ -174,7 +174,7 @@ fn read_place(unpacker: &mut Unpacker<'_>, key: &KeyState) -> Result<Place, Stor
     match unpacker.byte()? {
         0 => Ok(Place::Partition),
         1 => Ok(Place::Key(unpacker.bytes()?)),
-        2 => Ok(Place::Cell(unpacker.bytes()?, read_kind(unpacker)?)),
+        2 => Ok(Place::Cell(unpacker.bytes()?, read_cell_id(unpacker)?)),
         3 => {
             let position = usize::try_from(unpacker.number()?).ok();
             let cell = position.and_then(|position| key.cells.get(position));
@@ -190,7 +190,7 @@ fn write_cursor(packer: &mut Packer<'_>, cursor: Option<&Cursor>) {
     packer.byte(if cell.is_some() { 2 } else { 1 });
     packer.bytes(&key.0);
     if let Some(cell) = cell {
-        write_kind(packer, cell);
+        write_cell_id(packer, cell);
     }
 }
 
@@ -200,21 +200,21 @@ fn read_cursor(unpacker: &mut Unpacker<'_>) -> Result<Option<Cursor>, StoreError
         0 => Ok(None),
         1 | 2 => {
             let key = ByteString(unpacker.bytes()?);
-            let cell = if tag == 2 { Some(read_kind(unpacker)?) } else { None };
+            let cell = if tag == 2 { Some(read_cell_id(unpacker)?) } else { None };
             Ok(Some(Cursor { key, cell }))
         }
         _ => Err(damaged("invalid cursor tag")),
     }
 }
 
-fn keys(unpacker: &mut Unpacker<'_>) -> Result<Vec<KeyState>, StoreError> {
-    let (count, mut cells) = (unpacker.count()?, 0);
+fn read_keys(unpacker: &mut Unpacker<'_>) -> Result<Vec<KeyState>, StoreError> {
+    let (count, mut parts) = (unpacker.count()?, 0);
     let mut keys = Vec::new();
     for _ in 0..count {
         let key = read_key(unpacker)?;
         // In memory a cell or a key takes much more than in the message.
-        cells += 1 + key.cells.len() + key.events.len();
-        if cells > ANSWER_PARTS {
+        parts += 1 + key.cells.len() + key.events.len();
+        if parts > MAX_ANSWER_PARTS {
             return Err(damaged("an answer has too many keys, cells or events"));
         }
         keys.push(key);
@@ -224,7 +224,7 @@ fn keys(unpacker: &mut Unpacker<'_>) -> Result<Vec<KeyState>, StoreError> {
 
 impl Serialize for MissingKeys {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&with_names(|packer| {
+        serializer.serialize_bytes(&with_actor_table(|packer| {
             packer.context(&self.clock);
             packer.context(&self.residual);
             packer.context(&self.asked_with);
@@ -244,7 +244,7 @@ impl<'de> Deserialize<'de> for MissingKeys {
                 byte @ (0 | 1) => byte == 1,
                 _ => return Err(damaged("invalid continuation flag")),
             };
-            Ok(MissingKeys { keys: keys(unpacker)?, clock, residual, more, asked_with })
+            Ok(MissingKeys { keys: read_keys(unpacker)?, clock, residual, more, asked_with })
         });
         missing.map_err(D::Error::custom)
     }
@@ -252,7 +252,7 @@ impl<'de> Deserialize<'de> for MissingKeys {
 
 impl Serialize for StreamedRange {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&with_names(|packer| {
+        serializer.serialize_bytes(&with_actor_table(|packer| {
             packer.context(&self.clock);
             packer.context(&self.residual);
             write_cursor(packer, self.after.as_ref());
@@ -283,7 +283,7 @@ impl<'de> Deserialize<'de> for StreamedRange {
         let range = read(&bytes, |unpacker| {
             let (clock, residual) = (unpacker.context()?, unpacker.context()?);
             let (after, upto) = (read_cursor(unpacker)?, read_cursor(unpacker)?);
-            let keys = keys(unpacker)?;
+            let keys = read_keys(unpacker)?;
             let mut noted = Vec::new();
             for _ in 0..unpacker.count()? {
                 noted.push((read_place(unpacker, &NO_KEY)?, unpacker.context()?));
@@ -332,12 +332,12 @@ mod tests {
         KeyState { key: name.into(), residual: residual.into(), cells, whole: n.is_multiple_of(3), events }
     }
 
-    fn back<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> T {
+    fn round_trip<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> T {
         postcard::from_bytes(&postcard::to_allocvec(value).unwrap()).unwrap()
     }
 
     quickcheck! {
-        fn answers_come_back(keys: Vec<(u8, Vec<(u8, u64)>)>, more: bool) -> bool {
+        fn anti_entropy_responses_round_trip(keys: Vec<(u8, Vec<(u8, u64)>)>, more: bool) -> bool {
             let keys: Vec<KeyState> = keys.iter().map(|(n, dots)| key(*n, dots)).collect();
             let clock: Context = keys.iter().flat_map(|key| key.events.iter().map(|(dot, _)| *dot)).collect();
             let (residual, asked_with) = (Context::new(), clock.clone());
@@ -350,7 +350,7 @@ mod tests {
             let upto = keys.first().map(|key| Cursor { key: key.key.clone(), cell });
             let residual = clock.clone();
             let range = StreamedRange { after: None, upto, keys, clock, residual, noted };
-            back(&missing) == missing && back(&range) == range
+            round_trip(&missing) == missing && round_trip(&range) == range
         }
 
         fn decoding_random_bytes_as_an_anti_entropy_response_never_panics(bytes: Vec<u8>) -> bool {

@@ -6,53 +6,53 @@ use std::collections::BTreeMap;
 use crate::model::place::CellKind;
 
 /// The most keys in the cache.
-const KEYS: usize = 256;
+const MAX_KEYS: usize = 256;
 
 /// Bounds on the names of the present cells of each key and kind. Unknown bounds are found by a scan.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Ends {
-    keys: BTreeMap<Vec<u8>, BTreeMap<CellKind, Known>>,
+pub(super) struct BoundsCache {
+    by_key: BTreeMap<Vec<u8>, BTreeMap<CellKind, Bounds>>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Known {
-    first: Option<Vec<u8>>,
-    last: Option<Vec<u8>>,
+struct Bounds {
+    first_name: Option<Vec<u8>>,
+    last_name: Option<Vec<u8>>,
 }
 
-impl Ends {
+impl BoundsCache {
     pub(super) fn first(&self, key: &[u8], kind: CellKind) -> Option<&[u8]> {
-        self.keys.get(key)?.get(&kind)?.first.as_deref()
+        self.by_key.get(key)?.get(&kind)?.first_name.as_deref()
     }
 
     pub(super) fn last(&self, key: &[u8], kind: CellKind) -> Option<&[u8]> {
-        self.keys.get(key)?.get(&kind)?.last.as_deref()
+        self.by_key.get(key)?.get(&kind)?.last_name.as_deref()
     }
 
-    fn known(&mut self, key: &[u8], kind: CellKind) -> &mut Known {
-        if self.keys.len() >= KEYS && !self.keys.contains_key(key) {
-            self.keys.clear();
+    fn bounds_mut(&mut self, key: &[u8], kind: CellKind) -> &mut Bounds {
+        if self.by_key.len() >= MAX_KEYS && !self.by_key.contains_key(key) {
+            self.by_key.clear();
         }
-        self.keys.entry(key.to_vec()).or_default().entry(kind).or_default()
+        self.by_key.entry(key.to_vec()).or_default().entry(kind).or_default()
     }
 
     /// Records that no cell precedes this one.
-    pub(super) fn is_first(&mut self, key: &[u8], kind: CellKind, name: &[u8]) {
-        self.known(key, kind).first = Some(name.to_vec());
+    pub(super) fn set_first(&mut self, key: &[u8], kind: CellKind, name: &[u8]) {
+        self.bounds_mut(key, kind).first_name = Some(name.to_vec());
     }
 
     /// Records that no cell follows this one.
-    pub(super) fn is_last(&mut self, key: &[u8], kind: CellKind, name: &[u8]) {
-        self.known(key, kind).last = Some(name.to_vec());
+    pub(super) fn set_last(&mut self, key: &[u8], kind: CellKind, name: &[u8]) {
+        self.bounds_mut(key, kind).last_name = Some(name.to_vec());
     }
 
     /// Extends the known bounds to include a cell.
     pub(super) fn add(&mut self, key: &[u8], kind: CellKind, name: &[u8]) {
-        if let Some(known) = self.keys.get_mut(key).and_then(|kinds| kinds.get_mut(&kind)) {
-            for first in known.first.iter_mut().filter(|first| name < first.as_slice()) {
+        if let Some(bounds) = self.by_key.get_mut(key).and_then(|kinds| kinds.get_mut(&kind)) {
+            for first in bounds.first_name.iter_mut().filter(|first| name < first.as_slice()) {
                 *first = name.to_vec();
             }
-            for last in known.last.iter_mut().filter(|last| name > last.as_slice()) {
+            for last in bounds.last_name.iter_mut().filter(|last| name > last.as_slice()) {
                 *last = name.to_vec();
             }
         }
@@ -60,6 +60,6 @@ impl Ends {
 
     /// Empties the cache.
     pub(super) fn clear(&mut self) {
-        self.keys.clear();
+        self.by_key.clear();
     }
 }

@@ -8,63 +8,63 @@ use crate::model::namespace::Namespace;
 use crate::model::place::{self, CellId, CellKind};
 use crate::pack::key;
 use crate::partition::Partition;
-use crate::partition::cursor::{Cells, Listed, Records};
+use crate::partition::cursor::{CellCursor, Listed, RecordCursor};
 use crate::partition::expiry::Ttls;
 use crate::partition::field_expiry::field_due_ms;
-use crate::partition::rank_index::Stand;
+use crate::partition::rank_index::SortKey;
 use crate::partition::verify::Growth;
 use crate::record::{self, CellState, KeyRecord};
 use crate::store::Txn;
 
-/// A key being changed: its record, and what it was like before.
+/// A key being changed: its record, and its state when opened.
 pub(crate) struct OpenKey {
     pub(super) key: Vec<u8>,
-    hash: u64,
+    key_hash: u64,
     /// The path of its record; empty until that is read.
     path: Vec<u8>,
     pub(super) record: KeyRecord,
-    pub(super) stored: bool,
+    pub(super) is_stored: bool,
     pub(super) was_present: bool,
     /// Its digest when it was opened.
-    pub(super) digest: u64,
+    pub(super) old_digest: u64,
     /// The growth in bytes since it was opened, including its cells.
-    pub(super) grown: i64,
+    pub(super) grown_bytes: i64,
     /// The number of its cell records when it was opened.
-    cells: u64,
+    old_cell_count: u64,
     /// Whether its record was unreadable, so that its value is unknown.
-    pub(super) is_lost: bool,
+    pub(super) is_damaged: bool,
 }
 
 impl OpenKey {
     /// Creates a key that is not stored.
     pub(super) fn absent(key: &[u8]) -> Self {
-        let (hash, key, path, record) = (hash_of(key), key.to_vec(), Vec::new(), KeyRecord::default());
+        let (key_hash, key, path, record) = (hash_of(key), key.to_vec(), Vec::new(), KeyRecord::default());
         Self {
             key,
-            hash,
+            key_hash,
             path,
             record,
-            stored: false,
+            is_stored: false,
             was_present: false,
-            digest: 0,
-            grown: 0,
-            cells: 0,
-            is_lost: false,
+            old_digest: 0,
+            grown_bytes: 0,
+            old_cell_count: 0,
+            is_damaged: false,
         }
     }
 
-    /// Creates a key whose record is unreadable, from what its cells say.
-    pub(super) fn lost(key: &[u8], record: KeyRecord) -> Self {
+    /// Creates a key whose record is unreadable, from a recount of its cells.
+    pub(super) fn damaged(key: &[u8], record: KeyRecord) -> Self {
         // The key count may end up one too high, but never too low: at 0, scans are skipped.
-        Self { cells: record.cells, record, stored: true, is_lost: true, ..Self::absent(key) }
+        Self { old_cell_count: record.cell_count, record, is_stored: true, is_damaged: true, ..Self::absent(key) }
     }
 
     fn hashed(&self) -> (&[u8], u64) {
-        (&self.key, self.hash)
+        (&self.key, self.key_hash)
     }
 }
 
-/// Whether the digest of a key is needed. A read that goes to no other node saves it.
+/// Whether the digest of a key is needed. A purely local read skips computing it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Digest {
     Wanted,
@@ -75,25 +75,35 @@ pub(super) enum Digest {
 pub(crate) struct OpenCell {
     pub(super) id: CellId,
     pub(crate) state: CellState,
-    pub(super) stored: bool,
+    pub(super) is_stored: bool,
     pub(super) was_present: bool,
-    pub(super) digest: u64,
+    pub(super) old_digest: u64,
     /// The size of its record when it was loaded.
-    pub(super) bytes: i64,
+    pub(super) old_bytes: i64,
     /// When it was due to be swept, if it is the TTL cell or a field.
-    pub(super) deadline_ms: Option<u64>,
-    /// Its previous position, if the key has a rank index.
-    pub(super) stood: Stand,
+    pub(super) expiry_ms: Option<u64>,
+    /// Its previous sort key, if the key has a rank index.
+    pub(super) old_sort_key: SortKey,
     /// Whether its record was unreadable, so that its contents are unknown.
-    pub(super) is_lost: bool,
+    pub(super) is_damaged: bool,
 }
 
 impl OpenCell {
     /// Creates a cell that is not stored.
     pub(super) fn absent(id: CellId) -> Self {
         let state = CellState::default();
-        let (digest, bytes, deadline_ms, stood) = (0, 0, None, Stand::Unknown);
-        Self { id, state, stored: false, was_present: false, digest, bytes, deadline_ms, stood, is_lost: false }
+        let (old_digest, old_bytes, expiry_ms, old_sort_key) = (0, 0, None, SortKey::Unknown);
+        Self {
+            id,
+            state,
+            is_stored: false,
+            was_present: false,
+            old_digest,
+            old_bytes,
+            expiry_ms,
+            old_sort_key,
+            is_damaged: false,
+        }
     }
 }
 
@@ -104,48 +114,49 @@ pub(super) fn size_of(path: &[u8], record: &[u8]) -> i64 {
 
 impl Partition {
     pub(crate) fn open(&self, txn: &Txn<'_>, key: &[u8]) -> Result<OpenKey, StoreError> {
-        self.opened(txn, key)?
+        self.try_open(txn, key)?
     }
 
     /// Returns whether a key is readable and has more than this many cells.
-    pub(super) fn is_larger(&self, txn: &Txn<'_>, key: &[u8], cells: u64) -> bool {
-        self.open(txn, key).is_ok_and(|open| open.record.cells > cells)
+    pub(super) fn has_more_cells(&self, txn: &Txn<'_>, key: &[u8], cells: u64) -> bool {
+        self.open(txn, key).is_ok_and(|open| open.record.cell_count > cells)
     }
 
     /// Opens a key. The inner error means that its record does not decode.
-    pub(super) fn opened(&self, txn: &Txn<'_>, key: &[u8]) -> Result<Result<OpenKey, StoreError>, StoreError> {
+    pub(super) fn try_open(&self, txn: &Txn<'_>, key: &[u8]) -> Result<Result<OpenKey, StoreError>, StoreError> {
         let mut open = OpenKey::absent(key);
-        Ok(self.fill(txn, &mut open, Digest::Wanted)?.map(|()| open))
+        Ok(self.load_key(txn, &mut open, Digest::Wanted)?.map(|()| open))
     }
 
     /// Reads the record of an absent key into it. The inner error means that the record does not decode.
-    pub(super) fn fill(
+    pub(super) fn load_key(
         &self,
         txn: &Txn<'_>,
         open: &mut OpenKey,
         digest: Digest,
     ) -> Result<Result<(), StoreError>, StoreError> {
-        let (path, mut filled) = (record::hashed_key_record(self.id, open.hashed()), Ok(()));
-        txn.read(&path, &mut |stored| filled = stored.map_or(Ok(()), |it| self.fill_from(open, &path, it, digest)))?;
+        let (path, mut decoded) = (record::hashed_key_record(self.id, open.hashed()), Ok(()));
+        txn.read(&path, &mut |stored| decoded = stored.map_or(Ok(()), |it| self.decode_key(open, &path, it, digest)))?;
         open.path = path;
-        Ok(filled)
+        Ok(decoded)
     }
 
-    fn fill_from(&self, open: &mut OpenKey, path: &[u8], stored: &[u8], digest: Digest) -> Result<(), StoreError> {
-        key::unpack_into(&mut open.record, stored, &self.names)?;
+    fn decode_key(&self, open: &mut OpenKey, path: &[u8], stored: &[u8], digest: Digest) -> Result<(), StoreError> {
+        key::unpack_into(&mut open.record, stored, &self.actors)?;
         // The expiry of a key is cached by its digest.
-        if digest == Digest::Wanted || open.record.has_deadline {
+        if digest == Digest::Wanted || open.record.has_ttl {
             open.record.add_value_digest();
         }
-        (open.stored, open.grown, open.cells) = (true, -size_of(path, stored), open.record.cells);
-        (open.was_present, open.digest) = (open.record.is_present(), open.record.digest);
+        (open.is_stored, open.grown_bytes, open.old_cell_count) =
+            (true, -size_of(path, stored), open.record.cell_count);
+        (open.was_present, open.old_digest) = (open.record.is_present(), open.record.digest);
         Ok(())
     }
 
     /// Opens a key whose record has been read.
     pub(super) fn open_record(&self, path: Vec<u8>, stored: &[u8]) -> Result<OpenKey, StoreError> {
         let mut open = OpenKey::absent(record::key_in(&path)?);
-        self.fill_from(&mut open, &path, stored, Digest::Wanted).map(|()| OpenKey { path, ..open })
+        self.decode_key(&mut open, &path, stored, Digest::Wanted).map(|()| OpenKey { path, ..open })
     }
 
     pub(crate) fn close(&mut self, txn: &mut Txn<'_>, mut open: OpenKey) {
@@ -154,10 +165,10 @@ impl Partition {
 
     /// As [`Partition::close`], without moving the key. It must not be used afterwards.
     pub(super) fn save(&mut self, txn: &mut Txn<'_>, open: &mut OpenKey) {
-        open.record.residual = self.to_remember(&open.record.residual);
+        open.record.residual = self.residual_to_keep(&open.record.residual);
         let present = (open.was_present, open.record.is_present());
         if !open.record.residual.is_empty() {
-            self.note_residual(txn, &open.key, None, &open.record.residual);
+            self.index_residual(txn, &open.key, None, &open.record.residual);
         }
         match present {
             (false, true) => self.meta.live_keys += 1,
@@ -165,20 +176,26 @@ impl Partition {
             _ => {}
         }
         let namespace = Namespace::split(&open.key).0;
-        self.meta.namespaced.note(namespace, present);
-        self.census.get_mut().note_change(open);
+        self.meta.keys_by_namespace.update(namespace, present);
+        self.expired_keys.get_mut().note_change(open);
         let path = std::mem::take(&mut open.path);
         let path = if path.is_empty() { record::hashed_key_record(self.id, open.hashed()) } else { path };
-        let record = (!open.record.is_nothing()).then(|| key::pack(&open.record, &mut self.names));
-        let grown = open.grown + record.as_ref().map_or(0, |record| size_of(&path, record));
-        let grown = Growth { bytes: grown, cells: open.record.cells as i64 - open.cells as i64 };
-        self.sums.replace(&path, (open.hash, namespace), (open.digest, open.record.digest), present, grown);
+        let record = (!open.record.is_empty()).then(|| key::pack(&open.record, &mut self.actors));
+        let grown = open.grown_bytes + record.as_ref().map_or(0, |record| size_of(&path, record));
+        let grown = Growth { bytes: grown, cells: open.record.cell_count as i64 - open.old_cell_count as i64 };
+        self.checksums.update_key(
+            &path,
+            (open.key_hash, namespace),
+            (open.old_digest, open.record.digest),
+            present,
+            grown,
+        );
         match record {
             Some(record) => txn.put(path, record),
-            None if open.stored => txn.remove(path),
+            None if open.is_stored => txn.remove(path),
             None => {}
         }
-        self.dirty = true;
+        self.is_dirty = true;
     }
 
     /// Loads a cell that has its own record, with the size of that record.
@@ -199,12 +216,12 @@ impl Partition {
         id: &CellId,
         record: Option<Vec<u8>>,
     ) -> Result<Option<(CellState, i64)>, StoreError> {
-        if id.kind == CellKind::Deadline && !open.record.has_deadline {
+        if id.kind == CellKind::Deadline && !open.record.has_ttl {
             return Ok(None);
         }
         let (path, mut decoded) = (record::hashed_cell(self.id, open.hashed(), id), Ok(None));
         let mut decode = |record: Option<&[u8]>| {
-            decoded = record.map(|it| Ok((key::unpack_cell(it, &self.names)?, size_of(&path, it)))).transpose();
+            decoded = record.map(|it| Ok((key::unpack_cell(it, &self.actors)?, size_of(&path, it)))).transpose();
         };
         match record {
             Some(record) => decode(Some(&record)),
@@ -219,19 +236,19 @@ impl Partition {
 
     /// Moves the cell of a string out of its key, which saves a copy of the value. The caller must store it again.
     pub(super) fn take_value(open: &mut OpenKey) -> OpenCell {
-        let (state, digest) = (std::mem::take(&mut open.record.value), open.record.value_digest);
+        let (state, old_digest) = (std::mem::take(&mut open.record.value), open.record.value_digest);
         let was_present = crdt::reading::is_present(&state.live);
         OpenCell {
             state,
-            stored: true,
+            is_stored: true,
             was_present,
-            digest,
-            is_lost: open.is_lost,
+            old_digest,
+            is_damaged: open.is_damaged,
             ..OpenCell::absent(CellId::value())
         }
     }
 
-    /// Loads a cell that a [`Cells`] cursor has listed.
+    /// Loads a cell that a [`CellCursor`] has listed.
     pub(super) fn load_listed(
         &self,
         txn: &Txn<'_>,
@@ -242,29 +259,29 @@ impl Partition {
             CellKind::Value => Some((open.record.value.clone(), 0)),
             _ => self.decode_cell(txn, open, &id, record)?,
         };
-        let (stored, (state, bytes)) = (stored.is_some(), stored.unwrap_or_default());
+        let (is_stored, (state, old_bytes)) = (stored.is_some(), stored.unwrap_or_default());
         let was_present = crdt::reading::is_present(&state.live);
-        let digest =
-            if id.kind == CellKind::Value { open.record.value_digest } else { place::of_cell(&id, &state.live) };
-        let deadline_ms = match id.kind {
+        let old_digest =
+            if id.kind == CellKind::Value { open.record.value_digest } else { place::cell_digest(&id, &state.live) };
+        let expiry_ms = match id.kind {
             CellKind::Deadline => Ttls::of(&state.live).due_ms(),
             CellKind::Field => field_due_ms(&state.live),
             _ => None,
         };
-        let is_ordered = self.orders.borrow().has(&open.key, id.kind);
-        let stood = if is_ordered { Stand::of(id.kind, &state.live) } else { Stand::Unknown };
-        let is_lost = id.kind == CellKind::Value && open.is_lost;
-        Ok(OpenCell { id, state, stored, was_present, digest, bytes, deadline_ms, stood, is_lost })
+        let is_indexed = self.rank_indexes.borrow().has(&open.key, id.kind);
+        let old_sort_key = if is_indexed { SortKey::of(id.kind, &state.live) } else { SortKey::Unknown };
+        let is_damaged = id.kind == CellKind::Value && open.is_damaged;
+        Ok(OpenCell { id, state, is_stored, was_present, old_digest, old_bytes, expiry_ms, old_sort_key, is_damaged })
     }
 
     pub(crate) fn store_cell(&mut self, txn: &mut Txn<'_>, open: &mut OpenKey, mut cell: OpenCell) {
-        cell.state.residual = self.to_remember(&cell.state.residual);
+        cell.state.residual = self.residual_to_keep(&cell.state.residual);
         if !cell.state.residual.is_empty() {
-            self.note_residual(txn, &open.key, Some(&cell.id), &cell.state.residual);
+            self.index_residual(txn, &open.key, Some(&cell.id), &cell.state.residual);
         }
-        self.sums.summary.note(&open.key, &cell.state.live, &self.meta.clock);
-        let digest = place::of_cell(&cell.id, &cell.state.live);
-        open.record.digest ^= cell.digest ^ digest;
+        self.checksums.cell_summary.add(&open.key, &cell.state.live, &self.meta.clock);
+        let digest = place::cell_digest(&cell.id, &cell.state.live);
+        open.record.digest ^= cell.old_digest ^ digest;
         if cell.id.kind == CellKind::Value {
             (open.record.value, open.record.value_digest) = (cell.state, digest);
             return;
@@ -273,28 +290,28 @@ impl Partition {
         if let Some(count) = open.record.counts.of_mut(cell.id.kind) {
             *count = (*count + u64::from(present)).saturating_sub(u64::from(cell.was_present));
         }
-        let keep = !cell.state.is_nothing();
-        if present && cell.id.kind.has_ends() {
-            self.ends.get_mut().add(&open.key, cell.id.kind, &cell.id.name);
+        let keep = !cell.state.is_empty();
+        if present && cell.id.kind.is_queue_like() {
+            self.bounds_cache.get_mut().add(&open.key, cell.id.kind, &cell.id.name);
         }
-        if self.orders.get_mut().may_have(&open.key) {
-            let stands = Stand::of(cell.id.kind, &cell.state.live);
-            self.orders.get_mut().moved(&open.key, cell.id.kind, &cell.id.name, cell.stood, stands);
+        if self.rank_indexes.get_mut().may_have(&open.key) {
+            let sort_key = SortKey::of(cell.id.kind, &cell.state.live);
+            self.rank_indexes.get_mut().update(&open.key, cell.id.kind, &cell.id.name, cell.old_sort_key, sort_key);
         }
         if cell.id.kind == CellKind::Deadline {
-            open.record.has_deadline = keep;
-            self.note_expiry(txn, &open.key, cell.deadline_ms, Ttls::of(&cell.state.live).due_ms());
+            open.record.has_ttl = keep;
+            self.reindex_ttl(txn, &open.key, cell.expiry_ms, Ttls::of(&cell.state.live).due_ms());
         }
         if cell.id.kind == CellKind::Field {
-            self.note_field_expiry(txn, (&open.key, &cell.id.name), cell.deadline_ms, field_due_ms(&cell.state.live));
+            self.reindex_field_ttl(txn, (&open.key, &cell.id.name), cell.expiry_ms, field_due_ms(&cell.state.live));
         }
-        open.record.cells = (open.record.cells + u64::from(keep)).saturating_sub(u64::from(cell.stored));
+        open.record.cell_count = (open.record.cell_count + u64::from(keep)).saturating_sub(u64::from(cell.is_stored));
         let path = record::hashed_cell(self.id, open.hashed(), &cell.id);
-        open.grown -= cell.bytes;
-        match (keep, cell.stored) {
+        open.grown_bytes -= cell.old_bytes;
+        match (keep, cell.is_stored) {
             (true, _) => {
-                let record = key::pack_cell(&cell.state, &mut self.names);
-                open.grown += size_of(&path, &record);
+                let record = key::pack_cell(&cell.state, &mut self.actors);
+                open.grown_bytes += size_of(&path, &record);
                 txn.put(path, record);
             }
             (false, true) => txn.remove(path),
@@ -304,7 +321,7 @@ impl Partition {
 
     /// The ids of all stored cells of a key, the value's first if it has anything.
     pub(crate) fn cell_ids(&self, txn: &Txn<'_>, open: &OpenKey) -> Result<Vec<CellId>, StoreError> {
-        let (mut cells, mut ids) = (Cells::new(self.id, open), Vec::new());
+        let (mut cells, mut ids) = (CellCursor::new(self.id, open), Vec::new());
         while let Some((id, _)) = cells.next(txn)? {
             ids.push(id);
         }
@@ -313,22 +330,29 @@ impl Partition {
 
     /// The keys that have any record, in the partition's order.
     pub(super) fn keys(&self, txn: &Txn<'_>) -> Result<Vec<Vec<u8>>, StoreError> {
-        let (mut records, mut keys) = (Records::new(record::keys(self.id)), Vec::new());
+        let (mut records, mut keys) = (RecordCursor::new(record::keys(self.id)), Vec::new());
         while let Some((path, _)) = records.next(txn)? {
             keys.push(record::key_in(&path)?.to_vec());
         }
         Ok(keys)
     }
 
-    /// A cell's logical context in parts: ask it with [`causal::EventSet::contains`].
+    /// A cell's logical context in parts, for [`causal::EventSet::contains`].
     pub(super) fn context_of<'a>(&'a self, open: &'a OpenKey, cell: &'a OpenCell) -> [&'a Context; 6] {
-        let (floor, floor_residual) = match &self.inbound {
+        let (start_clock, start_residual) = match &self.inbound {
             Some(inbound) if inbound.has_passed(self.id, &open.key, &cell.id) => {
-                (&inbound.floor, &inbound.floor_residual)
+                (&inbound.start_clock, &inbound.start_residual)
             }
-            _ => (&self.nothing, &self.nothing),
+            _ => (&self.empty_context, &self.empty_context),
         };
-        [&self.meta.clock, &self.meta.residual, &open.record.residual, &cell.state.residual, floor, floor_residual]
+        [
+            &self.meta.clock,
+            &self.meta.residual,
+            &open.record.residual,
+            &cell.state.residual,
+            start_clock,
+            start_residual,
+        ]
     }
 
     pub(super) fn has_seen(&self, open: &OpenKey, cell: &OpenCell, dot: &Dot) -> bool {

@@ -6,8 +6,8 @@ use crate::model::namespace::Namespace;
 use crate::model::place::Place;
 use crate::operation::{Failure, Write};
 use crate::partition::Partition;
-use crate::partition::cursor::Records;
-use crate::partition::write::{Put, Writing};
+use crate::partition::cursor::RecordCursor;
+use crate::partition::write::{PendingWrite, Put};
 use crate::record;
 use crate::store::Txn;
 
@@ -17,48 +17,48 @@ impl Partition {
         &mut self,
         txn: &mut Txn<'_>,
         namespace: Option<Namespace>,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
         let Some(namespace) = namespace.filter(|_| !self.meta.clock.is_empty() || self.meta.live_keys > 0) else {
-            return Ok(self.clear_all(txn, writing)?);
+            return Ok(self.clear_all(txn, pending)?);
         };
         // The counts of keys cannot tell: they omit a stream that has only consumer groups.
         let (keys, others): (Vec<_>, Vec<_>) =
             self.keys(txn)?.into_iter().partition(|key| Namespace::split(key).0 == namespace);
         if others.is_empty() && !keys.is_empty() {
-            return Ok(self.clear_all(txn, writing)?);
+            return Ok(self.clear_all(txn, pending)?);
         }
         for key in keys {
-            let mut own = writing.another();
+            let mut own = pending.nested();
             self.write_key(txn, &key, &Write::RemoveKey, &mut own)?;
-            writing.add(own);
+            pending.add(own);
         }
         Ok(())
     }
 
     /// Removes everything in the partition in one event.
-    fn clear_all(&mut self, txn: &mut Txn<'_>, writing: &mut Writing) -> Result<(), StoreError> {
+    fn clear_all(&mut self, txn: &mut Txn<'_>, pending: &mut PendingWrite) -> Result<(), StoreError> {
         // Skip the scan of a partition that was never written. As with a page of keys, it can be expensive.
         if self.meta.live_keys == 0 && (self.meta.clock.is_empty() || self.keys(txn)?.is_empty()) {
             return Ok(());
         }
-        writing.written.changed = self.meta.live_keys;
+        pending.outcome.changed = self.meta.live_keys;
         let mut seen = self.meta.clock.clone();
         seen.union(&self.meta.residual);
-        let (mut keys, mut resets) = (Records::new(record::keys(self.id)), Vec::new());
-        let is_unread = self.may_remove_unread(txn, None)?;
-        while !is_unread && let Some((path, stored)) = keys.next(txn)? {
+        let (mut keys, mut resets) = (RecordCursor::new(record::keys(self.id)), Vec::new());
+        let is_by_prefix = self.can_remove_by_prefix(txn, None)?;
+        while !is_by_prefix && let Some((path, stored)) = keys.next(txn)? {
             let open = self.open_record(path, &stored)?;
-            let of_key = self.see_cells(txn, &open, &Put::Nothing, &mut seen)?;
+            let of_key = self.observe_cells(txn, &open, &Put::Nothing, &mut seen)?;
             resets.extend((!of_key.is_empty()).then_some((open.key, of_key)));
         }
         let change = Change { place: Place::Partition, dot: self.mint(), entry: None, seen };
-        self.remove_everything(txn, &change.seen)?;
+        self.remove_all_seen(txn, &change.seen)?;
         self.add_to_clock(txn, change.dot, &change.place);
-        writing.own(change);
+        pending.push_change(change);
         for (key, resets) in resets {
             let mut open = self.open(txn, &key)?;
-            self.put_resets(txn, &mut open, resets, writing)?;
+            self.put_resets(txn, &mut open, resets, pending)?;
             self.close(txn, open);
         }
         Ok(())

@@ -20,22 +20,22 @@ const RECORD_BYTES: usize = 64;
 type Record = (Vec<u8>, Vec<u8>);
 
 /// The records with a prefix, in order.
-pub(super) struct Records {
+pub(super) struct RecordCursor {
     prefix: Vec<u8>,
     page: std::vec::IntoIter<Record>,
     /// The start of the next page, if there may be one.
-    from: Option<Vec<u8>>,
+    next_page_from: Option<Vec<u8>>,
     page_bytes: usize,
 }
 
-impl Records {
+impl RecordCursor {
     pub(super) fn new(prefix: Vec<u8>) -> Self {
-        Self { prefix, page: Vec::new().into_iter(), from: Some(Vec::new()), page_bytes: FIRST_PAGE_BYTES }
+        Self { prefix, page: Vec::new().into_iter(), next_page_from: Some(Vec::new()), page_bytes: FIRST_PAGE_BYTES }
     }
 
     pub(super) fn next(&mut self, txn: &Txn<'_>) -> Result<Option<Record>, StoreError> {
         if self.page.len() == 0
-            && let Some(from) = self.from.take()
+            && let Some(from) = self.next_page_from.take()
         {
             let (mut page, mut bytes) = (Vec::new(), 0);
             txn.scan(&self.prefix, (&from).max(&self.prefix), &mut |path, record| {
@@ -44,7 +44,7 @@ impl Records {
                 if bytes < self.page_bytes {
                     return ControlFlow::Continue(());
                 }
-                self.from = Some([path, &[0]].concat());
+                self.next_page_from = Some([path, &[0]].concat());
                 ControlFlow::Break(())
             })?;
             (self.page, self.page_bytes) = (page.into_iter(), PAGE_BYTES.min(4 * self.page_bytes));
@@ -57,26 +57,26 @@ impl Records {
 pub(super) type Listed = (CellId, Option<Vec<u8>>);
 
 /// The stored cells of a key, the value first if it has anything.
-pub(super) struct Cells {
-    value: Option<CellId>,
-    deadline: Option<CellId>,
-    records: Option<Records>,
+pub(super) struct CellCursor {
+    value_cell: Option<CellId>,
+    ttl_cell: Option<CellId>,
+    records: Option<RecordCursor>,
 }
 
-impl Cells {
+impl CellCursor {
     pub(super) fn new(partition: PartitionId, open: &OpenKey) -> Self {
         // Most expiring keys have no other cell, and a scan would be most of the cost of removing them.
-        let has_only_ttl = open.record.cells == 1 && open.record.has_deadline;
-        let is_scanned = open.record.cells > 0 && !has_only_ttl;
+        let has_only_ttl = open.record.cell_count == 1 && open.record.has_ttl;
+        let is_scanned = open.record.cell_count > 0 && !has_only_ttl;
         Self {
-            value: (!open.record.value.is_nothing()).then(CellId::value),
-            deadline: has_only_ttl.then(CellId::deadline),
-            records: is_scanned.then(|| Records::new(record::cells(partition, &open.key))),
+            value_cell: (!open.record.value.is_empty()).then(CellId::value),
+            ttl_cell: has_only_ttl.then(CellId::deadline),
+            records: is_scanned.then(|| RecordCursor::new(record::cells(partition, &open.key))),
         }
     }
 
     pub(super) fn next(&mut self, txn: &Txn<'_>) -> Result<Option<Listed>, StoreError> {
-        if let Some(id) = self.value.take().or_else(|| self.deadline.take()) {
+        if let Some(id) = self.value_cell.take().or_else(|| self.ttl_cell.take()) {
             return Ok(Some((id, None)));
         }
         let next = self.records.as_mut().map_or(Ok(None), |records| records.next(txn))?;
@@ -86,7 +86,7 @@ impl Cells {
 
 #[cfg(test)]
 mod tests {
-    use super::{PAGE_BYTES, Records};
+    use super::{PAGE_BYTES, RecordCursor};
     use crate::store::{Batch, BatchSeq, Edits, MemoryStore, Txn};
 
     #[test]
@@ -99,7 +99,8 @@ mod tests {
                 seq: BatchSeq(1),
                 edits: all.map(|path| (path, Some(vec![1; value_bytes]))).collect(),
             });
-            let (mut txn, mut records, mut given) = (Txn::new(&store, Edits::new()), Records::new(b"p".into()), vec![]);
+            let (mut txn, mut records, mut given) =
+                (Txn::new(&store, Edits::new()), RecordCursor::new(b"p".into()), vec![]);
             while let Some((path, record)) = records.next(&txn).unwrap() {
                 given.push(path.clone());
                 if given.len() % 2 == 0 { txn.remove(path) } else { txn.put(path, record) }

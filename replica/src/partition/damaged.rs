@@ -24,20 +24,19 @@ pub(super) struct Recount {
     /// The total size of the cell records.
     pub(super) bytes: u64,
     /// The paths of unreadable cells, with their errors.
-    pub(super) broken: Vec<(Vec<u8>, StoreError)>,
+    pub(super) damaged_cells: Vec<(Vec<u8>, StoreError)>,
 }
 
 impl Partition {
-    /// As [`open`](Self::open); a record that does not decode counts as lost, where others may have what it held.
+    /// As [`open`](Self::open), but an undecodable record counts as lost, unless this is the only node.
     pub(crate) fn open_lossy(&self, txn: &Txn<'_>, key: &[u8]) -> Result<OpenKey, StoreError> {
-        match self.opened(txn, key)? {
-            Err(_) if !self.is_alone() => Ok(OpenKey::lost(key, self.recount(txn, key)?.record)),
+        match self.try_open(txn, key)? {
+            Err(_) if !self.is_alone() => Ok(OpenKey::damaged(key, self.recount(txn, key)?.record)),
             opened => opened,
         }
     }
 
-    /// As [`load_cell`](Self::load_cell); a record that does not decode counts as lost, where others may have what it
-    /// held.
+    /// As [`load_cell`](Self::load_cell), but an undecodable record counts as lost, unless this is the only node.
     pub(crate) fn load_lossy(&self, txn: &Txn<'_>, open: &OpenKey, id: CellId) -> Result<OpenCell, StoreError> {
         let loaded = self.load_cell(txn, open, id.clone());
         if loaded.is_ok() || id.kind == CellKind::Value || self.is_alone() {
@@ -45,9 +44,9 @@ impl Partition {
         }
         let path = record::cell(self.id, &open.key, &id);
         match txn.get(&path)? {
-            Some(record) if key::unpack_cell(&record, &self.names).is_err() => {
-                let bytes = size_of(&path, &record);
-                Ok(OpenCell { stored: true, bytes, is_lost: true, ..OpenCell::absent(id) })
+            Some(record) if key::unpack_cell(&record, &self.actors).is_err() => {
+                let old_bytes = size_of(&path, &record);
+                Ok(OpenCell { is_stored: true, old_bytes, is_damaged: true, ..OpenCell::absent(id) })
             }
             _ => loaded,
         }
@@ -55,25 +54,25 @@ impl Partition {
 
     /// Returns whether a lost cell can be copied as it is from a replica with this clock.
     pub(super) fn is_restored_by(&self, cell: &OpenCell, clock: &Context) -> bool {
-        cell.is_lost && clock.covers(&self.meta.clock)
+        cell.is_damaged && clock.covers(&self.meta.clock)
     }
 
     /// Deletes unreadable records once another replica has the same checksums under the same clock. They then held
     /// nothing that is still needed, and no repair would overwrite them.
-    pub(crate) fn drop_unreadable(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
-        for path in std::mem::take(&mut self.unreadable) {
+    pub(crate) fn drop_damaged(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
+        for path in std::mem::take(&mut self.damaged_paths) {
             let key = record::key_in(&path)?.to_vec();
             let Some(stored) = txn.get(&path)? else { continue };
             if record::changed_key(&path).is_some() {
-                let is_lost = key::unpack(&stored, &self.names).is_err();
-                if is_lost && self.recount(txn, &key)?.record.cells == 0 {
+                let is_damaged = key::unpack(&stored, &self.actors).is_err();
+                if is_damaged && self.recount(txn, &key)?.record.cell_count == 0 {
                     txn.remove(path);
                 }
-            } else if key::unpack_cell(&stored, &self.names).is_err()
+            } else if key::unpack_cell(&stored, &self.actors).is_err()
                 && let Ok(mut open) = self.open(txn, &key)
             {
-                open.grown -= size_of(&path, &stored);
-                open.record.cells = open.record.cells.saturating_sub(1);
+                open.grown_bytes -= size_of(&path, &stored);
+                open.record.cell_count = open.record.cell_count.saturating_sub(1);
                 txn.remove(path);
                 self.close(txn, open);
             }
@@ -93,23 +92,23 @@ impl Partition {
         key: &[u8],
         mut visit: impl FnMut(&Cell),
     ) -> Result<Recount, StoreError> {
-        let (mut actual, mut bytes, mut broken) = (KeyRecord::default(), 0, Vec::new());
+        let (mut actual, mut bytes, mut damaged_cells) = (KeyRecord::default(), 0, Vec::new());
         txn.scan_uncached(&record::cells(self.id, key), &mut |path, record| {
             bytes += (path.len() + record.len()) as u64;
-            actual.cells += 1;
-            match record::cell_in(path).and_then(|id| Ok((id, key::unpack_cell(record, &self.names)?))) {
+            actual.cell_count += 1;
+            match record::cell_in(path).and_then(|id| Ok((id, key::unpack_cell(record, &self.actors)?))) {
                 Ok((id, cell)) => {
                     if let Some(count) = actual.counts.of_mut(id.kind) {
                         *count += u64::from(reading::is_present(&cell.live));
                     }
                     visit(&cell.live);
-                    actual.has_deadline |= id.kind == CellKind::Deadline;
-                    actual.digest ^= place::of_cell(&id, &cell.live);
+                    actual.has_ttl |= id.kind == CellKind::Deadline;
+                    actual.digest ^= place::cell_digest(&id, &cell.live);
                 }
-                Err(why) => broken.push((path.to_vec(), why)),
+                Err(why) => damaged_cells.push((path.to_vec(), why)),
             }
             ControlFlow::Continue(())
         })?;
-        Ok(Recount { record: actual, bytes, broken })
+        Ok(Recount { record: actual, bytes, damaged_cells })
     }
 }

@@ -17,8 +17,8 @@ use crate::model::place::{CellId, CellKind};
 use crate::operation::{Failure, Read, Write};
 use crate::partition::expiry::{Expired, Ttls};
 use crate::partition::field_expiry::{hide_field, is_expiry_record};
-use crate::partition::meter::Meter;
-use crate::partition::write::{Moment, Put, Sweep, Writing};
+use crate::partition::meter::MemoryMeter;
+use crate::partition::write::{PendingWrite, Put, Sweep, WriteEnv};
 use crate::partition::{OpenKey, Partition};
 use crate::record::{self, KeyHash};
 use crate::store::Txn;
@@ -96,25 +96,25 @@ impl Partition {
         now_ms: u64,
     ) -> Result<Option<EvictionCandidate>, StoreError> {
         let open = self.open(txn, &key)?;
-        let found = self.read_metered(txn, &key, &Read::Summary, &Meter::new(usize::MAX), now_ms)?;
+        let found = self.read_metered(txn, &key, &Read::Summary, &MemoryMeter::new(usize::MAX), now_ms)?;
         let is_hidden = match which {
-            _ if open.record.cells == 0 && open.record.value.live.is_empty() => return Ok(None),
+            _ if open.record.cell_count == 0 && open.record.value.live.is_empty() => return Ok(None),
             _ if found.kind.is_none() && self.is_removable(txn, &open, which, now_ms)? => true,
-            Evictable::KeysWithTtl if self.has_due_entries(txn, &open, now_ms)? => true,
+            Evictable::KeysWithTtl if self.has_expired_entries(txn, &open, now_ms)? => true,
             Evictable::KeysWithTtl if found.deadline_ms.is_none() => return Ok(None),
             _ => false,
         };
-        let guards_removal = !open.record.is_present() && self.has_foreign_marks(txn, &open)?;
+        let guards_removal = !open.record.is_present() && self.resets_remote_increments(txn, &open)?;
         Ok(Some(EvictionCandidate { key, expires_ms: found.deadline_ms, is_hidden, guards_removal }))
     }
 
-    fn has_due_entries(&self, txn: &Txn<'_>, open: &OpenKey, now_ms: u64) -> Result<bool, StoreError> {
+    fn has_expired_entries(&self, txn: &Txn<'_>, open: &OpenKey, now_ms: u64) -> Result<bool, StoreError> {
         let due_ms = self.ttls(txn, open)?.and_then(|ttls| ttls.due_ms());
         Ok(due_ms.is_some_and(|ms| ms <= now_ms) || self.has_due_fields(txn, open, now_ms)?)
     }
 
     /// Returns whether a key has cancelled increments of another node.
-    fn has_foreign_marks(&self, txn: &Txn<'_>, open: &OpenKey) -> Result<bool, StoreError> {
+    fn resets_remote_increments(&self, txn: &Txn<'_>, open: &OpenKey) -> Result<bool, StoreError> {
         for id in self.cell_ids(txn, open)? {
             let cell = self.load_cell(txn, open, id)?;
             let mut marks = cell.state.live.iter().flat_map(|(_, entry)| entry.content.seen());
@@ -137,39 +137,39 @@ impl Partition {
         }
         // Notes, such as the consumer groups of a stream without entries, are data although they make no key.
         let has_notes = || Ok(self.cell_ids(txn, open)?.iter().any(|id| id.kind == CellKind::Note));
-        Ok(!self.is_shown(txn, open, now_ms)? && !has_notes()?)
+        Ok(!self.is_visible(txn, open, now_ms)? && !has_notes()?)
     }
 
-    /// Removes a key, or of one that may not be evicted what has expired. Returns the events for the other replicas.
+    /// Removes a key, or only its expired entries if it is not evictable. Returns the events for the other replicas.
     pub(crate) fn evict(
         &mut self,
         txn: &mut Txn<'_>,
         key: &[u8],
         which: Evictable,
-        moment: Moment,
+        env: WriteEnv,
     ) -> Result<(Evicted, Vec<Change>), Failure> {
         let mut open = self.open(txn, key)?;
-        let was_shown = self.read(txn, key, &Read::Summary, moment.wall_ms)?.kind.is_some();
-        let mut writing = Writing::new(Moment { sweep: Some(Sweep::AllHeard), ..moment });
-        let is_removable = self.is_removable(txn, &open, which, moment.wall_ms)?;
-        self.sums.note();
+        let was_visible = self.read(txn, key, &Read::Summary, env.wall_ms)?.kind.is_some();
+        let mut pending = PendingWrite::new(WriteEnv { sweep: Some(Sweep::AllOwnersSeen), ..env });
+        let is_removable = self.is_removable(txn, &open, which, env.wall_ms)?;
+        self.checksums.begin();
         let outcome = match is_removable {
-            true => self.remove_key(txn, &mut open, &Put::Evicted, &mut writing).map_err(Failure::from),
-            false => self.write_key(txn, key, &Write::RemoveKey, &mut writing),
+            true => self.remove_key(txn, &mut open, &Put::Evicted, &mut pending).map_err(Failure::from),
+            false => self.write_key(txn, key, &Write::RemoveKey, &mut pending),
         };
-        if is_removable && outcome.is_ok() && !writing.changes.is_empty() {
+        if is_removable && outcome.is_ok() && !pending.changes.is_empty() {
             self.close(txn, open);
         }
         self.end_write(txn, outcome.as_ref().err());
         let evicted = match () {
-            () if writing.changes.is_empty() => Evicted::Nothing,
-            () if is_removable && was_shown => Evicted::Key,
+            () if pending.changes.is_empty() => Evicted::Nothing,
+            () if is_removable && was_visible => Evicted::Key,
             () => Evicted::Hidden,
         };
-        outcome.map(|()| (evicted, writing.changes))
+        outcome.map(|()| (evicted, pending.changes))
     }
 
-    /// Replaces what a cell shows with the same under new dots. Each sibling keeps its time, its merge rule and its TTL.
+    /// Rewrites a cell's visible values under new dots. Each sibling keeps its time, its merge rule and its TTL.
     ///
     /// Only its actor can write a run of increments again, so those of other actors become part of the value. This actor's
     /// run goes on: it then still adds to the value that a concurrent rewrite leaves.
@@ -178,20 +178,20 @@ impl Partition {
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
         id: CellId,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
         let mut cell = self.load_cell(txn, open, id.clone())?;
         let mut shown = cell.state.clone();
-        hide_field(&mut shown, writing.now_ms());
+        hide_field(&mut shown, pending.now_ms());
         if !reading::is_present(&shown.live) {
             return Ok(());
         }
         if id.kind == CellKind::Member {
-            self.put(txn, open, cell, &Put::Member, writing);
+            self.put(txn, open, cell, &Put::Member, pending);
             return Ok(());
         }
-        let now = writing.moment.at;
-        let field_ms = shown.field_deadline_ms(writing.now_ms()).filter(|_| id.kind == CellKind::Field);
+        let now = pending.env.timestamp;
+        let field_ms = shown.field_deadline_ms(pending.now_ms()).filter(|_| id.kind == CellKind::Field);
         let is_own_run = |dot: &Dot, entry: &Entry| dot.actor == self.me && matches!(entry.content, Content::Tally(_));
         let run_at = shown.live.iter().filter(|(dot, entry)| is_own_run(dot, entry)).map(|(_, entry)| entry.at).max();
         shown.live.retain(|dot, entry| !is_own_run(dot, entry));
@@ -210,31 +210,31 @@ impl Partition {
                 rules.iter().filter(|it| it.is_on(sibling.dot, entry)).for_each(|it| it.attach(&dot, content));
             }
             let changed_at = counted_at.filter(|_| number::is_base(sibling.dot, entry));
-            writing.moment.at = sibling.at.max(changed_at.unwrap_or_default());
-            self.change_open(txn, open, &mut cell, content, seen.clone(), writing);
+            pending.env.timestamp = sibling.at.max(changed_at.unwrap_or_default());
+            self.change_open(txn, open, &mut cell, content, seen.clone(), pending);
             expiring.extend(field_ttls.as_ref().and_then(|it| it.sibling_ms(shown, sibling.dot)).map(|ms| (dot, ms)));
         }
         if let Some(at) = run_at
             && let Some((tally, replaced)) =
                 reading::tallies(&cell.state.live).increment(&self.mint(), Decimal::default())
         {
-            writing.moment.at = at;
+            pending.env.timestamp = at;
             self.change_open(
                 txn,
                 open,
                 &mut cell,
                 Some(Content::Tally(tally)),
                 replaced.into_iter().collect(),
-                writing,
+                pending,
             );
         }
-        writing.moment.at = now;
+        pending.env.timestamp = now;
         self.store_cell(txn, open, cell);
         for (dot, ms) in expiring {
-            self.set_ttl_of_values(txn, open, self.load_cell(txn, open, id.clone())?, (&[dot], ms), writing);
+            self.set_ttl_of_values(txn, open, self.load_cell(txn, open, id.clone())?, (&[dot], ms), pending);
         }
         if run_at.is_some() && field_ms.is_some() {
-            self.keep_field_ttl(txn, open, (id, field_ms), writing)?;
+            self.keep_field_ttl(txn, open, (id, field_ms), pending)?;
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use crdt::reading;
 use crate::error::StoreError;
 use crate::id::{Actor, Cell};
 use crate::model::place::{CellId, CellKind};
-use crate::partition::cursor::Cells;
+use crate::partition::cursor::CellCursor;
 use crate::partition::field_expiry::hide_field;
 use crate::partition::{OpenKey, Partition};
 use crate::record::CellState;
@@ -15,9 +15,9 @@ use crate::store::Txn;
 
 pub(crate) type Ttls = crdt::rules::Ttls<Actor>;
 
-/// The verdicts on keys with more cells than this are kept, up to so many of them.
-const MANY_CELLS: u64 = 16;
-const VERDICTS: usize = 256;
+/// [`Expired`] is cached for keys with more cells than this, up to `MAX_CACHED_KEYS`.
+const CACHED_ABOVE_CELLS: u64 = 16;
+const MAX_CACHED_KEYS: usize = 256;
 
 /// How much of a key has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,10 +29,10 @@ pub(super) enum Expired {
 
 /// A cache of [`Expired`] for large keys, valid for one digest and one number of passed expiry times.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Verdicts(HashMap<Vec<u8>, ((u64, usize), Expired)>);
+pub(super) struct ExpiryCache(HashMap<Vec<u8>, ((u64, usize), Expired)>);
 
-/// Takes what has expired out of a cell.
-pub(super) fn hide(ttls: &Ttls, kind: CellKind, cell: &mut CellState, now_ms: u64) {
+/// Removes the expired entries of a cell.
+pub(super) fn hide_expired(ttls: &Ttls, kind: CellKind, cell: &mut CellState, now_ms: u64) {
     if kind == CellKind::Field {
         hide_field(cell, now_ms);
     }
@@ -44,7 +44,7 @@ pub(super) fn hide(ttls: &Ttls, kind: CellKind, cell: &mut CellState, now_ms: u6
 impl Partition {
     /// The TTLs of a key, if it has a TTL cell.
     pub(super) fn ttls(&self, txn: &Txn<'_>, open: &OpenKey) -> Result<Option<Ttls>, StoreError> {
-        if !open.record.has_deadline {
+        if !open.record.has_ttl {
             return Ok(None);
         }
         Ok(self.stored_cell(txn, open, &CellId::deadline())?.map(|(cell, _)| Ttls::of(&cell.live)))
@@ -62,10 +62,10 @@ impl Partition {
         if state.1 == 0 {
             return Ok(Expired::Nothing);
         }
-        if let Some((_, known)) = self.verdicts.borrow().0.get(&open.key).filter(|(of, _)| *of == state) {
+        if let Some((_, known)) = self.expiry_cache.borrow().0.get(&open.key).filter(|(of, _)| *of == state) {
             return Ok(*known);
         }
-        let (mut has_expired, mut has_survivor, mut cells) = (false, false, Cells::new(self.id, open));
+        let (mut has_expired, mut has_survivor, mut cells) = (false, false, CellCursor::new(self.id, open));
         while !(has_expired && has_survivor)
             && let Some(listed) = cells.next(txn)?
         {
@@ -77,28 +77,28 @@ impl Partition {
                 has_survivor |= reading::is_present(&cell.state.live);
             }
         }
-        let verdict = match (has_expired, has_survivor) {
+        let extent = match (has_expired, has_survivor) {
             (false, _) => Expired::Nothing,
             (true, true) => Expired::Part,
             (true, false) => Expired::All,
         };
-        self.keep_verdict(open, state.1, verdict);
-        Ok(verdict)
+        self.cache_expiry(open, state.1, extent);
+        Ok(extent)
     }
 
-    pub(super) fn keep_verdict(&self, open: &OpenKey, passed: usize, verdict: Expired) {
-        if passed > 0 && open.record.cells > MANY_CELLS {
-            let verdicts = &mut self.verdicts.borrow_mut().0;
-            if verdicts.len() >= VERDICTS {
-                verdicts.clear();
+    pub(super) fn cache_expiry(&self, open: &OpenKey, passed: usize, extent: Expired) {
+        if passed > 0 && open.record.cell_count > CACHED_ABOVE_CELLS {
+            let cache = &mut self.expiry_cache.borrow_mut().0;
+            if cache.len() >= MAX_CACHED_KEYS {
+                cache.clear();
             }
-            verdicts.insert(open.key.clone(), ((open.record.digest, passed), verdict));
+            cache.insert(open.key.clone(), ((open.record.digest, passed), extent));
         }
     }
 
-    /// The TTLs of a key of which anything has expired, be it only a field.
-    pub(super) fn hiding(&self, txn: &Txn<'_>, key: &[u8], now_ms: u64) -> Result<Option<Ttls>, StoreError> {
-        if self.next_expiry_ms.is_none() && !self.due_fields.borrow().may_have(now_ms) {
+    /// The TTLs of a key, if any of its entries or fields has expired.
+    pub(super) fn ttls_if_expired(&self, txn: &Txn<'_>, key: &[u8], now_ms: u64) -> Result<Option<Ttls>, StoreError> {
+        if self.next_expiry_ms.is_none() && !self.field_expiries.borrow().may_have(now_ms) {
             return Ok(None);
         }
         let open = self.open(txn, key)?;

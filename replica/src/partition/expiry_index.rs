@@ -9,48 +9,48 @@ use crate::model::namespace::Namespace;
 use crate::operation::{KeyCount, Read};
 use crate::partition::Partition;
 use crate::partition::cells::OpenKey;
-use crate::partition::meter::Meter;
+use crate::partition::meter::MemoryMeter;
 use crate::record;
 use crate::store::Txn;
 
-/// With more keys to look at again than this, the census starts over.
-const RECHECKS: usize = 4_096;
+/// With more keys to recheck than this, the cache is reset.
+const MAX_RECHECKS: usize = 4_096;
 
 /// Keys with the times at which they are due.
-pub(super) type Due = Vec<(u64, Vec<u8>)>;
+pub(super) type DueKeys = Vec<(u64, Vec<u8>)>;
 
 type PerNamespace = [u64; Namespace::COUNT];
 
 /// For each namespace, the number of entries in the index and the sum of their times.
-pub(super) type Expiring = [(u64, u128); Namespace::COUNT];
+pub(super) type TtlTotals = [(u64, u128); Namespace::COUNT];
 
-/// Which keys have expired and are still stored. While an owner is away they pile up, so each is looked at once.
+/// The expired keys that are still stored. While an owner is away they pile up, so each is checked once.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Census {
+pub(super) struct ExpiredKeys {
     /// The index has been read below this time.
-    until_ms: u64,
+    scanned_until_ms: u64,
     /// The hashes of the expired keys.
-    expired: HashSet<u64>,
+    key_hashes: HashSet<u64>,
     /// Their number in each namespace.
-    expired_in: PerNamespace,
+    counts: PerNamespace,
     /// Keys that are due before that time and have changed, or have not expired as a whole.
-    recheck: HashSet<Vec<u8>>,
+    keys_to_recheck: HashSet<Vec<u8>>,
 }
 
-impl Census {
-    fn look_again(&mut self, key: &[u8]) {
-        self.recheck.insert(key.to_vec());
-        if self.recheck.len() > RECHECKS {
+impl ExpiredKeys {
+    fn recheck_later(&mut self, key: &[u8]) {
+        self.keys_to_recheck.insert(key.to_vec());
+        if self.keys_to_recheck.len() > MAX_RECHECKS {
             *self = Self::default();
         }
     }
 
     pub(super) fn note_change(&mut self, open: &OpenKey) {
-        if !self.expired.is_empty() && self.expired.remove(&hash_of(&open.key)) {
-            let expired = &mut self.expired_in[Namespace::split(&open.key).0.index()];
+        if !self.key_hashes.is_empty() && self.key_hashes.remove(&hash_of(&open.key)) {
+            let expired = &mut self.counts[Namespace::split(&open.key).0.index()];
             *expired = expired.saturating_sub(1);
-            if open.record.has_deadline {
-                self.look_again(&open.key);
+            if open.record.has_ttl {
+                self.recheck_later(&open.key);
             }
         }
     }
@@ -59,29 +59,29 @@ impl Census {
 impl Partition {
     /// Drops what is cached about the expiry indexes, after they have changed without notice.
     pub(super) fn forget_expiry_caches(&mut self) {
-        (self.census, self.expiring, self.due_fields) = Default::default();
+        (self.expired_keys, self.ttl_totals, self.field_expiries) = Default::default();
     }
 
     /// Keeps the index in step with a key's TTL cell.
-    pub(super) fn note_expiry(&mut self, txn: &mut Txn<'_>, key: &[u8], before_ms: Option<u64>, now_ms: Option<u64>) {
-        if before_ms != now_ms {
-            before_ms.into_iter().for_each(|at_ms| txn.remove(record::ending(self.id, at_ms, key)));
-            now_ms.into_iter().for_each(|at_ms| txn.put(record::ending(self.id, at_ms, key), Vec::new()));
-            self.next_expiry_ms = self.next_expiry_ms.into_iter().chain(now_ms).min();
-            if let Some(expiring) = self.expiring.get_mut() {
-                let (keys, sum_ms) = &mut expiring[Namespace::split(key).0.index()];
-                *keys = (*keys + u64::from(now_ms.is_some())).saturating_sub(before_ms.is_some().into());
-                *sum_ms = (*sum_ms + u128::from(now_ms.unwrap_or(0))).saturating_sub(before_ms.unwrap_or(0).into());
+    pub(super) fn reindex_ttl(&mut self, txn: &mut Txn<'_>, key: &[u8], before_ms: Option<u64>, after_ms: Option<u64>) {
+        if before_ms != after_ms {
+            before_ms.into_iter().for_each(|at_ms| txn.remove(record::expiry_entry(self.id, at_ms, key)));
+            after_ms.into_iter().for_each(|at_ms| txn.put(record::expiry_entry(self.id, at_ms, key), Vec::new()));
+            self.next_expiry_ms = self.next_expiry_ms.into_iter().chain(after_ms).min();
+            if let Some(totals) = self.ttl_totals.get_mut() {
+                let (keys, sum_ms) = &mut totals[Namespace::split(key).0.index()];
+                *keys = (*keys + u64::from(after_ms.is_some())).saturating_sub(before_ms.is_some().into());
+                *sum_ms = (*sum_ms + u128::from(after_ms.unwrap_or(0))).saturating_sub(before_ms.unwrap_or(0).into());
             }
-            if now_ms.is_some_and(|at_ms| at_ms < self.census.get_mut().until_ms) {
-                self.census.get_mut().look_again(key);
+            if after_ms.is_some_and(|at_ms| at_ms < self.expired_keys.get_mut().scanned_until_ms) {
+                self.expired_keys.get_mut().recheck_later(key);
             }
         }
     }
 
     /// Returns whether a key may be due by this time.
     pub(crate) fn may_expire(&self, now_ms: u64) -> bool {
-        self.next_expiry_ms.is_some_and(|at_ms| at_ms <= now_ms) || self.due_fields.borrow().may_have(now_ms)
+        self.next_expiry_ms.is_some_and(|at_ms| at_ms <= now_ms) || self.field_expiries.borrow().may_have(now_ms)
     }
 
     /// Up to `count` keys that are due between two times, both included, and when the next one is.
@@ -90,9 +90,9 @@ impl Partition {
         txn: &Txn<'_>,
         (from_ms, to_ms): (u64, u64),
         count: usize,
-    ) -> Result<(Due, Option<u64>), StoreError> {
-        let (mut listed, mut next, from) = (Vec::new(), Ok(None), record::ending(self.id, from_ms, b""));
-        txn.scan(&record::expiry_index(self.id), &from, &mut |path, _| match record::ending_in(path) {
+    ) -> Result<(DueKeys, Option<u64>), StoreError> {
+        let (mut listed, mut next, from) = (Vec::new(), Ok(None), record::expiry_entry(self.id, from_ms, b""));
+        txn.scan(&record::expiry_index(self.id), &from, &mut |path, _| match record::expiry_in(path) {
             Ok((at_ms, key)) if at_ms <= to_ms && listed.len() < count => {
                 listed.push((at_ms, key.to_vec()));
                 ControlFlow::Continue(())
@@ -106,7 +106,7 @@ impl Partition {
     }
 
     /// Up to `count` keys that are due by then, which the caller sweeps.
-    pub(crate) fn ended(&mut self, txn: &mut Txn<'_>, until_ms: u64, count: usize) -> Result<Due, StoreError> {
+    pub(crate) fn due_keys(&mut self, txn: &mut Txn<'_>, until_ms: u64, count: usize) -> Result<DueKeys, StoreError> {
         let (listed, mut keys);
         ((listed, self.next_expiry_ms), keys) = (self.due_between(txn, (0, until_ms), count)?, Vec::new());
         for (at_ms, key) in listed {
@@ -115,8 +115,8 @@ impl Partition {
             if due_ms == Some(at_ms) {
                 keys.push((at_ms, key));
             } else {
-                self.note_expiry(txn, &key, Some(at_ms), due_ms);
-                self.dirty = true;
+                self.reindex_ttl(txn, &key, Some(at_ms), due_ms);
+                self.is_dirty = true;
             }
         }
         for (at_ms, key) in self.keys_with_due_fields(txn, until_ms)?.into_iter().take(count) {
@@ -130,7 +130,7 @@ impl Partition {
     }
 
     /// Returns whether one of the first `count` keys that are due by then has more than `cells`.
-    pub(crate) fn has_large_due(
+    pub(crate) fn has_large_due_key(
         &self,
         txn: &Txn<'_>,
         (until_ms, count): (u64, usize),
@@ -142,12 +142,12 @@ impl Partition {
                 return Ok(true);
             }
         }
-        Ok(listed.iter().any(|(_, key)| self.is_larger(txn, key, cells)))
+        Ok(listed.iter().any(|(_, key)| self.has_more_cells(txn, key, cells)))
     }
 
     /// Returns the number of unexpired keys.
     pub(crate) fn count(&self, txn: &Txn<'_>, now_ms: u64) -> Result<u64, StoreError> {
-        let (by_key, by_fields) = self.expired_keys(txn, now_ms)?;
+        let (by_key, by_fields) = self.count_expired(txn, now_ms)?;
         Ok(self.meta.live_keys.saturating_sub(by_key.iter().chain(&by_fields).sum()))
     }
 
@@ -162,11 +162,12 @@ impl Partition {
         if self.meta.live_keys == 0 {
             return Ok(counts);
         }
-        let (by_key, by_fields) = self.expired_keys(txn, now_ms)?;
-        let expiring = if with_ttls { self.expiring(txn)? } else { Expiring::default() };
+        let (by_key, by_fields) = self.count_expired(txn, now_ms)?;
+        let totals = if with_ttls { self.ttl_totals(txn)? } else { TtlTotals::default() };
         for (namespace, count) in Namespace::all().zip(&mut counts) {
             let at = namespace.index();
-            let (stored, (listed, sum_ms)) = (self.meta.namespaced.of(namespace, self.meta.live_keys), expiring[at]);
+            let (stored, (listed, sum_ms)) =
+                (self.meta.keys_by_namespace.of(namespace, self.meta.live_keys), totals[at]);
             count.keys = stored.saturating_sub(by_key[at] + by_fields[at]);
             count.expiring = listed.saturating_sub(by_key[at]).min(count.keys);
             count.ttl_ms = sum_ms.saturating_sub(u128::from(listed) * u128::from(now_ms));
@@ -174,52 +175,52 @@ impl Partition {
         Ok(counts)
     }
 
-    fn expiring(&self, txn: &Txn<'_>) -> Result<Expiring, StoreError> {
-        if let Some(known) = self.expiring.borrow().as_deref() {
+    fn ttl_totals(&self, txn: &Txn<'_>) -> Result<TtlTotals, StoreError> {
+        if let Some(known) = self.ttl_totals.borrow().as_deref() {
             return Ok(*known);
         }
-        let (mut expiring, prefix) = (Expiring::default(), record::expiry_index(self.id));
+        let (mut totals, prefix) = (TtlTotals::default(), record::expiry_index(self.id));
         txn.scan(&prefix, &prefix, &mut |path, _| {
-            if let Ok((at_ms, key)) = record::ending_in(path) {
-                let (keys, sum_ms) = &mut expiring[Namespace::split(key).0.index()];
+            if let Ok((at_ms, key)) = record::expiry_in(path) {
+                let (keys, sum_ms) = &mut totals[Namespace::split(key).0.index()];
                 (*keys, *sum_ms) = (*keys + 1, *sum_ms + u128::from(at_ms));
             }
             ControlFlow::Continue(())
         })?;
-        self.expiring.replace(Some(Box::new(expiring)));
-        Ok(expiring)
+        self.ttl_totals.replace(Some(Box::new(totals)));
+        Ok(totals)
     }
 
     /// Counts the stored keys of each namespace that have expired: by their own TTL, and by those of all their fields.
-    fn expired_keys(&self, txn: &Txn<'_>, now_ms: u64) -> Result<(PerNamespace, PerNamespace), StoreError> {
-        let mut census = self.census.take();
+    fn count_expired(&self, txn: &Txn<'_>, now_ms: u64) -> Result<(PerNamespace, PerNamespace), StoreError> {
+        let mut cache = self.expired_keys.take();
         if !self.may_expire(now_ms) {
             return Ok(Default::default());
         }
-        if census.until_ms > now_ms + 1 {
-            census = Census::default();
+        if cache.scanned_until_ms > now_ms + 1 {
+            cache = ExpiredKeys::default();
         }
         let is_hidden = |open: &OpenKey| {
-            let found = self.read_metered(txn, &open.key, &Read::Summary, &Meter::new(usize::MAX), now_ms)?;
+            let found = self.read_metered(txn, &open.key, &Read::Summary, &MemoryMeter::new(usize::MAX), now_ms)?;
             Ok::<_, StoreError>(open.record.is_present() && found.kind.is_none())
         };
-        let (due, _) = self.due_between(txn, (census.until_ms, now_ms), usize::MAX)?;
-        for key in std::mem::take(&mut census.recheck).into_iter().chain(due.into_iter().map(|(_, key)| key)) {
+        let (due, _) = self.due_between(txn, (cache.scanned_until_ms, now_ms), usize::MAX)?;
+        for key in std::mem::take(&mut cache.keys_to_recheck).into_iter().chain(due.into_iter().map(|(_, key)| key)) {
             let open = self.open(txn, &key)?;
             if is_hidden(&open)? {
-                census.expired_in[Namespace::split(&key).0.index()] += u64::from(census.expired.insert(hash_of(&key)));
+                cache.counts[Namespace::split(&key).0.index()] += u64::from(cache.key_hashes.insert(hash_of(&key)));
             } else if self.ttls(txn, &open)?.and_then(|ttls| ttls.due_ms()).is_some_and(|ms| ms <= now_ms) {
-                census.recheck.insert(key);
+                cache.keys_to_recheck.insert(key);
             }
         }
         let mut by_fields = PerNamespace::default();
         for (_, key) in self.keys_with_due_fields(txn, now_ms)? {
-            if !census.expired.contains(&hash_of(&key)) && is_hidden(&self.open(txn, &key)?)? {
+            if !cache.key_hashes.contains(&hash_of(&key)) && is_hidden(&self.open(txn, &key)?)? {
                 by_fields[Namespace::split(&key).0.index()] += 1;
             }
         }
-        let by_key = census.expired_in;
-        self.census.replace(Census { until_ms: now_ms + 1, ..census });
+        let by_key = cache.counts;
+        self.expired_keys.replace(ExpiredKeys { scanned_until_ms: now_ms + 1, ..cache });
         Ok((by_key, by_fields))
     }
 }

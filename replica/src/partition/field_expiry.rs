@@ -14,20 +14,20 @@ use crate::model::place::{CellId, CellKind};
 use crate::partition::expiry::Ttls;
 use crate::partition::noted::Noted;
 use crate::partition::target::Target;
-use crate::partition::write::{Put, Sweep, Writing};
+use crate::partition::write::{PendingWrite, Put, Sweep};
 use crate::partition::{OpenCell, OpenKey, Partition};
 use crate::record::CellState;
 use crate::store::Txn;
 
 /// The note on a key that has lost fields to their TTLs.
-const EXPIRED: &str = "hexpired";
+const EXPIRED_NOTE: &str = "hexpired";
 
 /// Returns the earliest time at which a field's cell has something to remove.
 pub(super) fn field_due_ms(cell: &Cell) -> Option<u64> {
     cell.iter().filter_map(|(dot, entry)| Label::field_ttl(dot, entry)?).min()
 }
 
-/// Takes what has expired out of a field's cell.
+/// Removes the expired entries of a field's cell.
 pub(super) fn hide_field(cell: &mut CellState, now_ms: u64) {
     if let Some(ttls) = Ttls::of_field(&cell.live) {
         ttls.hide(&mut cell.live, true, now_ms);
@@ -43,8 +43,8 @@ fn is_ttl(dot: &Dot, entry: &Entry) -> bool {
     Label::field_ttl(dot, entry).is_some() && !is_expiry_record(dot, entry)
 }
 
-fn dots_where(cell: &Cell, is_meant: impl Fn(&Dot, &Entry) -> bool) -> Context {
-    cell.iter().filter(|(dot, entry)| is_meant(dot, entry)).map(|(dot, _)| *dot).collect()
+fn dots_where(cell: &Cell, is_selected: impl Fn(&Dot, &Entry) -> bool) -> Context {
+    cell.iter().filter(|(dot, entry)| is_selected(dot, entry)).map(|(dot, _)| *dot).collect()
 }
 
 /// Returns the TTL of a value that replaces these dots of a field: the longest of theirs, or else the field's.
@@ -57,14 +57,14 @@ pub(super) fn inherited_ms(cell: &CellState, replaced: &Context, now_ms: u64) ->
 
 impl Partition {
     /// Returns whether a key exists for clients, as far as the TTLs of its fields go.
-    pub(super) fn is_shown(&self, txn: &Txn<'_>, open: &OpenKey, now_ms: u64) -> Result<bool, StoreError> {
+    pub(super) fn is_visible(&self, txn: &Txn<'_>, open: &OpenKey, now_ms: u64) -> Result<bool, StoreError> {
         Ok(open.record.kinds_present() > u8::from(self.is_hash_expired(txn, open, now_ms)?))
     }
 
     /// Returns whether a key has fields, and all of them have expired.
     fn is_hash_expired(&self, txn: &Txn<'_>, open: &OpenKey, now_ms: u64) -> Result<bool, StoreError> {
         let fields = open.record.counts.of(CellKind::Field);
-        Ok(fields > 0 && self.hidden_fields(txn, open, now_ms)? >= fields)
+        Ok(fields > 0 && self.expired_fields(txn, open, now_ms)? >= fields)
     }
 
     /// Returns the fields whose expired entries must be removed before a write.
@@ -87,62 +87,62 @@ impl Partition {
         Ok(target.fields())
     }
 
-    /// Removes what has expired of these fields.
+    /// Removes the expired entries of these fields.
     pub(super) fn expire_fields(
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
         fields: Vec<Vec<u8>>,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
         let present = open.record.counts.of(CellKind::Field);
         for field in fields {
-            self.expire_field(txn, open, CellId::field(field), writing)?;
+            self.expire_field(txn, open, CellId::field(field), pending)?;
         }
         if open.record.counts.of(CellKind::Field) < present {
-            writing.notes.add(&open.key, Noted::Own(EXPIRED));
+            pending.notes.add(&open.key, Noted::Own(EXPIRED_NOTE));
             if !open.record.is_present() {
-                writing.notes.add(&open.key, Noted::Own("del"));
+                pending.notes.add(&open.key, Noted::Own("del"));
             }
         }
         Ok(())
     }
 
-    /// Removes what has expired of a field. Unless every owner has been heard since, it leaves a record of the expiry,
+    /// Removes a field's expired entries. Unless every owner has reported since, it leaves a record of the expiry,
     /// which hides earlier increments that arrive later.
     fn expire_field(
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
         id: CellId,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
-        let now_ms = writing.now_ms();
+        let now_ms = pending.now_ms();
         let cell = self.load_cell(txn, open, id.clone())?;
         let Some(ttls) = Ttls::of_field(&cell.state.live) else { return Ok(()) };
         let cutoff = ttls.cutoff(now_ms);
-        writing.moment.at = writing.moment.at.max(cutoff);
+        pending.env.timestamp = pending.env.timestamp.max(cutoff);
         let has_passed = ttls.key_ms().is_some_and(|ms| ms <= now_ms);
-        let leaves_record = has_passed && writing.moment.sweep != Some(Sweep::AllHeard) && !self.is_alone();
+        let leaves_record = has_passed && pending.env.sweep != Some(Sweep::AllOwnersSeen) && !self.is_alone();
         let mut seen = dots_where(&cell.state.live, |dot, entry| {
             let is_due = Label::field_ttl(dot, entry).flatten().is_some_and(|ms| ms <= now_ms);
             match is_expiry_record(dot, entry) {
-                true => leaves_record || (is_due && writing.moment.sweep.is_some()),
+                true => leaves_record || (is_due && pending.env.sweep.is_some()),
                 false => is_due,
             }
         });
         seen.extend(ttls.expired_in(&cell.state.live, true, now_ms));
         if !seen.is_empty() {
-            self.put_over(txn, open, cell, (&Put::Expired, &[]), seen, writing);
+            self.put_over(txn, open, cell, (&Put::Expired, &[]), seen, pending);
         }
         if leaves_record {
-            let now = writing.moment.at;
+            let now = pending.env.timestamp;
             let labels = vec![Label::FieldTtl(Some(now.millis())), Label::Expired(cutoff)];
             // Release 0.2.0 takes the record for a TTL, which ends what was written up to the record's own time.
-            writing.moment.at = Hlc(now.0.saturating_sub(1));
+            pending.env.timestamp = Hlc(now.0.saturating_sub(1));
             let cell = self.load_cell(txn, open, id)?;
-            self.put_field_labels(txn, open, cell, (labels, Context::new()), writing);
-            writing.moment.at = now;
+            self.put_field_labels(txn, open, cell, (labels, Context::new()), pending);
+            pending.env.timestamp = now;
         }
         Ok(())
     }
@@ -154,25 +154,25 @@ impl Partition {
         open: &mut OpenKey,
         cell: OpenCell,
         (labels, seen): (Vec<Label<Actor>>, Context),
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) {
         let content = Content::Reset { seen: labels.iter().map(|label| label.to_mark(&self.mint())).collect() };
-        self.change(txn, open, cell, Some(content), seen, writing);
+        self.change(txn, open, cell, Some(content), seen, pending);
     }
 
-    /// `HEXPIRE` and `HPERSIST`: replaces the TTLs of a field with one for all that is seen of it.
+    /// `HEXPIRE` and `HPERSIST`: replaces the TTLs of a field with one for all its live entries.
     pub(super) fn set_field_ttl(
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
         cell: OpenCell,
         ms: Option<u64>,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) {
         let values = cell.state.live.iter().filter(|(dot, entry)| number::value(dot, entry).is_some());
         let labels = values.map(|(dot, _)| Label::ValueTtl(*dot)).chain([Label::FieldTtl(ms)]).collect();
         let seen = dots_where(&cell.state.live, is_ttl);
-        self.put_field_labels(txn, open, cell, (labels, seen), writing);
+        self.put_field_labels(txn, open, cell, (labels, seen), pending);
     }
 
     /// Gives a TTL to these values of a field. The TTLs of its other siblings stay.
@@ -182,28 +182,28 @@ impl Partition {
         open: &mut OpenKey,
         cell: OpenCell,
         (values, ms): (&[Dot], u64),
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) {
         let labels = values.iter().copied().map(Label::ValueTtl).chain([Label::FieldTtl(Some(ms)), Label::KeptTtl]);
-        self.put_field_labels(txn, open, cell, (labels.collect(), Context::new()), writing);
+        self.put_field_labels(txn, open, cell, (labels.collect(), Context::new()), pending);
     }
 
-    /// Makes the TTL of a field after an increment what the field showed before it; a new field has none. In a cluster the
-    /// TTL is recorded with the increment, which keeps it if it survives a concurrent removal.
+    /// Restores the TTL that a field showed before an increment; a new field has none. In a cluster the TTL is recorded
+    /// with the increment, which keeps it if it survives a concurrent removal.
     pub(super) fn keep_field_ttl(
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
         (id, before_ms): (CellId, Option<u64>),
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
         let cell = self.load_cell(txn, open, id)?;
-        if cell.state.field_deadline_ms(writing.now_ms()) != before_ms {
-            self.set_field_ttl(txn, open, cell, before_ms, writing);
+        if cell.state.field_deadline_ms(pending.now_ms()) != before_ms {
+            self.set_field_ttl(txn, open, cell, before_ms, pending);
         } else if before_ms.is_some() && !self.is_alone() {
             let labels = vec![Label::FieldTtl(before_ms), Label::KeptTtl];
             let seen = dots_where(&cell.state.live, |dot, entry| Label::all(dot, entry).eq(labels.iter().cloned()));
-            self.put_field_labels(txn, open, cell, (labels, seen), writing);
+            self.put_field_labels(txn, open, cell, (labels, seen), pending);
         }
         Ok(())
     }

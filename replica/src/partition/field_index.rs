@@ -8,67 +8,67 @@ use crdt::reading;
 
 use crate::error::StoreError;
 use crate::model::place::CellId;
-use crate::partition::expiry_index::Due;
+use crate::partition::expiry_index::DueKeys;
 use crate::partition::field_expiry::hide_field;
 use crate::partition::{OpenKey, Partition};
 use crate::record;
 use crate::store::Txn;
 
-/// The due fields of one key. While an owner is away they pile up, so each is looked at once.
+/// The due fields of one key. While an owner is away they pile up, so each is checked once.
 #[derive(Clone, Debug, Default)]
-struct DueOfKey {
-    fields: BTreeSet<(u64, Vec<u8>)>,
-    /// Those that were stored as present and had expired at `checked_ms`.
-    hidden: HashSet<Vec<u8>>,
-    /// Those that may have expired since.
+struct KeyDueFields {
+    by_expiry: BTreeSet<(u64, Vec<u8>)>,
+    /// Fields stored as present that had expired at `checked_at_ms`.
+    expired: HashSet<Vec<u8>>,
+    /// Fields that may have expired since.
     unchecked: BTreeSet<(u64, Vec<u8>)>,
-    checked_ms: u64,
+    checked_at_ms: u64,
 }
 
-impl DueOfKey {
+impl KeyDueFields {
     fn insert(&mut self, at_ms: u64, field: &[u8]) {
-        self.fields.insert((at_ms, field.to_vec()));
+        self.by_expiry.insert((at_ms, field.to_vec()));
         self.unchecked.insert((at_ms, field.to_vec()));
     }
 
     fn remove(&mut self, at_ms: u64, field: &[u8]) {
         let listed = (at_ms, field.to_vec());
-        self.fields.remove(&listed);
+        self.by_expiry.remove(&listed);
         self.unchecked.remove(&listed);
-        self.hidden.remove(field);
+        self.expired.remove(field);
     }
 
     fn first_ms(&self) -> Option<u64> {
-        self.fields.first().map(|(at_ms, _)| *at_ms)
+        self.by_expiry.first().map(|(at_ms, _)| *at_ms)
     }
 }
 
-/// The part of the index whose time has come, by key. Sweeps keep it small, unless an owner is away.
+/// The index entries that are due, by key. Sweeps keep them few, unless an owner is away.
 #[derive(Clone, Debug)]
 pub(super) struct DueFields {
     /// The index has been read below this time.
-    until_ms: u64,
+    scanned_until_ms: u64,
     /// No entry from then on is earlier than this. `None`: there is none.
-    next_ms: Option<u64>,
-    by_key: HashMap<Vec<u8>, DueOfKey>,
+    next_expiry_ms: Option<u64>,
+    by_key: HashMap<Vec<u8>, KeyDueFields>,
 }
 
 impl Default for DueFields {
     fn default() -> Self {
-        Self { until_ms: 0, next_ms: Some(0), by_key: HashMap::new() }
+        Self { scanned_until_ms: 0, next_expiry_ms: Some(0), by_key: HashMap::new() }
     }
 }
 
 impl DueFields {
     /// Returns whether a field may be due by this time.
     pub(super) fn may_have(&self, now_ms: u64) -> bool {
-        !self.by_key.is_empty() || self.next_ms.is_some_and(|next_ms| next_ms <= now_ms)
+        !self.by_key.is_empty() || self.next_expiry_ms.is_some_and(|next_ms| next_ms <= now_ms)
     }
 }
 
 impl Partition {
     /// Keeps the index in step with a field's cell, which has changed.
-    pub(super) fn note_field_expiry(
+    pub(super) fn reindex_field_ttl(
         &mut self,
         txn: &mut Txn<'_>,
         (key, field): (&[u8], &[u8]),
@@ -76,34 +76,34 @@ impl Partition {
         after_ms: Option<u64>,
     ) {
         if before_ms != after_ms {
-            before_ms.into_iter().for_each(|at_ms| txn.remove(record::field_ending(self.id, at_ms, key, field)));
-            after_ms
-                .into_iter()
-                .for_each(|at_ms| txn.put(record::field_ending(self.id, at_ms, key, field), Vec::new()));
+            before_ms.into_iter().for_each(|at_ms| txn.remove(record::field_entry(self.id, at_ms, key, field)));
+            after_ms.into_iter().for_each(|at_ms| txn.put(record::field_entry(self.id, at_ms, key, field), Vec::new()));
         }
-        let due = self.due_fields.get_mut();
+        let due = self.field_expiries.get_mut();
         if let Some(at_ms) = before_ms
             && let Some(of_key) = due.by_key.get_mut(key)
         {
             of_key.remove(at_ms, field);
-            if of_key.fields.is_empty() {
+            if of_key.by_expiry.is_empty() {
                 due.by_key.remove(key);
             }
         }
         match after_ms {
-            Some(at_ms) if at_ms < due.until_ms => due.by_key.entry(key.to_vec()).or_default().insert(at_ms, field),
-            Some(at_ms) => due.next_ms = Some(due.next_ms.map_or(at_ms, |next_ms| next_ms.min(at_ms))),
+            Some(at_ms) if at_ms < due.scanned_until_ms => {
+                due.by_key.entry(key.to_vec()).or_default().insert(at_ms, field)
+            }
+            Some(at_ms) => due.next_expiry_ms = Some(due.next_expiry_ms.map_or(at_ms, |next_ms| next_ms.min(at_ms))),
             None => {}
         }
     }
 
     /// Reads the index up to this time, unless that is done.
     fn read_field_index(&self, txn: &Txn<'_>, now_ms: u64) -> Result<(), StoreError> {
-        let due = &mut *self.due_fields.borrow_mut();
-        let Some(from_ms) = due.next_ms.filter(|next_ms| *next_ms <= now_ms) else { return Ok(()) };
-        let from = record::field_ending(self.id, from_ms, b"", b"");
+        let due = &mut *self.field_expiries.borrow_mut();
+        let Some(from_ms) = due.next_expiry_ms.filter(|next_ms| *next_ms <= now_ms) else { return Ok(()) };
+        let from = record::field_entry(self.id, from_ms, b"", b"");
         let mut next = Ok(None);
-        txn.scan(&record::field_index(self.id), &from, &mut |path, _| match record::field_ending_in(path) {
+        txn.scan(&record::field_index(self.id), &from, &mut |path, _| match record::field_entry_in(path) {
             Ok((at_ms, key, field)) if at_ms <= now_ms => {
                 due.by_key.entry(key.to_vec()).or_default().insert(at_ms, field);
                 ControlFlow::Continue(())
@@ -113,78 +113,78 @@ impl Partition {
                 ControlFlow::Break(())
             }
         })?;
-        due.next_ms = next?;
-        due.until_ms = now_ms + 1;
+        due.next_expiry_ms = next?;
+        due.scanned_until_ms = now_ms + 1;
         Ok(())
     }
 
     /// Returns whether any field of the partition may have a TTL.
     pub(super) fn has_field_ttls(&self, txn: &Txn<'_>) -> Result<bool, StoreError> {
         self.read_field_index(txn, 0)?;
-        Ok(self.due_fields.borrow().may_have(u64::MAX))
+        Ok(self.field_expiries.borrow().may_have(u64::MAX))
     }
 
     /// Returns whether a key has a field with a TTL that has passed.
     #[inline]
     pub(super) fn has_due_fields(&self, txn: &Txn<'_>, open: &OpenKey, now_ms: u64) -> Result<bool, StoreError> {
-        if open.record.cells == 0 || !self.due_fields.borrow().may_have(now_ms) {
+        if open.record.cell_count == 0 || !self.field_expiries.borrow().may_have(now_ms) {
             return Ok(false);
         }
         self.read_field_index(txn, now_ms)?;
-        let due = self.due_fields.borrow();
-        Ok(due.by_key.get(&open.key).and_then(DueOfKey::first_ms).is_some_and(|at_ms| at_ms <= now_ms))
+        let due = self.field_expiries.borrow();
+        Ok(due.by_key.get(&open.key).and_then(KeyDueFields::first_ms).is_some_and(|at_ms| at_ms <= now_ms))
     }
 
     /// Returns the names of the fields of a key that have a TTL which has passed.
     pub(super) fn due_fields(&self, txn: &Txn<'_>, key: &[u8], now_ms: u64) -> Result<Vec<Vec<u8>>, StoreError> {
         self.read_field_index(txn, now_ms)?;
-        let due = self.due_fields.borrow();
-        let fields = due.by_key.get(key).into_iter().flat_map(|of_key| &of_key.fields);
+        let due = self.field_expiries.borrow();
+        let fields = due.by_key.get(key).into_iter().flat_map(|of_key| &of_key.by_expiry);
         Ok(fields.take_while(|(at_ms, _)| *at_ms <= now_ms).map(|(_, field)| field.clone()).collect())
     }
 
     /// Returns the number of a key's fields that are stored as present and have expired.
-    pub(super) fn hidden_fields(&self, txn: &Txn<'_>, open: &OpenKey, now_ms: u64) -> Result<u64, StoreError> {
+    pub(super) fn expired_fields(&self, txn: &Txn<'_>, open: &OpenKey, now_ms: u64) -> Result<u64, StoreError> {
         if !self.has_due_fields(txn, open, now_ms)? {
             return Ok(0);
         }
-        let due = &mut *self.due_fields.borrow_mut();
+        let due = &mut *self.field_expiries.borrow_mut();
         let Some(of_key) = due.by_key.get_mut(&open.key) else { return Ok(0) };
-        if now_ms < of_key.checked_ms {
-            of_key.hidden.clear();
-            of_key.unchecked.clone_from(&of_key.fields);
+        if now_ms < of_key.checked_at_ms {
+            of_key.expired.clear();
+            of_key.unchecked.clone_from(&of_key.by_expiry);
         }
-        of_key.checked_ms = now_ms;
-        let unchecked: Due = of_key.unchecked.iter().take_while(|(at_ms, _)| *at_ms <= now_ms).cloned().collect();
+        of_key.checked_at_ms = now_ms;
+        let unchecked: DueKeys = of_key.unchecked.iter().take_while(|(at_ms, _)| *at_ms <= now_ms).cloned().collect();
         for listed in unchecked {
             let (mut cell, _) = self.stored_cell(txn, open, &CellId::field(listed.1.clone()))?.unwrap_or_default();
             let was_present = reading::is_present(&cell.live);
             hide_field(&mut cell, now_ms);
             if !reading::is_present(&cell.live) {
                 of_key.unchecked.remove(&listed);
-                of_key.hidden.extend(was_present.then_some(listed.1));
+                of_key.expired.extend(was_present.then_some(listed.1));
             }
         }
-        Ok(of_key.hidden.len() as u64)
+        Ok(of_key.expired.len() as u64)
     }
 
     /// Returns the keys with fields that are due by then, each with its earliest time, the earliest first.
-    pub(super) fn keys_with_due_fields(&self, txn: &Txn<'_>, until_ms: u64) -> Result<Due, StoreError> {
+    pub(super) fn keys_with_due_fields(&self, txn: &Txn<'_>, until_ms: u64) -> Result<DueKeys, StoreError> {
         self.read_field_index(txn, until_ms)?;
-        let due = self.due_fields.borrow();
+        let due = self.field_expiries.borrow();
         let firsts = due.by_key.iter().filter_map(|(key, of_key)| Some((of_key.first_ms()?, key)));
-        let mut keys: Due = firsts.filter(|(ms, _)| *ms <= until_ms).map(|(ms, key)| (ms, key.clone())).collect();
+        let mut keys: DueKeys = firsts.filter(|(ms, _)| *ms <= until_ms).map(|(ms, key)| (ms, key.clone())).collect();
         keys.sort_unstable();
         Ok(keys)
     }
 
     /// Drops the index entries of a key up to this time that its cells do not confirm, as after damage.
     pub(super) fn correct_field_index(&mut self, txn: &mut Txn<'_>, key: &[u8], ms: u64) -> Result<(), StoreError> {
-        let listed = self.due_fields.borrow().by_key.get(key).and_then(|of_key| of_key.fields.first().cloned());
+        let listed = self.field_expiries.borrow().by_key.get(key).and_then(|of_key| of_key.by_expiry.first().cloned());
         let Some((at_ms, field)) = listed.filter(|(at_ms, _)| *at_ms <= ms) else { return Ok(()) };
-        let due_ms = self.load_cell(txn, &self.open(txn, key)?, CellId::field(field.clone()))?.deadline_ms;
-        self.dirty |= due_ms != Some(at_ms);
-        self.note_field_expiry(txn, (key, &field), Some(at_ms), due_ms);
+        let due_ms = self.load_cell(txn, &self.open(txn, key)?, CellId::field(field.clone()))?.expiry_ms;
+        self.is_dirty |= due_ms != Some(at_ms);
+        self.reindex_field_ttl(txn, (key, &field), Some(at_ms), due_ms);
         Ok(())
     }
 }

@@ -10,19 +10,19 @@ use crate::error::StoreError;
 use crate::id::Cell;
 use crate::message::KeyState;
 use crate::model::place::{self, CellId, CellKind, Counts};
-use crate::operation::{ByteString, CELL_BYTES, Failure, Found, OwnerReport, Read, places};
+use crate::operation::{ByteString, CELL_BYTES, Failure, Found, OwnerReport, Read, index_range};
 use crate::pack::key;
 use crate::partition::cells::Digest;
-use crate::partition::cursor::Cells;
-use crate::partition::expiry::{Expired, Ttls, hide};
+use crate::partition::cursor::CellCursor;
+use crate::partition::expiry::{Expired, Ttls, hide_expired};
 use crate::partition::field_expiry::hide_field;
-use crate::partition::meter::Meter;
+use crate::partition::meter::MemoryMeter;
 use crate::partition::{OpenKey, Partition, Start};
 use crate::record::{self, CellState, DotTable, KeyHash, KeyRecord};
 use crate::store::Txn;
 
 /// The most cells that an explain report lists.
-const EXPLAINED_CELLS: usize = 64;
+const MAX_EXPLAINED_CELLS: usize = 64;
 
 /// A rank further than `FAR_CELLS` from both ends uses the rank index, if there is one. An index is built if the
 /// distance also exceeds `1 / FAR_PART` of the cells.
@@ -68,12 +68,12 @@ impl KeyView {
     }
 
     pub(crate) fn digest(&self) -> u64 {
-        self.state.cells.iter().fold(0, |digest, (id, cell)| digest ^ place::of_cell(id, &cell.live))
+        self.state.cells.iter().fold(0, |digest, (id, cell)| digest ^ place::cell_digest(id, &cell.live))
     }
 
     /// Returns the cells that are not empty.
     pub(crate) fn into_cells(self) -> Vec<(CellId, CellState)> {
-        self.state.cells.into_iter().filter(|(_, state)| !state.is_nothing()).collect()
+        self.state.cells.into_iter().filter(|(_, state)| !state.is_empty()).collect()
     }
 
     /// The answer to a read.
@@ -82,8 +82,8 @@ impl KeyView {
     }
 }
 
-fn found(counts: Counts, value: bool, deadline_ms: Option<u64>, cells: Vec<(CellId, CellState)>) -> Found {
-    let (kind, kinds_present) = (counts.shown(value), counts.kinds(value));
+fn found(counts: Counts, has_value: bool, deadline_ms: Option<u64>, cells: Vec<(CellId, CellState)>) -> Found {
+    let (kind, kinds_present) = (counts.visible_kind(has_value), counts.kinds(has_value));
     Found { kind, kinds_present, counts, deadline_ms, cells, ..Found::default() }
 }
 
@@ -92,7 +92,7 @@ fn found_in(mut cells: Vec<(CellId, CellState)>, now_ms: u64) -> Found {
     let of = |cells: &[(CellId, CellState)], kind| cells.iter().position(|(id, _)| id.kind == kind);
     let ttls = of(&cells, CellKind::Deadline).map(|at| Ttls::of(&cells[at].1.live));
     if let Some(ttls) = ttls.as_ref().filter(|ttls| ttls.passed(now_ms) > 0) {
-        cells.iter_mut().for_each(|(id, cell)| hide(ttls, id.kind, cell, now_ms));
+        cells.iter_mut().for_each(|(id, cell)| hide_expired(ttls, id.kind, cell, now_ms));
         cells.retain(|(_, cell)| !cell.live.is_empty());
     }
     hide_fields(&mut cells, now_ms);
@@ -101,8 +101,8 @@ fn found_in(mut cells: Vec<(CellId, CellState)>, now_ms: u64) -> Found {
         counts.of_mut(id.kind).into_iter().for_each(|count| *count += 1);
     }
     let string = of(&cells, CellKind::Value).map_or(&nothing, |at| &cells[at].1.live);
-    let (value, deadline_ms) = (reading::is_present(string), ttls.and_then(|ttls| ttls.shown_ms(string, now_ms)));
-    found(counts, value, deadline_ms, cells)
+    let (has_value, deadline_ms) = (reading::is_present(string), ttls.and_then(|ttls| ttls.shown_ms(string, now_ms)));
+    found(counts, has_value, deadline_ms, cells)
 }
 
 fn hide_fields(cells: &mut [(CellId, CellState)], now_ms: u64) {
@@ -110,8 +110,8 @@ fn hide_fields(cells: &mut [(CellId, CellState)], now_ms: u64) {
 }
 
 /// Adds the TTL cell to `ids`, so that expired entries can be hidden.
-fn with_deadline(mut ids: Vec<CellId>, open: &OpenKey) -> Vec<CellId> {
-    if open.record.has_deadline && !ids.iter().any(|id| id.kind == CellKind::Deadline) {
+fn with_ttl_cell(mut ids: Vec<CellId>, open: &OpenKey) -> Vec<CellId> {
+    if open.record.has_ttl && !ids.iter().any(|id| id.kind == CellKind::Deadline) {
         ids.push(CellId::deadline());
     }
     ids
@@ -121,7 +121,7 @@ fn with_deadline(mut ids: Vec<CellId>, open: &OpenKey) -> Vec<CellId> {
 /// memory limit.
 struct Selection<'m> {
     cells: Vec<(CellId, Option<CellState>)>,
-    meter: &'m Meter,
+    meter: &'m MemoryMeter,
 }
 
 impl Selection<'_> {
@@ -139,16 +139,16 @@ impl Selection<'_> {
 }
 
 impl Partition {
-    /// The digest of what a read would give, without reading more than it must.
+    /// The digest of a read's result, computed from as few records as possible.
     pub(crate) fn read_digest(&self, txn: &Txn<'_>, key: &[u8], read: &Read) -> Result<u64, StoreError> {
-        Ok(self.weigh(txn, key, read)?.0)
+        Ok(self.digest_and_size(txn, key, read)?.0)
     }
 
     /// Returns the digest of a read, and the size of the values loaded to compute it.
-    pub(crate) fn weigh(&self, txn: &Txn<'_>, key: &[u8], read: &Read) -> Result<(u64, usize), StoreError> {
+    pub(crate) fn digest_and_size(&self, txn: &Txn<'_>, key: &[u8], read: &Read) -> Result<(u64, usize), StoreError> {
         let open = self.open(txn, key)?;
         match read {
-            _ if read.is_of_value() && !open.record.has_deadline => {
+            _ if read.is_value_only() && !open.record.has_ttl => {
                 Ok((open.record.value_digest, open.record.value.payload_bytes()))
             }
             Read::All
@@ -159,9 +159,9 @@ impl Partition {
             | Read::Within { .. }
             | Read::Call(_) => Ok((open.record.digest, 0)),
             Read::Cells(ids) => {
-                with_deadline(ids.clone(), &open).into_iter().try_fold((0, 0), |(digest, bytes), id| {
+                with_ttl_cell(ids.clone(), &open).into_iter().try_fold((0, 0), |(digest, bytes), id| {
                     let cell = self.load_cell(txn, &open, id)?;
-                    Ok((digest ^ cell.digest, bytes + cell.state.payload_bytes()))
+                    Ok((digest ^ cell.old_digest, bytes + cell.state.payload_bytes()))
                 })
             }
         }
@@ -169,7 +169,7 @@ impl Partition {
 
     /// Returns the local result of a read and its digest. Named cells are cheap to keep for a merge, so they are
     /// returned as a view instead of in the result.
-    pub(crate) fn look(
+    pub(crate) fn read_for_quorum(
         &self,
         txn: &Txn<'_>,
         key: &[u8],
@@ -194,27 +194,27 @@ impl Partition {
 
     /// Answers a read from this replica alone.
     pub(crate) fn read(&self, txn: &Txn<'_>, key: &[u8], read: &Read, now_ms: u64) -> Result<Found, Failure> {
-        let meter = Meter::new(self.request_bytes);
+        let meter = MemoryMeter::new(self.max_request_bytes);
         let found = self.read_metered(txn, key, read, &meter, now_ms);
-        meter.verdict(found.map_err(Failure::Store))
+        meter.finish(found.map_err(Failure::Store))
     }
 
-    /// Answers a read without what has expired, and charges each name and value as it is loaded.
+    /// Answers a read without expired entries, and charges each name and value as it is loaded.
     pub(super) fn read_metered(
         &self,
         txn: &Txn<'_>,
         key: &[u8],
         read: &Read,
-        meter: &Meter,
+        meter: &MemoryMeter,
         now_ms: u64,
     ) -> Result<Found, StoreError> {
         let mut open = OpenKey::absent(key);
-        self.fill(txn, &mut open, Digest::Unused)??;
+        self.load_key(txn, &mut open, Digest::Unused)??;
         let has_due_fields = self.has_due_fields(txn, &open, now_ms)?;
-        if !open.record.has_deadline && !has_due_fields && (read.is_of_value() || *read == Read::Summary) {
+        if !open.record.has_ttl && !has_due_fields && (read.is_value_only() || *read == Read::Summary) {
             let KeyRecord { counts, value, .. } = open.record;
             let is_present = reading::is_present(&value.live);
-            let is_wanted = read.is_of_value() && !value.is_nothing();
+            let is_wanted = read.is_value_only() && !value.is_empty();
             meter.charge(if is_wanted { CELL_BYTES + value.value_bytes() } else { 0 })?;
             return Ok(found(
                 counts,
@@ -230,23 +230,23 @@ impl Partition {
             return Ok(Found::default());
         }
         if has_due_fields && expired == Expired::Nothing && matches!(read, Read::Cells(_) | Read::Summary) {
-            let gone = self.hidden_fields(txn, &open, now_ms)?;
-            open.record.counts.of_mut(CellKind::Field).into_iter().for_each(|it| *it = it.saturating_sub(gone));
+            let hidden = self.expired_fields(txn, &open, now_ms)?;
+            open.record.counts.of_mut(CellKind::Field).into_iter().for_each(|it| *it = it.saturating_sub(hidden));
         } else if has_due_fields {
             expired = Expired::Part;
         }
         // Counts and ranks cover all stored cells, so a partly expired key is loaded whole.
-        let unlimited = Meter::new(usize::MAX);
+        let unlimited = MemoryMeter::new(usize::MAX);
         let (loaded, loading) = if expired == Expired::Part { (&Read::All, &unlimited) } else { (read, meter) };
         let mut selection = Selection { cells: Vec::new(), meter: loading };
         self.select(txn, &open, loaded, &mut selection)?;
         loading.charge(0)?;
         let mut selected = selection.cells;
-        if open.record.has_deadline && !selected.iter().any(|(id, _)| id.kind == CellKind::Deadline) {
+        if open.record.has_ttl && !selected.iter().any(|(id, _)| id.kind == CellKind::Deadline) {
             selected.push((CellId::deadline(), None));
         }
         let mut cells = Vec::with_capacity(selected.len());
-        let value = reading::is_present(&open.record.value.live);
+        let has_value = reading::is_present(&open.record.value.live);
         let deadline_ms = ttls.and_then(|ttls| ttls.shown_ms(&open.record.value.live, now_ms));
         for (id, scanned) in selected {
             let is_charged = scanned.is_some();
@@ -256,7 +256,7 @@ impl Partition {
                 (None, CellKind::Deadline) => ttl_cell.take().unwrap_or_default(),
                 (None, _) => self.stored_cell(txn, &open, &id)?.unwrap_or_default().0,
             };
-            if !state.is_nothing() {
+            if !state.is_empty() {
                 loading.charge(if is_charged { 0 } else { state.value_bytes() })?;
                 cells.push((id, state));
             }
@@ -265,9 +265,9 @@ impl Partition {
             if has_due_fields {
                 hide_fields(&mut cells, now_ms);
             }
-            return Ok(found(open.record.counts, value, deadline_ms, cells));
+            return Ok(found(open.record.counts, has_value, deadline_ms, cells));
         }
-        let found = read.pick(found_in(cells, now_ms));
+        let found = read.select_from(found_in(cells, now_ms));
         let bytes = found.cells.iter().map(|(id, cell)| CELL_BYTES + id.name.len() + cell.value_bytes());
         meter.charge(bytes.sum()).map(|()| found)
     }
@@ -277,16 +277,16 @@ impl Partition {
         let key = &open.key;
         match read {
             Read::Summary | Read::Call(_) => Ok(()),
-            Read::Cells(asked) => {
-                ids.extend(asked.iter().cloned());
+            Read::Cells(requested) => {
+                ids.extend(requested.iter().cloned());
                 Ok(())
             }
             Read::All => {
-                txn.expect(open.record.cells)?;
-                let mut cells = Cells::new(self.id, open);
+                txn.check_budget(open.record.cell_count)?;
+                let mut cells = CellCursor::new(self.id, open);
                 while let Some((id, record)) = cells.next(txn)? {
                     let record = record.filter(|_| id.kind != CellKind::Deadline);
-                    if ids.add(id, record.map(|it| key::unpack_cell(&it, &self.names)).transpose()?).is_break() {
+                    if ids.add(id, record.map(|it| key::unpack_cell(&it, &self.actors)).transpose()?).is_break() {
                         break;
                     }
                 }
@@ -294,7 +294,7 @@ impl Partition {
             }
             Read::Slice { kind, from, to } => {
                 let count = open.record.counts.of(*kind);
-                self.select_at(txn, key, *kind, count, places(count, *from, *to), ids)
+                self.select_at(txn, key, *kind, count, index_range(count, *from, *to), ids)
             }
             // Avoid scanning past tombstones only to find nothing.
             Read::After { kind, .. } | Read::Before { kind, .. } | Read::Within { kind, .. }
@@ -324,29 +324,29 @@ impl Partition {
         }
     }
 
-    /// Selects the cells at these places of the order, walking from the nearer end unless that is far.
+    /// Selects the cells at these ranks, walking from the nearer end unless that is far.
     fn select_at(
         &self,
         txn: &Txn<'_>,
         key: &[u8],
         kind: CellKind,
         count: u64,
-        places: Range<u64>,
+        ranks: Range<u64>,
         ids: &mut Selection<'_>,
     ) -> Result<(), StoreError> {
-        let wanted = places.end - places.start;
-        txn.expect(wanted)?;
-        let to_end = count.saturating_sub(places.end);
-        let distance = places.start.min(to_end);
-        let is_far = distance > FAR_CELLS && (distance > count / FAR_PART || self.orders.borrow().has(key, kind));
+        let wanted = ranks.end - ranks.start;
+        txn.check_budget(wanted)?;
+        let to_end = count.saturating_sub(ranks.end);
+        let distance = ranks.start.min(to_end);
+        let is_far = distance > FAR_CELLS && (distance > count / FAR_PART || self.rank_indexes.borrow().has(key, kind));
         // Sorted sets are ordered by score, not by name.
         if wanted > 0 && is_far && kind != CellKind::Score {
-            return self.with_order(txn, key, kind, |order| {
-                ids.extend(order.at(places).map(|(name, _)| CellId { kind, name: name.to_vec() }));
+            return self.with_rank_index(txn, key, kind, |index| {
+                ids.extend(index.at(ranks).map(|(name, _)| CellId { kind, name: name.to_vec() }));
             });
         }
-        match places.start <= to_end {
-            true => self.select_from(txn, key, kind, Start::First, places, ids),
+        match ranks.start <= to_end {
+            true => self.select_from(txn, key, kind, Start::First, ranks, ids),
             false => self.select_from(txn, key, kind, Start::Last, to_end..to_end + wanted, ids),
         }
     }
@@ -385,14 +385,14 @@ impl Partition {
 
     fn view_of(&self, txn: &Txn<'_>, open: &OpenKey, read: &Read) -> Result<Option<KeyView>, StoreError> {
         let (ids, whole) = match read {
-            Read::Cells(ids) => (with_deadline(ids.clone(), open), false),
+            Read::Cells(ids) => (with_ttl_cell(ids.clone(), open), false),
             _ => (self.cell_ids(txn, open)?, true),
         };
         let (mut cells, mut bytes) = (Vec::with_capacity(ids.len()), 0);
         for id in ids {
             let state = self.load_cell(txn, open, id.clone())?.state;
             bytes += 64 + id.name.len() + state.payload_bytes();
-            if bytes > self.state_bytes && !cells.is_empty() {
+            if bytes > self.max_state_bytes && !cells.is_empty() {
                 return Ok(None);
             }
             cells.push((id, state));
@@ -436,7 +436,7 @@ impl Partition {
         }
         self.page_of(txn, (from, count), now_ms, &|key, record| {
             let mut kind = record.kind();
-            if kind.is_none() && record.cells > 0 {
+            if kind.is_none() && record.cell_count > 0 {
                 self.walk(txn, key, CellKind::Note, Start::First, &mut |_, _| {
                     kind = Some(CellKind::Note);
                     ControlFlow::Break(())
@@ -454,19 +454,19 @@ impl Partition {
         now_ms: u64,
         listed_as: &ListedAs<'_>,
     ) -> Result<Page, StoreError> {
-        let (mut keys, mut looked_at, mut last, mut next) = (Vec::new(), 0, None, None);
+        let (mut keys, mut visited, mut last, mut next) = (Vec::new(), 0, None, None);
         let (mut candidates, mut bytes) = (Vec::new(), 0);
         let mut damaged = None;
         txn.scan(&record::keys(self.id), &record::keys_from(self.id, from), &mut |path, value| {
             let hash = record::hash_in(path).page();
             // A caller that asks for every key does not look for a next page.
-            let is_full = looked_at >= count || (count < u32::MAX && bytes > self.request_bytes / PAGE_SHARE);
+            let is_full = visited >= count || (count < u32::MAX && bytes > self.max_request_bytes / PAGE_SHARE);
             if is_full && last != Some(hash) {
                 next = Some(hash);
                 return ControlFlow::Break(());
             }
-            (looked_at, last, bytes) = (looked_at + 1, Some(hash), bytes + path.len() + value.len());
-            match record::key_in(path).and_then(|key| Ok((key.to_vec(), key::unpack(value, &self.names)?))) {
+            (visited, last, bytes) = (visited + 1, Some(hash), bytes + path.len() + value.len());
+            match record::key_in(path).and_then(|key| Ok((key.to_vec(), key::unpack(value, &self.actors)?))) {
                 Ok(candidate) => candidates.push(candidate),
                 Err(error) => damaged = Some(error),
             }
@@ -474,9 +474,14 @@ impl Partition {
         })?;
         damaged.map_or(Ok(()), Err)?;
         for (key, mut record) in candidates {
-            if record.cells > 0 && self.may_expire(now_ms) && self.hiding(txn, &key, now_ms)?.is_some() {
-                let found =
-                    self.read_metered(txn, &key, &Read::Cells(vec![CellId::value()]), &Meter::new(usize::MAX), now_ms)?;
+            if record.cell_count > 0 && self.may_expire(now_ms) && self.ttls_if_expired(txn, &key, now_ms)?.is_some() {
+                let found = self.read_metered(
+                    txn,
+                    &key,
+                    &Read::Cells(vec![CellId::value()]),
+                    &MemoryMeter::new(usize::MAX),
+                    now_ms,
+                )?;
                 if found.kind.is_none() {
                     continue;
                 }
@@ -492,7 +497,7 @@ impl Partition {
         if record.kinds_present() > 1 || reading::siblings(&record.value.live).len() > 1 {
             return Ok(true);
         }
-        if record.counts.of(CellKind::Member) == record.cells {
+        if record.counts.of(CellKind::Member) == record.cell_count {
             return Ok(false);
         }
         let open = self.open(txn, key)?;
@@ -510,7 +515,7 @@ impl Partition {
         let mut report = OwnerReport {
             clock: self.meta.clock.clone(),
             cells_total: ids.len() as u64,
-            filling: self.is_filling(),
+            filling: self.is_incomplete(),
             ..OwnerReport::default()
         };
         let of_key = CellState { residual: open.record.residual.clone(), ..CellState::default() };
@@ -518,12 +523,12 @@ impl Partition {
         for id in ids {
             let state = self.load_cell(txn, &open, id.clone())?.state;
             metadata += key::metadata_bytes(&state);
-            if report.cells.len() < EXPLAINED_CELLS {
+            if report.cells.len() < MAX_EXPLAINED_CELLS {
                 report.cells.push((id, state.live.dots().copied().collect()));
             }
         }
         report.metadata_bytes = metadata as u64;
-        let prefix = DotTable::Log.all(self.id);
+        let prefix = DotTable::Log.prefix(self.id);
         txn.scan(&prefix, &prefix, &mut |_, _| {
             report.log_entries += 1;
             ControlFlow::Continue(())
@@ -531,7 +536,7 @@ impl Partition {
         Ok(report)
     }
 
-    /// Everything that lives here, for comparing replicas: places with their dots, and the clock.
+    /// The live cells and the clock, for comparing replicas.
     pub(crate) fn contents(&self, store: &dyn crate::store::Store) -> Result<Contents, StoreError> {
         let txn = Txn::new(store, crate::store::Edits::new());
         let mut cells = std::collections::BTreeMap::new();

@@ -15,16 +15,16 @@ use crate::operation::{ByteString, CELL_BYTES, Failure, Found, KeyCount, Observe
 use crate::partition::Partition;
 use crate::partition::cells::OpenKey;
 use crate::partition::eviction::{Evictable, EvictionCandidate};
-use crate::partition::expiry::hide;
+use crate::partition::expiry::hide_expired;
 use crate::partition::increment::Amount;
 use crate::partition::inspect::Page;
-use crate::partition::meter::Meter;
+use crate::partition::meter::MemoryMeter;
 use crate::partition::noted::{Noted, WriteNote};
 use crate::partition::procedure::Procedures;
-use crate::partition::rank_index::{Draft, Order, Orders, Stand};
-use crate::partition::reach::Reach;
+use crate::partition::rank_index::{IndexBuilder, RankIndex, RankIndexes, SortKey};
+use crate::partition::reach::CallScope;
 use crate::partition::target::Target;
-use crate::partition::write::{Moment, Put, Writing};
+use crate::partition::write::{PendingWrite, Put, WriteEnv};
 use crate::record::{CellState, KeyHash, value_bytes};
 use crate::store::Txn;
 
@@ -36,15 +36,15 @@ use crate::store::Txn;
 /// What a call reads and writes is charged against [`Settings::request_bytes`](crate::Settings::request_bytes). Over
 /// that limit its reads and writes fail, and the call ends with [`Failure::TooMuch`] whatever the procedure returns.
 pub struct Keys<'a, 's> {
-    reach: Reach<'a>,
+    partitions: CallScope<'a>,
     /// The namespace of the keys that the call names. With `None` it gives their stored names.
     namespace: Option<Namespace>,
     /// The partition of the call's first event.
     first_written: Option<PartitionId>,
     txn: &'a mut Txn<'s>,
-    writing: &'a mut Writing,
+    pending: &'a mut PendingWrite,
     access: Access,
-    meter: Meter,
+    meter: MemoryMeter,
     /// The size of the values in the events that are kept for other replicas.
     delta_bytes: usize,
 }
@@ -52,8 +52,8 @@ pub struct Keys<'a, 's> {
 /// The access that a call has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Access {
-    Writing,
-    Looking,
+    ReadWrite,
+    ReadOnly,
 }
 
 /// The start and direction of a walk over the cells of a key.
@@ -75,33 +75,33 @@ pub enum Start<'n> {
 pub type VisitCell<'v> = dyn FnMut(&[u8], &CellState) -> ControlFlow<()> + 'v;
 
 impl<'a, 's> Keys<'a, 's> {
-    pub(super) fn new(partition: &'a mut Partition, txn: &'a mut Txn<'s>, writing: &'a mut Writing) -> Self {
-        Self::within(Reach::One(partition), txn, writing)
+    pub(super) fn new(partition: &'a mut Partition, txn: &'a mut Txn<'s>, pending: &'a mut PendingWrite) -> Self {
+        Self::within(CallScope::One(partition), txn, pending)
     }
 
-    pub(super) fn within(reach: Reach<'a>, txn: &'a mut Txn<'s>, writing: &'a mut Writing) -> Self {
-        let meter = Meter::new(reach.current().request_bytes);
+    pub(super) fn within(partitions: CallScope<'a>, txn: &'a mut Txn<'s>, pending: &'a mut PendingWrite) -> Self {
+        let meter = MemoryMeter::new(partitions.current().max_request_bytes);
         Self {
-            reach,
+            partitions,
             namespace: None,
             first_written: None,
             txn,
-            writing,
-            access: Access::Writing,
+            pending,
+            access: Access::ReadWrite,
             meter,
             delta_bytes: 0,
         }
     }
 
-    pub(super) fn into_reach(self) -> Reach<'a> {
-        self.reach
+    pub(super) fn into_partitions(self) -> CallScope<'a> {
+        self.partitions
     }
 
     /// Returns the stored name of a key, and makes its partition the current one.
     #[inline]
     fn locate<'k>(&self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, StoreError> {
         let stored = self.namespace.map_or(key.into(), |namespace| namespace.stored(key));
-        self.reach.enter_key(&stored).map(|()| stored)
+        self.partitions.enter_key(&stored).map(|()| stored)
     }
 
     /// Returns the namespace of the keys that the call names. With `None`, as at first, it gives their
@@ -119,7 +119,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// Returns whether the call has the keys of all partitions.
     #[must_use]
     pub fn has_all_partitions(&self) -> bool {
-        matches!(self.reach, Reach::Many(_))
+        matches!(self.partitions, CallScope::Many(_))
     }
 
     /// Makes methods that take no key refer to this partition. Returns whether the call has its keys.
@@ -127,30 +127,30 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::read`].
     pub fn enter(&self, partition: PartitionId) -> Result<bool, StoreError> {
-        self.reach.enter(partition)
+        self.partitions.enter(partition)
     }
 
     /// Returns the number of events that the call has made so far.
     #[must_use]
     pub fn events(&self) -> usize {
-        self.writing.changes.len()
+        self.pending.changes.len()
     }
 
     /// Returns the stored name of the first key that the call has changed. The dots in the answer to a cross-partition
     /// call are those of this key's partition.
     #[must_use]
     pub fn first_written(&self) -> Option<&[u8]> {
-        self.writing.changes.first()?.place.key()
+        self.pending.changes.first()?.place.key()
     }
 
     /// Lifts the memory limit, for a single write whose size the request itself bounds.
     pub(super) fn unmetered(self) -> Self {
-        Self { meter: Meter::new(usize::MAX), ..self }
+        Self { meter: MemoryMeter::new(usize::MAX), ..self }
     }
 
     /// The outcome of the call, or [`Failure::TooMuch`] if it went over its memory limit.
-    pub(super) fn verdict<T>(&self, outcome: Result<T, Failure>) -> Result<T, Failure> {
-        self.meter.verdict(outcome)
+    pub(super) fn finish<T>(&self, outcome: Result<T, Failure>) -> Result<T, Failure> {
+        self.meter.finish(outcome)
     }
 
     /// Returns the bytes charged to the call for its reads.
@@ -169,50 +169,50 @@ impl<'a, 's> Keys<'a, 's> {
     }
 
     /// Makes the handle read-only.
-    pub(super) fn into_looking(self) -> Self {
-        Self { access: Access::Looking, ..self }
+    pub(super) fn into_read_only(self) -> Self {
+        Self { access: Access::ReadOnly, ..self }
     }
 
     /// The partition.
     #[must_use]
     pub fn partition(&self) -> PartitionId {
-        self.reach.current().id
+        self.partitions.current().id
     }
 
     /// Returns whether the call is read-only, as in [`Procedures::look`](crate::Procedures::look).
     #[must_use]
     pub fn may_only_look(&self) -> bool {
-        self.access == Access::Looking
+        self.access == Access::ReadOnly
     }
 
     /// Returns the coordinator's wall-clock time in milliseconds since 1970. It is constant during a call.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
-        self.writing.now_ms()
+        self.pending.now_ms()
     }
 
     /// Returns the hybrid clock timestamp of the call's writes.
     #[must_use]
     pub fn now(&self) -> Hlc {
-        self.writing.moment.at
+        self.pending.env.timestamp
     }
 
     /// Returns this replica's clock for the partition.
     #[must_use]
     pub fn clock(&self) -> &Context {
-        self.reach.current().clock()
+        self.partitions.current().clock()
     }
 
     /// Returns whether this is the only node, so that no write can be concurrent.
     #[must_use]
     pub fn is_alone(&self) -> bool {
-        self.reach.current().is_alone()
+        self.partitions.current().is_alone()
     }
 
     /// Returns the dot of the next event. It is unique in the partition, and changes with each write.
     #[must_use]
     pub fn next_dot(&self) -> Dot {
-        self.reach.current().mint()
+        self.partitions.current().mint()
     }
 
     /// Reads a key from this replica.
@@ -221,7 +221,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// [`StoreError`] if a record cannot be read.
     pub fn read(&self, key: &[u8], read: &Read) -> Result<Found, StoreError> {
         let key = self.locate(key)?;
-        self.reach.current().read_metered(self.txn, &key, read, &self.meter, self.now_ms())
+        self.partitions.current().read_metered(self.txn, &key, read, &self.meter, self.now_ms())
     }
 
     /// Returns a page of keys with their types, from a hash on, and the hash at which the next page starts. Omits keys
@@ -230,7 +230,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::read`].
     pub fn page(&self, from: KeyHash, count_keys: u32, conflicts_only: bool) -> Result<Page, StoreError> {
-        self.reach.current().page(self.txn, from, count_keys, conflicts_only, self.now_ms())
+        self.partitions.current().page(self.txn, from, count_keys, conflicts_only, self.now_ms())
     }
 
     /// A page of keys as [`Keys::page`] gives it, with those that have only [notes](CellKind::Note) as well.
@@ -238,13 +238,16 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::read`].
     pub fn page_with_notes(&self, from: KeyHash, count_keys: u32) -> Result<Page, StoreError> {
-        self.reach.current().page_with_notes(self.txn, from, count_keys, self.now_ms())
+        self.partitions.current().page_with_notes(self.txn, from, count_keys, self.now_ms())
     }
 
     /// Returns the number of unexpired keys in the partition.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.reach.current().count(self.txn, self.now_ms()).unwrap_or_else(|_| self.reach.current().live_keys())
+        self.partitions
+            .current()
+            .count(self.txn, self.now_ms())
+            .unwrap_or_else(|_| self.partitions.current().live_keys())
     }
 
     /// Counts the unexpired keys of each namespace in the partition, as [`Operation::Census`](crate::Operation) does.
@@ -252,7 +255,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::read`].
     pub fn census(&self, with_ttls: bool) -> Result<[KeyCount; Namespace::COUNT], StoreError> {
-        self.reach.current().census(self.txn, with_ttls, self.now_ms())
+        self.partitions.current().census(self.txn, with_ttls, self.now_ms())
     }
 
     /// Returns the stored names of up to `count` keys that expire at this time or later, with their expiry times, the
@@ -261,7 +264,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::read`].
     pub fn expiring(&self, from_ms: u64, count: usize) -> Result<Vec<(u64, Vec<u8>)>, StoreError> {
-        Ok(self.reach.current().due_between(self.txn, (from_ms, u64::MAX), count)?.0)
+        Ok(self.partitions.current().due_between(self.txn, (from_ms, u64::MAX), count)?.0)
     }
 
     /// Removes the partition's keys of a namespace, or with `None` of all.
@@ -270,8 +273,8 @@ impl<'a, 's> Keys<'a, 's> {
     /// As [`Keys::write`].
     pub fn clear(&mut self, namespace: Option<Namespace>) -> Result<Written, Failure> {
         let mut own = self.begin_write()?;
-        self.reach.current_mut().clear(self.txn, namespace, &mut own)?;
-        let written = own.written.clone();
+        self.partitions.current_mut().clear(self.txn, namespace, &mut own)?;
+        let written = own.outcome.clone();
         self.end_write(own).map(|()| written)
     }
 
@@ -283,7 +286,7 @@ impl<'a, 's> Keys<'a, 's> {
         if self.read(key, &Read::Summary)?.kind.is_none() {
             return Ok(0);
         }
-        self.reach.current().read_digest(self.txn, &self.locate(key)?, &Read::All)
+        self.partitions.current().read_digest(self.txn, &self.locate(key)?, &Read::All)
     }
 
     /// Changes a key.
@@ -292,8 +295,8 @@ impl<'a, 's> Keys<'a, 's> {
     /// [`Failure`], among them that the key is of another type; then nothing is changed by this write.
     pub fn write(&mut self, key: &[u8], write: &Write) -> Result<Written, Failure> {
         let (mut own, key) = (self.begin_write()?, self.locate(key)?);
-        self.reach.current_mut().write_key(self.txn, &key, write, &mut own)?;
-        let written = own.written.clone();
+        self.partitions.current_mut().write_key(self.txn, &key, write, &mut own)?;
+        let written = own.outcome.clone();
         self.end_write(own).map(|()| written)
     }
 
@@ -304,7 +307,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// As [`Keys::write`].
     pub fn put_siblings(&mut self, key: &[u8], cell: &CellId, values: &[ByteString]) -> Result<(), Failure> {
         let (mut own, key) = (self.begin_write()?, self.locate(key)?);
-        self.reach.current_mut().put_siblings(self.txn, &key, cell, values, &mut own)?;
+        self.partitions.current_mut().put_siblings(self.txn, &key, cell, values, &mut own)?;
         self.end_write(own)
     }
 
@@ -392,7 +395,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// As [`Keys::write`].
     pub fn rewrite(&mut self, key: &[u8]) -> Result<(), Failure> {
         self.change(key, Target::AnyType(&CellId::deadline()), |partition, txn, open, own| {
-            txn.expect(open.record.cells)?;
+            txn.check_budget(open.record.cell_count)?;
             let ids = partition.cell_ids(txn, open)?.into_iter().filter(|id| id.kind != CellKind::Deadline);
             ids.into_iter().try_for_each(|id| partition.rewrite_cell(txn, open, id, own))
         })
@@ -420,29 +423,29 @@ impl<'a, 's> Keys<'a, 's> {
         from: KeyHash,
         count: usize,
     ) -> Result<Vec<EvictionCandidate>, StoreError> {
-        self.reach.current().eviction_candidates(self.txn, which, (from, count), self.now_ms())
+        self.partitions.current().eviction_candidates(self.txn, which, (from, count), self.now_ms())
     }
 
     fn change(
         &mut self,
         key: &[u8],
         target: Target<'_>,
-        change: impl FnOnce(&mut Partition, &mut Txn<'_>, &mut OpenKey, &mut Writing) -> Result<(), StoreError>,
+        change: impl FnOnce(&mut Partition, &mut Txn<'_>, &mut OpenKey, &mut PendingWrite) -> Result<(), StoreError>,
     ) -> Result<(), Failure> {
         let (mut own, key) = (self.begin_write()?, self.locate(key)?);
-        self.reach
+        self.partitions
             .current_mut()
             .change_key(self.txn, &key, target, &mut own, |it, txn, open, own| Ok(change(it, txn, open, own)?))?;
         self.end_write(own)
     }
 
-    fn begin_write(&self) -> Result<Writing, Failure> {
-        if self.access == Access::Looking { Err(Failure::LooksOnly) } else { Ok(self.writing.another()) }
+    fn begin_write(&self) -> Result<PendingWrite, Failure> {
+        if self.access == Access::ReadOnly { Err(Failure::LooksOnly) } else { Ok(self.pending.nested()) }
     }
 
     /// Adds a write to the call, and checks the memory that the call's writes take.
-    fn end_write(&mut self, mut own: Writing) -> Result<(), Failure> {
-        let is_alone = self.reach.current().is_alone();
+    fn end_write(&mut self, mut own: PendingWrite) -> Result<(), Failure> {
+        let is_alone = self.partitions.current().is_alone();
         for change in &mut own.changes {
             // No replica is sent these events, so a value that is rewritten many times is held only once.
             change.entry.take_if(|_| is_alone);
@@ -451,9 +454,9 @@ impl<'a, 's> Keys<'a, 's> {
         // Dots of different partitions cannot be told apart.
         let partition = self.partition();
         if !own.changes.is_empty() && *self.first_written.get_or_insert(partition) != partition {
-            own.written.own = Observed::default();
+            own.outcome.own = Observed::default();
         }
-        self.writing.add(own);
+        self.pending.add(own);
         Ok(self.meter.check(self.delta_bytes.max(self.txn.put_bytes()))?)
     }
 
@@ -464,7 +467,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// As [`Keys::write`].
     pub fn put_new(&mut self, key: &[u8], kind: CellKind, name: Vec<u8>, value: &[u8]) -> Result<(), Failure> {
         let (mut own, key) = (self.begin_write()?, self.locate(key)?);
-        self.reach.current_mut().put_new(self.txn, &key, CellId { kind, name }, value, &mut own)?;
+        self.partitions.current_mut().put_new(self.txn, &key, CellId { kind, name }, value, &mut own)?;
         self.end_write(own)
     }
 
@@ -477,8 +480,8 @@ impl<'a, 's> Keys<'a, 's> {
     pub fn outermost(&self, key: &[u8], kind: CellKind, start: Start<'_>) -> Result<Option<Vec<u8>>, StoreError> {
         let stored = self.locate(key)?;
         let known = match start {
-            Start::First => self.reach.current().ends.borrow().first(&stored, kind).map(<[u8]>::to_vec),
-            Start::Last => self.reach.current().ends.borrow().last(&stored, kind).map(<[u8]>::to_vec),
+            Start::First => self.partitions.current().bounds_cache.borrow().first(&stored, kind).map(<[u8]>::to_vec),
+            Start::Last => self.partitions.current().bounds_cache.borrow().last(&stored, kind).map(<[u8]>::to_vec),
             Start::From(_) | Start::After(_) | Start::Before(_) => None,
         };
         if known.is_some() {
@@ -495,19 +498,19 @@ impl<'a, 's> Keys<'a, 's> {
     /// Returns whether writes are being noted. See [`Procedures::is_watched`](crate::Procedures::is_watched).
     #[must_use]
     pub fn takes_notes(&self) -> bool {
-        self.writing.notes.are_wanted()
+        self.pending.notes.are_enabled()
     }
 
     /// Adds the application's own note on a key, for [`Keys::take_notes`].
     pub fn note(&mut self, key: &[u8], what: &'static str) {
         let stored = self.namespace.map_or(key.into(), |namespace| namespace.stored(key));
-        self.writing.notes.add(&stored, Noted::Own(what));
+        self.pending.notes.add(&stored, Noted::Own(what));
     }
 
     /// Takes the notes recorded so far, in order. There are none unless
     /// [`Procedures::is_watched`](crate::Procedures::is_watched) returned true.
     pub fn take_notes(&mut self) -> Vec<WriteNote> {
-        self.writing.notes.take()
+        self.pending.notes.take()
     }
 
     /// Visits the present cells of one kind in name order, or in reverse. O(log cells + cells visited).
@@ -522,28 +525,33 @@ impl<'a, 's> Keys<'a, 's> {
         visit: &mut VisitCell<'_>,
     ) -> Result<(), StoreError> {
         let key = &*self.locate(key)?;
-        let Some(ttls) = self.reach.current().hiding(self.txn, key, self.now_ms())? else {
-            return self.reach.current().walk(self.txn, key, kind, start, visit);
+        let Some(ttls) = self.partitions.current().ttls_if_expired(self.txn, key, self.now_ms())? else {
+            return self.partitions.current().walk(self.txn, key, kind, start, visit);
         };
-        self.reach.current().walk(self.txn, key, kind, start, &mut |name, cell| {
+        self.partitions.current().walk(self.txn, key, kind, start, &mut |name, cell| {
             let mut cell = cell.clone();
-            hide(&ttls, kind, &mut cell, self.now_ms());
+            hide_expired(&ttls, kind, &mut cell, self.now_ms());
             if reading::is_present(&cell.live) { visit(name, &cell) } else { ControlFlow::Continue(()) }
         })
     }
 
-    /// The order of the cells of a kind that have not expired.
-    fn with_order<R>(&self, key: &[u8], kind: CellKind, then: impl FnOnce(&Order) -> R) -> Result<R, StoreError> {
+    /// Passes the rank index of the unexpired cells of a kind to `then`.
+    fn with_rank_index<R>(
+        &self,
+        key: &[u8],
+        kind: CellKind,
+        then: impl FnOnce(&RankIndex) -> R,
+    ) -> Result<R, StoreError> {
         let stored = self.locate(key)?;
-        if self.reach.current().hiding(self.txn, &stored, self.now_ms())?.is_none() {
-            return self.reach.current().with_order(self.txn, &stored, kind, then);
+        if self.partitions.current().ttls_if_expired(self.txn, &stored, self.now_ms())?.is_none() {
+            return self.partitions.current().with_rank_index(self.txn, &stored, kind, then);
         }
-        let mut draft = Draft::new(kind);
+        let mut builder = IndexBuilder::new(kind);
         self.walk(key, kind, Start::First, &mut |name, cell| {
-            draft.add(name, &cell.live);
+            builder.add(name, &cell.live);
             ControlFlow::Continue(())
         })?;
-        Ok(Orders::default().make(key, draft, then))
+        Ok(RankIndexes::default().build(key, builder, then))
     }
 
     /// Visits cells as [`Keys::walk`] does, for a caller that keeps them: each is charged against the call's limit.
@@ -567,8 +575,8 @@ impl<'a, 's> Keys<'a, 's> {
         self.meter.charge(0)
     }
 
-    /// Copies a name out of an order, and charges it.
-    fn keep(&self, (name, score): (&[u8], f64)) -> Result<(Vec<u8>, f64), StoreError> {
+    /// Copies a name out of a rank index, and charges it.
+    fn copy_charged(&self, (name, score): (&[u8], f64)) -> Result<(Vec<u8>, f64), StoreError> {
         self.meter.charge(CELL_BYTES + name.len()).map(|()| (name.to_vec(), score))
     }
 
@@ -580,8 +588,8 @@ impl<'a, 's> Keys<'a, 's> {
     ///
     /// # Errors
     /// As [`Keys::read`].
-    pub fn at_places(&self, key: &[u8], kind: CellKind, places: Range<u64>) -> Result<Vec<(Vec<u8>, f64)>, StoreError> {
-        self.with_order(key, kind, |order| order.at(places).map(|it| self.keep(it)).collect())?
+    pub fn at_places(&self, key: &[u8], kind: CellKind, ranks: Range<u64>) -> Result<Vec<(Vec<u8>, f64)>, StoreError> {
+        self.with_rank_index(key, kind, |index| index.at(ranks).map(|it| self.copy_charged(it)).collect())?
     }
 
     /// Returns the number of ranked cells of a kind. Costs as [`Keys::at_places`] does.
@@ -589,7 +597,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::read`].
     pub fn places(&self, key: &[u8], kind: CellKind) -> Result<u64, StoreError> {
-        self.with_order(key, kind, Order::len)
+        self.with_rank_index(key, kind, RankIndex::len)
     }
 
     /// Returns the cells at each of these ranks, as [`Keys::at_places`] does, while their names fit in `limit_bytes`.
@@ -601,16 +609,16 @@ impl<'a, 's> Keys<'a, 's> {
         &self,
         key: &[u8],
         kind: CellKind,
-        places: &[u64],
+        ranks: &[u64],
         limit_bytes: usize,
     ) -> Result<Vec<(Vec<u8>, f64)>, StoreError> {
-        self.with_order(key, kind, |order| {
+        self.with_rank_index(key, kind, |index| {
             let mut bytes = 0;
-            let fitting = order.at_each(places).take_while(|(name, _)| {
+            let fitting = index.at_each(ranks).take_while(|(name, _)| {
                 bytes += name.len();
                 bytes <= limit_bytes
             });
-            fitting.map(|it| self.keep(it)).collect()
+            fitting.map(|it| self.copy_charged(it)).collect()
         })?
     }
 
@@ -621,8 +629,8 @@ impl<'a, 's> Keys<'a, 's> {
     pub fn place(&self, key: &[u8], cell: &CellId) -> Result<Option<u64>, StoreError> {
         let found = self.read(key, &Read::Cells(vec![cell.clone()]))?;
         let Some(state) = found.cell(cell) else { return Ok(None) };
-        let Stand::At(score) = Stand::of(cell.kind, &state.live) else { return Ok(None) };
-        self.with_order(key, cell.kind, |order| order.place(score, &cell.name))
+        let SortKey::At(score) = SortKey::of(cell.kind, &state.live) else { return Ok(None) };
+        self.with_rank_index(key, cell.kind, |index| index.rank(score, &cell.name))
     }
 
     /// Returns the ranks of the cells with names in this range, or `None` unless all cells have the same score. Costs
@@ -636,7 +644,7 @@ impl<'a, 's> Keys<'a, 's> {
         kind: CellKind,
         (least, greatest): (Bound<&[u8]>, Bound<&[u8]>),
     ) -> Result<Option<Range<u64>>, StoreError> {
-        self.with_order(key, kind, |order| order.named(least, greatest))
+        self.with_rank_index(key, kind, |index| index.ranks_by_name(least, greatest))
     }
 
     /// Returns the ranks of the cells with scores in this range. Costs as [`Keys::at_places`] does.
@@ -649,22 +657,22 @@ impl<'a, 's> Keys<'a, 's> {
         least: Bound<f64>,
         greatest: Bound<f64>,
     ) -> Result<Range<u64>, StoreError> {
-        self.with_order(key, CellKind::Score, |order| order.between(least, greatest))
+        self.with_rank_index(key, CellKind::Score, |index| index.ranks_by_score(least, greatest))
     }
 }
 
 impl Partition {
     /// Runs a read-only procedure and returns its reply.
-    pub(crate) fn say(
+    pub(crate) fn call_read_only(
         &mut self,
         txn: &mut Txn<'_>,
         call: &ByteString,
         procedures: &dyn Procedures,
-        moment: Moment,
+        env: WriteEnv,
     ) -> Result<ByteString, Failure> {
-        let mut writing = Writing::new(moment);
-        let mut keys = Keys::new(self, txn, &mut writing).into_looking();
-        let said = procedures.look(&call.0, &mut keys);
-        keys.verdict(said).map(ByteString)
+        let mut pending = PendingWrite::new(env);
+        let mut keys = Keys::new(self, txn, &mut pending).into_read_only();
+        let reply = procedures.look(&call.0, &mut keys);
+        keys.finish(reply).map(ByteString)
     }
 }

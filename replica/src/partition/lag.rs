@@ -6,31 +6,31 @@
 use crate::context::Context;
 
 /// After this long, an event that is missing from a reachable replica's report counts as lag.
-const DUE_MS: u64 = 3_000;
+const OVERDUE_MS: u64 = 3_000;
 
-/// Two earlier clocks, of which the older is due.
+/// Two earlier clocks. Events in the older one are overdue.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LagSamples {
-    due: Context,
-    next: Context,
-    next_since_ms: u64,
+    older_clock: Context,
+    newer_clock: Context,
+    sampled_at_ms: u64,
 }
 
 impl LagSamples {
-    /// Treats every event of this clock as due at once.
-    pub(super) fn all_of(clock: &Context) -> Self {
-        Self { due: clock.clone(), next: clock.clone(), next_since_ms: 0 }
+    /// Treats every event of this clock as overdue.
+    pub(super) fn all_overdue(clock: &Context) -> Self {
+        Self { older_clock: clock.clone(), newer_clock: clock.clone(), sampled_at_ms: 0 }
     }
 
     /// Samples the current clock.
-    pub(super) fn note(&mut self, clock: &Context, now_ms: u64) {
-        if now_ms >= self.next_since_ms + DUE_MS {
-            (self.due, self.next_since_ms) = (std::mem::replace(&mut self.next, clock.clone()), now_ms);
+    pub(super) fn sample(&mut self, clock: &Context, now_ms: u64) {
+        if now_ms >= self.sampled_at_ms + OVERDUE_MS {
+            (self.older_clock, self.sampled_at_ms) = (std::mem::replace(&mut self.newer_clock, clock.clone()), now_ms);
         }
     }
 
     /// Returns the part of the clock that other replicas should have reported by now.
-    pub(super) fn due_of(&self, clock: &Context) -> Context {
-        self.due.intersection(clock)
+    pub(super) fn overdue_in(&self, clock: &Context) -> Context {
+        self.older_clock.intersection(clock)
     }
 }

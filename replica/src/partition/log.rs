@@ -16,31 +16,31 @@ use crate::record::{self, DotTable};
 use crate::store::Txn;
 
 /// The most records that one step deletes.
-pub(super) const PRUNED_AT_ONCE: usize = 4_096;
+pub(super) const MAX_PRUNED_PER_STEP: usize = 4_096;
 /// Stable entries are deleted once there are this many, or all are stable. A scan costs the same for few as for many.
-const PRUNED_FROM_EVENTS: u64 = 32;
+const MIN_EVENTS_TO_PRUNE: u64 = 32;
 /// The number of records from before the start that are measured per round.
-const COUNTED_AT_ONCE: usize = 4_096;
+const MEASURED_PER_ROUND: usize = 4_096;
 /// The number of recent entries tracked in memory, so that they can be deleted without a scan.
-const LATEST_EVENTS: usize = 256;
+const MAX_RECENT_EVENTS: usize = 256;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Log {
+pub(super) struct DotLog {
     /// The size of the records measured so far.
-    bytes: u64,
+    measured_bytes: u64,
     /// Progress in measuring the records from before the start.
-    counted: Counted,
+    measured: Measured,
     /// Events dropped from the log before every replica had them.
-    forgotten: Context,
+    truncated: Context,
     /// Stable events that may still be logged.
-    stale: Context,
+    prunable: Context,
     /// The most recent entries, each with the encoded size of its place.
-    latest: VecDeque<(Dot, usize)>,
+    recent_entries: VecDeque<(Dot, usize)>,
 }
 
 /// Progress in measuring the log that existed at the start.
 #[derive(Clone, Debug, Default)]
-enum Counted {
+enum Measured {
     /// Nothing.
     #[default]
     Nothing,
@@ -50,137 +50,139 @@ enum Counted {
     All,
 }
 
-impl Log {
+impl DotLog {
     /// Returns whether the measurement has passed this record.
-    fn has_counted(&self, path: &[u8]) -> bool {
-        match &self.counted {
-            Counted::Nothing => false,
-            Counted::UpTo(last) => path <= last.as_slice(),
-            Counted::All => true,
+    fn is_measured(&self, path: &[u8]) -> bool {
+        match &self.measured {
+            Measured::Nothing => false,
+            Measured::UpTo(last) => path <= last.as_slice(),
+            Measured::All => true,
         }
     }
 
     /// Returns a record's contribution to the measured size.
-    fn counted_bytes(&self, path: &[u8], place_bytes: usize) -> u64 {
-        if self.has_counted(path) { (path.len() + place_bytes) as u64 } else { 0 }
+    fn measured_size(&self, path: &[u8], place_bytes: usize) -> u64 {
+        if self.is_measured(path) { (path.len() + place_bytes) as u64 } else { 0 }
     }
 
     /// Returns whether stable events may still be logged.
-    pub(super) fn has_stale(&self) -> bool {
-        !self.stale.is_empty()
+    pub(super) fn has_prunable(&self) -> bool {
+        !self.prunable.is_empty()
     }
 
     /// Records that the events in `fresh` have become stable. `stable` is the whole stable set.
-    pub(super) fn is_stable(&mut self, fresh: &Context, stable: &Context) {
-        self.stale.union(fresh);
-        if stable.covers(&self.forgotten) {
-            self.forgotten = Context::new();
+    pub(super) fn mark_stable(&mut self, fresh: &Context, stable: &Context) {
+        self.prunable.union(fresh);
+        if stable.covers(&self.truncated) {
+            self.truncated = Context::new();
         }
     }
 }
 
 impl Partition {
-    /// Logs what an event touched.
+    /// Logs the place that an event touched.
     pub(super) fn log(&mut self, txn: &mut Txn<'_>, dot: Dot, place: &Place) {
         let (path, place) = (DotTable::Log.record(self.id, &dot), record::encode(place));
-        self.log.bytes += self.log.counted_bytes(&path, place.len());
-        if self.log.latest.len() == LATEST_EVENTS {
-            self.log.latest.pop_front();
+        self.log.measured_bytes += self.log.measured_size(&path, place.len());
+        if self.log.recent_entries.len() == MAX_RECENT_EVENTS {
+            self.log.recent_entries.pop_front();
         }
-        self.log.latest.push_back((dot, place.len()));
+        self.log.recent_entries.push_back((dot, place.len()));
         txn.put(path, place);
     }
 
     /// Returns the size of the log, as far as it has been measured.
     pub(crate) fn log_bytes(&self) -> u64 {
-        self.log.bytes
+        self.log.measured_bytes
     }
 
-    pub(crate) fn is_log_counted_in_part(&self) -> bool {
-        !matches!(self.log.counted, Counted::All)
+    pub(crate) fn is_measuring_log(&self) -> bool {
+        !matches!(self.log.measured, Measured::All)
     }
 
     /// Measures a part of the log that existed at the start. Measuring a large log at once would stall clients.
-    pub(crate) fn count_log(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
-        let table = DotTable::Log.all(self.id);
-        let start = match &self.log.counted {
-            Counted::All => return Ok(()),
-            Counted::Nothing => table.clone(),
-            Counted::UpTo(last) => [last.as_slice(), &[0]].concat(),
+    pub(crate) fn measure_log(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
+        let table = DotTable::Log.prefix(self.id);
+        let start = match &self.log.measured {
+            Measured::All => return Ok(()),
+            Measured::Nothing => table.clone(),
+            Measured::UpTo(last) => [last.as_slice(), &[0]].concat(),
         };
         let (mut bytes, mut records, mut last) = (0, 0, None);
         txn.scan(&table, &start, &mut |path, place| {
             bytes += (path.len() + place.len()) as u64;
             records += 1;
             last = Some(path.to_vec());
-            if records < COUNTED_AT_ONCE { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if records < MEASURED_PER_ROUND { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        self.log.bytes += bytes;
-        self.log.counted = match last {
-            Some(last) if records == COUNTED_AT_ONCE => Counted::UpTo(last),
-            _ => Counted::All,
+        self.log.measured_bytes += bytes;
+        self.log.measured = match last {
+            Some(last) if records == MEASURED_PER_ROUND => Measured::UpTo(last),
+            _ => Measured::All,
         };
         Ok(())
     }
 
     /// Deletes stable entries, if there are enough of them.
-    pub(super) fn prune_stale(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
-        let is_much = self.log.stale.len() >= PRUNED_FROM_EVENTS || self.stability.stable().covers(&self.meta.clock);
-        if is_much { self.prune_all_stale(txn) } else { Ok(()) }
+    pub(super) fn prune_stable(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
+        let is_due = self.log.prunable.len() >= MIN_EVENTS_TO_PRUNE || self.stability.stable().covers(&self.meta.clock);
+        if is_due { self.prune_all_stable(txn) } else { Ok(()) }
     }
 
-    fn prune_all_stale(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
-        if self.log.has_stale() {
-            let pruned = self.prune_log(txn, &self.log.stale.clone())?;
-            self.log.stale = self.log.stale.minus(&pruned);
+    fn prune_all_stable(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
+        if self.log.has_prunable() {
+            let pruned = self.prune_log(txn, &self.log.prunable.clone())?;
+            self.log.prunable = self.log.prunable.minus(&pruned);
         }
         Ok(())
     }
 
     /// Deletes the entries needed only by the replicas furthest behind, or by those that must be streamed anyway.
-    pub(crate) fn forget_log(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
-        self.prune_all_stale(txn)?;
+    pub(crate) fn truncate_log(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
+        self.prune_all_stable(txn)?;
         let served = |node: &NodeId| {
             let clock = &self.peers.get(node)?.clock;
-            clock.covers(&self.log.forgotten).then_some(clock)
+            clock.covers(&self.log.truncated).then_some(clock)
         };
-        let mut clocks: Vec<&Context> = self.others.iter().filter_map(served).collect();
+        let mut clocks: Vec<&Context> = self.other_replicas.iter().filter_map(served).collect();
         clocks.sort_by_key(|clock| self.meta.clock.minus(clock).len());
-        let is_all_logged = self.log.forgotten.is_empty() && clocks.len() == self.others.len();
+        let is_all_logged = self.log.truncated.is_empty() && clocks.len() == self.other_replicas.len();
         let kept_for = if is_all_logged { clocks.len().saturating_sub(1) } else { clocks.len() };
         let mut gone = self.stability.stable().clone();
-        gone.union(&self.log.forgotten);
-        let cut = |clocks: &[&Context]| clocks.iter().fold(self.meta.clock.clone(), |cut, it| cut.intersection(it));
-        // Those that are equally far behind are given up together.
-        let mut cuts = (0..=kept_for).rev().map(|kept| cut(&clocks[..kept]).minus(&gone));
-        let forgotten = cuts.find(|cut| !cut.is_empty()).unwrap_or_default();
-        let pruned = self.prune_log(txn, &forgotten)?;
-        self.log.forgotten.union(&pruned);
+        gone.union(&self.log.truncated);
+        let common = |clocks: &[&Context]| clocks.iter().fold(self.meta.clock.clone(), |cut, it| cut.intersection(it));
+        // Replicas that are equally far behind are cut off together.
+        let mut candidates = (0..=kept_for).rev().map(|kept| common(&clocks[..kept]).minus(&gone));
+        let truncated = candidates.find(|cut| !cut.is_empty()).unwrap_or_default();
+        let pruned = self.prune_log(txn, &truncated)?;
+        self.log.truncated.union(&pruned);
         Ok(())
     }
 
     /// Deletes the entries of these events, up to a limit, and returns the events deleted.
     fn prune_log(&mut self, txn: &mut Txn<'_>, events: &Context) -> Result<Context, StoreError> {
-        if self.log.bytes == 0 && !self.is_log_counted_in_part() && self.is_alone() {
+        if self.log.measured_bytes == 0 && !self.is_measuring_log() && self.is_alone() {
             return Ok(events.clone());
         }
-        let latest: Context = self.log.latest.iter().map(|(dot, _)| *dot).filter(|dot| events.contains(dot)).collect();
+        let recent: Context =
+            self.log.recent_entries.iter().map(|(dot, _)| *dot).filter(|dot| events.contains(dot)).collect();
         // The fallible part goes first.
-        let mut pruned = self.prune_earlier(txn, &events.minus(&latest))?;
-        self.prune_latest(txn, &latest);
-        pruned.union(&latest);
+        let mut pruned = self.prune_earlier(txn, &events.minus(&recent))?;
+        self.prune_recent(txn, &recent);
+        pruned.union(&recent);
         Ok(pruned)
     }
 
     /// Deletes recent entries without reading the store. While all owners are reachable there are no others.
-    fn prune_latest(&mut self, txn: &mut Txn<'_>, events: &Context) {
-        for (dot, place_bytes) in std::mem::take(&mut self.log.latest) {
+    fn prune_recent(&mut self, txn: &mut Txn<'_>, events: &Context) {
+        for (dot, place_bytes) in std::mem::take(&mut self.log.recent_entries) {
             if events.contains(&dot) {
                 let path = DotTable::Log.record(self.id, &dot);
-                self.log.bytes = self.log.bytes.saturating_sub(self.log.counted_bytes(&path, place_bytes));
+                self.log.measured_bytes =
+                    self.log.measured_bytes.saturating_sub(self.log.measured_size(&path, place_bytes));
                 txn.remove(path);
             } else {
-                self.log.latest.push_back((dot, place_bytes));
+                self.log.recent_entries.push_back((dot, place_bytes));
             }
         }
     }
@@ -190,15 +192,15 @@ impl Partition {
         for (first_dot, last_dot) in events.stretches() {
             let [first, last] = [&first_dot, &last_dot].map(|dot| DotTable::Log.record(self.id, dot));
             let mut last_pruned = None;
-            txn.scan(&DotTable::Log.all(self.id), &first, &mut |key, place| {
+            txn.scan(&DotTable::Log.prefix(self.id), &first, &mut |key, place| {
                 if key > last.as_slice() {
                     return ControlFlow::Break(());
                 }
-                if paths.len() == PRUNED_AT_ONCE {
+                if paths.len() == MAX_PRUNED_PER_STEP {
                     last_pruned = paths.last().cloned();
                     return ControlFlow::Break(());
                 }
-                bytes += self.log.counted_bytes(key, place.len());
+                bytes += self.log.measured_size(key, place.len());
                 paths.push(key.to_vec());
                 ControlFlow::Continue(())
             })?;
@@ -211,7 +213,7 @@ impl Partition {
                 }
             }
         }
-        self.log.bytes = self.log.bytes.saturating_sub(bytes);
+        self.log.measured_bytes = self.log.measured_bytes.saturating_sub(bytes);
         paths.into_iter().for_each(|path| txn.remove(path));
         Ok(done)
     }

@@ -26,42 +26,42 @@ use crate::residual::Residual;
 use crate::store::Txn;
 
 /// The most places that one step examines.
-const STRIPPED_AT_ONCE: usize = 4_096;
+const MAX_PLACES_PER_STEP: usize = 4_096;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Lost {
+pub(super) struct LostDots {
     /// Earlier incarnations that have dots in residuals.
-    authors: BTreeSet<Actor>,
-    /// The closed ones among them, and the local clock when they were found closed.
-    closed: Option<(BTreeSet<Actor>, Context)>,
+    retired_authors: BTreeSet<Actor>,
+    /// The closed authors, and the local clock when they were found closed.
+    closed_authors: Option<(BTreeSet<Actor>, Context)>,
     /// During a pass over the residuals: the dots that can be forgotten.
-    void: Context,
+    droppable: Context,
     /// The last place examined, if more remain.
-    looked_at: Option<Vec<u8>>,
+    cursor: Option<Vec<u8>>,
     /// Whether places are being stored again without new residuals.
-    pub(super) is_going_over: bool,
+    pub(super) is_rewriting: bool,
 }
 
-impl Lost {
-    fn note(&mut self, authors: impl Iterator<Item = Actor>) {
+impl LostDots {
+    fn add_authors(&mut self, authors: impl Iterator<Item = Actor>) {
         for author in authors {
-            self.authors.insert(author);
-            if !self.is_going_over {
+            self.retired_authors.insert(author);
+            if !self.is_rewriting {
                 // Not every replica has the write that saw this dot yet.
-                self.closed = None;
+                self.closed_authors = None;
             }
         }
     }
 
     pub(super) fn authors(&self) -> impl Iterator<Item = Actor> {
-        self.authors.iter().copied()
+        self.retired_authors.iter().copied()
     }
 
-    fn is_stripped(&mut self, is_all: bool) {
-        if is_all && !self.void.is_empty() {
-            self.closed = None;
+    fn end_pass(&mut self, is_all: bool) {
+        if is_all && !self.droppable.is_empty() {
+            self.closed_authors = None;
         }
-        (self.void, self.is_going_over) = (Context::new(), false);
+        (self.droppable, self.is_rewriting) = (Context::new(), false);
     }
 }
 
@@ -73,84 +73,84 @@ fn authors(residual: &Context) -> impl Iterator<Item = Actor> + '_ {
 
 impl Partition {
     /// Returns the part of a residual that must still be stored.
-    pub(super) fn to_remember(&self, residual: &Residual) -> Residual {
+    pub(super) fn residual_to_keep(&self, residual: &Residual) -> Residual {
         let residual = residual.beyond(&self.meta.clock);
-        if self.lost.void.is_empty() { residual } else { residual.beyond(&self.lost.void) }
+        if self.lost_dots.droppable.is_empty() { residual } else { residual.beyond(&self.lost_dots.droppable) }
     }
 
     /// Determines which lost dots can be forgotten, at the start of a pass over the residuals.
-    fn void_what_is_lost(&mut self) {
-        let authors = std::mem::take(&mut self.lost.authors);
-        authors.iter().for_each(|author| self.want_closed(*author));
+    fn find_droppable_dots(&mut self) {
+        let authors = std::mem::take(&mut self.lost_dots.retired_authors);
+        authors.iter().for_each(|author| self.start_closing(*author));
         // Incarnations without residuals need not be closed.
         let closed = |author: &&Actor| authors.contains(*author) && self.is_closed(author);
-        match &self.lost.closed {
+        match &self.lost_dots.closed_authors {
             Some((then, known)) if self.is_everywhere(known) => {
-                let mut void = Context::new();
-                then.iter().filter(closed).for_each(|author| void.union(&Context::everything_until(author)));
-                if void.is_empty() {
-                    self.lost.closed = None;
+                let mut droppable = Context::new();
+                then.iter().filter(closed).for_each(|author| droppable.union(&Context::everything_until(author)));
+                if droppable.is_empty() {
+                    self.lost_dots.closed_authors = None;
                 }
-                self.meta.residual = self.meta.residual.minus(&void);
+                self.meta.residual = self.meta.residual.minus(&droppable);
                 // No replica still shows what read repair had merged of these dots.
-                self.ahead = self.ahead.minus(&void);
-                self.dirty |= !void.is_empty();
-                self.lost.void = void;
+                self.ahead_of_clock = self.ahead_of_clock.minus(&droppable);
+                self.is_dirty |= !droppable.is_empty();
+                self.lost_dots.droppable = droppable;
             }
             Some(_) => {}
             None => {
                 let closed: BTreeSet<Actor> = authors.iter().filter(closed).copied().collect();
-                self.lost.closed = (!closed.is_empty()).then(|| (closed, self.meta.clock.clone()));
+                self.lost_dots.closed_authors = (!closed.is_empty()).then(|| (closed, self.meta.clock.clone()));
             }
         }
     }
 
     /// Records that a place has a residual.
-    pub(super) fn note_residual(&mut self, txn: &mut Txn<'_>, key: &[u8], id: Option<&CellId>, residual: &Context) {
+    pub(super) fn index_residual(&mut self, txn: &mut Txn<'_>, key: &[u8], id: Option<&CellId>, residual: &Context) {
         let place = id.map_or(Place::Key(key.to_vec()), |id| Place::Cell(key.to_vec(), id.clone()));
         txn.put(record::residual(self.id, key, id), record::encode(&place));
-        self.strip_due = true;
-        self.lost.note(authors(residual).filter(|actor| self.roster.has_fenced(actor)));
+        self.has_residuals_to_prune = true;
+        self.lost_dots.add_authors(authors(residual).filter(|actor| self.roster.has_fenced(actor)));
     }
 
     /// Records that the partition as a whole has a residual, if it does.
-    pub(super) fn note_residual_of_all(&mut self) {
+    pub(super) fn track_partition_residual(&mut self) {
         let residual = self.meta.residual.minus(&self.meta.clock);
         if !residual.is_empty() {
-            self.strip_due = true;
-            self.lost.note(authors(&residual).filter(|actor| self.roster.has_fenced(actor)));
+            self.has_residuals_to_prune = true;
+            self.lost_dots.add_authors(authors(&residual).filter(|actor| self.roster.has_fenced(actor)));
         }
     }
 
     /// Removes the residuals that the clock now covers, and records that become empty as a result.
-    pub(crate) fn strip(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
-        if !std::mem::take(&mut self.strip_due) {
+    pub(crate) fn prune_residuals(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
+        if !std::mem::take(&mut self.has_residuals_to_prune) {
             return Ok(());
         }
-        self.lost.is_going_over = true;
-        let is_all = self.strip_some(txn);
+        self.lost_dots.is_rewriting = true;
+        let is_all = self.prune_some_residuals(txn);
         let has_all = is_all.as_ref().is_ok_and(|is_all| *is_all);
-        self.lost.is_stripped(has_all);
-        self.strip_due |= !has_all;
+        self.lost_dots.end_pass(has_all);
+        self.has_residuals_to_prune |= !has_all;
         is_all.map(drop)
     }
 
-    /// Strips at most [`STRIPPED_AT_ONCE`] places, and returns whether those were all.
-    fn strip_some(&mut self, txn: &mut Txn<'_>) -> Result<bool, StoreError> {
+    /// Prunes at most [`MAX_PLACES_PER_STEP`] places, and returns whether those were all.
+    fn prune_some_residuals(&mut self, txn: &mut Txn<'_>) -> Result<bool, StoreError> {
         let prefix = record::residuals(self.id);
-        let (mut noted, last) = (Vec::new(), self.lost.looked_at.take());
+        let (mut places, last) = (Vec::new(), self.lost_dots.cursor.take());
         txn.scan(&prefix, last.as_ref().unwrap_or(&prefix), &mut |path, place| {
             if last.as_deref() != Some(path) {
-                noted.push((path.to_vec(), record::decode::<Place>(place)));
+                places.push((path.to_vec(), record::decode::<Place>(place)));
             }
-            if noted.len() < STRIPPED_AT_ONCE { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if places.len() < MAX_PLACES_PER_STEP { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        let is_end = noted.len() < STRIPPED_AT_ONCE;
+        let is_end = places.len() < MAX_PLACES_PER_STEP;
         let mut is_all = is_end && last.is_none();
-        self.lost.looked_at = noted.last().filter(|_| !is_end).map(|(path, _)| path.clone());
-        self.note_residual_of_all();
-        self.void_what_is_lost();
-        for (path, place) in noted {
+        self.lost_dots.cursor = places.last().filter(|_| !is_end).map(|(path, _)| path.clone());
+        self.track_partition_residual();
+        self.find_droppable_dots();
+        for (path, place) in places {
             let (key, id) = match place? {
                 Place::Partition => (None, None),
                 Place::Key(key) => (Some(key), None),
@@ -166,12 +166,12 @@ impl Partition {
                 is_all = false;
                 continue;
             };
-            let remembered = cell.as_ref().map(|cell| &cell.state.residual);
-            let remembered = remembered.or_else(|| open.as_ref().map(|open| &open.record.residual));
-            if let Some(same) = remembered.filter(|it| !it.is_empty() && self.to_remember(it) == **it) {
+            let residual = cell.as_ref().map(|cell| &cell.state.residual);
+            let residual = residual.or_else(|| open.as_ref().map(|open| &open.record.residual));
+            if let Some(same) = residual.filter(|it| !it.is_empty() && self.residual_to_keep(it) == **it) {
                 // Nothing to write: the residual may wait for an absent node for days.
-                self.strip_due = true;
-                self.lost.note(authors(same).filter(|actor| self.roster.has_fenced(actor)));
+                self.has_residuals_to_prune = true;
+                self.lost_dots.add_authors(authors(same).filter(|actor| self.roster.has_fenced(actor)));
                 continue;
             }
             txn.remove(path);
@@ -199,46 +199,51 @@ mod tests {
     use crate::partition::{Partition, PartitionView};
     use crate::store::{Edits, MemoryStore, Txn};
 
-    fn actor(node: u128, run: u32) -> Actor {
-        Actor { node: NodeId(Uuid::from_u128(node)), incarnation: Incarnation(run) }
+    fn actor(node: u128, incarnation: u32) -> Actor {
+        Actor { node: NodeId(Uuid::from_u128(node)), incarnation: Incarnation(incarnation) }
     }
 
-    /// A partition of node 1, beside node 2, which runs for the second time and was an owner as well as `former` are.
-    fn partition(store: &MemoryStore, former: &[NodeId]) -> Partition {
+    /// Node 1's replica. Node 2, in its second incarnation, is the other owner; `previous` are previous owners.
+    fn partition(store: &MemoryStore, previous: &[NodeId]) -> Partition {
         let id = PartitionId::new(3).expect("there is one");
         let mut partition = Partition::load(id, actor(1, 1), store).expect("an empty store reads");
-        let runs = [actor(1, 1), actor(2, 2), actor(3, 1)].map(|actor| (actor.node, actor.incarnation));
-        let roster = Roster { runs: BTreeMap::from(runs), ..Roster::default() };
-        let (others, former) = (vec![actor(2, 2).node], former.to_vec());
-        partition.set_view(PartitionView { others, former, is_replica: true, roster: Arc::new(roster) });
+        let incarnations = [actor(1, 1), actor(2, 2), actor(3, 1)].map(|actor| (actor.node, actor.incarnation));
+        let roster = Roster { incarnations: BTreeMap::from(incarnations), ..Roster::default() };
+        let (other_replicas, previous_owners) = (vec![actor(2, 2).node], previous.to_vec());
+        partition.set_view(PartitionView {
+            other_replicas,
+            previous_owners,
+            is_replica: true,
+            roster: Arc::new(roster),
+        });
         partition
     }
 
-    fn hear(partition: &mut Partition, from: NodeId, clock: &Context) {
+    fn report(partition: &mut Partition, from: NodeId, clock: &Context) {
         let note = ClockNote { ask: false, counts_you: true, retired: None, placement: 0, serves: true };
-        partition.hear(from, clock.clone(), note, 0);
+        partition.record_clock(from, clock.clone(), note, 0);
     }
 
-    /// Strips residuals until nothing more can be done, and returns whether one remains.
-    fn remembers(partition: &mut Partition, txn: &mut Txn<'_>) -> bool {
+    /// Prunes residuals until nothing more can be done, and returns whether one remains.
+    fn keeps_residual(partition: &mut Partition, txn: &mut Txn<'_>) -> bool {
         for _ in 0..4 {
             partition.advance_stability(txn).expect("it can be");
-            partition.strip_due = true;
-            partition.strip(txn).expect("it can be");
-            for (node, author) in partition.to_close() {
-                partition.hear_closed(node, &author, Context::new());
+            partition.has_residuals_to_prune = true;
+            partition.prune_residuals(txn).expect("it can be");
+            for (node, author) in partition.missing_fence_reports() {
+                partition.record_fence_report(node, &author, Context::new());
             }
         }
         let open = partition.open(txn, b"k").expect("it reads");
         !open.record.value.residual.is_empty()
     }
 
-    /// A write that replaces a dot of the second node's first run, which nobody has.
-    fn replace_what_is_lost(partition: &mut Partition, txn: &mut Txn<'_>) -> Context {
+    /// A write that replaces a lost dot of node 2's first incarnation.
+    fn overwrite_lost_dot(partition: &mut Partition, txn: &mut Txn<'_>) -> Context {
         let place = Place::Cell(b"k".to_vec(), CellId::value());
         let lost: Context = [Dot::new(actor(2, 1), 7)].into_iter().collect();
         let dot = Dot::new(actor(2, 2), 1);
-        partition.incorporate(txn, &[Change { place, dot, entry: None, seen: lost }]).expect("it can be");
+        partition.apply_delta(txn, &[Change { place, dot, entry: None, seen: lost }]).expect("it can be");
         partition.clock().clone()
     }
 
@@ -246,23 +251,23 @@ mod tests {
     fn lost_dot_is_dropped_once_every_replica_has_the_write_that_replaced_it() {
         let store = MemoryStore::new();
         let (mut partition, mut txn) = (partition(&store, &[]), Txn::new(&store, Edits::new()));
-        let clock = replace_what_is_lost(&mut partition, &mut txn);
-        hear(&mut partition, actor(2, 2).node, &Context::new());
-        assert!(remembers(&mut partition, &mut txn), "the other might bring it back");
-        hear(&mut partition, actor(2, 2).node, &clock);
-        assert!(!remembers(&mut partition, &mut txn));
+        let clock = overwrite_lost_dot(&mut partition, &mut txn);
+        report(&mut partition, actor(2, 2).node, &Context::new());
+        assert!(keeps_residual(&mut partition, &mut txn), "the other might bring it back");
+        report(&mut partition, actor(2, 2).node, &clock);
+        assert!(!keeps_residual(&mut partition, &mut txn));
     }
 
-    /// One that was an owner may show a value still that it was handed by a read, and be one again.
+    /// A previous owner may still show a value from read repair, and become an owner again.
     #[test]
     fn lost_dot_is_kept_until_previous_owner_has_the_write_that_replaced_it() {
-        let (store, former) = (MemoryStore::new(), actor(3, 1).node);
-        let (mut partition, mut txn) = (partition(&store, &[former]), Txn::new(&store, Edits::new()));
-        let clock = replace_what_is_lost(&mut partition, &mut txn);
-        hear(&mut partition, actor(2, 2).node, &clock);
-        hear(&mut partition, former, &Context::new());
-        assert!(remembers(&mut partition, &mut txn));
-        hear(&mut partition, former, &clock);
-        assert!(!remembers(&mut partition, &mut txn));
+        let (store, previous) = (MemoryStore::new(), actor(3, 1).node);
+        let (mut partition, mut txn) = (partition(&store, &[previous]), Txn::new(&store, Edits::new()));
+        let clock = overwrite_lost_dot(&mut partition, &mut txn);
+        report(&mut partition, actor(2, 2).node, &clock);
+        report(&mut partition, previous, &Context::new());
+        assert!(keeps_residual(&mut partition, &mut txn));
+        report(&mut partition, previous, &clock);
+        assert!(!keeps_residual(&mut partition, &mut txn));
     }
 }

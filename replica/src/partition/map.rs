@@ -5,15 +5,15 @@ use crate::partition::Partition;
 use crate::partition::keys::Keys;
 use crate::partition::procedure::{Mapped, Procedures};
 use crate::partition::reduced::Reduced;
-use crate::partition::write::{Moment, Writing};
+use crate::partition::write::{PendingWrite, WriteEnv};
 use crate::record::{self, KeyHash};
 use crate::store::Txn;
 
 /// The size limit for the results of one page.
-const MAPPED_BYTES: usize = 8 * 1024 * 1024;
+const MAX_RESULT_BYTES: usize = 8 * 1024 * 1024;
 
 /// The number of keys loaded at a time. Each comes with its value.
-const READ_AT_ONCE: u32 = 16;
+const KEYS_PER_BATCH: u32 = 16;
 
 impl Partition {
     /// Maps and reduces a page of keys from a hash on, and returns the results and the start of the next page. The page
@@ -24,13 +24,13 @@ impl Partition {
         (from, count): (KeyHash, u32),
         job: &[u8],
         procedures: &dyn Procedures,
-        moment: Moment,
+        env: WriteEnv,
     ) -> Result<(Mapped, Option<KeyHash>), Failure> {
         let (mut results, is_long) = (Reduced::default(), procedures.page_is_long());
         let (mut next, mut left) = (Some(from), count);
         while let Some(from) = next.filter(|_| left > 0 && (left == count || !is_long())) {
-            let (keys, following) = self.page(txn, from, left.min(READ_AT_ONCE), false, moment.wall_ms)?;
-            (next, left) = (following, left.saturating_sub(READ_AT_ONCE));
+            let (keys, following) = self.page(txn, from, left.min(KEYS_PER_BATCH), false, env.wall_ms)?;
+            (next, left) = (following, left.saturating_sub(KEYS_PER_BATCH));
             let mut last = None;
             for (key, kind) in keys {
                 // Keys with the same hash prefix must be on one page.
@@ -38,14 +38,14 @@ impl Partition {
                 if last.replace(hash).is_some_and(|last| last != hash) && is_long() {
                     return Ok((results.into_values().collect(), Some(hash)));
                 }
-                let mut writing = Writing::new(moment);
-                let mut seen = Keys::new(self, txn, &mut writing).into_looking();
-                let mapped = procedures.map(job, &key.0, kind, &mut seen);
-                for (name, value) in seen.verdict(mapped)? {
+                let mut pending = PendingWrite::new(env);
+                let mut handle = Keys::new(self, txn, &mut pending).into_read_only();
+                let mapped = procedures.map(job, &key.0, kind, &mut handle);
+                for (name, value) in handle.finish(mapped)? {
                     results.add(procedures, job, name, value)?;
                 }
-                if results.bytes() > MAPPED_BYTES {
-                    return Err(Failure::TooMuch { limit_bytes: MAPPED_BYTES as u64 });
+                if results.bytes() > MAX_RESULT_BYTES {
+                    return Err(Failure::TooMuch { limit_bytes: MAX_RESULT_BYTES as u64 });
                 }
             }
         }

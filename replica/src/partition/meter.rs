@@ -8,23 +8,23 @@ use crate::operation::Failure;
 /// Counts the bytes that a request holds. Once it is over its limit the request fails, even if a procedure ignores the
 /// error.
 #[derive(Debug)]
-pub(super) struct Meter {
-    limit: usize,
-    charged: Cell<usize>,
+pub(super) struct MemoryMeter {
+    limit_bytes: usize,
+    charged_bytes: Cell<usize>,
     is_exceeded: Cell<bool>,
 }
 
-impl Meter {
-    pub(super) fn new(limit: usize) -> Self {
-        Self { limit, charged: Cell::new(0), is_exceeded: Cell::new(false) }
+impl MemoryMeter {
+    pub(super) fn new(limit_bytes: usize) -> Self {
+        Self { limit_bytes, charged_bytes: Cell::new(0), is_exceeded: Cell::new(false) }
     }
 
     pub(super) fn charged(&self) -> usize {
-        self.charged.get()
+        self.charged_bytes.get()
     }
 
     pub(super) fn set_charged(&self, bytes: usize) -> Result<(), StoreError> {
-        self.charged.set(bytes);
+        self.charged_bytes.set(bytes);
         self.check(bytes)
     }
 
@@ -33,17 +33,17 @@ impl Meter {
     }
 
     /// Fails if `bytes` is over the limit. The error is a [`StoreError`] because that is what procedures propagate from
-    /// reads; [`Meter::verdict`] replaces it.
+    /// reads; [`MemoryMeter::finish`] replaces it.
     pub(super) fn check(&self, bytes: usize) -> Result<(), StoreError> {
-        self.is_exceeded.set(self.is_exceeded.get() || bytes > self.limit);
+        self.is_exceeded.set(self.is_exceeded.get() || bytes > self.limit_bytes);
         match self.is_exceeded.get() {
-            true => Err(StoreError(format!("the request needs more than {} bytes of memory", self.limit))),
+            true => Err(StoreError(format!("the request needs more than {} bytes of memory", self.limit_bytes))),
             false => Ok(()),
         }
     }
 
     /// The outcome of the request, or [`Failure::TooMuch`] if it went over the limit.
-    pub(super) fn verdict<T>(&self, outcome: Result<T, Failure>) -> Result<T, Failure> {
-        if self.is_exceeded.get() { Err(Failure::TooMuch { limit_bytes: self.limit as u64 }) } else { outcome }
+    pub(super) fn finish<T>(&self, outcome: Result<T, Failure>) -> Result<T, Failure> {
+        if self.is_exceeded.get() { Err(Failure::TooMuch { limit_bytes: self.limit_bytes as u64 }) } else { outcome }
     }
 }

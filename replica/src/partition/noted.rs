@@ -35,16 +35,16 @@ pub(super) struct Notes(Option<Vec<WriteNote>>);
 
 impl Notes {
     /// Creates an empty list that accepts notes.
-    pub(super) fn wanted() -> Self {
+    pub(super) fn enabled() -> Self {
         Self(Some(Vec::new()))
     }
 
-    pub(super) fn are_wanted(&self) -> bool {
+    pub(super) fn are_enabled(&self) -> bool {
         self.0.is_some()
     }
 
     /// Creates an empty list that accepts notes if this one does.
-    pub(super) fn alike(&self) -> Self {
+    pub(super) fn empty_like(&self) -> Self {
         Self(self.0.as_ref().map(|_| Vec::new()))
     }
 

@@ -15,17 +15,17 @@ use crate::id::Cell;
 use crate::model::place::CellKind;
 
 /// Indexes of fewer cells are built on demand and not cached.
-const KEPT_FROM_CELLS: usize = 256;
+const MIN_CACHED_CELLS: usize = 256;
 /// A sorted set of this size is indexed as it grows and by the scrub, and its index is kept while it is idle.
-pub(super) const INDEXED_FROM_SCORES: u64 = 4_096;
+pub(super) const EAGER_INDEX_SCORES: u64 = 4_096;
 /// The memory limit for all indexes of one core.
-const KEPT_BYTES: usize = 256 * 1024 * 1024;
+const MAX_CACHED_BYTES: usize = 256 * 1024 * 1024;
 /// An unused index is dropped after this many one-second rounds.
-const KEPT_ROUNDS: u32 = 60;
+const MAX_IDLE_ROUNDS: u32 = 60;
 /// A block with more cells is split.
 const BLOCK_CELLS: usize = 256;
 /// The memory of an indexed cell, excluding its name.
-const PLACED_BYTES: usize = 48;
+const ENTRY_BYTES: usize = 48;
 
 /// A score as bits that sort like the score. Cells of other kinds all have the same value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,12 +47,12 @@ impl ScoreBits {
 
 /// The sort position of a cell among those of its kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Stand {
+pub(crate) enum SortKey {
     /// Not determined.
     #[default]
     Unknown,
     /// Unranked: the cell is absent, or its score is not a number.
-    Nowhere,
+    Unranked,
     At(Score),
 }
 
@@ -60,58 +60,58 @@ pub(crate) enum Stand {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Score(ScoreBits);
 
-impl Stand {
+impl SortKey {
     pub(super) fn of(kind: CellKind, live: &Cell) -> Self {
         if !reading::is_present(live) {
-            return Self::Nowhere;
+            return Self::Unranked;
         }
         if kind != CellKind::Score {
             return Self::At(Score(ScoreBits::default()));
         }
         let number = reading::number(live).filter(|number| !number.is_nan());
-        number.map_or(Self::Nowhere, |number| Self::At(Score(ScoreBits::of(number))))
+        number.map_or(Self::Unranked, |number| Self::At(Score(ScoreBits::of(number))))
     }
 }
 
 /// An entry of the index.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Placed {
-    weight: ScoreBits,
+struct RankEntry {
+    score: ScoreBits,
     name: Box<[u8]>,
 }
 
-impl Placed {
+impl RankEntry {
     fn key(&self) -> (ScoreBits, &[u8]) {
-        (self.weight, &self.name)
+        (self.score, &self.name)
     }
 
     fn bytes(&self) -> usize {
-        PLACED_BYTES + self.name.len()
+        ENTRY_BYTES + self.name.len()
     }
 
-    fn shown(&self) -> (&[u8], f64) {
-        let score = if self.weight == ScoreBits::default() { 0.0 } else { self.weight.score() };
+    fn name_and_score(&self) -> (&[u8], f64) {
+        let score = if self.score == ScoreBits::default() { 0.0 } else { self.score.score() };
         (&self.name, score)
     }
 }
 
-/// The cells of one kind of a key, in order: by score, and then by name. A place is found in O(log cells + cells /
+/// The cells of one kind of a key, in order: by score, and then by name. A rank is found in O(log cells + cells /
 /// 256), by counting blocks.
 #[derive(Debug, Default)]
-pub(super) struct Order {
+pub(super) struct RankIndex {
     /// No block is empty.
-    blocks: Vec<Vec<Placed>>,
+    blocks: Vec<Vec<RankEntry>>,
     bytes: usize,
 }
 
-impl Order {
-    fn of(mut cells: Vec<Placed>) -> Self {
+impl RankIndex {
+    fn of(mut cells: Vec<RankEntry>) -> Self {
         cells.sort_unstable();
-        let bytes = cells.iter().map(Placed::bytes).sum();
+        let bytes = cells.iter().map(RankEntry::bytes).sum();
         let (mut blocks, mut cells) = (Vec::with_capacity(2 * cells.len() / BLOCK_CELLS + 1), cells.into_iter());
         loop {
             // Half full, to leave room for inserts.
-            let block: Vec<Placed> = cells.by_ref().take(BLOCK_CELLS / 2).collect();
+            let block: Vec<RankEntry> = cells.by_ref().take(BLOCK_CELLS / 2).collect();
             if block.is_empty() {
                 return Self { blocks, bytes };
             }
@@ -127,7 +127,7 @@ impl Order {
     fn find(&self, key: (ScoreBits, &[u8])) -> (usize, Result<usize, usize>) {
         let at = self.blocks.partition_point(|block| block.last().is_some_and(|last| last.key() < key));
         match self.blocks.get(at) {
-            Some(block) => (at, block.binary_search_by(|placed| placed.key().cmp(&key))),
+            Some(block) => (at, block.binary_search_by(|entry| entry.key().cmp(&key))),
             None => (at, Err(0)),
         }
     }
@@ -136,102 +136,102 @@ impl Order {
         self.blocks[..at].iter().map(|block| block.len() as u64).sum()
     }
 
-    fn insert(&mut self, weight: ScoreBits, name: &[u8]) {
-        let (at, place) = self.find((weight, name));
-        let Err(place) = place else { return };
-        let placed = Placed { weight, name: name.into() };
-        self.bytes += placed.bytes();
+    fn insert(&mut self, score: ScoreBits, name: &[u8]) {
+        let (at, offset) = self.find((score, name));
+        let Err(offset) = offset else { return };
+        let entry = RankEntry { score, name: name.into() };
+        self.bytes += entry.bytes();
         // A cell after all others goes at the end of the last block.
-        let (at, place) = match self.blocks.len() {
+        let (at, offset) = match self.blocks.len() {
             0 => {
                 self.blocks.push(Vec::with_capacity(BLOCK_CELLS));
                 (0, 0)
             }
             blocks if at == blocks => (at - 1, self.blocks[at - 1].len()),
-            _ => (at, place),
+            _ => (at, offset),
         };
         let block = &mut self.blocks[at];
-        block.insert(place, placed);
+        block.insert(offset, entry);
         if block.len() > BLOCK_CELLS {
-            let behind = block.split_off(BLOCK_CELLS / 2);
-            self.blocks.insert(at + 1, behind);
+            let tail = block.split_off(BLOCK_CELLS / 2);
+            self.blocks.insert(at + 1, tail);
         }
     }
 
-    fn remove(&mut self, weight: ScoreBits, name: &[u8]) {
-        let (at, Ok(place)) = self.find((weight, name)) else { return };
-        self.bytes -= self.blocks[at].remove(place).bytes();
+    fn remove(&mut self, score: ScoreBits, name: &[u8]) {
+        let (at, Ok(offset)) = self.find((score, name)) else { return };
+        self.bytes -= self.blocks[at].remove(offset).bytes();
         if self.blocks[at].is_empty() {
             self.blocks.remove(at);
         }
     }
 
     /// Returns the rank of a cell, if it is indexed.
-    pub(super) fn place(&self, score: Score, name: &[u8]) -> Option<u64> {
-        let (at, place) = self.find((score.0, name));
-        Some(self.before_block(at) + place.ok()? as u64)
+    pub(super) fn rank(&self, score: Score, name: &[u8]) -> Option<u64> {
+        let (at, offset) = self.find((score.0, name));
+        Some(self.before_block(at) + offset.ok()? as u64)
     }
 
     /// Returns the ranks of the cells with names in this range, if all have the same score.
-    pub(super) fn named(&self, least: Bound<&[u8]>, greatest: Bound<&[u8]>) -> Option<Range<u64>> {
+    pub(super) fn ranks_by_name(&self, least: Bound<&[u8]>, greatest: Bound<&[u8]>) -> Option<Range<u64>> {
         let last = self.blocks.last().and_then(|block| block.last());
         let (Some(first), Some(last)) = (self.blocks.first().and_then(|block| block.first()), last) else {
             return Some(0..0);
         };
-        if first.weight != last.weight {
+        if first.score != last.score {
             return None;
         }
-        Some(self.range((least, greatest), |placed, name| (*placed.name).cmp(name)))
+        Some(self.range((least, greatest), |entry, name| (*entry.name).cmp(name)))
     }
 
     /// Returns the first rank at which the predicate is false. It must be false for all later ranks too.
-    fn first_not(&self, is_like: impl Fn(&Placed) -> bool) -> u64 {
-        let at = self.blocks.partition_point(|block| block.last().is_some_and(&is_like));
-        let within = self.blocks.get(at).map_or(0, |block| block.partition_point(&is_like));
+    fn partition_point(&self, predicate: impl Fn(&RankEntry) -> bool) -> u64 {
+        let at = self.blocks.partition_point(|block| block.last().is_some_and(&predicate));
+        let within = self.blocks.get(at).map_or(0, |block| block.partition_point(&predicate));
         self.before_block(at) + within as u64
     }
 
     /// Returns the ranks of the cells with scores in this range.
-    pub(super) fn between(&self, least: Bound<f64>, greatest: Bound<f64>) -> Range<u64> {
-        self.range((least.map(ScoreBits::of), greatest.map(ScoreBits::of)), |placed, weight| placed.weight.cmp(weight))
+    pub(super) fn ranks_by_score(&self, least: Bound<f64>, greatest: Bound<f64>) -> Range<u64> {
+        self.range((least.map(ScoreBits::of), greatest.map(ScoreBits::of)), |entry, score| entry.score.cmp(score))
     }
 
     /// Returns the ranks between two bounds, under the given comparison.
     fn range<T>(
         &self,
         (least, greatest): (Bound<T>, Bound<T>),
-        compare: impl Fn(&Placed, &T) -> std::cmp::Ordering,
+        compare: impl Fn(&RankEntry, &T) -> std::cmp::Ordering,
     ) -> Range<u64> {
         let from = match &least {
             Bound::Unbounded => 0,
-            Bound::Included(least) => self.first_not(|placed| compare(placed, least).is_lt()),
-            Bound::Excluded(least) => self.first_not(|placed| compare(placed, least).is_le()),
+            Bound::Included(least) => self.partition_point(|entry| compare(entry, least).is_lt()),
+            Bound::Excluded(least) => self.partition_point(|entry| compare(entry, least).is_le()),
         };
         let to = match &greatest {
             Bound::Unbounded => self.len(),
-            Bound::Included(greatest) => self.first_not(|placed| compare(placed, greatest).is_le()),
-            Bound::Excluded(greatest) => self.first_not(|placed| compare(placed, greatest).is_lt()),
+            Bound::Included(greatest) => self.partition_point(|entry| compare(entry, greatest).is_le()),
+            Bound::Excluded(greatest) => self.partition_point(|entry| compare(entry, greatest).is_lt()),
         };
         from..to.max(from)
     }
 
-    /// Returns the cells at each of these ranks that exists, with their scores. O(cells / 256 + places log cells).
-    pub(super) fn at_each(&self, places: &[u64]) -> impl Iterator<Item = (&[u8], f64)> {
-        let mut begins = Vec::with_capacity(self.blocks.len());
+    /// Returns the cells at each of these ranks that exists, with their scores. O(cells / 256 + ranks log cells).
+    pub(super) fn at_each(&self, ranks: &[u64]) -> impl Iterator<Item = (&[u8], f64)> {
+        let mut starts = Vec::with_capacity(self.blocks.len());
         let mut count = 0;
         for block in &self.blocks {
-            begins.push(count);
+            starts.push(count);
             count += block.len() as u64;
         }
-        places.iter().filter_map(move |place| {
-            let at = begins.partition_point(|begin| begin <= place).checked_sub(1)?;
-            Some(self.blocks[at].get(usize::try_from(place - begins[at]).ok()?)?.shown())
+        ranks.iter().filter_map(move |rank| {
+            let at = starts.partition_point(|begin| begin <= rank).checked_sub(1)?;
+            Some(self.blocks[at].get(usize::try_from(rank - starts[at]).ok()?)?.name_and_score())
         })
     }
 
     /// Returns the cells in a range of ranks, with their scores (0 if none). O(log cells + cells / 256 + results).
-    pub(super) fn at(&self, places: Range<u64>) -> impl Iterator<Item = (&[u8], f64)> {
-        let (mut skip, mut first) = (places.start, self.blocks.len());
+    pub(super) fn at(&self, ranks: Range<u64>) -> impl Iterator<Item = (&[u8], f64)> {
+        let (mut skip, mut first) = (ranks.start, self.blocks.len());
         for (at, block) in self.blocks.iter().enumerate() {
             if skip < block.len() as u64 {
                 first = at;
@@ -240,187 +240,187 @@ impl Order {
             skip -= block.len() as u64;
         }
         let from = self.blocks[first..].iter().flatten().skip(usize::try_from(skip).unwrap_or(usize::MAX));
-        let wanted = usize::try_from(places.end.saturating_sub(places.start)).unwrap_or(usize::MAX);
-        from.take(wanted).map(Placed::shown)
+        let wanted = usize::try_from(ranks.end.saturating_sub(ranks.start)).unwrap_or(usize::MAX);
+        from.take(wanted).map(RankEntry::name_and_score)
     }
 }
 
 /// An index being built.
 #[derive(Debug)]
-pub(super) struct Draft {
+pub(super) struct IndexBuilder {
     kind: CellKind,
-    cells: Vec<Placed>,
+    cells: Vec<RankEntry>,
 }
 
-impl Draft {
+impl IndexBuilder {
     pub(super) fn new(kind: CellKind) -> Self {
         Self { kind, cells: Vec::new() }
     }
 
     pub(super) fn add(&mut self, name: &[u8], live: &Cell) {
-        if let Stand::At(Score(weight)) = Stand::of(self.kind, live) {
-            self.cells.push(Placed { weight, name: name.into() });
+        if let SortKey::At(Score(score)) = SortKey::of(self.kind, live) {
+            self.cells.push(RankEntry { score, name: name.into() });
         }
     }
 }
 
 /// The memory used by all indexes of one core.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Budget(Arc<AtomicUsize>);
+pub(crate) struct IndexBudget(Arc<AtomicUsize>);
 
 #[derive(Debug)]
-struct Kept {
-    order: Order,
+struct CachedIndex {
+    index: RankIndex,
     /// The number of rounds since its last use.
     idle_rounds: u32,
 }
 
 /// The cached indexes of a partition.
 #[derive(Debug, Default)]
-pub(super) struct Orders {
-    budget: Budget,
-    kept: BTreeMap<Vec<u8>, BTreeMap<CellKind, Kept>>,
+pub(super) struct RankIndexes {
+    budget: IndexBudget,
+    cached: BTreeMap<Vec<u8>, BTreeMap<CellKind, CachedIndex>>,
     /// The last index that was built but not cached. One command may use it several times.
-    passing: Option<(Vec<u8>, CellKind, Order)>,
+    last_uncached: Option<(Vec<u8>, CellKind, RankIndex)>,
     /// The memory used by the cached indexes.
-    bytes: usize,
+    cached_bytes: usize,
     /// The keys whose indexes the current event has changed.
-    touched: BTreeSet<Vec<u8>>,
+    changed_keys: BTreeSet<Vec<u8>>,
 }
 
 /// A clone is empty, under the same budget.
-impl Clone for Orders {
+impl Clone for RankIndexes {
     fn clone(&self) -> Self {
         let mut empty = Self::default();
-        empty.within(self.budget.clone());
+        empty.set_budget(self.budget.clone());
         empty
     }
 }
 
-impl Drop for Orders {
+impl Drop for RankIndexes {
     fn drop(&mut self) {
         self.clear();
     }
 }
 
-impl Orders {
-    pub(super) fn within(&mut self, budget: Budget) {
+impl RankIndexes {
+    pub(super) fn set_budget(&mut self, budget: IndexBudget) {
         self.clear();
         self.budget = budget;
     }
 
     /// Returns whether the key may have an index.
     pub(super) fn may_have(&self, key: &[u8]) -> bool {
-        self.passing.is_some() || !self.kept.is_empty() && self.kept.contains_key(key)
+        self.last_uncached.is_some() || !self.cached.is_empty() && self.cached.contains_key(key)
     }
 
     /// Returns whether an index of these cells is cached.
     pub(super) fn has(&self, key: &[u8], kind: CellKind) -> bool {
-        !self.kept.is_empty() && self.kept.get(key).is_some_and(|kinds| kinds.contains_key(&kind))
+        !self.cached.is_empty() && self.cached.get(key).is_some_and(|kinds| kinds.contains_key(&kind))
     }
 
     /// Returns the index of these cells, if there is one.
-    pub(super) fn get(&mut self, key: &[u8], kind: CellKind) -> Option<&Order> {
-        if let Some((_, _, order)) = self.passing.as_ref().filter(|(of, its, _)| of == key && *its == kind) {
-            return Some(order);
+    pub(super) fn get(&mut self, key: &[u8], kind: CellKind) -> Option<&RankIndex> {
+        if let Some((_, _, index)) = self.last_uncached.as_ref().filter(|(of, its, _)| of == key && *its == kind) {
+            return Some(index);
         }
-        let kept = self.kept.get_mut(key)?.get_mut(&kind)?;
-        kept.idle_rounds = 0;
-        Some(&kept.order)
+        let cached = self.cached.get_mut(key)?.get_mut(&kind)?;
+        cached.idle_rounds = 0;
+        Some(&cached.index)
     }
 
     /// Builds an index from a draft and passes it to `then`. Caches it if it is large and there is room.
-    pub(super) fn make<R>(&mut self, key: &[u8], draft: Draft, then: impl FnOnce(&Order) -> R) -> R {
-        let order = Order::of(draft.cells);
-        let result = then(&order);
+    pub(super) fn build<R>(&mut self, key: &[u8], builder: IndexBuilder, then: impl FnOnce(&RankIndex) -> R) -> R {
+        let index = RankIndex::of(builder.cells);
+        let result = then(&index);
         let taken = self.budget.0.load(Ordering::Relaxed);
-        if order.len() >= KEPT_FROM_CELLS as u64 && taken + order.bytes <= KEPT_BYTES {
-            self.count(order.bytes as isize);
-            self.kept.entry(key.to_vec()).or_default().insert(draft.kind, Kept { order, idle_rounds: 0 });
+        if index.len() >= MIN_CACHED_CELLS as u64 && taken + index.bytes <= MAX_CACHED_BYTES {
+            self.add_bytes(index.bytes as isize);
+            self.cached.entry(key.to_vec()).or_default().insert(builder.kind, CachedIndex { index, idle_rounds: 0 });
             // The index may include uncommitted changes of this event.
-            self.touched.insert(key.to_vec());
+            self.changed_keys.insert(key.to_vec());
         } else {
-            self.passing = Some((key.to_vec(), draft.kind, order));
+            self.last_uncached = Some((key.to_vec(), builder.kind, index));
         }
         result
     }
 
     /// Updates the index after a cell's sort position changed.
-    pub(super) fn moved(&mut self, key: &[u8], kind: CellKind, name: &[u8], from: Stand, to: Stand) {
-        self.passing = None;
-        if from == to && from != Stand::Unknown || self.kept.is_empty() {
+    pub(super) fn update(&mut self, key: &[u8], kind: CellKind, name: &[u8], from: SortKey, to: SortKey) {
+        self.last_uncached = None;
+        if from == to && from != SortKey::Unknown || self.cached.is_empty() {
             return;
         }
-        let Some(kept) = self.kept.get_mut(key).and_then(|kinds| kinds.get_mut(&kind)) else { return };
-        let before = kept.order.bytes as isize;
+        let Some(cached) = self.cached.get_mut(key).and_then(|kinds| kinds.get_mut(&kind)) else { return };
+        let before = cached.index.bytes as isize;
         match from {
-            Stand::Unknown => return self.forget(key),
-            Stand::Nowhere => {}
-            Stand::At(Score(weight)) => kept.order.remove(weight, name),
+            SortKey::Unknown => return self.invalidate(key),
+            SortKey::Unranked => {}
+            SortKey::At(Score(score)) => cached.index.remove(score, name),
         }
-        if let Stand::At(Score(weight)) = to {
-            kept.order.insert(weight, name);
+        if let SortKey::At(Score(score)) = to {
+            cached.index.insert(score, name);
         }
-        let grown = kept.order.bytes as isize - before;
-        self.count(grown);
-        if !self.touched.contains(key) {
-            self.touched.insert(key.to_vec());
+        let grown = cached.index.bytes as isize - before;
+        self.add_bytes(grown);
+        if !self.changed_keys.contains(key) {
+            self.changed_keys.insert(key.to_vec());
         }
     }
 
-    fn count(&mut self, more: isize) {
-        self.bytes = self.bytes.wrapping_add_signed(more);
-        self.budget.0.fetch_add(more as usize, Ordering::Relaxed);
+    fn add_bytes(&mut self, delta: isize) {
+        self.cached_bytes = self.cached_bytes.wrapping_add_signed(delta);
+        self.budget.0.fetch_add(delta as usize, Ordering::Relaxed);
     }
 
     /// Drops the indexes of a key.
-    pub(super) fn forget(&mut self, key: &[u8]) {
-        self.passing = None;
-        let bytes: usize = self.kept.remove(key).iter().flatten().map(|(_, kept)| kept.order.bytes).sum();
-        self.count(-(bytes as isize));
+    pub(super) fn invalidate(&mut self, key: &[u8]) {
+        self.last_uncached = None;
+        let bytes: usize = self.cached.remove(key).iter().flatten().map(|(_, kept)| kept.index.bytes).sum();
+        self.add_bytes(-(bytes as isize));
     }
 
     /// Drops the indexes that the current event changed, after it was rolled back.
-    pub(super) fn forget_touched(&mut self) {
-        self.passing = None;
-        std::mem::take(&mut self.touched).iter().for_each(|key| self.forget(key));
+    pub(super) fn roll_back(&mut self) {
+        self.last_uncached = None;
+        std::mem::take(&mut self.changed_keys).iter().for_each(|key| self.invalidate(key));
     }
 
     /// Commits the changes of the current event.
-    pub(super) fn settle(&mut self) {
-        if self.passing.is_some() {
-            self.passing = None;
+    pub(super) fn commit(&mut self) {
+        if self.last_uncached.is_some() {
+            self.last_uncached = None;
         }
-        if !self.touched.is_empty() {
-            self.touched.clear();
+        if !self.changed_keys.is_empty() {
+            self.changed_keys.clear();
         }
     }
 
     /// Ages the indexes by one round. Drops idle ones, and all of this partition's if the budget is exceeded.
     pub(super) fn age(&mut self) {
-        self.passing = None;
-        if self.kept.is_empty() {
+        self.last_uncached = None;
+        if self.cached.is_empty() {
             return;
         }
-        let is_too_much = self.budget.0.load(Ordering::Relaxed) > KEPT_BYTES;
+        let is_over_budget = self.budget.0.load(Ordering::Relaxed) > MAX_CACHED_BYTES;
         let mut idle = Vec::new();
-        for (key, kinds) in &mut self.kept {
-            kinds.values_mut().for_each(|kept| kept.idle_rounds = kept.idle_rounds.saturating_add(1));
-            let is_large = kinds.get(&CellKind::Score).is_some_and(|kept| kept.order.len() >= INDEXED_FROM_SCORES);
-            if is_too_much || !is_large && kinds.values().all(|kept| kept.idle_rounds > KEPT_ROUNDS) {
+        for (key, kinds) in &mut self.cached {
+            kinds.values_mut().for_each(|it| it.idle_rounds = it.idle_rounds.saturating_add(1));
+            let is_large = kinds.get(&CellKind::Score).is_some_and(|it| it.index.len() >= EAGER_INDEX_SCORES);
+            if is_over_budget || !is_large && kinds.values().all(|it| it.idle_rounds > MAX_IDLE_ROUNDS) {
                 idle.push(key.clone());
             }
         }
-        idle.iter().for_each(|key| self.forget(key));
+        idle.iter().for_each(|key| self.invalidate(key));
     }
 
     /// Drops all indexes.
     pub(super) fn clear(&mut self) {
-        self.passing = None;
-        self.touched.clear();
-        self.kept.clear();
-        let bytes = self.bytes as isize;
-        self.count(-bytes);
+        self.last_uncached = None;
+        self.changed_keys.clear();
+        self.cached.clear();
+        let bytes = self.cached_bytes as isize;
+        self.add_bytes(-bytes);
     }
 }
 
@@ -431,7 +431,7 @@ mod tests {
 
     use quickcheck::quickcheck;
 
-    use super::{Order, Placed, Score, ScoreBits};
+    use super::{RankEntry, RankIndex, Score, ScoreBits};
 
     #[test]
     fn score_bits_sort_like_their_scores_and_round_trip() {
@@ -444,12 +444,12 @@ mod tests {
     }
 
     quickcheck! {
-        /// Against a set in order, from which places are counted.
+        /// The model is a `BTreeSet`, in which ranks are counted.
         fn ranks_match_a_sorted_set_after_random_edits(begin: Vec<(i8, u8)>, changes: Vec<(bool, i8, u8)>) -> bool {
             let cell = |score: i8, name: u8| (ScoreBits::of(f64::from(score)), vec![name]);
             let mut model: BTreeSet<_> = begin.iter().map(|(score, name)| cell(*score, *name)).collect();
-            let begin = model.iter().map(|(weight, name)| Placed { weight: *weight, name: name.clone().into() });
-            let mut order = Order::of(begin.collect());
+            let begin = model.iter().map(|(weight, name)| RankEntry { score: *weight, name: name.clone().into() });
+            let mut order = RankIndex::of(begin.collect());
             for (is_insert, score, name) in changes {
                 let (weight, name) = cell(score, name);
                 if is_insert {
@@ -462,9 +462,9 @@ mod tests {
             }
             let all: Vec<(Vec<u8>, f64)> = order.at(0..order.len()).map(|(name, score)| (name.to_vec(), score)).collect();
             let expected: Vec<_> = model.iter().map(|(weight, name)| (name.clone(), weight.score())).collect();
-            let bytes: usize = model.iter().map(|(_, name)| super::PLACED_BYTES + name.len()).sum();
+            let bytes: usize = model.iter().map(|(_, name)| super::ENTRY_BYTES + name.len()).sum();
             let places = model.iter().enumerate().all(|(at, (weight, name))| {
-                order.place(Score(*weight), name) == Some(at as u64)
+                order.rank(Score(*weight), name) == Some(at as u64)
                     && order.at_each(&[at as u64, u64::MAX]).map(|(found, _)| found).eq([name.as_slice()])
                     && order.at(at as u64..at as u64 + 1).next().is_some_and(|(found, _)| found == name.as_slice())
             });
@@ -472,8 +472,8 @@ mod tests {
                 let count = |from: &dyn Fn(f64) -> bool| {
                     expected.iter().filter(|(_, score)| from(*score)).count() as u64
                 };
-                let closed = order.between(Bound::Included(least), Bound::Included(greatest));
-                let open = order.between(Bound::Excluded(least), Bound::Excluded(greatest));
+                let closed = order.ranks_by_score(Bound::Included(least), Bound::Included(greatest));
+                let open = order.ranks_by_score(Bound::Excluded(least), Bound::Excluded(greatest));
                 closed.end - closed.start == count(&|score| score >= least && score <= greatest)
                     && open.end - open.start == count(&|score| score > least && score < greatest)
             });
@@ -483,37 +483,37 @@ mod tests {
 
     #[test]
     fn range_by_name_works_only_if_all_scores_are_equal() {
-        let mut order = Order::default();
-        assert_eq!(order.named(Bound::Unbounded, Bound::Unbounded), Some(0..0));
+        let mut index = RankIndex::default();
+        assert_eq!(index.ranks_by_name(Bound::Unbounded, Bound::Unbounded), Some(0..0));
         for name in ["b", "d", "a", "c"] {
-            order.insert(ScoreBits::of(1.0), name.as_bytes());
+            index.insert(ScoreBits::of(1.0), name.as_bytes());
         }
         let named = |least: Bound<&str>, greatest: Bound<&str>| {
-            order.named(least.map(str::as_bytes), greatest.map(str::as_bytes))
+            index.ranks_by_name(least.map(str::as_bytes), greatest.map(str::as_bytes))
         };
         assert_eq!(named(Bound::Unbounded, Bound::Unbounded), Some(0..4));
         assert_eq!(named(Bound::Included("b"), Bound::Excluded("d")), Some(1..3));
         assert_eq!(named(Bound::Excluded("b"), Bound::Included("d")), Some(2..4));
         assert_eq!(named(Bound::Included("x"), Bound::Unbounded), Some(4..4));
         assert_eq!(named(Bound::Included("c"), Bound::Included("b")), Some(2..2));
-        order.insert(ScoreBits::of(2.0), b"a");
-        assert_eq!(order.named(Bound::Unbounded, Bound::Unbounded), None);
+        index.insert(ScoreBits::of(2.0), b"a");
+        assert_eq!(index.ranks_by_name(Bound::Unbounded, Bound::Unbounded), None);
     }
 
     #[test]
     fn large_index_splits_into_blocks_and_keeps_its_ranks() {
-        let mut order = Order::default();
+        let mut index = RankIndex::default();
         let name = |n: u32| n.wrapping_mul(2_654_435_761).to_be_bytes();
         for n in 0..10_000 {
-            order.insert(ScoreBits::of(f64::from(n % 100)), &name(n));
+            index.insert(ScoreBits::of(f64::from(n % 100)), &name(n));
         }
-        assert_eq!(order.len(), 10_000);
-        assert!(order.blocks.len() > 40 && order.blocks.iter().all(|block| block.len() <= super::BLOCK_CELLS));
-        assert_eq!(order.between(Bound::Included(10.0), Bound::Excluded(12.0)), 1_000..1_200);
-        assert!(order.at(1_000..1_100).all(|(_, score)| score == 10.0));
+        assert_eq!(index.len(), 10_000);
+        assert!(index.blocks.len() > 40 && index.blocks.iter().all(|block| block.len() <= super::BLOCK_CELLS));
+        assert_eq!(index.ranks_by_score(Bound::Included(10.0), Bound::Excluded(12.0)), 1_000..1_200);
+        assert!(index.at(1_000..1_100).all(|(_, score)| score == 10.0));
         for n in 0..10_000 {
-            order.remove(ScoreBits::of(f64::from(n % 100)), &name(n));
+            index.remove(ScoreBits::of(f64::from(n % 100)), &name(n));
         }
-        assert!(order.blocks.is_empty() && order.bytes == 0);
+        assert!(index.blocks.is_empty() && index.bytes == 0);
     }
 }

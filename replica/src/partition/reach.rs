@@ -8,7 +8,7 @@ use crate::id::PartitionId;
 use crate::model::namespace::Namespace;
 use crate::operation::{ByteString, Failure, Written};
 use crate::partition::procedure::Procedures;
-use crate::partition::write::{Moment, Writing};
+use crate::partition::write::{PendingWrite, WriteEnv};
 use crate::partition::{Keys, Partition};
 use crate::store::Txn;
 
@@ -22,54 +22,54 @@ type Slots = [Option<Box<Partition>>];
 type Sizes = BTreeMap<PartitionId, (u64, u64)>;
 
 /// The partitions of one or more cores, during one call.
-pub(crate) struct Span<'a> {
-    slots: Vec<&'a mut Slots>,
+pub(crate) struct CallSpan<'a> {
+    cores: Vec<&'a mut Slots>,
     /// Partitions that belong to jobs.
-    busy: Vec<PartitionId>,
+    held_by_jobs: Vec<PartitionId>,
     locate: &'a Locate,
     /// The partition that was used last.
     current: Cell<PartitionId>,
     touched: RefCell<BTreeSet<PartitionId>>,
-    written: Sizes,
+    sizes_before: Sizes,
     /// The first partition that was needed and is busy or absent.
-    missed: Cell<Option<PartitionId>>,
+    unavailable: Cell<Option<PartitionId>>,
 }
 
 /// The partitions of a call.
-pub(super) enum Reach<'a> {
+pub(super) enum CallScope<'a> {
     One(&'a mut Partition),
-    Many(Box<Span<'a>>),
+    Many(Box<CallSpan<'a>>),
 }
 
-impl<'a> Span<'a> {
+impl<'a> CallSpan<'a> {
     /// Creates a span whose first partition is `home`. Returns `None` if that is busy or absent.
     pub(crate) fn new(
-        slots: Vec<&'a mut Slots>,
-        busy: Vec<PartitionId>,
+        cores: Vec<&'a mut Slots>,
+        held_by_jobs: Vec<PartitionId>,
         locate: &'a Locate,
         home: PartitionId,
     ) -> Option<Self> {
-        let (current, (touched, written, missed)) = (Cell::new(home), Default::default());
-        let span = Self { slots, busy, locate, current, touched, written, missed };
+        let (current, (touched, sizes_before, unavailable)) = (Cell::new(home), Default::default());
+        let span = Self { cores, held_by_jobs, locate, current, touched, sizes_before, unavailable };
         span.enter(home).is_ok().then_some(span)
     }
 
     fn get(&self, id: PartitionId) -> Option<&Partition> {
-        self.slots.iter().find_map(|slots| slots[usize::from(id.number())].as_deref())
+        self.cores.iter().find_map(|slots| slots[usize::from(id.number())].as_deref())
     }
 
     fn get_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
-        self.slots.iter_mut().find_map(|slots| slots[usize::from(id.number())].as_deref_mut())
+        self.cores.iter_mut().find_map(|slots| slots[usize::from(id.number())].as_deref_mut())
     }
 
     /// Makes a partition the current one.
     fn enter(&self, id: PartitionId) -> Result<(), StoreError> {
-        let Some(partition) = self.get(id).filter(|_| !self.busy.contains(&id)) else {
-            self.missed.set(self.missed.get().or(Some(id)));
+        let Some(partition) = self.get(id).filter(|_| !self.held_by_jobs.contains(&id)) else {
+            self.unavailable.set(self.unavailable.get().or(Some(id)));
             return Err(StoreError(format!("partition {id} is out of the call's reach")));
         };
         if self.touched.borrow_mut().insert(id) {
-            partition.show_all();
+            partition.observe_all();
         }
         self.current.set(id);
         Ok(())
@@ -82,77 +82,77 @@ impl<'a> Span<'a> {
         txn: &mut Txn<'_>,
         call: &[u8],
         procedures: &dyn Procedures,
-        moment: Moment,
-    ) -> (Result<Written, Failure>, Spanned) {
-        let (start, mut writing) = (txn.mark(), Writing::noting(moment, procedures.is_watched()));
+        env: WriteEnv,
+    ) -> (Result<Written, Failure>, SpanOutcome) {
+        let (start, mut pending) = (txn.savepoint(), PendingWrite::with_notes(env, procedures.is_watched()));
         // `Keys` needs all its borrows to be equally short.
-        let Span { mut slots, busy, locate, current, touched, written, missed } = self;
-        let borrowed = slots.iter_mut().map(|slots| &mut **slots).collect();
-        let span = Span { slots: borrowed, busy, locate, current, touched, written, missed };
-        let mut keys = Keys::within(Reach::Many(Box::new(span)), txn, &mut writing);
-        let said = procedures.call(call, &mut keys);
-        let said = keys.verdict(said);
-        let Reach::Many(span) = keys.into_reach() else { unreachable!("the reach of a call does not change") };
-        let Span { busy, current, touched, written, missed, .. } = *span;
-        let mut span = Span { slots, busy, locate, current, touched, written, missed };
-        let mut said = match span.missed.get() {
+        let CallSpan { mut cores, held_by_jobs, locate, current, touched, sizes_before, unavailable } = self;
+        let borrowed = cores.iter_mut().map(|slots| &mut **slots).collect();
+        let span = CallSpan { cores: borrowed, held_by_jobs, locate, current, touched, sizes_before, unavailable };
+        let mut keys = Keys::within(CallScope::Many(Box::new(span)), txn, &mut pending);
+        let reply = procedures.call(call, &mut keys);
+        let reply = keys.finish(reply);
+        let CallScope::Many(span) = keys.into_partitions() else { unreachable!("the reach of a call does not change") };
+        let CallSpan { held_by_jobs, current, touched, sizes_before, unavailable, .. } = *span;
+        let mut span = CallSpan { cores, held_by_jobs, locate, current, touched, sizes_before, unavailable };
+        let mut reply = match span.unavailable.get() {
             Some(_) => Err(Failure::NotOfOneKey),
-            None => said.and_then(|said| Ok(txn.expect(0).map(|()| said)?)),
+            None => reply.and_then(|reply| Ok(txn.check_budget(0).map(|()| reply)?)),
         };
-        let (is_exhausted, touched) = (txn.is_exhausted(), span.touched.take());
-        let sizes = std::mem::take(&mut span.written);
+        let (is_over_budget, touched) = (txn.is_over_budget(), span.touched.take());
+        let sizes = std::mem::take(&mut span.sizes_before);
         for id in sizes.keys() {
-            span.get_mut(*id).into_iter().for_each(|it| it.end_write(txn, said.as_ref().err()));
+            span.get_mut(*id).into_iter().for_each(|it| it.end_write(txn, reply.as_ref().err()));
         }
-        txn.limit(None);
-        if said.is_err() {
-            txn.go_back(&start);
+        txn.set_budget(None);
+        if reply.is_err() {
+            txn.roll_back(&start);
         }
         for id in &touched {
             let Some(partition) = span.get_mut(*id) else { continue };
-            match &said {
+            match &reply {
                 Ok(_) => partition.save_meta(txn),
-                Err(_) if partition.is_dirty() => said = partition.forget_changes(txn).map_err(Failure::from).and(said),
-                Err(_) => partition.forget_touched_orders(),
+                Err(_) if partition.is_dirty() => reply = partition.roll_back(txn).map_err(Failure::from).and(reply),
+                Err(_) => partition.abort_event(),
             }
-            partition.show();
+            partition.mark_observed();
         }
-        let written = said.map(|said| Written { said: ByteString(said), ..writing.written });
-        (written, Spanned { touched, written: sizes, missed: span.missed.get(), is_exhausted })
+        let written = reply.map(|reply| Written { said: ByteString(reply), ..pending.outcome });
+        (written, SpanOutcome { touched, sizes_before: sizes, unavailable: span.unavailable.get(), is_over_budget })
     }
 }
 
 /// The partitions that a call has used or needed.
 #[derive(Debug, Default)]
-pub(crate) struct Spanned {
-    pub(crate) written: Sizes,
+pub(crate) struct SpanOutcome {
+    pub(crate) sizes_before: Sizes,
     pub(crate) touched: BTreeSet<PartitionId>,
-    pub(crate) missed: Option<PartitionId>,
+    pub(crate) unavailable: Option<PartitionId>,
     /// Whether it failed because its budget of records was spent.
-    pub(crate) is_exhausted: bool,
+    pub(crate) is_over_budget: bool,
 }
 
-impl Reach<'_> {
+impl CallScope<'_> {
     /// Returns the partition that was used last.
     #[inline]
     pub(super) fn current(&self) -> &Partition {
         match self {
-            Reach::One(partition) => partition,
-            Reach::Many(span) => span.get(span.current.get()).expect("only a partition in reach becomes current"),
+            CallScope::One(partition) => partition,
+            CallScope::Many(span) => span.get(span.current.get()).expect("only a partition in reach becomes current"),
         }
     }
 
-    /// As [`Reach::current`], to change it.
+    /// As [`CallScope::current`], to change it.
     #[inline]
     pub(super) fn current_mut(&mut self) -> &mut Partition {
         match self {
-            Reach::One(partition) => partition,
-            Reach::Many(span) => {
+            CallScope::One(partition) => partition,
+            CallScope::Many(span) => {
                 let id = span.current.get();
-                let slot = span.slots.iter_mut().find_map(|slots| slots[usize::from(id.number())].as_deref_mut());
+                let slot = span.cores.iter_mut().find_map(|slots| slots[usize::from(id.number())].as_deref_mut());
                 let partition = slot.expect("only a partition in reach becomes current");
-                span.written.entry(id).or_insert_with(|| {
-                    partition.sums.note();
+                span.sizes_before.entry(id).or_insert_with(|| {
+                    partition.checksums.begin();
                     partition.size()
                 });
                 partition
@@ -163,8 +163,8 @@ impl Reach<'_> {
     /// Makes a partition the current one. Returns whether the call can use it.
     pub(super) fn enter(&self, id: PartitionId) -> Result<bool, StoreError> {
         match self {
-            Reach::One(partition) => Ok(partition.id == id),
-            Reach::Many(span) => span.enter(id).map(|()| true),
+            CallScope::One(partition) => Ok(partition.id == id),
+            CallScope::Many(span) => span.enter(id).map(|()| true),
         }
     }
 
@@ -172,8 +172,8 @@ impl Reach<'_> {
     #[inline]
     pub(super) fn enter_key(&self, stored: &[u8]) -> Result<(), StoreError> {
         match self {
-            Reach::One(_) => Ok(()),
-            Reach::Many(span) => span.enter((span.locate)(Namespace::split(stored).1)),
+            CallScope::One(_) => Ok(()),
+            CallScope::Many(span) => span.enter((span.locate)(Namespace::split(stored).1)),
         }
     }
 }

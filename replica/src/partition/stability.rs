@@ -29,23 +29,23 @@ pub(crate) struct Stability {
     stable: Context,
     settled: Context,
     /// Whether some stable dots were unsettled at the last check.
-    is_unsettled: bool,
+    has_unsettled_dots: bool,
     /// Whether it is known that no reset is waiting to settle, which saves a scan.
     has_no_resets: bool,
     /// The stable set when the wait began, and the set that must become stable for it to be settled.
-    settling: Option<(Context, Context)>,
+    pending_settlement: Option<(Context, Context)>,
     /// The authors that must report on runs of increments that settled resets have seen.
-    asked_of: BTreeSet<NodeId>,
+    awaited_authors: BTreeSet<NodeId>,
     /// The incarnations being closed, with the events that each node has reported of them.
-    closing: BTreeMap<Actor, BTreeMap<NodeId, Context>>,
+    fence_reports: BTreeMap<Actor, BTreeMap<NodeId, Context>>,
 }
 
 /// The report that is needed before a run of increments is over.
-enum WantedWord {
+enum AwaitedReport {
     /// A report from its author.
     Author(NodeId),
     /// A report from every node, because the author has restarted.
-    Everybodys,
+    AllNodes,
 }
 
 impl Stability {
@@ -60,24 +60,24 @@ impl Partition {
     }
 
     /// Returns whether no increment of this run can still arrive that has not seen the reset.
-    pub(crate) fn is_done(&self, reset: &Dot, mark: &Seen) -> bool {
-        self.is_settled(reset) && self.may_go_on(reset, mark).is_none()
+    pub(crate) fn is_mark_obsolete(&self, reset: &Dot, mark: &Seen) -> bool {
+        self.is_settled(reset) && self.awaited_report(reset, mark).is_none()
     }
 
     /// Returns the report that is still needed before the run is over for this reset.
-    fn may_go_on(&self, reset: &Dot, mark: &Seen) -> Option<WantedWord> {
+    fn awaited_report(&self, reset: &Dot, mark: &Seen) -> Option<AwaitedReport> {
         let (author, first) = (mark.run.actor, mark.run.counter);
         if author == self.me || self.is_alone() {
             return None;
         }
         if self.roster.has_fenced(&author) {
-            return (!self.is_closed(&author)).then_some(WantedWord::Everybodys);
+            return (!self.is_closed(&author)).then_some(AwaitedReport::AllNodes);
         }
-        let says_so = self.peers.get(&author.node).is_some_and(|peer| {
+        let has_confirmed = self.peers.get(&author.node).is_some_and(|peer| {
             let knows = peer.clock.contains(reset) && self.is_stable(&author, &peer.clock);
-            knows || peer.retired.is_some_and(|minted| minted >= first)
+            knows || peer.minted_if_empty.is_some_and(|minted| minted >= first)
         });
-        (!says_so).then_some(WantedWord::Author(author.node))
+        (!has_confirmed).then_some(AwaitedReport::Author(author.node))
     }
 
     /// Returns whether all dots in `context` of this incarnation and earlier ones are stable.
@@ -86,77 +86,78 @@ impl Partition {
     }
 
     pub(super) fn is_closed(&self, actor: &Actor) -> bool {
-        let words = self.stability.closing.get(actor);
-        let has_all = |node: &NodeId| match words.and_then(|words| words.get(node)) {
+        let reports = self.stability.fence_reports.get(actor);
+        let has_all = |node: &NodeId| match reports.and_then(|reports| reports.get(node)) {
             _ if *node == self.me.node => self.is_stable(actor, &self.meta.clock),
-            Some(word) => self.is_stable(actor, word),
+            Some(report) => self.is_stable(actor, report),
             None => false,
         };
         // A replica's later clock counts too: it may have events from a node that dropped them before it was asked.
-        let has_told = |node: &NodeId| {
-            self.peers.get(node).is_some_and(|peer| peer.is_fresh && self.is_stable(actor, &peer.clock))
+        let has_reported = |node: &NodeId| {
+            self.peers.get(node).is_some_and(|peer| peer.has_fresh_report && self.is_stable(actor, &peer.clock))
         };
-        self.roster.runs.keys().all(has_all) && self.others.iter().all(has_told)
+        self.roster.incarnations.keys().all(has_all) && self.other_replicas.iter().all(has_reported)
     }
 
     /// Discards the closing reports after a view change, since a node may have handed events off after it reported.
     pub(super) fn forget_reports(&mut self) {
-        self.stability.closing.values_mut().for_each(BTreeMap::clear);
+        self.stability.fence_reports.values_mut().for_each(BTreeMap::clear);
     }
 
     /// Records that a node has fenced the actor, and has these events of it.
-    pub(crate) fn hear_closed(&mut self, from: NodeId, actor: &Actor, dots: Context) {
-        if let Some(words) = self.stability.closing.get_mut(actor) {
-            words.insert(from, dots);
+    pub(crate) fn record_fence_report(&mut self, from: NodeId, actor: &Actor, dots: Context) {
+        if let Some(reports) = self.stability.fence_reports.get_mut(actor) {
+            reports.insert(from, dots);
         }
     }
 
     /// Returns each incarnation being closed with each node that has yet to report on it.
-    pub(crate) fn to_close(&self) -> Vec<(NodeId, Actor)> {
-        let silent = |(actor, words): (&Actor, &BTreeMap<NodeId, Context>)| {
-            let nodes = self.roster.runs.keys().filter(|node| **node != self.me.node && !words.contains_key(node));
+    pub(crate) fn missing_fence_reports(&self) -> Vec<(NodeId, Actor)> {
+        let silent = |(actor, reports): (&Actor, &BTreeMap<NodeId, Context>)| {
+            let nodes =
+                self.roster.incarnations.keys().filter(|node| **node != self.me.node && !reports.contains_key(node));
             nodes.map(|node| (*node, *actor)).collect::<Vec<_>>()
         };
-        self.stability.closing.iter().flat_map(silent).collect()
+        self.stability.fence_reports.iter().flat_map(silent).collect()
     }
 
     /// Returns the nodes to ask for their clocks: authors of open runs of increments, and stand-ins that last reported
     /// data. A stand-in's report that it dropped its copy may have been lost.
-    pub(crate) fn asked_of(&self) -> BTreeSet<NodeId> {
-        self.stability.asked_of.iter().copied().chain(self.stand_ins_with_data()).collect()
+    pub(crate) fn nodes_to_poll(&self) -> BTreeSet<NodeId> {
+        self.stability.awaited_authors.iter().copied().chain(self.stand_ins_with_data()).collect()
     }
 
     /// Returns whether `context` is in the durable clock of every replica, and of every previous owner that still has
     /// data.
     pub(super) fn is_everywhere(&self, context: &Context) -> bool {
         let has_it = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.clock.has_all_of(context));
-        self.stability.stable.has_all_of(context) && self.former.iter().all(has_it) && self.inbound.is_none()
+        self.stability.stable.has_all_of(context) && self.previous_owners.iter().all(has_it) && self.inbound.is_none()
     }
 
     /// Starts closing an earlier incarnation.
-    pub(super) fn want_closed(&mut self, author: Actor) {
-        self.stability.closing.entry(author).or_default();
+    pub(super) fn start_closing(&mut self, author: Actor) {
+        self.stability.fence_reports.entry(author).or_default();
     }
 
     pub(crate) fn awaits_reports(&self) -> bool {
-        !self.stability.asked_of.is_empty() || !self.stability.closing.is_empty()
+        !self.stability.awaited_authors.is_empty() || !self.stability.fence_reports.is_empty()
     }
 
     /// Returns whether anything that is logged or unsettled may have become stable.
     pub(crate) fn awaits_stability(&self) -> bool {
-        self.stability.settling.is_some()
-            || self.stability.is_unsettled
+        self.stability.pending_settlement.is_some()
+            || self.stability.has_unsettled_dots
             || self.awaits_reports()
-            || self.log.has_stale()
+            || self.log.has_prunable()
             || self.stability.stable != self.meta.clock
             || self.has_incarnations_to_retire()
     }
 
-    /// Recomputes the stable cut from what the other replicas have told, and forgets what is below it.
+    /// Recomputes the stable dots from the other replicas' clocks, and prunes their log entries.
     pub(crate) fn advance_stability(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
         let mut stable = self.meta.clock.clone();
         let mut known = self.meta.clock.clone();
-        for other in &self.others {
+        for other in &self.other_replicas {
             let Some(peer) = self.peers.get(other) else { return Ok(()) };
             stable = stable.intersection(&peer.clock);
             known.union(&peer.clock);
@@ -164,12 +165,12 @@ impl Partition {
         let fresh = stable.minus(&self.stability.stable);
         if !fresh.is_empty() {
             self.stability.stable.union(&fresh);
-            self.log.is_stable(&fresh, &self.stability.stable);
+            self.log.mark_stable(&fresh, &self.stability.stable);
         }
-        self.prune_stale(txn)?;
-        // A former owner may still bring increments that no reset has marked.
-        for former in &self.former {
-            let Some(peer) = self.peers.get(former) else { return Ok(()) };
+        self.prune_stable(txn)?;
+        // A previous owner may still bring increments that no reset has marked.
+        for previous in &self.previous_owners {
+            let Some(peer) = self.peers.get(previous) else { return Ok(()) };
             stable = stable.intersection(&peer.clock);
             known.union(&peer.clock);
         }
@@ -178,22 +179,24 @@ impl Partition {
     }
 
     fn settle(&mut self, txn: &mut Txn<'_>, stable: &Context, known: Context) -> Result<(), StoreError> {
-        match self.stability.settling.take() {
+        match self.stability.pending_settlement.take() {
             Some((settling, needed)) if stable.covers(&needed) => {
                 self.stability.settled = settling;
                 self.drop_settled_resets(txn)?;
             }
-            Some(waiting) => self.stability.settling = Some(waiting),
-            None if *stable != self.stability.settled => self.stability.settling = Some((stable.clone(), known)),
+            Some(waiting) => self.stability.pending_settlement = Some(waiting),
+            None if *stable != self.stability.settled => {
+                self.stability.pending_settlement = Some((stable.clone(), known))
+            }
             None if self.awaits_reports() => self.drop_settled_resets(txn)?,
             None => {}
         }
-        self.stability.is_unsettled = *stable != self.stability.settled;
+        self.stability.has_unsettled_dots = *stable != self.stability.settled;
         Ok(())
     }
 
-    /// Notes where a counter's reset waits to settle.
-    pub(super) fn note_reset(&mut self, txn: &mut Txn<'_>, dot: &Dot, place: &Place) {
+    /// Indexes a counter reset until it has settled.
+    pub(super) fn index_reset(&mut self, txn: &mut Txn<'_>, dot: &Dot, place: &Place) {
         self.stability.has_no_resets = false;
         txn.put(DotTable::Resets.record(self.id, dot), record::encode(place));
     }
@@ -201,14 +204,14 @@ impl Partition {
     /// Deletes the resets that every replica has and that no late increment can need. A reset stays while a live tally
     /// is read against it, until the tally's next increment carries the mark on.
     fn drop_settled_resets(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
-        self.lost.is_going_over = true;
-        let dropped = self.drop_those_settled(txn);
-        self.lost.is_going_over = false;
+        self.lost_dots.is_rewriting = true;
+        let dropped = self.scan_and_drop_resets(txn);
+        self.lost_dots.is_rewriting = false;
         dropped
     }
 
-    fn drop_those_settled(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
-        let prefix = DotTable::Resets.all(self.id);
+    fn scan_and_drop_resets(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
+        let prefix = DotTable::Resets.prefix(self.id);
         let mut waiting = Vec::new();
         if !self.stability.has_no_resets {
             txn.scan(&prefix, &prefix, &mut |path, place| {
@@ -217,7 +220,7 @@ impl Partition {
             })?;
         }
         self.stability.has_no_resets = waiting.is_empty();
-        self.stability.asked_of.clear();
+        self.stability.awaited_authors.clear();
         let mut closing = BTreeSet::new();
         for (path, place) in waiting {
             let dot = DotTable::dot_in(&path)?;
@@ -231,7 +234,7 @@ impl Partition {
                 Some(Content::Reset { seen }) => seen.as_slice(),
                 _ => &[],
             };
-            let awaited: Vec<WantedWord> = seen.iter().filter_map(|mark| self.may_go_on(&dot, mark)).collect();
+            let awaited: Vec<AwaitedReport> = seen.iter().filter_map(|mark| self.awaited_report(&dot, mark)).collect();
             let needed = !awaited.is_empty() || seen.iter().any(|mark| tallies.needs(mark));
             if !awaited.is_empty() {
                 // The reset is deleted when all its runs are over. Until then, keep the reports on those that already
@@ -239,9 +242,9 @@ impl Partition {
                 let authors = seen.iter().map(|mark| mark.run.actor);
                 closing.extend(authors.filter(|author| self.roster.has_fenced(author)));
             }
-            for word in awaited {
-                if let WantedWord::Author(node) = word {
-                    self.stability.asked_of.insert(node);
+            for report in awaited {
+                if let AwaitedReport::Author(node) = report {
+                    self.stability.awaited_authors.insert(node);
                 }
             }
             if !needed {
@@ -251,10 +254,10 @@ impl Partition {
             }
             self.close(txn, open);
         }
-        closing.extend(self.lost.authors().chain(self.runs_to_close()));
-        self.stability.closing.retain(|actor, _| closing.contains(actor));
+        closing.extend(self.lost_dots.authors().chain(self.actors_to_close()));
+        self.stability.fence_reports.retain(|actor, _| closing.contains(actor));
         for actor in closing {
-            self.stability.closing.entry(actor).or_default();
+            self.stability.fence_reports.entry(actor).or_default();
         }
         Ok(())
     }

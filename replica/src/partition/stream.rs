@@ -16,25 +16,25 @@ use crate::message::{Cursor, KeyState, StreamedRange};
 use crate::model::place::{CellId, Place};
 use crate::operation::ByteString;
 use crate::pack::key;
-use crate::partition::{Joined, Partition};
+use crate::partition::{Merged, Partition};
 use crate::record;
 use crate::store::Txn;
 
 /// A stream being received.
 #[derive(Clone, Debug)]
-pub(crate) struct Inbound {
+pub(crate) struct InboundStream {
     pub(crate) source: NodeId,
     /// Whether the receiver is an owner that fell behind, rather than a new one.
     pub(crate) has_fallen_behind: bool,
     /// The source's clock at the start. Empty before its first answer.
-    pub(crate) floor: Context,
+    pub(crate) start_clock: Context,
     /// The source's partition-wide residual at the start.
-    pub(crate) floor_residual: Context,
+    pub(crate) start_residual: Context,
     pub(crate) cursor: Option<Cursor>,
-    pub(crate) heard_at_ms: u64,
+    pub(crate) last_progress_ms: u64,
 }
 
-impl Inbound {
+impl InboundStream {
     /// Returns whether the cursor has passed this cell.
     pub(crate) fn has_passed(&self, partition: PartitionId, key: &[u8], cell: &CellId) -> bool {
         self.cursor.as_ref().is_some_and(|cursor| !is_after(cursor, partition, key, cell))
@@ -54,20 +54,20 @@ fn is_after(cursor: &Cursor, partition: PartitionId, key: &[u8], cell: &CellId) 
 impl Partition {
     /// Starts receiving a stream, and abandons any current one.
     pub(crate) fn begin_stream(&mut self, source: NodeId, now_ms: u64, has_fallen_behind: bool) {
-        (self.debris, self.incomplete) = (true, true);
-        self.inbound = Some(Inbound {
+        (self.may_have_garbage, self.is_incomplete) = (true, true);
+        self.inbound = Some(InboundStream {
             source,
             has_fallen_behind,
-            floor: Context::new(),
-            floor_residual: Context::new(),
+            start_clock: Context::new(),
+            start_residual: Context::new(),
             cursor: None,
-            heard_at_ms: now_ms,
+            last_progress_ms: now_ms,
         });
     }
 
     /// Returns the source, cursor and time of last progress of the incoming stream.
     pub(crate) fn inbound(&self) -> Option<(NodeId, Option<&Cursor>, u64)> {
-        self.inbound.as_ref().map(|inbound| (inbound.source, inbound.cursor.as_ref(), inbound.heard_at_ms))
+        self.inbound.as_ref().map(|inbound| (inbound.source, inbound.cursor.as_ref(), inbound.last_progress_ms))
     }
 
     pub(crate) fn abandon_stream(&mut self) {
@@ -86,9 +86,9 @@ impl Partition {
         // A page of keys: a key is at least this large, so that no more are ever needed.
         txn.scan(&record::keys(self.id), &start, &mut |path, _| {
             paths.push(path.to_vec());
-            if paths.len() > self.answer_bytes / 32 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if paths.len() > self.max_answer_bytes / 32 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        let mut more = paths.len() > self.answer_bytes / 32;
+        let mut more = paths.len() > self.max_answer_bytes / 32;
         if more {
             paths.pop();
         }
@@ -98,29 +98,29 @@ impl Partition {
             if resumed.is_some_and(|cursor| cursor.cell.is_none()) {
                 continue;
             }
-            let (state, cut) =
+            let (state, last_cell) =
                 self.stream_key(txn, key, resumed.and_then(|cursor| cursor.cell.as_ref()), &mut bytes)?;
             keys.push(state);
-            upto = Some(Cursor { key: ByteString(key.to_vec()), cell: cut });
-            if bytes >= self.answer_bytes {
+            upto = Some(Cursor { key: ByteString(key.to_vec()), cell: last_cell });
+            if bytes >= self.max_answer_bytes {
                 more |= index + 1 < paths.len() || upto.as_ref().is_some_and(|cursor| cursor.cell.is_some());
                 break;
             }
         }
         let upto = upto.or_else(|| after.clone()).filter(|_| more);
-        let noted = if after.is_none() { self.noted_residuals(txn)? } else { Vec::new() };
+        let noted = if after.is_none() { self.all_residuals(txn)? } else { Vec::new() };
         let (clock, residual) = (self.meta.clock.clone(), self.meta.residual.clone());
         Ok((StreamedRange { after, upto, keys, clock, residual, noted }, bytes))
     }
 
     /// Returns the residuals of all keys and cells.
-    fn noted_residuals(&self, txn: &Txn<'_>) -> Result<Vec<(Place, Context)>, StoreError> {
+    fn all_residuals(&self, txn: &Txn<'_>) -> Result<Vec<(Place, Context)>, StoreError> {
         let (prefix, mut places) = (record::residuals(self.id), Vec::new());
         txn.scan(&prefix, &prefix, &mut |_, place| {
             places.push(record::decode::<Place>(place));
             ControlFlow::Continue(())
         })?;
-        let mut noted = Vec::new();
+        let mut residuals = Vec::new();
         for place in places {
             let place = place?;
             let residual = match &place {
@@ -130,15 +130,15 @@ impl Partition {
                     self.load_cell(txn, &self.open(txn, key)?, id.clone())?.state.residual.into_context()
                 }
             };
-            noted.push((place, residual));
+            residuals.push((place, residual));
         }
-        Ok(noted)
+        Ok(residuals)
     }
 
     /// Stores the residuals that the source had when the stream began. The source may strip them before the cursor
     /// reaches their place, but events in the floor rely on those dots having been seen.
-    fn take_noted(&mut self, txn: &mut Txn<'_>, noted: &[(Place, Context)]) -> Result<(), StoreError> {
-        for (place, residual) in noted {
+    fn store_residuals(&mut self, txn: &mut Txn<'_>, residuals: &[(Place, Context)]) -> Result<(), StoreError> {
+        for (place, residual) in residuals {
             let Some(key) = place.key() else { continue };
             let mut open = self.open_lossy(txn, key)?;
             if let Place::Cell(_, id) = place {
@@ -162,21 +162,21 @@ impl Partition {
         bytes: &mut usize,
     ) -> Result<(KeyState, Option<CellId>), StoreError> {
         let open = self.open(txn, key)?;
-        let (mut cells, mut cut, mut damaged) = (Vec::new(), None, None);
+        let (mut cells, mut last_cell, mut damaged) = (Vec::new(), None, None);
         *bytes += 64 + key.len();
-        if from.is_none() && !open.record.value.is_nothing() {
+        if from.is_none() && !open.record.value.is_empty() {
             *bytes += key::size_of(&open.record.value);
             cells.push((CellId::value(), open.record.value.clone()));
         }
         let prefix = record::cells(self.id, key);
         let start = from.map_or(prefix.clone(), |cell| record::cell(self.id, key, cell));
         txn.scan(&prefix, &start, &mut |path, value| {
-            let read = record::cell_in(path).and_then(|id| Ok((id, key::unpack_cell(value, &self.names)?)));
+            let read = record::cell_in(path).and_then(|id| Ok((id, key::unpack_cell(value, &self.actors)?)));
             match read {
                 Ok((id, _)) if from == Some(&id) => {}
                 Ok((id, state)) => {
-                    if *bytes >= self.answer_bytes && !cells.is_empty() {
-                        cut = cells.last().map(|(last, _): &(CellId, _)| last.clone());
+                    if *bytes >= self.max_answer_bytes && !cells.is_empty() {
+                        last_cell = cells.last().map(|(last, _): &(CellId, _)| last.clone());
                         return ControlFlow::Break(());
                     }
                     *bytes += 64 + path.len() + value.len();
@@ -191,65 +191,65 @@ impl Partition {
         })?;
         damaged.map_or(Ok(()), Err)?;
         let residual = open.record.residual;
-        Ok((KeyState { key: key.into(), residual, cells, whole: false, events: Vec::new() }, cut))
+        Ok((KeyState { key: key.into(), residual, cells, whole: false, events: Vec::new() }, last_cell))
     }
 
     /// Merges a range, and returns whether the stream is complete. A range that does not start at the cursor, such as a
     /// late duplicate, is ignored.
-    pub(crate) fn take_range(
+    pub(crate) fn apply_range(
         &mut self,
         txn: &mut Txn<'_>,
         from: NodeId,
         range: &StreamedRange,
         now_ms: u64,
-    ) -> Result<Option<(Joined, bool)>, StoreError> {
+    ) -> Result<Option<(Merged, bool)>, StoreError> {
         let Some(inbound) = &mut self.inbound else { return Ok(None) };
         if inbound.source != from || inbound.cursor != range.after {
             return Ok(None);
         }
         if inbound.cursor.is_none() {
-            inbound.floor = range.clock.clone();
-            inbound.floor_residual = range.residual.clone();
+            inbound.start_clock = range.clock.clone();
+            inbound.start_residual = range.residual.clone();
         }
-        if !range.clock.covers(&inbound.floor) {
-            // The source has lost what it promised: only a new stream can be trusted.
+        if !range.clock.covers(&inbound.start_clock) {
+            // The source has lost events of its starting clock, so the stream restarts.
             let has_fallen_behind = inbound.has_fallen_behind;
             self.begin_stream(from, now_ms, has_fallen_behind);
             return Ok(None);
         }
-        self.take_noted(txn, &range.noted)?;
+        self.store_residuals(txn, &range.noted)?;
         let joined = self.join_range(txn, range)?;
         let Some(inbound) = &mut self.inbound else { return Ok(None) };
-        inbound.heard_at_ms = now_ms;
+        inbound.last_progress_ms = now_ms;
         if range.upto.is_some() {
             inbound.cursor.clone_from(&range.upto);
             return Ok(Some((joined, false)));
         }
-        let (floor, residual) = (std::mem::take(&mut inbound.floor), std::mem::take(&mut inbound.floor_residual));
-        (self.inbound, self.incomplete) = (None, false);
+        let (clock, residual) = (std::mem::take(&mut inbound.start_clock), std::mem::take(&mut inbound.start_residual));
+        (self.inbound, self.is_incomplete) = (None, false);
         self.meta.residual.union(&residual);
-        self.meta.clock.union(&floor);
+        self.meta.clock.union(&clock);
         self.meta.residual.union(&range.residual);
-        self.note_residual_of_all();
-        self.dirty = true;
+        self.track_partition_residual();
+        self.is_dirty = true;
         Ok(Some((joined, true)))
     }
 
-    fn join_range(&mut self, txn: &mut Txn<'_>, range: &StreamedRange) -> Result<Joined, StoreError> {
-        let mut joined = Joined::default();
+    fn join_range(&mut self, txn: &mut Txn<'_>, range: &StreamedRange) -> Result<Merged, StoreError> {
+        let mut joined = Merged::default();
         let (no_context, no_cell) = (Context::new(), Cell::new());
         // Find the range's dots that are ahead of the local clock. On a new owner that would be nearly all, and it
         // serves few reads before the stream ends, so it counts only those that will be ahead then.
-        let mut counted = self.meta.clock.clone();
-        self.inbound.iter().filter(|it| !it.has_fallen_behind).for_each(|inbound| counted.union(&inbound.floor));
-        let ahead = counted.lacking(&range.clock);
+        let mut covered = self.meta.clock.clone();
+        self.inbound.iter().filter(|it| !it.has_fallen_behind).for_each(|inbound| covered.union(&inbound.start_clock));
+        let ahead = covered.lacking(&range.clock);
         let by_key: BTreeMap<&[u8], &KeyState> = range.keys.iter().map(|state| (&state.key.0[..], state)).collect();
         for key in self.keys_in(txn, range)? {
             let mut open = self.open_lossy(txn, &key)?;
             let listed = by_key.get(key.as_slice()).copied();
             let by_id = listed.map(KeyState::by_id).unwrap_or_default();
             let key_residual = listed.map_or(&no_context, |state| &state.residual);
-            let own = self.cell_ids(txn, &open)?.into_iter().filter(|id| self.is_in(range, &key, id));
+            let own = self.cell_ids(txn, &open)?.into_iter().filter(|id| self.is_in_range(range, &key, id));
             let mut ids: BTreeSet<CellId> = own.collect();
             ids.extend(by_id.keys().copied().cloned());
             for id in ids {
@@ -298,10 +298,10 @@ impl Partition {
         damaged.map_or(Ok(keys), Err)
     }
 
-    fn is_in(&self, range: &StreamedRange, key: &[u8], cell: &CellId) -> bool {
-        let begun = range.after.as_ref().is_none_or(|cursor| is_after(cursor, self.id, key, cell));
-        let ended = range.upto.as_ref().is_some_and(|cursor| is_after(cursor, self.id, key, cell));
+    fn is_in_range(&self, range: &StreamedRange, key: &[u8], cell: &CellId) -> bool {
+        let is_after_start = range.after.as_ref().is_none_or(|cursor| is_after(cursor, self.id, key, cell));
+        let is_after_end = range.upto.as_ref().is_some_and(|cursor| is_after(cursor, self.id, key, cell));
         debug_assert!(!cell.kind.is_single() || cell.name.is_empty());
-        begun && !ended
+        is_after_start && !is_after_end
     }
 }

@@ -14,12 +14,12 @@ use crate::message::{KeyState, MissingKeys};
 use crate::model::place::{CellId, Place};
 use crate::operation::ByteString;
 use crate::pack::key;
-use crate::partition::{Joined, Partition};
+use crate::partition::{Merged, Partition};
 use crate::record::{self, CellState, DotTable};
 use crate::store::Txn;
 
 /// More missing events than this are cheaper to stream.
-const LOGGED_EVENTS: u64 = 65_536;
+const MAX_PULLED_EVENTS: u64 = 65_536;
 
 /// The data that another replica lacks.
 #[derive(Debug)]
@@ -39,13 +39,13 @@ impl Partition {
         if missing.is_empty() {
             return Ok(Backlog::None);
         }
-        if missing.len() > LOGGED_EVENTS {
+        if missing.len() > MAX_PULLED_EVENTS {
             return Ok(Backlog::Stream);
         }
         let Some(touched) = self.touched_by(txn, &missing)? else { return Ok(Backlog::Stream) };
         let (mut keys, mut bytes, mut left) = (Vec::new(), 0, touched.len());
         for (key, events) in touched {
-            let Some(room) = self.answer_bytes.checked_sub(bytes).filter(|room| *room > 0) else { break };
+            let Some(room) = self.max_answer_bytes.checked_sub(bytes).filter(|room| *room > 0) else { break };
             let (state, is_all) = if events.iter().any(|(_, place)| matches!(place, Place::Key(_))) {
                 (self.whole_key_state(txn, key, events)?, true)
             } else {
@@ -53,8 +53,8 @@ impl Partition {
             };
             let cells: usize = state.cells.iter().map(size_of_cell).sum();
             let events: usize = state.events.iter().map(size_of_event).sum();
-            let can_be_streamed = state.cells.len() > 1 || events > self.answer_bytes;
-            if cells + events > self.answer_bytes && can_be_streamed {
+            let can_be_streamed = state.cells.len() > 1 || events > self.max_answer_bytes;
+            if cells + events > self.max_answer_bytes && can_be_streamed {
                 return Ok(Backlog::Stream);
             }
             bytes += cells + events;
@@ -75,17 +75,17 @@ impl Partition {
         missing: &Context,
     ) -> Result<Option<BTreeMap<Vec<u8>, Vec<(Dot, Place)>>>, StoreError> {
         let mut touched: BTreeMap<Vec<u8>, Vec<(Dot, Place)>> = BTreeMap::new();
-        for ((first, last), (_, run)) in missing.stretches().zip(missing.runs()) {
+        for ((first, last), (_, interval)) in missing.stretches().zip(missing.intervals()) {
             let last = DotTable::Log.record(self.id, &last);
             let mut found = Vec::new();
-            txn.scan(&DotTable::Log.all(self.id), &DotTable::Log.record(self.id, &first), &mut |key, place| {
+            txn.scan(&DotTable::Log.prefix(self.id), &DotTable::Log.record(self.id, &first), &mut |key, place| {
                 if key > last.as_slice() {
                     return ControlFlow::Break(());
                 }
                 found.push((DotTable::dot_in(key), record::decode::<Place>(place)));
                 ControlFlow::Continue(())
             })?;
-            if found.len() as u64 != run.last - run.first + 1 {
+            if found.len() as u64 != interval.last - interval.first + 1 {
                 return Ok(None);
             }
             for (dot, place) in found {
@@ -136,9 +136,9 @@ impl Partition {
     }
 
     /// Applies an answer: merges the cells, then adds the events to the clock.
-    pub(crate) fn take_missing(&mut self, txn: &mut Txn<'_>, missing: &MissingKeys) -> Result<Joined, StoreError> {
+    pub(crate) fn apply_missing(&mut self, txn: &mut Txn<'_>, missing: &MissingKeys) -> Result<Merged, StoreError> {
         let MissingKeys { keys, clock, residual, .. } = missing;
-        let mut joined = Joined::default();
+        let mut joined = Merged::default();
         for key in keys {
             let mut open = self.open_lossy(txn, &key.key.0)?;
             for (id, state) in &key.cells {
@@ -150,8 +150,8 @@ impl Partition {
                 let (unlisted, by_id) = (self.cell_ids(txn, &open)?, key.by_id());
                 for id in unlisted.into_iter().filter(|id| !by_id.contains_key(id)) {
                     let theirs = [clock, residual, &key.residual];
-                    let nothing = CellState::default();
-                    joined.add(self.join_cell(txn, &mut open, &id, &nothing.live, &theirs, &[residual])?);
+                    let empty = CellState::default();
+                    joined.add(self.join_cell(txn, &mut open, &id, &empty.live, &theirs, &[residual])?);
                 }
                 open.record.residual.union(&key.residual);
                 open.record.residual.union(residual);

@@ -9,44 +9,44 @@ use crate::id::{Actor, Dot, Entry};
 use crate::model::place::{CellId, CellKind, Place};
 use crate::partition::expiry::{Expired, Ttls};
 use crate::partition::noted::Noted;
-use crate::partition::write::{Put, Sweep, Writing};
+use crate::partition::write::{PendingWrite, Put, Sweep};
 use crate::partition::{OpenKey, Partition};
 use crate::store::Txn;
 
-/// Which entries of a TTL cell are meant, by their labels.
-type Which<'f> = &'f dyn Fn(&[Label<Actor>]) -> bool;
+/// Selects entries of a TTL cell by their labels.
+type LabelFilter<'f> = &'f dyn Fn(&[Label<Actor>]) -> bool;
 
 /// The state of a key before a write, after its expired entries were removed.
-pub(super) struct Before {
+pub(super) struct TtlSnapshot {
     is_present: bool,
-    shown_ms: Option<u64>,
+    key_expiry_ms: Option<u64>,
     /// The values of its string with their expiry times, if it has any TTL.
-    values: Vec<(Dot, Option<u64>)>,
+    value_expiries: Vec<(Dot, Option<u64>)>,
     /// The time of its [`Label::Expired`].
-    remembered: Option<Hlc>,
+    last_expired_at: Option<Hlc>,
     /// The number of events minted so far.
-    events: usize,
+    event_count: usize,
 }
 
 fn text_of(ms: Option<u64>) -> Vec<u8> {
     ms.map_or_else(|| NEVER.to_vec(), |ms| ms.to_string().into_bytes())
 }
 
-fn is_memory(labels: &[Label<Actor>]) -> bool {
+fn is_expiry_marker(labels: &[Label<Actor>]) -> bool {
     matches!(labels, [Label::Expired(_)])
 }
 
-fn is_of_value(label: &Label<Actor>) -> bool {
+fn is_value_ttl(label: &Label<Actor>) -> bool {
     matches!(label, Label::ValueTtl(_))
 }
 
 /// The dots under which a value of a string may have a TTL.
-fn names_of((dot, entry): (&Dot, &Entry)) -> impl Iterator<Item = Dot> + use<> {
+fn ttl_dots((dot, entry): (&Dot, &Entry)) -> impl Iterator<Item = Dot> + use<> {
     std::iter::once(*dot).chain(Label::origin(dot, entry))
 }
 
 /// Returns whether the entry records an expiry or a field's TTL. A sweep removes such an entry; the settling of resets does not.
-pub(super) fn remembers_expiry(dot: &Dot, entry: &Entry) -> bool {
+pub(super) fn is_expiry_entry(dot: &Dot, entry: &Entry) -> bool {
     Label::all(dot, entry).any(|label| matches!(label, Label::Expired(_) | Label::FieldTtl(_)))
 }
 
@@ -56,44 +56,44 @@ impl Partition {
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
-        which: Which<'_>,
+        filter: LabelFilter<'_>,
         new: Option<(Vec<u8>, Vec<Label<Actor>>)>,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
         let cell = self.load_cell(txn, open, CellId::deadline())?;
-        let is_meant = |(dot, entry): &(&Dot, &Entry)| which(&Label::all(dot, entry).collect::<Vec<_>>());
-        let seen: Context = cell.state.live.iter().filter(is_meant).map(|(dot, _)| *dot).collect();
+        let is_selected = |(dot, entry): &(&Dot, &Entry)| filter(&Label::all(dot, entry).collect::<Vec<_>>());
+        let seen: Context = cell.state.live.iter().filter(is_selected).map(|(dot, _)| *dot).collect();
         let content = new.map(|(bytes, labels)| {
             let seen = labels.iter().map(|label| label.to_mark(&self.mint())).collect();
-            // As a reset, a memory is no TTL to a release without labels.
-            if is_memory(&labels) { Content::Reset { seen } } else { Content::Value { bytes, seen } }
+            // An expiry marker is a reset, so a release without labels sees no TTL.
+            if is_expiry_marker(&labels) { Content::Reset { seen } } else { Content::Value { bytes, seen } }
         });
         if content.is_some() || !seen.is_empty() {
-            self.change(txn, open, cell, content, seen, writing);
+            self.change(txn, open, cell, content, seen, pending);
         }
         Ok(())
     }
 
-    /// `EXPIRE` and `PERSIST`: one TTL for everything that is seen of the key.
+    /// `EXPIRE` and `PERSIST`: one TTL for all live entries of the key.
     pub(super) fn set_ttl(
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
         text: &[u8],
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
         let string = &open.record.value.live;
         let values = string.iter().filter(|(dot, entry)| number::value(dot, entry).is_some());
-        let mut labels: Vec<_> = values.flat_map(names_of).map(Label::ValueTtl).collect();
+        let mut labels: Vec<_> = values.flat_map(ttl_dots).map(Label::ValueTtl).collect();
         let is_counter = string.iter().any(|(dot, entry)| number::is_increment(dot, entry));
         if labels.is_empty() || is_counter || open.record.kinds_present() > 1 {
             labels.push(Label::KeyTtl);
         }
-        if !writing.moment.labels_ttls {
+        if !pending.env.can_label_ttls {
             labels.clear();
         }
-        writing.written.changed += u64::from(!open.record.has_deadline);
-        self.replace_ttls(txn, open, &|labels| !is_memory(labels), Some((text.to_vec(), labels)), writing)
+        pending.outcome.changed += u64::from(!open.record.has_ttl);
+        self.replace_ttls(txn, open, &|labels| !is_expiry_marker(labels), Some((text.to_vec(), labels)), pending)
     }
 
     /// Gives these values of a string a TTL, or with no values the rest of the key. Other TTLs stay.
@@ -102,56 +102,62 @@ impl Partition {
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
         (values, ms): (&[Dot], u64),
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
-        if !writing.moment.labels_ttls {
-            return self.set_ttl(txn, open, &text_of(Some(ms)), writing);
+        if !pending.env.can_label_ttls {
+            return self.set_ttl(txn, open, &text_of(Some(ms)), pending);
         }
         let mut labels: Vec<_> = values.iter().copied().map(Label::ValueTtl).collect();
         labels.extend(values.is_empty().then_some(Label::KeyTtl));
-        self.replace_ttls(txn, open, &|theirs| theirs == labels, Some((text_of(Some(ms)), labels.clone())), writing)
+        self.replace_ttls(txn, open, &|theirs| theirs == labels, Some((text_of(Some(ms)), labels.clone())), pending)
     }
 
-    /// Removes what has expired, as a `DEL` of it would.
+    /// Removes the expired entries, as a `DEL` would.
     pub(super) fn expire(
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
         ttls: &Ttls,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
-        let (now_ms, sweep) = (writing.now_ms(), writing.moment.sweep);
+        let (now_ms, sweep) = (pending.now_ms(), pending.env.sweep);
         let (cutoff, has_passed) = (ttls.cutoff(now_ms), ttls.key_ms().is_some_and(|ms| ms <= now_ms));
         let expired = self.expired(txn, open, ttls, now_ms)?;
         let was_present = open.record.is_present();
         // A sweep forgets an expiry only when that is due, and a TTL that has not passed may be that of concurrent writes.
         let is_all_due = ttls.remembered_since_ms().is_none() && (has_passed || ttls.key_ms().is_none());
         if expired == Expired::All && is_all_due {
-            self.remove_key(txn, open, &Put::Expired, writing)?;
+            self.remove_key(txn, open, &Put::Expired, pending)?;
         } else if expired != Expired::Nothing {
             for id in self.cell_ids(txn, open)?.into_iter().filter(|id| id.kind != CellKind::Deadline) {
                 let cell = self.load_cell(txn, open, id)?;
                 let seen = ttls.expired_in(&cell.state.live, cell.id.kind == CellKind::Value, now_ms);
                 if !seen.is_empty() {
-                    self.put_over(txn, open, cell, (&Put::Expired, &[]), seen.into_iter().collect(), writing);
+                    self.put_over(txn, open, cell, (&Put::Expired, &[]), seen.into_iter().collect(), pending);
                 }
             }
         }
-        writing.written.changed = 0;
+        pending.outcome.changed = 0;
         if was_present && !open.record.is_present() {
-            writing.notes.add(&open.key, Noted::Ended);
+            pending.notes.add(&open.key, Noted::Ended);
         }
         if sweep.is_some() && ttls.remembered_since_ms().is_some_and(|ms| ms <= now_ms) {
-            self.replace_ttls(txn, open, &is_memory, None, writing)?;
+            self.replace_ttls(txn, open, &is_expiry_marker, None, pending)?;
         }
         if has_passed {
-            self.end_key_ttls(txn, open, writing)?;
-            if sweep != Some(Sweep::AllHeard) && !self.is_alone() {
-                self.replace_ttls(txn, open, &is_memory, Some((Vec::new(), vec![Label::Expired(cutoff)])), writing)?;
+            self.drop_key_ttls(txn, open, pending)?;
+            if sweep != Some(Sweep::AllOwnersSeen) && !self.is_alone() {
+                self.replace_ttls(
+                    txn,
+                    open,
+                    &is_expiry_marker,
+                    Some((Vec::new(), vec![Label::Expired(cutoff)])),
+                    pending,
+                )?;
             }
             // Some increments outlived their TTL together with a surviving value.
             if open.record.value.live.iter().any(|(dot, it)| number::is_increment(dot, it) && it.at < cutoff) {
-                self.keep_key_ttl(txn, open, ttls.shown_ms(&open.record.value.live, now_ms), writing)?;
+                self.keep_key_ttl(txn, open, ttls.shown_ms(&open.record.value.live, now_ms), pending)?;
             }
         }
         // TTLs that have passed and lost to longer ones.
@@ -162,9 +168,9 @@ impl Partition {
         };
         let seen: Context = cell.state.live.iter().filter(has_passed).map(|(dot, _)| *dot).collect();
         if !seen.is_empty() {
-            self.change(txn, open, cell, None, seen, writing);
+            self.change(txn, open, cell, None, seen, pending);
         }
-        self.drop_unused_ttls(txn, open, writing)
+        self.drop_unused_ttls(txn, open, pending)
     }
 
     /// Removes the TTLs of values that are gone.
@@ -172,26 +178,32 @@ impl Partition {
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
-        let live: Context = open.record.value.live.iter().flat_map(names_of).collect();
+        let live: Context = open.record.value.live.iter().flat_map(ttl_dots).collect();
         let is_unused = |label: &Label<Actor>| matches!(label, Label::ValueTtl(value) if !live.contains(value));
-        self.replace_ttls(txn, open, &|labels| !labels.is_empty() && labels.iter().all(is_unused), None, writing)
+        self.replace_ttls(txn, open, &|labels| !labels.is_empty() && labels.iter().all(is_unused), None, pending)
     }
 
     /// Removes the TTLs of the key, and leaves those of its string's values as they are.
-    fn end_key_ttls(&mut self, txn: &mut Txn<'_>, open: &mut OpenKey, writing: &mut Writing) -> Result<(), StoreError> {
+    fn drop_key_ttls(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        pending: &mut PendingWrite,
+    ) -> Result<(), StoreError> {
         let (cell, string) =
             (self.load_cell(txn, open, CellId::deadline())?.state.live, open.record.value.live.clone());
-        let is_of_key =
-            |labels: &[Label<Actor>]| !is_memory(labels) && (labels.is_empty() || !labels.iter().all(is_of_value));
-        self.replace_ttls(txn, open, &is_of_key, None, writing)?;
+        let is_of_key = |labels: &[Label<Actor>]| {
+            !is_expiry_marker(labels) && (labels.is_empty() || !labels.iter().all(is_value_ttl))
+        };
+        self.replace_ttls(txn, open, &is_of_key, None, pending)?;
         let ttls = Ttls::of(&cell);
         let left = self.ttls(txn, open)?;
         for (dot, entry) in string.iter().filter(|(dot, entry)| number::value(dot, entry).is_some()) {
             let ms = ttls.value_ms(dot, entry);
             if left.as_ref().and_then(|left| left.value_ms(dot, entry)) != ms {
-                self.replace_ttls(txn, open, &|_| false, Some((text_of(ms), vec![Label::ValueTtl(*dot)])), writing)?;
+                self.replace_ttls(txn, open, &|_| false, Some((text_of(ms), vec![Label::ValueTtl(*dot)])), pending)?;
             }
         }
         Ok(())
@@ -204,36 +216,42 @@ impl Partition {
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
         ms: Option<u64>,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
         if self.ttls(txn, open)?.and_then(|ttls| ttls.key_ms()) != ms {
-            self.end_key_ttls(txn, open, writing)?;
-        } else if self.is_alone() && ms > Some(writing.moment.at.millis()) {
+            self.drop_key_ttls(txn, open, pending)?;
+        } else if self.is_alone() && ms > Some(pending.env.timestamp.millis()) {
             // Nothing is concurrent, and the TTL covers the write as it is.
             return Ok(());
         }
         let Some(ms) = ms else { return Ok(()) };
         let kept = Some((text_of(Some(ms)), vec![Label::KeptTtl]));
-        self.replace_ttls(txn, open, &|labels| labels == [Label::KeptTtl], kept, writing)
+        self.replace_ttls(txn, open, &|labels| labels == [Label::KeptTtl], kept, pending)
     }
 
-    /// Notes what a key is before a write, and dates the write after what has expired.
+    /// Records a key's TTLs before a write, and dates the write after the last expiry.
     pub(super) fn before_write(
         &self,
         txn: &Txn<'_>,
         open: &OpenKey,
         ttls: Option<&Ttls>,
-        writing: &mut Writing,
-    ) -> Result<Before, StoreError> {
-        let now_ms = writing.now_ms();
-        let remembered = ttls.filter(|it| it.remembered_since_ms().is_some()).map(|ttls| ttls.cutoff(now_ms));
-        writing.moment.at = writing.moment.at.max(remembered.unwrap_or_default());
-        let shown_ms = ttls.and_then(|ttls| ttls.shown_ms(&open.record.value.live, now_ms));
+        pending: &mut PendingWrite,
+    ) -> Result<TtlSnapshot, StoreError> {
+        let now_ms = pending.now_ms();
+        let last_expired_at = ttls.filter(|it| it.remembered_since_ms().is_some()).map(|ttls| ttls.cutoff(now_ms));
+        pending.env.timestamp = pending.env.timestamp.max(last_expired_at.unwrap_or_default());
+        let key_expiry_ms = ttls.and_then(|ttls| ttls.shown_ms(&open.record.value.live, now_ms));
         let values = open.record.value.live.iter().filter(|(dot, entry)| number::value(dot, entry).is_some());
-        let values =
+        let value_expiries =
             ttls.map_or(Vec::new(), |ttls| values.map(|(dot, entry)| (*dot, ttls.value_ms(dot, entry))).collect());
-        let is_present = if ttls.is_some() { self.is_shown(txn, open, now_ms)? } else { open.record.is_present() };
-        Ok(Before { is_present, shown_ms, values, remembered, events: writing.changes.len() })
+        let is_present = if ttls.is_some() { self.is_visible(txn, open, now_ms)? } else { open.record.is_present() };
+        Ok(TtlSnapshot {
+            is_present,
+            key_expiry_ms,
+            value_expiries,
+            last_expired_at,
+            event_count: pending.changes.len(),
+        })
     }
 
     /// Updates TTLs after a write. A new value gets the longest TTL of those it replaced, and other new entries get the
@@ -242,14 +260,14 @@ impl Partition {
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
-        before: &Before,
-        writing: &mut Writing,
+        before: &TtlSnapshot,
+        pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
-        if !open.record.has_deadline && before.remembered.is_none() {
+        if !open.record.has_ttl && before.last_expired_at.is_none() {
             return Ok(());
         }
         let (mut values, mut has_other, mut keeps) = (Vec::new(), false, true);
-        for change in &writing.changes[before.events..] {
+        for change in &pending.changes[before.event_count..] {
             let kind = if let Place::Cell(_, id) = &change.place { Some(id.kind) } else { None };
             match (kind, &change.entry) {
                 (None | Some(CellKind::Deadline), _) => keeps = false,
@@ -260,29 +278,29 @@ impl Partition {
                 _ => has_other = true,
             }
         }
-        if writing.changes.len() == before.events {
-            // Only what had expired was removed.
-        } else if !(before.is_present && self.is_shown(txn, open, writing.now_ms())?) {
-            self.replace_ttls(txn, open, &|labels| !is_memory(labels), None, writing)?;
+        if pending.changes.len() == before.event_count {
+            // Only expired entries were removed.
+        } else if !(before.is_present && self.is_visible(txn, open, pending.now_ms())?) {
+            self.replace_ttls(txn, open, &|labels| !is_expiry_marker(labels), None, pending)?;
         } else if keeps {
-            self.drop_unused_ttls(txn, open, writing)?;
-            let replaced = before.values.iter().filter(|(dot, _)| open.record.value.live.get(dot).is_none());
+            self.drop_unused_ttls(txn, open, pending)?;
+            let replaced = before.value_expiries.iter().filter(|(dot, _)| open.record.value.live.get(dot).is_none());
             let longest = replaced.map(|(_, ms)| *ms).reduce(|x, y| x.zip(y).map(|(x, y)| x.max(y)));
-            let ms = longest.unwrap_or(before.shown_ms);
+            let ms = longest.unwrap_or(before.key_expiry_ms);
             if ms.is_some() && !values.is_empty() {
-                self.replace_ttls(txn, open, &|_| false, Some((text_of(ms), values)), writing)?;
+                self.replace_ttls(txn, open, &|_| false, Some((text_of(ms), values)), pending)?;
             }
             if has_other {
-                self.keep_key_ttl(txn, open, before.shown_ms, writing)?;
+                self.keep_key_ttl(txn, open, before.key_expiry_ms, pending)?;
             }
         }
-        let Some(remembered) = before.remembered else { return Ok(()) };
+        let Some(expired_at) = before.last_expired_at else { return Ok(()) };
         match self.ttls(txn, open)?.filter(|ttls| ttls.remembered_since_ms().is_some()) {
-            Some(ttls) if keeps => self.keep_verdict(open, ttls.passed(writing.now_ms()), Expired::Nothing),
+            Some(ttls) if keeps => self.cache_expiry(open, ttls.passed(pending.now_ms()), Expired::Nothing),
             Some(_) => {}
-            // The removal of the whole key took the memory with it.
+            // The removal of the whole key also removed the marker.
             None => {
-                self.replace_ttls(txn, open, &|_| false, Some((Vec::new(), vec![Label::Expired(remembered)])), writing)?
+                self.replace_ttls(txn, open, &|_| false, Some((Vec::new(), vec![Label::Expired(expired_at)])), pending)?
             }
         }
         Ok(())

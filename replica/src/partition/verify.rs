@@ -21,65 +21,65 @@ use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::ByteString;
 use crate::pack::key;
 use crate::partition::damaged::Recount;
-use crate::partition::rank_index::INDEXED_FROM_SCORES;
-use crate::partition::removal::Summary;
-use crate::partition::{Joined, OpenKey, Partition};
+use crate::partition::rank_index::EAGER_INDEX_SCORES;
+use crate::partition::removal::CellSummary;
+use crate::partition::{Merged, OpenKey, Partition};
 use crate::record::{self, KeyHash, KeyRecord};
 use crate::store::Txn;
 
 /// The scrub's fixed charge per key, for the cost of looking it up. With a budget of bytes alone, one step could read
 /// ten thousand small keys and stall clients.
-const KEY_COSTS_BYTES: usize = 1_024;
+const KEY_COST_BYTES: usize = 1_024;
 
 /// The ticket that matches no request.
-pub(crate) const NO_QUESTION: Ticket = Ticket(0);
+pub(crate) const NO_TICKET: Ticket = Ticket(0);
 
 /// The checksums of a partition, and the results of comparing them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sums {
+pub(crate) struct Checksums {
     /// Not known before the first scrub.
     tree: Option<HashTree>,
-    pub(super) summary: Summary,
+    pub(super) cell_summary: CellSummary,
     /// The size of the key and cell records, once known.
-    bytes: u64,
+    record_bytes: u64,
     /// The number of cell records, once known.
-    cells: u64,
-    scrub: Option<Pass>,
+    cell_count: u64,
+    scrub: Option<ScrubPass>,
     /// The clock and root checksum at which each replica last matched.
-    verified: BTreeMap<NodeId, (Context, u64)>,
+    last_matches: BTreeMap<NodeId, (Context, u64)>,
     /// The last difference found with each replica.
-    suspected: BTreeMap<NodeId, Suspicion>,
+    mismatches: BTreeMap<NodeId, Mismatch>,
     /// The time and ticket of the last request to each replica.
-    asked: BTreeMap<NodeId, (u64, Ticket)>,
+    last_requests: BTreeMap<NodeId, (u64, Ticket)>,
     /// The changes of the current write, to undo if it fails.
-    undo: Vec<Replaced>,
-    is_recording: bool,
+    undo_log: Vec<KeyChange>,
+    is_recording_undo: bool,
     /// Whether the current event has undone such changes.
-    is_undone: bool,
+    is_rolled_back: bool,
 }
 
 /// The difference between the checksums of two replicas.
 #[derive(Clone, Debug, Default)]
-struct Suspicion {
+struct Mismatch {
     /// Their clock at that time.
     clock: Context,
     /// For each tree node, the XOR difference and how many times in a row it was seen. Events in flight cause a
     /// different one each time, or none.
-    nodes: [(u64, u32); FANOUT],
+    tree_diffs: [(u64, u32); FANOUT],
 }
 
 /// A key that has changed.
 #[derive(Clone, Copy, Debug)]
-struct Replaced {
-    hash: u64,
+struct KeyChange {
+    key_hash: u64,
     namespace: Namespace,
     /// Whether the current scrub has passed it.
-    is_passed: bool,
+    is_scrubbed: bool,
     /// Its digest before and after.
-    digests: (u64, u64),
+    old_new_digest: (u64, u64),
     /// Whether it was present, and is.
-    present: (bool, bool),
-    grown: Growth,
+    old_new_present: (bool, bool),
+    growth: Growth,
 }
 
 /// The change in the size of a key.
@@ -91,100 +91,108 @@ pub(super) struct Growth {
 
 /// A scrub in progress, with the checksums of the keys that it has passed.
 #[derive(Clone, Debug, Default)]
-struct Pass {
+struct ScrubPass {
     tree: HashTree,
-    /// The path of the last key it has looked at.
-    last: Option<Vec<u8>>,
+    /// The path of the last key scrubbed.
+    last_path: Option<Vec<u8>>,
     /// The number of present keys that it has passed.
     live_keys: u64,
-    namespaced: KeysByNamespace,
+    keys_by_namespace: KeysByNamespace,
     /// Their total size, and the number of their cell records.
-    bytes: u64,
-    cells: u64,
+    record_bytes: u64,
+    cell_count: u64,
 }
 
 /// The result of one scrub step.
 #[derive(Debug, Default)]
-pub(crate) struct Scrubbed {
-    pub(crate) bytes: usize,
+pub(crate) struct ScrubReport {
+    pub(crate) scanned_bytes: usize,
     pub(crate) is_done: bool,
     /// Whether the checksums are known for the first time since the start.
-    pub(crate) is_first: bool,
+    pub(crate) is_first_pass: bool,
     /// Whether it stopped before a key with too many cells.
     pub(crate) is_at_large_key: bool,
     /// Descriptions of the damage found.
     pub(crate) damage: Vec<String>,
 }
 
-impl Sums {
+impl Checksums {
     /// Returns the summary of the cells, once a scrub has read them all.
-    pub(super) fn summary(&self) -> Option<&Summary> {
-        self.tree.as_ref().map(|_| &self.summary)
+    pub(super) fn summary(&self) -> Option<&CellSummary> {
+        self.tree.as_ref().map(|_| &self.cell_summary)
     }
 
     /// Records that the partition has no keys left.
-    pub(super) fn empty(&mut self) {
+    pub(super) fn clear(&mut self) {
         *self = Self { tree: self.tree.as_ref().map(|_| HashTree::new()), ..Self::default() };
     }
 
     /// Starts recording a write's changes.
-    pub(super) fn note(&mut self) {
-        self.undo.clear();
-        (self.is_recording, self.is_undone) = (true, false);
+    pub(super) fn begin(&mut self) {
+        self.undo_log.clear();
+        (self.is_recording_undo, self.is_rolled_back) = (true, false);
     }
 
     /// Commits the write's changes.
-    pub(super) fn settle(&mut self) {
-        self.undo.clear();
-        self.undo.shrink_to(4);
-        (self.is_recording, self.is_undone) = (false, false);
+    pub(super) fn commit(&mut self) {
+        self.undo_log.clear();
+        self.undo_log.shrink_to(4);
+        (self.is_recording_undo, self.is_rolled_back) = (false, false);
     }
 
     /// Undoes the changes of a failed write.
-    pub(super) fn undo(&mut self) {
-        self.is_undone = std::mem::take(&mut self.is_recording);
-        for change in std::mem::take(&mut self.undo).into_iter().rev() {
-            let Replaced { digests: (before, after), present: (was, is), grown, .. } = change;
-            let grown = Growth { bytes: -grown.bytes, cells: -grown.cells };
-            self.apply(Replaced { digests: (after, before), present: (is, was), grown, ..change });
+    pub(super) fn roll_back(&mut self) {
+        self.is_rolled_back = std::mem::take(&mut self.is_recording_undo);
+        for change in std::mem::take(&mut self.undo_log).into_iter().rev() {
+            let KeyChange { old_new_digest: (before, after), old_new_present: (was, is), growth, .. } = change;
+            let growth = Growth { bytes: -growth.bytes, cells: -growth.cells };
+            self.apply(KeyChange { old_new_digest: (after, before), old_new_present: (is, was), growth, ..change });
         }
     }
 
     /// Discards the checksums after a failed event, unless its changes were undone. The next scrub recomputes them.
-    pub(super) fn forget(&mut self) {
-        if !std::mem::take(&mut self.is_undone) {
+    pub(super) fn invalidate(&mut self) {
+        if !std::mem::take(&mut self.is_rolled_back) {
             *self = Self::default();
         }
     }
 
     /// Records a change in a key's digest, presence and size.
-    pub(super) fn replace(
+    pub(super) fn update_key(
         &mut self,
         path: &[u8],
-        (hash, namespace): (u64, Namespace),
-        digests: (u64, u64),
-        present: (bool, bool),
-        grown: Growth,
+        (key_hash, namespace): (u64, Namespace),
+        old_new_digest: (u64, u64),
+        old_new_present: (bool, bool),
+        growth: Growth,
     ) {
-        let is_passed = self.scrub.as_ref().and_then(|pass| pass.last.as_deref()).is_some_and(|last| path <= last);
-        let change = Replaced { hash, namespace, is_passed, digests, present, grown };
-        if self.is_recording {
-            self.undo.push(change);
+        let is_scrubbed =
+            self.scrub.as_ref().and_then(|pass| pass.last_path.as_deref()).is_some_and(|last| path <= last);
+        let change = KeyChange { key_hash, namespace, is_scrubbed, old_new_digest, old_new_present, growth };
+        if self.is_recording_undo {
+            self.undo_log.push(change);
         }
         self.apply(change);
     }
 
-    fn apply(&mut self, change: Replaced) {
-        let Replaced { hash, namespace, is_passed, digests: (before, after), present: (was, is), grown } = change;
-        self.bytes = self.bytes.saturating_add_signed(grown.bytes);
-        self.cells = self.cells.saturating_add_signed(grown.cells);
-        self.tree.iter_mut().for_each(|tree| tree.replace_hashed(hash, before, after));
-        if let Some(pass) = self.scrub.as_mut().filter(|_| is_passed) {
-            pass.tree.replace_hashed(hash, before, after);
+    fn apply(&mut self, change: KeyChange) {
+        let KeyChange {
+            key_hash,
+            namespace,
+            is_scrubbed,
+            old_new_digest: (before, after),
+            old_new_present: (was, is),
+            growth,
+        } = change;
+        self.record_bytes = self.record_bytes.saturating_add_signed(growth.bytes);
+        self.cell_count = self.cell_count.saturating_add_signed(growth.cells);
+        self.tree.iter_mut().for_each(|tree| tree.replace_hashed(key_hash, before, after));
+        if let Some(pass) = self.scrub.as_mut().filter(|_| is_scrubbed) {
+            pass.tree.replace_hashed(key_hash, before, after);
             pass.live_keys = (pass.live_keys + u64::from(is)).saturating_sub(u64::from(was));
-            pass.namespaced.note(namespace, (was, is));
-            pass.bytes = pass.bytes.saturating_add_signed(grown.bytes);
-            pass.cells = pass.cells.saturating_add_signed(grown.cells);
+            pass.keys_by_namespace.update(namespace, (was, is));
+            pass.record_bytes = pass.record_bytes.saturating_add_signed(growth.bytes);
+            pass.cell_count = pass.cell_count.saturating_add_signed(growth.cells);
         }
     }
 }
@@ -192,89 +200,95 @@ impl Sums {
 impl Partition {
     /// Returns the checksums, unless they are unknown or the partition is bootstrapping.
     pub(crate) fn tree(&self) -> Option<&HashTree> {
-        self.sums.tree.as_ref().filter(|_| self.inbound.is_none() && !self.incomplete)
+        self.checksums.tree.as_ref().filter(|_| self.inbound.is_none() && !self.is_incomplete)
     }
 
     /// Returns the size of the key and cell records, if a scrub has read them all since the start.
     pub(crate) fn bytes(&self) -> Option<u64> {
-        self.sums.tree.as_ref().map(|_| self.sums.bytes)
+        self.checksums.tree.as_ref().map(|_| self.checksums.record_bytes)
     }
 
     /// Returns the size and the number of the key and cell records of a replica. Before the first scrub ends, they may be
     /// too low.
     pub(crate) fn size(&self) -> (u64, u64) {
-        if self.is_replica { (self.sums.bytes, self.meta.live_keys + self.sums.cells) } else { (0, 0) }
+        if self.is_replica {
+            (self.checksums.record_bytes, self.meta.live_keys + self.checksums.cell_count)
+        } else {
+            (0, 0)
+        }
     }
 
-    /// Returns the paths of the keys that the scrub reads next: one more than `most`, if there are as many.
-    fn next_to_scrub(&mut self, txn: &Txn<'_>, most: usize) -> Result<Vec<Vec<u8>>, StoreError> {
+    /// Returns the paths of the keys that the scrub reads next: one more than `max_keys`, if there are as many.
+    fn next_to_scrub(&mut self, txn: &Txn<'_>, max_keys: usize) -> Result<Vec<Vec<u8>>, StoreError> {
         let (prefix, mut paths) = (record::keys(self.id), Vec::new());
-        let last = self.sums.scrub.get_or_insert_default().last.clone();
+        let last = self.checksums.scrub.get_or_insert_default().last_path.clone();
         txn.scan(&prefix, last.as_deref().unwrap_or(&prefix), &mut |path, _| {
             if last.as_deref() != Some(path) {
                 paths.push(path.to_vec());
             }
-            if paths.len() > most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if paths.len() > max_keys { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         Ok(paths)
     }
 
     /// Scrubs the next key, however large it is.
-    pub(crate) fn scrub_next_key(&mut self, txn: &mut Txn<'_>) -> Result<Scrubbed, StoreError> {
-        let mut found = Scrubbed::default();
+    pub(crate) fn scrub_next_key(&mut self, txn: &mut Txn<'_>) -> Result<ScrubReport, StoreError> {
+        let mut report = ScrubReport::default();
         for path in self.next_to_scrub(txn, 0)? {
-            self.adopt_orphans(txn, Some(&path), &mut found)?;
-            self.pass(txn, path, &mut found)?;
+            self.adopt_orphans(txn, Some(&path), &mut report)?;
+            self.scrub_path(txn, path, &mut report)?;
         }
-        Ok(found)
+        Ok(report)
     }
 
-    /// Continues the scrub for about `budget_bytes`, or up to a key with more than `most_cells`.
+    /// Continues the scrub for about `budget_bytes`, or up to a key with more than `max_cells`.
     pub(crate) fn scrub(
         &mut self,
         txn: &mut Txn<'_>,
         budget_bytes: usize,
-        most_cells: u64,
-    ) -> Result<Scrubbed, StoreError> {
-        let mut found = Scrubbed::default();
-        let paths = self.next_to_scrub(txn, budget_bytes / KEY_COSTS_BYTES + 1)?;
+        max_cells: u64,
+    ) -> Result<ScrubReport, StoreError> {
+        let mut report = ScrubReport::default();
+        let paths = self.next_to_scrub(txn, budget_bytes / KEY_COST_BYTES + 1)?;
         let mut left = paths.len();
         for path in paths {
-            if found.bytes >= budget_bytes {
+            if report.scanned_bytes >= budget_bytes {
                 break;
             }
-            if most_cells < u64::MAX && self.is_larger(txn, record::key_in(&path)?, most_cells) {
-                return Ok(Scrubbed { is_at_large_key: true, ..found });
+            if max_cells < u64::MAX && self.has_more_cells(txn, record::key_in(&path)?, max_cells) {
+                return Ok(ScrubReport { is_at_large_key: true, ..report });
             }
             left -= 1;
-            self.adopt_orphans(txn, Some(&path), &mut found)?;
-            self.pass(txn, path, &mut found)?;
+            self.adopt_orphans(txn, Some(&path), &mut report)?;
+            self.scrub_path(txn, path, &mut report)?;
         }
         if left == 0 {
-            self.adopt_orphans(txn, None, &mut found)?;
-            found.is_done = true;
-            found.is_first = self.sums.tree.is_none();
-            let Pass { tree, live_keys, namespaced, bytes, cells, .. } = self.sums.scrub.take().unwrap_or_default();
-            if self.sums.tree.as_ref().is_some_and(|known| *known != tree) {
-                found.damage.push("stored records no longer match their checksums".to_owned());
+            self.adopt_orphans(txn, None, &mut report)?;
+            report.is_done = true;
+            report.is_first_pass = self.checksums.tree.is_none();
+            let ScrubPass { tree, live_keys, keys_by_namespace, record_bytes, cell_count, .. } =
+                self.checksums.scrub.take().unwrap_or_default();
+            if self.checksums.tree.as_ref().is_some_and(|known| *known != tree) {
+                report.damage.push("stored records no longer match their checksums".to_owned());
             }
-            (self.sums.tree, self.sums.bytes, self.sums.cells) = (Some(tree), bytes, cells);
-            self.dirty |= self.meta.live_keys != live_keys || self.meta.namespaced != namespaced;
-            (self.meta.live_keys, self.meta.namespaced) = (live_keys, namespaced);
+            (self.checksums.tree, self.checksums.record_bytes, self.checksums.cell_count) =
+                (Some(tree), record_bytes, cell_count);
+            self.is_dirty |= self.meta.live_keys != live_keys || self.meta.keys_by_namespace != keys_by_namespace;
+            (self.meta.live_keys, self.meta.keys_by_namespace) = (live_keys, keys_by_namespace);
         }
-        Ok(found)
+        Ok(report)
     }
 
     /// Scrubs one key.
-    fn pass(&mut self, txn: &mut Txn<'_>, path: Vec<u8>, found: &mut Scrubbed) -> Result<(), StoreError> {
+    fn scrub_path(&mut self, txn: &mut Txn<'_>, path: Vec<u8>, report: &mut ScrubReport) -> Result<(), StoreError> {
         let key = record::key_in(&path)?.to_vec();
-        let (digest, is_present, (bytes, cells)) = self.scrub_key(txn, &path, &key, found)?;
-        if let Some(pass) = &mut self.sums.scrub {
-            (pass.bytes, pass.cells) = (pass.bytes + bytes, pass.cells + cells);
-            pass.namespaced.note(Namespace::split(&key).0, (false, is_present));
+        let (digest, is_present, (bytes, cells)) = self.scrub_key(txn, &path, &key, report)?;
+        if let Some(pass) = &mut self.checksums.scrub {
+            (pass.record_bytes, pass.cell_count) = (pass.record_bytes + bytes, pass.cell_count + cells);
+            pass.keys_by_namespace.update(Namespace::split(&key).0, (false, is_present));
             pass.tree.replace(&key, 0, digest);
             pass.live_keys += u64::from(is_present);
-            pass.last = Some(path);
+            pass.last_path = Some(path);
         }
         Ok(())
     }
@@ -284,11 +298,11 @@ impl Partition {
         &mut self,
         txn: &mut Txn<'_>,
         upto: Option<&[u8]>,
-        found: &mut Scrubbed,
+        report: &mut ScrubReport,
     ) -> Result<(), StoreError> {
-        let prefix = record::cells_of_all(self.id);
+        let prefix = record::all_cells(self.id);
         loop {
-            let last = self.sums.scrub.as_ref().and_then(|pass| pass.last.as_deref());
+            let last = self.checksums.scrub.as_ref().and_then(|pass| pass.last_path.as_deref());
             let from = last
                 .map_or(Ok(prefix.clone()), |path| record::key_in(path).map(|key| record::after_cells(self.id, key)))?;
             let mut next = None;
@@ -301,8 +315,8 @@ impl Partition {
             if upto.is_some_and(|upto| path.as_slice() >= upto) {
                 return Ok(());
             }
-            found.damage.push(format!("the record of key {:?} is missing", String::from_utf8_lossy(&key)));
-            self.pass(txn, path, found)?;
+            report.damage.push(format!("the record of key {:?} is missing", String::from_utf8_lossy(&key)));
+            self.scrub_path(txn, path, report)?;
         }
     }
 
@@ -313,78 +327,78 @@ impl Partition {
         txn: &mut Txn<'_>,
         path: &[u8],
         key: &[u8],
-        found: &mut Scrubbed,
+        report: &mut ScrubReport,
     ) -> Result<(u64, bool, (u64, u64)), StoreError> {
         let name = || String::from_utf8_lossy(key).into_owned();
         // Leave an undecodable record in place until it is rewritten, so that it is not mistaken for a removal.
         let stored = txn.get(path)?;
         let mut bytes = stored.as_ref().map_or(0, |record| (path.len() + record.len()) as u64);
-        let stored = stored.map(|bytes| key::unpack(&bytes, &self.names));
+        let stored = stored.map(|bytes| key::unpack(&bytes, &self.actors));
         if let Some(Err(why)) = stored {
-            found.damage.push(format!("the record of key {:?} is unreadable ({why})", name()));
-            self.unreadable.insert(path.to_vec());
+            report.damage.push(format!("the record of key {:?} is unreadable ({why})", name()));
+            self.damaged_paths.insert(path.to_vec());
             return Ok((0, true, (0, 0)));
         }
         let mut open = self.open(txn, key)?;
-        let mut summary = self.sums.summary.clone();
-        summary.note(key, &open.record.value.live, &self.meta.clock);
-        let Recount { record: actual, bytes: of_cells, broken } =
-            self.recount_with(txn, key, |live| summary.note(key, live, &self.meta.clock))?;
-        self.sums.summary = summary;
-        found.bytes += KEY_COSTS_BYTES + key::size_of(&open.record.value) + of_cells as usize;
+        let mut summary = self.checksums.cell_summary.clone();
+        summary.add(key, &open.record.value.live, &self.meta.clock);
+        let Recount { record: actual, bytes: of_cells, damaged_cells } =
+            self.recount_with(txn, key, |live| summary.add(key, live, &self.meta.clock))?;
+        self.checksums.cell_summary = summary;
+        report.scanned_bytes += KEY_COST_BYTES + key::size_of(&open.record.value) + of_cells as usize;
         bytes += of_cells;
-        let decodes = broken.is_empty();
-        for (path, why) in broken {
-            self.unreadable.insert(path);
-            found.damage.push(format!("a cell of key {:?} is unreadable ({why})", name()));
+        let decodes = damaged_cells.is_empty();
+        for (path, why) in damaged_cells {
+            self.damaged_paths.insert(path);
+            report.damage.push(format!("a cell of key {:?} is unreadable ({why})", name()));
         }
-        let KeyRecord { counts, has_deadline, cells, .. } = actual;
+        let KeyRecord { counts, has_ttl, cell_count, .. } = actual;
         let digest = actual.digest ^ open.record.value_digest;
-        let is_present = counts.shown(reading::is_present(&open.record.value.live)).is_some();
+        let is_present = counts.visible_kind(reading::is_present(&open.record.value.live)).is_some();
         let OpenKey { record, .. } = &open;
         let is_right =
-            (record.counts, record.has_deadline, record.cells, record.digest) == (counts, has_deadline, cells, digest);
+            (record.counts, record.has_ttl, record.cell_count, record.digest) == (counts, has_ttl, cell_count, digest);
         if !is_right {
-            self.orders.get_mut().forget(key);
+            self.rank_indexes.get_mut().invalidate(key);
             if decodes {
-                found.damage.push(format!("the cells of key {:?} do not match its record", name()));
+                report.damage.push(format!("the cells of key {:?} do not match its record", name()));
             }
             let record = &mut open.record;
-            (record.counts, record.has_deadline, record.cells, record.digest) = (counts, has_deadline, cells, digest);
+            (record.counts, record.has_ttl, record.cell_count, record.digest) = (counts, has_ttl, cell_count, digest);
             self.close(txn, open);
         }
-        if decodes && counts.of(CellKind::Score) >= INDEXED_FROM_SCORES {
-            self.with_order(txn, key, CellKind::Score, |_| ())?;
+        if decodes && counts.of(CellKind::Score) >= EAGER_INDEX_SCORES {
+            self.with_rank_index(txn, key, CellKind::Score, |_| ())?;
         }
-        Ok((digest, is_present, (bytes, cells)))
+        Ok((digest, is_present, (bytes, cell_count)))
     }
 
     /// Returns the root checksum if a comparison with this replica is due, and records the request.
-    pub(crate) fn should_verify(&mut self, with: NodeId, now_ms: u64, every_ms: u64, ticket: Ticket) -> Option<u64> {
+    pub(crate) fn start_verifying(&mut self, with: NodeId, now_ms: u64, every_ms: u64, ticket: Ticket) -> Option<u64> {
         let root = self.tree()?.root();
-        let known = self.sums.verified.get(&with);
-        let asked = self.sums.asked.get(&with);
-        let is_due = asked.is_none_or(|(at_ms, _)| now_ms.saturating_sub(*at_ms) >= every_ms);
-        if !is_due || known.is_some_and(|(clock, sum)| *clock == self.meta.clock && *sum == root) {
+        let known = self.checksums.last_matches.get(&with);
+        let request = self.checksums.last_requests.get(&with);
+        let is_due = request.is_none_or(|(at_ms, _)| now_ms.saturating_sub(*at_ms) >= every_ms);
+        if !is_due || known.is_some_and(|(clock, digest)| *clock == self.meta.clock && *digest == root) {
             return None;
         }
-        self.sums.asked.insert(with, (now_ms, ticket));
+        self.checksums.last_requests.insert(with, (now_ms, ticket));
         Some(root)
     }
 
     /// Records that a replica has the same checksums. Answers to earlier requests are ignored.
-    pub(crate) fn is_verified(&mut self, with: NodeId, root: u64, ticket: Ticket) {
-        let is_last = self.sums.asked.get(&with).is_some_and(|(_, asked)| *asked == ticket);
+    pub(crate) fn record_match(&mut self, with: NodeId, root: u64, ticket: Ticket) {
+        let is_last = self.checksums.last_requests.get(&with).is_some_and(|(_, asked)| *asked == ticket);
         if is_last && self.tree().is_some_and(|tree| tree.root() == root) {
-            self.sums.suspected.remove(&with);
-            self.sums.verified.insert(with, (self.meta.clock.clone(), root));
+            self.checksums.mismatches.remove(&with);
+            self.checksums.last_matches.insert(with, (self.meta.clock.clone(), root));
         }
     }
 
     /// Handles a replica's root checksum under the same clock: records a match, and returns the local tree.
-    pub(crate) fn agrees(&mut self, with: NodeId, root: u64) -> Option<&HashTree> {
+    pub(crate) fn compare_root(&mut self, with: NodeId, root: u64) -> Option<&HashTree> {
         if self.tree().is_some_and(|tree| tree.root() == root) {
-            self.sums.verified.insert(with, (self.meta.clock.clone(), root));
+            self.checksums.last_matches.insert(with, (self.meta.clock.clone(), root));
         }
         self.tree()
     }
@@ -392,37 +406,39 @@ impl Partition {
     /// Returns whether another replica is known to match the current state. Always false during a scrub, when the
     /// checksums predate the damage that it has found.
     pub(crate) fn agrees_with_any(&self) -> bool {
-        let Some(root) = self.tree().map(HashTree::root).filter(|_| self.sums.scrub.is_none()) else { return false };
-        self.sums.verified.values().any(|(clock, sum)| *clock == self.meta.clock && *sum == root)
+        let Some(root) = self.tree().map(HashTree::root).filter(|_| self.checksums.scrub.is_none()) else {
+            return false;
+        };
+        self.checksums.last_matches.values().any(|(clock, digest)| *clock == self.meta.clock && *digest == root)
     }
 
     /// Forgets the last comparison with a replica, whose checksums may have changed under the same clock.
-    pub(crate) fn is_in_doubt(&mut self, with: NodeId) {
-        self.sums.verified.remove(&with);
-        self.sums.asked.remove(&with);
+    pub(crate) fn forget_comparison(&mut self, with: NodeId) {
+        self.checksums.last_matches.remove(&with);
+        self.checksums.last_requests.remove(&with);
     }
 
     /// Records a replica's differing checksums under the current clock. Each request counts once.
-    pub(crate) fn suspect(&mut self, with: NodeId, theirs: &[u64], ticket: Ticket) {
-        match self.sums.asked.get_mut(&with) {
-            Some((_, asked)) if *asked == ticket && ticket != NO_QUESTION => *asked = NO_QUESTION,
+    pub(crate) fn record_mismatch(&mut self, with: NodeId, theirs: &[u64], ticket: Ticket) {
+        match self.checksums.last_requests.get_mut(&with) {
+            Some((_, last)) if *last == ticket && ticket != NO_TICKET => *last = NO_TICKET,
             _ => return,
         }
         let Some(own) = self.tree().map(HashTree::nodes) else { return };
-        let suspicion = self.sums.suspected.entry(with).or_default();
-        suspicion.clock.clone_from(&self.meta.clock);
-        for ((known, times), (own, theirs)) in suspicion.nodes.iter_mut().zip(own.into_iter().zip(theirs)) {
+        let mismatch = self.checksums.mismatches.entry(with).or_default();
+        mismatch.clock.clone_from(&self.meta.clock);
+        for ((known, times), (own, theirs)) in mismatch.tree_diffs.iter_mut().zip(own.into_iter().zip(theirs)) {
             let difference = own ^ theirs;
             *times = if difference == *known { *times + 1 } else { 1 };
             *known = difference;
         }
     }
 
-    /// Returns the tree nodes in which a replica has differed `so_often` times in a row, last under the current clock.
-    pub(crate) fn suspected(&self, with: NodeId, so_often: u32) -> Vec<usize> {
-        let suspicion = self.sums.suspected.get(&with).filter(|suspicion| suspicion.clock == self.meta.clock);
-        let nodes = suspicion.iter().flat_map(|suspicion| suspicion.nodes.iter().enumerate());
-        nodes.filter(|(_, (difference, times))| *difference != 0 && *times >= so_often).map(|(node, _)| node).collect()
+    /// Returns the tree nodes in which a replica has differed `min_times` in a row, last under the current clock.
+    pub(crate) fn differing_tree_nodes(&self, with: NodeId, min_times: u32) -> Vec<usize> {
+        let mismatch = self.checksums.mismatches.get(&with).filter(|suspicion| suspicion.clock == self.meta.clock);
+        let nodes = mismatch.iter().flat_map(|suspicion| suspicion.tree_diffs.iter().enumerate());
+        nodes.filter(|(_, (difference, times))| *difference != 0 && *times >= min_times).map(|(node, _)| node).collect()
     }
 
     /// The keys of a leaf with their digests.
@@ -438,7 +454,7 @@ impl Partition {
                 return ControlFlow::Break(());
             }
             // An undecodable record counts as absent, so that the other replica's replaces it.
-            match (record::key_in(path), key::unpack(bytes, &self.names)) {
+            match (record::key_in(path), key::unpack(bytes, &self.actors)) {
                 (Ok(key), Ok(record)) if record.digest != 0 => drop(digests.insert(key.to_vec(), record.digest)),
                 (Ok(_), _) => {}
                 (Err(error), _) => damaged = Some(error),
@@ -448,7 +464,7 @@ impl Partition {
         damaged.map_or(Ok(digests), Err)
     }
 
-    /// Everything of a key, for a replica with the same clock.
+    /// A key's whole state, for a replica with the same clock.
     pub(crate) fn whole_key(&self, txn: &Txn<'_>, key: &[u8]) -> Result<KeyState, StoreError> {
         let open = self.open_lossy(txn, key)?;
         let load = |id: CellId| Ok((id.clone(), self.load_lossy(txn, &open, id)?.state));
@@ -460,9 +476,13 @@ impl Partition {
 
     /// Reconciles a key with a replica that has the same clock. Rewrites the values that one has and the other has only
     /// seen, then merges the rest. Returns the events to send to all replicas.
-    pub(crate) fn heal(&mut self, txn: &mut Txn<'_>, theirs: &KeyState) -> Result<(Vec<Change>, Joined), StoreError> {
-        let (key, mut changes, nothing) = (theirs.key.0.clone(), Vec::new(), Cell::new());
-        self.orders.get_mut().forget(&key);
+    pub(crate) fn reconcile(
+        &mut self,
+        txn: &mut Txn<'_>,
+        theirs: &KeyState,
+    ) -> Result<(Vec<Change>, Merged), StoreError> {
+        let (key, mut changes, empty) = (theirs.key.0.clone(), Vec::new(), Cell::new());
+        self.rank_indexes.get_mut().invalidate(&key);
         // Their clock, which excludes the events minted below.
         let clock = self.meta.clock.clone();
         let mut open = self.open_lossy(txn, &key)?;
@@ -472,12 +492,12 @@ impl Partition {
         for id in ids {
             let own = self.load_lossy(txn, &open, id.clone())?.state.live;
             let their_cell = theirs_by_id.get(&id);
-            let live = their_cell.map_or(&nothing, |cell| &cell.live);
+            let live = their_cell.map_or(&empty, |cell| &cell.live);
             let marks = own.iter().chain(live.iter()).flat_map(|(_, entry)| entry.content.seen().to_vec());
             let marks: Vec<Seen> = marks.collect();
             let replaced =
                 |dot: &Dot| theirs.residual.contains(dot) || their_cell.is_some_and(|cell| cell.residual.contains(dot));
-            for (dot, entry) in self.torn(&own, live, replaced) {
+            for (dot, entry) in self.one_sided_entries(&own, live, replaced) {
                 changes.extend(self.rewrite(txn, &mut open, &id, &marks, (dot, entry))?);
             }
         }
@@ -489,13 +509,14 @@ impl Partition {
     /// Returns the dots that are in both clocks but live on one side only. A dot in neither clock came from read
     /// repair, and its event may be lost. The merge brings such a dot here; a local one is returned too, unless it was
     /// `replaced` there.
-    fn torn(&self, own: &Cell, theirs: &Cell, replaced: impl Fn(&Dot) -> bool) -> Vec<(Dot, Entry)> {
-        let is_counted = |dot: &Dot| self.meta.clock.contains(dot);
-        let lost_here = theirs.iter().filter(|(dot, _)| own.get(dot).is_none() && is_counted(dot));
-        let lost_there = own.iter().filter(|(dot, _)| theirs.get(dot).is_none() && (is_counted(dot) || !replaced(dot)));
-        let torn = lost_here.chain(lost_there);
-        let torn = torn.filter(|(_, entry)| !matches!(entry.content, Content::Reset { .. }));
-        torn.map(|(dot, entry)| (*dot, entry.clone())).collect()
+    fn one_sided_entries(&self, own: &Cell, theirs: &Cell, replaced: impl Fn(&Dot) -> bool) -> Vec<(Dot, Entry)> {
+        let is_in_clock = |dot: &Dot| self.meta.clock.contains(dot);
+        let lost_here = theirs.iter().filter(|(dot, _)| own.get(dot).is_none() && is_in_clock(dot));
+        let lost_there =
+            own.iter().filter(|(dot, _)| theirs.get(dot).is_none() && (is_in_clock(dot) || !replaced(dot)));
+        let entries = lost_here.chain(lost_there);
+        let entries = entries.filter(|(_, entry)| !matches!(entry.content, Content::Reset { .. }));
+        entries.map(|(dot, entry)| (*dot, entry.clone())).collect()
     }
 
     /// Rewrites an entry under a new dot. Increments are reset and become this node's own, so that nothing counts twice
@@ -510,20 +531,20 @@ impl Partition {
     ) -> Result<Vec<Change>, StoreError> {
         let (seen, at) = ([old].into_iter().collect::<Context>(), entry.at);
         let Content::Tally(tally) = &entry.content else {
-            return Ok(vec![self.put_back(txn, open, id, entry, seen)?]);
+            return Ok(vec![self.put_entry(txn, open, id, entry, seen)?]);
         };
         let run = Tallies::new([(&old, tally)], marks);
         let reset = Entry { at, content: Content::Reset { seen: run.reset() } };
-        let mut changes = vec![self.put_back(txn, open, id, reset, seen)?];
+        let mut changes = vec![self.put_entry(txn, open, id, reset, seen)?];
         let cell = self.load_cell(txn, open, id.clone())?;
         if let Some((tally, replaced)) = reading::tallies(&cell.state.live).increment(&self.mint(), run.value()) {
             let entry = Entry { at, content: Content::Tally(tally) };
-            changes.push(self.put_back(txn, open, id, entry, replaced.into_iter().collect())?);
+            changes.push(self.put_entry(txn, open, id, entry, replaced.into_iter().collect())?);
         }
         Ok(changes)
     }
 
-    fn put_back(
+    fn put_entry(
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,

@@ -5,29 +5,29 @@ use std::ops::ControlFlow;
 use crate::error::StoreError;
 use crate::model::place::{CellId, CellKind};
 use crate::pack::key;
-use crate::partition::rank_index::{Draft, Order};
+use crate::partition::rank_index::{IndexBuilder, RankIndex};
 use crate::partition::{Partition, Start, VisitCell};
 use crate::record;
 use crate::store::Txn;
 
 impl Partition {
     /// Passes the rank index of the cells of a kind to `then`, building it if none is cached.
-    pub(super) fn with_order<R>(
+    pub(super) fn with_rank_index<R>(
         &self,
         txn: &Txn<'_>,
         key: &[u8],
         kind: CellKind,
-        then: impl FnOnce(&Order) -> R,
+        then: impl FnOnce(&RankIndex) -> R,
     ) -> Result<R, StoreError> {
-        if let Some(order) = self.orders.borrow_mut().get(key, kind) {
-            return Ok(then(order));
+        if let Some(index) = self.rank_indexes.borrow_mut().get(key, kind) {
+            return Ok(then(index));
         }
-        let mut draft = Draft::new(kind);
+        let mut builder = IndexBuilder::new(kind);
         self.walk(txn, key, kind, Start::First, &mut |name, cell| {
-            draft.add(name, &cell.live);
+            builder.add(name, &cell.live);
             ControlFlow::Continue(())
         })?;
-        Ok(self.orders.borrow_mut().make(key, draft, then))
+        Ok(self.rank_indexes.borrow_mut().build(key, builder, then))
     }
 
     pub(super) fn walk(
@@ -40,12 +40,12 @@ impl Partition {
     ) -> Result<(), StoreError> {
         let path = |name: &[u8]| record::cell(self.id, key, &CellId { kind, name: name.to_vec() });
         let prefix = path(b"");
-        let has_ends = kind.has_ends();
+        let has_bounds = kind.is_queue_like();
         let (mut damaged, mut reached) = (None, None);
-        let mut each = |path: &[u8], bytes: &[u8]| match key::unpack_cell(bytes, &self.names) {
+        let mut each = |path: &[u8], bytes: &[u8]| match key::unpack_cell(bytes, &self.actors) {
             Ok(cell) if crdt::reading::is_present(&cell.live) => {
                 let name = &path[prefix.len()..];
-                if has_ends && reached.is_none() {
+                if has_bounds && reached.is_none() {
                     reached = Some(name.to_vec());
                 }
                 visit(name, &cell)
@@ -58,21 +58,23 @@ impl Partition {
         };
         match start {
             Start::First => {
-                let known = self.ends.borrow().first(key, kind).map(path);
+                let known = self.bounds_cache.borrow().first(key, kind).map(path);
                 txn.scan(&prefix, known.as_ref().unwrap_or(&prefix), &mut each)?;
             }
             Start::From(name) => txn.scan(&prefix, &path(name), &mut each)?,
             Start::After(name) => txn.scan(&prefix, &[&path(name)[..], &[0]].concat(), &mut each)?,
             Start::Last => {
                 // The exclusive bound is the smallest name after the last one.
-                let known = self.ends.borrow().last(key, kind).map(|last| [&path(last)[..], &[0]].concat());
+                let known = self.bounds_cache.borrow().last(key, kind).map(|last| [&path(last)[..], &[0]].concat());
                 txn.scan_back(&prefix, known.as_deref(), &mut each)?;
             }
             Start::Before(name) => txn.scan_back(&prefix, Some(&path(name)), &mut each)?,
         }
         match (start, reached) {
-            (Start::First, Some(name)) if damaged.is_none() => self.ends.borrow_mut().is_first(key, kind, &name),
-            (Start::Last, Some(name)) if damaged.is_none() => self.ends.borrow_mut().is_last(key, kind, &name),
+            (Start::First, Some(name)) if damaged.is_none() => {
+                self.bounds_cache.borrow_mut().set_first(key, kind, &name)
+            }
+            (Start::Last, Some(name)) if damaged.is_none() => self.bounds_cache.borrow_mut().set_last(key, kind, &name),
             _ => {}
         }
         damaged.map_or(Ok(()), Err)

@@ -11,12 +11,12 @@ use crate::message::Change;
 use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::{ByteString, Failure, Observed, Write, Written};
 use crate::partition::cells::Digest;
-use crate::partition::cursor::Cells;
+use crate::partition::cursor::CellCursor;
 use crate::partition::field_expiry::{inherited_ms, is_expiry_record};
 use crate::partition::noted::{Noted, Notes};
 use crate::partition::procedure::Procedures;
-use crate::partition::rank_index::{INDEXED_FROM_SCORES, Stand};
-use crate::partition::removal::is_of_counters;
+use crate::partition::rank_index::{EAGER_INDEX_SCORES, SortKey};
+use crate::partition::removal::is_counter_content;
 use crate::partition::target::Target;
 use crate::partition::{Keys, OpenCell, OpenKey, Partition};
 use crate::record::value_bytes;
@@ -35,40 +35,40 @@ pub(super) enum Put<'a> {
 
 /// The time and circumstances of a write.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Moment {
+pub(crate) struct WriteEnv {
     /// The hybrid clock timestamp that orders writes. It follows other nodes' clocks, and may be ahead.
-    pub(crate) at: Hlc,
+    pub(crate) timestamp: Hlc,
     /// The local wall-clock time in milliseconds since 1970. Writes and reads both use it for TTLs.
     pub(crate) wall_ms: u64,
-    /// Whether the writer may lack what the owners have.
+    /// Whether the writer may be missing writes of the owners.
     pub(crate) is_blind: bool,
     /// Whether every node understands TTL labels.
-    pub(crate) labels_ttls: bool,
+    pub(crate) can_label_ttls: bool,
     /// Set for an expiry sweep, whose [`Write::RemoveKey`] removes only what has expired by `wall_ms`.
     pub(crate) sweep: Option<Sweep>,
 }
 
-/// Why a sweep may remove what has expired.
+/// The condition that lets a sweep remove expired entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sweep {
-    /// Every owner has been heard since.
-    AllHeard,
+    /// Every owner has reported since.
+    AllOwnersSeen,
     /// An owner is silent, and the grace period is over.
     AfterGrace,
 }
 
 /// The accumulated effects of a write in progress.
-pub(crate) struct Writing {
-    pub(super) moment: Moment,
+pub(crate) struct PendingWrite {
+    pub(super) env: WriteEnv,
     pub(crate) changes: Vec<Change>,
-    pub(crate) written: Written,
+    pub(crate) outcome: Written,
     pub(super) notes: Notes,
 }
 
 /// A write with its time and the application's procedures.
-pub(crate) struct Order<'w> {
+pub(crate) struct WriteOp<'w> {
     pub(crate) write: &'w Write,
-    pub(crate) moment: Moment,
+    pub(crate) env: WriteEnv,
     pub(crate) procedures: &'w dyn Procedures,
 }
 
@@ -78,36 +78,36 @@ impl Partition {
         &mut self,
         txn: &mut Txn<'_>,
         key: &[u8],
-        order: &Order<'_>,
+        op: &WriteOp<'_>,
     ) -> Result<(Written, Vec<Change>), Failure> {
-        let watched = order.procedures.is_watched();
-        let mut writing = Writing::noting(order.moment, watched);
-        self.sums.note();
-        let outcome = match order.write {
-            Write::Clear => self.clear(txn, None, &mut writing),
-            Write::ClearNamespace(namespace) => self.clear(txn, Some(*namespace), &mut writing),
+        let watched = op.procedures.is_watched();
+        let mut pending = PendingWrite::with_notes(op.env, watched);
+        self.checksums.begin();
+        let outcome = match op.write {
+            Write::Clear => self.clear(txn, None, &mut pending),
+            Write::ClearNamespace(namespace) => self.clear(txn, Some(*namespace), &mut pending),
             Write::Call(call) => {
-                let mut keys = Keys::new(self, txn, &mut writing);
-                let said = order.procedures.call(&call.0, &mut keys);
-                keys.verdict(said).map(|said| writing.written.said = ByteString(said))
+                let mut keys = Keys::new(self, txn, &mut pending);
+                let reply = op.procedures.call(&call.0, &mut keys);
+                keys.finish(reply).map(|reply| pending.outcome.said = ByteString(reply))
             }
             write if watched => {
-                let mut keys = Keys::new(self, txn, &mut writing).unmetered();
-                order.procedures.write(key, write, &mut keys).map(|written| writing.written = written)
+                let mut keys = Keys::new(self, txn, &mut pending).unmetered();
+                op.procedures.write(key, write, &mut keys).map(|written| pending.outcome = written)
             }
-            write => self.write_key(txn, key, write, &mut writing),
+            write => self.write_key(txn, key, write, &mut pending),
         };
         self.end_write(txn, outcome.as_ref().err());
-        outcome.map(|()| (writing.written, writing.changes))
+        outcome.map(|()| (pending.outcome, pending.changes))
     }
 
     /// Keeps or undoes the changes that a write has made to the checksums.
     pub(super) fn end_write(&mut self, txn: &Txn<'_>, failure: Option<&Failure>) {
         match failure {
-            _ if txn.is_exhausted() => self.sums.undo(),
+            _ if txn.is_over_budget() => self.checksums.roll_back(),
             // After a failure of the store, the checksums are recomputed.
-            None | Some(Failure::Store(_)) => self.sums.settle(),
-            Some(_) => self.sums.undo(),
+            None | Some(Failure::Store(_)) => self.checksums.commit(),
+            Some(_) => self.checksums.roll_back(),
         }
     }
 
@@ -117,12 +117,12 @@ impl Partition {
         txn: &mut Txn<'_>,
         key: &[u8],
         write: &Write,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
-        let change = |this: &mut Self, txn: &mut Txn<'_>, open: &mut OpenKey, writing: &mut Writing| {
-            this.write_open(txn, open, write, writing)
+        let change = |this: &mut Self, txn: &mut Txn<'_>, open: &mut OpenKey, pending: &mut PendingWrite| {
+            this.write_open(txn, open, write, pending)
         };
-        self.change_key(txn, key, Target::Write(write), writing, change)
+        self.change_key(txn, key, Target::Write(write), pending, change)
     }
 
     /// Writes a cell whose name contains this event's dot, without looking for an existing one.
@@ -132,13 +132,13 @@ impl Partition {
         key: &[u8],
         cell: CellId,
         value: &[u8],
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
         // Its name does not matter: no such cell exists yet.
         let of_kind = CellId { kind: cell.kind, name: Vec::new() };
-        self.change_key(txn, key, Target::Cell(&of_kind), writing, |this, txn, open, writing| {
-            writing.written.changed += 1;
-            let cell = OpenCell { stood: Stand::Nowhere, ..OpenCell::absent(cell) };
+        self.change_key(txn, key, Target::Cell(&of_kind), pending, |this, txn, open, writing| {
+            writing.outcome.changed += 1;
+            let cell = OpenCell { old_sort_key: SortKey::Unranked, ..OpenCell::absent(cell) };
             this.put(txn, open, cell, &Put::Value(value), writing);
             Ok(())
         })
@@ -151,9 +151,9 @@ impl Partition {
         key: &[u8],
         id: &CellId,
         values: &[ByteString],
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
-        self.change_key(txn, key, Target::AnyType(id), writing, |this, txn, open, writing| {
+        self.change_key(txn, key, Target::AnyType(id), pending, |this, txn, open, writing| {
             let cell = this.load_cell(txn, open, id.clone())?;
             if id.kind == CellKind::Member {
                 this.put(txn, open, cell, &Put::Member, writing);
@@ -163,51 +163,51 @@ impl Partition {
         })
     }
 
-    /// Changes one key, if it has the type of the target or does not exist. What has expired is removed first.
+    /// Changes one key, if it has the type of the target or does not exist. Expired entries are removed first.
     pub(super) fn change_key(
         &mut self,
         txn: &mut Txn<'_>,
         key: &[u8],
         target: Target<'_>,
-        writing: &mut Writing,
-        change: impl FnOnce(&mut Self, &mut Txn<'_>, &mut OpenKey, &mut Writing) -> Result<(), Failure>,
+        pending: &mut PendingWrite,
+        change: impl FnOnce(&mut Self, &mut Txn<'_>, &mut OpenKey, &mut PendingWrite) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let events = writing.changes.len();
+        let events = pending.changes.len();
         let wanted = target.kind();
         let mut open = OpenKey::absent(key);
-        self.fill(txn, &mut open, Digest::Wanted)??;
+        self.load_key(txn, &mut open, Digest::Wanted)??;
         let mut ttls = self.ttls(txn, &open)?;
-        let due = ttls.take_if(|ttls| ttls.passed(writing.now_ms()) > 0);
-        // What has expired is removed only if the write is executed; one that takes every kind of key is.
-        let fields = self.fields_to_expire(txn, &open, target, writing.now_ms())?;
+        let due = ttls.take_if(|ttls| ttls.passed(pending.now_ms()) > 0);
+        // Expired entries stay if the write is refused. A write that accepts any type never is.
+        let fields = self.fields_to_expire(txn, &open, target, pending.now_ms())?;
         let removes = due.is_some() || !fields.is_empty();
-        let undo = (removes && wanted.is_some()).then(|| Box::new((txn.mark(), self.meta.clone(), self.dirty)));
+        let undo = (removes && wanted.is_some()).then(|| Box::new((txn.savepoint(), self.meta.clone(), self.is_dirty)));
         if !fields.is_empty() {
-            self.expire_fields(txn, &mut open, fields, writing)?;
+            self.expire_fields(txn, &mut open, fields, pending)?;
         }
         if let Some(due) = due {
-            self.expire(txn, &mut open, &due, writing)?;
+            self.expire(txn, &mut open, &due, pending)?;
             ttls = self.ttls(txn, &open)?;
         }
-        let before = self.before_write(txn, &open, ttls.as_ref(), writing)?;
+        let before = self.before_write(txn, &open, ttls.as_ref(), pending)?;
         let scores = open.record.counts.of(CellKind::Score);
-        if let Err(refused) = check_kind(&open, wanted).and_then(|()| change(self, txn, &mut open, writing)) {
+        if let Err(refused) = check_kind(&open, wanted).and_then(|()| change(self, txn, &mut open, pending)) {
             if let Some((mark, meta, dirty)) = undo.map(|undo| *undo) {
-                txn.go_back(&mark);
-                (self.meta, self.dirty) = (meta, dirty);
+                txn.roll_back(&mark);
+                (self.meta, self.is_dirty) = (meta, dirty);
                 self.forget_expiry_caches();
-                self.ends.get_mut().clear();
-                self.orders.get_mut().forget_touched();
+                self.bounds_cache.get_mut().clear();
+                self.rank_indexes.get_mut().roll_back();
             }
             return Err(refused);
         }
-        if writing.changes.len() == events {
+        if pending.changes.len() == events {
             // Nothing changed, so nothing is stored.
             return Ok(());
         }
-        self.after_write(txn, &mut open, &before, writing)?;
-        if scores < INDEXED_FROM_SCORES && open.record.counts.of(CellKind::Score) >= INDEXED_FROM_SCORES {
-            self.with_order(txn, key, CellKind::Score, |_| ())?;
+        self.after_write(txn, &mut open, &before, pending)?;
+        if scores < EAGER_INDEX_SCORES && open.record.counts.of(CellKind::Score) >= EAGER_INDEX_SCORES {
+            self.with_rank_index(txn, key, CellKind::Score, |_| ())?;
         }
         self.save(txn, &mut open);
         Ok(())
@@ -218,59 +218,59 @@ impl Partition {
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
         write: &Write,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
         match write {
-            Write::Set(value) => self.set(txn, open, value, writing)?,
+            Write::Set(value) => self.set(txn, open, value, pending)?,
             Write::Put(CellKind::Deadline, cells) if cells.iter().all(|(name, _)| name.0.is_empty()) => {
-                cells.iter().try_for_each(|(_, text)| self.set_ttl(txn, open, &text.0, writing))?;
+                cells.iter().try_for_each(|(_, text)| self.set_ttl(txn, open, &text.0, pending))?;
             }
             Write::Put(kind, cells) => {
                 for (name, value) in cells {
                     let cell = self.load_cell(txn, open, CellId { kind: *kind, name: name.0.clone() })?;
-                    if *kind == CellKind::Score && self.stays(&cell, &Put::Value(&value.0), writing) {
+                    if *kind == CellKind::Score && self.can_skip(&cell, &Put::Value(&value.0), pending) {
                         continue;
                     }
-                    writing.written.changed += u64::from(!cell.was_present);
-                    self.put(txn, open, cell, &Put::Value(&value.0), writing);
+                    pending.outcome.changed += u64::from(!cell.was_present);
+                    self.put(txn, open, cell, &Put::Value(&value.0), pending);
                 }
             }
             Write::PutObserved(id, values, observed) => {
-                self.put_observed(txn, open, id, values, observed, writing)?;
+                self.put_observed(txn, open, id, values, observed, pending)?;
             }
             Write::PutIfCurrent(id, values, observed) => {
                 let cell = self.load_cell(txn, open, id.clone())?;
                 if cell.state.live.dots().any(|dot| !observed.context.contains(dot)) {
                     return Err(Failure::NotCurrent);
                 }
-                self.put_observed(txn, open, id, values, observed, writing)?;
+                self.put_observed(txn, open, id, values, observed, pending)?;
             }
             Write::Add(members) => {
                 for member in members {
                     let cell = self.load_cell(txn, open, CellId::member(member.0.clone()))?;
-                    if self.stays(&cell, &Put::Member, writing) {
+                    if self.can_skip(&cell, &Put::Member, pending) {
                         continue;
                     }
-                    writing.written.changed += u64::from(!cell.was_present);
-                    self.put(txn, open, cell, &Put::Member, writing);
+                    pending.outcome.changed += u64::from(!cell.was_present);
+                    self.put(txn, open, cell, &Put::Member, pending);
                 }
             }
-            Write::Increment(id, by) => self.increment(txn, open, id, *by, writing)?,
-            Write::IncrementBy(id, by) => self.increment_by(txn, open, id, *by, writing)?,
+            Write::Increment(id, by) => self.increment(txn, open, id, *by, pending)?,
+            Write::IncrementBy(id, by) => self.increment_by(txn, open, id, *by, pending)?,
             Write::Remove(kind, names) => {
                 for ByteString(name) in names {
                     let cell = self.load_cell(txn, open, CellId { kind: *kind, name: name.clone() })?;
                     if cell.was_present {
-                        writing.written.changed += 1;
-                        self.put(txn, open, cell, &Put::Nothing, writing);
+                        pending.outcome.changed += 1;
+                        self.put(txn, open, cell, &Put::Nothing, pending);
                     }
                 }
             }
             Write::RemoveObserved(id, observed) => {
-                self.put_observed(txn, open, id, &[], observed, writing)?;
+                self.put_observed(txn, open, id, &[], observed, pending)?;
             }
-            Write::RemoveKey if writing.moment.sweep.is_some() => {}
-            Write::RemoveKey => self.remove_key(txn, open, &Put::Nothing, writing)?,
+            Write::RemoveKey if pending.env.sweep.is_some() => {}
+            Write::RemoveKey => self.remove_key(txn, open, &Put::Nothing, pending)?,
             Write::Clear | Write::ClearNamespace(_) | Write::Call(_) => return Err(Failure::NotOfOneKey),
         }
         Ok(())
@@ -282,14 +282,14 @@ impl Partition {
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
         value: &[u8],
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
-        if open.record.cells > 0 {
-            self.remove_key(txn, open, &Put::Nothing, writing)?;
+        if open.record.cell_count > 0 {
+            self.remove_key(txn, open, &Put::Nothing, pending)?;
         }
         let cell = Self::take_value(open);
-        writing.written.changed = 1;
-        self.put(txn, open, cell, &Put::Value(value), writing);
+        pending.outcome.changed = 1;
+        self.put(txn, open, cell, &Put::Value(value), pending);
         Ok(())
     }
 
@@ -300,11 +300,11 @@ impl Partition {
         open: &mut OpenKey,
         cell: OpenCell,
         put: &Put<'_>,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) {
-        let stays = |dot, entry| cell.deadline_ms.is_some() && is_expiry_record(dot, entry);
-        let seen = cell.state.live.iter().filter(|(dot, entry)| !stays(dot, entry)).map(|(dot, _)| *dot).collect();
-        self.put_over(txn, open, cell, (put, &[]), seen, writing);
+        let survives = |dot, entry| cell.expiry_ms.is_some() && is_expiry_record(dot, entry);
+        let seen = cell.state.live.iter().filter(|(dot, entry)| !survives(dot, entry)).map(|(dot, _)| *dot).collect();
+        self.put_over(txn, open, cell, (put, &[]), seen, pending);
     }
 
     /// Replaces these dots of a cell. A value gets the labels, and that of a blind write if it is one.
@@ -315,16 +315,16 @@ impl Partition {
         cell: OpenCell,
         (put, labels): (&Put<'_>, &[Label<Actor>]),
         seen: Context,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) {
         let mut content = self.content(&cell, &seen, put, &[]);
         let may_count = matches!(cell.id.kind, CellKind::Value | CellKind::Field | CellKind::Score);
         let is_plain = labels.iter().all(|label| matches!(label, Label::Origin(_)));
-        let blind = (writing.moment.is_blind && may_count && is_plain).then_some(Label::Blind);
+        let blind = (pending.env.is_blind && may_count && is_plain).then_some(Label::Blind);
         if let Some(content @ Content::Value { .. }) = &mut content {
             labels.iter().chain(&blind).for_each(|label| label.attach(&self.mint(), content));
         }
-        self.change(txn, open, cell, content, seen, writing);
+        self.change(txn, open, cell, content, seen, pending);
     }
 
     /// Replaces the winner of a string and its equals with a value that was computed from it. Other siblings stay,
@@ -334,7 +334,7 @@ impl Partition {
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
         (value, joins): (&[u8], bool),
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
         let cell = self.load_cell(txn, open, CellId::value())?;
         let live = &cell.state.live;
@@ -359,24 +359,24 @@ impl Partition {
             let has_ttl = self.ttls(txn, open)?.is_some_and(|ttls| ttls.value_ms(dot, entry).is_some());
             labels.extend(has_ttl.then(|| Label::Origin(Label::origin(dot, entry).unwrap_or(*dot))));
         }
-        writing.written.changed += u64::from(!cell.was_present);
-        self.put_over(txn, open, cell, (&Put::Value(value), &labels), seen, writing);
+        pending.outcome.changed += u64::from(!cell.was_present);
+        self.put_over(txn, open, cell, (&Put::Value(value), &labels), seen, pending);
         Ok(())
     }
 
     /// Returns whether the write can be skipped because an unobserved event already has this content.
-    fn stays(&self, cell: &OpenCell, put: &Put<'_>, writing: &mut Writing) -> bool {
-        let says = match put {
+    fn can_skip(&self, cell: &OpenCell, put: &Put<'_>, pending: &mut PendingWrite) -> bool {
+        let content = match put {
             Put::Value(bytes) => Content::Value { bytes: bytes.to_vec(), seen: Vec::new() },
             Put::Member => Content::Member,
             Put::Nothing | Put::Expired | Put::Evicted => return false,
         };
-        let stays = self.unshown(cell, &says);
-        writing.written.own.context.extend(stays);
-        stays.is_some()
+        let same = self.unobserved_dot(cell, &content);
+        pending.outcome.own.context.extend(same);
+        same.is_some()
     }
 
-    /// Replaces exactly what was observed; several values become siblings of each other, none becomes a removal.
+    /// Replaces exactly the observed dots. Several values become siblings; no value means a removal.
     fn put_observed(
         &mut self,
         txn: &mut Txn<'_>,
@@ -384,31 +384,31 @@ impl Partition {
         id: &CellId,
         values: &[ByteString],
         observed: &Observed,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
         let mut cell = self.load_cell(txn, open, id.clone())?;
-        let stays = cell.state.live.iter().filter(|(dot, _)| !observed.context.contains(dot));
-        let stays: usize = stays.map(|(_, entry)| value_bytes(entry)).sum();
-        let comes: usize = values.iter().map(|value| value.0.len()).sum();
-        if (stays + comes) as u64 > self.cell_bytes {
-            return Err(Failure::TooLarge { limit_bytes: self.cell_bytes });
+        let kept = cell.state.live.iter().filter(|(dot, _)| !observed.context.contains(dot));
+        let kept_bytes: usize = kept.map(|(_, entry)| value_bytes(entry)).sum();
+        let new_bytes: usize = values.iter().map(|value| value.0.len()).sum();
+        if (kept_bytes + new_bytes) as u64 > self.max_cell_bytes {
+            return Err(Failure::TooLarge { limit_bytes: self.max_cell_bytes });
         }
         let puts = values.iter().map(|value| Put::Value(&value.0));
         let puts = if values.is_empty() { vec![Put::Nothing] } else { puts.collect() };
-        let before = writing.notes.are_wanted().then(|| reading::siblings(&cell.state.live).len());
-        let kept_ms = cell.deadline_ms.filter(|_| id.kind == CellKind::Field && !values.is_empty());
-        let kept_ms = kept_ms.and_then(|_| inherited_ms(&cell.state, &observed.context, writing.now_ms()));
+        let before = pending.notes.are_enabled().then(|| reading::siblings(&cell.state.live).len());
+        let kept_ms = cell.expiry_ms.filter(|_| id.kind == CellKind::Field && !values.is_empty());
+        let kept_ms = kept_ms.and_then(|_| inherited_ms(&cell.state, &observed.context, pending.now_ms()));
         let mut dots = Vec::new();
         for put in &puts {
             dots.extend(kept_ms.map(|_| self.mint()));
             let content = self.content(&cell, &observed.context, put, &observed.seen);
-            self.change_open(txn, open, &mut cell, content, observed.context.clone(), writing);
+            self.change_open(txn, open, &mut cell, content, observed.context.clone(), pending);
         }
         let siblings = reading::siblings(&cell.state.live).len();
-        before.into_iter().for_each(|before| writing.note_siblings(open, &cell, before, siblings));
-        writing.written.siblings = siblings as u64;
+        before.into_iter().for_each(|before| pending.note_siblings(open, &cell, before, siblings));
+        pending.outcome.siblings = siblings as u64;
         match kept_ms {
-            Some(ms) => self.set_ttl_of_values(txn, open, cell, (&dots, ms), writing),
+            Some(ms) => self.set_ttl_of_values(txn, open, cell, (&dots, ms), pending),
             None => self.store_cell(txn, open, cell),
         }
         Ok(())
@@ -421,43 +421,43 @@ impl Partition {
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
         put: &Put<'_>,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
         if open.record.is_present() {
-            writing.written.changed += 1;
+            pending.outcome.changed += 1;
         }
-        if open.record.cells == 0 {
+        if open.record.cell_count == 0 {
             let cell = self.load_cell(txn, open, CellId::value())?;
             if !cell.state.live.is_empty() {
-                self.put(txn, open, cell, put, writing);
+                self.put(txn, open, cell, put, pending);
             }
             return Ok(());
         }
         let mut seen = self.meta.clock.clone();
         seen.union(&open.record.residual);
-        let resets = self.see_cells(txn, open, put, &mut seen)?;
+        let resets = self.observe_cells(txn, open, put, &mut seen)?;
         let change = Change { place: Place::Key(open.key.clone()), dot: self.mint(), entry: None, seen };
-        self.remove_range(txn, open, &change.seen)?;
+        self.remove_seen_in_key(txn, open, &change.seen)?;
         self.add_to_clock(txn, change.dot, &change.place);
-        writing.own(change);
-        self.put_resets(txn, open, resets, writing)
+        pending.push_change(change);
+        self.put_resets(txn, open, resets, pending)
     }
 
     /// Adds every live dot of the key to `seen`, and returns the counter resets that a removal must record. Residuals
     /// are not added: they apply only to their own key or cell, and may contain dots of other places that this node has
     /// not seen.
-    pub(super) fn see_cells(
+    pub(super) fn observe_cells(
         &self,
         txn: &Txn<'_>,
         open: &OpenKey,
         put: &Put<'_>,
         seen: &mut Context,
     ) -> Result<Vec<(CellId, Vec<Seen>)>, StoreError> {
-        if open.record.cells > 1 && self.may_remove_unread(txn, Some(open))? {
+        if open.record.cell_count > 1 && self.can_remove_by_prefix(txn, Some(open))? {
             return Ok(Vec::new());
         }
-        txn.expect(open.record.cells)?;
-        let (mut cells, mut resets) = (Cells::new(self.id, open), Vec::new());
+        txn.check_budget(open.record.cell_count)?;
+        let (mut cells, mut resets) = (CellCursor::new(self.id, open), Vec::new());
         while let Some(listed) = cells.next(txn)? {
             let cell = self.load_listed(txn, open, listed)?;
             seen.extend(cell.state.live.dots().copied());
@@ -473,11 +473,11 @@ impl Partition {
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
         resets: Vec<(CellId, Vec<Seen>)>,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
         for (id, seen) in resets {
             let cell = self.load_cell(txn, open, id)?;
-            self.change(txn, open, cell, Some(Content::Reset { seen }), Context::new(), writing);
+            self.change(txn, open, cell, Some(Content::Reset { seen }), Context::new(), pending);
         }
         Ok(())
     }
@@ -489,11 +489,11 @@ impl Partition {
         cell: &OpenCell,
         seen: &Context,
         put: &Put<'_>,
-        noted: &[Seen],
+        observed: &[Seen],
     ) -> Option<Content<Actor>> {
         let mut marks = Vec::new();
-        if cell.state.live.iter().any(|(_, entry)| is_of_counters(&entry.content)) || !noted.is_empty() {
-            marks = self.marks(cell, seen, noted, !matches!(put, Put::Expired));
+        if cell.state.live.iter().any(|(_, entry)| is_counter_content(&entry.content)) || !observed.is_empty() {
+            marks = self.marks(cell, seen, observed, !matches!(put, Put::Expired));
         }
         match put {
             Put::Value(bytes) => Some(Content::Value { bytes: bytes.to_vec(), seen: marks }),
@@ -504,7 +504,7 @@ impl Partition {
         }
     }
 
-    fn marks(&self, cell: &OpenCell, seen: &Context, noted: &[Seen], cancels: bool) -> Vec<Seen> {
+    fn marks(&self, cell: &OpenCell, seen: &Context, observed: &[Seen], cancels: bool) -> Vec<Seen> {
         let live = &cell.state.live;
         let replaced = || live.iter().filter(|(dot, _)| seen.contains(dot));
         let tallies_of = |(dot, entry): (&'_ Dot, &'_ Entry)| match &entry.content {
@@ -513,8 +513,8 @@ impl Partition {
         };
         let gone: Vec<_> = replaced().filter(|_| cancels).filter_map(tallies_of).collect();
         let open_marks = replaced()
-            .flat_map(|(dot, entry)| entry.content.seen().iter().filter(move |mark| !self.is_done(dot, mark)));
-        let wanted = Tallies::new(gone.iter().map(|(dot, tally)| (dot, tally)), open_marks.chain(noted)).reset();
+            .flat_map(|(dot, entry)| entry.content.seen().iter().filter(move |mark| !self.is_mark_obsolete(dot, mark)));
+        let wanted = Tallies::new(gone.iter().map(|(dot, tally)| (dot, tally)), open_marks.chain(observed)).reset();
         let rest: Vec<_> = live.iter().filter(|(dot, _)| !seen.contains(dot)).filter_map(tallies_of).collect();
         let rest = Tallies::new(rest.iter().map(|(dot, tally)| (dot, tally)), []);
         let held = replaced().flat_map(|(_, entry)| entry.content.seen()).filter(|mark| rest.needs(mark));
@@ -535,13 +535,13 @@ impl Partition {
         mut cell: OpenCell,
         content: Option<Content<Actor>>,
         seen: Context,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) {
-        let counts = writing.notes.are_wanted() && cell.id.kind.may_have_siblings();
+        let counts = pending.notes.are_enabled() && cell.id.kind.may_have_siblings();
         let before = counts.then(|| reading::siblings(&cell.state.live).len());
-        self.change_open(txn, open, &mut cell, content, seen, writing);
+        self.change_open(txn, open, &mut cell, content, seen, pending);
         if let Some(before) = before {
-            writing.note_siblings(open, &cell, before, reading::siblings(&cell.state.live).len());
+            pending.note_siblings(open, &cell, before, reading::siblings(&cell.state.live).len());
         }
         self.store_cell(txn, open, cell);
     }
@@ -554,13 +554,13 @@ impl Partition {
         cell: &mut OpenCell,
         content: Option<Content<Actor>>,
         seen: Context,
-        writing: &mut Writing,
+        pending: &mut PendingWrite,
     ) {
-        let entry = content.map(|content| Entry { at: writing.moment.at, content });
+        let entry = content.map(|content| Entry { at: pending.env.timestamp, content });
         let place = Place::Cell(open.key.clone(), cell.id.clone());
         let change = Change { place, dot: self.mint(), entry, seen };
         self.apply_to_cell(txn, open, cell, &change);
-        writing.own(change);
+        pending.push_change(change);
     }
 }
 
@@ -571,29 +571,29 @@ fn check_kind(open: &OpenKey, wanted: Option<CellKind>) -> Result<(), Failure> {
     }
 }
 
-impl Writing {
-    pub(super) fn new(moment: Moment) -> Self {
-        Self { moment, changes: Vec::new(), written: Written::default(), notes: Notes::default() }
+impl PendingWrite {
+    pub(super) fn new(env: WriteEnv) -> Self {
+        Self { env, changes: Vec::new(), outcome: Written::default(), notes: Notes::default() }
     }
 
-    pub(super) fn noting(moment: Moment, takes_notes: bool) -> Self {
-        Self { notes: if takes_notes { Notes::wanted() } else { Notes::default() }, ..Self::new(moment) }
+    pub(super) fn with_notes(env: WriteEnv, takes_notes: bool) -> Self {
+        Self { notes: if takes_notes { Notes::enabled() } else { Notes::default() }, ..Self::new(env) }
     }
 
     pub(super) fn now_ms(&self) -> u64 {
-        self.moment.wall_ms
+        self.env.wall_ms
     }
 
     /// Starts another write of the same call, to be added only if it succeeds.
-    pub(super) fn another(&self) -> Self {
-        Self { notes: self.notes.alike(), ..Self::new(self.moment) }
+    pub(super) fn nested(&self) -> Self {
+        Self { notes: self.notes.empty_like(), ..Self::new(self.env) }
     }
 
     /// Adds another write of the same call.
-    pub(super) fn add(&mut self, other: Writing) {
-        self.written.changed += other.written.changed;
-        self.written.own.context.union(&other.written.own.context);
-        self.written.own.seen.extend(other.written.own.seen);
+    pub(super) fn add(&mut self, other: PendingWrite) {
+        self.outcome.changed += other.outcome.changed;
+        self.outcome.own.context.union(&other.outcome.own.context);
+        self.outcome.own.seen.extend(other.outcome.own.seen);
         if self.changes.is_empty() {
             self.changes = other.changes;
         } else {
@@ -608,11 +608,11 @@ impl Writing {
         }
     }
 
-    pub(super) fn own(&mut self, change: Change) {
-        self.written.own.context.insert(change.dot);
+    pub(super) fn push_change(&mut self, change: Change) {
+        self.outcome.own.context.insert(change.dot);
         if let Some(Entry { content: Content::Tally(tally), .. }) = &change.entry {
             let view = Tallies::new([(&change.dot, tally)], []);
-            self.written.own.seen.extend(view.reset());
+            self.outcome.own.seen.extend(view.reset());
         }
         if self.changes.is_empty() {
             // Most writes are one event, and the default capacity of four exceeds the allocator's fast size classes.

@@ -15,9 +15,9 @@ use crate::partition::{OpenCell, Partition};
 
 /// The highest counter of this incarnation that a client or peer may have observed.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Shown(Cell<u64>);
+pub(super) struct ObservedCounter(Cell<u64>);
 
-impl Shown {
+impl ObservedCounter {
     fn covers(&self, dot: &Dot) -> bool {
         dot.counter <= self.0.get()
     }
@@ -25,28 +25,28 @@ impl Shown {
 
 impl Partition {
     /// Marks all events minted so far as observed.
-    pub(crate) fn show(&self) {
-        self.shown.0.set(self.minted());
+    pub(crate) fn mark_observed(&self) {
+        self.max_observed.0.set(self.minted());
     }
 
-    /// Treats every event as observed as soon as it is minted, until [`Partition::show`].
-    pub(super) fn show_all(&self) {
-        self.shown.0.set(u64::MAX);
+    /// Treats every event as observed as soon as it is minted, until [`Partition::mark_observed`].
+    pub(super) fn observe_all(&self) {
+        self.max_observed.0.set(u64::MAX);
     }
 
     /// Runs `work` with every event treated as observed as soon as it is minted.
-    pub(crate) fn show_all_within<R>(&mut self, work: impl FnOnce(&mut Self) -> R) -> R {
-        self.show_all();
+    pub(crate) fn with_all_observed<R>(&mut self, work: impl FnOnce(&mut Self) -> R) -> R {
+        self.observe_all();
         let done = work(self);
-        self.show();
+        self.mark_observed();
         done
     }
 
     /// Returns the cell's only dot, if it has exactly this content and is unobserved.
-    pub(super) fn unshown(&self, cell: &OpenCell, says: &Content<crate::id::Actor>) -> Option<Dot> {
+    pub(super) fn unobserved_dot(&self, cell: &OpenCell, content: &Content<crate::id::Actor>) -> Option<Dot> {
         let mut live = cell.state.live.iter();
         let (dot, entry) = live.next().filter(|_| self.is_alone())?;
-        let is_own = dot.actor == self.me && !self.shown.covers(dot);
-        (is_own && live.next().is_none() && entry.content == *says).then_some(*dot)
+        let is_own = dot.actor == self.me && !self.max_observed.covers(dot);
+        (is_own && live.next().is_none() && entry.content == *content).then_some(*dot)
     }
 }

@@ -14,7 +14,7 @@ pub(crate) struct Disk {
     durable: MemoryStore,
     unsynced: VecDeque<Batch>,
     /// How many more batches fit, if it is about to be full.
-    pub(crate) room_batches: Option<usize>,
+    pub(crate) batches_until_full: Option<usize>,
 }
 
 impl Disk {
@@ -34,8 +34,8 @@ impl Disk {
     }
 
     /// Takes the space for one batch, and returns whether there was any.
-    pub(crate) fn takes_one(&mut self) -> bool {
-        match &mut self.room_batches {
+    pub(crate) fn reserve_batch(&mut self) -> bool {
+        match &mut self.batches_until_full {
             Some(0) => false,
             Some(room) => {
                 *room -= 1;
@@ -48,7 +48,7 @@ impl Disk {
     /// Syncs batches up to `upto`, and returns whether all of them fit.
     pub(crate) fn sync(&mut self, upto: BatchSeq) -> bool {
         while self.unsynced.front().is_some_and(|batch| batch.seq <= upto) {
-            if !self.takes_one() {
+            if !self.reserve_batch() {
                 return false;
             }
             if let Some(batch) = self.unsynced.pop_front() {
@@ -60,7 +60,7 @@ impl Disk {
 
     /// The machine stops; `kept` of the unsynced batches happen to have reached the disk, if there was room.
     pub(crate) fn crash(&mut self, kept: usize) {
-        let kept = kept.min(self.room_batches.unwrap_or(usize::MAX));
+        let kept = kept.min(self.batches_until_full.unwrap_or(usize::MAX));
         for batch in self.unsynced.drain(..).take(kept) {
             self.durable.apply(&batch);
         }
@@ -68,7 +68,7 @@ impl Disk {
         self.visible = self.durable.clone();
     }
 
-    /// A crash as no real engine here allows it: of the unsynced batches, only the records that `reached` picks
+    /// A crash that no real engine here allows: of the unsynced batches, only the records that `reached` picks
     /// are on disk.
     pub(crate) fn crash_tearing(&mut self, reached: impl Fn(&[u8]) -> bool) {
         for mut batch in self.unsynced.drain(..) {
@@ -87,7 +87,7 @@ impl Disk {
     }
 
     /// Silently deletes a record, or overwrites it with `instead`.
-    pub(crate) fn lose(&mut self, key: &[u8], instead: Option<&[u8]>) {
+    pub(crate) fn corrupt(&mut self, key: &[u8], instead: Option<&[u8]>) {
         let edits = std::collections::BTreeMap::from([(key.to_vec(), instead.map(<[u8]>::to_vec))]);
         let batch = Batch { seq: BatchSeq::default(), edits };
         self.visible.apply(&batch);

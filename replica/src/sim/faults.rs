@@ -2,7 +2,7 @@
 
 use uuid::Uuid;
 
-use crate::sim::{Node, What, World, partition};
+use crate::sim::{Node, SimEvent, World, partition};
 use crate::{Actor, BatchSeq, Context, Core, Event, Incarnation, NodeId, Settings};
 
 /// A kind of injected fault.
@@ -83,17 +83,17 @@ impl Fault {
 #[derive(Debug, Default)]
 pub(super) struct ActiveFaults {
     /// The approximate time that it takes per event.
-    pub(super) step_ms: u64,
+    pub(super) event_delay_ms: u64,
     /// No sync completes before this time.
-    pub(super) stalls_until_ms: u64,
-    pub(super) next_sync_fails: bool,
+    pub(super) sync_stall_until_ms: u64,
+    pub(super) should_fail_sync: bool,
 }
 
 impl Node {
     /// Clears the node's faults, including a full disk.
-    pub(super) fn relieve(&mut self) {
-        self.troubles = ActiveFaults::default();
-        self.disk.room_batches = None;
+    pub(super) fn clear_faults(&mut self) {
+        self.faults = ActiveFaults::default();
+        self.disk.batches_until_full = None;
     }
 }
 
@@ -102,98 +102,98 @@ impl World<'_> {
         *self.outcome.faults.entry(fault).or_default() += 1;
     }
 
-    pub(super) fn fault(&mut self) {
+    pub(super) fn inject_fault(&mut self) {
         if self.now_ms >= self.plan.troubled_ms {
             return;
         }
-        let victim = self.dice.below(self.nodes.len());
-        let other = self.dice.below(self.nodes.len());
-        match self.dice.below(20) {
+        let victim = self.rng.below(self.nodes.len());
+        let other = self.rng.below(self.nodes.len());
+        match self.rng.below(20) {
             0..=2 => {
-                let side = self.some_nodes(40);
-                self.cut_off(side);
+                let side = self.random_nodes(40);
+                self.netsplit(side);
             }
             3 | 4 => self.network.reconnect(),
-            5 => self.network.loss_percent = [0, 2, 10, 30][self.dice.below(4)],
+            5 => self.network.loss_percent = [0, 2, 10, 30][self.rng.below(4)],
             6 | 7 => {
                 self.count(Fault::Crash);
                 self.crash(victim);
             }
             8 => {
                 self.count(Fault::ClockJump);
-                self.nodes[victim].wall_offset_ms = self.dice.between(0, 7_200_000) as i64 - 3_600_000;
+                self.nodes[victim].wall_offset_ms = self.rng.between(0, 7_200_000) as i64 - 3_600_000;
             }
             9 => self.nodes[victim].backup = Some(self.nodes[victim].disk.durable().clone()),
             10 => self.restore(victim),
             11 => {
                 self.count(Fault::OneWay);
-                self.network.one_way.insert((victim, other));
+                self.network.dead_links.insert((victim, other));
             }
             12 => {
-                let period_ms = self.dice.between(10, 400);
-                let both = self.dice.percent(50).then_some((other, victim));
+                let period_ms = self.rng.between(10, 400);
+                let both = self.rng.percent(50).then_some((other, victim));
                 for link in [(victim, other)].into_iter().chain(both) {
-                    self.network.flapping.insert(link, period_ms);
+                    self.network.flap_periods_ms.insert(link, period_ms);
                 }
             }
             13 => {
-                self.nodes[victim].troubles.step_ms = self.dice.between(2, 150);
-                self.relief(victim);
+                self.nodes[victim].faults.event_delay_ms = self.rng.between(2, 150);
+                self.schedule_recovery(victim);
             }
             14 => {
-                let stall_ms = self.dice.between(100, 2_500);
+                let stall_ms = self.rng.between(100, 2_500);
                 self.slow_disk(victim, stall_ms);
             }
             15 => {
-                self.nodes[victim].disk.room_batches = Some(self.dice.below(20));
-                self.relief(victim);
+                self.nodes[victim].disk.batches_until_full = Some(self.rng.below(20));
+                self.schedule_recovery(victim);
             }
-            16 => self.nodes[victim].troubles.next_sync_fails = true,
+            16 => self.nodes[victim].faults.should_fail_sync = true,
             17 => {
-                let struck = self.some_nodes(60);
-                self.power_fails(&struck);
+                let victims = self.random_nodes(60);
+                self.power_outage(&victims);
             }
-            18 if self.plan.moves() => self.replace(victim),
+            18 if self.plan.has_moves() => self.replace(victim),
             _ => {}
         }
         let rare = if self.plan.scene.is_some() { 5 } else { 1 };
-        let pause = self.dice.between(50, 900) * rare;
-        self.at(self.now_ms + pause, What::Fault);
+        let pause = self.rng.between(50, 900) * rare;
+        self.schedule(self.now_ms + pause, SimEvent::Fault);
     }
 
-    fn some_nodes(&mut self, percent: u64) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|_| self.dice.percent(percent)).collect()
+    fn random_nodes(&mut self, percent: u64) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|_| self.rng.percent(percent)).collect()
     }
 
-    fn relief(&mut self, n: usize) {
-        let after_ms = self.dice.between(300, 4_000);
-        self.at(self.now_ms + after_ms, What::Relief { node: n });
+    fn schedule_recovery(&mut self, n: usize) {
+        let after_ms = self.rng.between(300, 4_000);
+        self.schedule(self.now_ms + after_ms, SimEvent::ClearFaults { node: n });
     }
 
-    pub(super) fn cut_off(&mut self, nodes: Vec<usize>) {
+    pub(super) fn netsplit(&mut self, nodes: Vec<usize>) {
         self.count(Fault::Cut);
-        self.network.cut = nodes.into_iter().collect();
+        self.network.netsplit_side = nodes.into_iter().collect();
     }
 
     /// Stalls the node's syncs for this long.
     pub(super) fn slow_disk(&mut self, n: usize, for_ms: u64) {
         self.count(Fault::SlowDisk);
-        self.nodes[n].troubles.stalls_until_ms = self.now_ms + for_ms;
+        self.nodes[n].faults.sync_stall_until_ms = self.now_ms + for_ms;
     }
 
-    pub(super) fn power_fails(&mut self, nodes: &[usize]) {
+    pub(super) fn power_outage(&mut self, nodes: &[usize]) {
         self.count(Fault::Outage);
         nodes.iter().for_each(|n| self.crash(*n));
     }
 
     /// Completes a sync. After a failure the disk's contents are unknown, and the node stops.
     pub(super) fn sync(&mut self, n: usize, upto: BatchSeq) {
-        if std::mem::take(&mut self.nodes[n].troubles.next_sync_fails) {
+        if std::mem::take(&mut self.nodes[n].faults.should_fail_sync) {
             self.count(Fault::FailedSync);
             return self.crash(n);
         }
         if self.nodes[n].disk.sync(upto) {
-            self.core(n, Event::Flushed(upto));
+            self.core_event(n, Event::Flushed(upto));
         } else {
             self.count(Fault::FullDisk);
             self.crash(n);
@@ -201,12 +201,12 @@ impl World<'_> {
     }
 
     /// Returns whether other nodes have on disk everything that this node has.
-    fn is_elsewhere(&self, n: usize) -> bool {
-        self.durable_of(|other| other != n && !self.is_twin(other)).has_all_of(&self.durable_clock(n))
+    fn is_replicated(&self, n: usize) -> bool {
+        self.durable_union(|other| other != n && !self.is_twin(other)).has_all_of(&self.durable_clock(n))
     }
 
-    /// What these nodes have on disk, together.
-    pub(super) fn durable_of(&self, which: impl Fn(usize) -> bool) -> Context {
+    /// The union of these nodes' durable clocks.
+    pub(super) fn durable_union(&self, which: impl Fn(usize) -> bool) -> Context {
         (0..self.nodes.len()).filter(|n| which(*n)).fold(Context::new(), |mut all, n| {
             all.union(&self.durable_clock(n));
             all
@@ -215,30 +215,30 @@ impl World<'_> {
 
     /// Replaces the node with an empty one at its address, unless that would lose the only durable copy of an event.
     fn replace(&mut self, n: usize) {
-        if self.nodes[n].running.is_none() || !self.is_elsewhere(n) {
+        if self.nodes[n].process.is_none() || !self.is_replicated(n) {
             return;
         }
         self.count(Fault::Replaced);
         self.crash(n);
         let node = &mut self.nodes[n];
         node.id = NodeId(Uuid::from_u128(node.id.0.as_u128() + (1 << 32)));
-        (node.incarnation, node.kept) = (Incarnation(0), crate::sim::unjoined_members());
+        (node.incarnation, node.saved_members) = (Incarnation(0), crate::sim::unjoined_members());
         node.disk.restore(crate::MemoryStore::default());
-        (node.restored, node.backup) = (true, None);
+        (node.is_restored, node.backup) = (true, None);
     }
 
     /// Restarts the node with an old or empty disk, unless that would lose the only durable copy of an event, which no
     /// protocol survives.
     fn restore(&mut self, n: usize) {
-        if !self.is_elsewhere(n) || self.nodes[n].running.is_none() {
+        if !self.is_replicated(n) || self.nodes[n].process.is_none() {
             return;
         }
         self.count(Fault::Restore);
-        self.majorities.give_up();
+        self.quorum_check.disable();
         self.crash(n);
         let copy = self.nodes[n].backup.take().unwrap_or_default();
         self.nodes[n].disk.restore(copy);
-        self.nodes[n].restored = true;
+        self.nodes[n].is_restored = true;
     }
 
     pub(super) fn durable_clock(&self, n: usize) -> Context {
@@ -251,33 +251,33 @@ impl World<'_> {
 
     /// Loses a record at one owner while all owners agree, and starts a scrub. A read or write before the scrub would
     /// unavoidably take a silent loss for a removal.
-    pub(super) fn rot(&mut self) {
-        let Some((_, cluster)) = &self.nodes[0].running else { return };
+    pub(super) fn corrupt_record(&mut self) {
+        let Some((_, cluster)) = &self.nodes[0].process else { return };
         let owners = cluster.view().replicas(partition()).serving.clone();
         let owners: Vec<usize> = (0..self.nodes.len()).filter(|n| owners.contains(&self.nodes[*n].id)).collect();
-        let victim = owners[self.dice.below(owners.len())];
+        let victim = owners[self.rng.below(owners.len())];
         let contents: Vec<_> = owners.iter().map(|n| self.contents(*n)).collect();
         if contents.iter().any(|other| *other != contents[0]) {
             return;
         }
-        let (mut paths, table) = (Vec::new(), [b'K', b'C'][self.dice.below(2)]);
+        let (mut paths, table) = (Vec::new(), [b'K', b'C'][self.rng.below(2)]);
         let scanned = crate::Store::scan(&self.nodes[victim].disk.visible, &[table], &[table], &mut |path, _| {
             paths.push(path.to_vec());
             std::ops::ControlFlow::Continue(())
         });
         if scanned.is_ok() && !paths.is_empty() {
-            let lost = paths[self.dice.below(paths.len())].clone();
-            let is_noticed = self.dice.percent(50);
-            self.nodes[victim].disk.lose(&lost, is_noticed.then_some(crate::DAMAGED));
+            let lost = paths[self.rng.below(paths.len())].clone();
+            let is_noticed = self.rng.percent(50);
+            self.nodes[victim].disk.corrupt(&lost, is_noticed.then_some(crate::DAMAGED));
             self.count(if is_noticed { Fault::ReadError } else { Fault::Rot });
         }
-        self.core(victim, Event::Scrub);
+        self.core_event(victim, Event::Scrub);
     }
 
     pub(super) fn heal(&mut self) {
-        self.turn_off();
+        self.stop_twin();
         self.network.reconnect();
         self.network.loss_percent = 0;
-        self.nodes.iter_mut().for_each(Node::relieve);
+        self.nodes.iter_mut().for_each(Node::clear_faults);
     }
 }

@@ -11,43 +11,43 @@ use crate::{CellId, Change, Context, Dot, Place};
 pub struct Oracle {
     pub(super) events: BTreeMap<Dot, Change>,
     pub(super) acknowledged: BTreeSet<Dot>,
-    /// What was on the disk of a machine that was turned off for good and on no other, if one ever was.
-    given_up: Option<Context>,
+    /// The events that only a permanently stopped machine had on disk, if any machine was stopped.
+    lost_with_machines: Option<Context>,
     /// Dots that clocks count as seen, but that no node had when their incarnations were retired.
-    pub(super) filled: Context,
+    pub(super) filled_gaps: Context,
     pub(super) violation: Option<String>,
 }
 
 impl Oracle {
     /// Records the events that are lost because the only machine that had them is shut down permanently.
     pub fn gave_up(&mut self, only_there: &Context) {
-        self.given_up.get_or_insert_default().union(only_there);
+        self.lost_with_machines.get_or_insert_default().union(only_there);
     }
 
-    pub(super) fn is_given_up(&self, dot: &Dot) -> bool {
-        self.given_up.as_ref().is_some_and(|gone| gone.contains(dot))
+    pub(super) fn is_lost_with_machine(&self, dot: &Dot) -> bool {
+        self.lost_with_machines.as_ref().is_some_and(|gone| gone.contains(dot))
     }
 
     /// Returns whether any machine was shut down permanently.
-    pub(super) fn has_given_up(&self) -> bool {
-        self.given_up.is_some()
+    pub(super) fn has_lost_machine(&self) -> bool {
+        self.lost_with_machines.is_some()
     }
 
     /// Returns whether the event was lost with a machine, so that only its read repairs can remain.
-    pub(super) fn is_left_over(&self, dot: &Dot, known: &Context) -> bool {
-        self.has_given_up() && !known.contains(dot) && self.events.contains_key(dot)
+    pub(super) fn is_orphaned(&self, dot: &Dot, known: &Context) -> bool {
+        self.has_lost_machine() && !known.contains(dot) && self.events.contains_key(dot)
     }
 
     /// The lost events that affect this cell. Read repair may have spread their removals.
-    pub(super) fn left_over<'a>(
+    pub(super) fn orphaned_events<'a>(
         &'a self,
         place: &'a (Vec<u8>, CellId),
         known: &'a Context,
     ) -> impl Iterator<Item = &'a Change> {
-        self.events.values().filter(|event| self.is_left_over(&event.dot, known) && event.reaches(place))
+        self.events.values().filter(|event| self.is_orphaned(&event.dot, known) && event.affects(place))
     }
 
-    /// Everywhere that anything was written.
+    /// Every cell that was written.
     pub(super) fn places(&self) -> BTreeSet<(Vec<u8>, CellId)> {
         let place = |event: &Change| match &event.place {
             Place::Cell(key, id) => Some((key.clone(), id.clone())),
@@ -62,11 +62,11 @@ impl Oracle {
             Some(Place::Cell(key, cell)) => (key.clone(), cell.clone()),
             _ => return false,
         };
-        self.events.values().any(|other| other.seen.contains(dot) && other.reaches(&place))
+        self.events.values().any(|other| other.seen.contains(dot) && other.affects(&place))
     }
 
-    pub(super) fn complain(&mut self, what: String) {
-        self.violation.get_or_insert(what);
+    pub(super) fn report(&mut self, violation: String) {
+        self.violation.get_or_insert(violation);
     }
 }
 
@@ -77,7 +77,7 @@ impl Change {
     }
 
     /// Returns whether the event removes what it has seen from this cell.
-    pub(super) fn reaches(&self, place: &(Vec<u8>, CellId)) -> bool {
+    pub(super) fn affects(&self, place: &(Vec<u8>, CellId)) -> bool {
         match &self.place {
             Place::Partition => true,
             Place::Key(key) => *key == place.0,

@@ -11,7 +11,7 @@ impl Dice {
         Self(seed)
     }
 
-    fn draw(&mut self) -> u64 {
+    fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -21,16 +21,16 @@ impl Dice {
 
     /// Returns a number below `bound`.
     pub fn below(&mut self, bound: usize) -> usize {
-        (self.draw() % bound.max(1) as u64) as usize
+        (self.next_u64() % bound.max(1) as u64) as usize
     }
 
     /// Returns a number in `low..high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
-        low + self.draw() % (high - low).max(1)
+        low + self.next_u64() % (high - low).max(1)
     }
 
     /// Returns `true` with a probability of `chance` percent.
     pub fn percent(&mut self, chance: u64) -> bool {
-        self.draw() % 100 < chance
+        self.next_u64() % 100 < chance
     }
 }

@@ -12,41 +12,48 @@ use crate::store::{Edits, PREFIX_REMOVAL, Store, Visit, merge_scan, prefix_end, 
 pub(crate) struct Txn<'s> {
     store: &'s dyn Store,
     edits: Edits,
-    /// The undo log, oldest first. It starts at the first mark that is taken after an edit.
-    replaced: Option<Vec<Replaced>>,
+    /// Oldest first. It starts at the first savepoint that is taken after an edit.
+    undo_log: Option<Vec<UndoEntry>>,
     /// The size of the records that it has put and still holds.
     put_bytes: usize,
     /// How many more records it may read or edit. Beyond that, reads fail.
-    budget: Cell<u64>,
-    /// Whether a read has failed for that reason.
-    is_exhausted: Cell<bool>,
+    records_left: Cell<u64>,
+    /// Whether a read has failed because the budget was spent.
+    is_over_budget: Cell<bool>,
 }
 
 /// A key and its previous edit, if any.
-type Replaced = (Vec<u8>, Option<Option<Vec<u8>>>);
+type UndoEntry = (Vec<u8>, Option<Option<Vec<u8>>>);
 
 /// A savepoint: the empty transaction, or a length of the undo log. An event may write for thousands of requests, so
 /// copying all edits for each would be quadratic.
-pub(crate) struct Mark(Option<usize>);
+pub(crate) struct Savepoint(Option<usize>);
 
 impl<'s> Txn<'s> {
     pub(crate) fn new(store: &'s dyn Store, edits: Edits) -> Self {
-        Self { store, edits, replaced: None, put_bytes: 0, budget: Cell::new(u64::MAX), is_exhausted: Cell::new(false) }
+        Self {
+            store,
+            edits,
+            undo_log: None,
+            put_bytes: 0,
+            records_left: Cell::new(u64::MAX),
+            is_over_budget: Cell::new(false),
+        }
     }
 
     /// Limits the records that it may read or edit from now on, or lifts the limit.
-    pub(crate) fn limit(&mut self, records: Option<u64>) {
-        (self.budget, self.is_exhausted) = (Cell::new(records.unwrap_or(u64::MAX)), Cell::new(false));
+    pub(crate) fn set_budget(&mut self, records: Option<u64>) {
+        (self.records_left, self.is_over_budget) = (Cell::new(records.unwrap_or(u64::MAX)), Cell::new(false));
     }
 
-    pub(crate) fn is_exhausted(&self) -> bool {
-        self.is_exhausted.get()
+    pub(crate) fn is_over_budget(&self) -> bool {
+        self.is_over_budget.get()
     }
 
     /// Fails at once if this many records are beyond the limit.
-    pub(crate) fn expect(&self, records: u64) -> Result<(), StoreError> {
-        self.is_exhausted.set(self.is_exhausted.get() || records > self.budget.get());
-        if self.is_exhausted.get() {
+    pub(crate) fn check_budget(&self, records: u64) -> Result<(), StoreError> {
+        self.is_over_budget.set(self.is_over_budget.get() || records > self.records_left.get());
+        if self.is_over_budget.get() {
             Err(StoreError("the work is too long to be done in place".to_owned()))
         } else {
             Ok(())
@@ -54,7 +61,7 @@ impl<'s> Txn<'s> {
     }
 
     fn spend(&self) {
-        self.budget.set(self.budget.get().saturating_sub(1));
+        self.records_left.set(self.records_left.get().saturating_sub(1));
     }
 
     fn has_removed_prefixes(&self) -> bool {
@@ -108,7 +115,7 @@ impl<'s> Txn<'s> {
     ) -> Result<(), StoreError> {
         let mut counted = |key: &[u8], value: &[u8]| {
             self.spend();
-            if self.expect(1).is_ok() { visit(key, value) } else { ControlFlow::Break(()) }
+            if self.check_budget(1).is_ok() { visit(key, value) } else { ControlFlow::Break(()) }
         };
         merge_scan(own, order, &mut counted, |visit| match () {
             () if self.hides(prefix) => Ok(()),
@@ -117,22 +124,22 @@ impl<'s> Txn<'s> {
             }
             () => below(visit),
         })?;
-        self.expect(0)
+        self.check_budget(0)
     }
 
     /// Takes a savepoint.
-    pub(crate) fn mark(&mut self) -> Mark {
-        let is_empty = self.edits.is_empty() && self.replaced.is_none();
-        Mark((!is_empty).then(|| self.replaced.get_or_insert_default().len()))
+    pub(crate) fn savepoint(&mut self) -> Savepoint {
+        let is_empty = self.edits.is_empty() && self.undo_log.is_none();
+        Savepoint((!is_empty).then(|| self.undo_log.get_or_insert_default().len()))
     }
 
     /// Rolls back to a savepoint.
-    pub(crate) fn go_back(&mut self, mark: &Mark) {
-        let Some(upto) = mark.0 else {
-            (self.edits, self.replaced) = (Edits::new(), None);
+    pub(crate) fn roll_back(&mut self, savepoint: &Savepoint) {
+        let Some(upto) = savepoint.0 else {
+            (self.edits, self.undo_log) = (Edits::new(), None);
             return;
         };
-        for (key, edit) in self.replaced.iter_mut().flat_map(|replaced| replaced.drain(upto..).rev()) {
+        for (key, edit) in self.undo_log.iter_mut().flat_map(|replaced| replaced.drain(upto..).rev()) {
             match edit {
                 Some(edit) => self.edits.insert(key, edit),
                 None => self.edits.remove(&key),
@@ -141,8 +148,8 @@ impl<'s> Txn<'s> {
     }
 
     /// Returns whether any edit differs from its state at the savepoint.
-    pub(crate) fn has_changed_since(&self, mark: &Mark) -> bool {
-        let since = mark.0.map(|upto| self.replaced.iter().flat_map(move |replaced| &replaced[upto..]));
+    pub(crate) fn has_changed_since(&self, savepoint: &Savepoint) -> bool {
+        let since = savepoint.0.map(|upto| self.undo_log.iter().flat_map(move |replaced| &replaced[upto..]));
         since.map_or(!self.edits.is_empty(), |mut since| since.any(|(key, edit)| self.edits.get(key) != edit.as_ref()))
     }
 
@@ -151,10 +158,10 @@ impl<'s> Txn<'s> {
         let key_bytes = key.len();
         let size = |edit: &Option<Vec<u8>>| edit.as_ref().map_or(0, |record| key_bytes + record.len());
         self.put_bytes += size(&edit);
-        match &mut self.replaced {
-            Some(replaced) => {
+        match &mut self.undo_log {
+            Some(undo_log) => {
                 let before = self.edits.insert(key.clone(), edit);
-                replaced.push((key, before));
+                undo_log.push((key, before));
             }
             None => {
                 let freed = self.edits.insert(key, edit).as_ref().map_or(0, size);
@@ -163,7 +170,7 @@ impl<'s> Txn<'s> {
         }
     }
 
-    /// The size of the records that it has put and still holds, those kept for [`Txn::go_back`] included.
+    /// The size of the records that it has put and still holds, those kept for [`Txn::roll_back`] included.
     pub(crate) fn put_bytes(&self) -> usize {
         self.put_bytes
     }
@@ -176,7 +183,7 @@ impl<'s> Txn<'s> {
     /// As [`Store::read`].
     pub(crate) fn read(&self, key: &[u8], read: &mut dyn FnMut(Option<&[u8]>)) -> Result<(), StoreError> {
         self.spend();
-        self.expect(1)?;
+        self.check_budget(1)?;
         match self.edits.get(key) {
             Some(edit) => read(edit.as_deref()),
             None if self.hides(key) => read(None),
@@ -251,21 +258,21 @@ mod tests {
         let (store, key) = (MemoryStore::new(), |n: u8| vec![n]);
         for edits in [super::Edits::new(), [(key(1), None), (key(2), Some(key(2)))].into()] {
             let mut txn = Txn::new(&store, edits.clone());
-            let first = txn.mark();
+            let first = txn.savepoint();
             assert!(!txn.has_changed_since(&first));
             txn.put(key(2), key(3));
             txn.remove(key(4));
-            let (then, second) = (txn.edits.clone(), txn.mark());
+            let (then, second) = (txn.edits.clone(), txn.savepoint());
             txn.put(key(1), key(5));
             txn.put(key(1), key(6));
             txn.remove(key(2));
             assert!(txn.has_changed_since(&second));
-            txn.go_back(&second);
+            txn.roll_back(&second);
             assert_eq!(
                 (&txn.edits, txn.has_changed_since(&second), txn.has_changed_since(&first)),
                 (&then, false, true)
             );
-            txn.go_back(&first);
+            txn.roll_back(&first);
             assert_eq!((txn.has_changed_since(&first), txn.into_edits()), (false, edits));
         }
     }

@@ -1,4 +1,4 @@
-//! Small clusters driven by hand through the public interface: who stands in for whom, and what becomes of damage.
+//! Small clusters driven manually through the public interface: stand-ins, repair of damaged records and more.
 
 mod alone;
 mod clocks;

@@ -1,4 +1,4 @@
-//! Bugs that were found, each with the smallest run that shows it, driven by hand through the public interface.
+//! Regression tests, each the smallest scenario for its bug, driven manually through the public interface.
 
 mod alike;
 mod moves;
@@ -26,11 +26,11 @@ fn dot(n: u128, counter: u64) -> Dot {
     Dot::new(Actor { node: node(n), incarnation: Incarnation(1) }, counter)
 }
 
-/// The picture of a cluster of `all`, of which `filled` hold everything.
-fn view(me: NodeId, filled: &[u128], all: &[u128]) -> Arc<View> {
+/// A view of the cluster `all`, in which `ready` hold every partition.
+fn view(me: NodeId, ready: &[u128], all: &[u128]) -> Arc<View> {
     let address = ([127, 0, 0, 1], 1).into();
     let member = |n: &u128| {
-        let set = if filled.contains(n) { PartitionSet::all() } else { PartitionSet::none() };
+        let set = if ready.contains(n) { PartitionSet::all() } else { PartitionSet::none() };
         (node(*n), Member::starting(format!("n{n}"), address, address, Incarnation(1), set))
     };
     let nodes: BTreeMap<NodeId, Member> = all.iter().map(member).collect();
@@ -45,17 +45,17 @@ struct Replica {
     store: MemoryStore,
     now_ms: u64,
     wall_ms: u64,
-    says_filled: bool,
+    has_bootstrapped: bool,
 }
 
 impl Replica {
-    fn new(n: u128, filled: &[u128], all: &[u128], answer_bytes: usize) -> Self {
+    fn new(n: u128, ready: &[u128], all: &[u128], answer_bytes: usize) -> Self {
         let store = MemoryStore::new();
         let actor = Actor { node: node(n), incarnation: Incarnation(1) };
         let settings = Settings { answer_bytes, stream_bytes_per_s: u64::MAX, ..Settings::default() };
         let core = Core::new(actor, settings, [partition()].into_iter(), &store).expect("an empty store reads");
-        let mut replica = Self { id: node(n), core, store, now_ms: 0, wall_ms: 1, says_filled: false };
-        replica.handle(Event::View(view(node(n), filled, all)));
+        let mut replica = Self { id: node(n), core, store, now_ms: 0, wall_ms: 1, has_bootstrapped: false };
+        replica.handle(Event::View(view(node(n), ready, all)));
         replica
     }
 
@@ -71,7 +71,7 @@ impl Replica {
                     sent.extend(self.handle(Event::Flushed(batch.seq)));
                 }
                 Action::Send(to, message) => sent.push((to, message)),
-                Action::Filled(..) => self.says_filled = true,
+                Action::Filled(..) => self.has_bootstrapped = true,
                 _ => {}
             }
         }
@@ -90,7 +90,7 @@ impl Replica {
         self.core.contents(partition(), &self.store).expect("it reads")
     }
 
-    fn live(&self, key: &str) -> Vec<Dot> {
+    fn live_dots(&self, key: &str) -> Vec<Dot> {
         let cell = self.contents().cells.get(&(key.as_bytes().to_vec(), CellId::value())).cloned();
         cell.map_or(Vec::new(), |state| state.live.dots().copied().collect())
     }
@@ -106,9 +106,9 @@ fn request(key: &str, write: Write) -> Request {
     Request::new(partition(), key, Operation::Write(write))
 }
 
-/// A removal of one key names everything its author had seen in the partition, and is kept as a residual of that key by
-/// whoever lacks some of it. A clear took such residuals for its own past: it removed a write to another key which its
-/// author had never seen.
+/// A key's removal carries its author's whole partition context, which a replica missing some of it keeps as that key's
+/// residual. A clear added such residuals to its own context, and so removed a write to another key that its author had
+/// never seen.
 #[test]
 fn clear_keeps_a_write_seen_only_by_the_removal_of_another_key() {
     let all = [1, 2];
@@ -116,27 +116,27 @@ fn clear_keeps_a_write_seen_only_by_the_removal_of_another_key() {
     let deltas = |sent: Vec<(NodeId, Message)>| -> Vec<Message> {
         sent.into_iter().map(|(_, message)| message).filter(|message| matches!(message, Message::Delta(..))).collect()
     };
-    // Whoever a request is passed on to coordinates it.
-    let ask = |id, request| Event::Peer(node(9), Message::Forward(Ticket(id), request));
-    let unseen = deltas(first.handle(ask(1, request("cart", Write::Set(b"milk".to_vec())))));
-    let added = deltas(first.handle(ask(2, request("tags", Write::Add(vec!["x".into()])))));
-    let removed = deltas(first.handle(ask(3, request("tags", Write::RemoveKey))));
+    // A forward's receiver is the coordinator.
+    let forward = |id, request| Event::Peer(node(9), Message::Forward(Ticket(id), request));
+    let unseen = deltas(first.handle(forward(1, request("cart", Write::Set(b"milk".to_vec())))));
+    let added = deltas(first.handle(forward(2, request("tags", Write::Add(vec!["x".into()])))));
+    let removed = deltas(first.handle(forward(3, request("tags", Write::RemoveKey))));
     for message in added.into_iter().chain(removed) {
         second.receive(first.id, message);
     }
-    second.handle(ask(4, request("other", Write::Set(b"v".to_vec()))));
-    let cleared = deltas(second.handle(ask(5, request("", Write::Clear))));
+    second.handle(forward(4, request("other", Write::Set(b"v".to_vec()))));
+    let cleared = deltas(second.handle(forward(5, request("", Write::Clear))));
     for message in unseen {
         second.receive(first.id, message);
     }
     for message in cleared {
         first.receive(second.id, message);
     }
-    assert_eq!((first.live("cart").len(), second.live("cart").len()), (1, 1));
+    assert_eq!((first.live_dots("cart").len(), second.live_dots("cart").len()), (1, 1));
 }
 
-/// A source knew that a clear had removed `t` before it knew `t` itself, and learnt of `t` while it streamed. Only
-/// the residual of the last range was kept then, which no longer named `t`: a late message brought it back to life.
+/// The source received a clear that removed `t` before `t` itself, which arrived mid-stream. The receiver kept only the
+/// last range's residual, which no longer named `t`, so a late delta revived it.
 #[test]
 fn cleared_write_stays_removed_when_the_source_receives_it_mid_stream() {
     let all = [1, 2, 3];
@@ -148,27 +148,27 @@ fn cleared_write_stays_removed_when_the_source_receives_it_mid_stream() {
     for n in 1..=5 {
         source.receive_delta(set(&format!("k{n}"), dot(4, 1 + n), &[]));
     }
-    let mut asked = source.receive(receiver.id, Message::Pull(partition(), Context::new()));
-    assert!(matches!(asked[0], Message::MustStream(_)));
-    asked = receiver.receive(source.id, asked[0].clone());
+    let mut sent = source.receive(receiver.id, Message::Pull(partition(), Context::new()));
+    assert!(matches!(sent[0], Message::MustStream(_)));
+    sent = receiver.receive(source.id, sent[0].clone());
     let mut ranges = 0;
-    while let Some(question @ Message::Stream(..)) = asked.pop() {
-        let answers = source.receive(receiver.id, question);
+    while let Some(next_range @ Message::Stream(..)) = sent.pop() {
+        let answers = source.receive(receiver.id, next_range);
         ranges += 1;
         if ranges == 1 {
             source.receive_delta(removed.clone());
         }
         let range = answers.into_iter().find(|message| matches!(message, Message::Streamed(..))).expect("a range");
-        asked = receiver.receive(source.id, range).into_iter().filter(|m| matches!(m, Message::Stream(..))).collect();
+        sent = receiver.receive(source.id, range).into_iter().filter(|m| matches!(m, Message::Stream(..))).collect();
     }
     assert!(ranges > 2);
     receiver.receive_delta(removed);
-    assert_eq!(receiver.live("t"), source.live("t"));
-    assert!(receiver.live("t").is_empty());
+    assert_eq!(receiver.live_dots("t"), source.live_dots("t"));
+    assert!(receiver.live_dots("t").is_empty());
 }
 
-/// Values were written and replaced while their partition was streamed. The ranges brought the later ones; the earlier
-/// came late, by themselves, and stood beside them.
+/// Values were written and replaced while their partition was streamed. The ranges carried the later values; earlier
+/// ones came late as deltas, and became siblings.
 #[test]
 fn late_delta_does_not_revive_a_value_replaced_during_a_stream() {
     let all = [1, 2, 3];
@@ -177,11 +177,11 @@ fn late_delta_does_not_revive_a_value_replaced_during_a_stream() {
     for n in keys {
         source.receive_delta(set(&format!("k{n}"), dot(4, n), &[]));
     }
-    let mut asked = receiver.receive(source.id, Message::MustStream(partition()));
+    let mut sent = receiver.receive(source.id, Message::MustStream(partition()));
     let replaced = |n| set(&format!("k{n}"), dot(3, n), &[dot(4, n)]);
     let mut is_first = true;
-    while let Some(question @ Message::Stream(..)) = asked.pop() {
-        let answers = source.receive(receiver.id, question);
+    while let Some(next_range @ Message::Stream(..)) = sent.pop() {
+        let answers = source.receive(receiver.id, next_range);
         if std::mem::take(&mut is_first) {
             for n in keys {
                 source.receive_delta(replaced(n));
@@ -189,16 +189,16 @@ fn late_delta_does_not_revive_a_value_replaced_during_a_stream() {
             }
         }
         let range = answers.into_iter().find(|message| matches!(message, Message::Streamed(..))).expect("a range");
-        asked = receiver.receive(source.id, range).into_iter().filter(|m| matches!(m, Message::Stream(..))).collect();
+        sent = receiver.receive(source.id, range).into_iter().filter(|m| matches!(m, Message::Stream(..))).collect();
     }
     keys.into_iter().for_each(|n| receiver.receive_delta(replaced(n)));
-    let shown = keys.map(|n| receiver.live(&format!("k{n}")));
-    assert!(keys.iter().zip(&shown).any(|(n, live)| live.contains(&later(*n))), "{shown:?}");
-    assert!(shown.iter().all(|live| live.len() == 1), "{shown:?}");
+    let dots = keys.map(|n| receiver.live_dots(&format!("k{n}")));
+    assert!(keys.iter().zip(&dots).any(|(n, live)| live.contains(&later(*n))), "{dots:?}");
+    assert!(dots.iter().all(|live| live.len() == 1), "{dots:?}");
 }
 
-/// A node asked for what it lacked, ceased to own the partition, dropped it, and only then got the answer: it held
-/// the clock of an event without what the event had replaced, and a third node lost the replacement to it.
+/// A node pulled, lost ownership, dropped the partition, and only then got the reply. Its clock then covered an event
+/// without the values that the event had replaced, and a third node lost the replacement to it.
 #[test]
 fn late_pull_reply_is_ignored_after_the_partition_was_dropped() {
     let others = [1, 3, 8];
@@ -215,8 +215,8 @@ fn late_pull_reply_is_ignored_after_the_partition_was_dropped() {
     late.receive_delta(old);
     owner.receive_delta(set("k", dot(8, 1), &[dot(3, 1)]));
     let note = ClockNote { ask: false, counts_you: true, retired: None, placement: 0, serves: true };
-    let asked = late.receive(owner.id, Message::Clock(partition(), note, owner.contents().clock));
-    let pull = asked.into_iter().find(|message| matches!(message, Message::Pull(..))).expect("it is behind");
+    let sent = late.receive(owner.id, Message::Clock(partition(), note, owner.contents().clock));
+    let pull = sent.into_iter().find(|message| matches!(message, Message::Pull(..))).expect("it is behind");
     let answer = owner.receive(late.id, pull);
     late.handle(Event::View(view(late.id, &four, &four)));
     let note = ClockNote { placement: view(late.id, &four, &four).placement, ..note };
@@ -224,7 +224,7 @@ fn late_pull_reply_is_ignored_after_the_partition_was_dropped() {
         late.receive(node(n), Message::Clock(partition(), note, owner.contents().clock));
     }
     assert_eq!(late.contents(), Contents::default(), "it has dropped everything");
-    // It is to own the partition again, and has nothing yet, when the answer comes.
+    // When the reply arrives, it owns the partition again and is still empty.
     late.handle(Event::View(view(late.id, &three, &three)));
     for message in answer {
         late.receive(owner.id, message);
@@ -236,7 +236,7 @@ fn late_pull_reply_is_ignored_after_the_partition_was_dropped() {
 #[test]
 fn refused_command_does_not_make_a_bootstrapping_owner_count_in_reads() {
     let all = [1, 2, 3];
-    // The last of the owners: the others leave commands to the next as long as they are being filled.
+    // The last owner: while bootstrapping, the others would forward commands to the next owner.
     let serving = view(node(1), &all, &all).replicas(partition()).serving.clone();
     let last = all.into_iter().find(|n| serving.last() == Some(&node(*n))).expect("it is one of them");
     let other = all.into_iter().find(|n| *n != last).expect("there are three");
@@ -252,17 +252,17 @@ fn refused_command_does_not_make_a_bootstrapping_owner_count_in_reads() {
     assert!(!counts(receiver.receive(node(other), fetch())));
 }
 
-/// A node whose disk is an old copy hears of writes of its own that it does not know: it must not mint on, or one dot
-/// would name two writes, until it has a new incarnation.
+/// A node restored from an old disk sees dots of its own that it does not know. It must not mint until it has a new
+/// incarnation, or one dot would name two writes.
 #[test]
 fn node_that_sees_an_unknown_dot_of_its_own_refuses_writes_until_a_new_incarnation() {
     let all = [1, 2, 3];
     let note = ClockNote { ask: false, counts_you: true, retired: None, placement: 0, serves: true };
-    let news = [
+    let messages = [
         Message::Clock(partition(), note, [dot(1, 7)].into_iter().collect()),
         Message::Delta(Ticket(1), partition(), AckLevel::Memory, vec![set("k", dot(1, 7), &[])]),
     ];
-    for message in news {
+    for message in messages {
         let mut copy = Replica::new(1, &all, &all, 100_000);
         let write = || Message::Forward(Ticket(7), request("k", Write::Set(b"v".to_vec())));
         let (now, mut out) = (Now { mono_ms: 0, wall_ms: 1 }, Vec::new());
@@ -281,13 +281,13 @@ fn node_that_sees_an_unknown_dot_of_its_own_refuses_writes_until_a_new_incarnati
     }
 }
 
-/// A member told of a write of its own that had seen events which this node had not made yet. The next write here was
-/// acknowledged, taken for one of those, and gone.
+/// A peer sent a write whose context had dots that this node had not minted yet. The next local write got such a dot,
+/// was acknowledged, and vanished.
 #[test]
 fn message_naming_a_dot_the_receiver_has_not_minted_reports_amnesia_and_writes_nothing() {
     let all = [1, 2, 3];
-    let (to_come, theirs) = (dot(1, 1), dot(2, 1));
-    let seen: Context = [to_come].into_iter().collect();
+    let (unminted, theirs) = (dot(1, 1), dot(2, 1));
+    let seen: Context = [unminted].into_iter().collect();
     let value = |seen| Write::PutObserved(CellId::value(), vec!["v".into()], Box::new(seen));
     let observed = |context: &Context| Observed { context: context.clone(), seen: Vec::new() };
     let key = |residual: &Context, live: &[Dot], events: &[Dot]| {
@@ -316,17 +316,17 @@ fn message_naming_a_dot_the_receiver_has_not_minted_reports_amnesia_and_writes_n
         entry: Some(Entry {
             at: Hlc(5),
             content: Content::Reset {
-                seen: vec![Seen { run: to_come, mark: crdt::Mark { upto: 7, total: crdt::Decimal::from(7) } }],
+                seen: vec![Seen { run: unminted, mark: crdt::Mark { upto: 7, total: crdt::Decimal::from(7) } }],
             },
         }),
         ..set("k", theirs, &[])
     };
     let delta = |change| Message::Delta(Ticket(1), partition(), AckLevel::Memory, vec![change]);
     let lies = [
-        delta(set("k", theirs, &[to_come])),
+        delta(set("k", theirs, &[unminted])),
         delta(reset),
         missing(key(&seen, &[theirs], &[theirs]), nothing(), nothing()),
-        missing(key(&nothing(), &[to_come], &[theirs]), nothing(), nothing()),
+        missing(key(&nothing(), &[unminted], &[theirs]), nothing(), nothing()),
         missing(key(&nothing(), &[theirs], &[theirs]), seen.clone(), nothing()),
         missing(key(&nothing(), &[theirs], &[theirs]), nothing(), seen.clone()),
         streamed(key(&seen, &[theirs], &[]), nothing(), vec![]),
@@ -337,18 +337,18 @@ fn message_naming_a_dot_the_receiver_has_not_minted_reports_amnesia_and_writes_n
         Message::Forward(Ticket(7), request("k", value(observed(&seen)))),
     ];
     for lie in lies {
-        let mut told = Replica::new(1, &all, &all, 1 << 20);
+        let mut receiver = Replica::new(1, &all, &all, 1 << 20);
         let (now, mut out) = (Now { mono_ms: 0, wall_ms: 1 }, Vec::new());
-        told.core.handle(now, Event::Peer(node(2), lie.clone()), &told.store, &mut out);
+        receiver.core.handle(now, Event::Peer(node(2), lie.clone()), &receiver.store, &mut out);
         assert_eq!(out.first(), Some(&Action::Amnesia(Some(node(2)))), "{lie:?}");
         assert!(!out.iter().any(|action| matches!(action, Action::Write(_))), "{out:?}");
-        told.handle(Event::Reincarnate(Incarnation(2)));
-        told.receive(node(2), Message::Forward(Ticket(8), request("k", Write::Set(b"v".to_vec()))));
-        assert_eq!(told.live("k").len(), 1, "{lie:?}");
+        receiver.handle(Event::Reincarnate(Incarnation(2)));
+        receiver.receive(node(2), Message::Forward(Ticket(8), request("k", Write::Set(b"v".to_vec()))));
+        assert_eq!(receiver.live_dots("k").len(), 1, "{lie:?}");
     }
 }
 
-/// Counters beyond what a run has places for ended the node, or were stored and could not be read again.
+/// Counters beyond an incarnation's range crashed the node, or were stored and could not be read again.
 #[test]
 fn delta_with_an_out_of_range_dot_counter_raises_an_alarm_and_changes_nothing() {
     let all = [1, 3, 8];
@@ -364,7 +364,7 @@ fn delta_with_an_out_of_range_dot_counter_raises_an_alarm_and_changes_nothing() 
     assert_eq!(replica.contents(), Contents::default());
 }
 
-/// Delivers messages among the replicas that are up until nobody has anything to say.
+/// Delivers messages among the replicas that are up until none are left.
 fn exchange(replicas: &mut [Replica], up: &[usize], from: usize, sent: Vec<(NodeId, Message)>) {
     let mut queue: Vec<_> = sent.into_iter().map(|(to, message)| (replicas[from].id, to, message)).collect();
     while !queue.is_empty() {
@@ -389,8 +389,8 @@ fn write(replicas: &mut [Replica], up: &[usize], at: usize, write: Write) {
     exchange(replicas, up, at, sent);
 }
 
-/// A node was cut off while another took its place, and counted on in its old picture. The others had settled a
-/// removal of the counter among themselves, and forgotten what it had seen, when its increment arrived.
+/// A node was replaced during a netsplit, and kept incrementing under its old view. By the time its increment arrived,
+/// the others had settled a removal of the counter and forgotten the total that it had seen.
 #[test]
 fn late_increment_from_a_previous_owner_does_not_revive_the_deleted_count() {
     let outside = |n: &u128| {
@@ -400,10 +400,10 @@ fn late_increment_from_a_previous_owner_does_not_revive_the_deleted_count() {
     let former = (10..200).find(outside).expect("some node is not among the first three");
     let (all, old) = ([1, 3, 8, former], [1, 3, former]);
     let mut replicas: Vec<_> = all.iter().map(|n| Replica::new(*n, &old, &all, 1 << 20)).collect();
-    let (everybody, three, alone) = ([0, 1, 2, 3], [0, 1, 2], [3]);
-    pass_time(&mut replicas, &everybody, 40);
-    write(&mut replicas, &everybody, 3, Write::Increment(CellId::value(), 5));
-    pass_time(&mut replicas, &everybody, 40);
+    let (all_nodes, three, alone) = ([0, 1, 2, 3], [0, 1, 2], [3]);
+    pass_time(&mut replicas, &all_nodes, 40);
+    write(&mut replicas, &all_nodes, 3, Write::Increment(CellId::value(), 5));
+    pass_time(&mut replicas, &all_nodes, 40);
     for at in three {
         let id = replicas[at].id;
         replicas[at].handle(Event::View(view(id, &all, &all)));
@@ -413,7 +413,7 @@ fn late_increment_from_a_previous_owner_does_not_revive_the_deleted_count() {
     pass_time(&mut replicas, &three, 100);
     let id = replicas[3].id;
     replicas[3].handle(Event::View(view(id, &all, &all)));
-    pass_time(&mut replicas, &everybody, 100);
+    pass_time(&mut replicas, &all_nodes, 100);
     for at in three {
         let cell = replicas[at].contents().cells.get(&(b"n".to_vec(), CellId::value())).cloned().unwrap_or_default();
         assert_eq!(
@@ -424,8 +424,8 @@ fn late_increment_from_a_previous_owner_does_not_revive_the_deleted_count() {
     }
 }
 
-/// An owner that had ceased to be one was not told of writes, or had dropped what it had; when it came to own the
-/// partition again it counted at once.
+/// A previous owner had missed writes or dropped its copy, yet counted in quorums as soon as it owned the partition
+/// again.
 #[test]
 fn node_that_regains_a_partition_serves_no_reads_until_bootstrapped_again() {
     let outside = |n: &u128| {
@@ -441,41 +441,41 @@ fn node_that_regains_a_partition_serves_no_reads_until_bootstrapped_again() {
     assert!(out.contains(&Action::Dropped(partition())), "{out:?}");
     let fetch = Message::Fetch(Ticket(3), partition(), b"k".to_vec().into(), Read::All, 0);
     assert!(matches!(returning.receive(node(1), fetch)[..], [Message::FetchedNothing(..)]));
-    // Now it has said that it lacks what the others have, and is filled.
+    // Now it has announced missing data, and is bootstrapping.
     returning.handle(Event::View(view(node(n), &[1, 3], &with)));
     assert_eq!(view(node(n), &[1, 3], &with).replicas(partition()).filling, [node(n)]);
 }
 
-/// A node that is being filled says that it holds everything only when it has what the owners that answer have.
+/// A bootstrapping node reports completion only when it has caught up with the reachable owners.
 #[test]
 fn bootstrap_completes_only_after_catching_up_with_the_serving_owners() {
-    let (filled, all) = ([1, 2], [1, 2, 3]);
-    let mut filling = Replica::new(3, &filled, &all, 1 << 20);
+    let (ready, all) = ([1, 2], [1, 2, 3]);
+    let mut filling = Replica::new(3, &ready, &all, 1 << 20);
     let note = ClockNote {
         ask: false,
         counts_you: true,
         retired: None,
-        placement: view(node(3), &filled, &all).placement,
+        placement: view(node(3), &ready, &all).placement,
         serves: true,
     };
     let clock: Context = [dot(1, 1)].into_iter().collect();
-    let mut says = |event| {
+    let mut reports_ready = |event| {
         let (now, mut out) = (Now { mono_ms: 0, wall_ms: 1 }, Vec::new());
         filling.core.handle(now, event, &filling.store, &mut out);
         out.iter().any(|action| matches!(action, Action::Filled(..)))
     };
-    for n in filled {
-        assert!(!says(Event::Peer(node(n), Message::Clock(partition(), note, clock.clone()))));
+    for n in ready {
+        assert!(!reports_ready(Event::Peer(node(n), Message::Clock(partition(), note, clock.clone()))));
     }
-    assert!((0..20).all(|_| !says(Event::Tick)));
+    assert!((0..20).all(|_| !reports_ready(Event::Tick)));
     let delta = Message::Delta(Ticket(1), partition(), AckLevel::Memory, vec![set("k", dot(1, 1), &[])]);
-    says(Event::Peer(node(1), delta));
-    // The second batch takes the event out of the log: everybody has it.
-    assert!((0..20).any(|_| says(Event::Tick) || says(Event::Flushed(replica::BatchSeq(2)))));
+    reports_ready(Event::Peer(node(1), delta));
+    // The second batch removes the event from the log: all have it.
+    assert!((0..20).any(|_| reports_ready(Event::Tick) || reports_ready(Event::Flushed(replica::BatchSeq(2)))));
 }
 
-/// Two layouts in quick succession: owners that came back said that they have to be filled, and those before them had
-/// let go on an earlier word of theirs. Everything was there, and nobody served it, for ever.
+/// Two layouts in quick succession: the returning owners had to bootstrap, and the previous owners had dropped their
+/// copies on earlier reports from them. All data existed, but no node ever served it.
 #[test]
 fn with_no_serving_owner_bootstrap_completes_after_catching_up_with_all_members() {
     let all = [1, 3, 8, 12];
@@ -483,29 +483,29 @@ fn with_no_serving_owner_bootstrap_completes_after_catching_up_with_all_members(
     let order = all.iter().copied().filter(|n| owners.contains(&node(*n)));
     let order: Vec<u128> = order.chain(all.iter().copied().filter(|n| !owners.contains(&node(*n)))).collect();
     let mut replicas: Vec<_> = order.iter().map(|n| Replica::new(*n, &all, &all, 1 << 20)).collect();
-    let (owners, everybody) = ([0, 1, 2], [0, 1, 2, 3]);
-    pass_time(&mut replicas, &everybody, 20);
+    let (owners, all_nodes) = ([0, 1, 2], [0, 1, 2, 3]);
+    pass_time(&mut replicas, &all_nodes, 20);
     write(&mut replicas, &[0, 1], 0, Write::Set(b"v".to_vec()));
     for (at, n) in order.iter().enumerate() {
         replicas[at].handle(Event::View(view(node(*n), &[], &all)));
-        replicas[at].says_filled = false;
+        replicas[at].has_bootstrapped = false;
     }
     pass_time(&mut replicas, &[2], 50);
     pass_time(&mut replicas, &[0, 1, 2], 50);
-    let filled = |replicas: &[Replica]| owners.map(|at| replicas[at].says_filled);
-    assert_eq!(filled(&replicas), [false; 3], "the fourth answers, and has not said yet that it has no more");
-    pass_time(&mut replicas, &everybody, 50);
-    assert_eq!(filled(&replicas), [true; 3]);
+    let bootstrapped = |replicas: &[Replica]| owners.map(|at| replicas[at].has_bootstrapped);
+    assert_eq!(bootstrapped(&replicas), [false; 3], "the fourth answers, and has not said yet that it has no more");
+    pass_time(&mut replicas, &all_nodes, 50);
+    assert_eq!(bootstrapped(&replicas), [true; 3]);
     assert!(replicas[2].contents() == replicas[0].contents() && !replicas[2].contents().cells.is_empty());
-    assert!(!replicas[3].says_filled);
+    assert!(!replicas[3].has_bootstrapped);
 }
 
-/// The clock of a member was a day ahead: what it wrote won over what others wrote beside it, and nobody was told why.
+/// A member's clock was a day ahead: its writes won over concurrent ones, and no warning said why.
 #[test]
 fn peer_with_far_future_timestamps_is_reported_once_a_minute() {
     let all = [1, 2, 3];
     let mut replica = Replica::new(1, &all, &all, 100);
-    let mut said = |mono_ms, counter, dated_ms| {
+    let mut warnings = |mono_ms, counter, dated_ms| {
         let mut change = set("k", dot(2, counter), &[]);
         change.entry.iter_mut().for_each(|entry| entry.at = Hlc(0).next(dated_ms));
         let delta = Message::Delta(Ticket(1), partition(), AckLevel::Memory, vec![change]);
@@ -513,9 +513,9 @@ fn peer_with_far_future_timestamps_is_reported_once_a_minute() {
         replica.core.handle(now, Event::Peer(node(2), delta), &replica.store, &mut out);
         out.into_iter().filter(|action| matches!(action, Action::ClockAhead(..))).collect::<Vec<_>>()
     };
-    assert_eq!(said(0, 1, 50_000), []);
+    assert_eq!(warnings(0, 1, 50_000), []);
     let day = 86_400_000;
-    assert_eq!(said(1, 2, 1_000 + day), [Action::ClockAhead(node(2), day)]);
-    assert_eq!(said(60_000, 3, 1_000 + day), []);
-    assert_eq!(said(60_001, 4, 1_000 + day), [Action::ClockAhead(node(2), day)]);
+    assert_eq!(warnings(1, 2, 1_000 + day), [Action::ClockAhead(node(2), day)]);
+    assert_eq!(warnings(60_000, 3, 1_000 + day), []);
+    assert_eq!(warnings(60_001, 4, 1_000 + day), [Action::ClockAhead(node(2), day)]);
 }

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use crate::load::Load;
 use crate::servers::{Client, dotted, redis, wait_for};
-use crate::{Chosen, REDIS_PORT, verdict, wait_until_quiet};
+use crate::{Filter, REDIS_PORT, verdict, wait_until_quiet};
 
 /// Target ratio of the p99 while a node periodically stalls for 100 ms to the p99 of a healthy cluster.
 const STALLED_RATIO: f64 = 2.0;
 
-pub(crate) fn run(chosen: &Chosen, directory: &Path) {
+pub(crate) fn run(chosen: &Filter, directory: &Path) {
     let loads = |prefix: &str| {
         let all = [1, 16].into_iter().flat_map(|pipeline| ["set", "get"].map(|command| Load::new(command, pipeline)));
         let named = all.map(|load| (format!("{prefix}-p{}-{}", load.pipeline, load.command), load));
@@ -43,11 +43,11 @@ pub(crate) fn run(chosen: &Chosen, directory: &Path) {
     }
     let [first, second] = [REDIS_PORT + 1, REDIS_PORT + 2].map(|port| {
         let replica = start_redis(port);
-        Client::new(port).say(&format!("REPLICAOF 127.0.0.1 {REDIS_PORT}"));
+        Client::new(port).run(&format!("REPLICAOF 127.0.0.1 {REDIS_PORT}"));
         wait_for(port, "master_link_status:up");
         replica
     });
-    ports.iter().for_each(|port| Client::new(*port).say("CONFIG SET write-quorum 1 read-quorum 1"));
+    ports.iter().for_each(|port| Client::new(*port).run("CONFIG SET write-quorum 1 read-quorum 1"));
     for (name, load) in one_copy {
         load.fill([port_a, REDIS_PORT]);
         load.compare(&name, (&nodes, &ports), (&[&primary, &first, &second], &[REDIS_PORT; 3]));

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::load::Load;
 use crate::servers::{Client, Server, cpu_seconds, dotted, redis, resident_mb, words};
-use crate::{Chosen, REDIS_PORT, verdict, wait_until_quiet};
+use crate::{Filter, REDIS_PORT, verdict, wait_until_quiet};
 
 const ELEMENTS: usize = 1_000_000;
 /// The commands that fill a key: `#` stands for a number.
@@ -35,7 +35,7 @@ const QUEUES: [(&str, [&str; 2]); 3] = [
 /// Target for the longest wait of another client's `GET` during a command on a large key.
 const LONGEST_WAIT: Duration = Duration::from_millis(50);
 
-pub(crate) fn run(chosen: &Chosen, directory: &Path) {
+pub(crate) fn run(chosen: &Filter, directory: &Path) {
     let start = |name: &str| {
         let directory = directory.join(name);
         let (ours, port, _) = dotted(&directory.join("dotted"), &["--durability", "interval"]);
@@ -56,7 +56,7 @@ pub(crate) fn run(chosen: &Chosen, directory: &Path) {
         let servers = start(&name_of(commands[0]));
         servers.iter().for_each(|(_, port)| repeat(&mut Client::new(*port), &[fill], 0..ELEMENTS));
         for command in commands {
-            let [(ours, waited), (theirs, _)] = [0, 1].map(|at| beside_a_reader(servers[at].1, command));
+            let [(ours, waited), (theirs, _)] = [0, 1].map(|at| time_with_reader(servers[at].1, command));
             println!("{}\t{ours:.1?}\t{theirs:.1?}\t{:.1}", name_of(command), ours.div_duration_f64(theirs));
             let met = verdict(waited <= LONGEST_WAIT);
             println!("{}-longest-get\t{waited:.1?}\ttarget <= {LONGEST_WAIT:?}\t{met}", name_of(command));
@@ -89,10 +89,10 @@ fn queue<const N: usize>(server: &Server, port: u16, job: [&str; 2]) -> [f64; N]
 }
 
 /// Returns the time that a command takes, and the longest that another client's `GET` took meanwhile.
-fn beside_a_reader(port: u16, command: &str) -> (Duration, Duration) {
+fn time_with_reader(port: u16, command: &str) -> (Duration, Duration) {
     let timed = |client: &mut Client, command: &str| {
         let began = Instant::now();
-        client.say(command);
+        client.run(command);
         began.elapsed()
     };
     let (mut client, mut reader, is_over) = (Client::new(port), Client::new(port), AtomicBool::new(false));
@@ -120,7 +120,7 @@ fn disk_after_flush(directory: &Path) {
         client.call(&["SET".to_owned(), key.to_string(), value]);
     }
     let before = used_megabytes(directory);
-    client.say("FLUSHALL");
+    client.run("FLUSHALL");
     std::thread::sleep(Duration::from_secs(60));
     println!("costs-disk-after-flushall\t{} MB of {before} MB\t\t", used_megabytes(directory));
 }

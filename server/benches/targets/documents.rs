@@ -11,7 +11,7 @@ use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, Message, WebSocket};
 
 use crate::servers::{Client, dotted, info_field, resident_mb, words};
-use crate::{Chosen, verdict};
+use crate::{Filter, verdict};
 
 const EDITS: u32 = 50_000;
 const EDIT_RATIO: f64 = 3.0;
@@ -73,7 +73,7 @@ fn records(bytes: usize) -> String {
     (0..bytes / 100).map(record).collect::<Value>().to_string()
 }
 
-pub(crate) fn run(chosen: &Chosen, directory: &Path) {
+pub(crate) fn run(chosen: &Filter, directory: &Path) {
     if !chosen.has("documents") {
         return;
     }
@@ -104,7 +104,7 @@ pub(crate) fn run(chosen: &Chosen, directory: &Path) {
         );
         let began = Instant::now();
         (0..EDITS)
-            .for_each(|n| redis.say(&format!("JSON.SET {key} $.item{}.price {n}", fastrand::usize(..bytes / 100))));
+            .for_each(|n| redis.run(&format!("JSON.SET {key} $.item{}.price {n}", fastrand::usize(..bytes / 100))));
         began.elapsed() / EDITS
     });
     let ratio = large.as_secs_f64() / small.as_secs_f64();

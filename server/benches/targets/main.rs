@@ -34,21 +34,21 @@ const OVERLOAD_GOODPUT: f64 = 0.8;
 const OVERLOAD_RECOVERY: Duration = Duration::from_secs(5);
 
 /// The name filters from the command line. No filter selects every benchmark.
-struct Chosen(Vec<String>);
+struct Filter(Vec<String>);
 
-impl Chosen {
+impl Filter {
     fn has(&self, name: &str) -> bool {
         self.0.is_empty() || self.0.iter().any(|part| name.contains(part.as_str()))
     }
 }
 
 fn main() {
-    let chosen = Chosen(std::env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect());
+    let chosen = Filter(std::env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect());
     let scratch = tempfile::tempdir().expect("a scratch directory");
     println!("machine\t{} cores\tfdatasync of 100 bytes {:?}", cores(), sync_time(scratch.path()));
     println!("name\tours\tpeer or target\tratio");
     for (promise, durability, prefix) in [("everysec", "interval", ""), ("always", "always", "always-")] {
-        beside_redis(&chosen, &scratch.path().join(promise), promise, durability, prefix);
+        compare_with_redis(&chosen, &scratch.path().join(promise), promise, durability, prefix);
     }
     if chosen.has("sadd-into") {
         let (one, port, _) = dotted(&scratch.path().join("growing"), &[]);
@@ -63,7 +63,7 @@ fn main() {
 }
 
 /// Compares one node with one redis-server at the same durability.
-fn beside_redis(chosen: &Chosen, directory: &Path, promise: &str, durability: &str, prefix: &str) {
+fn compare_with_redis(chosen: &Filter, directory: &Path, promise: &str, durability: &str, prefix: &str) {
     for command in COMMANDS {
         let mut loads = Vec::new();
         for pipeline in [16, 1] {
@@ -87,7 +87,7 @@ fn beside_redis(chosen: &Chosen, directory: &Path, promise: &str, durability: &s
     }
 }
 
-fn million_keys(chosen: &Chosen, directory: &Path) {
+fn million_keys(chosen: &Filter, directory: &Path) {
     if !chosen.has("rss-1M-keys") {
         return;
     }
@@ -106,7 +106,7 @@ fn million_keys(chosen: &Chosen, directory: &Path) {
 }
 
 /// Saturates one node with 50 clients and pipelines of 16, then overloads it with ten times as many clients.
-fn overload(chosen: &Chosen, directory: &Path) {
+fn overload(chosen: &Filter, directory: &Path) {
     if !chosen.has("overload-goodput") && !chosen.has("overload-recovery-s") {
         return;
     }

@@ -102,12 +102,12 @@ impl Client {
     }
 
     /// Reads one reply and flattens it into strings.
-    fn texts_of_one(&mut self, texts: &mut Vec<String>) {
+    fn read_reply(&mut self, texts: &mut Vec<String>) {
         let line = self.line();
         let count = line.get(1..).and_then(|count| count.parse::<i64>().ok());
         match line.as_bytes().first() {
             Some(b'$') if count.is_some_and(|count| count >= 0) => texts.push(self.line()),
-            Some(b'*') => (0..count.unwrap_or(0)).for_each(|_| self.texts_of_one(texts)),
+            Some(b'*') => (0..count.unwrap_or(0)).for_each(|_| self.read_reply(texts)),
             Some(b'-') => panic!("{line}"),
             _ => texts.push(line),
         }
@@ -116,19 +116,19 @@ impl Client {
     pub(crate) fn text(&mut self, command: &[String]) -> Vec<String> {
         self.send(&[command.to_vec()]);
         let mut texts = Vec::new();
-        self.texts_of_one(&mut texts);
+        self.read_reply(&mut texts);
         texts
     }
 
     pub(crate) fn pipeline(&mut self, commands: &[Vec<String>]) {
         self.send(commands);
         for _ in commands {
-            self.texts_of_one(&mut Vec::new());
+            self.read_reply(&mut Vec::new());
         }
     }
 
     /// Calls a command whose arguments are separated by spaces.
-    pub(crate) fn say(&mut self, command: &str) {
+    pub(crate) fn run(&mut self, command: &str) {
         self.call(&words(command));
     }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crate::servers::{Client, Server, dotted, wait_for, words};
-use crate::{Chosen, verdict};
+use crate::{Filter, verdict};
 
 const ONE_WAY: Duration = Duration::from_millis(30);
 /// Target ratio of local latency with the delay to that without.
@@ -40,7 +40,7 @@ fn time(client: &mut Client, command: &str, key: usize) -> Duration {
     began.elapsed()
 }
 
-pub(crate) fn run(chosen: &Chosen, directory: &Path) {
+pub(crate) fn run(chosen: &Filter, directory: &Path) {
     for (name, zones) in [("zones-3x1", "abc"), ("zones-2x2", "aabb")].into_iter().filter(|(name, _)| chosen.has(name))
     {
         let (mut far, near) = (cluster(directory, zones, ONE_WAY), cluster(directory, zones, Duration::ZERO));
@@ -65,7 +65,7 @@ pub(crate) fn run(chosen: &Chosen, directory: &Path) {
         let mut other = Client::new(far[zones.len() - 1].1);
         let visible = (0..200).map(|key| {
             let began = Instant::now();
-            clients[0].say(&format!("SET new:{key} v"));
+            clients[0].run(&format!("SET new:{key} v"));
             while other.text(&words(&format!("EXISTS new:{key}"))) != [":1"] {
                 std::thread::sleep(Duration::from_micros(200));
             }

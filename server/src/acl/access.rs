@@ -13,7 +13,7 @@ impl Access {
     pub(crate) const WRITE: Self = Self(2);
     pub(crate) const BOTH: Self = Self(3);
 
-    pub(super) fn and(self, other: Self) -> Self {
+    pub(super) fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
@@ -24,7 +24,7 @@ impl Access {
 
 /// The permissions that a command needs.
 #[derive(Default)]
-pub(crate) struct Wanted<'a> {
+pub(crate) struct Required<'a> {
     /// The command or subcommand; `None` if every user may run it.
     pub(crate) command: Option<CommandId>,
     /// Its keys, each with the access that it needs.

@@ -44,7 +44,7 @@ pub(crate) struct Catalog {
     names: Vec<String>,
     categories: Vec<u32>,
     /// The id range of each command's subcommands.
-    within: HashMap<CommandId, (CommandId, CommandId)>,
+    subcommands: HashMap<CommandId, (CommandId, CommandId)>,
     ids: HashMap<String, CommandId>,
 }
 
@@ -72,7 +72,7 @@ impl Catalog {
         all.for_each(|(name, categories)| self.add(&format!("{command}|{name}"), &categories));
         let end = self.names.len() as CommandId;
         if end > first {
-            self.within.insert(self.id_of(command), (first, end));
+            self.subcommands.insert(self.id_of(command), (first, end));
         }
     }
 
@@ -101,9 +101,9 @@ impl Catalog {
     }
 
     /// Returns the ids of a command's subcommands.
-    pub(crate) fn within(&self, id: CommandId) -> std::ops::Range<CommandId> {
-        let (first, behind) = self.within.get(&id).copied().unwrap_or((0, 0));
-        first..behind
+    pub(crate) fn subcommands(&self, id: CommandId) -> std::ops::Range<CommandId> {
+        let (first, end) = self.subcommands.get(&id).copied().unwrap_or((0, 0));
+        first..end
     }
 
     /// Returns the commands in a category. As in Redis, a command with subcommands is represented only by them.
@@ -131,8 +131,8 @@ mod tests {
         let catalog = Catalog::get();
         let (fast, slow) = (bits(&["fast"]), bits(&["slow"]));
         for id in 0..catalog.names.len() as CommandId {
-            let of = catalog.categories[usize::from(id)];
-            assert!((of & fast == 0) != (of & slow == 0), "{} is fast or slow", catalog.name(id));
+            let mask = catalog.categories[usize::from(id)];
+            assert!((mask & fast == 0) != (mask & slow == 0), "{} is fast or slow", catalog.name(id));
         }
         for command in registry::all() {
             for name in spec::categories::categories(command) {

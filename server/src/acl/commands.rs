@@ -23,7 +23,7 @@ const IN_REDIS_ONLY: [&str; 15] = [
 
 /// The target of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum What {
+enum Target {
     Category(usize),
     Command(CommandId),
 }
@@ -37,7 +37,7 @@ pub(super) enum Effect {
 
 /// The reason a rule is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NoRule {
+pub(super) enum RuleError {
     Unknown,
     FirstArgument,
 }
@@ -46,7 +46,7 @@ pub(super) enum NoRule {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Commands {
     base: Effect,
-    rules: Vec<(Effect, What)>,
+    rules: Vec<(Effect, Target)>,
     bits: Vec<u64>,
 }
 
@@ -76,37 +76,38 @@ impl Commands {
     }
 
     /// `@category`, `command` or `command|subcommand`.
-    pub(super) fn apply(&mut self, effect: Effect, text: &str) -> Result<(), NoRule> {
+    pub(super) fn apply(&mut self, effect: Effect, text: &str) -> Result<(), RuleError> {
         let (catalog, text) = (Catalog::get(), text.to_ascii_lowercase());
         if text == "@all" {
             *self = Self::new(effect);
             return Ok(());
         }
         if text.matches('|').count() > 1 {
-            return Err(NoRule::FirstArgument);
+            return Err(RuleError::FirstArgument);
         }
         if IN_REDIS_ONLY.contains(&text.split('|').next().unwrap_or_default()) {
             return Ok(());
         }
-        let what = match text.strip_prefix('@') {
-            Some(name) => What::Category(category(name).ok_or(NoRule::Unknown)?),
-            None => What::Command(catalog.find(&text).ok_or(NoRule::Unknown)?),
+        let target = match text.strip_prefix('@') {
+            Some(name) => Target::Category(category(name).ok_or(RuleError::Unknown)?),
+            None => Target::Command(catalog.find(&text).ok_or(RuleError::Unknown)?),
         };
-        match what {
-            What::Category(category) => {
+        match target {
+            Target::Category(category) => {
                 catalog.of_category(category).for_each(|id| self.set(id, effect));
-                self.rules.retain(|(_, said)| *said != what);
+                self.rules.retain(|(_, earlier)| *earlier != target);
             }
-            What::Command(id) => {
+            Target::Command(id) => {
                 self.set(id, effect);
-                catalog.within(id).for_each(|sub| self.set(sub, effect));
+                catalog.subcommands(id).for_each(|sub| self.set(sub, effect));
                 // The new rule supersedes earlier rules about the command and its subcommands.
-                let within = catalog.within(id);
-                self.rules
-                    .retain(|(_, said)| *said != what && !matches!(said, What::Command(sub) if within.contains(sub)));
+                let subs = catalog.subcommands(id);
+                self.rules.retain(|(_, earlier)| {
+                    *earlier != target && !matches!(earlier, Target::Command(sub) if subs.contains(sub))
+                });
             }
         }
-        self.rules.push((effect, what));
+        self.rules.push((effect, target));
         Ok(())
     }
 
@@ -114,11 +115,11 @@ impl Commands {
     pub(super) fn describe(&self) -> String {
         let sign = |effect| if effect == Effect::Allow { '+' } else { '-' };
         let mut text = format!("{}@all", sign(self.base));
-        for (effect, what) in &self.rules {
+        for (effect, target) in &self.rules {
             text.extend([' ', sign(*effect)]);
-            match what {
-                What::Category(at) => text.extend(["@", CATEGORIES.get(*at).copied().unwrap_or_default()]),
-                What::Command(id) => text.push_str(Catalog::get().name(*id)),
+            match target {
+                Target::Category(at) => text.extend(["@", CATEGORIES.get(*at).copied().unwrap_or_default()]),
+                Target::Command(id) => text.push_str(Catalog::get().name(*id)),
             }
         }
         text
@@ -129,7 +130,7 @@ impl Commands {
 mod tests {
     use super::*;
 
-    fn made(rules: &[&str]) -> Commands {
+    fn with_rules(rules: &[&str]) -> Commands {
         let mut commands = Commands::new(Effect::Forbid);
         for rule in rules {
             let (sign, text) = rule.split_at(1);
@@ -145,20 +146,20 @@ mod tests {
 
     #[test]
     fn later_rule_wins_and_superseded_rules_are_not_listed() {
-        let commands = made(&["+@all", "-@dangerous", "+config|get", "-get", "+get"]);
+        let commands = with_rules(&["+@all", "-@dangerous", "+config|get", "-get", "+get"]);
         assert_eq!(commands.describe(), "+@all -@dangerous +config|get +get");
         assert!(allows(&commands, "get") && allows(&commands, "config|get") && allows(&commands, "set"));
         assert!(!allows(&commands, "config|set") && !allows(&commands, "flushall") && !commands.is_all());
-        let commands = made(&["+config|get", "-config|set", "+CONFIG"]);
+        let commands = with_rules(&["+config|get", "-config|set", "+CONFIG"]);
         assert_eq!(commands.describe(), "-@all +config");
         assert!(allows(&commands, "config|set"));
-        assert!(made(&["-get", "+@all"]).is_all());
+        assert!(with_rules(&["-get", "+@all"]).is_all());
     }
 
     #[test]
     fn rule_for_a_redis_only_command_is_accepted_and_ignored() {
         for text in ["-debug", "+replicaof", "-debug|sleep"] {
-            assert_eq!(made(&["+@all", text]), made(&["+@all"]), "{text}");
+            assert_eq!(with_rules(&["+@all", text]), with_rules(&["+@all"]), "{text}");
         }
     }
 
@@ -166,9 +167,9 @@ mod tests {
     fn rule_for_an_unknown_command_or_category_is_rejected() {
         let mut commands = Commands::new(Effect::Forbid);
         for text in ["nothing", "@nothing", "config|nothing", "get|x", ""] {
-            assert_eq!(commands.apply(Effect::Allow, text), Err(NoRule::Unknown), "{text}");
+            assert_eq!(commands.apply(Effect::Allow, text), Err(RuleError::Unknown), "{text}");
         }
-        assert_eq!(commands.apply(Effect::Allow, "config|get|x"), Err(NoRule::FirstArgument));
+        assert_eq!(commands.apply(Effect::Allow, "config|get|x"), Err(RuleError::FirstArgument));
         assert_eq!(commands, Commands::new(Effect::Forbid));
     }
 }

@@ -11,30 +11,30 @@ use crate::os::files;
 
 /// Parses the file. If any line is invalid, returns the errors of all invalid lines.
 pub(super) fn read(path: &Path) -> Result<BTreeMap<String, Definition>, String> {
-    let place = path.display();
-    let text = files::read_text(path).map_err(|why| format!("Error loading ACLs, opening file '{place}': {why}"))?;
-    let (mut users, mut wrong) = (BTreeMap::new(), Vec::new());
+    let shown = path.display();
+    let text = files::read_text(path).map_err(|why| format!("Error loading ACLs, opening file '{shown}': {why}"))?;
+    let (mut users, mut errors) = (BTreeMap::new(), Vec::new());
     for (number, line) in text.split(|byte| *byte == b'\n').enumerate() {
         let line = line.trim_ascii();
         if line.is_empty() || line.starts_with(b"#") {
             continue;
         }
-        match user(line) {
+        match parse_user(line) {
             Ok((name, _)) if users.contains_key(&name) => {
-                wrong.push(format!("{place}:{}: duplicate user '{name}' found.", number + 1));
+                errors.push(format!("{shown}:{}: duplicate user '{name}' found.", number + 1));
             }
             Ok((name, definition)) => drop(users.insert(name, definition)),
-            Err(why) => wrong.push(format!("{place}:{}: {why}", number + 1)),
+            Err(why) => errors.push(format!("{shown}:{}: {why}", number + 1)),
         }
     }
-    if wrong.is_empty() {
+    if errors.is_empty() {
         return Ok(users);
     }
     let why = "WARNING: ACL errors detected, no change to the previously active ACL rules was performed";
-    Err(format!("{} {why}", wrong.join(". ")))
+    Err(format!("{} {why}", errors.join(". ")))
 }
 
-fn user(line: &[u8]) -> Result<(String, Definition), String> {
+fn parse_user(line: &[u8]) -> Result<(String, Definition), String> {
     let words: Vec<&[u8]> = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();
     let [b"user", name, rules @ ..] = &words[..] else {
         return Err("should start with user keyword followed by the username.".to_owned());
@@ -73,9 +73,9 @@ mod tests {
     fn save_keeps_the_file_mode_and_creates_a_new_file_as_0600() {
         let data = tempfile::tempdir().expect("a directory");
         let path = data.path().join("users.acl");
-        let users = [User::anybody()];
+        let users = [User::internal()];
         let mode = || metadata(&path).expect("it is there").permissions().mode() & 0o7777;
-        // One that was left over is not taken as it is.
+        // A leftover draft must not be reused.
         std::fs::write(path.with_extension("acl-new"), "left over").expect("it can be written");
         write(&path, &users).expect("it can be written");
         assert_eq!(mode(), 0o600);

@@ -8,13 +8,13 @@ use crate::os::clock::wall_ms;
 use crate::resp::Reply;
 
 /// Identical denials within this time share an entry.
-const SAME: Duration = Duration::from_secs(60);
+const MERGE_WINDOW: Duration = Duration::from_secs(60);
 /// Names are truncated to this length.
-const OBJECT_BYTES: usize = 128;
+const MAX_NAME_CHARS: usize = 128;
 
 /// The context in which a command was denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Occasion {
+pub(crate) enum LogContext {
     /// A command of a client.
     TopLevel,
     /// A command that is being queued by `MULTI`, or was.
@@ -23,12 +23,12 @@ pub(crate) enum Occasion {
     Script,
 }
 
-impl Occasion {
-    fn word(self) -> &'static str {
+impl LogContext {
+    fn name(self) -> &'static str {
         match self {
-            Occasion::TopLevel => "toplevel",
-            Occasion::Transaction => "multi",
-            Occasion::Script => "lua",
+            LogContext::TopLevel => "toplevel",
+            LogContext::Transaction => "multi",
+            LogContext::Script => "lua",
         }
     }
 }
@@ -37,13 +37,13 @@ struct Entry {
     id: u64,
     count: i64,
     reason: &'static str,
-    occasion: Occasion,
+    context: LogContext,
     object: String,
     user: String,
     client: String,
     created_ms: u64,
     updated_ms: u64,
-    at: Instant,
+    updated_at: Instant,
 }
 
 /// The log.
@@ -53,7 +53,7 @@ pub(crate) struct AclLog(Mutex<Entries>);
 #[derive(Default)]
 struct Entries {
     latest: VecDeque<Entry>,
-    next: u64,
+    next_id: u64,
 }
 
 impl AclLog {
@@ -62,30 +62,32 @@ impl AclLog {
     }
 
     /// Records a denial.
-    pub(crate) fn note(
+    pub(crate) fn record(
         &self,
         reason: &'static str,
-        occasion: Occasion,
+        context: LogContext,
         object: &str,
         user: &str,
         client: String,
         limit_entries: u64,
     ) {
         let (object, user): (String, String) =
-            (object.chars().take(OBJECT_BYTES).collect(), user.chars().take(OBJECT_BYTES).collect());
-        let (at, now_ms) = (Instant::now(), wall_ms());
+            (object.chars().take(MAX_NAME_CHARS).collect(), user.chars().take(MAX_NAME_CHARS).collect());
+        let (updated_at, now_ms) = (Instant::now(), wall_ms());
         self.with(|entries| {
             let is_same = |entry: &&mut Entry| {
-                let known = (entry.reason, entry.occasion, &entry.object, &entry.user);
-                known == (reason, occasion, &object, &user) && entry.at.elapsed() < SAME
+                let known = (entry.reason, entry.context, &entry.object, &entry.user);
+                known == (reason, context, &object, &user) && entry.updated_at.elapsed() < MERGE_WINDOW
             };
             if let Some(entry) = entries.latest.iter_mut().find(is_same) {
-                (entry.count, entry.updated_ms, entry.at, entry.client) = (entry.count + 1, now_ms, at, client);
+                (entry.count, entry.updated_ms, entry.updated_at, entry.client) =
+                    (entry.count + 1, now_ms, updated_at, client);
                 return;
             }
-            let (id, created_ms, updated_ms) = (entries.next, now_ms, now_ms);
-            entries.next += 1;
-            let entry = Entry { id, count: 1, reason, occasion, object, user, client, created_ms, updated_ms, at };
+            let (id, created_ms, updated_ms) = (entries.next_id, now_ms, now_ms);
+            entries.next_id += 1;
+            let entry =
+                Entry { id, count: 1, reason, context, object, user, client, created_ms, updated_ms, updated_at };
             entries.latest.push_front(entry);
             entries.latest.truncate(usize::try_from(limit_entries).unwrap_or(usize::MAX));
         });
@@ -103,11 +105,11 @@ impl AclLog {
 
 impl Entry {
     fn describe(&self) -> Reply {
-        let age = self.at.elapsed().as_millis() as f64 / 1_000.0;
+        let age = self.updated_at.elapsed().as_millis() as f64 / 1_000.0;
         let pairs = [
             ("count", Reply::Integer(self.count)),
             ("reason", Reply::copied(self.reason.as_bytes())),
-            ("context", Reply::copied(self.occasion.word().as_bytes())),
+            ("context", Reply::copied(self.context.name().as_bytes())),
             ("object", Reply::copied(self.object.as_bytes())),
             ("username", Reply::copied(self.user.as_bytes())),
             ("age-seconds", Reply::Double(age)),

@@ -1,6 +1,6 @@
 //! A user's permissions, and the check of a command against them.
 
-use crate::acl::access::{Denied, Wanted};
+use crate::acl::access::{Denied, Required};
 use crate::acl::selector::Selector;
 use crate::acl::user::Definition;
 
@@ -20,25 +20,25 @@ impl Rights {
     }
 
     /// Checks a command. If it is denied, returns the denial of the selector that came closest.
-    pub(crate) fn permit(&self, wanted: &Wanted<'_>) -> Result<(), Denied> {
+    pub(crate) fn check(&self, required: &Required<'_>) -> Result<(), Denied> {
         let mut nearest: Option<(usize, Denied)> = None;
         for selector in &self.0 {
-            match selector.permit(wanted) {
+            match selector.check(required) {
                 Ok(()) => return Ok(()),
-                Err((place, denied)) => {
-                    let is_nearer = |known: &(usize, Denied)| (known.1.rank(), known.0) < (denied.rank(), place);
+                Err((index, denied)) => {
+                    let is_nearer = |known: &(usize, Denied)| (known.1.rank(), known.0) < (denied.rank(), index);
                     if nearest.as_ref().is_none_or(is_nearer) {
-                        nearest = Some((place, denied));
+                        nearest = Some((index, denied));
                     }
                 }
             }
         }
-        Err(nearest.map_or(Denied::Command(wanted.command.unwrap_or(0)), |(_, denied)| denied))
+        Err(nearest.map_or(Denied::Command(required.command.unwrap_or(0)), |(_, denied)| denied))
     }
 
     /// Formats the rights as rules, for another node, which has different users.
     pub(crate) fn describe(&self) -> Vec<u8> {
-        let parts = self.0.iter().enumerate().map(|(place, selector)| match place {
+        let parts = self.0.iter().enumerate().map(|(index, selector)| match index {
             0 => selector.describe(),
             _ => [b"(", &selector.describe()[..], b")"].concat(),
         });
@@ -63,9 +63,9 @@ mod tests {
         Rights::parse(rules.as_bytes()).unwrap()
     }
 
-    fn wanted<'a>(name: &str, keys: &[(&'a str, Access)]) -> Wanted<'a> {
+    fn required<'a>(name: &str, keys: &[(&'a str, Access)]) -> Required<'a> {
         let keys = keys.iter().map(|(key, access)| (key.as_bytes(), *access)).collect();
-        Wanted { command: Catalog::get().find(name), keys, ..Wanted::default() }
+        Required { command: Catalog::get().find(name), keys, ..Required::default() }
     }
 
     #[test]
@@ -84,7 +84,7 @@ mod tests {
     #[test]
     fn read_and_write_key_patterns_grant_only_that_access() {
         let rights = rights("%R~in:* %W~out:* +@all");
-        for (key, access, may) in [
+        for (key, access, is_allowed) in [
             ("in:1", Access::READ, true),
             ("in:1", Access::WRITE, false),
             ("out:1", Access::WRITE, true),
@@ -92,17 +92,17 @@ mod tests {
             ("in:1", Access::NONE, true),
             ("elsewhere", Access::NONE, false),
         ] {
-            assert_eq!(rights.permit(&wanted("get", &[(key, access)])).is_ok(), may, "{key} {access:?}");
+            assert_eq!(rights.check(&required("get", &[(key, access)])).is_ok(), is_allowed, "{key} {access:?}");
         }
     }
 
     #[test]
     fn one_selector_must_allow_the_whole_command_and_the_closest_denial_is_reported() {
         let rights = rights("~a +get (~b +set)");
-        assert!(rights.permit(&wanted("set", &[("b", Access::WRITE)])).is_ok());
-        assert_eq!(rights.permit(&wanted("set", &[("a", Access::WRITE)])), Err(Denied::Key(b"a".to_vec())));
-        assert_eq!(rights.permit(&wanted("get", &[("b", Access::READ)])), Err(Denied::Key(b"b".to_vec())));
+        assert!(rights.check(&required("set", &[("b", Access::WRITE)])).is_ok());
+        assert_eq!(rights.check(&required("set", &[("a", Access::WRITE)])), Err(Denied::Key(b"a".to_vec())));
+        assert_eq!(rights.check(&required("get", &[("b", Access::READ)])), Err(Denied::Key(b"b".to_vec())));
         let del = Catalog::get().find("del").unwrap();
-        assert_eq!(rights.permit(&wanted("del", &[("b", Access::WRITE)])), Err(Denied::Command(del)));
+        assert_eq!(rights.check(&required("del", &[("b", Access::WRITE)])), Err(Denied::Command(del)));
     }
 }

@@ -1,17 +1,17 @@
 //! A selector: one set of allowed commands, keys and channels. A user has a root selector and optionally more in
 //! parentheses. A command is allowed if any of them allows it.
 
-use crate::acl::access::{Access, Denied, Wanted};
-use crate::acl::commands::{Commands, Effect, NoRule};
-use crate::acl::patterns::{NoPattern, Patterns};
+use crate::acl::access::{Access, Denied, Required};
+use crate::acl::commands::{Commands, Effect, RuleError};
+use crate::acl::patterns::{PatternError, Patterns};
 
 /// The errors for invalid rules, worded as in Redis.
 pub(super) const SYNTAX: &str = "Syntax error";
 const UNKNOWN: &str = "Unknown command or category name in ACL";
 const FIRST_ARGUMENT: &str = "Allowing first-arg of a subcommand is not supported";
-const VOID_KEY: &str = "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. \
+const REDUNDANT_KEY: &str = "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. \
     Try 'resetkeys' to start with an empty list of patterns";
-const VOID_CHANNEL: &str = "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
+const REDUNDANT_CHANNEL: &str = "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
     effect. Try 'resetchannels' to start with an empty list of channels";
 const TOO_MANY: &str = "Too many patterns for one user";
 
@@ -51,23 +51,23 @@ impl Selector {
             b"allcommands" => self.commands = Commands::new(Effect::Allow),
             b"nocommands" => self.commands = Commands::new(Effect::Forbid),
             _ if rule.iter().any(is_blank) => return Err(SYNTAX),
-            _ => return self.apply_sign(rule),
+            _ => return self.apply_prefixed(rule),
         }
         Ok(())
     }
 
-    fn apply_sign(&mut self, rule: &[u8]) -> Result<(), &'static str> {
+    fn apply_prefixed(&mut self, rule: &[u8]) -> Result<(), &'static str> {
         let (sign, rest) = rule.split_first().ok_or(SYNTAX)?;
-        let key = |why| if why == NoPattern::Void { VOID_KEY } else { TOO_MANY };
-        let channel = |why| if why == NoPattern::Void { VOID_CHANNEL } else { TOO_MANY };
+        let key = |why| if why == PatternError::Redundant { REDUNDANT_KEY } else { TOO_MANY };
+        let channel = |why| if why == PatternError::Redundant { REDUNDANT_CHANNEL } else { TOO_MANY };
         match sign {
             b'~' => self.keys.add(rest, Access::BOTH).map_err(key),
             b'&' => self.channels.add(rest, Access::BOTH).map_err(channel),
             b'%' => {
                 let at = rest.iter().position(|byte| *byte == b'~').filter(|at| *at > 0).ok_or(SYNTAX)?;
                 let access = rest[..at].iter().try_fold(Access::NONE, |access, letter| match letter {
-                    b'R' | b'r' => Ok(access.and(Access::READ)),
-                    b'W' | b'w' => Ok(access.and(Access::WRITE)),
+                    b'R' | b'r' => Ok(access.union(Access::READ)),
+                    b'W' | b'w' => Ok(access.union(Access::WRITE)),
                     _ => Err(SYNTAX),
                 })?;
                 self.keys.add(&rest[at + 1..], access).map_err(key)
@@ -76,8 +76,8 @@ impl Selector {
                 let effect = if *sign == b'+' { Effect::Allow } else { Effect::Forbid };
                 let text = std::str::from_utf8(rest).map_err(|_| UNKNOWN)?;
                 self.commands.apply(effect, text).map_err(|why| match why {
-                    NoRule::Unknown => UNKNOWN,
-                    NoRule::FirstArgument => FIRST_ARGUMENT,
+                    RuleError::Unknown => UNKNOWN,
+                    RuleError::FirstArgument => FIRST_ARGUMENT,
                 })
             }
             _ => Err(SYNTAX),
@@ -85,24 +85,24 @@ impl Selector {
     }
 
     /// Checks a command. A denial comes with the index of the offending key or channel.
-    pub(super) fn permit(&self, wanted: &Wanted<'_>) -> Result<(), (usize, Denied)> {
-        if let Some(id) = wanted.command.filter(|id| !self.commands.allows(*id)) {
+    pub(super) fn check(&self, required: &Required<'_>) -> Result<(), (usize, Denied)> {
+        if let Some(id) = required.command.filter(|id| !self.commands.allows(*id)) {
             return Err((0, Denied::Command(id)));
         }
-        if let Some(access) = wanted.every_key.filter(|access| !self.keys.cover_all(*access)) {
+        if let Some(access) = required.every_key.filter(|access| !self.keys.allows_all(*access)) {
             debug_assert!(access != Access::NONE, "a command that may touch any key must read or write");
             return Err((0, Denied::Key(b"*".to_vec())));
         }
-        let refused = wanted.keys.iter().enumerate().find(|(_, (key, access))| !self.keys.match_name(key, *access));
-        if let Some((place, (key, _))) = refused {
-            return Err((place, Denied::Key(key.to_vec())));
+        let refused = required.keys.iter().enumerate().find(|(_, (key, access))| !self.keys.allows(key, *access));
+        if let Some((index, (key, _))) = refused {
+            return Err((index, Denied::Key(key.to_vec())));
         }
-        let may = |channel: &[u8]| match wanted.channels_are_patterns {
-            true => self.channels.have(channel),
-            false => self.channels.match_name(channel, Access::NONE),
+        let is_allowed = |channel: &[u8]| match required.channels_are_patterns {
+            true => self.channels.contains(channel),
+            false => self.channels.allows(channel, Access::NONE),
         };
-        match wanted.channels.iter().enumerate().find(|(_, channel)| !may(channel)) {
-            Some((place, channel)) => Err((place, Denied::Channel(channel.to_vec()))),
+        match required.channels.iter().enumerate().find(|(_, channel)| !is_allowed(channel)) {
+            Some((index, channel)) => Err((index, Denied::Channel(channel.to_vec()))),
             None => Ok(()),
         }
     }

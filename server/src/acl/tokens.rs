@@ -46,7 +46,7 @@ pub(crate) struct Grant {
 
 impl Grant {
     /// Returns the grant of a device on a node without keys.
-    pub(crate) fn of_everything() -> Self {
+    pub(crate) fn unrestricted() -> Self {
         let prefixes = Prefixes { read: Vec::new(), write: vec![String::new()] };
         Self { user: String::new(), expires_ms: u64::MAX, prefixes, key: None }
     }
@@ -128,9 +128,9 @@ impl Verifier {
     }
 
     /// Returns once the key that verified a grant has been removed.
-    pub(crate) async fn revoked(&self, grant: &Grant) {
+    pub(crate) async fn wait_until_revoked(&self, grant: &Grant) {
         match &grant.key {
-            Some(key) => self.keys.removed(key).await,
+            Some(key) => self.keys.wait_until_removed(key).await,
             None => std::future::pending().await,
         }
     }
@@ -146,25 +146,27 @@ impl Verifier {
         if claims.nbf.is_some_and(|from_s| (from_s - CLOCK_SKEW_S) * 1_000.0 > now_ms as f64) {
             return Err("the token is not valid yet".to_owned());
         }
-        self.check_parties(&claims, &key)?;
+        self.check_issuer_and_audience(&claims, &key)?;
         let mut prefixes = self.claimed_prefixes(all)?;
         self.rules.grant(&claims.sub, &mut prefixes);
         Ok(Grant { user: claims.sub, expires_ms, prefixes, key: Some(key) })
     }
 
-    fn check_parties(&self, claims: &Claims, key: &Key) -> Result<(), String> {
+    fn check_issuer_and_audience(&self, claims: &Claims, key: &Key) -> Result<(), String> {
         if self.options.sync_issuer.is_some() && claims.iss != self.options.sync_issuer {
             let found = claims.iss.as_deref().unwrap_or("none");
             return Err(format!("the token's issuer is not that of --sync-issuer: {found}"));
         }
-        let named = claims.audiences();
+        let audiences = claims.audiences();
         match &self.options.sync_audience {
-            Some(accepted) if accepted.split(',').any(|name| named.iter().any(|it| it == name)) => Ok(()),
-            Some(_) if named.is_empty() => Err("the token names no audience, and --sync-audience needs one".to_owned()),
-            Some(_) => Err(format!("the token's audience is not that of --sync-audience: {}", named.join(","))),
+            Some(accepted) if accepted.split(',').any(|name| audiences.iter().any(|it| it == name)) => Ok(()),
+            Some(_) if audiences.is_empty() => {
+                Err("the token names no audience, and --sync-audience needs one".to_owned())
+            }
+            Some(_) => Err(format!("the token's audience is not that of --sync-audience: {}", audiences.join(","))),
             // A provider signs the tokens of all its apps with the same keys.
-            None if key.is_public() && !named.is_empty() => {
-                Err(format!("the token names an audience, so this node needs --sync-audience: {}", named.join(",")))
+            None if key.is_public() && !audiences.is_empty() => {
+                Err(format!("the token names an audience, so this node needs --sync-audience: {}", audiences.join(",")))
             }
             None => Ok(()),
         }

@@ -10,8 +10,8 @@ use super::selector::{SYNTAX, Selector};
 use crate::acl::DEFAULT;
 
 /// The maximum number of passwords, and of selectors, per user.
-const PASSWORDS: usize = 128;
-const SELECTORS: usize = 128;
+const MAX_PASSWORDS: usize = 128;
+const MAX_SELECTORS: usize = 128;
 
 /// The SHA-256 of a password in hex, as in ACL files.
 fn hash(password: &[u8]) -> String {
@@ -27,11 +27,11 @@ fn equal_in_constant_time(x: &[u8], y: &[u8]) -> bool {
 /// The settings of a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Definition {
-    is_on: bool,
-    takes_any_password: bool,
-    passwords: Vec<String>,
+    is_enabled: bool,
+    is_nopass: bool,
+    password_hashes: Vec<String>,
     /// The `sanitize-payload` flag. It is only displayed, because `RESTORE` always validates.
-    payload: Option<&'static str>,
+    sanitize_flag: Option<&'static str>,
     pub(super) rights: Rights,
 }
 
@@ -39,41 +39,42 @@ impl Default for Definition {
     /// A new user: disabled, with no permissions.
     fn default() -> Self {
         let rights = Rights(vec![Selector::default()]);
-        Self { is_on: false, takes_any_password: false, passwords: Vec::new(), payload: None, rights }
+        Self { is_enabled: false, is_nopass: false, password_hashes: Vec::new(), sanitize_flag: None, rights }
     }
 }
 
 impl Definition {
     /// An enabled user with no password and all permissions.
-    pub(super) fn of_everybody() -> Self {
-        Self { is_on: true, takes_any_password: true, rights: Rights::all(), ..Self::default() }
+    pub(super) fn unrestricted() -> Self {
+        Self { is_enabled: true, is_nopass: true, rights: Rights::all(), ..Self::default() }
     }
 
     pub(super) fn set_password(&mut self, password: &[u8]) {
-        (self.takes_any_password, self.passwords) = (false, vec![hash(password)]);
+        (self.is_nopass, self.password_hashes) = (false, vec![hash(password)]);
     }
 
     /// Returns whether any client can log in as this user.
     pub(super) fn is_open(&self) -> bool {
-        self.is_on && self.takes_any_password
+        self.is_enabled && self.is_nopass
     }
 
     /// Returns whether the user is `nopass`, which makes `AUTH <password>` an error.
-    pub(crate) fn takes_any_password(&self) -> bool {
-        self.takes_any_password
+    pub(crate) fn is_nopass(&self) -> bool {
+        self.is_nopass
     }
 
-    pub(super) fn admits(&self, password: &[u8]) -> bool {
+    pub(super) fn accepts_password(&self, password: &[u8]) -> bool {
         let given = hash(password);
         // Compare with every password, so that the time reveals nothing.
-        let known = self.passwords.iter().filter(|known| equal_in_constant_time(known.as_bytes(), given.as_bytes()));
+        let known =
+            self.password_hashes.iter().filter(|known| equal_in_constant_time(known.as_bytes(), given.as_bytes()));
         let is_known = known.count() > 0;
-        self.is_on && (self.takes_any_password || is_known)
+        self.is_enabled && (self.is_nopass || is_known)
     }
 
     /// Applies rules in order. A selector in parentheses may span several. The error names the invalid rule.
     pub(super) fn apply_all(&mut self, rules: &[&[u8]]) -> Result<(), String> {
-        for rule in merged(rules)? {
+        for rule in join_selectors(rules)? {
             let text = String::from_utf8_lossy(&rule);
             self.apply(&rule).map_err(|why| format!("Error in ACL SETUSER modifier '{text}': {why}"))?;
         }
@@ -82,32 +83,32 @@ impl Definition {
 
     fn apply(&mut self, rule: &[u8]) -> Result<(), &'static str> {
         match rule.to_ascii_lowercase().as_slice() {
-            b"on" => self.is_on = true,
-            b"off" => self.is_on = false,
-            b"nopass" => (self.takes_any_password, self.passwords) = (true, Vec::new()),
-            b"resetpass" => (self.takes_any_password, self.passwords) = (false, Vec::new()),
-            b"reset" => *self = Self { payload: Some("sanitize-payload"), ..Self::default() },
+            b"on" => self.is_enabled = true,
+            b"off" => self.is_enabled = false,
+            b"nopass" => (self.is_nopass, self.password_hashes) = (true, Vec::new()),
+            b"resetpass" => (self.is_nopass, self.password_hashes) = (false, Vec::new()),
+            b"reset" => *self = Self { sanitize_flag: Some("sanitize-payload"), ..Self::default() },
             b"clearselectors" => self.rights.0.truncate(1),
-            b"sanitize-payload" => self.payload = Some("sanitize-payload"),
-            b"skip-sanitize-payload" => self.payload = Some("skip-sanitize-payload"),
-            _ => return self.apply_sign(rule),
+            b"sanitize-payload" => self.sanitize_flag = Some("sanitize-payload"),
+            b"skip-sanitize-payload" => self.sanitize_flag = Some("skip-sanitize-payload"),
+            _ => return self.apply_prefixed(rule),
         }
         Ok(())
     }
 
-    fn apply_sign(&mut self, rule: &[u8]) -> Result<(), &'static str> {
+    fn apply_prefixed(&mut self, rule: &[u8]) -> Result<(), &'static str> {
         match rule.split_first() {
-            Some((b'>', password)) => self.add(hash(password)),
-            Some((b'#', sum)) => self.add(checked(sum)?),
-            Some((b'<', password)) => self.forget(&hash(password)),
-            Some((b'!', sum)) => self.forget(&checked(sum)?),
+            Some((b'>', password)) => self.add_password(hash(password)),
+            Some((b'#', digest)) => self.add_password(parse_digest(digest)?),
+            Some((b'<', password)) => self.remove_password(&hash(password)),
+            Some((b'!', digest)) => self.remove_password(&parse_digest(digest)?),
             Some((b'(', rest)) => {
                 let rules = rest.strip_suffix(b")").ok_or(SYNTAX)?;
                 // An inner `)` would end the selector when it is read back from a file.
                 if rules.contains(&b')') {
                     return Err(SYNTAX);
                 }
-                if self.rights.0.len() > SELECTORS {
+                if self.rights.0.len() > MAX_SELECTORS {
                     return Err("Too many selectors for one user");
                 }
                 let mut selector = Selector::default();
@@ -120,34 +121,34 @@ impl Definition {
         }
     }
 
-    fn add(&mut self, sum: String) -> Result<(), &'static str> {
-        self.takes_any_password = false;
-        if self.passwords.contains(&sum) {
+    fn add_password(&mut self, digest: String) -> Result<(), &'static str> {
+        self.is_nopass = false;
+        if self.password_hashes.contains(&digest) {
             return Ok(());
         }
-        if self.passwords.len() >= PASSWORDS {
+        if self.password_hashes.len() >= MAX_PASSWORDS {
             return Err("Too many passwords for one user");
         }
-        self.passwords.push(sum);
+        self.password_hashes.push(digest);
         Ok(())
     }
 
-    fn forget(&mut self, sum: &str) -> Result<(), &'static str> {
-        let before = self.passwords.len();
-        self.passwords.retain(|known| known != sum);
-        let is_gone = self.passwords.len() < before;
-        is_gone.then_some(()).ok_or("The password you are trying to remove from the user does not exist")
+    fn remove_password(&mut self, digest: &str) -> Result<(), &'static str> {
+        let before = self.password_hashes.len();
+        self.password_hashes.retain(|known| known != digest);
+        let is_removed = self.password_hashes.len() < before;
+        is_removed.then_some(()).ok_or("The password you are trying to remove from the user does not exist")
     }
 
     /// `on` or `off`, `nopass`, `sanitize-payload`.
     pub(crate) fn flags(&self) -> Vec<&'static str> {
-        let on = if self.is_on { "on" } else { "off" };
-        [on].into_iter().chain(self.takes_any_password.then_some("nopass")).chain(self.payload).collect()
+        let on = if self.is_enabled { "on" } else { "off" };
+        [on].into_iter().chain(self.is_nopass.then_some("nopass")).chain(self.sanitize_flag).collect()
     }
 
     /// The SHA-256 of each password.
     pub(crate) fn passwords(&self) -> &[String] {
-        &self.passwords
+        &self.password_hashes
     }
 
     /// Returns the fields of each selector, the root selector first.
@@ -158,27 +159,27 @@ impl Definition {
     /// Formats the definition as rules.
     fn describe(&self) -> Vec<u8> {
         let mut words: Vec<Vec<u8>> = self.flags().into_iter().map(|flag| flag.as_bytes().to_vec()).collect();
-        words.extend(self.passwords.iter().map(|sum| format!("#{sum}").into_bytes()));
+        words.extend(self.password_hashes.iter().map(|digest| format!("#{digest}").into_bytes()));
         words.push(self.rights.describe());
         words.join(&b' ')
     }
 }
 
-fn checked(sum: &[u8]) -> Result<String, &'static str> {
-    let is_sum = sum.len() == 64 && sum.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+fn parse_digest(digest: &[u8]) -> Result<String, &'static str> {
+    let is_valid = digest.len() == 64 && digest.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     let why = "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters";
-    if is_sum { Ok(String::from_utf8_lossy(sum).into_owned()) } else { Err(why) }
+    if is_valid { Ok(String::from_utf8_lossy(digest).into_owned()) } else { Err(why) }
 }
 
 /// Joins the rules inside parentheses into one.
-fn merged(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, String> {
+fn join_selectors(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, String> {
     let (mut merged, mut open): (Vec<Vec<u8>>, Option<Vec<u8>>) = (Vec::new(), None);
-    let mut began: &[u8] = b"";
+    let mut first_rule: &[u8] = b"";
     for rule in rules {
         let whole = match open.take() {
             Some(before) => [&before[..], b" ", rule].concat(),
             None if rule.first() == Some(&b'(') => {
-                began = rule;
+                first_rule = rule;
                 rule.to_vec()
             }
             None => {
@@ -190,8 +191,8 @@ fn merged(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, String> {
     }
     match open {
         Some(_) => {
-            let began = String::from_utf8_lossy(began);
-            Err(format!("Unmatched parenthesis in acl selector starting at '{began}'."))
+            let first_rule = String::from_utf8_lossy(first_rule);
+            Err(format!("Unmatched parenthesis in acl selector starting at '{first_rule}'."))
         }
         None => Ok(merged),
     }
@@ -201,14 +202,14 @@ fn merged(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, String> {
 #[derive(Debug)]
 pub struct User {
     name: String,
-    may_do_all: AtomicBool,
+    is_unrestricted: AtomicBool,
     definition: RwLock<Arc<Definition>>,
 }
 
 impl User {
     pub(super) fn new(name: &str, definition: Definition) -> Self {
-        let may_do_all = AtomicBool::new(definition.rights.is_all());
-        Self { name: name.to_owned(), may_do_all, definition: RwLock::new(Arc::new(definition)) }
+        let is_unrestricted = AtomicBool::new(definition.rights.is_all());
+        Self { name: name.to_owned(), is_unrestricted, definition: RwLock::new(Arc::new(definition)) }
     }
 
     /// Creates a stand-alone user from the rights that came with a forwarded command.
@@ -217,9 +218,9 @@ impl User {
     }
 
     /// Returns the unrestricted user for the node's own requests.
-    pub(crate) fn anybody() -> Arc<Self> {
-        static ANYBODY: OnceLock<Arc<User>> = OnceLock::new();
-        Arc::clone(ANYBODY.get_or_init(|| Arc::new(Self::new(DEFAULT, Definition::of_everybody()))))
+    pub(crate) fn internal() -> Arc<Self> {
+        static INTERNAL: OnceLock<Arc<User>> = OnceLock::new();
+        Arc::clone(INTERNAL.get_or_init(|| Arc::new(Self::new(DEFAULT, Definition::unrestricted()))))
     }
 
     /// Returns the user's name.
@@ -229,8 +230,8 @@ impl User {
     }
 
     /// Returns whether the user is unrestricted, in which case no other check is needed.
-    pub(crate) fn may_do_all(&self) -> bool {
-        self.may_do_all.load(Ordering::Relaxed)
+    pub(crate) fn is_unrestricted(&self) -> bool {
+        self.is_unrestricted.load(Ordering::Relaxed)
     }
 
     pub(crate) fn definition(&self) -> Arc<Definition> {
@@ -238,9 +239,9 @@ impl User {
     }
 
     pub(super) fn define(&self, definition: Definition) {
-        let mut place = self.definition.write().unwrap_or_else(PoisonError::into_inner);
-        self.may_do_all.store(definition.rights.is_all(), Ordering::Relaxed);
-        *place = Arc::new(definition);
+        let mut current = self.definition.write().unwrap_or_else(PoisonError::into_inner);
+        self.is_unrestricted.store(definition.rights.is_all(), Ordering::Relaxed);
+        *current = Arc::new(definition);
     }
 
     /// Returns the user's permissions.
@@ -266,18 +267,23 @@ mod tests {
     #[test]
     fn password_works_until_removed_and_only_while_the_user_is_enabled() {
         let mut user = defined("on >one >two").unwrap();
-        assert!(user.admits(b"one") && user.admits(b"two") && !user.admits(b"three") && !user.admits(b""));
+        assert!(
+            user.accepts_password(b"one")
+                && user.accepts_password(b"two")
+                && !user.accepts_password(b"three")
+                && !user.accepts_password(b"")
+        );
         user.apply(b"<one").unwrap();
-        assert!(!user.admits(b"one") && user.admits(b"two"));
+        assert!(!user.accepts_password(b"one") && user.accepts_password(b"two"));
         user.apply(b"nopass").unwrap();
-        assert!(user.admits(b"anything") && user.is_open());
+        assert!(user.accepts_password(b"anything") && user.is_open());
         user.apply(b">three").unwrap();
-        assert!(!user.admits(b"anything") && user.admits(b"three"));
+        assert!(!user.accepts_password(b"anything") && user.accepts_password(b"three"));
         user.apply(b"off").unwrap();
-        assert!(!user.admits(b"three"));
-        let sum = hash(b"three");
-        assert!(defined(&format!("on #{sum}")).unwrap().admits(b"three"));
-        assert!(!defined(&format!("on #{sum} !{sum}")).unwrap().admits(b"three"));
+        assert!(!user.accepts_password(b"three"));
+        let digest = hash(b"three");
+        assert!(defined(&format!("on #{digest}")).unwrap().accepts_password(b"three"));
+        assert!(!defined(&format!("on #{digest} !{digest}")).unwrap().accepts_password(b"three"));
     }
 
     #[test]
@@ -293,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn parentheses_are_closed() {
+    fn selector_with_unbalanced_parentheses_or_a_user_flag_is_rejected() {
         assert_eq!(defined("(+get ~x").unwrap_err(), "Unmatched parenthesis in acl selector starting at '(+get'.");
         assert!(defined("(nopass)").unwrap_err().contains("Syntax error"));
         assert!(defined("( +get ~x )").is_ok());

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 /// The in-flight limit: enough to keep the disk and peers busy, and few enough to finish well within `--timeout-ms`.
-const COMMANDS: usize = 1_024;
+const MAX_IN_FLIGHT: usize = 1_024;
 
 /// The in-flight limit of one connection while others wait.
-const SHARE: usize = 64;
+const MAX_PER_CONNECTION: usize = 64;
 
 /// The limit on bytes that in-flight commands have read but cannot return yet. A value's size is known only once it is
 /// read.
@@ -21,79 +21,81 @@ pub const HELD_BYTES: usize = 64 * 1024 * 1024;
 const TICK: Duration = Duration::from_millis(replica::TICK_MS);
 
 /// A worker that ticks this much late is behind.
-const LATE: Duration = Duration::from_millis(10);
+const MAX_TICK_DELAY: Duration = Duration::from_millis(10);
 
 /// The commands in flight at one worker.
 #[derive(Debug, Default)]
 pub struct Admission {
-    under_way: Cell<usize>,
-    bytes: Cell<usize>,
-    waiting: Cell<usize>,
-    room: Notify,
+    in_flight: Cell<usize>,
+    held_bytes: Cell<usize>,
+    waiters: Cell<usize>,
+    room_freed: Notify,
     /// The moving average latency of commands that query replicas.
-    usual: Cell<Duration>,
+    mean_latency: Cell<Duration>,
     /// The time of the worker's last punctual tick.
-    on_time: Cell<Option<Instant>>,
+    last_punctual_at: Cell<Option<Instant>>,
 }
 
 impl Admission {
     /// Records the latency of a command that queried replicas.
     pub fn note(&self, took: Duration) {
-        self.usual.set((self.usual.get() * 15 + took) / 16);
+        self.mean_latency.set((self.mean_latency.get() * 15 + took) / 16);
     }
 
     /// Records a worker tick and how late it was.
     pub fn tick(&self, now: Instant, late: Duration) {
-        if late < LATE {
-            self.on_time.set(Some(now));
+        if late < MAX_TICK_DELAY {
+            self.last_punctual_at.set(Some(now));
         }
     }
 
     /// Returns whether input may have waited, because the worker is overloaded or the process was stopped.
     #[must_use]
     pub fn is_late(&self, now: Instant) -> bool {
-        let was_on_time = |on_time| now.saturating_duration_since(on_time) <= TICK + LATE;
-        self.waiting.get() > 0 || !self.on_time.get().is_some_and(was_on_time)
+        let was_on_time = |on_time| now.saturating_duration_since(on_time) <= TICK + MAX_TICK_DELAY;
+        self.waiters.get() > 0 || !self.last_punctual_at.get().is_some_and(was_on_time)
     }
 
     /// Returns the expected latency of a command that queries replicas.
     #[must_use]
     pub fn expected(&self) -> Duration {
-        self.usual.get()
+        self.mean_latency.get()
     }
 
     /// Returns whether a connection with `own` commands in flight may start another.
     #[must_use]
     pub fn has_room(&self, own: usize) -> bool {
-        self.bytes.get() < HELD_BYTES && self.under_way.get() < COMMANDS && (own < SHARE || self.waiting.get() == 0)
+        self.held_bytes.get() < HELD_BYTES
+            && self.in_flight.get() < MAX_IN_FLIGHT
+            && (own < MAX_PER_CONNECTION || self.waiters.get() == 0)
     }
 
     /// Sets the number of bytes that pending reads hold.
     pub fn holds(&self, bytes: usize) {
-        if self.bytes.replace(bytes) >= HELD_BYTES {
-            self.let_in();
+        if self.held_bytes.replace(bytes) >= HELD_BYTES {
+            self.wake_next();
         }
     }
 
     /// Admits a command. It is in flight until the [`Turn`] is dropped.
     #[must_use]
     pub fn enter(self: &Rc<Self>) -> Turn {
-        self.under_way.set(self.under_way.get() + 1);
+        self.in_flight.set(self.in_flight.get() + 1);
         Turn(Rc::clone(self))
     }
 
     /// Waits until there may be room. Each waiter wakes the next, because it may have no command to start.
     pub async fn room(&self) {
         {
-            let _waits = Waits::new(&self.waiting);
-            self.room.notified().await;
+            let _waiter = WaiterGuard::new(&self.waiters);
+            self.room_freed.notified().await;
         }
-        self.let_in();
+        self.wake_next();
     }
 
-    fn let_in(&self) {
-        if self.waiting.get() > 0 && self.has_room(0) {
-            self.room.notify_one();
+    fn wake_next(&self) {
+        if self.waiters.get() > 0 && self.has_room(0) {
+            self.room_freed.notify_one();
         }
     }
 }
@@ -104,8 +106,8 @@ pub struct Turn(Rc<Admission>);
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        self.0.under_way.set(self.0.under_way.get() - 1);
-        self.0.let_in();
+        self.0.in_flight.set(self.0.in_flight.get() - 1);
+        self.0.wake_next();
     }
 }
 
@@ -118,16 +120,16 @@ impl Turn {
 }
 
 /// Counts one waiting connection until dropped.
-struct Waits<'c>(&'c Cell<usize>);
+struct WaiterGuard<'c>(&'c Cell<usize>);
 
-impl<'c> Waits<'c> {
-    fn new(waiting: &'c Cell<usize>) -> Self {
-        waiting.set(waiting.get() + 1);
-        Self(waiting)
+impl<'c> WaiterGuard<'c> {
+    fn new(waiters: &'c Cell<usize>) -> Self {
+        waiters.set(waiters.get() + 1);
+        Self(waiters)
     }
 }
 
-impl Drop for Waits<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.set(self.0.get() - 1);
     }
@@ -140,27 +142,27 @@ mod tests {
     #[test]
     fn no_command_is_admitted_while_pending_reads_hold_the_byte_limit() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let crowd = Admission::default();
-        crowd.holds(HELD_BYTES);
-        assert!(!crowd.has_room(0));
+        let admission = Admission::default();
+        admission.holds(HELD_BYTES);
+        assert!(!admission.has_room(0));
         runtime.block_on(async {
-            tokio::join!(crowd.room(), crowd.room(), async {
+            tokio::join!(admission.room(), admission.room(), async {
                 tokio::task::yield_now().await;
-                crowd.holds(HELD_BYTES - 1);
+                admission.holds(HELD_BYTES - 1);
             });
         });
-        assert!(crowd.has_room(0));
+        assert!(admission.has_room(0));
     }
 
     #[test]
     fn waiters_at_the_in_flight_limit_resume_when_a_command_ends() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let crowd = Rc::new(Admission::default());
-        let mut turns: Vec<Turn> = std::iter::from_fn(|| crowd.has_room(0).then(|| crowd.enter())).collect();
-        assert_eq!(turns.len(), COMMANDS);
-        // The first of the two begins nothing.
+        let admission = Rc::new(Admission::default());
+        let mut turns: Vec<Turn> = std::iter::from_fn(|| admission.has_room(0).then(|| admission.enter())).collect();
+        assert_eq!(turns.len(), MAX_IN_FLIGHT);
+        // The first waiter starts nothing.
         runtime.block_on(async {
-            tokio::join!(crowd.room(), crowd.room(), async {
+            tokio::join!(admission.room(), admission.room(), async {
                 tokio::task::yield_now().await;
                 turns.pop();
             });

@@ -18,20 +18,20 @@ use crate::resp::Reply;
 struct BlockedClient {
     wake: Notify,
     /// Set by `CLIENT UNBLOCK`; 0 while it should keep waiting.
-    told: AtomicU8,
+    unblock_reason: AtomicU8,
 }
 
 /// Unblocked as if it had timed out.
-const OVER: u8 = 1;
+const TIMED_OUT: u8 = 1;
 /// Unblocked with an error.
 const UNBLOCKED_WITH_ERROR: u8 = 2;
 
 /// A client's queue position: the kind that it pops (`None` if it only reads), and its arrival number.
-type Place = (Option<CellKind>, u64);
+type QueuePosition = (Option<CellKind>, u64);
 
 #[derive(Debug, Default)]
 struct BlockedByKey {
-    by_key: HashMap<Vec<u8>, BTreeMap<Place, Arc<BlockedClient>>>,
+    by_key: HashMap<Vec<u8>, BTreeMap<QueuePosition, Arc<BlockedClient>>>,
     arrivals: u64,
     /// By client id.
     by_client: HashMap<u64, Arc<BlockedClient>>,
@@ -39,16 +39,16 @@ struct BlockedByKey {
 
 impl BlockedByKey {
     /// Returns the clients that pop this kind from a key, or only read it, longest waiting first.
-    fn line(&self, key: &[u8], takes: Option<CellKind>) -> impl Iterator<Item = &Arc<BlockedClient>> {
-        let line = self.by_key.get(key).into_iter().flat_map(move |all| all.range((takes, 0)..=(takes, u64::MAX)));
-        line.map(|(_, sleeper)| sleeper)
+    fn queue(&self, key: &[u8], pops: Option<CellKind>) -> impl Iterator<Item = &Arc<BlockedClient>> {
+        let queue = self.by_key.get(key).into_iter().flat_map(move |all| all.range((pops, 0)..=(pops, u64::MAX)));
+        queue.map(|(_, blocked)| blocked)
     }
 }
 
 /// The blocked clients of this node, by key.
 #[derive(Debug, Default)]
 pub struct WaitingClients {
-    sleepers: Mutex<BlockedByKey>,
+    blocked: Mutex<BlockedByKey>,
     /// The number of blocked clients. Most writes check only this.
     count: AtomicUsize,
 }
@@ -56,40 +56,40 @@ pub struct WaitingClients {
 /// The registration of one blocked client, removed on drop.
 #[derive(Debug)]
 pub struct Waiting<'w> {
-    all: &'w WaitingClients,
+    registry: &'w WaitingClients,
     keys: Vec<Vec<u8>>,
     client: u64,
-    place: Place,
-    sleeper: Arc<BlockedClient>,
+    position: QueuePosition,
+    blocked: Arc<BlockedClient>,
 }
 
 impl WaitingClients {
     fn with<T>(&self, work: impl FnOnce(&mut BlockedByKey) -> T) -> T {
-        work(&mut self.sleepers.lock().unwrap_or_else(PoisonError::into_inner))
+        work(&mut self.blocked.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Blocks a client on these keys. A client that pops queues behind those already waiting.
-    pub fn enter(&self, keys: &[Vec<u8>], client: u64, takes: Option<CellKind>) -> Waiting<'_> {
-        let sleeper = Arc::<BlockedClient>::default();
-        let place = self.with(|all| {
+    pub fn enter(&self, keys: &[Vec<u8>], client: u64, pops: Option<CellKind>) -> Waiting<'_> {
+        let blocked = Arc::<BlockedClient>::default();
+        let position = self.with(|all| {
             all.arrivals += 1;
-            let place = (takes, all.arrivals);
+            let position = (pops, all.arrivals);
             for key in keys {
-                all.by_key.entry(key.clone()).or_default().insert(place, Arc::clone(&sleeper));
+                all.by_key.entry(key.clone()).or_default().insert(position, Arc::clone(&blocked));
             }
-            all.by_client.insert(client, Arc::clone(&sleeper));
-            place
+            all.by_client.insert(client, Arc::clone(&blocked));
+            position
         });
         self.count.fetch_add(1, Ordering::SeqCst);
-        Waiting { all: self, keys: keys.to_vec(), client, place, sleeper }
+        Waiting { registry: self, keys: keys.to_vec(), client, position, blocked }
     }
 
     /// Unblocks a client, as if it had timed out or `with_error`. Returns whether it was blocked.
     pub fn let_go(&self, client: u64, with_error: bool) -> bool {
-        let sleeper = self.with(|all| all.by_client.get(&client).cloned());
-        sleeper.is_some_and(|sleeper| {
-            sleeper.told.store(if with_error { UNBLOCKED_WITH_ERROR } else { OVER }, Ordering::SeqCst);
-            sleeper.wake.notify_one();
+        let blocked = self.with(|all| all.by_client.get(&client).cloned());
+        blocked.is_some_and(|waiter| {
+            waiter.unblock_reason.store(if with_error { UNBLOCKED_WITH_ERROR } else { TIMED_OUT }, Ordering::SeqCst);
+            waiter.wake.notify_one();
             true
         })
     }
@@ -103,7 +103,7 @@ impl WaitingClients {
     /// Returns whether a key has more elements than queued clients, which leaves one for a new client.
     #[must_use]
     pub fn leave_one(&self, key: &[u8], kind: CellKind, elements: usize) -> bool {
-        self.count() < elements || self.with(|all| all.line(key, Some(kind)).take(elements).count() < elements)
+        self.count() < elements || self.with(|all| all.queue(key, Some(kind)).take(elements).count() < elements)
     }
 
     /// Wakes the readers of the keys that a batch changes, and the first client of each queue.
@@ -112,8 +112,8 @@ impl WaitingClients {
             self.with(|all| {
                 let cleared = all.by_key.keys().map(Vec::as_slice);
                 for key in batch.keys().chain(batch.clears().then_some(cleared).into_iter().flatten()) {
-                    let firsts = CellKind::COLLECTIONS.into_iter().filter_map(|kind| all.line(key, Some(kind)).next());
-                    all.line(key, None).chain(firsts).for_each(|sleeper| sleeper.wake.notify_one());
+                    let firsts = CellKind::COLLECTIONS.into_iter().filter_map(|kind| all.queue(key, Some(kind)).next());
+                    all.queue(key, None).chain(firsts).for_each(|blocked| blocked.wake.notify_one());
                 }
             });
         }
@@ -123,30 +123,30 @@ impl WaitingClients {
 impl Waiting<'_> {
     /// Waits until one of the keys changes or the client is unblocked.
     pub async fn changed(&self) {
-        self.sleeper.wake.notified().await;
+        self.blocked.wake.notified().await;
     }
 
     /// Returns whether this client may pop one of a key's `elements`. The first in the queue wakes the others that may.
     #[must_use]
     pub fn has_turn(&self, key: &[u8], elements: usize) -> bool {
-        self.all.with(|all| {
-            let served = || all.line(key, self.place.0).take(elements);
-            let place = served().position(|sleeper| Arc::ptr_eq(sleeper, &self.sleeper));
-            match place {
-                Some(0) => served().skip(1).for_each(|sleeper| sleeper.wake.notify_one()),
+        self.registry.with(|all| {
+            let served = || all.queue(key, self.position.0).take(elements);
+            let index = served().position(|blocked| Arc::ptr_eq(blocked, &self.blocked));
+            match index {
+                Some(0) => served().skip(1).for_each(|blocked| blocked.wake.notify_one()),
                 Some(_) => {}
                 // The first client is not notified of changes to a key that this node does not own.
-                None => served().take(1).for_each(|sleeper| sleeper.wake.notify_one()),
+                None => served().take(1).for_each(|blocked| blocked.wake.notify_one()),
             }
-            place.is_some()
+            index.is_some()
         })
     }
 
     /// Returns the reply if the client was unblocked: `with` for a timeout, or an error.
     #[must_use]
     pub fn is_let_go(&self, with: Reply) -> Option<Reply> {
-        match self.sleeper.told.load(Ordering::SeqCst) {
-            OVER => Some(with),
+        match self.blocked.unblock_reason.load(Ordering::SeqCst) {
+            TIMED_OUT => Some(with),
             UNBLOCKED_WITH_ERROR => Some(Reply::error("UNBLOCKED client unblocked via CLIENT UNBLOCK")),
             _ => None,
         }
@@ -155,22 +155,22 @@ impl Waiting<'_> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.all.with(|all| {
+        self.registry.with(|all| {
             for key in &self.keys {
                 if let Some(waiting) = all.by_key.get_mut(key) {
-                    waiting.remove(&self.place);
+                    waiting.remove(&self.position);
                     if waiting.is_empty() {
                         all.by_key.remove(key);
                     }
                 }
                 // Any remaining elements go to the next client.
-                if let Some(next) = self.place.0.and_then(|kind| all.line(key, Some(kind)).next()) {
+                if let Some(next) = self.position.0.and_then(|kind| all.queue(key, Some(kind)).next()) {
                     next.wake.notify_one();
                 }
             }
             all.by_client.remove(&self.client);
         });
-        self.all.count.fetch_sub(1, Ordering::SeqCst);
+        self.registry.count.fetch_sub(1, Ordering::SeqCst);
     }
 }
 

@@ -14,7 +14,7 @@ use crate::clients::pubsub::Subscriber;
 
 /// Arguments are truncated to this length. Escaping makes a large value several times larger, which would overflow the
 /// monitor's queue.
-const WORD_BYTES: usize = 1_024;
+const MAX_ARGUMENT_BYTES: usize = 1_024;
 
 /// The clients that run `MONITOR`.
 #[derive(Debug, Default)]
@@ -56,27 +56,32 @@ impl Monitors {
 
     /// Sends a command to all monitors. A monitor whose queue is full is disconnected, so that none misses a command
     /// silently.
-    pub(crate) fn show<'a>(&self, database: replica::Namespace, from: &str, words: impl Iterator<Item = &'a [u8]>) {
-        let line = Bytes::from(line(database, from, words));
+    pub(crate) fn broadcast<'a>(
+        &self,
+        database: replica::Namespace,
+        from: &str,
+        arguments: impl Iterator<Item = &'a [u8]>,
+    ) {
+        let line = Bytes::from(line(database, from, arguments));
         self.with(|all| {
             all.retain(|monitor| {
-                let is_told = monitor.subscriber.deliver_line(line.clone());
-                if !is_told {
+                let is_queued = monitor.subscriber.deliver_line(line.clone());
+                if !is_queued {
                     monitor.client.kill.notify_one();
                 }
-                is_told
+                is_queued
             });
         });
     }
 }
 
 /// `1339518083.107412 [0 127.0.0.1:60866] "keys" "*"`
-fn line<'a>(database: replica::Namespace, from: &str, words: impl Iterator<Item = &'a [u8]>) -> String {
+fn line<'a>(database: replica::Namespace, from: &str, arguments: impl Iterator<Item = &'a [u8]>) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut line = format!("{}.{:06} [{database} {from}]", now.as_secs(), now.subsec_micros());
-    for word in words {
+    for argument in arguments {
         line.push_str(" \"");
-        for byte in &word[..word.len().min(WORD_BYTES)] {
+        for byte in &argument[..argument.len().min(MAX_ARGUMENT_BYTES)] {
             match byte {
                 b'"' | b'\\' => line.extend(['\\', char::from(*byte)]),
                 b'\n' => line.push_str("\\n"),
@@ -89,7 +94,7 @@ fn line<'a>(database: replica::Namespace, from: &str, words: impl Iterator<Item 
                 other => drop(write!(line, "\\x{other:02x}")),
             }
         }
-        line.push_str(if word.len() > WORD_BYTES { "..\"" } else { "\"" });
+        line.push_str(if argument.len() > MAX_ARGUMENT_BYTES { "..\"" } else { "\"" });
     }
     line
 }
@@ -105,14 +110,14 @@ mod tests {
             "127.0.0.1:1",
             [&b"SET"[..], b"a\"b\\ \x01\n\r\t\x07\x08\xff"].into_iter(),
         );
-        let (_, words) = shown.split_once(" [0 127.0.0.1:1] ").expect("where it comes from");
-        assert_eq!(words, r#""SET" "a\"b\\ \x01\n\r\t\a\b\xff""#);
+        let (_, arguments) = shown.split_once(" [0 127.0.0.1:1] ").expect("where it comes from");
+        assert_eq!(arguments, r#""SET" "a\"b\\ \x01\n\r\t\a\b\xff""#);
     }
 
     #[test]
-    fn a_large_word_is_cut() {
+    fn large_argument_is_truncated() {
         let shown = |bytes: usize| line(replica::Namespace::default(), "", [vec![b'x'; bytes].as_slice()].into_iter());
-        assert!(shown(WORD_BYTES).ends_with(&format!(" \"{}\"", "x".repeat(WORD_BYTES))));
-        assert!(shown(16 * 1024 * 1024).ends_with(&format!(" \"{}..\"", "x".repeat(WORD_BYTES))));
+        assert!(shown(MAX_ARGUMENT_BYTES).ends_with(&format!(" \"{}\"", "x".repeat(MAX_ARGUMENT_BYTES))));
+        assert!(shown(16 * 1024 * 1024).ends_with(&format!(" \"{}..\"", "x".repeat(MAX_ARGUMENT_BYTES))));
     }
 }

@@ -19,10 +19,10 @@ pub enum Paused {
 /// The pause state of a node.
 #[derive(Debug, Default)]
 pub struct Pause {
-    is_on: AtomicBool,
+    is_active: AtomicBool,
     is_stopped: AtomicBool,
     until: Mutex<Option<(Instant, Paused)>>,
-    ended: Notify,
+    changed: Notify,
 }
 
 impl Pause {
@@ -31,26 +31,26 @@ impl Pause {
     }
 
     /// Starts a pause. Overlapping pauses combine to the later end and the stricter mode.
-    pub fn begin(&self, time: Duration, what: Paused) {
+    pub fn begin(&self, time: Duration, mode: Paused) {
         let Some(end) = Instant::now().checked_add(time) else { return };
         self.with(|until| {
-            let (before, held) = until.unwrap_or((end, what));
-            *until = Some((before.max(end), held.max(what)));
-            self.is_on.store(true, Ordering::Relaxed);
+            let (before, old_mode) = until.unwrap_or((end, mode));
+            *until = Some((before.max(end), old_mode.max(mode)));
+            self.is_active.store(true, Ordering::Relaxed);
         });
     }
 
     /// Ends the pause.
     pub fn end(&self) {
         self.with(|until| *until = None);
-        self.ended.notify_waiters();
+        self.changed.notify_waiters();
     }
 
     /// Stops or resumes all commands, regardless of `CLIENT PAUSE`.
     pub fn stop(&self, stops: bool) {
         if self.is_stopped.swap(stops, Ordering::Relaxed) != stops {
-            self.is_on.store(true, Ordering::Relaxed);
-            self.ended.notify_waiters();
+            self.is_active.store(true, Ordering::Relaxed);
+            self.changed.notify_waiters();
         }
     }
 
@@ -63,23 +63,23 @@ impl Pause {
     /// Returns the commands that are paused, if any. Costs one atomic load while there is no pause.
     #[must_use]
     pub fn holds(&self) -> Option<Paused> {
-        if !self.is_on.load(Ordering::Relaxed) {
+        if !self.is_active.load(Ordering::Relaxed) {
             return None;
         }
         self.with(|until| {
             *until = until.filter(|(end, _)| *end > Instant::now());
-            self.is_on.store(until.is_some() || self.is_stopped(), Ordering::Relaxed);
-            if self.is_stopped() { Some(Paused::Everything) } else { until.map(|(_, what)| what) }
+            self.is_active.store(until.is_some() || self.is_stopped(), Ordering::Relaxed);
+            if self.is_stopped() { Some(Paused::Everything) } else { until.map(|(_, mode)| mode) }
         })
     }
 
     /// Waits until the pause ends or changes.
     pub async fn over(&self) {
-        let ended = self.ended.notified();
+        let changed = self.changed.notified();
         match self.with(|until| *until) {
-            _ if self.is_stopped() => ended.await,
+            _ if self.is_stopped() => changed.await,
             Some((end, _)) => tokio::select! {
-                () = ended => {}
+                () = changed => {}
                 () = sleep_until(end.into()) => {}
             },
             None => {}

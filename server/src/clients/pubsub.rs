@@ -19,81 +19,81 @@ const BACKLOG_MESSAGES: usize = BACKLOG_BYTES / size_of::<Delivery>();
 /// A push message for a connection.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    what: What,
+    kind: Kind,
     /// The bytes queued for the connection, including this message.
-    waiting_bytes: Arc<AtomicUsize>,
+    queued_bytes: Arc<AtomicUsize>,
 }
 
 #[derive(Clone, Debug)]
-enum What {
+enum Kind {
     /// A pub/sub message.
     Message { topic: Topic, pattern: Option<Bytes>, channel: Bytes, payload: Bytes },
     /// Invalidates a cached key, or all keys.
-    Void(Option<Vec<Bytes>>),
+    Invalidate(Option<Vec<Bytes>>),
     /// The client that was to receive invalidations has disconnected.
     RedirectionBroken(u64),
     /// A line for `MONITOR`.
-    Line(Bytes),
+    MonitorLine(Bytes),
 }
 
 impl Delivery {
     /// Creates an invalidation of some keys, or of all.
-    pub(crate) fn void(keys: Option<&[&[u8]]>, waiting_bytes: Arc<AtomicUsize>) -> Self {
+    pub(crate) fn invalidation(keys: Option<&[&[u8]]>, queued_bytes: Arc<AtomicUsize>) -> Self {
         Self {
-            what: What::Void(keys.map(|keys| keys.iter().copied().map(Bytes::copy_from_slice).collect())),
-            waiting_bytes,
+            kind: Kind::Invalidate(keys.map(|keys| keys.iter().copied().map(Bytes::copy_from_slice).collect())),
+            queued_bytes,
         }
     }
 
     /// Creates the notice that client `to`, the target of invalidations, has disconnected.
-    pub(crate) fn redirection_broken(to: u64, waiting_bytes: Arc<AtomicUsize>) -> Self {
-        Self { what: What::RedirectionBroken(to), waiting_bytes }
+    pub(crate) fn redirection_broken(to: u64, queued_bytes: Arc<AtomicUsize>) -> Self {
+        Self { kind: Kind::RedirectionBroken(to), queued_bytes }
     }
 
     fn bytes(&self) -> usize {
-        match &self.what {
-            What::Message { pattern, channel, payload, .. } => {
+        match &self.kind {
+            Kind::Message { pattern, channel, payload, .. } => {
                 payload.len() + channel.len() + pattern.as_ref().map_or(0, Bytes::len)
             }
-            What::Void(keys) => keys.iter().flatten().map(Bytes::len).sum(),
-            What::RedirectionBroken(_) => 0,
-            What::Line(line) => line.len(),
+            Kind::Invalidate(keys) => keys.iter().flatten().map(Bytes::len).sum(),
+            Kind::RedirectionBroken(_) => 0,
+            Kind::MonitorLine(line) => line.len(),
         }
     }
 
     /// Converts it to a RESP3 push.
     pub(crate) fn into_reply(self) -> Reply {
-        self.waiting_bytes.fetch_sub(self.bytes(), Ordering::Relaxed);
-        let items = match self.what {
-            What::Message { pattern: Some(pattern), channel, payload, .. } => {
+        self.queued_bytes.fetch_sub(self.bytes(), Ordering::Relaxed);
+        let items = match self.kind {
+            Kind::Message { pattern: Some(pattern), channel, payload, .. } => {
                 vec![Reply::copied(b"pmessage"), Reply::Bulk(pattern), Reply::Bulk(channel), Reply::Bulk(payload)]
             }
-            What::Message { topic, channel, payload, .. } => {
-                let word: &[u8] = if topic == Topic::Shard { b"smessage" } else { b"message" };
-                vec![Reply::copied(word), Reply::Bulk(channel), Reply::Bulk(payload)]
+            Kind::Message { topic, channel, payload, .. } => {
+                let label: &[u8] = if topic == Topic::Shard { b"smessage" } else { b"message" };
+                vec![Reply::copied(label), Reply::Bulk(channel), Reply::Bulk(payload)]
             }
-            What::Void(key) => vec![Reply::copied(b"invalidate"), voided(key)],
-            What::RedirectionBroken(to) => vec![Reply::copied(b"tracking-redir-broken"), Reply::Integer(to as i64)],
-            What::Line(line) => return Reply::Simple(String::from_utf8_lossy(&line).into_owned().into()),
+            Kind::Invalidate(key) => vec![Reply::copied(b"invalidate"), invalidated_keys(key)],
+            Kind::RedirectionBroken(to) => vec![Reply::copied(b"tracking-redir-broken"), Reply::Integer(to as i64)],
+            Kind::MonitorLine(line) => return Reply::Simple(String::from_utf8_lossy(&line).into_owned().into()),
         };
         Reply::Push(items)
     }
 
     /// Converts it for RESP2, where an invalidation is a message to the subscribers of `__redis__:invalidate`.
-    pub(crate) fn into_plain_reply(self, follows_void: impl FnOnce() -> bool) -> Option<Reply> {
-        match self.what {
-            What::Message { .. } | What::Line(_) => Some(self.into_reply()),
-            What::Void(ref key) => {
-                let items = [Reply::copied(b"message"), Reply::copied(CHANNEL), voided(key.clone())];
-                self.waiting_bytes.fetch_sub(self.bytes(), Ordering::Relaxed);
-                follows_void().then(|| Reply::Push(items.into()))
+    pub(crate) fn into_resp2_reply(self, is_subscribed: impl FnOnce() -> bool) -> Option<Reply> {
+        match self.kind {
+            Kind::Message { .. } | Kind::MonitorLine(_) => Some(self.into_reply()),
+            Kind::Invalidate(ref key) => {
+                let items = [Reply::copied(b"message"), Reply::copied(CHANNEL), invalidated_keys(key.clone())];
+                self.queued_bytes.fetch_sub(self.bytes(), Ordering::Relaxed);
+                is_subscribed().then(|| Reply::Push(items.into()))
             }
-            What::RedirectionBroken(_) => None,
+            Kind::RedirectionBroken(_) => None,
         }
     }
 }
 
-fn voided(keys: Option<Vec<Bytes>>) -> Reply {
+fn invalidated_keys(keys: Option<Vec<Bytes>>) -> Reply {
     keys.map_or(Reply::NullArray, |keys| Reply::Array(keys.into_iter().map(Reply::Bulk).collect()))
 }
 
@@ -105,33 +105,33 @@ pub type Messages = Receiver<Delivery>;
 pub struct Subscriber {
     id: u64,
     queue: Sender<Delivery>,
-    waiting_bytes: Arc<AtomicUsize>,
+    queued_bytes: Arc<AtomicUsize>,
 }
 
 impl Subscriber {
     pub(crate) fn new(id: u64) -> (Self, Messages) {
         let (queue, messages) = channel(BACKLOG_MESSAGES);
-        (Self { id, queue, waiting_bytes: Arc::default() }, messages)
+        (Self { id, queue, queued_bytes: Arc::default() }, messages)
     }
 
     /// Returns the queued bytes.
-    pub(crate) fn waiting_bytes(&self) -> u64 {
-        self.waiting_bytes.load(Ordering::Relaxed) as u64
+    pub(crate) fn queued_bytes(&self) -> u64 {
+        self.queued_bytes.load(Ordering::Relaxed) as u64
     }
 
     /// Queues a `MONITOR` line and returns whether there was room.
     pub(crate) fn deliver_line(&self, line: Bytes) -> bool {
-        self.send(|waiting_bytes| Delivery { what: What::Line(line), waiting_bytes })
+        self.send(|queued_bytes| Delivery { kind: Kind::MonitorLine(line), queued_bytes })
     }
 
     /// Queues a message and returns whether there was room.
     pub(crate) fn send(&self, make: impl FnOnce(Arc<AtomicUsize>) -> Delivery) -> bool {
-        let delivery = make(Arc::clone(&self.waiting_bytes));
+        let delivery = make(Arc::clone(&self.queued_bytes));
         let bytes = delivery.bytes();
-        let fits = self.waiting_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= BACKLOG_BYTES;
+        let fits = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= BACKLOG_BYTES;
         let is_sent = fits && self.queue.try_send(delivery).is_ok();
         if !is_sent {
-            self.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
         is_sent
     }
@@ -200,16 +200,16 @@ impl PubSub {
     }
 
     /// Returns the subscriptions of these connections.
-    pub(crate) fn followed_by(&self, ids: &HashSet<u64>) -> Vec<(u64, Topic, Vec<u8>)> {
+    pub(crate) fn subscriptions_of(&self, ids: &HashSet<u64>) -> Vec<(u64, Topic, Vec<u8>)> {
         self.with(|tables| {
-            let mut followed = Vec::new();
+            let mut found = Vec::new();
             for topic in [Topic::Channel, Topic::Pattern, Topic::Shard] {
                 for (name, subscribers) in tables.of(topic).iter() {
                     let theirs = subscribers.iter().filter(|subscriber| ids.contains(&subscriber.id));
-                    followed.extend(theirs.map(|subscriber| (subscriber.id, topic, name.clone())));
+                    found.extend(theirs.map(|subscriber| (subscriber.id, topic, name.clone())));
                 }
             }
-            followed
+            found
         })
     }
 
@@ -234,8 +234,8 @@ impl PubSub {
         self.with(|tables| {
             let delivered = tables.subscribers(topic, channel).filter(|(subscriber, pattern)| {
                 let pattern = pattern.map(Bytes::copy_from_slice);
-                let what = What::Message { topic, pattern, channel: name.clone(), payload: payload.clone() };
-                subscriber.send(|waiting_bytes| Delivery { what, waiting_bytes })
+                let kind = Kind::Message { topic, pattern, channel: name.clone(), payload: payload.clone() };
+                subscriber.send(|queued_bytes| Delivery { kind, queued_bytes })
             });
             delivered.count()
         })
@@ -272,7 +272,7 @@ pub(crate) const CHANNEL: &[u8] = b"__redis__:invalidate";
 mod tests {
     use super::*;
 
-    /// Large names would else be held without a limit, however small the messages are.
+    /// Otherwise large names could queue without limit, even with small messages.
     #[test]
     fn backlog_limit_counts_channel_and_pattern_names() {
         const NAME_BYTES: usize = 1024 * 1024;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 /// The most presences in one room. Further ones are not shown.
-const PRESENCES: usize = 256;
+const MAX_PRESENCES: usize = 256;
 
 /// A message between nodes about the room of a key, by its stored name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ pub enum News {
 pub struct Presence {
     pub(crate) id: u64,
     /// It grows with each change.
-    pub(crate) number: u64,
+    pub(crate) version: u64,
     pub(crate) user: String,
     /// Empty once the device has left.
     pub(crate) state: ByteString,
@@ -62,15 +62,15 @@ impl Room {
     }
 
     /// Takes or renews a presence, unless a later one is known.
-    pub(crate) fn show(&mut self, presence: Presence, until_ms: u64) {
-        let known = self.presences.get(&presence.id).map(|(known, _)| known.number);
-        if known.is_none() && self.presences.len() >= PRESENCES {
+    pub(crate) fn update_presence(&mut self, presence: Presence, until_ms: u64) {
+        let known = self.presences.get(&presence.id).map(|(known, _)| known.version);
+        if known.is_none() && self.presences.len() >= MAX_PRESENCES {
             self.presences.retain(|_, (other, _)| !other.state.0.is_empty());
         }
-        if known.map_or(self.presences.len() < PRESENCES, |known| known <= presence.number) {
-            let is_news = known != Some(presence.number);
+        if known.map_or(self.presences.len() < MAX_PRESENCES, |known| known <= presence.version) {
+            let is_new = known != Some(presence.version);
             self.presences.insert(presence.id, (presence, until_ms));
-            if is_news {
+            if is_new {
                 self.wake(false);
             }
         }
@@ -93,7 +93,7 @@ impl Room {
 pub(crate) struct Rooms {
     all: Mutex<HashMap<Vec<u8>, Room>>,
     /// Whether there are any. Most writes check only this.
-    are_there: AtomicBool,
+    has_any: AtomicBool,
     has_new_view: AtomicBool,
 }
 
@@ -101,16 +101,16 @@ impl Rooms {
     pub(crate) fn with<T>(&self, work: impl FnOnce(&mut HashMap<Vec<u8>, Room>) -> T) -> T {
         let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
         let result = work(&mut all);
-        self.are_there.store(!all.is_empty(), Ordering::SeqCst);
+        self.has_any.store(!all.is_empty(), Ordering::SeqCst);
         result
     }
 
     #[inline]
-    pub(crate) fn are_there(&self) -> bool {
-        self.are_there.load(Ordering::SeqCst)
+    pub(crate) fn has_any(&self) -> bool {
+        self.has_any.load(Ordering::SeqCst)
     }
 
-    /// Notes that keys may have other owners, and that news may have been lost.
+    /// Notes that keys may have new owners, and updates may have been lost.
     pub(crate) fn note_new_view(&self) {
         self.has_new_view.store(true, Ordering::Relaxed);
     }

@@ -15,9 +15,9 @@ use crate::clients::Client;
 use crate::clients::pubsub::Delivery;
 
 /// The maximum number of prefixes per client.
-pub(crate) const PREFIXES: usize = 1_024;
+pub(crate) const MAX_PREFIXES: usize = 1_024;
 /// The size limit of the table. Above it the oldest keys are invalidated.
-const REMEMBERED_BYTES: usize = 128 * 1024 * 1024;
+const MAX_TABLE_BYTES: usize = 128 * 1024 * 1024;
 /// The size charged for one reader of a key.
 const READER_BYTES: usize = 16;
 /// The most keys in one invalidation of a prefix.
@@ -38,20 +38,20 @@ pub struct Tracking {
 #[derive(Debug, Default)]
 struct Tables {
     clients: HashMap<u64, Tracker>,
-    keys: HashMap<Arc<[u8]>, Remembered>,
+    keys: HashMap<Arc<[u8]>, TrackedKey>,
     /// The keys in order of arrival, for evicting the oldest.
-    turns: BTreeMap<u64, Arc<[u8]>>,
-    next_turn: u64,
+    by_arrival: BTreeMap<u64, Arc<[u8]>>,
+    next_arrival: u64,
     bytes: usize,
     /// The number of keys not swept since a client disconnected.
     unswept: usize,
-    swept_turn: u64,
+    sweep_cursor: u64,
 }
 
 /// A tracked key.
 #[derive(Debug)]
-struct Remembered {
-    turn: u64,
+struct TrackedKey {
+    arrival: u64,
     readers: HashSet<u64>,
 }
 
@@ -60,19 +60,19 @@ struct Remembered {
 struct Tracker {
     client: Arc<Client>,
     /// The client that receives its invalidations.
-    inbox: Arc<Client>,
+    target: Arc<Client>,
     /// In broadcast mode, the prefixes whose keys it is notified of, whether it read them or not.
     prefixes: Option<Vec<Vec<u8>>>,
     /// Whether it is notified of its own writes.
-    own: Own,
+    own: OwnWrites,
 }
 
 /// Whether a client is notified of its own writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Own {
-    Told,
+pub(crate) enum OwnWrites {
+    Notified,
     /// `NOLOOP`: not of the writes that this node executed.
-    Untold,
+    NoLoop,
 }
 
 impl Tracking {
@@ -92,10 +92,16 @@ impl Tracking {
         self.with(|tables| tables.keys.len())
     }
 
-    /// Turns tracking on for a client. Invalidations go to `inbox`.
-    pub(crate) fn enter(&self, client: &Arc<Client>, inbox: Arc<Client>, prefixes: Option<Vec<Vec<u8>>>, own: Own) {
+    /// Enables tracking for a client. Invalidations go to `target`.
+    pub(crate) fn enter(
+        &self,
+        client: &Arc<Client>,
+        target: Arc<Client>,
+        prefixes: Option<Vec<Vec<u8>>>,
+        own: OwnWrites,
+    ) {
         self.with(|tables| {
-            let tracker = Tracker { client: Arc::clone(client), inbox, prefixes, own };
+            let tracker = Tracker { client: Arc::clone(client), target, prefixes, own };
             tables.clients.insert(client.id, tracker);
             self.count.store(tables.clients.len(), Ordering::SeqCst);
         });
@@ -117,36 +123,36 @@ impl Tracking {
     }
 
     /// Tracks a key that a client is about to read. Above the key or byte limit, the oldest keys are invalidated.
-    pub(crate) fn remember(&self, id: u64, key: &[u8], limit_keys: u64) {
+    pub(crate) fn track(&self, id: u64, key: &[u8], limit_keys: u64) {
         self.with(|tables| {
             tables.sweep();
-            tables.remember(id, key);
-            while tables.keys.len() as u64 > limit_keys.max(1) || tables.bytes > REMEMBERED_BYTES {
-                // The one that is being read stays.
-                let Some(oldest) = tables.turns.values().find(|oldest| ***oldest != *key) else { break };
-                tables.void(&Arc::clone(oldest));
+            tables.track(id, key);
+            while tables.keys.len() as u64 > limit_keys.max(1) || tables.bytes > MAX_TABLE_BYTES {
+                // Keep the key being read.
+                let Some(oldest) = tables.by_arrival.values().find(|oldest| ***oldest != *key) else { break };
+                tables.invalidate(&Arc::clone(oldest));
             }
         });
     }
 
     /// Returns whether the key is still tracked for the client, and so has not changed.
-    pub(crate) fn remembers(&self, id: u64, key: &[u8]) -> bool {
+    pub(crate) fn is_tracked(&self, id: u64, key: &[u8]) -> bool {
         self.with(|tables| tables.keys.get(key).is_some_and(|known| known.readers.contains(&id)))
     }
 
     /// Sends one client an invalidation of a key.
-    pub(crate) fn tell(&self, id: u64, key: &[u8]) {
+    pub(crate) fn invalidate_for(&self, id: u64, key: &[u8]) {
         self.with(|tables| {
             tables.keep_readers(key, |reader, _| reader != id);
             if let Some(tracker) = tables.clients.get(&id) {
-                tracker.tell(Some(&[key]));
+                tracker.send_invalidation(Some(&[key]));
             }
         });
     }
 
     /// Sends one client an invalidation of all keys.
-    pub(crate) fn tell_of_all(&self, id: u64) {
-        self.with(|tables| tables.clients.get(&id).into_iter().for_each(|tracker| tracker.tell(None)));
+    pub(crate) fn invalidate_all_for(&self, id: u64) {
+        self.with(|tables| tables.clients.get(&id).into_iter().for_each(|tracker| tracker.send_invalidation(None)));
     }
 
     /// Invalidates the keys that a batch changes. `writer` is the client that wrote all of them, if known.
@@ -157,16 +163,16 @@ impl Tracking {
     /// As [`Tracking::note`], for the batches of one command. As in Redis, a key is tracked by its name in all databases.
     #[inline]
     pub(crate) fn note_all<'b>(&self, batches: impl IntoIterator<Item = &'b Batch>, writer: Option<u64>) {
-        if self.notes_keys() {
+        if self.invalidates_by_key() {
             let stored = batches.into_iter().flat_map(Batch::keys);
             let changed: BTreeSet<&[u8]> = stored.map(|key| Namespace::split(key).1).collect();
-            self.with(|tables| tables.change(&Vec::from_iter(changed), writer));
+            self.with(|tables| tables.invalidate_changed(&Vec::from_iter(changed), writer));
         }
     }
 
     /// Returns whether changes are invalidated key by key now.
     #[inline]
-    pub(crate) fn notes_keys(&self) -> bool {
+    pub(crate) fn invalidates_by_key(&self) -> bool {
         self.count() > 0 && self.flushes.load(Ordering::SeqCst) == 0
     }
 
@@ -180,22 +186,22 @@ impl Tracking {
         self.flushes.fetch_sub(1, Ordering::SeqCst);
         self.with(|tables| {
             tables.clear();
-            tables.clients.values().for_each(|tracker| tracker.tell(None));
+            tables.clients.values().for_each(|tracker| tracker.send_invalidation(None));
         });
     }
 
     /// Handles a view change. A node that stops owning a partition no longer sees all changes, so it invalidates all
     /// keys and disconnects the clients in broadcast mode.
-    pub(crate) fn own_others(&self, me: NodeId, before: &View, now: &View) {
+    pub(crate) fn handle_view_change(&self, me: NodeId, before: &View, now: &View) {
         let serves = |view: &View, partition| view.replicas(partition).serving.contains(&me);
-        let has_ceased = |partition| serves(before, partition) && !serves(now, partition);
-        if self.count() == 0 || !PartitionId::all().any(has_ceased) {
+        let is_lost = |partition| serves(before, partition) && !serves(now, partition);
+        if self.count() == 0 || !PartitionId::all().any(is_lost) {
             return;
         }
         self.with(|tables| {
             tables.clear();
             for tracker in tables.clients.values() {
-                tracker.tell(None);
+                tracker.send_invalidation(None);
                 if tracker.prefixes.is_some() {
                     tracker.client.kill.notify_one();
                 }
@@ -205,37 +211,37 @@ impl Tracking {
 }
 
 impl Tables {
-    /// Invalidates each key for its readers, and all keys of a prefix in one message for its followers.
-    fn change(&mut self, keys: &[&[u8]], writer: Option<u64>) {
-        let untold = writer.filter(|id| self.clients.get(id).is_some_and(|tracker| tracker.own == Own::Untold));
+    /// Invalidates each key for its readers, and all keys of a prefix in one message in `BCAST` mode.
+    fn invalidate_changed(&mut self, keys: &[&[u8]], writer: Option<u64>) {
+        let no_loop = writer.filter(|id| self.clients.get(id).is_some_and(|tracker| tracker.own == OwnWrites::NoLoop));
         for key in keys {
             // The writer may cache what it wrote, so it must be notified of the next change.
-            let keeps = untold.filter(|id| self.keys.get(*key).is_some_and(|known| known.readers.contains(id)));
+            let keeps = no_loop.filter(|id| self.keys.get(*key).is_some_and(|known| known.readers.contains(id)));
             if let Some(id) = keeps {
                 self.keep_readers(key, |reader, _| reader != id);
             }
-            self.void(key);
+            self.invalidate(key);
             if let Some(id) = keeps {
-                self.remember(id, key);
+                self.track(id, key);
             }
         }
-        for tracker in self.clients.values().filter(|tracker| Some(tracker.client.id) != untold) {
+        for tracker in self.clients.values().filter(|tracker| Some(tracker.client.id) != no_loop) {
             for prefix in tracker.prefixes.iter().flatten() {
-                let followed: Vec<&[u8]> = keys.iter().copied().filter(|key| key.starts_with(prefix)).collect();
-                followed.chunks(MESSAGE_KEYS).for_each(|keys| tracker.tell(Some(keys)));
+                let matching: Vec<&[u8]> = keys.iter().copied().filter(|key| key.starts_with(prefix)).collect();
+                matching.chunks(MESSAGE_KEYS).for_each(|keys| tracker.send_invalidation(Some(keys)));
             }
         }
     }
 
-    fn remember(&mut self, id: u64, key: &[u8]) {
+    fn track(&mut self, id: u64, key: &[u8]) {
         let is_new = match self.keys.get_mut(key) {
             Some(known) => known.readers.insert(id),
             None => {
-                let (name, turn) = (Arc::<[u8]>::from(key), self.next_turn);
-                self.next_turn += 1;
+                let (name, arrival) = (Arc::<[u8]>::from(key), self.next_arrival);
+                self.next_arrival += 1;
                 self.bytes += key.len();
-                self.turns.insert(turn, Arc::clone(&name));
-                self.keys.insert(name, Remembered { turn, readers: HashSet::from([id]) });
+                self.by_arrival.insert(arrival, Arc::clone(&name));
+                self.keys.insert(name, TrackedKey { arrival, readers: HashSet::from([id]) });
                 true
             }
         };
@@ -244,8 +250,8 @@ impl Tables {
 
     /// Removes a key and returns its readers.
     fn forget(&mut self, key: &[u8]) -> HashSet<u64> {
-        let Some(Remembered { turn, readers }) = self.keys.remove(key) else { return HashSet::new() };
-        self.turns.remove(&turn);
+        let Some(TrackedKey { arrival, readers }) = self.keys.remove(key) else { return HashSet::new() };
+        self.by_arrival.remove(&arrival);
         self.bytes -= key.len() + READER_BYTES * readers.len();
         readers
     }
@@ -266,23 +272,23 @@ impl Tables {
     fn sweep(&mut self) {
         for _ in 0..SWEPT_KEYS.min(self.unswept) {
             self.unswept -= 1;
-            let next = self.turns.range(self.swept_turn..).next().or_else(|| self.turns.first_key_value());
-            let Some((turn, key)) = next.map(|(turn, key)| (*turn, Arc::clone(key))) else { return };
-            self.swept_turn = turn + 1;
+            let next = self.by_arrival.range(self.sweep_cursor..).next().or_else(|| self.by_arrival.first_key_value());
+            let Some((arrival, key)) = next.map(|(turn, key)| (*turn, Arc::clone(key))) else { return };
+            self.sweep_cursor = arrival + 1;
             self.keep_readers(&key, |reader, clients| clients.contains_key(&reader));
         }
     }
 
     fn clear(&mut self) {
         self.keys.clear();
-        self.turns.clear();
+        self.by_arrival.clear();
         (self.bytes, self.unswept) = (0, 0);
     }
 
-    fn void(&mut self, key: &[u8]) {
+    fn invalidate(&mut self, key: &[u8]) {
         for id in self.forget(key) {
             if let Some(tracker) = self.clients.get(&id) {
-                tracker.tell(Some(&[key]));
+                tracker.send_invalidation(Some(&[key]));
             }
         }
     }
@@ -290,12 +296,12 @@ impl Tables {
 
 impl Tracker {
     /// Sends an invalidation. A client that cannot be notified is disconnected, because its cache would go stale.
-    fn tell(&self, keys: Option<&[&[u8]]>) {
-        if self.inbox.inbox.send(|waiting| Delivery::void(keys, waiting)) {
+    fn send_invalidation(&self, keys: Option<&[&[u8]]>) {
+        if self.target.inbox.send(|waiting| Delivery::invalidation(keys, waiting)) {
             return;
         }
-        let broken = |waiting| Delivery::redirection_broken(self.inbox.id, waiting);
-        if self.inbox.id == self.client.id || !self.client.inbox.send(broken) {
+        let broken = |waiting| Delivery::redirection_broken(self.target.id, waiting);
+        if self.target.id == self.client.id || !self.client.inbox.send(broken) {
             self.client.kill.notify_one();
         }
     }
@@ -312,23 +318,23 @@ mod tests {
         (Arc::new(Client::new(id, String::new(), String::new(), inbox)), messages)
     }
 
-    fn told(messages: &mut Messages) -> Vec<Reply> {
+    fn received(messages: &mut Messages) -> Vec<Reply> {
         std::iter::from_fn(|| messages.try_recv().ok()).map(Delivery::into_reply).collect()
     }
 
-    fn void(key: &str) -> Reply {
+    fn invalidation(key: &str) -> Reply {
         Reply::Push(vec![Reply::copied(b"invalidate"), Reply::array([key.to_owned()])])
     }
 
     #[test]
     fn keys_evicted_from_a_full_table_are_invalidated() {
         let (tracking, (client, mut messages)) = (Tracking::default(), client(1));
-        tracking.enter(&client, Arc::clone(&client), None, Own::Told);
+        tracking.enter(&client, Arc::clone(&client), None, OwnWrites::Notified);
         for n in 0..100 {
-            tracking.remember(1, format!("k{n}").as_bytes(), 10);
+            tracking.track(1, format!("k{n}").as_bytes(), 10);
         }
-        assert_eq!((tracking.keys(), told(&mut messages).len()), (10, 90));
-        assert!(tracking.remembers(1, b"k99"), "the one that is being read stays");
+        assert_eq!((tracking.keys(), received(&mut messages).len()), (10, 90));
+        assert!(tracking.is_tracked(1, b"k99"), "the one that is being read stays");
         tracking.leave(1);
         assert_eq!((tracking.keys(), tracking.count()), (0, 0));
     }
@@ -336,45 +342,47 @@ mod tests {
     #[test]
     fn table_evicts_the_oldest_key_at_the_key_or_byte_limit() {
         let (tracking, (client, mut messages)) = (Tracking::default(), client(1));
-        tracking.enter(&client, Arc::clone(&client), None, Own::Told);
-        ["a", "b", "a", "c"].iter().for_each(|key| tracking.remember(1, key.as_bytes(), 2));
-        assert_eq!(told(&mut messages), [void("a")]);
+        tracking.enter(&client, Arc::clone(&client), None, OwnWrites::Notified);
+        ["a", "b", "a", "c"].iter().for_each(|key| tracking.track(1, key.as_bytes(), 2));
+        assert_eq!(received(&mut messages), [invalidation("a")]);
         const KEY_BYTES: usize = 1024 * 1024;
         let key = |n: u8| [&[n][..], &vec![b'k'; KEY_BYTES]].concat();
         for n in 0..=200 {
-            tracking.remember(1, &key(n), 1_000);
-            told(&mut messages);
+            tracking.track(1, &key(n), 1_000);
+            received(&mut messages);
         }
-        assert_eq!(tracking.keys(), REMEMBERED_BYTES / KEY_BYTES - 1);
-        assert!(tracking.remembers(1, &key(200)) && !tracking.remembers(1, &key(0)));
-        tracking.with(|tables| (74..=200).for_each(|n| tables.change(&[&key(n)], None)));
-        tracking.with(|tables| assert_eq!((tables.keys.len(), tables.turns.len(), tables.bytes), (0, 0, 0)));
+        assert_eq!(tracking.keys(), MAX_TABLE_BYTES / KEY_BYTES - 1);
+        assert!(tracking.is_tracked(1, &key(200)) && !tracking.is_tracked(1, &key(0)));
+        tracking.with(|tables| (74..=200).for_each(|n| tables.invalidate_changed(&[&key(n)], None)));
+        tracking.with(|tables| assert_eq!((tables.keys.len(), tables.by_arrival.len(), tables.bytes), (0, 0, 0)));
     }
 
     #[test]
     fn keys_of_disconnected_clients_are_swept_as_others_read() {
         let (tracking, (gone, _), (stays, mut messages)) = (Tracking::default(), client(1), client(2));
-        tracking.enter(&gone, Arc::clone(&gone), None, Own::Told);
-        tracking.enter(&stays, Arc::clone(&stays), None, Own::Told);
+        tracking.enter(&gone, Arc::clone(&gone), None, OwnWrites::Notified);
+        tracking.enter(&stays, Arc::clone(&stays), None, OwnWrites::Notified);
         let key = |n: usize| format!("k{n:03}");
-        (0..100).for_each(|n| tracking.remember(1, key(n).as_bytes(), 1_000));
-        tracking.remember(2, key(0).as_bytes(), 1_000);
+        (0..100).for_each(|n| tracking.track(1, key(n).as_bytes(), 1_000));
+        tracking.track(2, key(0).as_bytes(), 1_000);
         tracking.leave(1);
-        (100..150).for_each(|n| tracking.remember(2, key(n).as_bytes(), 1_000));
-        assert_eq!((tracking.keys(), told(&mut messages)), (51, vec![]));
-        tracking.with(|tables| assert_eq!((tables.turns.len(), tables.bytes), (51, 51 * (4 + READER_BYTES))));
-        assert!(tracking.remembers(2, key(0).as_bytes()));
+        (100..150).for_each(|n| tracking.track(2, key(n).as_bytes(), 1_000));
+        assert_eq!((tracking.keys(), received(&mut messages)), (51, vec![]));
+        tracking.with(|tables| assert_eq!((tables.by_arrival.len(), tables.bytes), (51, 51 * (4 + READER_BYTES))));
+        assert!(tracking.is_tracked(2, key(0).as_bytes()));
     }
 
     #[test]
     fn change_invalidates_once_for_readers_and_every_time_for_bcast_prefixes() {
         let (tracking, (reader, mut read), (follower, mut followed)) = (Tracking::default(), client(1), client(2));
-        tracking.enter(&reader, Arc::clone(&reader), None, Own::Told);
-        tracking.enter(&follower, Arc::clone(&follower), Some(vec![b"a".to_vec()]), Own::Told);
-        tracking.remember(1, b"a1", 10);
-        tracking.with(|tables| ["a1", "a1", "b1"].iter().for_each(|key| tables.change(&[key.as_bytes()], None)));
-        assert_eq!(told(&mut read), [void("a1")]);
-        assert_eq!(told(&mut followed), [void("a1"), void("a1")]);
-        assert!(!tracking.remembers(1, b"a1"));
+        tracking.enter(&reader, Arc::clone(&reader), None, OwnWrites::Notified);
+        tracking.enter(&follower, Arc::clone(&follower), Some(vec![b"a".to_vec()]), OwnWrites::Notified);
+        tracking.track(1, b"a1", 10);
+        tracking.with(|tables| {
+            ["a1", "a1", "b1"].iter().for_each(|key| tables.invalidate_changed(&[key.as_bytes()], None))
+        });
+        assert_eq!(received(&mut read), [invalidation("a1")]);
+        assert_eq!(received(&mut followed), [invalidation("a1"), invalidation("a1")]);
+        assert!(!tracking.is_tracked(1, b"a1"));
     }
 }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use replica::ByteString;
 
-use crate::acl::{Access, Catalog, Denied, Occasion, User, Wanted};
+use crate::acl::{Access, Catalog, Denied, LogContext, Required, User};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::find;
-use crate::command::spec::subcommands::asked_for;
-use crate::command::spec::{Command, access, takes};
+use crate::command::spec::subcommands::find_sub;
+use crate::command::spec::{Command, access, matches_arity};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::options;
@@ -20,93 +20,100 @@ pub(super) fn check(command: &Command, arguments: &Arguments<'_>, session: &Sess
     if let Some(refused) = unknown_subcommand(command, arguments) {
         return Err(refused);
     }
-    let Err(denied) = may(&session.user, command, arguments) else {
+    let Err(denied) = check_quietly(&session.user, command, arguments) else {
         return Ok(());
     };
     // A command on the coordinator was permitted when it was queued, so this denial has a different text.
     let (occasion, text) = match (session.has_connection(), &session.transaction) {
-        (true, None) => (Occasion::TopLevel, denied.to_client()),
-        (true, Some(_)) => (Occasion::Transaction, denied.to_client()),
-        (false, _) => (Occasion::Transaction, denied.to_transaction()),
+        (true, None) => (LogContext::TopLevel, denied.to_client()),
+        (true, Some(_)) => (LogContext::Transaction, denied.to_client()),
+        (false, _) => (LogContext::Transaction, denied.to_transaction()),
     };
-    note(node, session, denied.reason(), occasion, &denied.object(), session.user.name());
+    log(node, session, denied.reason(), occasion, &denied.object(), session.user.name());
     Err(Reply::error(text))
 }
 
 /// Checks a command that a script calls for this user.
 pub(super) fn check_in_script(arguments: &Arguments<'_>, user: &Arc<User>, node: &Node) -> Result<(), Reply> {
-    let Some(command) = find(arguments.get(0)).filter(|command| command.takes(arguments.len())) else {
+    let Some(command) = find(arguments.get(0)).filter(|command| command.accepts_count(arguments.len())) else {
         return Ok(());
     };
     if let Some(refused) = unknown_subcommand(command, arguments) {
         return Err(refused);
     }
-    let Err(denied) = may(user, command, arguments) else {
+    let Err(denied) = check_quietly(user, command, arguments) else {
         return Ok(());
     };
     let limit = node.config.acl_log_entries.get();
-    node.acl.log.note(denied.reason(), Occasion::Script, &denied.object(), user.name(), String::new(), limit);
+    node.acl.log.record(denied.reason(), LogContext::Script, &denied.object(), user.name(), String::new(), limit);
     Err(Reply::error(denied.to_script()))
 }
 
 /// Checks a command without logging a denial.
-pub(super) fn may(user: &User, command: &Command, arguments: &Arguments<'_>) -> Result<(), Denied> {
-    if user.may_do_all() {
+pub(super) fn check_quietly(user: &User, command: &Command, arguments: &Arguments<'_>) -> Result<(), Denied> {
+    if user.is_unrestricted() {
         return Ok(());
     }
-    user.rights().permit(&wanted(command, arguments))?;
+    user.rights().check(&required_permissions(command, arguments))?;
     match options::inner(arguments).and_then(|inner| Some((find(inner.get(0))?, inner))) {
-        Some((command, inner)) if command.name != "DOT.WITH" => may(user, command, &inner),
+        Some((command, inner)) if command.name != "DOT.WITH" => check_quietly(user, command, &inner),
         _ => Ok(()),
     }
 }
 
 /// Checks a command for an HTTP client, and returns a denial as a reply.
-pub(crate) fn check_words(user: &User, words: &[ByteString]) -> Result<(), Reply> {
+pub(crate) fn check_for_http(user: &User, words: &[ByteString]) -> Result<(), Reply> {
     let arguments = Arguments::kept(words);
     let Some(command) = find(arguments.get(0)) else { return Ok(()) };
-    may(user, command, &arguments).map_err(|denied| Reply::error(denied.to_client()))
+    check_quietly(user, command, &arguments).map_err(|denied| Reply::error(denied.to_client()))
 }
 
 /// Returns whether the user may read every key.
 pub(super) fn may_read_all(user: &User) -> bool {
-    let wanted = Wanted { every_key: Some(Access::READ), ..Wanted::default() };
-    user.may_do_all() || user.rights().permit(&wanted).is_ok()
+    let wanted = Required { every_key: Some(Access::READ), ..Required::default() };
+    user.is_unrestricted() || user.rights().check(&wanted).is_ok()
 }
 
 /// Records a denial in `ACL LOG`.
-pub(super) fn note(node: &Node, session: &Session, reason: &'static str, occasion: Occasion, object: &str, user: &str) {
+pub(super) fn log(
+    node: &Node,
+    session: &Session,
+    reason: &'static str,
+    occasion: LogContext,
+    object: &str,
+    user: &str,
+) {
     let limit = node.config.acl_log_entries.get();
-    node.acl.log.note(reason, occasion, object, user, session.client.line(), limit);
+    node.acl.log.record(reason, occasion, object, user, session.client.line(), limit);
 }
 
 /// Returns the error for an unknown subcommand. It comes before the ACL check, because rules cannot name one.
 fn unknown_subcommand(command: &Command, arguments: &Arguments<'_>) -> Option<Reply> {
-    let is_unknown = arguments.len() > 1 && !command.subcommands.is_empty() && asked_for(command, arguments).is_none();
-    let shown = arguments.text(1);
-    is_unknown.then(|| Reply::error(format!("ERR unknown subcommand '{shown}'. Try {} HELP.", command.name)))
+    let is_unknown = arguments.len() > 1 && !command.subcommands.is_empty() && find_sub(command, arguments).is_none();
+    let name = arguments.text(1);
+    is_unknown.then(|| Reply::error(format!("ERR unknown subcommand '{name}'. Try {} HELP.", command.name)))
 }
 
 /// Returns the name of the command or subcommand, if it has the wrong number of arguments.
 pub(super) fn name_if_wrong_arity(command: &Command, arguments: &Arguments<'_>) -> Option<String> {
-    if !command.takes(arguments.len()) {
+    if !command.accepts_count(arguments.len()) {
         return Some(command.name.to_ascii_lowercase());
     }
-    let sub = asked_for(command, arguments).filter(|sub| !takes(sub.arity, arguments.len()));
+    let sub = find_sub(command, arguments).filter(|sub| !matches_arity(sub.arity, arguments.len()));
     sub.map(|sub| format!("{}|{}", command.name, sub.name).to_ascii_lowercase())
 }
 
 /// Returns whether the subcommand, if there is one, exists.
-pub(super) fn is_whole(command: &Command, arguments: &Arguments<'_>) -> bool {
+pub(super) fn is_known_sub(command: &Command, arguments: &Arguments<'_>) -> bool {
     unknown_subcommand(command, arguments).is_none()
 }
 
-fn wanted<'a>(command: &Command, arguments: &Arguments<'a>) -> Wanted<'a> {
+fn required_permissions<'a>(command: &Command, arguments: &Arguments<'a>) -> Required<'a> {
     // A user without permissions may still authenticate or disconnect.
     if command.has(Flags::NO_AUTH) {
-        return Wanted::default();
+        return Required::default();
     }
-    let (catalog, sub) = (Catalog::get(), asked_for(command, arguments));
+    let (catalog, sub) = (Catalog::get(), find_sub(command, arguments));
     let id = match sub {
         Some(sub) => catalog.find(&format!("{}|{}", command.name, sub.name).to_ascii_lowercase()),
         None => Some(catalog.id_of(command.name)),
@@ -116,7 +123,7 @@ fn wanted<'a>(command: &Command, arguments: &Arguments<'a>) -> Wanted<'a> {
     } else {
         command.has(Flags::PUBLISHES).then(|| arguments.get(1)).into_iter().collect()
     };
-    Wanted {
+    Required {
         command: Some(id.unwrap_or(crate::acl::CommandId::MAX)),
         keys: access::keys(command, sub, arguments),
         every_key: command.has(Flags::READS_EVERY_KEY).then_some(Access::READ),

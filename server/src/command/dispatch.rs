@@ -9,11 +9,11 @@ use crate::command::admin::tracking;
 use crate::command::data::sorting::reads_other_slots;
 use crate::command::dot::modes;
 use crate::command::limits::{check_length, check_name};
-use crate::command::monitoring::{self, is_barred};
+use crate::command::monitoring::{self, is_denied_to_monitor};
 use crate::command::requests::{call, call_across};
 use crate::command::spec::flags::Flags;
-use crate::command::spec::registry::{self, Reentry, inner_of, known};
-use crate::command::spec::{Command, KeySpec, NO_KEYS, ONE_KEY, SECOND, effects, keyless};
+use crate::command::spec::registry::{self, Reentry, inner_of, resolve};
+use crate::command::spec::{Command, KeySpec, NO_KEYS, ONE_KEY, SECOND, effects, keyless_error};
 use crate::command::{authorize, events, table, transactions};
 use crate::config::MAX_NAME_BYTES;
 use crate::node::Node;
@@ -52,7 +52,7 @@ pub fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 /// Like [`run`], but without showing the command to monitors. `DOT.WITH` uses it for its inner command.
 pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     node.stats.command();
-    (session.family, session.counted_as) = (Family::NONE, None);
+    (session.family, session.stats_index) = (Family::NONE, None);
     if is_http(arguments.get(0)) {
         session.closing = true;
         return Reply::error("ERR HTTP request on the RESP port, possibly from a web page: closing the connection")
@@ -60,7 +60,7 @@ pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: 
     }
     let checked = check(arguments, session, node);
     if let Some(command) = checked.is_err().then(|| registry::find(arguments.get(0))).flatten() {
-        node.stats.calls.reject(command.counted_as(arguments));
+        node.stats.calls.reject(command.stats_index_for(arguments));
     }
     let command = match checked {
         Ok(command) => command,
@@ -72,14 +72,14 @@ pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: 
     };
     session.client.begin(command.name, session.now);
     session.family = command.family;
-    if node.tracks_use() && session.touches && !command.has(Flags::NO_TOUCH) {
+    if node.tracks_access() && session.touches_keys && !command.has(Flags::NO_TOUCH) {
         node.touch(command.keys_in(arguments).unwrap_or_default());
     }
-    let ends = || options::inner(arguments).is_some_and(|inner| inner.is(0, "EXEC"));
-    if session.transaction.is_some() && !command.has(Flags::NO_QUEUE) && !ends() {
+    let wraps_exec = || options::inner(arguments).is_some_and(|inner| inner.is(0, "EXEC"));
+    if session.transaction.is_some() && !command.has(Flags::NO_QUEUE) && !wraps_exec() {
         return transactions::queue(command, arguments, session).into();
     }
-    session.counted_as = Some(command.counted_as(arguments));
+    session.stats_index = Some(command.stats_index_for(arguments));
     let begin = |session: &mut Session| {
         let read = modes::strings_read(command, arguments, session);
         let step = start(command, arguments, session, node);
@@ -92,14 +92,14 @@ pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: 
 }
 
 fn check(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<&'static Command, Reply> {
-    let command = known(arguments)?;
+    let command = resolve(arguments)?;
     if !session.is_authenticated && !command.has(Flags::NO_AUTH) {
         return Err(Reply::error("NOAUTH Authentication required."));
     }
-    if is_barred(command, session) {
+    if is_denied_to_monitor(command, session) {
         return Err(Reply::error("ERR Replica can't interact with the keyspace"));
     }
-    if !session.user.may_do_all() {
+    if !session.user.is_unrestricted() {
         authorize::check(command, arguments, session, node)?;
     }
     if session.only_subscribes() && !command.has(Flags::PUBSUB_MODE) {
@@ -149,7 +149,7 @@ fn as_one_call(command: &Command, arguments: &Arguments<'_>, session: &Session, 
     if let Some(refused) = keys.iter().find_map(|key| check_name(node, key).err()) {
         return Some(refused.into());
     }
-    let call = match session.user.may_do_all() {
+    let call = match session.user.is_unrestricted() {
         true => encode_command(arguments),
         false => Call::Command(arguments.to_kept()).on_behalf_of(&session.user).encode(),
     };
@@ -167,17 +167,17 @@ pub(crate) fn execute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: 
     let database = keys.namespace().unwrap_or_default();
     let session = || {
         let session = Session { database, ..Session::without_connection() };
-        match arguments.asker() {
-            Some(asker) => Session { user: Arc::clone(asker), ..session },
+        match arguments.restricted_user() {
+            Some(caller) => Session { user: Arc::clone(caller), ..session },
             None => session,
         }
     };
-    let is_bound = arguments.asker().is_some_and(|asker| !asker.may_do_all());
-    let permitted = |command: &'static Command| match is_bound {
+    let is_restricted = arguments.restricted_user().is_some_and(|asker| !asker.is_unrestricted());
+    let permitted = |command: &'static Command| match is_restricted {
         true => authorize::check(command, arguments, &session(), node).map(|_| command),
         false => Ok(command),
     };
-    let command = match known(arguments).and_then(permitted) {
+    let command = match resolve(arguments).and_then(permitted) {
         Ok(command) => command,
         Err(refused) => return Ok(refused),
     };
@@ -187,28 +187,28 @@ pub(crate) fn execute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: 
         false => command.is_node_local() && !command.has(Flags::DESCRIBES_NODE),
     };
     if let Some(misplaced) = [Some(command), inner_of(arguments)].into_iter().flatten().find(is_misplaced) {
-        return Ok(keyless(misplaced));
+        return Ok(keyless_error(misplaced));
     }
-    let named = match command.keys_in(arguments) {
-        Ok(named) => named,
+    let key_names = match command.keys_in(arguments) {
+        Ok(key_names) => key_names,
         Err(refused) => return Ok(refused),
     };
     if let Some(key) =
-        named.iter().find(|key| !keys.has_all_partitions() && node.slots.partition_of(key) != keys.partition())
+        key_names.iter().find(|key| !keys.has_all_partitions() && node.slots.partition_of(key) != keys.partition())
     {
         return Ok(Reply::error(format!(
             "CROSSSLOT Keys in request don't hash to the same slot: '{}' is in another slot; declare a script's keys (EVAL script 1 key) and keep them in one slot with a {{hash tag}} or DOT.BUCKET SET prefix ONESLOT, or create the cluster with --one-slot",
             String::from_utf8_lossy(&key[..key.len().min(64)])
         )));
     }
-    if let Some(refused) = named.iter().find_map(|key| check_length(key, MAX_NAME_BYTES).err()) {
+    if let Some(refused) = key_names.iter().find_map(|key| check_length(key, MAX_NAME_BYTES).err()) {
         return Ok(refused);
     }
-    if command.has(Flags::WRITE) && named.iter().any(|key| node.slots.is_closed(key)) {
+    if command.has(Flags::WRITE) && key_names.iter().any(|key| node.slots.is_closed(key)) {
         return Ok(Reply::error("TRYAGAIN the bucket of this key is changing its slot"));
     }
     // Handlers take dots and clocks from the current partition.
-    if let Some(first) = named.first().filter(|_| keys.has_all_partitions()) {
+    if let Some(first) = key_names.first().filter(|_| keys.has_all_partitions()) {
         keys.enter(node.slots.partition_of(first))?;
     }
     let held_bytes = keys.charged_bytes();
@@ -217,7 +217,7 @@ pub(crate) fn execute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: 
             (Some(run), _) => run(arguments, keys, node).or_else(|refused| refused.into_reply(node)),
             (None, Some(run)) => {
                 let step = run(arguments, &mut session(), node);
-                take_steps(step, keys, node)
+                run_steps(step, keys, node)
             }
             (None, None) => Err(Failure::NotUnderstood),
         })?;
@@ -227,7 +227,7 @@ pub(crate) fn execute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: 
 }
 
 /// Drives a connection handler's steps to the end, answering its requests from the local keys.
-fn take_steps(mut step: Step, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Reply, Failure> {
+fn run_steps(mut step: Step, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Reply, Failure> {
     loop {
         let (requests, finish) = match step {
             Step::Reply(reply) => return Ok(reply),
@@ -251,14 +251,14 @@ fn is_http(name: &[u8]) -> bool {
 /// Returns whether the command must wait until the connection's earlier commands are answered.
 #[must_use]
 pub fn is_in_turn(arguments: &Arguments<'_>) -> bool {
-    let is_so = |arguments: &Arguments<'_>| find(arguments.get(0)).is_some_and(|command| command.has(Flags::IN_TURN));
-    is_so(arguments) || options::inner(arguments).is_some_and(|inner| is_so(&inner))
+    let flagged = |arguments: &Arguments<'_>| find(arguments.get(0)).is_some_and(|command| command.has(Flags::IN_TURN));
+    flagged(arguments) || options::inner(arguments).is_some_and(|inner| flagged(&inner))
 }
 
 /// Returns the keys of a command, or `None` if it is unknown or malformed.
 pub(crate) fn keys_of<'a>(arguments: &Arguments<'a>) -> Option<Vec<&'a [u8]>> {
     install();
-    known(arguments).and_then(|command| command.keys_in(arguments)).ok()
+    resolve(arguments).and_then(|command| command.keys_in(arguments)).ok()
 }
 
 /// Returns the keys that a command may write, or `None` for a script, which may write keys that it has not declared.
@@ -277,7 +277,7 @@ pub(crate) fn may_add_data(arguments: &Arguments<'_>) -> bool {
 }
 
 /// Returns whether the command may become a call on several slots, which does not queue behind earlier requests.
-pub(crate) fn may_cross(arguments: &Arguments<'_>, node: &Node) -> bool {
+pub(crate) fn may_cross_slots(arguments: &Arguments<'_>, node: &Node) -> bool {
     let command = || inner_of(arguments).or_else(|| find(arguments.get(0)));
     node.spans_slots()
         && command().is_some_and(|it| has_several_keys(it) && (arguments.len() > 2 || it.keys == KeySpec::Scripted))
@@ -286,15 +286,15 @@ pub(crate) fn may_cross(arguments: &Arguments<'_>, node: &Node) -> bool {
 /// Returns whether `CLIENT PAUSE` delays the command. `CLIENT` and authentication are exempt, so that a pause can be
 /// ended.
 #[must_use]
-pub fn is_held_up(arguments: &Arguments<'_>, session: &Session, held: Paused) -> bool {
+pub fn is_held_up(arguments: &Arguments<'_>, session: &Session, paused: Paused) -> bool {
     let writes = Command::writes_or_publishes;
     let Some(command) = find(arguments.get(0)) else { return false };
-    let ends = || command.name == "EXEC" || inner_of(arguments).is_some_and(|inner| inner.name == "EXEC");
-    let gathered = session.transaction.iter().filter(|_| ends()).flat_map(|it| &it.commands);
-    let mut gathered = gathered.filter_map(|kept| find(&kept[0].0));
-    match held {
+    let is_exec = || command.name == "EXEC" || inner_of(arguments).is_some_and(|inner| inner.name == "EXEC");
+    let queued = session.transaction.iter().filter(|_| is_exec()).flat_map(|it| &it.commands);
+    let mut queued = queued.filter_map(|words| find(&words[0].0));
+    match paused {
         Paused::Everything => command.name != "CLIENT" && !command.has(Flags::NO_AUTH),
-        Paused::Writes => writes(command) || inner_of(arguments).is_some_and(writes) || gathered.any(writes),
+        Paused::Writes => writes(command) || inner_of(arguments).is_some_and(writes) || queued.any(writes),
     }
 }
 

@@ -11,10 +11,10 @@ use crate::resp::Reply;
 
 /// Returns whether a command causes events itself. Scripts and multi-round commands do not: the commands and calls that
 /// they issue do.
-fn tells(command: &Command) -> bool {
+fn emits_events(command: &Command) -> bool {
     command.has(Flags::WRITE)
         && command.group != "scripting"
-        && !command.notes_own_events()
+        && !command.records_own_events()
         && (command.on_coordinator.is_some() || !command.has(Flags::IN_TURN))
 }
 
@@ -25,22 +25,22 @@ pub(super) fn around<'a>(
     keys: &mut Keys<'_, '_>,
     run: impl FnOnce(&mut Keys<'_, '_>) -> Result<Reply, Failure>,
 ) -> Result<Reply, Failure> {
-    if !keys.takes_notes() || !tells(command) {
+    if !keys.takes_notes() || !emits_events(command) {
         return run(keys);
     }
-    let mut named: Vec<&'a [u8]> = command.keys.of(arguments).unwrap_or_default();
-    named.sort_unstable();
-    named.dedup();
-    let before = named.iter().map(|key| Shape::of(keys, key)).collect::<Result<Vec<_>, _>>()?;
+    let mut key_names: Vec<&'a [u8]> = command.keys.of(arguments).unwrap_or_default();
+    key_names.sort_unstable();
+    key_names.dedup();
+    let before = key_names.iter().map(|key| Shape::of(keys, key)).collect::<Result<Vec<_>, _>>()?;
     let events = keys.events();
     let reply = run(keys)?;
     let wrote = keys.events() != events;
-    let mut changed = Vec::with_capacity(named.len());
-    for (key, before) in named.into_iter().zip(before) {
+    let mut changed = Vec::with_capacity(key_names.len());
+    for (key, before) in key_names.into_iter().zip(before) {
         changed.push(Changed { key, before, after: Shape::of(keys, key)? });
     }
     let outcome = Outcome { arguments, reply: &reply, wrote, keys: changed };
-    outcome.note(command, keys);
+    outcome.record(command, keys);
     Ok(reply)
 }
 
@@ -55,13 +55,13 @@ pub(crate) fn around_call(
     let (before, events) = (Shape::of(keys, key)?, keys.events());
     let reply = run(keys)?;
     let changed = Changed { key, before, after: Shape::of(keys, key)? };
-    let (wrote, stays) = (keys.events() != events, changed.after.kind.is_some());
-    if changed.is_new() || (wrote && stays && matches!(event, "rename_to" | "copy_to")) {
+    let (wrote, exists) = (keys.events() != events, changed.after.kind.is_some());
+    if changed.is_new() || (wrote && exists && matches!(event, "rename_to" | "copy_to")) {
         keys.note(key, "new");
     }
     if changed.is_gone() && event != "rename_from" {
         keys.note(key, "del");
-    } else if wrote && (stays || event == "rename_from") {
+    } else if wrote && (exists || event == "rename_from") {
         keys.note(key, event);
     }
     Ok(reply)

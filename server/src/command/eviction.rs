@@ -20,21 +20,21 @@ const HIDDEN_RANK: u64 = u64::MAX;
 pub(crate) type Candidate = (u64, ByteString);
 
 /// Returns the request for about `count` candidates of a partition.
-pub(crate) fn ask(partition: PartitionId, count: u32, policy: EvictionPolicy) -> Request {
+pub(crate) fn sample_request(partition: PartitionId, count: u32, policy: EvictionPolicy) -> Request {
     let call = Call::Sample(count, policy.name());
     let mut request = Request::new(partition, "", Operation::Read(Read::Call(call.encode())));
     (request.quorum.nodes, request.timeout_ms) = (Some(1), Some(TIMEOUT_MS));
     request
 }
 
-/// Decodes the answer to [`ask`]. A failure has no candidates.
+/// Decodes the answer to [`sample_request`]. A failure has no candidates.
 pub(crate) fn candidates_in(answer: &Answer) -> Vec<Candidate> {
     let Answer::Found(found) = answer else { return Vec::new() };
-    let Reply::Bulk(list) = call::said(&found.said.0) else { return Vec::new() };
+    let Reply::Bulk(list) = call::decode_reply(&found.said.0) else { return Vec::new() };
     postcard::from_bytes(&list).unwrap_or_default()
 }
 
-/// Answers [`ask`].
+/// Answers [`sample_request`].
 pub(super) fn sample(count: u32, policy: &str, keys: &Keys<'_, '_>, node: &Node) -> Result<Reply, Failure> {
     let policy = EvictionPolicy::from_str(policy, false).map_err(|_| Failure::NotUnderstood)?;
     let from = KeyHash(fastrand::u64(..1 << 48));
@@ -46,14 +46,14 @@ pub(super) fn sample(count: u32, policy: &str, keys: &Keys<'_, '_>, node: &Node)
 
 fn rank(candidate: &EvictionCandidate, policy: EvictionPolicy, node: &Node) -> u64 {
     // This node records use only as its own policy needs it.
-    let own = node.config.eviction();
-    let used = || node.use_of(Namespace::split(&candidate.key).1);
+    let ours = node.config.eviction();
+    let used = || node.idle_or_frequency(Namespace::split(&candidate.key).1);
     match policy {
         _ if candidate.guards_removal => 0,
         _ if candidate.is_hidden => HIDDEN_RANK,
         EvictionPolicy::VolatileTtl => HIDDEN_RANK - candidate.expires_ms.unwrap_or(u64::MAX),
-        _ if policy.is_lru() && own.is_lru() => 1 + used(),
-        _ if policy.is_lfu() && own.is_lfu() => 0xff_u64.saturating_sub(used()) << 32 | u64::from(fastrand::u32(1..)),
+        _ if policy.is_lru() && ours.is_lru() => 1 + used(),
+        _ if policy.is_lfu() && ours.is_lfu() => 0xff_u64.saturating_sub(used()) << 32 | u64::from(fastrand::u32(1..)),
         _ => fastrand::u32(1..).into(),
     }
 }

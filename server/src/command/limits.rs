@@ -67,7 +67,7 @@ pub(crate) fn check_cells_of(key: &[u8], cells: usize) -> Result<(), Reply> {
     )))
 }
 
-pub(super) fn names(arguments: &Arguments<'_>, from: usize, node: &Node) -> Result<Vec<ByteString>, Reply> {
+pub(super) fn checked_members(arguments: &Arguments<'_>, from: usize, node: &Node) -> Result<Vec<ByteString>, Reply> {
     check_cells(arguments)?;
     let checked = arguments.skip(from).map(|name| check_member(node, name).map(|()| ByteString::from(name)));
     checked.collect()
@@ -136,13 +136,13 @@ impl Dump {
             }
             Contents::Stream(entries) => {
                 cells = entries.len();
-                let is_sound = |(name, fields): &(ByteString, ByteString)| {
+                let is_valid = |(name, fields): &(ByteString, ByteString)| {
                     stream::is_cell(&name.0, &fields.0) || group::note_beside_entries(&name.0).is_some()
                 };
                 if entries.iter().any(|(name, _)| name.0 == stream::state::NAME) {
                     node.require(Capabilities::STREAM_STATE, "keeps no state of streams")?;
                 }
-                if !entries.iter().all(is_sound) {
+                if !entries.iter().all(is_valid) {
                     return Err(Reply::error("ERR Bad data format"));
                 }
                 entries.iter().try_for_each(|(_, fields)| check_value(node, &fields.0))?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use replica::{ByteString, CellKind, Failure, Keys, Mapped, Namespace};
 use serde::{Deserialize, Serialize};
 
-use crate::command::scripting::{Reach, Script, execute_script};
+use crate::command::scripting::{Allowed, Script, execute_script};
 use crate::glob;
 use crate::keyspace::merge_report::type_name;
 use crate::node::Node;
@@ -14,7 +14,7 @@ use crate::request::values::within;
 use crate::resp::{Reply, parse_integer};
 
 /// The time limit for one call of a map or reduce script.
-const SCRIPT_TIME: Duration = Duration::from_millis(100);
+const SCRIPT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A job over keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +43,7 @@ pub enum What {
 
 /// Builds a script without a user: the ACL check has already required read access to every key.
 fn script(source: &[u8]) -> Script<'_> {
-    Script { source, asker: None, reach: Reach::Keys, function: None, limit: SCRIPT_TIME, allows_oom: false }
+    Script { source, caller: None, allowed: Allowed::Keyed, function: None, limit: SCRIPT_TIMEOUT, allows_oom: false }
 }
 
 impl Job {
@@ -82,7 +82,7 @@ pub(crate) fn map(
         What::Count => Ok(vec![(type_name(kind).as_bytes().into(), b"1".to_vec().into())]),
         What::Scripts { map, .. } => {
             let words: (&[&[u8]], &[&[u8]]) = (&[key], &[type_name(kind).as_bytes()]);
-            pairs(within(Some(database), keys, |keys| execute_script(&script(&map.0), words, Some(keys), node))?)
+            parse_pairs(within(Some(database), keys, |keys| execute_script(&script(&map.0), words, Some(keys), node))?)
         }
         What::Own(job) => node.application.map(&job.0, key, kind, keys),
     }
@@ -102,20 +102,20 @@ pub(crate) fn reduce(
         }
         What::Scripts { reduce, .. } => {
             let words: (&[&[u8]], &[&[u8]]) = (&[name], &[&one.0, &other.0]);
-            text(execute_script(&script(&reduce.0), words, None, node)?)
+            parse_value(execute_script(&script(&reduce.0), words, None, node)?)
         }
         What::Own(job) => node.application.reduce(&job.0, name, one, other),
     }
 }
 
 /// Parses the alternating names and values that a map script returns.
-fn pairs(said: Reply) -> Result<Mapped, Failure> {
-    let odd = || refused("ERR a map script must return alternating names and values: return {'name', 1}, or nothing");
-    match said {
+fn parse_pairs(reply: Reply) -> Result<Mapped, Failure> {
+    let odd = || failure("ERR a map script must return alternating names and values: return {'name', 1}, or nothing");
+    match reply {
         Reply::Null | Reply::NullArray => Ok(Mapped::new()),
-        Reply::Error(why) => Err(refused(&why)),
+        Reply::Error(why) => Err(failure(&why)),
         Reply::Array(items) if items.len() % 2 == 0 => {
-            let mut texts = items.into_iter().map(text);
+            let mut texts = items.into_iter().map(parse_value);
             let mut pairs = Mapped::new();
             while let (Some(name), Some(value)) = (texts.next(), texts.next()) {
                 pairs.push((name?, value?));
@@ -126,15 +126,15 @@ fn pairs(said: Reply) -> Result<Mapped, Failure> {
     }
 }
 
-fn text(said: Reply) -> Result<ByteString, Failure> {
-    match said {
+fn parse_value(reply: Reply) -> Result<ByteString, Failure> {
+    match reply {
         Reply::Bulk(bytes) => Ok(bytes.to_vec().into()),
         Reply::Integer(number) => Ok(number.to_string().into_bytes().into()),
-        Reply::Error(why) => Err(refused(&why)),
-        _ => Err(refused("ERR a value must be a string or an integer (convert others with tostring)")),
+        Reply::Error(why) => Err(failure(&why)),
+        _ => Err(failure("ERR a value must be a string or an integer (convert others with tostring)")),
     }
 }
 
-fn refused(why: &str) -> Failure {
+fn failure(why: &str) -> Failure {
     Failure::Application(why.as_bytes().into())
 }

@@ -3,7 +3,7 @@
 use crate::command::authorize;
 use crate::command::spec::Command;
 use crate::command::spec::flags::Flags;
-use crate::command::spec::registry::{find, known};
+use crate::command::spec::registry::{find, resolve};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::options;
@@ -13,7 +13,7 @@ use crate::request::session::Session;
 const REDACTED: &[u8] = b"(redacted)";
 
 /// Returns whether the command is refused because a monitoring client may not access keys.
-pub(crate) fn is_barred(command: &Command, session: &Session) -> bool {
+pub(crate) fn is_denied_to_monitor(command: &Command, session: &Session) -> bool {
     session.monitors && (command.has(Flags::READ_ONLY) || command.has(Flags::WRITE))
 }
 
@@ -23,18 +23,18 @@ pub(crate) fn show(arguments: &Arguments<'_>, session: &Session, node: &Node) {
     let is_executed = |command: &Command| {
         (session.is_authenticated || command.has(Flags::NO_AUTH))
             && !is_admin_command(arguments)
-            && !is_barred(command, session)
-            && authorize::may(&session.user, command, arguments).is_ok()
+            && !is_denied_to_monitor(command, session)
+            && authorize::check_quietly(&session.user, command, arguments).is_ok()
     };
-    if known(arguments).is_ok_and(is_executed) {
-        node.monitors.show(session.database, &session.client.address, redacted(arguments).into_iter());
+    if resolve(arguments).is_ok_and(is_executed) {
+        node.monitors.broadcast(session.database, &session.client.address, redacted(arguments).into_iter());
     }
 }
 
 /// Shows a command that a script has called.
-pub(crate) fn show_scripts(arguments: &Arguments<'_>, database: replica::Namespace, node: &Node) {
+pub(crate) fn show_from_script(arguments: &Arguments<'_>, database: replica::Namespace, node: &Node) {
     if node.monitors.are_there() && !is_admin_command(arguments) {
-        node.monitors.show(database, "lua", redacted(arguments).into_iter());
+        node.monitors.broadcast(database, "lua", redacted(arguments).into_iter());
     }
 }
 
@@ -81,12 +81,12 @@ mod tests {
 
     use super::*;
 
-    fn kept(line: &str) -> Vec<ByteString> {
+    fn split_words(line: &str) -> Vec<ByteString> {
         line.split(' ').map(|word| ByteString::from(word.as_bytes())).collect()
     }
 
-    fn shown(line: &str) -> String {
-        let words = kept(line);
+    fn redacted_line(line: &str) -> String {
+        let words = split_words(line);
         String::from_utf8(redacted(&Arguments::kept(&words)).join(&b' ')).unwrap().replace("(redacted)", "*")
     }
 
@@ -108,7 +108,7 @@ mod tests {
             ("DOT.WITH R 1 SET k v", "DOT.WITH R 1 SET k v"),
             ("SET AUTH p", "SET AUTH p"),
         ] {
-            assert_eq!(shown(line), expected, "{line}");
+            assert_eq!(redacted_line(line), expected, "{line}");
         }
     }
 
@@ -121,7 +121,7 @@ mod tests {
             ("DOT.WITH R 1 SET k v", false),
             ("DOT.WITH R 1", false),
         ] {
-            let words = kept(line);
+            let words = split_words(line);
             assert_eq!(is_admin_command(&Arguments::kept(&words)), expected, "{line}");
         }
     }

@@ -23,15 +23,15 @@ use crate::keyspace::dump::Dump;
 use crate::node::Node;
 use crate::node::publish::{on_commit, publishing_on_commit};
 use crate::request::arguments::Arguments;
-use crate::request::call::{self, Call, Conditions, Plain};
+use crate::request::call::{self, BorrowedCall, Call, Conditions};
 use crate::request::values::within;
 use crate::resp::Reply;
 
 /// The time after which a page of a coverage query ends, once its current key is done. Clients wait meanwhile.
-const PAGE_TIME: Duration = Duration::from_millis(2);
+const MAX_PAGE_TIME: Duration = Duration::from_millis(2);
 
 /// The keys in each page of the search for a key of a bucket.
-const CONFIRMED_KEYS: u32 = 1_000;
+const BUCKET_SCAN_PAGE_KEYS: u32 = 1_000;
 
 /// The [`Procedures`] that execute a node's commands.
 #[derive(Clone)]
@@ -62,10 +62,10 @@ impl std::fmt::Debug for Commands {
 impl Procedures for Commands {
     fn call(&self, call: &[u8], keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
         let node = self.node()?;
-        let mut said = publishing_on_commit(&node, || reply_to(call, keys, &node))?;
-        said.extend(keys.first_written().filter(|_| keys.has_all_partitions()).unwrap_or_default());
+        let mut reply = publishing_on_commit(&node, || reply_to(call, keys, &node))?;
+        reply.extend(keys.first_written().filter(|_| keys.has_all_partitions()).unwrap_or_default());
         notify(keys, &node);
-        Ok(said)
+        Ok(reply)
     }
 
     fn look(&self, call: &[u8], keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
@@ -73,15 +73,15 @@ impl Procedures for Commands {
     }
 
     fn may_be_repeated(&self, call: &[u8]) -> bool {
-        let call = match postcard::from_bytes(call::open(call).1) {
+        let call = match postcard::from_bytes(call::strip_envelopes(call).1) {
             Ok(Call::OnBehalfOf { call, .. }) => postcard::from_bytes(&call.0),
             call => call,
         };
-        call.is_ok_and(|call: Call| call.may_be_repeated())
+        call.is_ok_and(|call: Call| call.is_idempotent())
     }
 
     fn may_become_job(&self, call: &[u8]) -> bool {
-        !Call::is_own(call)
+        !Call::is_application(call)
     }
 
     fn is_watched(&self) -> bool {
@@ -99,8 +99,8 @@ impl Procedures for Commands {
     }
 
     fn page_is_long(&self) -> Box<dyn Fn() -> bool> {
-        let began = Instant::now();
-        Box::new(move || began.elapsed() > PAGE_TIME)
+        let started = Instant::now();
+        Box::new(move || started.elapsed() > MAX_PAGE_TIME)
     }
 
     fn reduce(&self, job: &[u8], name: &[u8], one: ByteString, other: ByteString) -> Result<ByteString, Failure> {
@@ -118,9 +118,9 @@ fn notify(keys: &mut Keys<'_, '_>, node: &Node) {
 
 /// Executes an encoded call, and encodes its reply.
 fn reply_to(call: &[u8], keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Vec<u8>, Failure> {
-    let (database, call) = call::open(call);
+    let (database, call) = call::strip_envelopes(call);
     let reply = within(Some(database), keys, |keys| match postcard::from_bytes(call) {
-        Ok(Plain::Command(words)) => (reentry().execute)(&Arguments::from_call(&words), keys, node),
+        Ok(BorrowedCall::Command(words)) => (reentry().execute)(&Arguments::from_call(&words), keys, node),
         Err(_) => execute(&postcard::from_bytes(call).map_err(|_| Failure::NotUnderstood)?, None, keys, node),
     })?;
     Ok(postcard::to_allocvec(&reply).unwrap_or_default())
@@ -128,14 +128,14 @@ fn reply_to(call: &[u8], keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Ve
 
 fn execute(
     call: &Call,
-    asker: Option<&Arc<User>>,
+    caller: Option<&Arc<User>>,
     keys: &mut Keys<'_, '_>,
     node: &Arc<Node>,
 ) -> Result<Reply, Failure> {
     match call {
         Call::OnBehalfOf { user, rights, call } => {
             // A call is made on behalf of at most one user, so nesting is refused.
-            let rights = Rights::parse(&rights.0).filter(|_| asker.is_none()).ok_or(Failure::NotUnderstood)?;
+            let rights = Rights::parse(&rights.0).filter(|_| caller.is_none()).ok_or(Failure::NotUnderstood)?;
             let call = postcard::from_bytes(&call.0).map_err(|_| Failure::NotUnderstood)?;
             execute(&call, Some(&User::with_rights(user, rights)), keys, node)
         }
@@ -143,26 +143,26 @@ fn execute(
             within(None, keys, |keys| node.application.look(&call.0, keys)).map(Reply::bulk)
         }
         Call::Own(call) => within(None, keys, |keys| node.application.call(&call.0, keys)).map(Reply::bulk),
-        Call::Command(command) => (reentry().execute)(&Arguments::kept(command).on_behalf_of(asker), keys, node),
+        Call::Command(command) => (reentry().execute)(&Arguments::kept(command).on_behalf_of(caller), keys, node),
         Call::Transaction { watched, commands } => {
             for (key, digest) in watched {
                 if within(None, keys, |keys| keys.digest(&key.0))? != *digest {
                     return Ok(Reply::NullArray);
                 }
             }
-            let words = commands.iter().map(|command| Arguments::kept(command).on_behalf_of(asker));
+            let words = commands.iter().map(|command| Arguments::kept(command).on_behalf_of(caller));
             let replies = words.map(|words| (reentry().execute)(&words, keys, node));
-            replies.collect::<Result<_, _>>().map(Reply::Array).map_err(aborted)
+            replies.collect::<Result<_, _>>().map(Reply::Array).map_err(as_execabort)
         }
         Call::Watch(key) => Ok(Reply::Integer(within(None, keys, |keys| keys.digest(&key.0))? as i64)),
         Call::Store(key, dump, conditions) => store(key, dump, *conditions, keys, node),
-        Call::Forget(key, cells) => forget(key, cells, keys),
+        Call::Forget(key, cells) => remove(key, cells, keys),
         Call::StoreAs(event, key, dump, conditions) => {
             events::around_call(event, &key.0, keys, |keys| store(key, dump, *conditions, keys, node))
         }
         Call::AllKeys(from, count) => key_pages::page_of_all_keys(*from, *count, keys),
-        Call::Ranged(command) => ranged(&Arguments::kept(command), keys, node),
-        Call::ForgetAs(event, key, cells) => events::around_call(event, &key.0, keys, |keys| forget(key, cells, keys)),
+        Call::Ranged(command) => zrange_members(&Arguments::kept(command), keys, node),
+        Call::ForgetAs(event, key, cells) => events::around_call(event, &key.0, keys, |keys| remove(key, cells, keys)),
         Call::Sample(count, policy) => within(None, keys, |keys| eviction::sample(*count, policy, keys, node)),
         Call::Flush(database) => flush(*database, keys),
         Call::ConfirmBucket(prefix, bits) => confirm_bucket(&prefix.0, *bits, keys, node),
@@ -184,7 +184,7 @@ fn confirm_bucket(prefix: &[u8], bits: u8, keys: &Keys<'_, '_>, node: &Node) -> 
     let mut next = (bucket.bits() == bits && bucket.is_closed).then_some(KeyHash(0));
     while let Some(from) = next {
         let page;
-        (page, next) = keys.page_with_notes(from, CONFIRMED_KEYS)?;
+        (page, next) = keys.page_with_notes(from, BUCKET_SCAN_PAGE_KEYS)?;
         if let Some(key) = page.iter().map(|(key, _)| Namespace::split(&key.0).1).find(|key| key.starts_with(prefix)) {
             return Ok(Reply::error(format!(
                 "ERR a bucket can change its slot only while it has no keys, and it has '{}'; nothing was changed",
@@ -196,7 +196,7 @@ fn confirm_bucket(prefix: &[u8], bits: u8, keys: &Keys<'_, '_>, node: &Node) -> 
 }
 
 /// Marks the error of a stopped script as that of its whole transaction, which is rolled back with it.
-fn aborted(failure: Failure) -> Failure {
+fn as_execabort(failure: Failure) -> Failure {
     let Failure::Application(ByteString(why)) = failure else { return failure };
     let why = why.strip_prefix(b"ERR ").unwrap_or(&why);
     Failure::Application([b"EXECABORT Transaction rolled back because of: ", why].concat().into())
@@ -219,7 +219,7 @@ pub(crate) fn store(
     Ok(Reply::Integer(1))
 }
 
-fn forget(
+fn remove(
     ByteString(key): &ByteString,
     cells: &[(CellId, Observed)],
     keys: &mut Keys<'_, '_>,
@@ -273,20 +273,20 @@ fn answer_stored(request: &Request, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
 
 impl Node {
     /// Runs a job on every key of a database.
-    pub(crate) async fn execute(
+    pub(crate) async fn run_job(
         self: &Arc<Self>,
         job: &Job,
         database: Namespace,
         mut on_progress: impl FnMut(&Sweep),
     ) -> Result<Sweep, Failure> {
         let (mut sweep, commands) = (Sweep::new(job.encode_for(database), PartitionId::all()), Commands::of(self));
-        let mut under_way = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         loop {
             while let Some((id, request)) = sweep.next_request() {
                 let answer = self.ask(request);
-                under_way.push(async move { (id, answer.await) });
+                in_flight.push(async move { (id, answer.await) });
             }
-            let Some((id, answer)) = under_way.next().await else { break };
+            let Some((id, answer)) = in_flight.next().await else { break };
             sweep.answered(id, answer, &commands)?;
             on_progress(&sweep);
         }
@@ -298,6 +298,6 @@ impl Node {
 ///
 /// # Errors
 /// As [`execute`].
-pub(crate) fn ranged(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, node: &Node) -> Result<Reply, Failure> {
+pub(crate) fn zrange_members(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, node: &Node) -> Result<Reply, Failure> {
     sorted::members(arguments, keys).or_else(|refused| refused.into_reply(node))
 }

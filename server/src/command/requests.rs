@@ -18,21 +18,21 @@ use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::background::{Background, LARGE_CELLS};
-use crate::request::call::{self, Across, Call, encode_command};
+use crate::request::call::{self, Call, CrossSlot, encode_command};
 use crate::request::error::refusal;
 use crate::request::session::{LastWrite, Scope, Session};
 use crate::request::step::{Finish, Step};
 use crate::resp::Reply;
 
-/// The reply to a read with a longer encoded reply is built on another thread.
-const LARGE_BYTES: usize = 1024 * 1024;
+/// Above this encoded size, the reply to a read is built on another thread.
+const LARGE_REPLY_BYTES: usize = 1024 * 1024;
 
 pub(super) fn request(session: &Session, node: &Node, key: &[u8], operation: Operation) -> Request {
     request_with(session.scope(), node, key, operation)
 }
 
 /// Builds a request that is about a whole partition. The caller sets which.
-pub(super) fn of_partition(session: &Session, node: &Node, operation: Operation) -> Request {
+pub(super) fn partition_request(session: &Session, node: &Node, operation: Operation) -> Request {
     request_with(Scope { database: Namespace::default(), ..session.scope() }, node, b"", operation)
 }
 
@@ -60,26 +60,28 @@ pub(super) fn request_with(scope: Scope, node: &Node, key: &[u8], mut operation:
 }
 
 /// Lets the call in a request use these keys and any others, if the node is alone.
-pub(super) fn across(mut asked: Request, keys: &[&[u8]], writes: bool, node: &Arc<Node>) -> Request {
-    if let Operation::Write(Write::Call(call)) | Operation::Read(Read::Call(call)) = &asked.operation {
+pub(super) fn with_cross_slot(mut request: Request, keys: &[&[u8]], writes: bool, node: &Arc<Node>) -> Request {
+    if let Operation::Write(Write::Call(call)) | Operation::Read(Read::Call(call)) = &request.operation {
         if !node.slots.are_together(keys.iter().copied()) {
             node.note_cross_slot(keys);
         }
         let others: BTreeSet<PartitionId> = keys.iter().map(|key| node.slots.partition_of(key)).collect();
-        let partitions = [asked.partition].into_iter().chain(others.into_iter().filter(|it| *it != asked.partition));
-        asked.operation = Across { partitions: partitions.collect(), writes, call: &call.0 }.to_operation();
+        let partitions =
+            [request.partition].into_iter().chain(others.into_iter().filter(|it| *it != request.partition));
+        request.operation =
+            CrossSlot { partitions: partitions.collect(), may_write: writes, call: &call.0 }.to_operation();
     }
-    asked
+    request
 }
 
 /// Executes a call atomically on the keys of any slots of a single node. `keys` are those that it declares.
 pub(super) fn call_across(keys: &[&[u8]], call: ByteString, writes: bool, session: &Session, node: &Arc<Node>) -> Step {
     let operation = if writes { Operation::Write(Write::Call(call)) } else { Operation::Read(Read::Call(call)) };
-    let asked = request(session, node, keys.first().copied().unwrap_or_default(), operation);
+    let call_request = request(session, node, keys.first().copied().unwrap_or_default(), operation);
     let last = session.last_write.clone();
-    Step::ask_one(across(asked, keys, writes, node), move |answer, node| match answer {
+    Step::ask_one(with_cross_slot(call_request, keys, writes, node), move |answer, node| match answer {
         Answer::Written(written) => {
-            let (reply, first) = call::said_and_written(&written.said.0);
+            let (reply, first) = call::decode_reply_and_key(&written.said.0);
             last.note([(Namespace::split(first).1.to_vec(), written.own.context)]);
             reply.into()
         }
@@ -88,49 +90,49 @@ pub(super) fn call_across(keys: &[&[u8]], call: ByteString, writes: bool, sessio
 }
 
 /// Marks a request whose reply exposes only values, and no dots.
-pub(super) fn of_values(request: Request) -> Request {
+pub(super) fn values_only(request: Request) -> Request {
     Request { tells: Exposure::Values, ..request }
 }
 
 /// Forwards a command to the coordinator of its keys.
 pub(super) fn call(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
     let command = find(arguments.get(0));
-    let places = command.map_or(NO_KEYS, |command| command.keys);
+    let key_spec = command.map_or(NO_KEYS, |command| command.keys);
     // In an incomplete list of pairs, the keys cannot be identified.
-    if places == PAIRS && arguments.len().is_multiple_of(2) {
+    if key_spec == PAIRS && arguments.len().is_multiple_of(2) {
         return Reply::wrong_number_of_arguments(&arguments.text(0).to_ascii_lowercase()).into();
     }
-    let keys = match places.of(arguments) {
+    let keys = match key_spec.of(arguments) {
         Ok(keys) => keys,
         Err(refused) => return refused.into(),
     };
     // A script without keys may run anywhere.
     let first = match keys.first() {
         Some(first) => first,
-        None if places == KeySpec::Scripted => &&b""[..],
+        None if key_spec == KeySpec::Scripted => &&b""[..],
         None => return Reply::syntax_error().into(),
     };
     let are_together = node.slots.are_together(keys.iter().copied());
     if !are_together && !node.spans_slots() {
         return Reply::cross_slot().into();
     }
-    let named = keys.iter().try_for_each(|key| check_name(node, key));
-    let all = named.and_then(|()| arguments.skip(1).try_for_each(|argument| check_value(node, argument)));
+    let keys_checked = keys.iter().try_for_each(|key| check_name(node, key));
+    let checked = keys_checked.and_then(|()| arguments.skip(1).try_for_each(|argument| check_value(node, argument)));
     // A script's first argument is its source, not a key.
-    let is_script = places == KeySpec::Scripted;
-    match all.and_then(|()| if is_script { Ok(()) } else { check_cells(arguments) }) {
+    let is_script = key_spec == KeySpec::Scripted;
+    match checked.and_then(|()| if is_script { Ok(()) } else { check_cells(arguments) }) {
         Ok(()) => {
             // Permissions were already checked, except for the commands that a script will call.
-            let what = if is_script {
+            let encoded = if is_script {
                 Call::Command(arguments.to_kept()).on_behalf_of(&session.user).encode()
             } else {
                 encode_command(arguments)
             };
             // A script may use keys that it has not declared.
             if !are_together || (is_script && node.spans_slots()) {
-                return call_across(&keys, what, command.is_some_and(|it| it.has(Flags::WRITE)), session, node);
+                return call_across(&keys, encoded, command.is_some_and(|it| it.has(Flags::WRITE)), session, node);
             }
-            call_on(&keys, first, Write::Call(what), &RequestOptions::of(session), node)
+            call_on(&keys, first, Write::Call(encoded), &RequestOptions::of(session), node)
         }
         Err(refused) => refused.into(),
     }
@@ -138,90 +140,90 @@ pub(super) fn call(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
 
 /// Runs a read-only command on its key's coordinator, against the merged state of a read quorum. Only the reply travels
 /// back, not the key's contents.
-pub(super) fn look(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    look_at(arguments.get(1), arguments, session, node)
+pub(super) fn forward_read(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    forward_read_at(arguments.get(1), arguments, session, node)
 }
 
-/// Like [`look`], for a command whose key is not its first argument.
-pub(super) fn look_at(key: &[u8], arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
+/// Like [`forward_read`], for a command whose key is not its first argument.
+pub(super) fn forward_read_at(key: &[u8], arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
     let reads = Read::Call(encode_command(arguments));
-    read(session, node, key, reads, |found| call::said(&found.said.0))
+    read(session, node, key, reads, |found| call::decode_reply(&found.said.0))
 }
 
 /// Sends a call that involves only `key` to that key's coordinator.
-pub(super) fn call_at(key: &[u8], what: &Call, asker: &RequestOptions, node: &Node) -> Step {
-    call_on(&[key], key, what.to_write(), asker, node)
+pub(super) fn call_at(key: &[u8], call: &Call, options: &RequestOptions, node: &Node) -> Step {
+    call_on(&[key], key, call.to_write(), options, node)
 }
 
 /// Sends a call that involves `keys` to the coordinator of `key`.
-pub(super) fn call_on(keys: &[&[u8]], key: &[u8], what: Write, asker: &RequestOptions, node: &Node) -> Step {
-    let names = || keys.iter().map(|key| asker.scope.database.stored(key).into_owned()).collect();
-    call_on_stored(names, key, what, asker, node)
+pub(super) fn call_on(keys: &[&[u8]], key: &[u8], write: Write, options: &RequestOptions, node: &Node) -> Step {
+    let names = || keys.iter().map(|key| options.scope.database.stored(key).into_owned()).collect();
+    call_on_stored(names, key, write, options, node)
 }
 
 /// Like [`call_on`], for keys that may be in different databases. `names` gives their stored names.
 pub(super) fn call_on_stored(
     names: impl FnOnce() -> Vec<Vec<u8>>,
     key: &[u8],
-    what: Write,
-    asker: &RequestOptions,
+    write: Write,
+    options: &RequestOptions,
     node: &Node,
 ) -> Step {
-    let (last, noted) = (asker.last_write.clone(), key.to_vec());
-    let asked = request_with(asker.scope, node, key, Operation::Write(what));
+    let (last, written_key) = (options.last_write.clone(), key.to_vec());
+    let request = request_with(options.scope, node, key, Operation::Write(write));
     let finish: Finish = Box::new(move |answers, node| match answers.into_iter().next() {
         Some(Answer::Written(written)) => {
-            last.note([(noted, written.own.context)]);
-            call::said(&written.said.0).into()
+            last.note([(written_key, written.own.context)]);
+            call::decode_reply(&written.said.0).into()
         }
         Some(other) => refusal(&other, node).into(),
         None => Reply::Null.into(),
     });
-    let reads = reads_first(asker.scope.quorums, node, key);
+    let read_quorum = pre_read_quorum(options.scope.quorums, node, key);
     // The common path: without a preliminary read, the keys need not be copied.
     match node.config.conditional_quorum.get() {
-        0 if reads.is_none() && node.sees_owner(asked.partition) => Step::Ask(vec![asked], finish),
-        _ => decide(vec![Deciding { asked, keys: names(), reads }], node, finish),
+        0 if read_quorum.is_none() && node.sees_owner(request.partition) => Step::Ask(vec![request], finish),
+        _ => send_conditional(vec![Conditional { request, keys: names(), read_quorum }], node, finish),
     }
 }
 
 /// Returns the quorum with which a conditional command first reads its keys, if the client or a bucket chose one.
-pub(super) fn reads_first(chosen: Quorums, node: &Node, key: &[u8]) -> Option<Quorum> {
+pub(super) fn pre_read_quorum(chosen: Quorums, node: &Node, key: &[u8]) -> Option<Quorum> {
     let Quorums { r, pr, kind, write_back, .. } = node.buckets.fill_in(chosen, key);
-    let wants = pr.is_some() || r.is_some_and(|nodes| nodes > 1) || write_back;
+    let is_needed = pr.is_some() || r.is_some_and(|nodes| nodes > 1) || write_back;
     let kind = kind.unwrap_or(QuorumKind::Sloppy);
-    wants.then_some(Quorum { nodes: r, owners: pr, kind, write_back, ..Quorum::default() })
+    is_needed.then_some(Quorum { nodes: r, owners: pr, kind, write_back, ..Quorum::default() })
 }
 
 /// A conditional request, whose effect depends on the current values.
-pub(super) struct Deciding {
-    pub(super) asked: Request,
+pub(super) struct Conditional {
+    pub(super) request: Request,
     /// The stored names of the keys that it reads.
     pub(super) keys: Vec<Vec<u8>>,
     /// The quorum for reading them first, if one was chosen.
-    pub(super) reads: Option<Quorum>,
+    pub(super) read_quorum: Option<Quorum>,
 }
 
 /// Sends conditional requests, after any reads that they need.
 ///
 /// By default they use the coordinator's copy. With `conditional-quorum` they use the merged state of a majority of
 /// owners, and fail without one. If no owner is reachable, a key that is not found may still exist, so they fail.
-pub(super) fn decide(deciding: Vec<Deciding>, node: &Node, finish: Finish) -> Step {
-    let (mut requests, mut looks, mut of) = (Vec::with_capacity(deciding.len()), Vec::new(), Vec::new());
-    for (place, Deciding { mut asked, keys, reads }) in deciding.into_iter().enumerate() {
-        let only_adds = matches!(&asked.operation, Operation::Write(write) if effects::only_adds(write));
-        looks.extend(reads_before(&mut asked, &keys, (only_adds, reads), node));
-        of.resize(looks.len(), place);
-        requests.push(asked);
+pub(super) fn send_conditional(calls: Vec<Conditional>, node: &Node, finish: Finish) -> Step {
+    let (mut requests, mut pre_reads, mut indexes) = (Vec::with_capacity(calls.len()), Vec::new(), Vec::new());
+    for (index, Conditional { mut request, keys, read_quorum }) in calls.into_iter().enumerate() {
+        let is_blind = matches!(&request.operation, Operation::Write(write) if effects::is_blind(write));
+        pre_reads.extend(build_pre_reads(&mut request, &keys, (is_blind, read_quorum), node));
+        indexes.resize(pre_reads.len(), index);
+        requests.push(request);
     }
-    if looks.is_empty() {
+    if pre_reads.is_empty() {
         return Step::Ask(requests, finish);
     }
     Step::Ask(
-        looks,
+        pre_reads,
         Box::new(move |found, node| {
-            for (place, answer) in of.into_iter().zip(found) {
-                if let Some(refused) = know(&mut requests[place], answer, node) {
+            for (index, answer) in indexes.into_iter().zip(found) {
+                if let Some(refused) = require_seen(&mut requests[index], answer, node) {
                     return finish(vec![refused; requests.len()], node);
                 }
             }
@@ -232,13 +234,13 @@ pub(super) fn decide(deciding: Vec<Deciding>, node: &Node, finish: Finish) -> St
 
 /// Requires the request's coordinator, which may change meanwhile, to have all events that the read found. Returns a
 /// failure if the request cannot proceed: stand-ins hold only the parts of a collection that were written to them.
-fn know(asked: &mut Request, answer: Answer, node: &Node) -> Option<Answer> {
+fn require_seen(request: &mut Request, answer: Answer, node: &Node) -> Option<Answer> {
     let Answer::Found(found) = answer else { return Some(answer) };
-    let is_of_owners = found.receipt.nodes(Part::Owner).next().is_some();
-    if !is_of_owners && found.kind != Some(CellKind::Value) {
-        return Some(no_owner(asked.partition, node));
+    let has_owner = found.receipt.nodes(Part::Owner).next().is_some();
+    if !has_owner && found.kind != Some(CellKind::Value) {
+        return Some(no_owner(request.partition, node));
     }
-    found.seen.iter().for_each(|seen| asked.session.get_or_insert_default().union(seen));
+    found.seen.iter().for_each(|seen| request.session.get_or_insert_default().union(seen));
     None
 }
 
@@ -249,32 +251,32 @@ pub(super) fn no_owner(partition: PartitionId, node: &Node) -> Answer {
 }
 
 /// Returns the reads that must precede a conditional request: one for each key, or none.
-fn reads_before(
-    asked: &mut Request,
+fn build_pre_reads(
+    request: &mut Request,
     keys: &[Vec<u8>],
-    (only_adds, reads): (bool, Option<Quorum>),
+    (is_blind, reads): (bool, Option<Quorum>),
     node: &Node,
 ) -> Vec<Request> {
     let keys: BTreeSet<&Vec<u8>> = keys.iter().collect();
-    let (partition, locality) = (asked.partition, asked.quorum.locality);
+    let (partition, locality) = (request.partition, request.quorum.locality);
     if node.config.conditional_quorum.get() == 0 {
-        let reads = reads.filter(|_| !only_adds);
-        let is_known = only_adds || (reads.is_none() && node.sees_owner(partition));
-        let look = |key: &Vec<u8>| {
-            let asks = Request::new(partition, key.as_slice(), Operation::Read(Read::Summary));
+        let reads = reads.filter(|_| !is_blind);
+        let can_skip = is_blind || (reads.is_none() && node.sees_owner(partition));
+        let pre_read = |key: &Vec<u8>| {
+            let summary = Request::new(partition, key.as_slice(), Operation::Read(Read::Summary));
             let session = reads.map(|_| Box::default());
             Request {
-                timeout_ms: asked.timeout_ms,
+                timeout_ms: request.timeout_ms,
                 quorum: Quorum { locality, ..reads.unwrap_or_default() },
                 session,
-                ..asks
+                ..summary
             }
         };
-        return keys.into_iter().filter(|_| !is_known).map(look).collect();
+        return keys.into_iter().filter(|_| !can_skip).map(pre_read).collect();
     }
     // The write quorum must consist of owners and be at least a majority, or the next conditional read could miss it.
-    asked.quorum.owners = asked.quorum.owners.max(asked.quorum.nodes.take());
-    asked.quorum.kind = QuorumKind::Strict;
+    request.quorum.owners = request.quorum.owners.max(request.quorum.nodes.take());
+    request.quorum.kind = QuorumKind::Strict;
     let quorum = Quorum {
         nodes: None,
         owners: reads.and_then(|reads| reads.nodes.max(reads.owners)),
@@ -283,17 +285,17 @@ fn reads_before(
         write_back: reads.is_some_and(|reads| reads.write_back),
         locality,
     };
-    let look = |key: &Vec<u8>| Request {
-        timeout_ms: asked.timeout_ms,
+    let pre_read = |key: &Vec<u8>| Request {
+        timeout_ms: request.timeout_ms,
         quorum,
         session: Some(Box::default()),
         ..Request::new(partition, key.as_slice(), Operation::Read(Read::Summary))
     };
-    keys.into_iter().map(look).collect()
+    keys.into_iter().map(pre_read).collect()
 }
 
 /// Records the requests on the keys with these stored names as the connection's last write.
-pub(super) fn note_all(last: &LastWrite, keys: Vec<Vec<u8>>, answers: &[Answer]) {
+pub(super) fn record_last_write(last: &LastWrite, keys: Vec<Vec<u8>>, answers: &[Answer]) {
     let own = |answer: &Answer| match answer {
         Answer::Written(written) => written.own.context.clone(),
         _ => Context::new(),
@@ -319,14 +321,14 @@ impl RequestOptions {
     }
 }
 
-pub(super) fn everywhere(session: &Session, node: &Node, operation: &Operation) -> Vec<Request> {
-    let at = |partition| Request { partition, ..of_partition(session, node, operation.clone()) };
+pub(super) fn per_partition(session: &Session, node: &Node, operation: &Operation) -> Vec<Request> {
+    let at = |partition| Request { partition, ..partition_request(session, node, operation.clone()) };
     PartitionId::all().take(node.slots.partitions().into()).map(at).collect()
 }
 
 /// Builds a request for every partition with a quorum of one, so that frequent polls can be answered locally.
-pub(super) fn everywhere_nearby(session: &Session, node: &Node, operation: &Operation) -> Vec<Request> {
-    let mut requests = everywhere(session, node, operation);
+pub(super) fn per_partition_r1(session: &Session, node: &Node, operation: &Operation) -> Vec<Request> {
+    let mut requests = per_partition(session, node, operation);
     requests.iter_mut().for_each(|request| request.quorum.nodes = Some(1));
     requests
 }
@@ -335,11 +337,11 @@ pub(super) fn write(session: &Session, node: &Node, key: &[u8], write: Write, re
     if let Err(refused) = check_name(node, key) {
         return refused.into();
     }
-    let (last, noted) = (session.last_write.clone(), key.to_vec());
-    let asked = of_values(request(session, node, key, Operation::Write(write)));
-    Step::ask_one(asked, move |answer, node| match answer {
+    let (last, written_key) = (session.last_write.clone(), key.to_vec());
+    let write_request = values_only(request(session, node, key, Operation::Write(write)));
+    Step::ask_one(write_request, move |answer, node| match answer {
         Answer::Written(mut written) => {
-            last.note([(noted, std::mem::take(&mut written.own.context))]);
+            last.note([(written_key, std::mem::take(&mut written.own.context))]);
             reply(written).into()
         }
         other => refusal(&other, node).into(),
@@ -353,23 +355,23 @@ pub(super) fn read(
     read: Read,
     reply: impl FnOnce(Found) -> Reply + Send + 'static,
 ) -> Step {
-    ask(request(session, node, key, Operation::Read(read)), node, reply)
+    send_read(request(session, node, key, Operation::Read(read)), node, reply)
 }
 
-fn ask(asked: Request, node: &Node, reply: impl FnOnce(Found) -> Reply + Send + 'static) -> Step {
-    ask_then(asked, node, move |found, node| {
-        let is_long = found.cells.len() > LARGE_CELLS || found.said.0.len() > LARGE_BYTES;
+fn send_read(request: Request, node: &Node, reply: impl FnOnce(Found) -> Reply + Send + 'static) -> Step {
+    read_then(request, node, move |found, node| {
+        let is_long = found.cells.len() > LARGE_CELLS || found.said.0.len() > LARGE_REPLY_BYTES;
         Background::reply(is_long, node, move || reply(found))
     })
 }
 
 /// Sends a read, and continues with its result.
-pub(super) fn ask_then(asked: Request, node: &Node, then: impl FnOnce(Found, &Arc<Node>) -> Step + 'static) -> Step {
-    if let Err(refused) = check_name(node, &asked.key) {
+pub(super) fn read_then(request: Request, node: &Node, then: impl FnOnce(Found, &Arc<Node>) -> Step + 'static) -> Step {
+    if let Err(refused) = check_name(node, &request.key) {
         return refused.into();
     }
-    let missed = node.notifications.if_missed(&asked.key);
-    Step::ask_one(asked, move |answer, node| match answer {
+    let missed = node.notifications.if_missed(&request.key);
+    Step::ask_one(request, move |answer, node| match answer {
         Answer::Found(found) => {
             node.stats.read(found.kind.is_some());
             if let Some(key) = missed.filter(|_| found.kind.is_none()) {
@@ -383,10 +385,10 @@ pub(super) fn ask_then(asked: Request, node: &Node, then: impl FnOnce(Found, &Ar
 
 /// Counts hits and misses, and notifies `keymiss` for missing keys. `keys` has their stored names, and may be empty if that event is not wanted.
 pub(super) fn notify_misses<'a>(keys: &[Vec<u8>], answers: impl IntoIterator<Item = &'a Answer>, node: &Node) {
-    for (place, answer) in answers.into_iter().enumerate() {
+    for (index, answer) in answers.into_iter().enumerate() {
         let Answer::Found(found) = answer else { continue };
         node.stats.read(found.kind.is_some());
-        if let Some(key) = keys.get(place).filter(|_| found.kind.is_none()) {
+        if let Some(key) = keys.get(index).filter(|_| found.kind.is_none()) {
             node.notifications.tell("keymiss", key, node);
         }
     }
@@ -397,19 +399,19 @@ pub(super) fn read_kind(
     session: &Session,
     node: &Node,
     key: &[u8],
-    what: Read,
+    read: Read,
     kind: CellKind,
     reply: impl FnOnce(Found) -> Reply + Send + 'static,
 ) -> Step {
-    let asked = of_values(request(session, node, key, Operation::Read(what)));
-    ask(asked, node, move |found| match found.kind {
+    let read_request = values_only(request(session, node, key, Operation::Read(read)));
+    send_read(read_request, node, move |found| match found.kind {
         Some(other) if other != kind => Reply::wrong_type(),
         _ => reply(found),
     })
 }
 
 /// Returns the value of a cell's winning sibling as a reply.
-pub(super) fn shown(found: &Found, cell: &CellId) -> Reply {
+pub(super) fn winner_reply(found: &Found, cell: &CellId) -> Reply {
     let value = found.cell(cell).and_then(|state| crdt::reading::winner(&state.live));
     value.map_or(Reply::Null, |value| Reply::bulk(value.into_owned()))
 }
@@ -424,5 +426,5 @@ pub(super) const fn read_on_coordinator(
     summary: &'static str,
     run: OnCoordinator,
 ) -> Command {
-    on_connection(name, arity, flags, keys, group, summary, look).and_on_coordinator(run)
+    on_connection(name, arity, flags, keys, group, summary, forward_read).and_on_coordinator(run)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use replica::{Answer, Failure, Operation, Request};
 use tokio::sync::oneshot;
 
-use crate::command::spec::effects::only_adds;
+use crate::command::spec::effects::is_blind;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::node::mailbox::{ToWorker, worker_of};
@@ -13,12 +13,12 @@ use crate::request::session_clock::{AT_ONCE, Seen};
 
 /// The maximum number of writes with replies of any size that one command has in flight. Their replies are never
 /// dropped, so this bounds how far they exceed the budget.
-const CALLS_AT_ONCE: usize = 8;
+const CALL_WINDOW: usize = 8;
 
 /// Returns how many of these requests to send before awaiting their answers.
 pub(crate) fn window(requests: &[Request]) -> usize {
-    let may_reply_much = |request: &Request| matches!(&request.operation, Operation::Write(write) if !only_adds(write));
-    if requests.len() > CALLS_AT_ONCE && requests.iter().any(may_reply_much) { CALLS_AT_ONCE } else { AT_ONCE }
+    let may_reply_large = |request: &Request| matches!(&request.operation, Operation::Write(write) if !is_blind(write));
+    if requests.len() > CALL_WINDOW && requests.iter().any(may_reply_large) { CALL_WINDOW } else { AT_ONCE }
 }
 
 impl Budget {
@@ -26,18 +26,18 @@ impl Budget {
     /// answers, and the budget for the next round.
     pub(crate) async fn ask_all(self, seen: Option<&Seen>, node: &Node, requests: Vec<Request>) -> (Vec<Answer>, Self) {
         let budget = Arc::new(self);
-        let ask = |mut request: Request| {
+        let send = |mut request: Request| {
             seen.into_iter().for_each(|seen| seen.demand(&mut request));
             let ((waits, answer), partition) = (oneshot::channel(), request.partition);
             let message = ToWorker::AskWithin { request, waits, budget: Arc::clone(&budget) };
-            node.tell(worker_of(partition, node.workers()), message);
+            node.send_to_worker(worker_of(partition, node.workers()), message);
             (partition, answer)
         };
         let window = window(&requests);
         let (mut answers, mut requests) = (Vec::with_capacity(requests.len()), requests.into_iter());
         while requests.len() > 0 {
-            let asked: Vec<_> = requests.by_ref().take(window).map(ask).collect();
-            for (partition, answer) in asked {
+            let in_flight: Vec<_> = requests.by_ref().take(window).map(send).collect();
+            for (partition, answer) in in_flight {
                 // A worker ends only with the process.
                 let answer = answer.await.unwrap_or(Answer::Failed(Failure::NotAnOwner));
                 seen.into_iter().for_each(|seen| seen.learn(partition, &answer));

@@ -34,7 +34,7 @@ use crate::request::step::Step;
 use crate::request::values::within;
 use crate::resp::Reply;
 
-pub(crate) use interpreter::{Reach, Script, execute_script};
+pub(crate) use interpreter::{Allowed, Script, execute_script};
 
 const GROUP: &str = "scripting";
 const KEYS: KeySpec = KeySpec::Scripted;
@@ -109,13 +109,13 @@ pub(super) fn prepare_for_exec(command: &mut [ByteString], node: &Node) -> Optio
 }
 
 /// Extends the default timeout of a step's requests by the time that a script may run.
-pub(super) fn with_time_to_run(step: Step, node: &Node) -> Step {
+pub(super) fn with_script_timeout(step: Step, node: &Node) -> Step {
     let Step::Ask(mut requests, finish) = step else { return step };
     let timeout_ms = u32::try_from(node.config.timeout_ms.get() + node.config.script_ms.get()).ok();
     for request in requests.iter_mut().filter(|request| matches!(request.operation, Operation::Write(_))) {
         request.timeout_ms = request.timeout_ms.or(timeout_ms);
     }
-    Step::Ask(requests, Box::new(|answers, node| with_time_to_run(finish(answers, node), node)))
+    Step::Ask(requests, Box::new(|answers, node| with_script_timeout(finish(answers, node), node)))
 }
 
 /// Rewrites an `EVALSHA` or `FCALL` as an `EVAL`, if this node knows the script or function.
@@ -135,13 +135,13 @@ pub(crate) fn source_bytes(arguments: &Arguments<'_>, node: &Node) -> usize {
     // A nested `DOT.WITH` is refused, so one level is enough.
     let inner = options::inner(arguments);
     let arguments = inner.as_ref().unwrap_or(arguments);
-    let (name, named) = (arguments.get(0), arguments.get(1));
+    let (name, sha_or_name) = (arguments.get(0), arguments.get(1));
     let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
     if is("EVALSHA") || is("EVALSHA_RO") {
-        let script = node.scripts.get(&String::from_utf8_lossy(named).to_ascii_lowercase());
+        let script = node.scripts.get(&String::from_utf8_lossy(sha_or_name).to_ascii_lowercase());
         return script.map_or(0, |source| source.len());
     }
-    if is("FCALL") || is("FCALL_RO") { functions::library_bytes(named, node) } else { 0 }
+    if is("FCALL") || is("FCALL_RO") { functions::library_bytes(sha_or_name, node) } else { 0 }
 }
 
 fn call_script(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
@@ -150,8 +150,8 @@ fn call_script(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -
         Ok(count) if count as u64 > (arguments.len() - 3) as u64 => {
             Reply::error("ERR Number of keys can't be greater than number of args").into()
         }
-        Ok(_) => with_time_to_run(call(arguments, session, node), node),
-        Err(refused) => refused.at_once(node),
+        Ok(_) => with_script_timeout(call(arguments, session, node), node),
+        Err(refused) => refused.into_step(node),
     }
 }
 
@@ -160,7 +160,7 @@ fn script(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step 
 }
 
 fn script_reply(arguments: &Arguments<'_>, node: &Node) -> Reply {
-    match (arguments.word(1).as_str(), arguments.len()) {
+    match (arguments.keyword(1).as_str(), arguments.len()) {
         ("LOAD", 3) => match check_source(arguments.get(2)) {
             Ok(()) => Reply::bulk(node.scripts.keep(arguments.get(2))),
             Err(refused) => refused,
@@ -186,14 +186,14 @@ fn script_reply(arguments: &Arguments<'_>, node: &Node) -> Reply {
 
 fn eval_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let count = usize::try_from(arguments.integer(2)?).unwrap_or(0);
-    let named: Vec<&[u8]> = (3..3 + count).map(|at| arguments.get(at)).collect();
-    let others: Vec<&[u8]> = arguments.skip(3 + count).collect();
+    let key_names: Vec<&[u8]> = (3..3 + count).map(|at| arguments.get(at)).collect();
+    let argv: Vec<&[u8]> = arguments.skip(3 + count).collect();
     let limit = Duration::from_millis(node.config.script_ms.get());
     let source = arguments.get(1);
-    let (said, _) = shebang::header(source)?;
-    let declares = |flag: &str| shebang::flags(&said).any(|it| it == flag);
+    let (header, _) = shebang::header(source)?;
+    let declares = |flag: &str| shebang::flags(&header).any(|it| it == flag);
     // A script with a shebang has declared whether it writes, and is refused before it starts.
-    if !said.is_empty() && !declares("no-writes") {
+    if !header.is_empty() && !declares("no-writes") {
         if arguments.is(0, "EVAL_RO") {
             return Err(Reply::error("ERR Can not execute a script with write flag using *_ro command.").into());
         }
@@ -201,10 +201,17 @@ fn eval_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node:
             return Err(refused.into());
         }
     }
-    let is_reading = arguments.is(0, "EVAL_RO") || declares("no-writes");
-    let function = said.split(' ').find_map(|word| word.strip_prefix("call="));
-    let reach = if is_reading { Reach::Reading } else { Reach::Anything };
-    let script = Script { source, asker: arguments.asker(), reach, function, limit, allows_oom: !said.is_empty() };
-    within(keys.namespace(), keys, |keys| execute_script(&script, (&named, &others), Some(keys), node))
+    let is_read_only = arguments.is(0, "EVAL_RO") || declares("no-writes");
+    let function = header.split(' ').find_map(|word| word.strip_prefix("call="));
+    let allowed = if is_read_only { Allowed::ReadOnly } else { Allowed::All };
+    let script = Script {
+        source,
+        caller: arguments.restricted_user(),
+        allowed,
+        function,
+        limit,
+        allows_oom: !header.is_empty(),
+    };
+    within(keys.namespace(), keys, |keys| execute_script(&script, (&key_names, &argv), Some(keys), node))
         .map_err(Refused::Abort)
 }

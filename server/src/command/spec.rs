@@ -75,7 +75,7 @@ impl KeySpec {
                 // `DOT.WITH` does not nest, so the recursion ends here.
                 Some(inner) => match find(inner.get(0)).map(|command| command.keys) {
                     None | Some(KeySpec::Inner) => Ok(Vec::new()),
-                    Some(places) => places.of(&inner),
+                    Some(key_spec) => key_spec.of(&inner),
                 },
                 None => Ok(Vec::new()),
             },
@@ -110,8 +110,8 @@ impl KeySpec {
             }
             KeySpec::Fixed(first, last, step) => {
                 let last = if last < 0 { len as i64 + last } else { last };
-                let places = (first..=last).step_by(usize::try_from(step).unwrap_or(1).max(1));
-                Ok(places.filter_map(|at| usize::try_from(at).ok()).map(|at| arguments.get(at)).collect())
+                let positions = (first..=last).step_by(usize::try_from(step).unwrap_or(1).max(1));
+                Ok(positions.filter_map(|at| usize::try_from(at).ok()).map(|at| arguments.get(at)).collect())
             }
             KeySpec::Counted { number, first } => {
                 let count = crate::resp::parse_integer(arguments.get(number)).ok_or_else(Reply::not_an_integer)?;
@@ -143,9 +143,9 @@ pub struct Command {
     pub(crate) family: Family,
     /// A one-line description, for `COMMAND DOCS`, `HELP` and the command reference.
     pub summary: &'static str,
-    bits: Flags,
+    flag_bits: Flags,
     /// Its number in the command statistics, which the registry assigns. Those of its subcommands follow.
-    number: u16,
+    stats_index: u16,
     pub(crate) subcommands: &'static [Subcommand],
     /// Its ACL categories, where Redis has others than those that follow from its flags and group.
     categories: Option<&'static [&'static str]>,
@@ -165,7 +165,7 @@ impl Command {
 
     /// Adds a property.
     pub(super) const fn with(self, flag: Flags) -> Self {
-        Self { bits: self.bits.and(flag), ..self }
+        Self { flag_bits: self.flag_bits.and(flag), ..self }
     }
 
     pub(super) const fn subcommands(self, subcommands: &'static [Subcommand]) -> Self {
@@ -183,7 +183,7 @@ impl Command {
     }
 
     /// Sets the function that finds the command's destination key.
-    pub(super) const fn stores(self, destination: Destination) -> Self {
+    pub(super) const fn destination(self, destination: Destination) -> Self {
         Self { destination, ..self }
     }
 
@@ -193,8 +193,8 @@ impl Command {
     }
 
     /// Returns whether the command accepts this many arguments, including its name.
-    pub(super) fn takes(&self, given: usize) -> bool {
-        takes(self.arity, given)
+    pub(super) fn accepts_count(&self, given: usize) -> bool {
+        matches_arity(self.arity, given)
     }
 
     /// Returns the keys among the arguments, including any destination key.
@@ -211,27 +211,27 @@ impl Command {
 
     /// Returns the number of the command, or of its subcommand, in the command statistics.
     #[inline]
-    pub(super) fn counted_as(&self, arguments: &Arguments<'_>) -> u16 {
+    pub(super) fn stats_index_for(&self, arguments: &Arguments<'_>) -> u16 {
         let sub = self.subcommands.iter().position(|sub| arguments.is(1, sub.name));
-        self.number + sub.map_or(0, |at| at as u16 + 1)
+        self.stats_index + sub.map_or(0, |at| at as u16 + 1)
     }
 
     /// Iterates over the command and its subcommands, with their numbers in the command statistics.
-    pub(super) fn numbered(&self) -> impl Iterator<Item = (Option<&'static Subcommand>, u16)> {
-        [None].into_iter().chain(self.subcommands.iter().map(Some)).zip(self.number..)
+    pub(super) fn stats_indexes(&self) -> impl Iterator<Item = (Option<&'static Subcommand>, u16)> {
+        [None].into_iter().chain(self.subcommands.iter().map(Some)).zip(self.stats_index..)
     }
 
     /// Returns whether the command is refused while the keys exceed their limit. A script is refused only when it calls
     /// such a command.
     pub(super) fn denies_oom(&self, arguments: &Arguments<'_>) -> bool {
-        match subcommands::asked_for(self, arguments) {
+        match subcommands::find_sub(self, arguments) {
             Some(sub) => sub.flags.contains(&"denyoom"),
             None => self.has(Flags::DENY_OOM) && self.keys != KeySpec::Scripted,
         }
     }
 
     /// Returns whether its handler records its keyspace events.
-    pub(super) fn notes_own_events(&self) -> bool {
+    pub(super) fn records_own_events(&self) -> bool {
         matches!(self.events, Events::Own)
     }
 
@@ -241,7 +241,7 @@ impl Command {
     }
 
     pub(super) fn has(&self, flag: Flags) -> bool {
-        self.bits.has(flag)
+        self.flag_bits.has(flag)
     }
 
     /// Returns whether the command writes or publishes.
@@ -291,8 +291,8 @@ const fn row(
         group,
         family: Family::of(group),
         summary,
-        bits: Flags::named(flags),
-        number: 0,
+        flag_bits: Flags::named(flags),
+        stats_index: 0,
         subcommands: &[],
         categories: None,
         access: KeyAccess::ByFlags,
@@ -339,13 +339,13 @@ pub(super) const PAIRS: KeySpec = KeySpec::Fixed(1, -1, 2);
 pub(super) const COUNTED_PAIRS: KeySpec = KeySpec::Fixed(2, 0, 2);
 
 /// Returns whether `given` arguments satisfy `arity`.
-pub(super) fn takes(arity: i64, given: usize) -> bool {
+pub(super) fn matches_arity(arity: i64, given: usize) -> bool {
     let given = given as i64;
     if arity >= 0 { given == arity } else { given >= -arity }
 }
 
 /// Returns the error for a keyless command in a transaction or script.
-pub(super) fn keyless(command: &Command) -> Reply {
+pub(super) fn keyless_error(command: &Command) -> Reply {
     Reply::error(format!(
         "ERR {} has no key, and transactions and scripts run on their keys' coordinator: send it by itself",
         command.name

@@ -17,11 +17,11 @@ use crate::command::data::json;
 use crate::command::data::sorting::reads_other_slots;
 use crate::command::limits::check_name;
 use crate::command::requests::{RequestOptions, call_across, call_on_stored, request};
-use crate::command::scripting::{prepare_for_exec, with_time_to_run};
+use crate::command::scripting::{prepare_for_exec, with_script_timeout};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{find, reentry};
-use crate::command::spec::{ALL_KEYS, ANYWHERE, Command, IN_TURN, KeySpec, NO_KEYS, keyless, on_connection};
+use crate::command::spec::{ALL_KEYS, ANYWHERE, Command, IN_TURN, KeySpec, NO_KEYS, keyless_error, on_connection};
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
@@ -33,9 +33,9 @@ use crate::request::step::Step;
 use crate::resp::Reply;
 
 /// The maximum total size of a transaction's commands.
-const TRANSACTION_BYTES: usize = 64 * 1024 * 1024;
+const MAX_QUEUED_BYTES: usize = 64 * 1024 * 1024;
 /// The maximum number of commands in a transaction.
-const TRANSACTION_COMMANDS: usize = 65_536;
+const MAX_QUEUED_COMMANDS: usize = 65_536;
 
 const FLAGS: &[&str] = &["noscript", "loading", "stale", "fast", "no-queue"];
 const FLAGS_IN_TURN: &[&str] = &["noscript", "loading", "stale", "fast", "no-queue", IN_TURN];
@@ -79,7 +79,7 @@ fn multi(_: &Arguments<'_>, session: &mut Session, _: &Arc<Node>) -> Step {
         return Reply::error("ERR MULTI calls can not be nested").into();
     }
     session.transaction = Some(Transaction::default());
-    session.client.note_gathered(Some(0));
+    session.client.note_queued(Some(0));
     Reply::ok().into()
 }
 
@@ -95,23 +95,23 @@ pub(super) fn queue(command: &Command, arguments: &Arguments<'_>, session: &mut 
         return Reply::error("ERR DOT.WITH applies to a whole transaction: use DOT.WITH .. EXEC");
     }
     // These wait, or do not have exactly one reply.
-    let is_unfit = command.name.starts_with("DOT.")
+    let cannot_queue = command.name.starts_with("DOT.")
         || command.has(Flags::PUBSUB_MODE)
         || matches!(command.name, "MONITOR" | "SHUTDOWN");
-    if command.is_node_local() && is_unfit {
+    if command.is_node_local() && cannot_queue {
         transaction.is_broken = true;
-        return keyless(command);
+        return keyless_error(command);
     }
     transaction.bytes += arguments.skip(0).map(|argument| argument.len() + 32).sum::<usize>();
-    if transaction.bytes > TRANSACTION_BYTES || transaction.commands.len() >= TRANSACTION_COMMANDS {
+    if transaction.bytes > MAX_QUEUED_BYTES || transaction.commands.len() >= MAX_QUEUED_COMMANDS {
         transaction.is_broken = true;
         transaction.commands.clear();
         return Reply::error(format!(
-            "ERR a transaction takes up to {TRANSACTION_COMMANDS} commands and {TRANSACTION_BYTES} bytes in total"
+            "ERR a transaction takes up to {MAX_QUEUED_COMMANDS} commands and {MAX_QUEUED_BYTES} bytes in total"
         ));
     }
     transaction.commands.push(reshaped.unwrap_or_else(|| arguments.to_kept()));
-    session.client.note_gathered(Some(transaction.commands.len()));
+    session.client.note_queued(Some(transaction.commands.len()));
     Reply::status("QUEUED")
 }
 
@@ -144,19 +144,19 @@ fn exec(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     }
     let (mut commands, mut local, budget) = (Vec::new(), Vec::new(), Budget::of(node));
     let mut database = session.database;
-    for (place, mut words) in transaction.commands.into_iter().enumerate() {
+    for (index, mut words) in transaction.commands.into_iter().enumerate() {
         let arguments = Arguments::kept(&words);
         let Some(command) = find(arguments.get(0)) else { continue };
-        node.stats.calls.note(Some(command.counted_as(&arguments)), Duration::ZERO, false);
+        node.stats.calls.record(Some(command.stats_index_for(&arguments)), Duration::ZERO, false);
         if command.is_node_local() {
-            local.push((place, Local::Command(command, words)));
+            local.push((index, Local::Command(command, words)));
         } else if let Some(reply) = prepare_for_exec(&mut words, node) {
-            local.push((place, Local::Reply(reply)));
+            local.push((index, Local::Reply(reply)));
         } else if let Err(refused) = budget.charge(words.iter().map(|word| word.0.len()).sum()) {
             // A script that is called by name now has its whole source.
             return refused.into();
         } else {
-            database = selected(&Arguments::kept(&words), node).unwrap_or(database);
+            database = selected_database(&Arguments::kept(&words), node).unwrap_or(database);
             commands.push(words);
         }
     }
@@ -166,7 +166,7 @@ fn exec(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
         session.continuation =
             Some(Box::new(move |reply, session, node| finish(reply, database, local, session, node)));
     }
-    if has_script { with_time_to_run(step, node) } else { step }
+    if has_script { with_script_timeout(step, node) } else { step }
 }
 
 /// A command of a transaction that is not part of its batch.
@@ -177,11 +177,11 @@ enum Local {
 }
 
 /// Returns the database that a command selects, if it is a valid `SELECT`.
-fn selected(arguments: &Arguments<'_>, node: &Node) -> Option<Namespace> {
+fn selected_database(arguments: &Arguments<'_>, node: &Node) -> Option<Namespace> {
     arguments.is(0, "SELECT").then(|| arguments.database(1, node).ok()).flatten()
 }
 
-/// If the batch was executed, keeps its last database and runs the other commands. Their replies go to their places.
+/// If the batch was executed, keeps its last database and runs the other commands. Replies stay in command order.
 fn finish(
     batch: Reply,
     database: Namespace,
@@ -191,17 +191,17 @@ fn finish(
 ) -> Step {
     let Reply::Array(replies) = batch else { return batch.into() };
     session.select(database);
-    let start = |(place, local)| match local {
-        Local::Command(command, words) => (place, (reentry().start)(command, &Arguments::kept(&words), session, node)),
-        Local::Reply(reply) => (place, reply.into()),
+    let start = |(index, local)| match local {
+        Local::Command(command, words) => (index, (reentry().start)(command, &Arguments::kept(&words), session, node)),
+        Local::Reply(reply) => (index, reply.into()),
     };
     let steps: Vec<(usize, Step)> = local.into_iter().map(start).collect();
     interleave(Vec::new(), replies.into_iter(), steps.into_iter())
 }
 
 fn interleave(mut all: Vec<Reply>, mut others: IntoIter<Reply>, mut steps: IntoIter<(usize, Step)>) -> Step {
-    while let Some((place, step)) = steps.next() {
-        all.extend(others.by_ref().take(place - all.len()));
+    while let Some((index, step)) = steps.next() {
+        all.extend(others.by_ref().take(index - all.len()));
         match step {
             Step::Reply(reply) => all.push(reply),
             step => {
@@ -226,10 +226,10 @@ fn send(
 ) -> Step {
     let (names, has_others) = keys_of(&commands, watched, session.database, node);
     let keys: Vec<&[u8]> = names.iter().map(|name| Namespace::split(name).1).collect();
-    let is_spread = has_others || !node.slots.are_together(keys.iter().copied());
-    let is_across = node.spans_slots() && (is_spread || has_script);
+    let is_multi_slot = has_others || !node.slots.are_together(keys.iter().copied());
+    let is_cross_slot_call = node.spans_slots() && (is_multi_slot || has_script);
     // `WATCH` guards only its own slot, so it rules out a cross-slot transaction.
-    if is_spread && !is_across {
+    if is_multi_slot && !is_cross_slot_call {
         let may_split = watched.is_empty() && node.config.cross_slot.get() > 0;
         let step = if may_split { cross_slot::exec(commands, session, node) } else { Err(Reply::cross_slot()) };
         return step.unwrap_or_else(Step::Reply);
@@ -241,12 +241,12 @@ fn send(
         return Reply::error("EXECABORT Transaction discarded: a watched key could not be read.").into();
     };
     let call = Call::Transaction { watched, commands }.on_behalf_of(&session.user);
-    if is_across {
+    if is_cross_slot_call {
         return call_across(&keys, call.encode(), true, session, node);
     }
     // Without keys, any coordinator will do.
-    let at = keys.first().copied().unwrap_or_default();
-    call_on_stored(|| names.clone(), at, call.to_write(), &RequestOptions::of(session), node)
+    let first_key = keys.first().copied().unwrap_or_default();
+    call_on_stored(|| names.clone(), first_key, call.to_write(), &RequestOptions::of(session), node)
 }
 
 /// Returns the stored names of a transaction's keys, and whether a command uses further keys of other slots.
@@ -259,7 +259,7 @@ fn keys_of(
     let (mut names, mut has_others) = (watched.keys(), false);
     for arguments in commands.iter().map(|words| Arguments::kept(words)) {
         let Some(command) = find(arguments.get(0)) else { continue };
-        database = selected(&arguments, node).unwrap_or(database);
+        database = selected_database(&arguments, node).unwrap_or(database);
         has_others |= uses_other_slots(command, &arguments, node);
         // The command itself reports bad arguments.
         let keys = command.keys_in(&arguments).unwrap_or_default();
@@ -282,15 +282,15 @@ fn watch(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
     }
     let keys: Vec<&[u8]> = arguments.skip(1).collect();
     let stored = |key: &[u8]| ByteString::from(session.database.stored(key));
-    let ask = |key: &&[u8]| request(session, node, key, Operation::Write(Call::Watch(stored(key)).to_write()));
-    let requests = keys.iter().map(ask).collect();
+    let to_request = |key: &&[u8]| request(session, node, key, Operation::Write(Call::Watch(stored(key)).to_write()));
+    let requests = keys.iter().map(to_request).collect();
     let keys: Vec<ByteString> = keys.into_iter().map(stored).collect();
     let (watched, client) = (Rc::clone(&session.watched), Arc::clone(&session.client));
     Step::ask_all(requests, move |answers, node| {
         let mut reply = Reply::ok();
         for (key, answer) in keys.into_iter().zip(answers) {
             let digest = match &answer {
-                Answer::Written(written) => match call::said(&written.said.0) {
+                Answer::Written(written) => match call::decode_reply(&written.said.0) {
                     Reply::Integer(digest) => Some(digest as u64),
                     _ => None,
                 },

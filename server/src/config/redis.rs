@@ -79,9 +79,10 @@ pub(crate) fn meaning(name: &str, value: &str) -> Option<Meaning> {
         "databases" if value.parse::<usize>().is_ok_and(|count| count <= replica::Namespace::COUNT) => Ignored,
         "databases" => Refused("Dotted has 16 databases"),
         _ => {
-            let is_it = |known: &str| known.strip_suffix('*').map_or(known == name, |prefix| name.starts_with(prefix));
+            let is_match =
+                |known: &str| known.strip_suffix('*').map_or(known == name, |prefix| name.starts_with(prefix));
             let is_name = name.len() <= 64 && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
-            (is_name && IGNORED.split_whitespace().any(is_it)).then_some(Ignored)?
+            (is_name && IGNORED.split_whitespace().any(is_match)).then_some(Ignored)?
         }
     })
 }
@@ -125,15 +126,15 @@ pub fn translate(arguments: impl Iterator<Item = OsString>, command: &Command) -
         let (name, attached) = flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
         let own =
             command.get_arguments().find(|it| it.get_long() == Some(name) || (name == "dir" && it.get_id() == "data"));
-        let takes_several = name == "bind" || (own.is_none() && meaning(name, "").is_some());
+        let is_multi_value = name == "bind" || (own.is_none() && meaning(name, "").is_some());
         let mut values: Vec<String> = attached.map(str::to_owned).into_iter().collect();
         let is_value = |next: &OsString| match next.to_str() {
-            Some(next) if takes_several => !next.starts_with("--"),
+            Some(next) if is_multi_value => !next.starts_with("--"),
             Some(next) => own.is_some_and(|it| it.is_require_equals_set()) && boolean(next).is_some(),
             None => false,
         };
         while attached.is_none()
-            && (takes_several || values.is_empty())
+            && (is_multi_value || values.is_empty())
             && let Some(value) = arguments.next_if(is_value)
         {
             values.push(value.to_string_lossy().into_owned());

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use crate::config::sources::Origin;
 use crate::config::{AppendFsync, ServeOptions};
 use crate::error::Error;
-use crate::net::address::{is_of_this_machine, resolved};
+use crate::net::address::{is_local_ip, resolved};
 use crate::os::files::read_text;
 use crate::storage::disk::Durability;
 
@@ -25,7 +25,7 @@ impl FromStr for Bind {
                 "::*" => Ok(Ipv6Addr::UNSPECIFIED.into()),
                 host => host.parse().or_else(|_| resolved(&format!("{host}:0")).map(|address| address.ip())),
             };
-            let is_skipped = word.starts_with('-') && !host.as_ref().is_ok_and(|ip| is_of_this_machine(*ip));
+            let is_skipped = word.starts_with('-') && !host.as_ref().is_ok_and(|ip| is_local_ip(*ip));
             if !is_skipped && !hosts.contains(&host.clone()?) {
                 hosts.push(host?);
             }
@@ -59,17 +59,17 @@ impl ServeOptions {
 
     /// Returns the options with `listen`, `tls_listen`, `durability` and `requirepass` as the other flags set them.
     pub(crate) fn resolved(mut self) -> Result<Self, Error> {
-        let wrong = |flag: &str, why: &str| Error::Setting(flag.to_owned(), why.to_owned());
+        let invalid = |flag: &str, why: &str| Error::Setting(flag.to_owned(), why.to_owned());
         self.port = self.port.filter(|_| !self.overrides("listen", "port"));
         self.bind = self.bind.take().filter(|_| !self.overrides("listen", "bind"));
         self.listen.set_port(self.port.unwrap_or(self.listen.port()));
         self.listen.set_ip(self.bind.as_ref().map_or(self.listen.ip(), |hosts| hosts.0[0]));
         if let Some(port) = self.tls_port.filter(|port| *port > 0 && !self.overrides("tls-listen", "tls-port")) {
-            self.tls.tls_cert.as_ref().ok_or_else(|| wrong("--tls-port", "it needs --tls-cert and --tls-key"))?;
+            self.tls.tls_cert.as_ref().ok_or_else(|| invalid("--tls-port", "it needs --tls-cert and --tls-key"))?;
             self.tls.tls_listen = Some(SocketAddr::new(self.listen.ip(), port));
         }
         if self.is_in_memory() && self.appendonly == Some(true) && !self.overrides("in-memory", "appendonly") {
-            return Err(wrong("appendonly yes", "an in-memory node keeps no log: remove one of the two settings"));
+            return Err(invalid("appendonly yes", "an in-memory node keeps no log: remove one of the two settings"));
         }
         self.durability = match self.appendfsync.filter(|_| !self.overrides("durability", "appendfsync")) {
             Some(AppendFsync::Always) => Durability::Always,
@@ -82,12 +82,12 @@ impl ServeOptions {
             self.requirepass_file.as_ref().filter(|_| !self.overrides("requirepass", "requirepass-file"))
         {
             if self.requirepass.is_some() && !self.overrides("requirepass-file", "requirepass") {
-                return Err(wrong("--requirepass-file", "--requirepass is set too: remove one of them"));
+                return Err(invalid("--requirepass-file", "--requirepass is set too: remove one of them"));
             }
             let text = read_text(path).and_then(|text| std::io::read_to_string(&text[..]));
             let text = text.map_err(|why| Error::File(path.clone(), why))?;
             let password = text.lines().next().filter(|line| !line.is_empty());
-            let empty = || wrong(&path.display().to_string(), "its first line has no password");
+            let empty = || invalid(&path.display().to_string(), "its first line has no password");
             self.requirepass = Some(password.ok_or_else(empty)?.to_owned());
         }
         if let Some(listen) = self.in_force.iter_mut().find(|setting| setting.name == "listen") {
@@ -97,7 +97,7 @@ impl ServeOptions {
     }
 
     /// Iterates over the hosts of `--bind` besides that of `--listen`.
-    pub(crate) fn further_hosts(&self) -> impl Iterator<Item = IpAddr> + '_ {
+    pub(crate) fn extra_hosts(&self) -> impl Iterator<Item = IpAddr> + '_ {
         self.bind.iter().flat_map(|hosts| &hosts.0[1..]).copied()
     }
 

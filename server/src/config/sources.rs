@@ -17,16 +17,16 @@ use crate::error::Error;
 use crate::resp::{Access, Limits, Scan, Scanner};
 
 /// The prefix of every environment variable.
-pub(crate) const ENVIRONMENT: &str = "DOTTED_";
+pub(crate) const ENV_PREFIX: &str = "DOTTED_";
 /// Flags that cannot be set in the configuration file.
-const NO_SETTINGS: [&str; 5] = ["config", "print-config", "stop-with-parent", "help", "version"];
+const COMMAND_LINE_ONLY: [&str; 5] = ["config", "print-config", "stop-with-parent", "help", "version"];
 /// Settings whose values are separated by commas. In TOML they may be arrays.
 const LISTS: [&str; 6] = ["join", "sentinel-master", "sync-audience", "sync-origins", "sync-read", "sync-write"];
 /// The greatest depth of `include` lines.
-const INCLUDES: usize = 8;
+const MAX_INCLUDE_DEPTH: usize = 8;
 /// The number of suggestions for an unknown name, and their minimum similarity to it.
-const SUGGESTIONS: usize = 3;
-const LIKENESS: f64 = 0.75;
+const MAX_SUGGESTIONS: usize = 3;
+const MIN_SIMILARITY: f64 = 0.75;
 
 /// The source of a setting's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,11 +82,11 @@ pub struct File {
 
 fn settings(command: &Command) -> impl Iterator<Item = (&str, &Arg)> {
     let named = command.get_arguments().filter_map(|flag| flag.get_long().map(|name| (name, flag)));
-    named.filter(|(name, _)| !NO_SETTINGS.contains(name))
+    named.filter(|(name, _)| !COMMAND_LINE_ONLY.contains(name))
 }
 
-fn variable(name: &str) -> String {
-    format!("{ENVIRONMENT}{}", name.replace('-', "_").to_ascii_uppercase())
+fn env_name(name: &str) -> String {
+    format!("{ENV_PREFIX}{}", name.replace('-', "_").to_ascii_uppercase())
 }
 
 /// Adds an environment variable to each flag of the command. Switches also accept `=yes` and `=no`, so that they can
@@ -111,10 +111,10 @@ pub fn with_environment(command: Command) -> Command {
                 .hide_possible_values(true),
             _ => flag,
         };
-        if NO_SETTINGS.contains(&name.as_str()) && name != "config" {
+        if COMMAND_LINE_ONLY.contains(&name.as_str()) && name != "config" {
             return flag;
         }
-        flag.env(variable(&name)).hide_env(true)
+        flag.env(env_name(&name)).hide_env(true)
     })
 }
 
@@ -124,7 +124,7 @@ pub fn with_environment(command: Command) -> Command {
 /// [`Error::Setting`].
 pub fn check_environment(command: &Command) -> Result<(), Error> {
     for (name, flag) in settings(command) {
-        let variable = variable(name);
+        let variable = env_name(name);
         if let Some(value) = std::env::var_os(&variable) {
             let value = value.into_string();
             let checked =
@@ -138,15 +138,17 @@ pub fn check_environment(command: &Command) -> Result<(), Error> {
 /// Checks that the flag accepts the value.
 fn check(flag: &Arg, name: &str, value: &str) -> Result<(), String> {
     // Parse the flag alone, so that no other flag can cause the error.
-    let of = flag.get_value_names().and_then(|names| names.first()).map(ToString::to_string).unwrap_or_default();
-    let taken = Arg::new("value").long(name.to_owned()).value_name(of).value_parser(flag.get_value_parser().clone());
-    let taken = taken.ignore_case(flag.is_ignore_case_set()).value_delimiter(flag.get_value_delimiter());
-    let alone = Command::new("dotted").disable_help_flag(true).arg(taken);
+    let value_name =
+        flag.get_value_names().and_then(|names| names.first()).map(ToString::to_string).unwrap_or_default();
+    let arg =
+        Arg::new("value").long(name.to_owned()).value_name(value_name).value_parser(flag.get_value_parser().clone());
+    let arg = arg.ignore_case(flag.is_ignore_case_set()).value_delimiter(flag.get_value_delimiter());
+    let alone = Command::new("dotted").disable_help_flag(true).arg(arg);
     let parsed = alone.try_get_matches_from(["dotted".to_owned(), format!("--{name}={value}")]);
     parsed.map(drop).map_err(|error| {
         let text = error.to_string();
-        let said = text.lines().take_while(|line| !line.is_empty()).map(str::trim).collect::<Vec<_>>().join(" ");
-        said.trim_start_matches("error: ").to_owned()
+        let message = text.lines().take_while(|line| !line.is_empty()).map(str::trim).collect::<Vec<_>>().join(" ");
+        message.trim_start_matches("error: ").to_owned()
     })
 }
 
@@ -158,7 +160,7 @@ impl File {
     /// value.
     pub fn read(path: &Path, command: &Command) -> Result<Self, Error> {
         let mut file = Self::default();
-        file.include(path, command, INCLUDES)?;
+        file.include(path, command, MAX_INCLUDE_DEPTH)?;
         if redis::without_client_certificates(&file.ignored) {
             file.lines.retain(|line| line.name != "tls-ca");
         }
@@ -168,17 +170,19 @@ impl File {
     fn include(&mut self, path: &Path, command: &Command, depth: usize) -> Result<(), Error> {
         let text = crate::os::files::read_text(path).map_err(|why| Error::File(path.to_owned(), why))?;
         let shown = path.display().to_string();
-        let wrong = |line: usize, why: String| Error::Setting(Origin::File(shown.clone(), line).to_string(), why);
+        let invalid = |line: usize, why: String| Error::Setting(Origin::File(shown.clone(), line).to_string(), why);
         let settings = if is_toml(path, &text) {
             toml_settings(&std::io::read_to_string(&text[..]).map_err(|why| Error::File(path.to_owned(), why))?)
         } else {
             redis_settings(&text)
         };
-        for (name, value, line) in settings.map_err(|(line, why)| wrong(line, why))? {
+        for (name, value, line) in settings.map_err(|(line, why)| invalid(line, why))? {
             match name.as_str() {
-                "include" if depth == 0 => return Err(wrong(line, "the files include each other".to_owned())),
+                "include" if depth == 0 => return Err(invalid(line, "the files include each other".to_owned())),
                 "include" => self.include(Path::new(&value), command, depth - 1)?,
-                _ => self.set(name, value, Origin::File(shown.clone(), line), command).map_err(|it| wrong(line, it))?,
+                _ => {
+                    self.set(name, value, Origin::File(shown.clone(), line), command).map_err(|it| invalid(line, it))?
+                }
             }
         }
         Ok(())
@@ -187,7 +191,7 @@ impl File {
     /// Adds a setting. It replaces an earlier one of the same name.
     fn set(&mut self, name: String, value: String, origin: Origin, command: &Command) -> Result<(), String> {
         let Some((_, flag)) = settings(command).find(|(known, _)| *known == name) else {
-            match redis::meaning(&name, &value).ok_or_else(|| unknown(&name, command))? {
+            match redis::meaning(&name, &value).ok_or_else(|| unknown_setting(&name, command))? {
                 Meaning::Flag(name, value) => self.set(name.to_owned(), value, origin, command)?,
                 Meaning::Ignored => self.ignored.push((name, value)),
                 Meaning::Refused(why) => return Err(redis::refusal(&name, why)),
@@ -211,15 +215,16 @@ impl File {
 
     /// Returns the file's settings as flags, omitting defaults and those set on the command line or in the environment.
     #[must_use]
-    pub fn as_flags(&self, command: &Command, said: &ArgMatches) -> Vec<String> {
-        let counts = |line: &&Line| {
+    pub fn as_flags(&self, command: &Command, explicit: &ArgMatches) -> Vec<String> {
+        let applies = |line: &&Line| {
             let flag = settings(command).find(|(name, _)| *name == line.name).map(|(_, flag)| flag);
             flag.is_some_and(|flag| {
-                let is_so = flag.get_default_values().iter().any(|value| value.to_str() == Some(line.value.as_str()));
-                !is_so && !is_explicit(said.value_source(flag.get_id().as_str()))
+                let is_default =
+                    flag.get_default_values().iter().any(|value| value.to_str() == Some(line.value.as_str()));
+                !is_default && !is_explicit(explicit.value_source(flag.get_id().as_str()))
             })
         };
-        self.lines.iter().filter(counts).map(|line| format!("--{}={}", line.name, line.value)).collect()
+        self.lines.iter().filter(applies).map(|line| format!("--{}={}", line.name, line.value)).collect()
     }
 }
 
@@ -246,7 +251,7 @@ fn toml_settings(text: &str) -> Settings {
         let (line, name) = (line_of(name.span().start), name.get_ref().as_ref());
         let value = match value.get_ref() {
             DeValue::String(text) => text.clone().into_owned(),
-            DeValue::Integer(number) => whole(number).map_err(|why| (line, format!("{name}: {why}")))?,
+            DeValue::Integer(number) => to_decimal(number).map_err(|why| (line, format!("{name}: {why}")))?,
             DeValue::Boolean(yes) => yes.to_string(),
             DeValue::Array(items) if LISTS.contains(&name) => {
                 let items: Option<Vec<&str>> = items.iter().map(|item| item.get_ref().as_str()).collect();
@@ -284,19 +289,20 @@ fn is_explicit(source: Option<ValueSource>) -> bool {
 }
 
 /// Formats a TOML integer of any radix as a decimal.
-fn whole(number: &DeInteger<'_>) -> Result<String, String> {
+fn to_decimal(number: &DeInteger<'_>) -> Result<String, String> {
     let value = i64::from_str_radix(number.as_str(), number.radix());
     value.map(|value| value.to_string()).map_err(|_| format!("{number} is too large"))
 }
 
-fn unknown(name: &str, command: &Command) -> String {
-    if let Some(no_setting) = NO_SETTINGS.iter().find(|known| **known == name) {
+fn unknown_setting(name: &str, command: &Command) -> String {
+    if let Some(no_setting) = COMMAND_LINE_ONLY.iter().find(|known| **known == name) {
         return format!("{no_setting} is a command-line flag and cannot be set in the file");
     }
-    let likeness = |known: &str| strsim::jaro_winkler(known, name);
+    let similarity = |known: &str| strsim::jaro_winkler(known, name);
     let mut known: Vec<&str> = settings(command).map(|(known, _)| known).collect();
-    known.sort_by(|a, b| likeness(b).total_cmp(&likeness(a)));
-    let nearest: Vec<&str> = known.into_iter().take(SUGGESTIONS).filter(|known| likeness(known) > LIKENESS).collect();
+    known.sort_by(|a, b| similarity(b).total_cmp(&similarity(a)));
+    let nearest: Vec<&str> =
+        known.into_iter().take(MAX_SUGGESTIONS).filter(|known| similarity(known) > MIN_SIMILARITY).collect();
     let hint = match nearest.as_slice() {
         [] => "`dotted serve --print-config` lists all settings".to_owned(),
         nearest => format!("perhaps {}", nearest.join(", or ")),
@@ -304,23 +310,23 @@ fn unknown(name: &str, command: &Command) -> String {
     format!("there is no setting {name}: {hint}")
 }
 
-/// Returns the effective settings in the order of the flags. `said` holds the matches of the command line and the
+/// Returns the effective settings in the order of the flags. `explicit` has the matches of the command line and
 /// environment, without the file.
 #[must_use]
-pub fn in_force(command: &Command, matches: &ArgMatches, said: &ArgMatches, file: &File) -> Vec<InForce> {
+pub fn in_force(command: &Command, matches: &ArgMatches, explicit: &ArgMatches, file: &File) -> Vec<InForce> {
     let shown = settings(command).map(|(name, flag)| {
         let id = flag.get_id().as_str();
         let value =
             matches.get_raw(id).map(|values| values.map(|it| it.to_string_lossy()).collect::<Vec<_>>().join(","));
         // Normalize spellings such as 1 and no to true and false.
-        let is_so = matches.try_get_one::<bool>(id).ok().flatten().map(bool::to_string);
-        let origin = match (said.value_source(id), file.lines.iter().find(|line| line.name == name)) {
+        let switch = matches.try_get_one::<bool>(id).ok().flatten().map(bool::to_string);
+        let origin = match (explicit.value_source(id), file.lines.iter().find(|line| line.name == name)) {
             (Some(ValueSource::CommandLine), _) => Origin::Flag(format!("--{name}")),
-            (Some(ValueSource::EnvVariable), _) => Origin::Environment(variable(name)),
+            (Some(ValueSource::EnvVariable), _) => Origin::Environment(env_name(name)),
             (_, Some(line)) => line.origin.clone(),
             _ => Origin::Default,
         };
-        InForce { name: name.to_owned(), value: is_so.or(value), origin, is_secret: flag.is_hide_env_values_set() }
+        InForce { name: name.to_owned(), value: switch.or(value), origin, is_secret: flag.is_hide_env_values_set() }
     });
     shown.collect()
 }
@@ -333,7 +339,7 @@ pub fn show(settings: &[InForce]) -> String {
         rows.push((
             match value {
                 Some(_) if *is_secret => format!("# {name} is set, and not shown"),
-                Some(value) => format!("{name} = {}", in_toml(value)),
+                Some(value) => format!("{name} = {}", to_toml(value)),
                 None => format!("# {name} is not set"),
             },
             if value.is_some() { format!("# {origin}") } else { String::new() },
@@ -349,7 +355,7 @@ pub fn show(settings: &[InForce]) -> String {
 }
 
 /// Formats a value as TOML: integers and booleans bare, anything else as a string.
-fn in_toml(value: &str) -> String {
+fn to_toml(value: &str) -> String {
     let is_number = value.parse::<i64>().is_ok_and(|number| number.to_string() == value);
     if is_number || value == "true" || value == "false" {
         return value.to_owned();
@@ -369,14 +375,14 @@ fn in_toml(value: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::in_toml;
+    use super::to_toml;
 
     #[test]
     fn printed_values_round_trip_through_toml() {
         for value in
             ["", "a", "7", "-7", "007", "true", "yes", "a\"b\\c", "line\nbreak \u{7f}", "127.0.0.1:6379", "1e5"]
         {
-            let text = format!("x = {}", in_toml(value));
+            let text = format!("x = {}", to_toml(value));
             let table = toml::de::DeTable::parse(&text).unwrap();
             let read = match table.get_ref()["x"].get_ref() {
                 toml::de::DeValue::String(text) => text.clone().into_owned(),

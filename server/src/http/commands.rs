@@ -18,13 +18,13 @@ use crate::request::step::Step;
 use crate::resp::{Protocol, Reply};
 
 /// The capacity of the request queue.
-const WAITING_CALLS: usize = 1_024;
+const QUEUE_CALLS: usize = 1_024;
 
 /// A command: its name and its arguments.
-pub(super) type Words = Vec<ByteString>;
+pub(super) type Argv = Vec<ByteString>;
 
 /// Builds a command from its name and arguments.
-pub(super) fn words<T: AsRef<[u8]>>(words: impl IntoIterator<Item = T>) -> Words {
+pub(super) fn argv<T: AsRef<[u8]>>(words: impl IntoIterator<Item = T>) -> Argv {
     words.into_iter().map(|word| ByteString::from(word.as_ref())).collect()
 }
 
@@ -35,7 +35,7 @@ tokio::task_local! {
 
 struct Call {
     user: Arc<User>,
-    commands: Vec<Words>,
+    commands: Vec<Argv>,
     replies: oneshot::Sender<Vec<Reply>>,
 }
 
@@ -46,15 +46,15 @@ pub(super) struct Commands(Sender<Call>);
 impl Commands {
     /// Starts executing submitted commands on this thread.
     pub(super) fn start(node: &Arc<Node>) -> Self {
-        let (calls, mut taken) = channel::<Call>(WAITING_CALLS);
+        let (calls, mut queue) = channel::<Call>(QUEUE_CALLS);
         let node = Arc::clone(node);
         tokio::task::spawn_local(async move {
-            while let Some(Call { user, commands, mut replies }) = taken.recv().await {
+            while let Some(Call { user, commands, mut replies }) = queue.recv().await {
                 let node = Arc::clone(&node);
                 tokio::task::spawn_local(async move {
-                    let said = execute(user, commands, &node, &mut replies).await;
+                    let results = execute(user, commands, &node, &mut replies).await;
                     // The client may have disconnected.
-                    let _ = replies.send(said);
+                    let _ = replies.send(results);
                 });
             }
         });
@@ -62,36 +62,36 @@ impl Commands {
     }
 
     /// Executes the commands in order on one session of the request's user, stopping at the first error.
-    pub(super) async fn run_all(&self, commands: Vec<Words>) -> Vec<Reply> {
+    pub(super) async fn run_all(&self, commands: Vec<Argv>) -> Vec<Reply> {
         let Ok(user) = USER.try_with(Arc::clone) else {
             return vec![Reply::error("NOAUTH Authentication required.")];
         };
-        let (replies, said) = oneshot::channel();
+        let (replies, receiver) = oneshot::channel();
         // The other end is dropped only with the process.
         let _ = self.0.send(Call { user, commands, replies }).await;
-        said.await.unwrap_or_default()
+        receiver.await.unwrap_or_default()
     }
 
     /// Returns the request's user if it may run this command. Guards routes that reveal as much as the command does.
-    pub(super) fn check(&self, command: &Words) -> Result<Arc<User>, Problem> {
+    pub(super) fn check(&self, command: &Argv) -> Result<Arc<User>, Problem> {
         let user = USER.try_with(Arc::clone).map_err(|_| refused("NOAUTH Authentication required."))?;
-        match authorize::check_words(&user, command) {
+        match authorize::check_for_http(&user, command) {
             Err(Reply::Error(why)) => Err(refused(&why)),
             _ => Ok(user),
         }
     }
 
     /// Executes one command.
-    pub(super) async fn run(&self, command: Words) -> Reply {
+    pub(super) async fn run(&self, command: Argv) -> Reply {
         self.run_all(vec![command]).await.pop().unwrap_or_else(|| Reply::error("ERR no reply"))
     }
 }
 
 async fn execute(
     user: Arc<User>,
-    commands: Vec<Words>,
+    commands: Vec<Argv>,
     node: &Arc<Node>,
-    asker: &mut oneshot::Sender<Vec<Reply>>,
+    caller: &mut oneshot::Sender<Vec<Reply>>,
 ) -> Vec<Reply> {
     let (mut session, _messages) = Session::new(node, "http".to_owned(), String::new());
     // The HTTP guard has already authenticated the user.
@@ -99,26 +99,26 @@ async fn execute(
     session.become_user(user);
     session.protocol = Protocol::Resp3;
     let mut replies = Vec::with_capacity(commands.len());
-    for words in commands {
+    for command in commands {
         let began = Instant::now();
-        let step = dispatch::run(&Arguments::kept(&words), &mut session, node);
+        let step = dispatch::run(&Arguments::kept(&command), &mut session, node);
         // Time spent blocked does not count as latency.
-        let waits = matches!(step, Step::Wait(_));
-        let mut reply = follow(step, node, asker).await;
+        let is_blocking = matches!(step, Step::Wait(_));
+        let mut reply = run_steps(step, node, caller).await;
         if let Some(rest) = session.continuation.take() {
-            reply = follow(rest(reply, &mut session, node), node, asker).await;
+            reply = run_steps(rest(reply, &mut session, node), node, caller).await;
         }
-        node.stats.calls.note(
-            session.counted_as,
-            if waits { std::time::Duration::ZERO } else { began.elapsed() },
+        node.stats.calls.record(
+            session.stats_index,
+            if is_blocking { std::time::Duration::ZERO } else { began.elapsed() },
             reply.is_error(),
         );
         replies.push(reply);
-        if !waits {
+        if !is_blocking {
             node.latencies.note(session.family, began.elapsed());
         }
         if let Some(Reply::Error(text)) = replies.last() {
-            node.stats.error(text);
+            node.stats.count_error(text);
             break;
         }
     }
@@ -133,7 +133,7 @@ async fn execute(
 }
 
 /// Runs a command to completion even if the client disconnects. Only a blocked command is abandoned.
-async fn follow(mut step: Step, node: &Arc<Node>, asker: &mut oneshot::Sender<Vec<Reply>>) -> Reply {
+async fn run_steps(mut step: Step, node: &Arc<Node>, caller: &mut oneshot::Sender<Vec<Reply>>) -> Reply {
     let mut budget = Budget::of(node);
     loop {
         step = match step {
@@ -141,7 +141,7 @@ async fn follow(mut step: Step, node: &Arc<Node>, asker: &mut oneshot::Sender<Ve
             Step::Replies(_) => return Reply::error("ERR this command needs a connection of its own"),
             Step::Wait(outcome) => tokio::select! {
                 reply = outcome => return reply,
-                () = asker.closed() => return Reply::Null,
+                () = caller.closed() => return Reply::Null,
             },
             Step::Ask(requests, finish) => {
                 let answers;

@@ -14,15 +14,15 @@ use base64::engine::general_purpose::STANDARD;
 use super::commands::USER;
 use super::problem::problem;
 use super::{App, headers, sync};
-use crate::acl::{Occasion, User};
+use crate::acl::{LogContext, User};
 use crate::config::MAX_VALUE_BYTES;
 
 /// The time limit for receiving and executing a request. A client that wants to block for longer must retry.
-const REQUEST_TIME: Duration = Duration::from_secs(120);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) async fn check(State(app): State<App>, request: Request, next: Next) -> Response {
     let mut response = serve(app, request, next).await;
-    headers::finish(response.headers_mut());
+    headers::add_defaults(response.headers_mut());
     response
 }
 
@@ -48,15 +48,15 @@ async fn serve(app: App, request: Request, next: Next) -> Response {
             "authentication required: give a valid user and password (HTTP Basic)",
         );
         let mut refused = refused.into_response();
-        let how = HeaderValue::from_static("Basic realm=\"dotted\"");
-        refused.headers_mut().insert(header::WWW_AUTHENTICATE, how);
+        let challenge = HeaderValue::from_static("Basic realm=\"dotted\"");
+        refused.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
         return refused;
     }
     if request.uri().path() != "/health" && app.node.pause.is_stopped() {
         let why = "this node has stopped serving because another node rejected it: see its log";
         return problem(StatusCode::SERVICE_UNAVAILABLE, "TRYAGAIN", why).into_response();
     }
-    if announced_bytes(request.headers()).is_some_and(|bytes| bytes > MAX_VALUE_BYTES) {
+    if content_length(request.headers()).is_some_and(|bytes| bytes > MAX_VALUE_BYTES) {
         let why = format!("the request body exceeds the limit of {MAX_VALUE_BYTES} bytes");
         return problem(StatusCode::PAYLOAD_TOO_LARGE, "ERR", &why).into_response();
     }
@@ -64,29 +64,29 @@ async fn serve(app: App, request: Request, next: Next) -> Response {
         return refused.into_response();
     }
     let user = user.unwrap_or_else(|| app.node.acl.default_user());
-    let served = USER.scope(user, tokio::time::timeout(REQUEST_TIME, next.run(request))).await;
+    let served = USER.scope(user, tokio::time::timeout(REQUEST_TIMEOUT, next.run(request))).await;
     served.unwrap_or_else(|_| {
         problem(StatusCode::GATEWAY_TIMEOUT, "TIMEOUT", "the request took more than two minutes").into_response()
     })
 }
 
-fn announced_bytes(headers: &HeaderMap) -> Option<u64> {
+fn content_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
 /// Returns whether the request comes from a page of another site, according to the headers that browsers add. DNS
 /// rebinding makes a foreign page look same-origin, so without a password `Host` must be an IP address or `localhost`.
-fn is_cross_site(headers: &HeaderMap, asks_for_password: bool) -> bool {
+fn is_cross_site(headers: &HeaderMap, needs_password: bool) -> bool {
     let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     let host = text(header::HOST).unwrap_or_default();
     let name = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
     let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-    let is_ours = asks_for_password || is_address || name.eq_ignore_ascii_case("localhost") || name.is_empty();
+    let is_host_allowed = needs_password || is_address || name.eq_ignore_ascii_case("localhost") || name.is_empty();
     let origin = text(header::ORIGIN).map(|origin| origin.split_once("://").map_or(origin, |(_, host)| host));
     let from = headers.get("sec-fetch-site").and_then(|site| site.to_str().ok());
-    let is_linked = headers.get("sec-fetch-mode").is_some_and(|mode| mode == "navigate");
-    let is_foreign = matches!(from, Some("cross-site" | "same-site")) && !is_linked;
-    !is_ours || is_foreign || origin.is_some_and(|origin| origin != host)
+    let is_navigation = headers.get("sec-fetch-mode").is_some_and(|mode| mode == "navigate");
+    let is_foreign = matches!(from, Some("cross-site" | "same-site")) && !is_navigation;
+    !is_host_allowed || is_foreign || origin.is_some_and(|origin| origin != host)
 }
 
 /// Returns the user of valid Basic credentials. Without credentials, returns `default` if it needs no password.
@@ -101,8 +101,8 @@ fn user_of(app: &App, headers: &HeaderMap) -> Option<Arc<User>> {
     let (name, password) = (&decoded[..at], &decoded[at + 1..]);
     let user = acl.authenticate(name, password);
     if user.is_none() {
-        let (limit, who) = (app.node.config.acl_log_entries.get(), String::from_utf8_lossy(name));
-        acl.log.note("auth", Occasion::TopLevel, "HTTP", &who, String::new(), limit);
+        let (limit, user_name) = (app.node.config.acl_log_entries.get(), String::from_utf8_lossy(name));
+        acl.log.record("auth", LogContext::TopLevel, "HTTP", &user_name, String::new(), limit);
     }
     user
 }

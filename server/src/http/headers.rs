@@ -51,7 +51,7 @@ pub(super) fn check(method: &Method, path: &str, headers: &HeaderMap) -> Result<
 }
 
 /// Adds the headers that every response has. Without `Cache-Control`, browsers keep a 300 or a 404 indefinitely.
-pub(super) fn finish(headers: &mut HeaderMap) {
+pub(super) fn add_defaults(headers: &mut HeaderMap) {
     let caching = if headers.contains_key(header::ETAG) { "private, no-cache" } else { "no-store" };
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static(caching));
     headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("none"));
@@ -61,7 +61,7 @@ pub(super) fn finish(headers: &mut HeaderMap) {
 
 /// Returns whether a conditional header names the current context or `*`, or `None` if the header is absent. `If-Match`
 /// compares strongly, so a weak tag matches in `If-None-Match` only.
-pub(super) fn names(headers: &HeaderMap, name: &HeaderName, context: &str) -> Option<bool> {
+pub(super) fn matches_etag(headers: &HeaderMap, name: &HeaderName, context: &str) -> Option<bool> {
     let lines = headers.get_all(name).iter().filter_map(|line| line.to_str().ok());
     let mut tags = lines.flat_map(|line| line.split(',')).map(str::trim);
     let is_current = |tag: &str| {

@@ -15,13 +15,13 @@ pub(super) fn text(bytes: &[u8]) -> Value {
 }
 
 /// 2^53. Above it a double cannot represent every integer, so parsing may have lost digits.
-const EXACT: f64 = 9_007_199_254_740_992.0;
+const MAX_EXACT: f64 = 9_007_199_254_740_992.0;
 
 /// Returns the bytes of a string, a number or `{"base64": ..}`. Returns `None` for other values and inexact numbers.
 pub(super) fn bytes(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::String(text) => Some(text.clone().into_bytes()),
-        Value::Number(number) if number.is_f64() && number.as_f64().is_none_or(|it| it.abs() >= EXACT) => None,
+        Value::Number(number) if number.is_f64() && number.as_f64().is_none_or(|it| it.abs() >= MAX_EXACT) => None,
         Value::Number(number) => Some(number.to_string().into_bytes()),
         Value::Object(object) if object.len() == 1 => STANDARD.decode(object.get("base64")?.as_str()?).ok(),
         _ => None,
@@ -31,22 +31,22 @@ pub(super) fn bytes(value: &Value) -> Option<Vec<u8>> {
 /// Converts a reply to JSON.
 pub(super) fn of(reply: &Reply) -> Value {
     match reply {
-        Reply::Simple(said) => Value::from(said.as_ref()),
-        Reply::Error(said) => {
-            let (code, message) = said.split_once(' ').unwrap_or((said, ""));
+        Reply::Simple(line) => Value::from(line.as_ref()),
+        Reply::Error(line) => {
+            let (code, message) = line.split_once(' ').unwrap_or((line, ""));
             json!({ "error": code, "message": message })
         }
         Reply::Integer(number) => Value::from(*number),
         // JSON has no infinity.
         Reply::Double(number) if number.is_finite() => Value::from(*number),
         Reply::Double(number) => Value::from(number.to_string()),
-        Reply::Boolean(is_so) => Value::from(*is_so),
+        Reply::Boolean(flag) => Value::from(*flag),
         Reply::Bulk(bytes) => text(bytes),
         Reply::Null | Reply::NullArray => Value::Null,
         Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => Value::Array(items.iter().map(of).collect()),
         Reply::Map(pairs) | Reply::Keyed(pairs) => object(pairs).unwrap_or_else(|| list(pairs)),
         Reply::Pairs(pairs) | Reply::Attribute(pairs) => list(pairs),
-        Reply::Verbatim(said) => Value::from(said.as_str()),
+        Reply::Verbatim(line) => Value::from(line.as_str()),
         Reply::Decimal(text) => text.parse::<f64>().map_or_else(|_| Value::from(text.as_str()), Value::from),
     }
 }

@@ -22,8 +22,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::App;
-use super::commands::{Words, words};
-use super::headers::{CONTEXT, names};
+use super::commands::{Argv, argv};
+use super::headers::{CONTEXT, matches_etag};
 use super::json;
 use super::problem::{Problem, bad_request, problem, refused};
 use crate::resp::Reply;
@@ -55,7 +55,7 @@ pub(super) struct QueryOptions {
 
 impl QueryOptions {
     /// Wraps the command in `DOT.WITH` if any of its options is set.
-    pub(super) fn around(&self, command: Words) -> Words {
+    pub(super) fn wrap(&self, command: Argv) -> Argv {
         let number = |name, n: Option<u32>| n.map(|n| [String::from(name), n.to_string()]);
         let numbers = [
             number("R", self.r.map(u32::from)),
@@ -67,51 +67,51 @@ impl QueryOptions {
         ];
         let kind = self.strict.map(|strict| if strict { "STRICT" } else { "SLOPPY" }.to_owned());
         let receipt = self.receipt.filter(|wanted| *wanted).map(|_| "RECEIPT".to_owned());
-        let chosen: Vec<String> = numbers.into_iter().flatten().flatten().chain(kind).chain(receipt).collect();
-        if chosen.is_empty() {
+        let options: Vec<String> = numbers.into_iter().flatten().flatten().chain(kind).chain(receipt).collect();
+        if options.is_empty() {
             return command;
         }
-        words(["DOT.WITH".to_owned()].into_iter().chain(chosen)).into_iter().chain(command).collect()
+        argv(["DOT.WITH".to_owned()].into_iter().chain(options)).into_iter().chain(command).collect()
     }
 
     /// Rejects `ttl_ms`.
-    fn without_expiry(&self) -> Result<(), Problem> {
+    fn reject_ttl(&self) -> Result<(), Problem> {
         self.ttl_ms.map_or(Ok(()), |_| {
             Err(bad_request("ttl_ms applies only to PUT and POST on /kv/<key>, without a context or a field"))
         })
     }
 
     /// Rejects all parameters except the quorum options and the timeout.
-    pub(super) fn only_quorums(&self) -> Result<(), Problem> {
+    pub(super) fn allow_only_quorums(&self) -> Result<(), Problem> {
         self.field.as_ref().map_or(Ok(()), |_| Err(bad_request("field applies only to /kv/<key>")))?;
         self.receipt.map_or(Ok(()), |_| Err(bad_request("receipt applies only to /kv/<key>")))?;
-        self.without_expiry()
+        self.reject_ttl()
     }
 
-    fn in_field(&self, command: Words) -> Words {
+    fn with_field(&self, command: Argv) -> Argv {
         let field = self.field.iter().flat_map(|field| ["FIELD", field.as_str()]);
-        command.into_iter().chain(words(field)).collect()
+        command.into_iter().chain(argv(field)).collect()
     }
 }
 
 /// A request in progress, with its parameters and its receipt.
 struct KeyRequest {
     app: App,
-    choices: QueryOptions,
+    options: QueryOptions,
     receipt: HeaderMap,
 }
 
 impl KeyRequest {
-    fn new(app: App, asked: Asked<QueryOptions>) -> Result<Self, Problem> {
-        Ok(Self { app, choices: chosen(asked)?, receipt: HeaderMap::new() })
+    fn new(app: App, query: QueryResult<QueryOptions>) -> Result<Self, Problem> {
+        Ok(Self { app, options: parse_query(query)?, receipt: HeaderMap::new() })
     }
 
-    async fn run(&mut self, command: Words) -> Reply {
-        let reply = self.app.commands.run(self.choices.around(command)).await;
+    async fn run(&mut self, command: Argv) -> Reply {
+        let reply = self.app.commands.run(self.options.wrap(command)).await;
         match reply {
-            Reply::Array(mut parts) if self.choices.receipt == Some(true) && parts.len() == 2 => {
+            Reply::Array(mut parts) if self.options.receipt == Some(true) && parts.len() == 2 => {
                 if let Some(Reply::Array(receipts)) = parts.pop() {
-                    receipts.into_iter().for_each(|receipt| self.note(receipt));
+                    receipts.into_iter().for_each(|receipt| self.set_receipt(receipt));
                 }
                 parts.pop().unwrap_or(Reply::Null)
             }
@@ -119,7 +119,7 @@ impl KeyRequest {
         }
     }
 
-    fn note(&mut self, receipt: Reply) {
+    fn set_receipt(&mut self, receipt: Reply) {
         let Reply::Map(parts) = receipt else { return };
         for (name, (_, nodes)) in RECEIPT.into_iter().zip(parts) {
             let Reply::Array(nodes) = nodes else { continue };
@@ -134,99 +134,103 @@ impl KeyRequest {
     }
 
     async fn read(&mut self, uri: &Uri, headers: &HeaderMap) -> Result<Response, Problem> {
-        self.choices.without_expiry()?;
-        let command = self.choices.in_field(words([b"DOT.GET", &key_in(uri, "/kv/")[..]]));
+        self.options.reject_ttl()?;
+        let command = self.options.with_field(argv([b"DOT.GET", &key_in(uri, "/kv/")[..]]));
         let reply = self.run(command).await;
         let (context, siblings) = siblings_of(reply)?;
         let Some(context) = context else {
-            return Err(if headers.contains_key(header::IF_MATCH) { not_current() } else { missing() });
+            return Err(if headers.contains_key(header::IF_MATCH) { precondition_failed() } else { not_found() });
         };
-        if names(headers, &header::IF_MATCH, &context).is_some_and(|is_current| !is_current || siblings.is_empty()) {
-            return Err(not_current());
+        if matches_etag(headers, &header::IF_MATCH, &context)
+            .is_some_and(|is_current| !is_current || siblings.is_empty())
+        {
+            return Err(precondition_failed());
         }
-        let of = context_headers(&context);
+        let etag_headers = context_headers(&context);
         if siblings.is_empty() {
-            return Ok((of, missing()).into_response());
+            return Ok((etag_headers, not_found()).into_response());
         }
-        if names(headers, &header::IF_NONE_MATCH, &context) == Some(true) {
-            return Ok((StatusCode::NOT_MODIFIED, of).into_response());
+        if matches_etag(headers, &header::IF_NONE_MATCH, &context) == Some(true) {
+            return Ok((StatusCode::NOT_MODIFIED, etag_headers).into_response());
         }
         if let [Reply::Map(only)] = siblings.as_slice()
             && let Some((_, Reply::Bulk(value))) = only.first()
         {
-            let kind = [(header::CONTENT_TYPE, kind_of(value))];
-            return Ok((of, kind, value.clone()).into_response());
+            let kind = [(header::CONTENT_TYPE, content_type_of(value))];
+            return Ok((etag_headers, kind, value.clone()).into_response());
         }
         let siblings: Vec<Value> = siblings.iter().map(json::of).collect();
         let body = json!({ "context": context, "siblings": siblings });
-        Ok((StatusCode::MULTIPLE_CHOICES, of, Json(body)).into_response())
+        Ok((StatusCode::MULTIPLE_CHOICES, etag_headers, Json(body)).into_response())
     }
 
     async fn write(&mut self, uri: &Uri, headers: &HeaderMap, body: &[u8]) -> Result<Response, Problem> {
-        let (key, seen) = (key_in(uri, "/kv/"), Seen::by(headers)?);
-        let choices = &self.choices;
-        if choices.ttl_ms.is_some() && (choices.field.is_some() || matches!(seen, Seen::Context(_) | Seen::Only(_))) {
-            choices.without_expiry()?;
+        let (key, condition) = (key_in(uri, "/kv/"), Condition::from_headers(headers)?);
+        let options = &self.options;
+        if options.ttl_ms.is_some()
+            && (options.field.is_some() || matches!(condition, Condition::Context(_) | Condition::IfMatch(_)))
+        {
+            options.reject_ttl()?;
         }
         // A coordinator of an earlier release does not know XX.
         let must_exist = self.app.node.peers.all_have(Capabilities::WHOLE_COPIES).then_some("XX");
-        let (context, conditions) = match seen {
-            Seen::Context(context) => (context, [None, None]),
-            Seen::Only(context) => {
+        let (context, conditions) = match condition {
+            Condition::Context(context) => (context, [None, None]),
+            Condition::IfMatch(context) => {
                 let must_exist = must_exist.filter(|_| context != b"-");
                 (context, [Some("IFCURRENT"), must_exist])
             }
             // There is no HSET for existing fields only, so this replaces the siblings that a read finds.
-            Seen::Something if choices.field.is_some() => {
-                let read = choices.in_field(words([b"DOT.GET", &key[..]]));
+            Condition::IfExists if options.field.is_some() => {
+                let read = options.with_field(argv([b"DOT.GET", &key[..]]));
                 let (context, siblings) = siblings_of(self.run(read).await)?;
-                let context = context.filter(|_| !siblings.is_empty()).ok_or_else(not_current)?;
+                let context = context.filter(|_| !siblings.is_empty()).ok_or_else(precondition_failed)?;
                 (context.into_bytes(), [None, must_exist])
             }
-            Seen::Unsaid | Seen::Something | Seen::Nothing => {
-                let reply = self.run(choices.plain_write(&key, body, &seen)).await;
-                return match (reply, seen) {
+            Condition::Unconditional | Condition::IfExists | Condition::IfAbsent => {
+                let reply = self.run(options.plain_write(&key, body, &condition)).await;
+                return match (reply, condition) {
                     (Reply::Error(why), _) => Err(refused(&why)),
-                    (Reply::Null | Reply::Integer(0), Seen::Nothing) => {
+                    (Reply::Null | Reply::Integer(0), Condition::IfAbsent) => {
                         Err(problem(StatusCode::PRECONDITION_FAILED, "ERR", "the key or field already exists"))
                     }
-                    (Reply::Null, _) => Err(not_current()),
+                    (Reply::Null, _) => Err(precondition_failed()),
                     _ => Ok(StatusCode::NO_CONTENT.into_response()),
                 };
             }
         };
         let conditions = conditions.into_iter().flatten().map(str::as_bytes);
         let command =
-            self.choices.in_field(words([b"DOT.SET", &key[..], &context, body].into_iter().chain(conditions)));
-        written(self.run(command).await)
+            self.options.with_field(argv([b"DOT.SET", &key[..], &context, body].into_iter().chain(conditions)));
+        write_response(self.run(command).await)
     }
 
     async fn remove(&mut self, uri: &Uri, headers: &HeaderMap) -> Result<Response, Problem> {
-        self.choices.without_expiry()?;
+        self.options.reject_ttl()?;
         let key = key_in(uri, "/kv/");
-        match Seen::by(headers)? {
-            Seen::Unsaid => {
-                let command = match &self.choices.field {
-                    Some(field) => words([b"HDEL", &key[..], field.as_bytes()]),
-                    None => words([b"DEL", &key[..]]),
+        match Condition::from_headers(headers)? {
+            Condition::Unconditional => {
+                let command = match &self.options.field {
+                    Some(field) => argv([b"HDEL", &key[..], field.as_bytes()]),
+                    None => argv([b"DEL", &key[..]]),
                 };
                 match self.run(command).await {
                     Reply::Error(why) => Err(refused(&why)),
-                    Reply::Integer(0) => Err(missing()),
+                    Reply::Integer(0) => Err(not_found()),
                     _ => Ok(StatusCode::NO_CONTENT.into_response()),
                 }
             }
-            Seen::Context(context) => {
-                let command = self.choices.in_field(words([b"DOT.DEL", &key[..], &context]));
-                written(self.run(command).await)
+            Condition::Context(context) => {
+                let command = self.options.with_field(argv([b"DOT.DEL", &key[..], &context]));
+                write_response(self.run(command).await)
             }
-            Seen::Only(_) | Seen::Something | Seen::Nothing => {
+            Condition::IfMatch(_) | Condition::IfExists | Condition::IfAbsent => {
                 Err(bad_request("DELETE supports X-Dotted-Context, but not If-Match or If-None-Match"))
             }
         }
     }
 
-    fn answer(self, response: Result<Response, Problem>) -> Response {
+    fn add_receipt(self, response: Result<Response, Problem>) -> Response {
         let mut response = response.into_response();
         response.headers_mut().extend(self.receipt);
         response
@@ -234,15 +238,15 @@ impl KeyRequest {
 }
 
 /// Returns the percent-decoded key of a path.
-pub(super) fn key_in(uri: &Uri, below: &str) -> Vec<u8> {
-    percent_decode_str(uri.path().strip_prefix(below).unwrap_or_default()).collect()
+pub(super) fn key_in(uri: &Uri, prefix: &str) -> Vec<u8> {
+    percent_decode_str(uri.path().strip_prefix(prefix).unwrap_or_default()).collect()
 }
 
 /// Query parameters or their rejection, which handlers turn into a JSON error.
-pub(super) type Asked<T> = Result<Query<T>, QueryRejection>;
+pub(super) type QueryResult<T> = Result<Query<T>, QueryRejection>;
 
-pub(super) fn chosen<T>(asked: Asked<T>) -> Result<T, Problem> {
-    asked.map(|Query(chosen)| chosen).map_err(|why| bad_request(&why.body_text()))
+pub(super) fn parse_query<T>(query: QueryResult<T>) -> Result<T, Problem> {
+    query.map(|Query(parsed)| parsed).map_err(|why| bad_request(&why.body_text()))
 }
 
 /// Context and siblings, as DOT.GET and DOT.SET give them.
@@ -276,30 +280,30 @@ fn context_headers(context: &str) -> HeaderMap {
     headers
 }
 
-fn not_current() -> Problem {
+fn precondition_failed() -> Problem {
     let why = "there is no value, or it has changed since the context was read: read it again and retry";
     problem(StatusCode::PRECONDITION_FAILED, "ERR", why)
 }
 
-fn missing() -> Problem {
+fn not_found() -> Problem {
     problem(StatusCode::NOT_FOUND, "ERR", "no such key")
 }
 
 pub(super) async fn read(
     State(app): State<App>,
     uri: Uri,
-    asked: Asked<QueryOptions>,
+    query: QueryResult<QueryOptions>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let mut errand = KeyRequest::new(app, asked)?;
-    let response = errand.read(&uri, &headers).await;
-    Ok(errand.answer(response))
+    let mut request = KeyRequest::new(app, query)?;
+    let response = request.read(&uri, &headers).await;
+    Ok(request.add_receipt(response))
 }
 
 /// Guesses a value's content type, as none is stored.
-fn kind_of(value: &[u8]) -> &'static str {
-    let begins = value.first().is_some_and(|first| b"{[\"".contains(first));
-    if begins && serde_json::from_slice::<serde::de::IgnoredAny>(value).is_ok() {
+fn content_type_of(value: &[u8]) -> &'static str {
+    let may_be_json = value.first().is_some_and(|first| b"{[\"".contains(first));
+    if may_be_json && serde_json::from_slice::<serde::de::IgnoredAny>(value).is_ok() {
         "application/json"
     } else if std::str::from_utf8(value).is_ok() {
         "text/plain; charset=utf-8"
@@ -309,31 +313,31 @@ fn kind_of(value: &[u8]) -> &'static str {
 }
 
 /// The context or precondition that a write request carries.
-enum Seen {
+enum Condition {
     /// No header.
-    Unsaid,
+    Unconditional,
     /// `X-Dotted-Context`: replaces what the context covers, and keeps other siblings.
     Context(Vec<u8>),
     /// `If-Match` with an ETag: the context must cover every sibling.
-    Only(Vec<u8>),
+    IfMatch(Vec<u8>),
     /// `If-Match: *`: a value must exist.
-    Something,
+    IfExists,
     /// `If-None-Match: *`: no value may exist.
-    Nothing,
+    IfAbsent,
 }
 
-impl Seen {
-    fn by(headers: &HeaderMap) -> Result<Self, Problem> {
+impl Condition {
+    fn from_headers(headers: &HeaderMap) -> Result<Self, Problem> {
         let header = |name: HeaderName| headers.get(name).map(|value| value.as_bytes().to_vec());
         match (header(CONTEXT), header(header::IF_MATCH), header(header::IF_NONE_MATCH)) {
-            (None, None, None) => Ok(Self::Unsaid),
+            (None, None, None) => Ok(Self::Unconditional),
             (Some(context), None, None) => Ok(Self::Context(context)),
-            (None, Some(all), None) if all == b"*" => Ok(Self::Something),
+            (None, Some(all), None) if all == b"*" => Ok(Self::IfExists),
             (None, Some(tag), None) => match tag.strip_prefix(b"\"").and_then(|tag| tag.strip_suffix(b"\"")) {
-                Some(context) if !context.contains(&b'"') => Ok(Self::Only(context.to_vec())),
+                Some(context) if !context.contains(&b'"') => Ok(Self::IfMatch(context.to_vec())),
                 _ => Err(bad_request("If-Match takes * or one quoted ETag")),
             },
-            (None, None, Some(all)) if all == b"*" => Ok(Self::Nothing),
+            (None, None, Some(all)) if all == b"*" => Ok(Self::IfAbsent),
             (None, None, Some(_)) => Err(bad_request("If-None-Match takes only * on a write")),
             _ => Err(bad_request("X-Dotted-Context, If-Match and If-None-Match cannot be combined")),
         }
@@ -343,38 +347,38 @@ impl Seen {
 pub(super) async fn write(
     State(app): State<App>,
     uri: Uri,
-    asked: Asked<QueryOptions>,
+    query: QueryResult<QueryOptions>,
     headers: HeaderMap,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Problem> {
-    let mut errand = KeyRequest::new(app, asked)?;
+    let mut request = KeyRequest::new(app, query)?;
     let body = body.map_err(|why| problem(why.status(), "ERR", &why.body_text()))?;
-    let response = errand.write(&uri, &headers, &body).await;
-    Ok(errand.answer(response))
+    let response = request.write(&uri, &headers, &body).await;
+    Ok(request.add_receipt(response))
 }
 
 impl QueryOptions {
     /// Builds the Redis command for a write without a context.
-    fn plain_write(&self, key: &[u8], value: &[u8], seen: &Seen) -> Words {
-        let must_be_new = matches!(seen, Seen::Nothing);
+    fn plain_write(&self, key: &[u8], value: &[u8], condition: &Condition) -> Argv {
+        let must_be_new = matches!(condition, Condition::IfAbsent);
         match &self.field {
-            Some(field) if must_be_new => words([b"HSETNX", key, field.as_bytes(), value]),
-            Some(field) => words([b"HSET", key, field.as_bytes(), value]),
+            Some(field) if must_be_new => argv([b"HSETNX", key, field.as_bytes(), value]),
+            Some(field) => argv([b"HSET", key, field.as_bytes(), value]),
             None => {
                 let expiry = self.ttl_ms.into_iter().flat_map(|ms| [String::from("PX"), ms.to_string()]);
-                let must_exist = matches!(seen, Seen::Something).then_some("XX");
+                let must_exist = matches!(condition, Condition::IfExists).then_some("XX");
                 let options = expiry.chain(must_be_new.then_some("NX").or(must_exist).map(str::to_owned));
-                words([b"SET", key, value]).into_iter().chain(words(options)).collect()
+                argv([b"SET", key, value]).into_iter().chain(argv(options)).collect()
             }
         }
     }
 }
 
-/// The context of what was written, and the number of siblings there are now.
-fn written(reply: Reply) -> Result<Response, Problem> {
+/// Builds the response with the written context and the sibling count.
+fn write_response(reply: Reply) -> Result<Response, Problem> {
     match reply {
         Reply::Error(why) => Err(refused(&why)),
-        Reply::Null | Reply::NullArray => Err(not_current()),
+        Reply::Null | Reply::NullArray => Err(precondition_failed()),
         Reply::Array(parts) => match parts.as_slice() {
             [Reply::Bulk(context), Reply::Integer(siblings)] => {
                 let mut headers = context_headers(&String::from_utf8_lossy(context));
@@ -390,12 +394,12 @@ fn written(reply: Reply) -> Result<Response, Problem> {
 pub(super) async fn remove(
     State(app): State<App>,
     uri: Uri,
-    asked: Asked<QueryOptions>,
+    query: QueryResult<QueryOptions>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let mut errand = KeyRequest::new(app, asked)?;
-    let response = errand.remove(&uri, &headers).await;
-    Ok(errand.answer(response))
+    let mut request = KeyRequest::new(app, query)?;
+    let response = request.remove(&uri, &headers).await;
+    Ok(request.add_receipt(response))
 }
 
 /// The query parameters of `GET /kv`.
@@ -409,13 +413,13 @@ pub(super) struct Listing {
 }
 
 /// Lists a page of keys with the next cursor, which is `"0"` after the last page.
-pub(super) async fn list(State(app): State<App>, asked: Asked<Listing>) -> Result<Response, Problem> {
-    let listing = chosen(asked)?;
+pub(super) async fn list(State(app): State<App>, query: QueryResult<Listing>) -> Result<Response, Problem> {
+    let listing = parse_query(query)?;
     let name = if listing.conflicts == Some(true) { "DOT.CONFLICTS" } else { "SCAN" };
     let mut command = vec![name.to_owned(), listing.cursor.unwrap_or(0).to_string()];
     command.extend(listing.matching.into_iter().flat_map(|pattern| ["MATCH".to_owned(), pattern]));
     command.extend(["COUNT".to_owned(), listing.count.unwrap_or(100).clamp(1, 10_000).to_string()]);
-    match app.commands.run(words(command)).await {
+    match app.commands.run(argv(command)).await {
         Reply::Error(why) => Err(refused(&why)),
         reply => match json::of(&reply) {
             Value::Array(parts) if parts.len() == 2 => {

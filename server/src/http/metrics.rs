@@ -11,11 +11,11 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::{Registry, Unit};
 use replica::PartitionId;
 
-use crate::net::tls::certificates::RunsOut;
+use crate::net::tls::certificates::CertificateExpiry;
 use crate::node::Node;
 use crate::node::ready::Readiness;
-use crate::os::memory::memory;
-use crate::telemetry::latency::Shown;
+use crate::os::memory::resident_bytes;
+use crate::telemetry::latency::HistogramCollector;
 
 /// The replication lag between this node and a peer, in events.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ struct Code {
 
 /// Renders the node's metrics in the OpenMetrics text format.
 #[must_use]
-pub fn render(node: &Node, keys: Option<i64>, lacks: &[Lack]) -> String {
+pub fn render(node: &Node, keys: Option<i64>, lags: &[Lack]) -> String {
     let view = node.view();
     let mut registry = Registry::with_prefix("dotted");
     let mut counter = |name: &str, help: &str, value: u64| registry.register(name, help, ConstCounter::new(value));
@@ -85,14 +85,14 @@ pub fn render(node: &Node, keys: Option<i64>, lacks: &[Lack]) -> String {
     gauge("members", "Members of the cluster", view.members.current().count() as i64);
     gauge("members_alive", "Reachable members, including this node", view.alive.len() as i64);
     gauge("peer_queue_bytes", "Bytes queued for other nodes", node.peers.queued_bytes() as i64);
-    let standing = node.peers.counters.standing_bytes() as i64;
-    gauge("standing_bytes", "Bytes held as a stand-in for unreachable owners", standing);
+    let stand_in = node.peers.counters.standing_bytes() as i64;
+    gauge("standing_bytes", "Bytes held as a stand-in for unreachable owners", stand_in);
     let uptime = ConstGauge::new(node.started.elapsed().as_secs_f64());
     registry.register_with_unit("uptime", "Time since the node started", Unit::Seconds, uptime);
-    let resident = ConstGauge::new(memory().0 as i64);
+    let resident = ConstGauge::new(resident_bytes().0 as i64);
     registry.register_with_unit("resident", "Resident memory of the process", Unit::Bytes, resident);
     let certificates = Family::<ShownTo, Gauge>::default();
-    for RunsOut { shown_to, at, .. } in node.certificates.run_out() {
+    for CertificateExpiry { audience: shown_to, expires_at: at, .. } in node.certificates.expiries() {
         let at = at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         certificates.get_or_create(&ShownTo { shown_to }).set(at as i64);
     }
@@ -107,10 +107,10 @@ pub fn render(node: &Node, keys: Option<i64>, lacks: &[Lack]) -> String {
     partitions.get_or_create(&Partitions { state: "giving_away" }).set(count(|replicas| &replicas.former));
     registry.register("partitions", "Partitions on this node, by state", partitions);
     let missing = Family::<Between, Gauge>::default();
-    for lack in lacks {
-        let between = |missing| Between { peer: lack.node.clone(), missing };
-        missing.get_or_create(&between("there")).set(lack.there);
-        missing.get_or_create(&between("here")).set(lack.here);
+    for peer_lag in lags {
+        let between = |missing| Between { peer: peer_lag.node.clone(), missing };
+        missing.get_or_create(&between("there")).set(peer_lag.there);
+        missing.get_or_create(&between("here")).set(peer_lag.here);
     }
     registry.register("missing_events", "Events missing on the peer (there) or on this node (here)", missing);
     let (seconds, bytes) = (Family::<Zone, Gauge<f64, AtomicU64>>::default(), Family::<Zone, Gauge>::default());
@@ -123,13 +123,13 @@ pub fn render(node: &Node, keys: Option<i64>, lacks: &[Lack]) -> String {
     registry.register_with_unit("zone_lag", help, Unit::Seconds, seconds);
     let help = "Estimated size of the writes that another zone has not confirmed";
     registry.register_with_unit("zone_lag", help, Unit::Bytes, bytes);
-    let took = Shown::families(
+    let took = HistogramCollector::families(
         "command_duration",
         "Time from reading a command until its reply is ready, excluding blocked commands",
         &node.latencies,
     );
     registry.register_collector(Box::new(took));
-    let took = Shown::one("sync_duration", "Time to write a batch and sync it to disk", &node.disk.syncs);
+    let took = HistogramCollector::one("sync_duration", "Time to write a batch and sync it to disk", &node.disk.syncs);
     registry.register_collector(Box::new(took));
     register_storage(&mut registry, node);
     register_devices(&mut registry, node);

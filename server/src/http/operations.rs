@@ -16,10 +16,10 @@ use serde_json::{Value, json};
 
 use crate::acl::User;
 use crate::clients::pubsub::{Messages, Subscriber, Topic};
-use crate::command::authorize::check_words;
-use crate::http::commands::{Words, words};
+use crate::command::authorize::check_for_http;
+use crate::http::commands::{Argv, argv};
 use crate::http::problem::Problem;
-use crate::http::{App, DESCRIPTION, json, metrics};
+use crate::http::{App, OPENAPI, json, metrics};
 use crate::keyspace::merge_report;
 use crate::node::Node;
 use crate::node::drain::Stage;
@@ -27,7 +27,7 @@ use crate::node::ready::Readiness;
 use crate::resp::Reply;
 
 pub(super) async fn description() -> Response {
-    ([(header::CONTENT_TYPE, "application/json")], DESCRIPTION).into_response()
+    ([(header::CONTENT_TYPE, "application/json")], OPENAPI).into_response()
 }
 
 /// Liveness: succeeds while the process runs.
@@ -38,56 +38,56 @@ pub(super) async fn health() -> &'static str {
 /// Readiness: succeeds if the node reaches the owners that its default requests need.
 pub(super) async fn ready(State(app): State<App>) -> Response {
     let readiness = Readiness::of(&app.node);
-    let is_ready = app.turns.have_begun() && readiness.is_ready;
+    let is_ready = app.limit.is_started() && readiness.is_ready;
     let status = if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let body = json!({
         "ready": is_ready,
         "isolated": readiness.is_isolated,
-        "partitions_filling": readiness.filling,
+        "partitions_filling": readiness.bootstrapping,
         "partitions_without_majority": readiness.without_majority,
     });
     (status, Json(body)).into_response()
 }
 
 pub(super) async fn metrics(State(app): State<App>) -> Result<Response, Problem> {
-    app.commands.check(&words(["INFO"]))?;
-    let (keys, entropy) = (app.commands.run(words(["DBSIZE"])).await, app.commands.run(words(["DOT.ENTROPY"])).await);
+    app.commands.check(&argv(["INFO"]))?;
+    let (keys, entropy) = (app.commands.run(argv(["DBSIZE"])).await, app.commands.run(argv(["DOT.ENTROPY"])).await);
     let keys = if let Reply::Integer(keys) = keys { Some(keys) } else { None };
-    let text = metrics::render(&app.node, keys, &lacks(&json::of(&entropy)));
+    let text = metrics::render(&app.node, keys, &lags_in(&json::of(&entropy)));
     Ok(([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text).into_response())
 }
 
-fn lacks(entropy: &Value) -> Vec<metrics::Lack> {
+fn lags_in(entropy: &Value) -> Vec<metrics::Lack> {
     let number = |of: &Value, name: &str| of[name].as_i64().unwrap_or(0);
-    let lack = |of: &Value| metrics::Lack {
+    let lag = |of: &Value| metrics::Lack {
         node: of["node"].as_str().unwrap_or_default().to_owned(),
         there: number(of, "missing-there"),
         here: number(of, "missing-here"),
     };
-    entropy.as_array().into_iter().flatten().map(lack).collect()
+    entropy.as_array().into_iter().flatten().map(lag).collect()
 }
 
 /// Returns the data for the web page: members, partition owners and replication lag.
 pub(super) async fn status(State(app): State<App>) -> Result<Response, Problem> {
-    app.commands.check(&words(["INFO"]))?;
-    let mut said = [Value::Null, Value::Null, Value::Null];
-    for (said, command) in said.iter_mut().zip(["DOT.STATUS", "DOT.ENTROPY", "DOT.LAYOUT SHOW"]) {
+    app.commands.check(&argv(["INFO"]))?;
+    let mut replies = [Value::Null, Value::Null, Value::Null];
+    for (slot, command) in replies.iter_mut().zip(["DOT.STATUS", "DOT.ENTROPY", "DOT.LAYOUT SHOW"]) {
         // If part of the cluster is unreachable, report what is available.
-        match app.commands.run(words(command.split(' '))).await {
+        match app.commands.run(argv(command.split(' '))).await {
             Reply::Error(_) => {}
-            reply => *said = json::of(&reply),
+            reply => *slot = json::of(&reply),
         }
     }
-    let [stands, entropy, layout] = said;
+    let [summary, entropy, layout] = replies;
     let node = &app.node;
     let view = node.view();
     let mut members: Vec<(&NodeId, &replica::Member)> = view.members.current().collect();
     members.sort_by_cached_key(|(id, _)| view.name(**id));
-    let place = |id: &NodeId| members.iter().position(|(member, _)| *member == id);
-    let owners = |partition| view.replicas(partition).serving.iter().filter_map(place).collect::<Vec<_>>();
-    let filling = |partition| view.replicas(partition).filling.iter().filter_map(place).collect::<Vec<_>>();
+    let index_of = |id: &NodeId| members.iter().position(|(member, _)| *member == id);
+    let owners = |partition| view.replicas(partition).serving.iter().filter_map(index_of).collect::<Vec<_>>();
+    let bootstrapping = |partition| view.replicas(partition).filling.iter().filter_map(index_of).collect::<Vec<_>>();
     let keys_of = |name: &str| {
-        let all = stands["members"].as_array().into_iter().flatten();
+        let all = summary["members"].as_array().into_iter().flatten();
         all.clone().find(|member| member["node"] == name).map_or(Value::Null, |member| member["keys"].clone())
     };
     let described = members.iter().map(|(id, member)| {
@@ -109,16 +109,16 @@ pub(super) async fn status(State(app): State<App>) -> Result<Response, Problem> 
         "commands": node.stats.commands(),
         "merges": node.merges.load(Ordering::Relaxed),
         "clients": node.clients.count(),
-        "health": stands["health"],
-        "keys": stands["keys"],
+        "health": summary["health"],
+        "keys": summary["keys"],
         "replicas": view.members.replicas(),
         "members": described.collect::<Vec<_>>(),
         "owners": PartitionId::all().map(owners).collect::<Vec<_>>(),
-        "filling": PartitionId::all().map(filling).collect::<Vec<_>>(),
+        "filling": PartitionId::all().map(bootstrapping).collect::<Vec<_>>(),
         "entropy": entropy,
         "layout": layout,
-        "locality": stands["locality"],
-        "zones": stands["zones"],
+        "locality": summary["locality"],
+        "zones": summary["zones"],
         "faults": {
             "allowed": node.options.faults,
             "cut": node.peers.faults().cut.iter().map(|other| view.name(*other)).collect::<Vec<_>>(),
@@ -128,14 +128,14 @@ pub(super) async fn status(State(app): State<App>) -> Result<Response, Problem> 
 }
 
 /// A subscription to this node's merges. It ends on drop, or when its user loses the permission.
-struct Follower {
+struct MergeStream {
     node: Arc<Node>,
     user: Arc<User>,
     id: u64,
     messages: Messages,
 }
 
-impl Follower {
+impl MergeStream {
     fn new(node: &Arc<Node>, user: Arc<User>) -> Self {
         let id = node.next_client.fetch_add(1, Ordering::Relaxed);
         let (subscriber, messages) = Subscriber::new(id);
@@ -149,27 +149,27 @@ impl Follower {
             () = self.node.drain.reached(Stage::Draining) => return None,
         };
         let user = self.node.acl.user(self.user.name())?;
-        check_words(&user, &follow()).is_ok().then_some(())?;
+        check_for_http(&user, &subscribe_command()).is_ok().then_some(())?;
         let Reply::Push(parts) = delivery.into_reply() else { return None };
         let Some(Reply::Bulk(payload)) = parts.last() else { return None };
         Some((Ok(Event::default().data(String::from_utf8_lossy(payload))), self))
     }
 }
 
-impl Drop for Follower {
+impl Drop for MergeStream {
     fn drop(&mut self) {
         self.node.pubsub.forget(self.id);
     }
 }
 
 /// The command that a user must be allowed to run to stream merges.
-fn follow() -> Words {
-    words([&b"SUBSCRIBE"[..], merge_report::CHANNEL])
+fn subscribe_command() -> Argv {
+    argv([&b"SUBSCRIBE"[..], merge_report::CHANNEL])
 }
 
 /// Streams this node's merges as server-sent events.
 pub(super) async fn merges(State(app): State<App>) -> Result<Response, Problem> {
-    let user = app.commands.check(&follow())?;
-    let stream = unfold(Follower::new(&app.node, user), Follower::next);
+    let user = app.commands.check(&subscribe_command())?;
+    let stream = unfold(MergeStream::new(&app.node, user), MergeStream::next);
     Ok(Sse::new(stream).keep_alive(KeepAlive::new().interval(Duration::from_secs(15))).into_response())
 }

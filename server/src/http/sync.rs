@@ -25,7 +25,7 @@ use crate::node::Node;
 pub(super) const PATH: &str = "/sync";
 
 /// Returns the items of a header that is a list.
-fn listed(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+fn header_items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
     headers
         .get_all(name)
         .into_iter()
@@ -40,7 +40,7 @@ fn is_local(origin: &str) -> bool {
 }
 
 /// Returns whether a page may connect. A token is no ambient credential, so with keys any page may, unless some are listed.
-fn allows(origin: &str, node: &Node) -> bool {
+fn is_origin_allowed(origin: &str, node: &Node) -> bool {
     match &node.options.sync.sync_origins {
         Some(listed) => listed.split(',').any(|allowed| allowed.eq_ignore_ascii_case(origin)),
         None => node.options.sync.sync_keys.is_some() || is_local(origin),
@@ -55,7 +55,7 @@ async fn authorize(token: Option<&str>, from: IpAddr, node: &Node) -> Result<Gra
     } else if !node.acl.is_open() {
         Err("this node has a password, so devices need tokens: start it with --sync-keys".to_owned())
     } else {
-        Ok(Grant::of_everything())
+        Ok(Grant::unrestricted())
     }
 }
 
@@ -65,24 +65,27 @@ pub(super) async fn upgrade(
     request: Request,
 ) -> Result<Response, Problem> {
     let (headers, node) = (request.headers(), &app.node);
-    let has = |name, wanted: &str| listed(headers, name).any(|item| item.eq_ignore_ascii_case(wanted));
-    let is_ours = has(header::UPGRADE, "websocket")
+    let has = |name, wanted: &str| header_items(headers, name).any(|item| item.eq_ignore_ascii_case(wanted));
+    let is_sync_upgrade = has(header::UPGRADE, "websocket")
         && has(header::SEC_WEBSOCKET_VERSION, "13")
         && has(header::SEC_WEBSOCKET_PROTOCOL, SUBPROTOCOL);
-    let Some(key) = headers.get(header::SEC_WEBSOCKET_KEY).filter(|_| is_ours) else {
+    let Some(key) = headers.get(header::SEC_WEBSOCKET_KEY).filter(|_| is_sync_upgrade) else {
         return Err(problem(
             StatusCode::UPGRADE_REQUIRED,
             "ERR",
             &format!("this is a WebSocket with the subprotocol {SUBPROTOCOL}"),
         ));
     };
-    if headers.get(header::ORIGIN).is_some_and(|origin| !origin.to_str().is_ok_and(|origin| allows(origin, node))) {
+    if headers
+        .get(header::ORIGIN)
+        .is_some_and(|origin| !origin.to_str().is_ok_and(|origin| is_origin_allowed(origin, node)))
+    {
         return Err(problem(StatusCode::FORBIDDEN, "DENIED", "pages of this origin may not sync: see --sync-origins"));
     }
-    if !app.turns.have_begun() || node.pause.is_stopped() || node.drain.has_begun() {
+    if !app.limit.is_started() || node.pause.is_stopped() || node.drain.has_begun() {
         return Err(problem(StatusCode::SERVICE_UNAVAILABLE, "TRYAGAIN", "this node is not serving: try another"));
     }
-    let Some(permit) = node.clients.seat(node.config.max_clients.get()) else {
+    let Some(permit) = node.clients.try_permit(node.config.max_clients.get()) else {
         return Err(problem(StatusCode::SERVICE_UNAVAILABLE, "BUSY", "max number of clients reached"));
     };
     let accepted = [
@@ -91,7 +94,7 @@ pub(super) async fn upgrade(
         (header::SEC_WEBSOCKET_ACCEPT, derive_accept_key(key.as_bytes())),
         (header::SEC_WEBSOCKET_PROTOCOL, SUBPROTOCOL.to_owned()),
     ];
-    let token = listed(headers, header::SEC_WEBSOCKET_PROTOCOL).find_map(|it| it.strip_prefix("bearer."));
+    let token = header_items(headers, header::SEC_WEBSOCKET_PROTOCOL).find_map(|it| it.strip_prefix("bearer."));
     let token = token.map(str::to_owned);
     let node = Arc::clone(node);
     let upgraded = hyper::upgrade::on(request);

@@ -9,33 +9,37 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::App;
-use super::commands::{Words, words};
+use super::commands::{Argv, argv};
 use super::json;
-use super::keys::{Asked, QueryOptions, chosen, key_in};
+use super::keys::{QueryOptions, QueryResult, key_in, parse_query};
 use super::problem::{Problem, bad_request, problem, refused};
 use crate::resp::Reply;
 
-pub(super) async fn read(State(app): State<App>, uri: Uri, asked: Asked<QueryOptions>) -> Result<Response, Problem> {
-    let choices = chosen(asked)?;
-    choices.only_quorums()?;
+pub(super) async fn read(
+    State(app): State<App>,
+    uri: Uri,
+    query: QueryResult<QueryOptions>,
+) -> Result<Response, Problem> {
+    let options = parse_query(query)?;
+    options.allow_only_quorums()?;
     let key = key_in(&uri, "/types/");
-    let run = |command: Words| app.commands.run(choices.around(command));
-    let kind = match run(words([b"TYPE", &key[..]])).await {
+    let run = |command: Argv| app.commands.run(options.wrap(command));
+    let kind = match run(argv([b"TYPE", &key[..]])).await {
         Reply::Simple(kind) => kind,
         Reply::Error(why) => return Err(refused(&why)),
         _ => return Err(problem(StatusCode::INTERNAL_SERVER_ERROR, "ERR", "unexpected reply to TYPE")),
     };
     let command = match kind.as_ref() {
         "none" => return Err(problem(StatusCode::NOT_FOUND, "ERR", "no such key")),
-        "string" => words([b"GET", &key[..]]),
-        "hash" => words([b"HGETALL", &key[..]]),
-        "set" => words([b"SMEMBERS", &key[..]]),
-        "list" => words([b"LRANGE", &key[..], b"0", b"-1"]),
-        "ReJSON-RL" => words([b"JSON.GET", &key[..]]),
-        "stream" => words([b"XRANGE", &key[..], b"-", b"+"]),
-        _ => words([b"ZRANGE", &key[..], b"0", b"-1", b"WITHSCORES"]),
+        "string" => argv([b"GET", &key[..]]),
+        "hash" => argv([b"HGETALL", &key[..]]),
+        "set" => argv([b"SMEMBERS", &key[..]]),
+        "list" => argv([b"LRANGE", &key[..], b"0", b"-1"]),
+        "ReJSON-RL" => argv([b"JSON.GET", &key[..]]),
+        "stream" => argv([b"XRANGE", &key[..], b"-", b"+"]),
+        _ => argv([b"ZRANGE", &key[..], b"0", b"-1", b"WITHSCORES"]),
     };
-    let (value, ttl) = (run(command).await, run(words([b"PTTL", &key[..]])).await);
+    let (value, ttl) = (run(command).await, run(argv([b"PTTL", &key[..]])).await);
     if let Reply::Error(why) = value {
         return Err(refused(&why));
     }
@@ -85,7 +89,7 @@ pub(super) struct Change {
 
 impl Change {
     /// Translates the changes to commands on the key.
-    fn commands(&self, key: &[u8]) -> Result<Vec<Words>, Problem> {
+    fn commands(&self, key: &[u8]) -> Result<Vec<Argv>, Problem> {
         let bytes = |value: &Value| {
             json::bytes(value).ok_or_else(|| {
                 bad_request(&format!(
@@ -93,11 +97,11 @@ impl Change {
                 ))
             })
         };
-        let begin = |name: &str| words([name.as_bytes(), key]);
+        let on_key = |name: &str| argv([name.as_bytes(), key]);
         let mut commands = Vec::new();
         if let Some(by) = &self.increment {
             let name = if by.is_f64() { "INCRBYFLOAT" } else { "INCRBY" };
-            commands.push(begin(name).into_iter().chain(words([bytes(by)?])).collect());
+            commands.push(on_key(name).into_iter().chain(argv([bytes(by)?])).collect());
         }
         let lists = [
             ("SADD", &self.add),
@@ -109,31 +113,31 @@ impl Change {
         ];
         for (name, items) in lists.into_iter().filter(|(_, items)| !items.is_empty()) {
             let items = items.iter().map(bytes).collect::<Result<Vec<_>, _>>()?;
-            commands.push(begin(name).into_iter().chain(words(items)).collect());
+            commands.push(on_key(name).into_iter().chain(argv(items)).collect());
         }
         if !self.set.is_empty() {
-            let mut command = begin("HSET");
+            let mut command = on_key("HSET");
             for (field, value) in &self.set {
-                command.extend(words([field.as_bytes(), &bytes(value)?]));
+                command.extend(argv([field.as_bytes(), &bytes(value)?]));
             }
             commands.push(command);
         }
         if !self.scores.is_empty() {
-            let mut command = begin("ZADD");
+            let mut command = on_key("ZADD");
             for (member, score) in &self.scores {
-                command.extend(words([&bytes(score)?[..], member.as_bytes()]));
+                command.extend(argv([&bytes(score)?[..], member.as_bytes()]));
             }
             commands.push(command);
         }
         for (field, by) in &self.increment_fields {
             let name = if by.is_f64() { "HINCRBYFLOAT" } else { "HINCRBY" };
-            commands.push(begin(name).into_iter().chain(words([field.as_bytes(), &bytes(by)?])).collect());
+            commands.push(on_key(name).into_iter().chain(argv([field.as_bytes(), &bytes(by)?])).collect());
         }
         for (member, by) in &self.increment_scores {
-            commands.push(begin("ZINCRBY").into_iter().chain(words([&bytes(by)?[..], member.as_bytes()])).collect());
+            commands.push(on_key("ZINCRBY").into_iter().chain(argv([&bytes(by)?[..], member.as_bytes()])).collect());
         }
         if let Some(ms) = self.ttl_ms {
-            commands.push(begin("PEXPIRE").into_iter().chain(words([ms.to_string()])).collect());
+            commands.push(on_key("PEXPIRE").into_iter().chain(argv([ms.to_string()])).collect());
         }
         if commands.is_empty() {
             return Err(bad_request(
@@ -146,11 +150,11 @@ impl Change {
 }
 
 /// The maximum number of arguments that one request may produce.
-const MAX_WORDS: usize = 65_536;
+const MAX_ARGUMENTS: usize = 65_536;
 
-fn check_words(count: usize) -> Result<(), Problem> {
-    let why = format!("an HTTP request is limited to {MAX_WORDS} command arguments");
-    if count > MAX_WORDS { Err(problem(StatusCode::PAYLOAD_TOO_LARGE, "ERR", &why)) } else { Ok(()) }
+fn check_argument_count(count: usize) -> Result<(), Problem> {
+    let why = format!("an HTTP request is limited to {MAX_ARGUMENTS} command arguments");
+    if count > MAX_ARGUMENTS { Err(problem(StatusCode::PAYLOAD_TOO_LARGE, "ERR", &why)) } else { Ok(()) }
 }
 
 type Body<T> = Result<Json<T>, JsonRejection>;
@@ -163,22 +167,22 @@ fn body_of<T>(body: Body<T>) -> Result<T, Problem> {
 pub(super) async fn change(
     State(app): State<App>,
     uri: Uri,
-    asked: Asked<QueryOptions>,
+    query: QueryResult<QueryOptions>,
     body: Body<Change>,
 ) -> Result<Response, Problem> {
-    let choices = chosen(asked)?;
-    choices.only_quorums()?;
+    let options = parse_query(query)?;
+    options.allow_only_quorums()?;
     let commands = body_of(body)?.commands(&key_in(&uri, "/types/"))?;
-    check_words(commands.iter().map(Vec::len).sum())?;
-    let all = std::iter::once(words(["MULTI"])).chain(commands).chain([choices.around(words(["EXEC"]))]);
+    check_argument_count(commands.iter().map(Vec::len).sum())?;
+    let all = std::iter::once(argv(["MULTI"])).chain(commands).chain([options.wrap(argv(["EXEC"]))]);
     let replies = app.commands.run_all(all.collect()).await;
     match replies.last() {
         Some(Reply::Error(why)) => Err(refused(why)),
-        Some(Reply::Array(said)) => {
+        Some(Reply::Array(results)) => {
             // As in Redis, a failed command does not stop the others, so all replies are returned.
-            let has_failed = said.iter().any(|reply| matches!(reply, Reply::Error(_)));
+            let has_failed = results.iter().any(|reply| matches!(reply, Reply::Error(_)));
             let status = if has_failed { StatusCode::CONFLICT } else { StatusCode::OK };
-            let mut body = json!({ "replies": said.iter().map(json::of).collect::<Vec<_>>() });
+            let mut body = json!({ "replies": results.iter().map(json::of).collect::<Vec<_>>() });
             if has_failed {
                 body["error"] = Value::from("PARTLY");
                 body["message"] = Value::from("some changes failed and the others were applied: see replies");
@@ -192,17 +196,17 @@ pub(super) async fn change(
 /// Executes any command, given as an array of its name and arguments.
 pub(super) async fn command(
     State(app): State<App>,
-    asked: Asked<QueryOptions>,
+    query: QueryResult<QueryOptions>,
     body: Body<Vec<Value>>,
 ) -> Result<Response, Problem> {
-    let choices = chosen(asked)?;
-    choices.only_quorums()?;
-    let said: Option<Vec<Vec<u8>>> = body_of(body)?.iter().map(json::bytes).collect();
-    check_words(said.as_ref().map_or(0, Vec::len))?;
-    let said = said.filter(|said| !said.is_empty());
-    let said =
-        said.ok_or_else(|| bad_request("a command is an array of strings and numbers: [\"SET\", \"k\", \"v\"]"))?;
-    match app.commands.run(choices.around(words(said))).await {
+    let options = parse_query(query)?;
+    options.allow_only_quorums()?;
+    let arguments: Option<Vec<Vec<u8>>> = body_of(body)?.iter().map(json::bytes).collect();
+    check_argument_count(arguments.as_ref().map_or(0, Vec::len))?;
+    let arguments = arguments.filter(|arguments| !arguments.is_empty());
+    let arguments = arguments
+        .ok_or_else(|| bad_request("a command is an array of strings and numbers: [\"SET\", \"k\", \"v\"]"))?;
+    match app.commands.run(options.wrap(argv(arguments))).await {
         Reply::Error(why) => Err(refused(&why)),
         reply => Ok(Json(json!({ "reply": json::of(&reply) })).into_response()),
     }

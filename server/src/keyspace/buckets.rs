@@ -13,7 +13,7 @@ use crate::keyspace::quorums::Quorums;
 /// The maximum number of buckets. Each request searches them for its own.
 pub const MAX_BUCKETS: usize = 256;
 /// The prefix of a bucket's name in the cluster metadata; the key prefix follows.
-const NAME: &[u8] = b"bucket:";
+const NAME_PREFIX: &[u8] = b"bucket:";
 /// The encoding version.
 const VERSION: u8 = 1;
 
@@ -31,7 +31,7 @@ pub struct Bucket {
 /// The cluster's buckets, as far as this node knows.
 #[derive(Debug, Default)]
 pub struct Buckets {
-    are_there: AtomicBool,
+    has_buckets: AtomicBool,
     /// The longest prefix first.
     all: RwLock<Arc<[Bucket]>>,
 }
@@ -52,7 +52,7 @@ impl Buckets {
     /// Fills the unset options from the key's bucket. Costs one atomic load while there are no buckets.
     #[must_use]
     pub fn fill_in(&self, chosen: Quorums, key: &[u8]) -> Quorums {
-        if !self.are_there.load(Ordering::Relaxed) {
+        if !self.has_buckets.load(Ordering::Relaxed) {
             return chosen;
         }
         let all = self.all.read().unwrap_or_else(PoisonError::into_inner);
@@ -61,10 +61,10 @@ impl Buckets {
     }
 
     /// Replaces the buckets with those in the cluster metadata.
-    pub(crate) fn live_by(&self, decisions: &Decisions) {
-        let mut all: Vec<Bucket> = decisions.iter().filter_map(|(name, values)| bucket(name, values)).collect();
+    pub(crate) fn apply(&self, decisions: &Decisions) {
+        let mut all: Vec<Bucket> = decisions.iter().filter_map(|(name, values)| decode_bucket(name, values)).collect();
         all.sort_by_key(|bucket| std::cmp::Reverse(bucket.prefix.len()));
-        self.are_there.store(!all.is_empty(), Ordering::Relaxed);
+        self.has_buckets.store(!all.is_empty(), Ordering::Relaxed);
         *self.all.write().unwrap_or_else(PoisonError::into_inner) = all.into();
     }
 }
@@ -72,7 +72,7 @@ impl Buckets {
 /// Returns a bucket's name in the cluster metadata.
 #[must_use]
 pub fn name_of(prefix: &[u8]) -> Vec<u8> {
-    [NAME, prefix].concat()
+    [NAME_PREFIX, prefix].concat()
 }
 
 /// Encodes a bucket's settings for the cluster metadata.
@@ -85,8 +85,8 @@ pub fn encode(quorums: &Quorums) -> Vec<u8> {
     bytes
 }
 
-fn bucket<'v>(name: &[u8], values: impl Iterator<Item = &'v [u8]>) -> Option<Bucket> {
-    let prefix = name.strip_prefix(NAME)?.to_vec();
+fn decode_bucket<'v>(name: &[u8], values: impl Iterator<Item = &'v [u8]>) -> Option<Bucket> {
+    let prefix = name.strip_prefix(NAME_PREFIX)?.to_vec();
     let read = |value: &[u8]| match value.split_first() {
         Some((&VERSION, rest)) => {
             let (quorums, rest) = postcard::take_from_bytes(rest).ok()?;
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
     use replica::{Actor, Incarnation, NodeId};
 
-    fn decided(settings: &[(u128, &str, Quorums)]) -> Buckets {
+    fn buckets_with(settings: &[(u128, &str, Quorums)]) -> Buckets {
         let mut all = Decisions::default();
         for (node, prefix, quorums) in settings {
             let actor = Actor { node: NodeId(uuid::Uuid::from_u128(*node)), incarnation: Incarnation(1) };
@@ -134,7 +134,7 @@ mod tests {
             all.merge(&one);
         }
         let buckets = Buckets::default();
-        buckets.live_by(&all);
+        buckets.apply(&all);
         buckets
     }
 
@@ -142,7 +142,7 @@ mod tests {
     fn longest_prefix_supplies_defaults_and_explicit_options_override_them() {
         let (of_all, of_users) =
             (Quorums { r: Some(1), ..Quorums::default() }, Quorums { w: Some(3), ..Quorums::default() });
-        let buckets = decided(&[(1, "", of_all), (1, "user:", of_users)]);
+        let buckets = buckets_with(&[(1, "", of_all), (1, "user:", of_users)]);
         assert_eq!(buckets.fill_in(Quorums::default(), b"user:1"), of_users);
         assert_eq!(buckets.fill_in(Quorums::default(), b"users"), of_all);
         let chosen = Quorums { w: Some(1), ..Quorums::default() };
@@ -153,7 +153,7 @@ mod tests {
     fn concurrent_bucket_settings_merge_to_the_strictest() {
         let one = Quorums { r: Some(1), w: Some(3), kind: Some(QuorumKind::Sloppy), ..Quorums::default() };
         let other = Quorums { r: Some(2), kind: Some(QuorumKind::Strict), ..Quorums::default() };
-        let bucket = decided(&[(1, "k", one), (2, "k", other)]).of(b"key").expect("there is one");
+        let bucket = buckets_with(&[(1, "k", one), (2, "k", other)]).of(b"key").expect("there is one");
         let expected = Quorums { r: Some(2), w: Some(3), kind: Some(QuorumKind::Strict), ..Quorums::default() };
         assert_eq!((bucket.quorums, bucket.siblings), (expected, 2));
     }

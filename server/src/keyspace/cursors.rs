@@ -11,9 +11,9 @@ use std::sync::{Mutex, PoisonError};
 use replica::{Incarnation, NodeId};
 
 /// The size limit of the table. Scans whose cursors are evicted restart.
-const PLACES_BYTES: usize = 64 * 1024 * 1024;
+const MAX_TABLE_BYTES: usize = 64 * 1024 * 1024;
 /// The overhead of an entry beside its name.
-const PLACE_BYTES: usize = 128;
+const ENTRY_BYTES: usize = 128;
 const COUNTER_BITS: u32 = 36;
 
 /// The cursors that a node has issued.
@@ -21,13 +21,13 @@ const COUNTER_BITS: u32 = 36;
 pub struct Cursors {
     /// Distinguishes this node's cursors from those of others. Never 0.
     tag: u64,
-    places: Mutex<Places>,
+    table: Mutex<CursorTable>,
 }
 
 #[derive(Debug, Default)]
-struct Places {
-    next: u64,
-    order: VecDeque<u64>,
+struct CursorTable {
+    counter: u64,
+    oldest_first: VecDeque<u64>,
     /// A hash of the key, and the name.
     names: HashMap<u64, (u64, Vec<u8>)>,
     bytes: usize,
@@ -41,23 +41,23 @@ impl Cursors {
     /// Creates the table for one incarnation of a node.
     #[must_use]
     pub fn new(node: NodeId, incarnation: Incarnation) -> Self {
-        let run = node.0.as_u128() as u64 ^ u64::from(incarnation.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        Self { tag: (run >> 48 | 0x1_0000) << COUNTER_BITS, places: Mutex::default() }
+        let seed = node.0.as_u128() as u64 ^ u64::from(incarnation.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        Self { tag: (seed >> 48 | 0x1_0000) << COUNTER_BITS, table: Mutex::default() }
     }
 
     /// Returns a cursor that resumes after this name in the key.
     pub fn keep(&self, key: &[u8], name: &[u8]) -> u64 {
-        let places = &mut *self.places.lock().unwrap_or_else(PoisonError::into_inner);
-        places.next = (places.next + 1) % (1 << COUNTER_BITS);
-        let cursor = self.tag | places.next;
-        places.names.insert(cursor, (hash_of(key), name.to_vec()));
-        places.order.push_back(cursor);
-        places.bytes += name.len() + PLACE_BYTES;
-        while places.bytes > PLACES_BYTES
-            && let Some(oldest) = places.order.pop_front()
+        let table = &mut *self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        table.counter = (table.counter + 1) % (1 << COUNTER_BITS);
+        let cursor = self.tag | table.counter;
+        table.names.insert(cursor, (hash_of(key), name.to_vec()));
+        table.oldest_first.push_back(cursor);
+        table.bytes += name.len() + ENTRY_BYTES;
+        while table.bytes > MAX_TABLE_BYTES
+            && let Some(oldest) = table.oldest_first.pop_front()
         {
-            let name = places.names.remove(&oldest).map_or(0, |(_, name)| name.len());
-            places.bytes -= name + PLACE_BYTES;
+            let name = table.names.remove(&oldest).map_or(0, |(_, name)| name.len());
+            table.bytes -= name + ENTRY_BYTES;
         }
         cursor
     }
@@ -73,8 +73,8 @@ impl Cursors {
         if cursor >> COUNTER_BITS != self.tag >> COUNTER_BITS {
             return Err(Foreign);
         }
-        let places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
-        Ok(places.names.get(&cursor).filter(|(of, _)| *of == hash_of(key)).map(|(_, name)| name.clone()))
+        let table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        Ok(table.names.get(&cursor).filter(|(key_hash, _)| *key_hash == hash_of(key)).map(|(_, name)| name.clone()))
     }
 }
 
@@ -86,7 +86,7 @@ fn hash_of(key: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Cursors, Foreign, PLACES_BYTES};
+    use super::{Cursors, Foreign, MAX_TABLE_BYTES};
     use replica::{Incarnation, NodeId};
 
     #[test]
@@ -98,7 +98,7 @@ mod tests {
         assert_eq!(here.name(cursor, b"other"), Ok(None));
         assert_eq!(here.name(0, b"tags"), Ok(None));
         assert_eq!(there.name(cursor, b"tags"), Err(Foreign));
-        for _ in 0..PLACES_BYTES / 16_384 {
+        for _ in 0..MAX_TABLE_BYTES / 16_384 {
             here.keep(b"tags", &[0; 16_384]);
         }
         assert_eq!(here.name(cursor, b"tags"), Ok(None));

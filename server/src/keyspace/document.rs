@@ -19,14 +19,14 @@ use replica::{ByteString, CellId, CellKind, Dot, Failure, Found, Keys, Partition
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_128;
 
-pub(crate) use cache::{Documents, Open};
+pub(crate) use cache::{Documents, OpenDocument};
 
 const PART: u8 = b'j';
 /// The level of a snapshot.
 const SNAPSHOT: u8 = u8::MAX;
-const FOLDED_PARTS: usize = 16;
+const PARTS_PER_FOLD: usize = 16;
 /// The size of the changes below which no snapshot is worth writing.
-const LEAST_CHANGE_BYTES: usize = 4 * 1024;
+const MIN_CHANGE_BYTES: usize = 4 * 1024;
 /// The least metadata that a stored value has.
 const VALUE_BYTES: usize = 8;
 
@@ -72,9 +72,9 @@ pub(crate) fn create(key: &[u8], text: &[u8], keys: &mut Keys<'_, '_>) -> Result
     document.store(key, part, u64::MAX, keys)?.map_err(failure)
 }
 
-/// Returns whether a life that has no anchor here has ended, as opposed to not having arrived. The partition's clock
-/// remembers its dot for ever. A life from another cluster has ended too.
-pub(crate) fn has_ended(life: &[u8], keys: &Keys<'_, '_>, view: &View) -> bool {
+/// Returns whether a life without an anchor here was deleted, rather than not received yet. The partition's clock
+/// remembers its dot for ever. A life from another cluster counts as deleted.
+pub(crate) fn is_deleted(life: &[u8], keys: &Keys<'_, '_>, view: &View) -> bool {
     match postcard::from_bytes::<(PartitionId, Dot)>(life) {
         Ok((partition, dot)) if partition == keys.partition() && view.members.nodes.contains_key(&dot.actor.node) => {
             keys.clock().contains(&dot)
@@ -83,18 +83,18 @@ pub(crate) fn has_ended(life: &[u8], keys: &Keys<'_, '_>, view: &View) -> bool {
     }
 }
 
-/// A part that counts.
+/// A live part.
 #[derive(Debug)]
-struct Stored {
+struct StoredPart {
     name: Vec<u8>,
     bytes: usize,
     /// Whether it is tagged with all lives.
-    is_current: bool,
+    has_all_lives: bool,
     /// Whether the hub has all of it.
-    is_included: bool,
+    is_in_hub: bool,
 }
 
-impl Stored {
+impl StoredPart {
     fn level(&self) -> u8 {
         self.name.get(1).copied().unwrap_or(SNAPSHOT)
     }
@@ -106,9 +106,9 @@ pub(crate) struct Document {
     pub(crate) hub: Hub,
     /// The anchors, and the tags of the parts that count. It is empty if the document does not exist.
     pub(crate) lives: Lives,
-    parts: Vec<Stored>,
-    /// The names of the parts whose lives have all ended.
-    dead: Vec<ByteString>,
+    parts: Vec<StoredPart>,
+    /// The names of parts with only deleted lives.
+    dead_parts: Vec<ByteString>,
 }
 
 impl Document {
@@ -129,34 +129,34 @@ impl Document {
     }
 
     /// Brings the document up to date with a read of its whole key.
-    fn load(&mut self, found: &Found, has_ended: impl Fn(&[u8]) -> bool) -> Result<(), Failure> {
+    fn load(&mut self, found: &Found, is_deleted: impl Fn(&[u8]) -> bool) -> Result<(), Failure> {
         let damaged = |why: &dyn std::fmt::Display| failure(format!("a part of this document is damaged: {why}"));
         let anchors: Lives = found.of(CellKind::Document).map(|(life, _)| life.to_vec()).collect();
         let notes = found.of(CellKind::Note).filter(|(name, _)| is_part(name));
         let values: Vec<_> = notes.filter_map(|(name, cell)| Some((name, reading::winner(&cell.live)?))).collect();
-        let (mut lives, mut counted, mut dead) = (anchors.clone(), Vec::new(), Vec::new());
+        let (mut lives, mut live_parts, mut dead_parts) = (anchors.clone(), Vec::new(), Vec::new());
         for (name, value) in &values {
             let (tags, part): (Lives, _) = postcard::take_from_bytes(value).map_err(|why| damaged(&why))?;
             if !tags.is_disjoint(&anchors) {
                 lives.extend(tags.iter().cloned());
-                counted.push((*name, tags, part));
-            } else if tags.iter().all(|life| has_ended(life)) {
-                dead.push(ByteString::from(*name));
+                live_parts.push((*name, tags, part));
+            } else if tags.iter().all(|life| is_deleted(life)) {
+                dead_parts.push(ByteString::from(*name));
             }
         }
         if !self.lives.is_subset(&lives) || !self.exists() {
             self.hub = Hub::default();
         }
-        let parts: Vec<&[u8]> = counted.iter().map(|(.., part)| *part).collect();
+        let parts: Vec<&[u8]> = live_parts.iter().map(|(.., part)| *part).collect();
         let includes = self.hub.load(&parts).map_err(|why| damaged(&why))?;
-        let stored = |((name, tags, part), is_included): ((&[u8], Lives, &[u8]), bool)| Stored {
+        let stored = |((name, tags, part), is_included): ((&[u8], Lives, &[u8]), bool)| StoredPart {
             name: name.to_vec(),
             bytes: part.len(),
-            is_current: tags == lives,
-            is_included,
+            has_all_lives: tags == lives,
+            is_in_hub: is_included,
         };
-        self.parts = counted.into_iter().zip(includes).map(stored).collect();
-        (self.lives, self.dead) = (lives, dead);
+        self.parts = live_parts.into_iter().zip(includes).map(stored).collect();
+        (self.lives, self.dead_parts) = (lives, dead_parts);
         Ok(())
     }
 
@@ -179,15 +179,15 @@ impl Document {
             return Ok(Err(too_large(bytes, limit_bytes)));
         }
         if !self.exists() {
-            self.anchor(key, keys)?;
+            self.write_anchor(key, keys)?;
         }
         let Some((level, part)) = written else { return Ok(Ok(())) };
-        let replaced = self.parts.extract_if(.., |old| level == SNAPSHOT && old.is_included).collect();
+        let replaced = self.parts.extract_if(.., |old| level == SNAPSHOT && old.is_in_hub).collect();
         self.put(key, (level, &part), replaced, keys)?;
         self.fold(key, keys).map(Ok)
     }
 
-    fn anchor(&mut self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+    fn write_anchor(&mut self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
         let life = postcard::to_allocvec(&(keys.partition(), keys.next_dot())).map_err(failure)?;
         keys.put_siblings(key, &CellId { kind: CellKind::Document, name: life.clone() }, &[ByteString::default()])?;
         self.lives.insert(life);
@@ -199,8 +199,8 @@ impl Document {
         let snapshots: Vec<usize> = self.parts.iter().filter(|it| it.level() == SNAPSHOT).map(|it| it.bytes).collect();
         let (snapshot, total) = (snapshots.iter().sum::<usize>(), self.bytes() + bytes);
         snapshots.len() < 2
-            && self.parts.iter().all(|part| part.is_current || !part.is_included)
-            && total - snapshot <= snapshot.max(LEAST_CHANGE_BYTES)
+            && self.parts.iter().all(|part| part.has_all_lives || !part.is_in_hub)
+            && total - snapshot <= snapshot.max(MIN_CHANGE_BYTES)
             && total as u64 <= limit_bytes
     }
 
@@ -209,28 +209,28 @@ impl Document {
         &mut self,
         key: &[u8],
         (level, part): (u8, &[u8]),
-        replaced: Vec<Stored>,
+        replaced: Vec<StoredPart>,
         keys: &mut Keys<'_, '_>,
     ) -> Result<(), Failure> {
         let value = [&postcard::to_allocvec(&self.lives).map_err(failure)?, part].concat();
         let name = [&[PART, level][..], &xxh3_128(&value).to_le_bytes()].concat();
         keys.write(key, &Write::Put(CellKind::Note, vec![(name.clone().into(), value.into())]))?;
         let old = replaced.into_iter().filter(|old| old.name != name).map(|old| ByteString(old.name));
-        let removed: Vec<ByteString> = old.chain(self.dead.drain(..)).collect();
+        let removed: Vec<ByteString> = old.chain(self.dead_parts.drain(..)).collect();
         if !removed.is_empty() {
             keys.write(key, &Write::Remove(CellKind::Note, removed))?;
         }
-        self.parts.push(Stored { name, bytes: part.len(), is_current: true, is_included: true });
+        self.parts.push(StoredPart { name, bytes: part.len(), has_all_lives: true, is_in_hub: true });
         Ok(())
     }
 
     fn fold(&mut self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
         for level in 0..SNAPSHOT - 1 {
-            let is_due = |part: &Stored| part.level() == level && part.is_current && part.is_included;
-            if self.parts.iter().filter(|part| is_due(part)).count() < FOLDED_PARTS {
+            let is_due = |part: &StoredPart| part.level() == level && part.has_all_lives && part.is_in_hub;
+            if self.parts.iter().filter(|part| is_due(part)).count() < PARTS_PER_FOLD {
                 break;
             }
-            let due: Vec<Stored> = self.parts.extract_if(.., |part| is_due(part)).collect();
+            let due: Vec<StoredPart> = self.parts.extract_if(.., |part| is_due(part)).collect();
             let ids = due.iter().map(|part| CellId { kind: CellKind::Note, name: part.name.clone() });
             let found = keys.read(key, &Read::Cells(ids.collect()))?;
             let values: Vec<_> = found.of(CellKind::Note).filter_map(|(_, cell)| reading::winner(&cell.live)).collect();

@@ -50,7 +50,7 @@ impl Contents {
     /// Returns the encoding that Redis 7.2 would use with its default limits.
     #[must_use]
     pub fn encoding(&self) -> &'static str {
-        let small = |things: usize, longest: Option<usize>| things <= 128 && longest.unwrap_or(0) <= 64;
+        let small = |count: usize, longest: Option<usize>| count <= 128 && longest.unwrap_or(0) <= 64;
         match self {
             Contents::String(value) if parse_integer(&value.0).is_some() => "int",
             Contents::String(value) if value.0.len() <= 44 => "embstr",
@@ -113,7 +113,7 @@ impl Dump {
             }
             CellKind::Member => Contents::Set(cells.map(|(name, _)| owned(name)).collect()),
             CellKind::Field => {
-                // The read has already left out what has expired.
+                // The read has already dropped expired fields.
                 let field = |(name, cell)| {
                     with_value((name, cell)).map(|(name, value)| (name, value, cell.field_deadline_ms(0)))
                 };
@@ -218,8 +218,8 @@ impl Dump {
     /// Decodes the payload of `RESTORE`.
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let (sum, body) = bytes.strip_prefix(MAGIC)?.split_first_chunk::<4>()?;
-        if crc32fast::hash(body) != u32::from_le_bytes(*sum) {
+        let (checksum, body) = bytes.strip_prefix(MAGIC)?.split_first_chunk::<4>()?;
+        if crc32fast::hash(body) != u32::from_le_bytes(*checksum) {
             return None;
         }
         postcard::from_bytes(body).ok()
@@ -230,7 +230,7 @@ impl Dump {
 fn progress_for_copy(marks: &Marks, stream: &Found) -> ByteString {
     let entries = stream.of(CellKind::Entry).filter_map(|(name, cell)| Some((EntryId::from_name(name)?, cell)));
     let late = entries.filter(|(id, cell)| *id <= marks.last && marks.is_unread(*id, cell));
-    marks.for_copy(late.map(|(id, _)| id).collect())
+    marks.note_for_copy(late.map(|(id, _)| id).collect())
 }
 
 /// Writes a key again, so that it survives a concurrent removal. Consumer groups keep their progress.

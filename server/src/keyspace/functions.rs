@@ -9,7 +9,7 @@ use replica::{ByteString, Decisions};
 use serde::{Deserialize, Serialize};
 
 /// The prefix of a library's name in the cluster metadata. On overflow, the greatest names are dropped first.
-const NAME: &[u8] = b"~function:";
+const NAME_PREFIX: &[u8] = b"~function:";
 /// The encoding version.
 const VERSION: u8 = 1;
 
@@ -61,7 +61,7 @@ impl Library {
 /// Returns a library's name in the cluster metadata.
 #[must_use]
 pub fn name_of(library: &str) -> Vec<u8> {
-    [NAME, library.as_bytes()].concat()
+    [NAME_PREFIX, library.as_bytes()].concat()
 }
 
 /// The cluster's libraries, as far as this node knows.
@@ -77,14 +77,14 @@ impl Functions {
 
     /// Replaces the libraries with those in the cluster metadata. Of concurrent loads under one name, every node picks
     /// the same.
-    pub(crate) fn live_by(&self, decisions: &Decisions) {
+    pub(crate) fn apply(&self, decisions: &Decisions) {
         let read = |value: &[u8]| match value.split_first() {
             Some((&VERSION, rest)) => postcard::from_bytes::<Library>(rest).ok(),
             // Written by a later release.
             _ => None,
         };
-        let decided = decisions.iter().filter(|(name, _)| name.starts_with(NAME));
-        let all = decided.filter_map(|(_, values)| values.filter_map(read).max()).collect();
+        let libraries = decisions.iter().filter(|(name, _)| name.starts_with(NAME_PREFIX));
+        let all = libraries.filter_map(|(_, values)| values.filter_map(read).max()).collect();
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = all;
     }
 }

@@ -6,10 +6,10 @@
 const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
 /// The bits per coordinate.
 const BITS: u32 = 26;
-const LONGITUDES: Span = Span { least: -180.0, greatest: 180.0 };
-const LATITUDES: Span = Span { least: -85.051_128_78, greatest: 85.051_128_78 };
+const LONGITUDES: Span = Span { min: -180.0, max: 180.0 };
+const LATITUDES: Span = Span { min: -85.051_128_78, max: 85.051_128_78 };
 /// The latitude range of a standard geohash.
-const ALL_LATITUDES: Span = Span { least: -90.0, greatest: 90.0 };
+const ALL_LATITUDES: Span = Span { min: -90.0, max: 90.0 };
 const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
 /// The length of a geohash. Its last character stands for bits that a score lacks.
 const HASH_CHARACTERS: u32 = 11;
@@ -17,28 +17,28 @@ const HASH_CHARACTERS: u32 = 11;
 /// A range of coordinates.
 #[derive(Clone, Copy)]
 struct Span {
-    least: f64,
-    greatest: f64,
+    min: f64,
+    max: f64,
 }
 
 impl Span {
     fn contains(self, at: f64) -> bool {
-        (self.least..=self.greatest).contains(&at)
+        (self.min..=self.max).contains(&at)
     }
 
     /// Returns the index of the coordinate among the 2^26 cells.
     fn cell(self, at: f64) -> u64 {
-        let share = (at - self.least) / (self.greatest - self.least);
+        let share = (at - self.min) / (self.max - self.min);
         // The maximum falls beyond the last cell, as in Redis.
         (share * f64::from(1_u32 << BITS)) as u64
     }
 
     /// The middle of a cell.
-    fn middle(self, cell: u64) -> f64 {
-        let (cells, scale) = (f64::from(1_u32 << BITS), self.greatest - self.least);
-        let edge = |cell: u64| self.least + (cell as f64 / cells) * scale;
+    fn center(self, cell: u64) -> f64 {
+        let (cells, scale) = (f64::from(1_u32 << BITS), self.max - self.min);
+        let edge = |cell: u64| self.min + (cell as f64 / cells) * scale;
         let middle = (edge(cell) + edge(cell + 1)) / 2.0;
-        middle.clamp(self.least, self.greatest)
+        middle.clamp(self.min, self.max)
     }
 }
 
@@ -68,7 +68,7 @@ impl Place {
     #[must_use]
     pub fn of_score(score: f64) -> Self {
         let bits = score as u64;
-        Self { longitude: LONGITUDES.middle(every_second(bits >> 1)), latitude: LATITUDES.middle(every_second(bits)) }
+        Self { longitude: LONGITUDES.center(even_bits(bits >> 1)), latitude: LATITUDES.center(even_bits(bits)) }
     }
 
     /// Returns the standard geohash.
@@ -115,13 +115,13 @@ pub enum Area {
 impl Area {
     /// Returns a location's distance from the centre, if it is inside the area.
     #[must_use]
-    pub fn distance_m(self, middle: Place, to: Place) -> Option<f64> {
-        let distance_m = middle.distance_m(to);
+    pub fn distance_m(self, center: Place, to: Place) -> Option<f64> {
+        let distance_m = center.distance_m(to);
         let is_within = match self {
             Area::Circle(radius_m) => distance_m <= radius_m,
             Area::Box(width_m, height_m) => {
-                let beside = Place { longitude: middle.longitude, latitude: to.latitude };
-                to.latitude_distance_m(middle) <= height_m / 2.0 && to.distance_m(beside) <= width_m / 2.0
+                let beside = Place { longitude: center.longitude, latitude: to.latitude };
+                to.latitude_distance_m(center) <= height_m / 2.0 && to.distance_m(beside) <= width_m / 2.0
             }
         };
         is_within.then_some(distance_m)
@@ -143,8 +143,8 @@ fn spread(bits: u64) -> u64 {
     bits
 }
 
-/// The bits at even places, together.
-fn every_second(bits: u64) -> u64 {
+/// Packs the even-numbered bits.
+fn even_bits(bits: u64) -> u64 {
     (0..32).fold(0, |all, at| all | (bits >> (2 * at) & 1) << at)
 }
 
@@ -166,9 +166,9 @@ mod tests {
     #[test]
     fn location_round_trips_through_its_score_within_a_metre() {
         for seed in 0..1_000 {
-            let mut chance = fastrand::Rng::with_seed(seed);
-            let longitude = chance.f64() * 360.0 - 180.0;
-            let place = Place::new(longitude, chance.f64() * 170.0 - 85.0).expect("a place");
+            let mut rng = fastrand::Rng::with_seed(seed);
+            let longitude = rng.f64() * 360.0 - 180.0;
+            let place = Place::new(longitude, rng.f64() * 170.0 - 85.0).expect("a place");
             let again = Place::of_score(place.score() as f64);
             assert_eq!(again.score(), place.score());
             assert!(again.distance_m(place) < 1.0, "{place:?}");

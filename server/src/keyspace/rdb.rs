@@ -81,12 +81,12 @@ impl<R: Read> Snapshot<R> {
                 0xff if self.version < 5 => return Ok(None),
                 0xff => {
                     // A server with `rdbchecksum no` writes 0.
-                    let is_sound = [input.checksum(), 0].contains(&input.fixed()?);
-                    return is_sound.then_some(None).ok_or(Unreadable::Damaged("its checksum is wrong"));
+                    let is_valid = [input.checksum(), 0].contains(&input.u64_le()?);
+                    return is_valid.then_some(None).ok_or(Unreadable::Damaged("its checksum is wrong"));
                 }
                 0xfe => return Ok(Some(Item::Database(input.length()?))),
                 0xfd => deadline_ms = Some(u64::from(u32::from_le_bytes(input.array()?)) * 1_000),
-                0xfc => deadline_ms = Some(input.fixed()?),
+                0xfc => deadline_ms = Some(input.u64_le()?),
                 0xfa => {
                     let [name, value] = [input.string()?, input.string()?];
                     let database = std::str::from_utf8(&value).ok().and_then(|number| number.parse().ok());
@@ -129,7 +129,8 @@ fn is_known(version: u16) -> bool {
 /// # Errors
 /// The reply of `RESTORE`.
 pub(crate) fn payload(bytes: &[u8], limit_bytes: u64) -> Result<Dump, Reply> {
-    let checked = bytes.split_last_chunk().filter(|(rest, sum)| CHECKSUM.checksum(rest) == u64::from_le_bytes(**sum));
+    let checked =
+        bytes.split_last_chunk().filter(|(rest, checksum)| CHECKSUM.checksum(rest) == u64::from_le_bytes(**checksum));
     let parts = checked
         .and_then(|(rest, _)| rest.split_last_chunk())
         .map(|(body, version)| (body, u16::from_le_bytes(*version)));
@@ -148,7 +149,7 @@ pub(crate) fn payload(bytes: &[u8], limit_bytes: u64) -> Result<Dump, Reply> {
 fn contents<R: Read>(kind: u8, version: u16, input: &mut Input<R>) -> Parsed<Option<Contents>> {
     let string = |input: &mut Input<R>| input.string().map(ByteString);
     let scored = |items| {
-        groups(items)?.into_iter().map(|[member, score]| Ok((member, score_in(&score.0)?))).collect::<Parsed<_>>()
+        groups(items)?.into_iter().map(|[member, score]| Ok((member, parse_score(&score.0)?))).collect::<Parsed<_>>()
     };
     let fields = |items| Ok(groups(items)?.into_iter().map(|[field, value]| (field, value)).collect());
     Ok(Some(match kind {
@@ -157,7 +158,7 @@ fn contents<R: Read>(kind: u8, version: u16, input: &mut Input<R>) -> Parsed<Opt
         2 => Contents::Set(input.repeated(string)?),
         3 => Contents::Sorted(input.repeated(|input| Ok((string(input)?, text_score(input)?)))?),
         4 => Contents::Hash(input.repeated(|input| Ok((string(input)?, string(input)?)))?),
-        5 => Contents::Sorted(input.repeated(|input| Ok((string(input)?, f64::from_bits(input.fixed()?))))?),
+        5 => Contents::Sorted(input.repeated(|input| Ok((string(input)?, f64::from_bits(input.u64_le()?))))?),
         7 => return skip_module(input).map(|()| None),
         10 => Contents::List(packed::ziplist(input)?),
         11 => Contents::Set(packed::intset(input)?),
@@ -176,18 +177,18 @@ fn contents<R: Read>(kind: u8, version: u16, input: &mut Input<R>) -> Parsed<Opt
         20 => Contents::Set(packed::listpack(input)?),
         15 | 19 | 21 | 26 | 27 => stream::read(kind, input)?,
         22 if version == VALKEY_VERSION => Contents::hash(input.repeated(|input| {
-            Ok((string(input)?, string(input)?, Some(input.fixed()?).filter(|at_ms| *at_ms != u64::MAX)))
+            Ok((string(input)?, string(input)?, Some(input.u64_le()?).filter(|at_ms| *at_ms != u64::MAX)))
         })?),
         24 => {
             // Each expiry time is 0 for none, or one more than its distance from the earliest.
-            let earliest_ms = input.fixed()?;
+            let earliest_ms = input.u64_le()?;
             Contents::hash(input.repeated(|input| {
                 let at_ms = input.length()?.checked_sub(1).map(|distance| earliest_ms.saturating_add(distance));
                 Ok((string(input)?, string(input)?, at_ms))
             })?)
         }
         25 => {
-            input.fixed()?;
+            input.u64_le()?;
             let field = |[field, value, at_ms]: [ByteString; 3]| {
                 Ok((field, value, u64::try_from(packed::integer(&at_ms)?).ok().filter(|ms| *ms > 0)))
             };
@@ -206,7 +207,7 @@ fn groups<const N: usize>(items: Vec<ByteString>) -> Parsed<Vec<[ByteString; N]>
     Ok((0..count).map(|_| std::array::from_fn(|_| items.next().unwrap_or_default())).collect())
 }
 
-fn score_in(text: &[u8]) -> Parsed<f64> {
+fn parse_score(text: &[u8]) -> Parsed<f64> {
     parse_float(text).ok_or(Unreadable::Damaged("a score is not a number"))
 }
 
@@ -214,7 +215,7 @@ fn text_score(input: &mut Input<impl Read>) -> Parsed<f64> {
     match input.byte()? {
         255 => Ok(f64::NEG_INFINITY),
         254 => Ok(f64::INFINITY),
-        length => score_in(&input.bytes(length.into())?),
+        length => parse_score(&input.bytes(length.into())?),
     }
 }
 
@@ -237,7 +238,7 @@ fn skip_module(input: &mut Input<impl Read>) -> Parsed<()> {
 mod tests {
     use super::*;
 
-    fn sealed(body: &[u8]) -> Vec<u8> {
+    fn with_footer(body: &[u8]) -> Vec<u8> {
         let bytes = [body, &[11, 0]].concat();
         [&bytes[..], &CHECKSUM.checksum(&bytes).to_le_bytes()].concat()
     }
@@ -245,20 +246,20 @@ mod tests {
     #[test]
     fn a_payload_cannot_claim_more_memory_than_the_limit() {
         // A compressed string that announces 4 GB, and a list that announces 2^63 elements.
-        let string = payload(&sealed(&[0, 0xc3, 2, 0x80, 0xff, 0xff, 0xff, 0xff, 0, b'x']), 1 << 20);
+        let string = payload(&with_footer(&[0, 0xc3, 2, 0x80, 0xff, 0xff, 0xff, 0xff, 0, b'x']), 1 << 20);
         assert_eq!(string, Err(Reply::error("ERR a value takes more than 1048576 bytes")));
-        let list = payload(&sealed(&[1, 0x81, 0x80, 0, 0, 0, 0, 0, 0, 0, 1, b'x']), 1 << 20);
+        let list = payload(&with_footer(&[1, 0x81, 0x80, 0, 0, 0, 0, 0, 0, 0, 1, b'x']), 1 << 20);
         assert_eq!(list, Err(Reply::error("ERR Bad data format")));
     }
 
     #[test]
     fn random_restore_payloads_of_every_type_never_panic() {
-        let (mut chance, mut read) = (fastrand::Rng::with_seed(7), 0);
+        let (mut rng, mut read) = (fastrand::Rng::with_seed(7), 0);
         for _ in 0..200_000 {
-            let byte = |chance: &mut fastrand::Rng| if chance.bool() { chance.u8(..20) } else { chance.u8(..) };
+            let byte = |rng: &mut fastrand::Rng| if rng.bool() { rng.u8(..20) } else { rng.u8(..) };
             let body: Vec<u8> =
-                [chance.u8(..30)].into_iter().chain((0..chance.usize(..60)).map(|_| byte(&mut chance))).collect();
-            read += usize::from(payload(&sealed(&body), 1 << 16).is_ok());
+                [rng.u8(..30)].into_iter().chain((0..rng.usize(..60)).map(|_| byte(&mut rng))).collect();
+            read += usize::from(payload(&with_footer(&body), 1 << 16).is_ok());
         }
         assert!(read > 1_000, "only {read} payloads were valid");
     }

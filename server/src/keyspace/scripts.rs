@@ -7,36 +7,36 @@ use sha1::{Digest as _, Sha1};
 
 /// The cache size. Above it the least recently used scripts are evicted, so that a flood of one-off scripts does not
 /// evict those that a job queue calls by name in its transactions.
-const TEXT_BYTES: usize = 64 * 1024 * 1024;
+const MAX_CACHE_BYTES: usize = 64 * 1024 * 1024;
 
 /// The script cache.
 #[derive(Debug, Default)]
-pub struct Scripts(Mutex<Known>);
+pub struct Scripts(Mutex<Cache>);
 
 #[derive(Debug, Default)]
-struct Known {
-    scripts: HashMap<String, Kept>,
+struct Cache {
+    scripts: HashMap<String, CachedScript>,
     bytes: usize,
     /// Counts uses, to order them.
     clock: u64,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct CachedScript {
     text: Arc<[u8]>,
     /// Whether it was looked up by name, and its last use. Scripts are evicted in this order.
-    used: (bool, u64),
+    eviction_rank: (bool, u64),
 }
 
-impl Known {
+impl Cache {
     /// Evicts scripts until half of the room is free.
     fn evict(&mut self) {
-        let mut all: Vec<(String, Kept)> = self.scripts.drain().collect();
-        all.sort_unstable_by_key(|(_, kept)| std::cmp::Reverse(kept.used));
-        while self.bytes > TEXT_BYTES / 2
-            && let Some((_, kept)) = all.pop()
+        let mut all: Vec<(String, CachedScript)> = self.scripts.drain().collect();
+        all.sort_unstable_by_key(|(_, script)| std::cmp::Reverse(script.eviction_rank));
+        while self.bytes > MAX_CACHE_BYTES / 2
+            && let Some((_, script)) = all.pop()
         {
-            self.bytes -= kept.text.len();
+            self.bytes -= script.text.len();
         }
         self.scripts.extend(all);
     }
@@ -49,25 +49,25 @@ pub fn sha1_hex(text: &[u8]) -> String {
 }
 
 impl Scripts {
-    fn with<T>(&self, work: impl FnOnce(&mut Known) -> T) -> T {
-        let known = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        known.clock += 1;
-        work(known)
+    fn with<T>(&self, work: impl FnOnce(&mut Cache) -> T) -> T {
+        let cache = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        cache.clock += 1;
+        work(cache)
     }
 
     /// Caches a script and returns its SHA-1.
     pub fn keep(&self, text: &[u8]) -> String {
         let name = sha1_hex(text);
-        self.with(|known| {
-            if let Some(kept) = known.scripts.get_mut(&name) {
-                kept.used.1 = known.clock;
+        self.with(|cache| {
+            if let Some(script) = cache.scripts.get_mut(&name) {
+                script.eviction_rank.1 = cache.clock;
                 return;
             }
-            if known.bytes + text.len() > TEXT_BYTES {
-                known.evict();
+            if cache.bytes + text.len() > MAX_CACHE_BYTES {
+                cache.evict();
             }
-            known.bytes += text.len();
-            known.scripts.insert(name.clone(), Kept { text: text.into(), used: (false, known.clock) });
+            cache.bytes += text.len();
+            cache.scripts.insert(name.clone(), CachedScript { text: text.into(), eviction_rank: (false, cache.clock) });
         });
         name
     }
@@ -75,16 +75,16 @@ impl Scripts {
     /// Returns the script with this SHA-1.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<Arc<[u8]>> {
-        self.with(|known| {
-            let kept = known.scripts.get_mut(name)?;
-            kept.used = (true, known.clock);
-            Some(Arc::clone(&kept.text))
+        self.with(|cache| {
+            let script = cache.scripts.get_mut(name)?;
+            script.eviction_rank = (true, cache.clock);
+            Some(Arc::clone(&script.text))
         })
     }
 
     /// Empties the cache.
     pub fn clear(&self) {
-        self.with(|known| *known = Known::default());
+        self.with(|cache| *cache = Cache::default());
     }
 }
 
@@ -97,8 +97,8 @@ mod tests {
         let scripts = Scripts::default();
         let queue = scripts.keep(b"return 1");
         assert!(scripts.get(&queue).is_some());
-        let flood: Vec<String> = (0..20).map(|number| scripts.keep(&vec![number; TEXT_BYTES / 16])).collect();
-        assert!(scripts.with(|known| known.bytes <= TEXT_BYTES));
+        let flood: Vec<String> = (0..20).map(|number| scripts.keep(&vec![number; MAX_CACHE_BYTES / 16])).collect();
+        assert!(scripts.with(|cache| cache.bytes <= MAX_CACHE_BYTES));
         assert!(scripts.get(&queue).is_some() && scripts.get(&flood[19]).is_some() && scripts.get(&flood[0]).is_none());
     }
 }

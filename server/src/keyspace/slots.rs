@@ -11,98 +11,102 @@ use std::sync::{PoisonError, RwLock};
 use replica::{Actor, Capabilities, Decisions, Namespace, Operation, PARTITIONS, PartitionId, Request};
 
 /// The cluster metadata entry that turns on one-slot mode. On overflow, the greatest names are dropped first.
-const ONE: &[u8] = b"all-in-one-slot";
+const ONE_SLOT_ENTRY: &[u8] = b"all-in-one-slot";
 
 /// The slot of all keys in one-slot mode.
 pub(crate) const ONLY_SLOT: u16 = 0;
 
 /// The handshake bit that announces one-slot mode. No capability of the replication layer uses it.
-const GREETED_AS_ONE: Capabilities = Capabilities(1 << 48);
+const ONE_SLOT_BIT: Capabilities = Capabilities(1 << 48);
 
 /// The handshake bit that announces one-slot buckets.
-const GREETED_WITH_BUCKETS: Capabilities = Capabilities(1 << 49);
+const BUCKETS_BIT: Capabilities = Capabilities(1 << 49);
 
 /// The prefix of a one-slot bucket's name in the cluster metadata; the key prefix follows.
-const BUCKET: &[u8] = b"bslots:";
+const BUCKET_PREFIX: &[u8] = b"bslots:";
 
 /// The slots of the keys with a prefix.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BucketSlot {
     /// Whether they are all in the slot of the prefix.
-    pub(crate) is_one: bool,
-    /// Whether writes to them are refused, because `is_one` is about to change.
+    pub(crate) is_one_slot: bool,
+    /// Whether writes to them are refused, because `is_one_slot` will change.
     pub(crate) is_closed: bool,
 }
 
 impl BucketSlot {
     /// Returns its name in the cluster metadata.
     pub(crate) fn name(prefix: &[u8]) -> Vec<u8> {
-        [BUCKET, prefix].concat()
+        [BUCKET_PREFIX, prefix].concat()
     }
 
     pub(crate) fn bits(self) -> u8 {
-        u8::from(self.is_one) | u8::from(self.is_closed) << 1
+        u8::from(self.is_one_slot) | u8::from(self.is_closed) << 1
     }
 
     /// Iterates over the buckets in the cluster metadata, each before those within it.
     pub(crate) fn all(decisions: &Decisions) -> impl Iterator<Item = (Vec<u8>, Self)> + '_ {
         decisions.iter().filter_map(|(name, values)| {
-            let prefix = name.strip_prefix(BUCKET)?.to_vec();
+            let prefix = name.strip_prefix(BUCKET_PREFIX)?.to_vec();
             let bits = values.filter_map(|value| value.first().copied()).reduce(|one, other| one | other)?;
-            Some((prefix, Self { is_one: bits & 1 > 0, is_closed: bits & 2 > 0 }))
+            Some((prefix, Self { is_one_slot: bits & 1 > 0, is_closed: bits & 2 > 0 }))
         })
     }
 }
 
 /// Returns whether the cluster of a node with these capabilities has one-slot buckets.
-pub(crate) fn has_buckets_at(theirs: Capabilities) -> bool {
-    theirs.has(GREETED_WITH_BUCKETS)
+pub(crate) fn peer_has_buckets(theirs: Capabilities) -> bool {
+    theirs.has(BUCKETS_BIT)
 }
 
 /// Returns whether a node with these capabilities is in one-slot mode.
-pub(crate) fn are_one_at(theirs: Capabilities) -> bool {
-    theirs.has(GREETED_AS_ONE)
+pub(crate) fn peer_is_one_slot(theirs: Capabilities) -> bool {
+    theirs.has(ONE_SLOT_BIT)
 }
 
 /// Records one-slot mode in the cluster metadata.
-pub(crate) fn decide_one(decisions: &mut Decisions, by: Actor) {
-    if decisions.of(ONE).next().is_none() {
+pub(crate) fn enable_one_slot(decisions: &mut Decisions, by: Actor) {
+    if decisions.of(ONE_SLOT_ENTRY).next().is_none() {
         // The metadata is still too small to overflow.
-        let _ = decisions.decide(by, ONE, Some(b"1"));
+        let _ = decisions.decide(by, ONE_SLOT_ENTRY, Some(b"1"));
     }
 }
 
 /// The slot mode of a node.
 #[derive(Debug)]
 pub struct Slots {
-    are_one: AtomicBool,
+    is_one_slot: AtomicBool,
     has_buckets: AtomicBool,
     buckets: RwLock<Vec<(Vec<u8>, BucketSlot)>>,
 }
 
 impl Slots {
-    pub(crate) fn new(are_one: bool) -> Self {
-        Self { are_one: AtomicBool::new(are_one), has_buckets: AtomicBool::new(false), buckets: RwLock::default() }
+    pub(crate) fn new(is_one_slot: bool) -> Self {
+        Self {
+            is_one_slot: AtomicBool::new(is_one_slot),
+            has_buckets: AtomicBool::new(false),
+            buckets: RwLock::default(),
+        }
     }
 
     /// Applies the buckets in the cluster metadata, and its mode permanently. Returns whether the mode changed.
-    pub(crate) fn live_by(&self, decisions: &Decisions) -> bool {
+    pub(crate) fn apply(&self, decisions: &Decisions) -> bool {
         let buckets = &mut *self.buckets.write().unwrap_or_else(PoisonError::into_inner);
         *buckets = BucketSlot::all(decisions).collect();
         self.has_buckets.store(!buckets.is_empty(), Ordering::Relaxed);
-        decisions.of(ONE).next().is_some() && !self.are_one.swap(true, Ordering::Relaxed)
+        decisions.of(ONE_SLOT_ENTRY).next().is_some() && !self.is_one_slot.swap(true, Ordering::Relaxed)
     }
 
     /// Returns whether all keys are in one slot.
     #[must_use]
     pub fn are_one(&self) -> bool {
-        self.are_one.load(Ordering::Relaxed)
+        self.is_one_slot.load(Ordering::Relaxed)
     }
 
     /// Returns the capabilities that this node announces in the handshake.
-    pub(crate) fn greeting(&self) -> Capabilities {
-        let bit = if self.are_one() { GREETED_AS_ONE.0 } else { 0 };
-        let buckets = if self.has_buckets.load(Ordering::Relaxed) { GREETED_WITH_BUCKETS.0 } else { 0 };
+    pub(crate) fn capabilities(&self) -> Capabilities {
+        let bit = if self.are_one() { ONE_SLOT_BIT.0 } else { 0 };
+        let buckets = if self.has_buckets.load(Ordering::Relaxed) { BUCKETS_BIT.0 } else { 0 };
         Capabilities(Capabilities::OURS.0 | bit | buckets)
     }
 
@@ -114,15 +118,18 @@ impl Slots {
 
     /// Returns the shortest prefix of a key that is a bucket of this kind. Costs one atomic load if there are no buckets.
     #[inline]
-    fn find<'k>(&self, key: &'k [u8], is_so: impl Fn(&BucketSlot) -> bool) -> Option<&'k [u8]> {
+    fn find<'k>(&self, key: &'k [u8], is_wanted: impl Fn(&BucketSlot) -> bool) -> Option<&'k [u8]> {
         let buckets = self.has_buckets.load(Ordering::Relaxed).then(|| self.buckets.read())?;
         let buckets = buckets.unwrap_or_else(PoisonError::into_inner);
-        buckets.iter().find(|(prefix, it)| is_so(it) && key.starts_with(prefix)).map(|(prefix, _)| &key[..prefix.len()])
+        buckets
+            .iter()
+            .find(|(prefix, it)| is_wanted(it) && key.starts_with(prefix))
+            .map(|(prefix, _)| &key[..prefix.len()])
     }
 
     /// Returns the prefix of the one-slot bucket that a key is in.
     pub(crate) fn bucket_of<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
-        self.find(key, |bucket| bucket.is_one)
+        self.find(key, |bucket| bucket.is_one_slot)
     }
 
     /// Returns whether a key may not be written, because its bucket is changing its slots.

@@ -73,9 +73,9 @@ impl EntryId {
     /// Returns an id in this millisecond that is greater than `last`, or `None` if none is left. In a cluster the id
     /// carries a tag of the node, because both sides of a netsplit may add entries at once.
     #[must_use]
-    pub fn after(last: Option<Self>, ms: u64, among: Option<NodeId>) -> Option<Self> {
-        let tag = among.map_or(0, |node| u64::from(crc32fast::hash(node.0.as_bytes()) & ((1 << NODE_BITS) - 1)));
-        let seq = match (last.filter(|last| last.ms == ms), among) {
+    pub fn after(last: Option<Self>, ms: u64, issuer: Option<NodeId>) -> Option<Self> {
+        let tag = issuer.map_or(0, |node| u64::from(crc32fast::hash(node.0.as_bytes()) & ((1 << NODE_BITS) - 1)));
+        let seq = match (last.filter(|last| last.ms == ms), issuer) {
             (None, _) => tag,
             (Some(last), None) => last.seq.checked_add(1)?,
             (Some(last), Some(_)) => ((last.seq >> NODE_BITS) + 1).checked_mul(1 << NODE_BITS)? | tag,
@@ -87,40 +87,40 @@ impl EntryId {
 }
 
 /// The maximum clock difference between workers.
-const AHEAD_MS: u64 = 1_000;
+const MAX_SKEW_MS: u64 = 1_000;
 
 /// The last id that this node issued for any stream. A stream that is deleted forgets its ids, and a consumer that
 /// has read one would miss a new entry with the same id.
 #[derive(Debug, Default)]
-pub struct LastGiven(Mutex<Given>);
+pub struct LastGiven(Mutex<IssuedIds>);
 
 #[derive(Debug, Default)]
-struct Given {
+struct IssuedIds {
     /// The last id that followed the clock.
     last: Option<EntryId>,
     /// The last id for a stream that is far ahead of the clock.
-    ahead: Option<EntryId>,
+    last_ahead: Option<EntryId>,
 }
 
 impl LastGiven {
     /// Returns an id [after](EntryId::after) the stream's last that was not issued before. `now_ms` comes from one
     /// worker's clock; others may be slightly ahead.
-    pub(crate) fn next(&self, last: Option<EntryId>, now_ms: u64, among: Option<NodeId>) -> Option<EntryId> {
-        let mut given = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn next(&self, last: Option<EntryId>, now_ms: u64, issuer: Option<NodeId>) -> Option<EntryId> {
+        let mut issued = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // A stream that is far ahead of the clock must not affect the others.
-        let (given, last) = match last.filter(|last| last.ms > now_ms + AHEAD_MS) {
+        let (issued, last) = match last.filter(|last| last.ms > now_ms + MAX_SKEW_MS) {
             Some(last) => {
-                let before = given.ahead.filter(|given| given.ms == last.ms);
-                (&mut given.ahead, Some(last).max(before))
+                let before = issued.last_ahead.filter(|given| given.ms == last.ms);
+                (&mut issued.last_ahead, Some(last).max(before))
             }
             None => {
-                let before = given.last.filter(|given| given.ms <= now_ms + AHEAD_MS);
-                (&mut given.last, last.max(before))
+                let before = issued.last.filter(|given| given.ms <= now_ms + MAX_SKEW_MS);
+                (&mut issued.last, last.max(before))
             }
         };
         let ms = last.map_or(0, |last| last.ms).max(now_ms);
-        let id = EntryId::after(last, ms, among).or_else(|| EntryId::after(None, ms.checked_add(1)?, among))?;
-        *given = Some(id);
+        let id = EntryId::after(last, ms, issuer).or_else(|| EntryId::after(None, ms.checked_add(1)?, issuer))?;
+        *issued = Some(id);
         Some(id)
     }
 }
@@ -182,18 +182,18 @@ mod tests {
 
     #[test]
     fn entry_id_is_not_reused_after_its_entry_or_stream_is_deleted() {
-        let given = LastGiven::default();
-        assert_eq!(given.next(None, 5, None), Some(id(5, 0)));
+        let issued = LastGiven::default();
+        assert_eq!(issued.next(None, 5, None), Some(id(5, 0)));
         // The entry has gone, and the stream is empty again.
-        assert_eq!(given.next(None, 5, None), Some(id(5, 1)));
-        assert_eq!(given.next(Some(id(9_000, 7)), 5, None), Some(id(9_000, 8)), "a stream ahead of the clock");
-        assert_eq!(given.next(Some(id(9_000, 7)), 5, None), Some(id(9_000, 9)), "that was removed as well");
-        assert_eq!(given.next(None, 6, None), Some(id(6, 0)));
-        assert_eq!(given.next(None, 5, None), Some(id(6, 1)), "a worker that is a little behind");
+        assert_eq!(issued.next(None, 5, None), Some(id(5, 1)));
+        assert_eq!(issued.next(Some(id(9_000, 7)), 5, None), Some(id(9_000, 8)), "a stream ahead of the clock");
+        assert_eq!(issued.next(Some(id(9_000, 7)), 5, None), Some(id(9_000, 9)), "that was removed as well");
+        assert_eq!(issued.next(None, 6, None), Some(id(6, 0)));
+        assert_eq!(issued.next(None, 5, None), Some(id(6, 1)), "a worker that is a little behind");
         // A stream that has used up a millisecond's ids must not hold up other streams.
-        assert_eq!(given.next(Some(id(6, u64::MAX)), 6, None), Some(id(7, 0)));
-        assert_eq!(given.next(None, 6, None), Some(id(7, 1)));
-        assert_eq!(given.next(Some(EntryId::MAX), 6, None), None);
+        assert_eq!(issued.next(Some(id(6, u64::MAX)), 6, None), Some(id(7, 0)));
+        assert_eq!(issued.next(None, 6, None), Some(id(7, 1)));
+        assert_eq!(issued.next(Some(EntryId::MAX), 6, None), None);
     }
 
     #[test]

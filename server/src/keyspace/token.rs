@@ -16,7 +16,7 @@ use crate::resp::Reply;
 const SECRET: &[u8] = b"secret";
 
 /// Generates the secret, if there is none.
-pub(crate) fn decide_secret(decisions: &mut Decisions, by: Actor) {
+pub(crate) fn ensure_secret(decisions: &mut Decisions, by: Actor) {
     if decisions.of(SECRET).next().is_none() {
         let secret = [uuid::Uuid::new_v4(), uuid::Uuid::new_v4()].map(uuid::Uuid::into_bytes).concat();
         // The metadata is still too small to overflow. If it did, tokens would be unsealed.
@@ -46,7 +46,7 @@ pub struct Seals(RwLock<Arc<[Seal]>>);
 
 impl Seals {
     /// Replaces the keys with those in the cluster metadata.
-    pub(crate) fn live_by(&self, decisions: &Decisions) {
+    pub(crate) fn apply(&self, decisions: &Decisions) {
         let mut secrets: Vec<&[u8; 32]> = decisions.of(SECRET).filter_map(|secret| secret.try_into().ok()).collect();
         secrets.sort_unstable();
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = secrets.into_iter().map(Seal::new).collect();
@@ -62,8 +62,10 @@ impl Seals {
         let refused = |why: String| Reply::error(format!("BADCONTEXT {why}"));
         let context = match CausalContext::try_from(&observed.context) {
             Ok(context) => context,
-            Err(run) => {
-                return refused(format!("the observed context spans more than one incarnation of a node, up to {run}"));
+            Err(actor) => {
+                return refused(format!(
+                    "the observed context spans more than one incarnation of a node, up to {actor}"
+                ));
             }
         };
         let mut token: Token<Actor> = Token::new(context);
@@ -98,7 +100,7 @@ impl Seals {
             return Err(refused("the context's counter marks name impossible events".to_owned()));
         }
         let context = replica::Context::try_from(&token.context);
-        let context = context.map_err(|run| refused(format!("the context's counter for {run} is out of range")))?;
+        let context = context.map_err(|actor| refused(format!("the context's counter for {actor} is out of range")))?;
         Ok(Observed { context, seen })
     }
 
@@ -113,7 +115,7 @@ impl Seals {
 
 #[cfg(test)]
 mod tests {
-    use super::{Seals, decide_secret};
+    use super::{Seals, ensure_secret};
     use replica::{Actor, CellId, Decisions, Dot, Incarnation, MAX_RUN_EVENTS, NodeId, Observed};
 
     use crate::resp::Reply;
@@ -131,11 +133,11 @@ mod tests {
         Observed { context: (1..=count).map(|n| Dot::new(actor(n), 3_000)).collect(), seen: Vec::new() }
     }
 
-    /// Those of a cluster with a secret.
+    /// Seals with a fresh cluster secret.
     fn seals() -> Seals {
         let (seals, mut decisions) = (Seals::default(), Decisions::default());
-        decide_secret(&mut decisions, observed(1).context.dots().next().expect("one").actor);
-        seals.live_by(&decisions);
+        ensure_secret(&mut decisions, observed(1).context.dots().next().expect("one").actor);
+        seals.apply(&decisions);
         seals
     }
 
@@ -144,19 +146,19 @@ mod tests {
         assert!(text(&seals().seal(&observed(3), b"cart", &CellId::value())).len() <= 120);
     }
 
-    /// Whoever makes one up has seen nothing.
+    /// A forged token proves no read.
     #[test]
     fn unsealed_token_or_token_of_another_cluster_is_rejected() {
         let (own, cell) = (seals(), CellId::value());
         for other in [Seals::default(), seals()] {
-            let made_up = other.seal(&observed(1), b"cart", &cell);
-            assert!(own.unseal(text(&made_up).as_bytes(), b"cart", &cell).unwrap_err().is_error());
+            let forged = other.seal(&observed(1), b"cart", &cell);
+            assert!(own.unseal(text(&forged).as_bytes(), b"cart", &cell).unwrap_err().is_error());
         }
-        let given = own.seal(&observed(1), b"cart", &cell);
-        assert_eq!(own.unseal(text(&given).as_bytes(), b"cart", &cell).unwrap(), observed(1));
+        let issued = own.seal(&observed(1), b"cart", &cell);
+        assert_eq!(own.unseal(text(&issued).as_bytes(), b"cart", &cell).unwrap(), observed(1));
     }
 
-    /// What it says went into the cell, and the key could not be read any more.
+    /// Storing such a mark in the cell would make the key unreadable.
     #[test]
     fn token_with_an_out_of_range_counter_mark_is_rejected() {
         let mut forged = observed(1);

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 /// How long to retry resolving a name. Container names resolve only some time after they start.
-const NAME_TIME: Duration = Duration::from_secs(10);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay between attempts.
-const AGAIN_TIME: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A host with an optional port.
 ///
@@ -29,9 +29,9 @@ pub struct Place {
 }
 
 /// Reads a bare number as a port on this machine. (The system would resolve it as an IPv4 address.)
-pub(crate) fn with_host(place: &str) -> Cow<'_, str> {
-    let is_number = !place.is_empty() && place.bytes().all(|byte| byte.is_ascii_digit());
-    if is_number { Cow::Owned(format!("127.0.0.1:{place}")) } else { Cow::Borrowed(place) }
+pub(crate) fn with_host(text: &str) -> Cow<'_, str> {
+    let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    if is_number { Cow::Owned(format!("127.0.0.1:{text}")) } else { Cow::Borrowed(text) }
 }
 
 impl FromStr for Place {
@@ -99,22 +99,22 @@ impl Place {
     /// The resolver's error.
     pub fn resolve(&self) -> io::Result<SocketAddr> {
         let place = (self.host.as_str(), self.port.unwrap_or(0));
-        until_known(NAME_TIME, || {
-            let best = place.to_socket_addrs()?.min_by_key(|address| !is_of_this_machine(address.ip()));
+        retry_lookup(RESOLVE_TIMEOUT, || {
+            let best = place.to_socket_addrs()?.min_by_key(|address| !is_local_ip(address.ip()));
             best.ok_or_else(|| io::ErrorKind::NotFound.into())
         })
     }
 }
 
-pub(crate) fn is_of_this_machine(ip: IpAddr) -> bool {
+pub(crate) fn is_local_ip(ip: IpAddr) -> bool {
     UdpSocket::bind((ip, 0)).is_ok()
 }
 
-fn until_known<T>(limit: Duration, mut look_up: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    let began = Instant::now();
+fn retry_lookup<T>(limit: Duration, mut look_up: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    let started_at = Instant::now();
     loop {
         match look_up() {
-            Err(_) if began.elapsed() < limit => std::thread::sleep(AGAIN_TIME),
+            Err(_) if started_at.elapsed() < limit => std::thread::sleep(RETRY_DELAY),
             looked_up => return looked_up,
         }
     }
@@ -124,16 +124,16 @@ fn until_known<T>(limit: Duration, mut look_up: impl FnMut() -> io::Result<T>) -
 ///
 /// # Errors
 /// A message if it is invalid or does not resolve.
-pub(crate) fn resolved(place: &str) -> Result<SocketAddr, String> {
-    let place = &*crate::net::address::with_host(place);
-    let no_address = match place.parse() {
+pub(crate) fn resolved(text: &str) -> Result<SocketAddr, String> {
+    let text = &*crate::net::address::with_host(text);
+    let no_address = match text.parse() {
         Ok(address) => return Ok(address),
-        Err(why) if Place::with_port(place).is_err() => {
+        Err(why) if Place::with_port(text).is_err() => {
             return Err(format!("{why}: expected a host and a port, as in 127.0.0.1:6379"));
         }
         Err(why) => format!("{why}, and it does not resolve as a host name"),
     };
-    let addresses: Vec<SocketAddr> = place.to_socket_addrs().map_err(|_| no_address.clone())?.collect();
+    let addresses: Vec<SocketAddr> = text.to_socket_addrs().map_err(|_| no_address.clone())?.collect();
     let by_ipv4 = addresses.iter().find(|address| address.is_ipv4());
     by_ipv4.or(addresses.first()).copied().ok_or(no_address)
 }
@@ -167,13 +167,13 @@ mod tests {
 
     #[test]
     fn failed_name_lookup_is_retried_until_the_timeout() {
-        let mut looks = 0;
-        let known = until_known(Duration::from_secs(60), || {
-            looks += 1;
-            if looks < 3 { Err(io::ErrorKind::NotFound.into()) } else { Ok(looks) }
+        let mut attempts = 0;
+        let known = retry_lookup(Duration::from_secs(60), || {
+            attempts += 1;
+            if attempts < 3 { Err(io::ErrorKind::NotFound.into()) } else { Ok(attempts) }
         });
         assert_eq!(known.unwrap(), 3);
-        let never = until_known(Duration::ZERO, || Err::<(), _>(io::ErrorKind::NotFound.into()));
+        let never = retry_lookup(Duration::ZERO, || Err::<(), _>(io::ErrorKind::NotFound.into()));
         assert_eq!(never.unwrap_err().kind(), io::ErrorKind::NotFound);
         assert_eq!("localhost:5".parse::<Place>().unwrap().resolve().unwrap().port(), 5);
     }

@@ -41,13 +41,13 @@ pub(crate) enum Accepted {
 
 /// Turns on kernel receive timestamps. They have no measurable cost, and cannot be obtained afterwards.
 #[cfg(target_os = "linux")]
-pub(crate) fn note(socket: &TcpStream) {
+pub(crate) fn enable_timestamps(socket: &TcpStream) {
     let _ = nix::sys::socket::setsockopt(socket, nix::sys::socket::sockopt::ReceiveTimestampns, &true);
 }
 
 /// Returns how long the unread data, or its last part, has waited, by the wall clock. One system call.
 #[cfg(target_os = "linux")]
-pub(crate) fn waited(socket: &TcpStream) -> Duration {
+pub(crate) fn time_in_buffer(socket: &TcpStream) -> Duration {
     use std::io::IoSliceMut;
     use std::os::fd::AsRawFd as _;
     use std::time::SystemTime;
@@ -59,22 +59,22 @@ pub(crate) fn waited(socket: &TcpStream) -> Duration {
     let (mut first, mut space) = ([0], cmsg_space!(TimeSpec));
     let (mut into, flags) = ([IoSliceMut::new(&mut first)], MsgFlags::MSG_PEEK | MsgFlags::MSG_DONTWAIT);
     let peeked = recvmsg::<()>(socket.as_raw_fd(), &mut into, Some(&mut space), flags);
-    let came = peeked.ok().and_then(|peeked| {
-        peeked.cmsgs().ok()?.find_map(|said| match said {
+    let arrived_at = peeked.ok().and_then(|peeked| {
+        peeked.cmsgs().ok()?.find_map(|message| match message {
             ControlMessageOwned::ScmTimestampns(at) => Some(SystemTime::UNIX_EPOCH + Duration::from(at)),
             _ => None,
         })
     });
-    came.and_then(|came| came.elapsed().ok()).unwrap_or_default()
+    arrived_at.and_then(|came| came.elapsed().ok()).unwrap_or_default()
 }
 
 /// Other systems do not timestamp TCP data.
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn note(_: &TcpStream) {}
+pub(crate) fn enable_timestamps(_: &TcpStream) {}
 
 /// Returns zero: the wait is unknown.
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn waited(_: &TcpStream) -> Duration {
+pub(crate) fn time_in_buffer(_: &TcpStream) -> Duration {
     Duration::ZERO
 }
 
@@ -85,7 +85,7 @@ mod tests {
 
     use tokio::net::{TcpListener, TcpStream};
 
-    use super::{note, waited};
+    use super::{enable_timestamps, time_in_buffer};
 
     #[test]
     fn kernel_timestamp_gives_the_wait_of_unread_data_without_consuming_it() {
@@ -94,11 +94,11 @@ mod tests {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let (server, _) = listener.accept().await.unwrap();
-            note(&server);
-            assert_eq!(waited(&server), Duration::ZERO, "there is nothing");
+            enable_timestamps(&server);
+            assert_eq!(time_in_buffer(&server), Duration::ZERO, "there is nothing");
             let (mut client, mut sent) = (client.into_std().unwrap(), 0);
-            // The system begins to note times a moment after it was first asked to.
-            while waited(&server) < Duration::from_millis(50) {
+            // The kernel starts timestamping shortly after it is enabled.
+            while time_in_buffer(&server) < Duration::from_millis(50) {
                 sent += client.write(b"GET k").unwrap();
                 std::thread::sleep(Duration::from_millis(50));
             }

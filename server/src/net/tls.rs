@@ -27,7 +27,7 @@ use crate::net::address::resolved;
 pub use certificates::Certificates;
 
 /// The timeout of a client's TLS handshake.
-pub(crate) const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
+pub(crate) const TLS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The name for which node certificates must be issued.
 pub const NODE_NAME: &str = "dotted";
 
@@ -89,8 +89,8 @@ impl PeerTls {
         };
         let is_mutual = !options.peer_tls_any_client;
         let acceptor = acceptor(cert, key, is_mutual.then_some(ca))?;
-        let trusting = ClientConfig::builder().with_root_certificates(roots(ca)?);
-        let config = trusting.with_client_auth_cert(chain(cert)?, private_key(key)?);
+        let builder = ClientConfig::builder().with_root_certificates(roots(ca)?);
+        let config = builder.with_client_auth_cert(chain(cert)?, private_key(key)?);
         let config = config.map_err(|why| Error::Tls(cert.clone(), why.to_string()))?;
         Ok(Some(Self { acceptor, connector: TlsConnector::from(Arc::new(config)), is_mutual }))
     }
@@ -99,17 +99,17 @@ impl PeerTls {
     /// from the same CA.
     pub(crate) async fn accept(&self, stream: TcpStream) -> std::io::Result<(Box<dyn Duplex>, Option<String>)> {
         let stream = self.acceptor.accept(stream).await?;
-        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let is_made_out = |shown: &CertificateDer<'_>| {
+        let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let verify_name = |presented: &CertificateDer<'_>| {
             let name = ServerName::try_from(NODE_NAME).map_err(|why| why.to_string())?;
-            let certificate = ParsedCertificate::try_from(shown).map_err(|why| why.to_string())?;
+            let certificate = ParsedCertificate::try_from(presented).map_err(|why| why.to_string())?;
             verify_server_name(&certificate, &name).map_err(|why| why.to_string())
         };
-        let stranger = match shown.map(is_made_out) {
+        let name_error = match presented.map(verify_name) {
             Some(Err(why)) => Some(format!("its certificate is not valid for the name `{NODE_NAME}` ({why})")),
             _ => None,
         };
-        Ok((Box::new(stream), stranger))
+        Ok((Box::new(stream), name_error))
     }
 
     pub(crate) async fn connect(&self, stream: TcpStream) -> std::io::Result<Box<dyn Duplex>> {
@@ -119,7 +119,7 @@ impl PeerTls {
 }
 
 /// Builds a tool's client configuration, which trusts this CA and optionally presents a certificate.
-pub(crate) fn to_servers(ca: &Path, own: Option<(&Path, &Path)>) -> Result<ClientConfig, Error> {
+pub(crate) fn client_config(ca: &Path, own: Option<(&Path, &Path)>) -> Result<ClientConfig, Error> {
     let config = ClientConfig::builder().with_root_certificates(roots(ca)?);
     let Some((cert, key)) = own else { return Ok(config.with_no_client_auth()) };
     let config = config.with_client_auth_cert(chain(cert)?, private_key(key)?);
@@ -130,7 +130,7 @@ pub(crate) fn to_servers(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Clien
 ///
 /// # Errors
 /// As [`PeerTls::new`].
-fn for_clients(options: &TlsOptions) -> Result<Option<TlsAcceptor>, Error> {
+fn client_acceptor(options: &TlsOptions) -> Result<Option<TlsAcceptor>, Error> {
     match (&options.tls_cert, &options.tls_key) {
         (Some(cert), Some(key)) => acceptor(cert, key, options.tls_ca.as_ref()).map(Some),
         _ => Ok(None),

@@ -18,7 +18,7 @@ pub struct Budget {
     limit: usize,
     spent: AtomicUsize,
     /// The part of `spent` that is pages of keys. Commands filter these, and drop them before their next round.
-    pages: AtomicUsize,
+    page_bytes: AtomicUsize,
     has_written: AtomicBool,
 }
 
@@ -28,12 +28,12 @@ impl Budget {
     }
 
     fn new(limit: usize) -> Self {
-        Self { limit, spent: AtomicUsize::new(0), pages: AtomicUsize::new(0), has_written: AtomicBool::new(false) }
+        Self { limit, spent: AtomicUsize::new(0), page_bytes: AtomicUsize::new(0), has_written: AtomicBool::new(false) }
     }
 
     /// The budget for the command's next round of requests.
     pub(crate) fn next_round(&self) -> Self {
-        let spent = AtomicUsize::new(self.spent.load(Relaxed) - self.pages.load(Relaxed));
+        let spent = AtomicUsize::new(self.spent.load(Relaxed) - self.page_bytes.load(Relaxed));
         Self { spent, has_written: AtomicBool::new(self.has_written.load(Relaxed)), ..Self::new(self.limit) }
     }
 
@@ -49,7 +49,7 @@ impl Budget {
     /// Charges bytes that a command is about to allocate.
     pub(crate) fn charge(&self, bytes: usize) -> Result<(), Reply> {
         self.spent.fetch_add(bytes, Relaxed);
-        if self.is_spent() { Err(Reply::error(too_much(self.limit as u64))) } else { Ok(()) }
+        if self.is_spent() { Err(Reply::error(over_budget_error(self.limit as u64))) } else { Ok(()) }
     }
 
     /// Charges an answer. That of a read is dropped and replaced by a failure if it does not fit.
@@ -63,7 +63,7 @@ impl Budget {
                 answer
             }
             Answer::Page(..) => {
-                self.pages.fetch_add(bytes, Relaxed);
+                self.page_bytes.fetch_add(bytes, Relaxed);
                 self.refusal().unwrap_or(answer)
             }
             Answer::Failed(_) => answer,
@@ -75,7 +75,7 @@ impl Budget {
     pub(crate) fn finish(&self, reply: Reply) -> Reply {
         match self.has_written.load(Relaxed) || reply.size_bytes() <= self.limit {
             true => reply,
-            false => Reply::error(too_much(self.limit as u64)),
+            false => Reply::error(over_budget_error(self.limit as u64)),
         }
     }
 
@@ -95,7 +95,7 @@ pub(crate) fn limit(node: &Node) -> usize {
 }
 
 /// The error for a command that is over its budget.
-pub(crate) fn too_much(limit_bytes: u64) -> String {
+pub(crate) fn over_budget_error(limit_bytes: u64) -> String {
     format!(
         "ERR the command needs more than {limit_bytes} bytes: ask for less at once (CONFIG SET command-memory-bytes raises a command's limit); nothing was changed"
     )

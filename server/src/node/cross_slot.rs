@@ -8,10 +8,10 @@ use replica::Decisions;
 use crate::node::Node;
 
 /// The name of the list in the cluster metadata, where it survives a restart.
-const NAME: &[u8] = b"cross-slot-prefixes";
+const METADATA_NAME: &[u8] = b"cross-slot-prefixes";
 /// The most prefixes that are kept, and their greatest length.
-const PREFIXES: usize = 32;
-const PREFIX_BYTES: usize = 32;
+const MAX_PREFIXES: usize = 32;
+const MAX_PREFIX_BYTES: usize = 32;
 
 /// The prefixes of keys that were in one command, script or transaction with a key of another slot.
 #[derive(Debug, Default)]
@@ -19,15 +19,15 @@ pub(crate) struct CrossSlotUse(RwLock<BTreeSet<Vec<u8>>>);
 
 /// Returns a key up to its first colon, or else up to its first digit.
 fn prefix_of(key: &[u8]) -> &[u8] {
-    let key = &key[..key.len().min(PREFIX_BYTES)];
+    let key = &key[..key.len().min(MAX_PREFIX_BYTES)];
     let end = memchr::memchr(b':', key).map(|at| at + 1).or_else(|| key.iter().position(u8::is_ascii_digit));
     &key[..end.filter(|end| *end > 0).unwrap_or(key.len())]
 }
 
 impl CrossSlotUse {
     /// Adds the prefixes in the cluster metadata.
-    pub(crate) fn live_by(&self, decisions: &Decisions) {
-        let listed = decisions.of(NAME).filter_map(|list| postcard::from_bytes::<Vec<Vec<u8>>>(list).ok());
+    pub(crate) fn apply(&self, decisions: &Decisions) {
+        let listed = decisions.of(METADATA_NAME).filter_map(|list| postcard::from_bytes::<Vec<Vec<u8>>>(list).ok());
         self.0.write().unwrap_or_else(PoisonError::into_inner).extend(listed.flatten());
     }
 }
@@ -43,7 +43,7 @@ impl Node {
     pub(crate) fn note_cross_slot(self: &Arc<Self>, keys: &[&[u8]]) {
         let list = {
             let known = self.cross_slot.0.read().unwrap_or_else(PoisonError::into_inner);
-            let room = PREFIXES.saturating_sub(known.len());
+            let room = MAX_PREFIXES.saturating_sub(known.len());
             let new = keys.iter().map(|key| prefix_of(key)).filter(|prefix| room > 0 && !known.contains(*prefix));
             let new: BTreeSet<&[u8]> = new.collect();
             if new.is_empty() {
@@ -54,7 +54,7 @@ impl Node {
             )
         };
         // If the metadata is full, the warning lacks these prefixes.
-        self.with_cluster(|cluster, _, out| _ = cluster.decide(NAME, list.as_deref().ok(), out));
+        self.with_cluster(|cluster, _, out| _ = cluster.decide(METADATA_NAME, list.as_deref().ok(), out));
     }
 
     /// Returns the prefixes that were used across slots and are in no one-slot bucket, escaped for display.

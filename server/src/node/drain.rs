@@ -40,14 +40,18 @@ pub enum Stage {
 pub struct Drain {
     pub(crate) stage: watch::Sender<Stage>,
     /// Open client listeners.
-    pub(crate) doors: AtomicUsize,
+    pub(crate) listeners: AtomicUsize,
     /// Open HTTP connections.
-    pub(crate) pages: AtomicUsize,
+    pub(crate) http_connections: AtomicUsize,
 }
 
 impl Default for Drain {
     fn default() -> Self {
-        Self { stage: watch::Sender::new(Stage::Serving), doors: AtomicUsize::new(0), pages: AtomicUsize::new(0) }
+        Self {
+            stage: watch::Sender::new(Stage::Serving),
+            listeners: AtomicUsize::new(0),
+            http_connections: AtomicUsize::new(0),
+        }
     }
 }
 
@@ -66,39 +70,39 @@ impl Drain {
 
     /// Waits until the shutdown reaches this stage.
     pub fn reached(&self, stage: Stage) -> impl Future<Output = ()> + Send + use<> {
-        let mut follows = self.stage.subscribe();
+        let mut receiver = self.stage.subscribe();
         async move {
             // The other end lives as long as the node.
-            let _ = follows.wait_for(|now| *now >= stage).await;
+            let _ = receiver.wait_for(|now| *now >= stage).await;
         }
     }
 
     /// Counts an open client listener until the guard is dropped.
-    pub(crate) fn door(node: &Arc<Node>) -> Counted {
-        Counted::new(node, |drain| &drain.doors)
+    pub(crate) fn listener_guard(node: &Arc<Node>) -> DrainGuard {
+        DrainGuard::new(node, |drain| &drain.listeners)
     }
 
     /// Counts an open HTTP connection until the guard is dropped.
-    pub(crate) fn page(node: &Arc<Node>) -> Counted {
-        Counted::new(node, |drain| &drain.pages)
+    pub(crate) fn http_guard(node: &Arc<Node>) -> DrainGuard {
+        DrainGuard::new(node, |drain| &drain.http_connections)
     }
 }
 
 /// A guard for something that the shutdown waits for.
-pub(crate) struct Counted {
+pub(crate) struct DrainGuard {
     node: Arc<Node>,
-    among: fn(&Drain) -> &AtomicUsize,
+    counter: fn(&Drain) -> &AtomicUsize,
 }
 
-impl Counted {
-    fn new(node: &Arc<Node>, among: fn(&Drain) -> &AtomicUsize) -> Self {
-        among(&node.drain).fetch_add(1, Ordering::Relaxed);
-        Self { node: Arc::clone(node), among }
+impl DrainGuard {
+    fn new(node: &Arc<Node>, counter: fn(&Drain) -> &AtomicUsize) -> Self {
+        counter(&node.drain).fetch_add(1, Ordering::Relaxed);
+        Self { node: Arc::clone(node), counter }
     }
 }
 
-impl Drop for Counted {
+impl Drop for DrainGuard {
     fn drop(&mut self) {
-        (self.among)(&self.node.drain).fetch_sub(1, Ordering::Release);
+        (self.counter)(&self.node.drain).fetch_sub(1, Ordering::Release);
     }
 }

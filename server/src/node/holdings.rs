@@ -10,25 +10,25 @@ use replica::{PartitionId, Presence};
 use tokio::sync::Notify;
 
 #[derive(Debug, Default)]
-pub(crate) struct Holdings {
+pub(crate) struct PartitionChanges {
     /// The unannounced changes, each with the placement under which it happened.
     changed: Mutex<BTreeMap<PartitionId, (Presence, Option<u64>)>>,
     pub(crate) has_changed: Notify,
 }
 
-impl Holdings {
+impl PartitionChanges {
     /// Records that the node holds the whole partition, under this placement.
-    pub(crate) fn is_filled(&self, partition: PartitionId, placement: u64) {
+    pub(crate) fn note_bootstrapped(&self, partition: PartitionId, placement: u64) {
         self.note(partition, (Presence::In, Some(placement)));
     }
 
     /// Records that the node no longer holds the whole partition.
-    pub(crate) fn is_dropped(&self, partition: PartitionId) {
+    pub(crate) fn note_dropped(&self, partition: PartitionId) {
         self.note(partition, (Presence::Out, None));
     }
 
-    fn note(&self, partition: PartitionId, what: (Presence, Option<u64>)) {
-        self.changed.lock().unwrap_or_else(PoisonError::into_inner).insert(partition, what);
+    fn note(&self, partition: PartitionId, change: (Presence, Option<u64>)) {
+        self.changed.lock().unwrap_or_else(PoisonError::into_inner).insert(partition, change);
         self.has_changed.notify_one();
     }
 

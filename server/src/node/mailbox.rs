@@ -11,7 +11,7 @@ use crate::clients::ConnectionPermit;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::peer::CreditGuard;
-use crate::peer::transit::HeldUp;
+use crate::peer::transit::TransitDelay;
 use crate::storage::disk::Progress;
 
 impl Node {
@@ -19,7 +19,7 @@ impl Node {
     pub fn ask(&self, request: Request) -> impl Future<Output = Answer> + Send + use<> {
         let (waits, answer) = oneshot::channel();
         let worker = worker_of(request.partition, self.workers());
-        self.tell(worker, ToWorker::AskFromOutside { request, waits });
+        self.send_to_worker(worker, ToWorker::AskFromOutside { request, waits });
         // A worker exits only with the process.
         async move { answer.await.unwrap_or(Answer::Failed(Failure::NotAnOwner)) }
     }
@@ -89,10 +89,10 @@ pub struct FromPeer {
     pub(crate) from: NodeId,
     pub(crate) messages: Vec<Message>,
     /// Returns flow-control credit once all workers have processed the frame.
-    pub(crate) owed: Arc<CreditGuard>,
+    pub(crate) credit_guard: Arc<CreditGuard>,
     /// The time at which it arrived.
-    pub(crate) since: Instant,
-    pub(crate) held_up: HeldUp,
+    pub(crate) arrived_at: Instant,
+    pub(crate) delay: TransitDelay,
 }
 
 /// Returns the index of the worker that serves a partition.

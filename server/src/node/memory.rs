@@ -16,7 +16,7 @@ const EMPTY_BYTES: u64 = 1 << 20;
 /// The memory of a record besides its bytes: its share of the ordered map, and two allocations.
 const RECORD_BYTES: u64 = 96;
 /// Eviction goes on to one part in this many below the limit, so that not every write waits for it.
-const SLACK_PART: u64 = 64;
+const SLACK_DIVISOR: u64 = 64;
 
 /// The table of key use has one counter for this many bytes of the limit, within these bounds.
 const BYTES_PER_COUNTER: u64 = 64;
@@ -30,7 +30,7 @@ const FREQUENCY_FACTOR: u32 = 10;
 /// The size of one worker's keys. It has a cache line of its own.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-struct Share {
+struct WorkerUsage {
     bytes: AtomicU64,
     records: AtomicU64,
     keys: AtomicU64,
@@ -40,26 +40,26 @@ struct Share {
 /// The shared state of a node's memory limit.
 #[derive(Debug)]
 pub(crate) struct Memory {
-    shares: Box<[Share]>,
+    by_worker: Box<[WorkerUsage]>,
     /// Whether the last round of eviction found nothing to evict.
-    pub(crate) is_stuck: AtomicBool,
+    pub(crate) is_eviction_stuck: AtomicBool,
     /// Notified when a limit may be exceeded, and when eviction has made room or given up.
-    pub(crate) is_needed: Notify,
-    pub(crate) has_room: Notify,
-    uses: RwLock<Uses>,
+    pub(crate) eviction_needed: Notify,
+    pub(crate) eviction_done: Notify,
+    access_table: RwLock<AccessTable>,
 }
 
 /// An estimate of when, or how often, each key was used. A key has two counters, which it may share with other keys,
 /// and the colder one counts. A key can therefore look hotter than it is, but not colder.
 #[derive(Debug, Default)]
-struct Uses {
+struct AccessTable {
     /// A time in ticks; or, by frequency, a time in minutes above eight bits of a logarithmic count.
     counters: Box<[AtomicU32]>,
-    is_by_frequency: bool,
+    is_lfu: bool,
 }
 
-impl Uses {
-    fn of(&self, key: &[u8]) -> impl Iterator<Item = &AtomicU32> {
+impl AccessTable {
+    fn counters_of(&self, key: &[u8]) -> impl Iterator<Item = &AtomicU32> {
         let hash = xxhash_rust::xxh3::xxh3_64(key);
         [hash as usize, (hash >> 32) as usize]
             .into_iter()
@@ -72,13 +72,14 @@ impl Uses {
     }
 
     fn touch(&self, key: &[u8], now_ms: u64) {
-        if !self.is_by_frequency {
-            return self.of(key).for_each(|counter| counter.store((now_ms / TICK_MS) as u32, Relaxed));
+        if !self.is_lfu {
+            return self.counters_of(key).for_each(|counter| counter.store((now_ms / TICK_MS) as u32, Relaxed));
         }
-        let least = self.of(key).map(|counter| Self::frequency(counter.load(Relaxed), now_ms)).min().unwrap_or(0);
-        let steps = least.checked_sub(NEW_FREQUENCY).map(|above| fastrand::u32(..=above * FREQUENCY_FACTOR) == 0);
-        let count = steps.map_or(NEW_FREQUENCY, |steps| (least + u32::from(steps)).min(0xff));
-        for counter in self.of(key).filter(|counter| Self::frequency(counter.load(Relaxed), now_ms) <= count) {
+        let least =
+            self.counters_of(key).map(|counter| Self::frequency(counter.load(Relaxed), now_ms)).min().unwrap_or(0);
+        let increments = least.checked_sub(NEW_FREQUENCY).map(|above| fastrand::u32(..=above * FREQUENCY_FACTOR) == 0);
+        let count = increments.map_or(NEW_FREQUENCY, |steps| (least + u32::from(steps)).min(0xff));
+        for counter in self.counters_of(key).filter(|counter| Self::frequency(counter.load(Relaxed), now_ms) <= count) {
             counter.store(((now_ms / 60_000) as u32) << 8 | count, Relaxed);
         }
     }
@@ -86,44 +87,44 @@ impl Uses {
 
 impl Memory {
     pub(crate) fn new(workers: usize) -> Self {
-        let (shares, (is_stuck, is_needed, has_room, uses)) =
-            ((0..workers).map(|_| Share::default()), Default::default());
-        Self { shares: shares.collect(), is_stuck, is_needed, has_room, uses }
+        let (by_worker, (is_eviction_stuck, eviction_needed, eviction_done, access_table)) =
+            ((0..workers).map(|_| WorkerUsage::default()), Default::default());
+        Self { by_worker: by_worker.collect(), is_eviction_stuck, eviction_needed, eviction_done, access_table }
     }
 
     /// Records the size of a worker's keys.
     pub(crate) fn note(&self, worker: usize, usage: Usage) {
-        self.shares[worker].bytes.store(usage.bytes, Relaxed);
-        self.shares[worker].records.store(usage.records, Relaxed);
+        self.by_worker[worker].bytes.store(usage.bytes, Relaxed);
+        self.by_worker[worker].records.store(usage.records, Relaxed);
     }
 
     /// Records the number of a worker's keys.
     pub(crate) fn note_keys(&self, worker: usize, keys: u64) {
-        self.shares[worker].keys.store(keys, Relaxed);
+        self.by_worker[worker].keys.store(keys, Relaxed);
     }
 
     /// Returns the number of keys, as of the last tick.
     pub(crate) fn keys(&self) -> u64 {
-        self.shares.iter().map(|share| share.keys.load(Relaxed)).sum()
+        self.by_worker.iter().map(|share| share.keys.load(Relaxed)).sum()
     }
 
     pub(crate) fn note_coordinated_keys(&self, worker: usize, keys: u64) {
-        self.shares[worker].coordinated_keys.store(keys, Relaxed);
+        self.by_worker[worker].coordinated_keys.store(keys, Relaxed);
     }
 
     /// Returns the number of keys in the partitions that this node coordinates, as of the last second.
     pub(crate) fn coordinated_keys(&self) -> u64 {
-        self.shares.iter().map(|share| share.coordinated_keys.load(Relaxed)).sum()
+        self.by_worker.iter().map(|share| share.coordinated_keys.load(Relaxed)).sum()
     }
 
     /// Returns the size of the keys' records, which `maxdisk` limits.
     pub(crate) fn stored_bytes(&self) -> u64 {
-        self.shares.iter().map(|share| share.bytes.load(Relaxed)).sum()
+        self.by_worker.iter().map(|share| share.bytes.load(Relaxed)).sum()
     }
 
     /// Returns the memory that the keys take if all are in memory.
     pub(crate) fn dataset_bytes(&self) -> u64 {
-        self.stored_bytes() + RECORD_BYTES * self.shares.iter().map(|share| share.records.load(Relaxed)).sum::<u64>()
+        self.stored_bytes() + RECORD_BYTES * self.by_worker.iter().map(|share| share.records.load(Relaxed)).sum::<u64>()
     }
 
     /// Returns the figure that `maxmemory` limits.
@@ -158,10 +159,10 @@ impl Node {
 
     /// Returns the share of the keys that eviction still has to remove, once it has begun.
     pub(crate) fn share_to_evict(&self) -> f64 {
-        self.excess(SLACK_PART)
+        self.excess(SLACK_DIVISOR)
     }
 
-    /// Returns whether another node may be evicting a key because it has a TTL, without having heard that it lost it.
+    /// Returns whether another node may be evicting a key for its TTL, unaware that the TTL was removed.
     pub(crate) fn others_evict_by_ttl(&self) -> bool {
         let policy = self.config.eviction();
         let is_volatile = policy != EvictionPolicy::Noeviction && policy.evictable() == Evictable::KeysWithTtl;
@@ -169,7 +170,7 @@ impl Node {
     }
 
     fn can_evict(&self) -> bool {
-        self.config.eviction() != EvictionPolicy::Noeviction && !self.memory.is_stuck.load(Relaxed)
+        self.config.eviction() != EvictionPolicy::Noeviction && !self.memory.is_eviction_stuck.load(Relaxed)
     }
 
     /// Returns whether commands that add data must wait for eviction.
@@ -179,14 +180,14 @@ impl Node {
     }
 
     /// Waits until eviction has made room, or has given up.
-    pub(crate) async fn eviction(&self) {
+    pub(crate) async fn wait_for_eviction(&self) {
         loop {
-            let has_room = self.memory.has_room.notified();
+            let eviction_done = self.memory.eviction_done.notified();
             if !self.awaits_eviction() {
                 return;
             }
-            self.memory.is_needed.notify_one();
-            has_room.await;
+            self.memory.eviction_needed.notify_one();
+            eviction_done.await;
         }
     }
 
@@ -205,40 +206,40 @@ impl Node {
 
     /// Returns whether the eviction policy needs to know when keys are used.
     #[inline]
-    pub(crate) fn tracks_use(&self) -> bool {
+    pub(crate) fn tracks_access(&self) -> bool {
         let policy = self.config.eviction();
         policy.is_lru() || policy.is_lfu()
     }
 
     /// Sizes the table of key use for the current settings. A table that changes its kind starts empty.
-    pub(crate) fn fit_use_table(&self) {
+    pub(crate) fn resize_access_table(&self) {
         let limit = self.config.max_memory.get().max(self.config.max_disk.get());
         let counters = (limit / BYTES_PER_COUNTER).clamp(*COUNTERS.start(), *COUNTERS.end()).next_power_of_two();
-        let (counters, is_by_frequency) =
-            (if self.tracks_use() { counters as usize } else { 0 }, self.config.eviction().is_lfu());
-        let uses = &mut *self.memory.uses.write().unwrap_or_else(PoisonError::into_inner);
-        if uses.is_by_frequency != is_by_frequency || counters == 0 {
-            *uses = Uses::default();
+        let (counters, is_lfu) =
+            (if self.tracks_access() { counters as usize } else { 0 }, self.config.eviction().is_lfu());
+        let table = &mut *self.memory.access_table.write().unwrap_or_else(PoisonError::into_inner);
+        if table.is_lfu != is_lfu || counters == 0 {
+            *table = AccessTable::default();
         }
-        if counters > uses.counters.len() {
+        if counters > table.counters.len() {
             // A key's counters in the larger table are copies of those in the smaller one.
-            let old = uses.counters.iter().cycle().map(|counter| counter.load(Relaxed)).chain(std::iter::repeat(0));
-            *uses = Uses { counters: old.take(counters).map(AtomicU32::new).collect(), is_by_frequency };
+            let old = table.counters.iter().cycle().map(|counter| counter.load(Relaxed)).chain(std::iter::repeat(0));
+            *table = AccessTable { counters: old.take(counters).map(AtomicU32::new).collect(), is_lfu };
         }
     }
 
     /// Records that keys were used. Keys of the same name in different databases count as one.
     pub(crate) fn touch<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) {
-        let (uses, now_ms) = (self.memory.uses.read().unwrap_or_else(PoisonError::into_inner), self.now_ms());
-        keys.into_iter().for_each(|key| uses.touch(key, now_ms));
+        let (table, now_ms) = (self.memory.access_table.read().unwrap_or_else(PoisonError::into_inner), self.now_ms());
+        keys.into_iter().for_each(|key| table.touch(key, now_ms));
     }
 
     /// Returns the milliseconds since a key was used, or its frequency counter, as the policy has it.
-    pub(crate) fn use_of(&self, key: &[u8]) -> u64 {
-        let (uses, now_ms) = (self.memory.uses.read().unwrap_or_else(PoisonError::into_inner), self.now_ms());
-        let counters = uses.of(key).map(|counter| counter.load(Relaxed));
-        match uses.is_by_frequency {
-            true => counters.map(|counter| Uses::frequency(counter, now_ms)).min().unwrap_or(0).into(),
+    pub(crate) fn idle_or_frequency(&self, key: &[u8]) -> u64 {
+        let (table, now_ms) = (self.memory.access_table.read().unwrap_or_else(PoisonError::into_inner), self.now_ms());
+        let counters = table.counters_of(key).map(|counter| counter.load(Relaxed));
+        match table.is_lfu {
+            true => counters.map(|counter| AccessTable::frequency(counter, now_ms)).min().unwrap_or(0).into(),
             false => {
                 counters.map(|at| u64::from(((now_ms / TICK_MS) as u32).wrapping_sub(at))).max().unwrap_or(0) * TICK_MS
             }

@@ -9,7 +9,7 @@ use crate::node::Node;
 
 impl Notifications {
     /// Publishes an event on the key with this [stored name](Namespace::stored), if its class is enabled.
-    pub fn tell(&self, event: &str, key: &[u8], to: &Node) {
+    pub fn tell(&self, event: &str, key: &[u8], node: &Node) {
         let flags = self.flags();
         if flags == Flags::default() {
             return;
@@ -17,12 +17,12 @@ impl Notifications {
         let class = EVENTS.iter().find(|(_, names)| names.contains(&event)).map(|(class, _)| *class);
         let Some(class) = class.filter(|class| flags.has(*class)) else { return };
         let is_for_all = flags.has(EVERYWHERE) && class != CONCURRENCY;
-        if !is_for_all && to.pubsub.is_idle() {
+        if !is_for_all && node.pubsub.is_idle() {
             return;
         }
         let publish = |channel: &[u8], message: &[u8]| match is_for_all {
-            true => to.publish_everywhere(Topic::Channel, channel, message),
-            false => to.pubsub.publish(Topic::Channel, channel, message),
+            true => node.publish_everywhere(Topic::Channel, channel, message),
+            false => node.pubsub.publish(Topic::Channel, channel, message),
         };
         let (database, key) = Namespace::split(key);
         if flags.has(KEYSPACE) {
@@ -34,30 +34,30 @@ impl Notifications {
     }
 
     /// Publishes the events of a write.
-    pub fn tell_all(&self, notes: &[WriteNote], to: &Node) {
+    pub fn tell_all(&self, notes: &[WriteNote], node: &Node) {
         for WriteNote { key, what } in notes {
             match what {
-                Noted::Own(event) => self.tell(event, key, to),
-                Noted::Ended => self.tell("expired", key, to),
-                Noted::Siblings { before, after, .. } => self.tell_siblings(key, *before, *after, to),
+                Noted::Own(event) => self.tell(event, key, node),
+                Noted::Ended => self.tell("expired", key, node),
+                Noted::Siblings { before, after, .. } => self.notify_siblings(key, *before, *after, node),
             }
         }
     }
 
     /// Publishes the events of a merge.
-    pub fn tell_merge(&self, report: &MergeReport, to: &Node) {
+    pub fn tell_merge(&self, report: &MergeReport, node: &Node) {
         if self.flags().has(CONCURRENCY) {
             let note = &report.note;
-            self.tell("merged", &note.key, to);
-            self.tell_siblings(&note.key, note.siblings_before, note.siblings_after, to);
+            self.tell("merged", &note.key, node);
+            self.notify_siblings(&note.key, note.siblings_before, note.siblings_after, node);
         }
     }
 
-    fn tell_siblings(&self, key: &[u8], before: usize, after: usize, to: &Node) {
+    fn notify_siblings(&self, key: &[u8], before: usize, after: usize, node: &Node) {
         if after > before.max(1) {
-            self.tell("sibling", key, to);
+            self.tell("sibling", key, node);
         } else if before > 1 && after <= 1 {
-            self.tell("resolved", key, to);
+            self.tell("resolved", key, node);
         }
     }
 }

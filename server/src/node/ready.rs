@@ -10,17 +10,17 @@ use crate::config::Setting;
 use crate::node::Node;
 
 /// How often a starting node checks for contact with its peers.
-pub(crate) const CONTACT_TIME: Duration = Duration::from_millis(5);
+pub(crate) const CONTACT_POLL_TIME: Duration = Duration::from_millis(5);
 
 /// How long a joined node waits for the cluster metadata, and how often it logs that it is waiting.
-const DECISIONS_MS: u64 = 10_000;
+const METADATA_WAIT_MS: u64 = 10_000;
 
 /// The conditions under which a node should be sent clients.
 pub(crate) struct Readiness {
     /// Whether it can serve requests with its default settings, for every partition.
     pub(crate) is_ready: bool,
     /// The partitions that it is bootstrapping.
-    pub(crate) filling: usize,
+    pub(crate) bootstrapping: usize,
     /// The partitions without a reachable majority of owners.
     pub(crate) without_majority: usize,
     /// Whether it reaches none of the other members.
@@ -33,7 +33,7 @@ impl Readiness {
     pub(crate) fn of(node: &Node) -> Self {
         let view = node.view();
         let locality = node.config.locality();
-        let filling = PartitionId::all().filter(|it| view.replicas(*it).filling.contains(&node.id)).count();
+        let bootstrapping = PartitionId::all().filter(|it| view.replicas(*it).filling.contains(&node.id)).count();
         let without_majority = PartitionId::all().filter(|it| !view.has_majority(*it, Locality::Cluster)).count();
         let is_served = |partition| {
             let replicas = view.replicas_for(partition, locality);
@@ -44,7 +44,7 @@ impl Readiness {
         let was_always_isolated = is_isolated && !node.has_met_member.load(Ordering::Relaxed);
         let is_ready = !was_always_isolated && !node.pause.is_stopped() && PartitionId::all().all(is_served);
         let serves_its_zone = is_ready && locality == Locality::Zone && view.has_zones();
-        Self { is_ready, filling, without_majority, is_isolated, serves_its_zone }
+        Self { is_ready, bootstrapping, without_majority, is_isolated, serves_its_zone }
     }
 }
 
@@ -71,22 +71,22 @@ pub(crate) async fn wait_for_contact(node: &Node) {
     };
     // Writes to a node that a peer objects to would be lost.
     while node.peers.is_objected_to() || (!is_in_contact() && node.now_ms() < replica::SILENCE_MS) {
-        tokio::time::sleep(CONTACT_TIME).await;
+        tokio::time::sleep(CONTACT_POLL_TIME).await;
     }
 }
 
 /// Waits for the cluster metadata after a join, because it includes the slot mode. A cluster created by a release
 /// without metadata has none, and what nodes declare of themselves does not count.
 pub(crate) async fn wait_for_decisions(node: &Node) {
-    let (began, mut said_ms) = (node.now_ms(), node.now_ms());
+    let (began, mut logged_ms) = (node.now_ms(), node.now_ms());
     while node.options.join.is_some()
         && !node.slots.are_one()
         && node.cluster(|cluster| cluster.decisions().iter().all(|(name, _)| name.starts_with(b"node:")))
-        && (node.view().members.current().count() < 2 || node.now_ms() < began + DECISIONS_MS)
+        && (node.view().members.current().count() < 2 || node.now_ms() < began + METADATA_WAIT_MS)
     {
-        tokio::time::sleep(CONTACT_TIME).await;
-        if node.now_ms() >= said_ms + DECISIONS_MS && node.view().members.current().count() < 2 {
-            said_ms = node.now_ms();
+        tokio::time::sleep(CONTACT_POLL_TIME).await;
+        if node.now_ms() >= logged_ms + METADATA_WAIT_MS && node.view().members.current().count() < 2 {
+            logged_ms = node.now_ms();
             tracing::warn!(
                 "clients wait: this node has not yet heard from the cluster that it is joining; the members may be unreachable at their advertised addresses (--peer-advertise)"
             );

@@ -14,7 +14,7 @@ use crate::peer::PeerFrame;
 /// Watches and presences are renewed at this interval, and expire after three.
 const RENEWAL_S: u64 = 10;
 const EXPIRY_MS: u64 = 3 * RENEWAL_S * 1_000;
-/// Devices pull at this interval, in case news of a change was lost.
+/// Devices pull at this interval, in case a change notice was lost.
 const PULL_S: u64 = 60;
 
 impl Node {
@@ -22,7 +22,7 @@ impl Node {
     #[inline]
     pub(crate) fn wake(&self, batch: &Batch) {
         self.waiting_clients.wake(batch);
-        if self.rooms.are_there() {
+        if self.rooms.has_any() {
             self.wake_rooms(batch);
         }
     }
@@ -34,7 +34,7 @@ impl Node {
             keys.dedup();
             for key in keys {
                 all[key].wake(true);
-                self.tell_watchers(key, &all[key], &News::Changed(key.into()), self.id);
+                self.notify_watchers(key, &all[key], &News::Changed(key.into()), self.id);
             }
         });
     }
@@ -43,30 +43,30 @@ impl Node {
         view.replicas(self.slots.partition_of(Namespace::split(key).1)).serving.clone()
     }
 
-    fn tell_owners(&self, key: &[u8], news: &News) {
+    fn notify_owners(&self, key: &[u8], update: &News) {
         let view = self.view();
         let others =
             self.owners(key, &view).into_iter().filter(|owner| *owner != self.id && view.alive.contains(owner));
-        others.for_each(|owner| self.peers.send(owner, &PeerFrame::Room(news.clone())));
+        others.for_each(|owner| self.peers.send(owner, &PeerFrame::Room(update.clone())));
     }
 
-    /// Tells the watching nodes, except the source of the news and the owners, which hear it at first hand.
-    fn tell_watchers(&self, key: &[u8], room: &Room, news: &News, source: NodeId) {
+    /// Notifies the watching nodes, except the update's source and the owners, which receive it directly.
+    fn notify_watchers(&self, key: &[u8], room: &Room, update: &News, source: NodeId) {
         let owners = if room.watchers.is_empty() { Vec::new() } else { self.owners(key, &self.view()) };
         let others = room.watchers.keys().filter(|node| **node != source && !owners.contains(node));
-        others.for_each(|node| self.peers.send(*node, &PeerFrame::Room(news.clone())));
+        others.for_each(|node| self.peers.send(*node, &PeerFrame::Room(update.clone())));
     }
 
     /// Shows the presence of one of this node's devices everywhere.
     fn announce(&self, key: &[u8], room: &mut Room, presence: Presence) {
-        self.tell_owners(key, &News::Presence(key.into(), presence.clone(), true));
-        self.tell_watchers(key, room, &News::Presence(key.into(), presence.clone(), false), self.id);
-        room.show(presence, self.now_ms() + EXPIRY_MS);
+        self.notify_owners(key, &News::Presence(key.into(), presence.clone(), true));
+        self.notify_watchers(key, room, &News::Presence(key.into(), presence.clone(), false), self.id);
+        room.update_presence(presence, self.now_ms() + EXPIRY_MS);
     }
 
-    pub(crate) fn hear_of_room(&self, from: NodeId, news: News) {
+    pub(crate) fn handle_room_update(&self, from: NodeId, update: News) {
         let until_ms = self.now_ms() + EXPIRY_MS;
-        self.rooms.with(|all| match news {
+        self.rooms.with(|all| match update {
             News::Changed(key) => all.get(&key.0).into_iter().for_each(|room| room.wake(true)),
             News::Watch(key) => {
                 let room = all.entry(key.0.clone()).or_default();
@@ -78,12 +78,12 @@ impl Node {
                         .for_each(|it| self.peers.send(from, &PeerFrame::Room(it)));
                 }
             }
-            News::Presence(key, presence, is_passed_on) => {
+            News::Presence(key, presence, should_forward) => {
                 let room = all.entry(key.0.clone()).or_default();
-                if is_passed_on {
-                    self.tell_watchers(&key.0, room, &News::Presence(key.clone(), presence.clone(), false), from);
+                if should_forward {
+                    self.notify_watchers(&key.0, room, &News::Presence(key.clone(), presence.clone(), false), from);
                 }
-                room.show(presence, until_ms);
+                room.update_presence(presence, until_ms);
             }
         });
     }
@@ -95,7 +95,7 @@ impl Node {
             all.retain(|key, room| {
                 let phase = xxh3_64(key) % PULL_S + now_ms / 1_000;
                 if !room.members.is_empty() && (is_all_due || phase.is_multiple_of(RENEWAL_S)) {
-                    self.tell_owners(key, &News::Watch(key.as_slice().into()));
+                    self.notify_owners(key, &News::Watch(key.as_slice().into()));
                     let own = room.members.keys().filter_map(|id| Some(room.presences.get(id)?.0.clone()));
                     own.collect::<Vec<_>>().into_iter().for_each(|presence| self.announce(key, room, presence));
                 }
@@ -108,33 +108,33 @@ impl Node {
     }
 }
 
-/// The place of one device in a room, which it leaves on drop.
-pub(crate) struct Seat {
+/// One device's membership of a room, which ends on drop.
+pub(crate) struct RoomMembership {
     node: Arc<Node>,
     key: Vec<u8>,
     member: Arc<Member>,
-    own: Presence,
-    /// The numbers of the presences that the device has been shown.
-    shown: HashMap<u64, u64>,
+    presence: Presence,
+    /// The versions of the presences that the device was shown.
+    shown_versions: HashMap<u64, u64>,
 }
 
-impl Seat {
+impl RoomMembership {
     /// Enters the room of a key of database 0.
-    pub(crate) fn take(node: &Arc<Node>, key: &[u8], user: &str) -> Self {
+    pub(crate) fn enter(node: &Arc<Node>, key: &[u8], user: &str) -> Self {
         let (key, member) = (Namespace::default().stored(key).into_owned(), Arc::<Member>::default());
-        let own = Presence { id: fastrand::u64(..), user: user.to_owned(), ..Presence::default() };
+        let presence = Presence { id: fastrand::u64(..), user: user.to_owned(), ..Presence::default() };
         node.rooms.with(|all| {
             let members = &mut all.entry(key.clone()).or_default().members;
             if members.is_empty() {
-                node.tell_owners(&key, &News::Watch(key.as_slice().into()));
+                node.notify_owners(&key, &News::Watch(key.as_slice().into()));
             }
-            members.insert(own.id, Arc::clone(&member));
+            members.insert(presence.id, Arc::clone(&member));
         });
-        Self { node: Arc::clone(node), key, member, own, shown: HashMap::new() }
+        Self { node: Arc::clone(node), key, member, presence, shown_versions: HashMap::new() }
     }
 
     /// Waits until the key or a presence may have changed.
-    pub(crate) async fn woken(&self) {
+    pub(crate) async fn changed(&self) {
         self.member.wake.notified().await;
     }
 
@@ -144,8 +144,8 @@ impl Seat {
     }
 
     pub(crate) fn set_presence(&mut self, state: Vec<u8>) {
-        (self.own.state, self.own.number) = (state.into(), self.own.number + 1);
-        let announce = |room: &mut Room| self.node.announce(&self.key, room, self.own.clone());
+        (self.presence.state, self.presence.version) = (state.into(), self.presence.version + 1);
+        let announce = |room: &mut Room| self.node.announce(&self.key, room, self.presence.clone());
         self.node.rooms.with(|all| all.get_mut(&self.key).map(announce));
     }
 
@@ -153,22 +153,24 @@ impl Seat {
     pub(crate) fn take_presences(&mut self) -> Vec<Presence> {
         self.node.rooms.with(|all| {
             let known = all.get(&self.key).into_iter().flat_map(|room| room.presences.values().map(|(it, _)| it));
-            let others: Vec<&Presence> = known.filter(|it| it.id != self.own.id && !it.state.0.is_empty()).collect();
-            let before = std::mem::replace(&mut self.shown, others.iter().map(|it| (it.id, it.number)).collect());
+            let others: Vec<&Presence> =
+                known.filter(|it| it.id != self.presence.id && !it.state.0.is_empty()).collect();
+            let before =
+                std::mem::replace(&mut self.shown_versions, others.iter().map(|it| (it.id, it.version)).collect());
             let left = before
                 .keys()
-                .filter(|id| !self.shown.contains_key(id))
+                .filter(|id| !self.shown_versions.contains_key(id))
                 .map(|id| Presence { id: *id, ..Presence::default() });
-            others.into_iter().filter(|it| before.get(&it.id) != Some(&it.number)).cloned().chain(left).collect()
+            others.into_iter().filter(|it| before.get(&it.id) != Some(&it.version)).cloned().chain(left).collect()
         })
     }
 }
 
-impl Drop for Seat {
+impl Drop for RoomMembership {
     fn drop(&mut self) {
-        if !self.own.state.0.is_empty() {
+        if !self.presence.state.0.is_empty() {
             self.set_presence(Vec::new());
         }
-        self.node.rooms.with(|all| all.get_mut(&self.key).map(|room| room.members.remove(&self.own.id)));
+        self.node.rooms.with(|all| all.get_mut(&self.key).map(|room| room.members.remove(&self.presence.id)));
     }
 }

@@ -10,7 +10,7 @@ pub(crate) struct TaskState {
     pub(crate) is_running: bool,
     /// The number of finished rounds.
     pub(crate) rounds: u64,
-    pub(crate) finished: Option<Instant>,
+    pub(crate) finished_at: Option<Instant>,
     /// Why the last round failed, if it did.
     pub(crate) error: Option<String>,
 }

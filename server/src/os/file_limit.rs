@@ -11,7 +11,7 @@ const RESERVED_FILES: u64 = 4_096;
 const SHARES: u64 = 8;
 
 /// The open-file limit, after raising it to the hard limit.
-static FILES: LazyLock<u64> = LazyLock::new(|| {
+static FILE_LIMIT: LazyLock<u64> = LazyLock::new(|| {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     // If this fails, the limit stays as it was.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
@@ -20,10 +20,10 @@ static FILES: LazyLock<u64> = LazyLock::new(|| {
 
 /// Returns the number of descriptors that clients may use.
 pub(crate) fn for_clients() -> u64 {
-    *FILES - RESERVED_FILES.min(*FILES / 2)
+    *FILE_LIMIT - RESERVED_FILES.min(*FILE_LIMIT / 2)
 }
 
 /// Caps a connection limit of another kind by its share of the descriptors.
 pub(crate) fn for_others(wanted: usize) -> usize {
-    wanted.min(usize::try_from(*FILES / SHARES).unwrap_or(usize::MAX))
+    wanted.min(usize::try_from(*FILE_LIMIT / SHARES).unwrap_or(usize::MAX))
 }

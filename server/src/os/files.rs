@@ -6,15 +6,15 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt 
 use std::path::Path;
 
 /// The largest text file that is read.
-const TEXT_BYTES: u64 = 64 * 1024 * 1024;
+const MAX_TEXT_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Reads a text file as an editor may have saved it: with LF, CRLF or CR line ends, and with a byte order mark of UTF-8
 /// or UTF-16. The result has LF line ends and no mark.
 pub(crate) fn read_text(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    File::open(path)?.take(TEXT_BYTES + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > TEXT_BYTES {
-        return Err(io::Error::new(ErrorKind::FileTooLarge, format!("it is larger than {TEXT_BYTES} bytes")));
+    File::open(path)?.take(MAX_TEXT_BYTES + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_TEXT_BYTES {
+        return Err(io::Error::new(ErrorKind::FileTooLarge, format!("it is larger than {MAX_TEXT_BYTES} bytes")));
     }
     let text = match &bytes[..] {
         [0xff, 0xfe, rest @ ..] => from_utf16(rest, u16::from_le_bytes)?,

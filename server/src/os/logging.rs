@@ -9,7 +9,7 @@ use tracing_subscriber::filter::{LevelFilter, ParseError};
 use tracing_subscriber::fmt::MakeWriter;
 
 /// The storage engines' messages below `warn` help only their developers.
-const QUIET: &str = "fjall=warn,lsm_tree=warn";
+const ENGINE_FILTER: &str = "fjall=warn,lsm_tree=warn";
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -23,21 +23,21 @@ pub enum LogFormat {
 
 fn filter(level: &str) -> Result<EnvFilter, ParseError> {
     // Later directives win, so a filter can still raise the storage engines' level.
-    EnvFilter::try_new(format!("{QUIET},{level}"))
+    EnvFilter::try_new(format!("{ENGINE_FILTER},{level}"))
 }
 
 /// Validates a level or a filter.
 pub(crate) fn check_level(level: &str) -> Result<String, String> {
     // Any other word would be read as a module name, which would silence all other logging.
-    let says_level = |part: &str| part.contains('=') || (!part.is_empty() && part.parse::<LevelFilter>().is_ok());
+    let is_directive = |part: &str| part.contains('=') || (!part.is_empty() && part.parse::<LevelFilter>().is_ok());
     match filter(level) {
-        Ok(_) if level.split(',').all(says_level) => Ok(level.to_owned()),
+        Ok(_) if level.split(',').all(is_directive) => Ok(level.to_owned()),
         _ => Err("expected error, warn, info, debug, trace, or a filter such as info,server=debug".to_owned()),
     }
 }
 
 /// The prefix of an error in systemd's journal.
-const ERROR: &str = "<3>";
+const ERROR_PRIORITY: &str = "<3>";
 
 /// Returns whether standard error goes to systemd's journal.
 fn is_journal() -> bool {
@@ -48,7 +48,7 @@ fn is_journal() -> bool {
 
 /// Prints the reason that the process exits.
 pub fn say_last(why: &str) {
-    let line = Line { priority: if is_journal() { ERROR } else { "" }, has_colours: false };
+    let line = Line { priority: if is_journal() { ERROR_PRIORITY } else { "" }, has_colours: false };
     line.print(&format!("dotted: {why}"));
 }
 
@@ -120,7 +120,7 @@ impl MakeWriter<'_> for Output {
     fn make_writer_for(&self, event: &Metadata<'_>) -> Line {
         let priority = match *event.level() {
             _ if !self.is_journal => "",
-            Level::ERROR => ERROR,
+            Level::ERROR => ERROR_PRIORITY,
             Level::WARN => "<4>",
             Level::INFO => "<6>",
             Level::DEBUG | Level::TRACE => "<7>",
@@ -134,7 +134,7 @@ pub fn start(level: Option<&str>, format: LogFormat) {
     let from_environment =
         || std::env::var(EnvFilter::DEFAULT_ENV).ok().and_then(|level| filter(&check_level(&level).ok()?).ok());
     let filter = level.and_then(|level| filter(level).ok()).or_else(from_environment);
-    let filter = filter.unwrap_or_else(|| EnvFilter::new(format!("{QUIET},info")));
+    let filter = filter.unwrap_or_else(|| EnvFilter::new(format!("{ENGINE_FILTER},info")));
     let has_colours = format == LogFormat::Text && stderr().is_terminal();
     let logs = tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -151,8 +151,8 @@ mod tests {
     /// Redis' level `warning` must not be taken for a module name, which would silence the log.
     #[test]
     fn unknown_log_level_is_rejected() {
-        let are_taken =
+        let accepted =
             ["warn", "info,server=debug", "warning", "info,verbose", ""].map(|it| super::check_level(it).is_ok());
-        assert_eq!(are_taken, [true, true, false, false, false]);
+        assert_eq!(accepted, [true, true, false, false, false]);
     }
 }

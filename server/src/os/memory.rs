@@ -15,7 +15,7 @@ pub(crate) fn free_in_background(value: impl Send + 'static) {
 }
 
 /// Returns the current and the peak resident size in bytes, or 0 if the system does not report them.
-pub(crate) fn memory() -> (u64, u64) {
+pub(crate) fn resident_bytes() -> (u64, u64) {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let kibibytes = |name: &str| {
         let line = status.lines().find_map(|line| line.strip_prefix(name));

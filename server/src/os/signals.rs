@@ -11,8 +11,8 @@ use crate::error::Error;
 /// The SIGINT and SIGTERM handlers.
 #[derive(Debug)]
 pub struct Signals {
-    ends: Signal,
-    interrupts: Signal,
+    sigterm: Signal,
+    sigint: Signal,
 }
 
 impl Signals {
@@ -26,15 +26,15 @@ impl Signals {
             let _entered = runtime.enter();
             signal(kind).map_err(Error::Thread)
         };
-        let signals = Self { ends: catch(SignalKind::terminate())?, interrupts: catch(SignalKind::interrupt())? };
+        let signals = Self { sigterm: catch(SignalKind::terminate())?, sigint: catch(SignalKind::interrupt())? };
         Ok((runtime, signals))
     }
 
     /// Waits for the next signal, including one that arrived before this call.
     pub async fn next(&mut self) {
         tokio::select! {
-            _ = self.ends.recv() => {}
-            _ = self.interrupts.recv() => {}
+            _ = self.sigterm.recv() => {}
+            _ = self.sigint.recv() => {}
         }
     }
 }

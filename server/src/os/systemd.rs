@@ -8,16 +8,16 @@ use replica::LAST_WORDS_MS;
 
 /// Reports that the node accepts connections.
 pub fn ready() {
-    tell("READY=1");
+    notify("READY=1");
 }
 
 /// Reports that the node is shutting down, and extends systemd's timeout to cover the drain.
 pub fn stopping(drain_ms: u64) {
     // Allow a second for the disk, beyond the time that the node waits for clients and forwarded requests.
-    tell(&format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}", (drain_ms + LAST_WORDS_MS / 2 + 1_000) * 1_000));
+    notify(&format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}", (drain_ms + LAST_WORDS_MS / 2 + 1_000) * 1_000));
 }
 
-fn tell(state: &str) {
+fn notify(state: &str) {
     let Some(name) = std::env::var_os("NOTIFY_SOCKET") else { return };
     let sent = UnixDatagram::unbound().and_then(|socket| match name.to_str().and_then(|name| name.strip_prefix('@')) {
         Some(name) => in_namespace(&socket, name, state.as_bytes()),

@@ -16,7 +16,7 @@ pub(crate) struct AfterSend(OnceLock<UnboundedSender<Work>>);
 
 impl AfterSend {
     /// Starts the queue on the thread that runs the lanes' tasks.
-    pub(crate) fn begin(&self) {
+    pub(crate) fn start(&self) {
         self.0.get_or_init(|| {
             let (sender, mut queue) = unbounded_channel::<Work>();
             tokio::task::spawn_local(async move {
@@ -58,7 +58,7 @@ mod tests {
         };
         let run = async {
             store("alone");
-            after_send.begin();
+            after_send.start();
             let sent = done.clone();
             spawn_local(async move { sent.send(frames.recv().await.unwrap()).unwrap() });
             store("earlier");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::peer::credit::{FRAME_COSTS_BYTES, UnderWay, charge};
+use crate::peer::credit::{FRAME_OVERHEAD_BYTES, SendWindow, charge};
 use crate::peer::frame::{HEAD_BYTES, TURN, TURN_MESSAGES, end};
 
 /// The longest time that a delta for another zone waits for more.
@@ -14,22 +14,22 @@ const LINGER_TIME: Duration = Duration::from_millis(5);
 const BATCH_BYTES: usize = 64 * 1024;
 
 /// A frame that waits to be sent.
-pub(super) struct Waiting {
+pub(super) struct QueuedFrame {
     /// The earliest time to send it.
     pub(super) due: Instant,
     /// The latest time to send it.
-    pub(super) until: Instant,
+    pub(super) deadline: Instant,
     /// The number of its messages for workers, which may be behind.
     pub(super) messages: usize,
     /// Whether it may wait for a batch.
-    pub(super) lingers: bool,
+    pub(super) can_linger: bool,
     pub(super) bytes: Vec<u8>,
 }
 
-impl Waiting {
+impl QueuedFrame {
     /// Returns its size in the queue.
     pub(super) fn size(&self) -> usize {
-        self.bytes.len() + FRAME_COSTS_BYTES
+        self.bytes.len() + FRAME_OVERHEAD_BYTES
     }
 
     /// Returns the credit that it costs.
@@ -38,7 +38,7 @@ impl Waiting {
     }
 
     /// Returns its encoded messages, if they can be appended to those of another frame.
-    fn turn(&self) -> Option<&[u8]> {
+    fn turn_payload(&self) -> Option<&[u8]> {
         self.bytes.get(HEAD_BYTES..)?.strip_prefix(&[TURN])
     }
 }
@@ -46,12 +46,12 @@ impl Waiting {
 /// Dequeued frames: those that wait for credit, and those that need none.
 #[derive(Default)]
 pub(super) struct PendingFrames {
-    for_workers: VecDeque<Waiting>,
-    others: VecDeque<Waiting>,
+    for_workers: VecDeque<QueuedFrame>,
+    others: VecDeque<QueuedFrame>,
 }
 
 impl PendingFrames {
-    pub(super) fn add(&mut self, frames: impl Iterator<Item = Waiting>) {
+    pub(super) fn add(&mut self, frames: impl Iterator<Item = QueuedFrame>) {
         for frame in frames {
             if frame.messages > 0 { &mut self.for_workers } else { &mut self.others }.push_back(frame);
         }
@@ -61,9 +61,9 @@ impl PendingFrames {
     ///
     /// # Errors
     /// The time at which one will be ready, if that depends on time alone.
-    pub(super) fn next(&mut self, under_way: &UnderWay, now: Instant) -> Result<Waiting, Option<Instant>> {
-        let may_go = |frame: &&Waiting| under_way.has_room(frame.charge()) || frame.until < now;
-        let for_worker = self.for_workers.front().filter(may_go).map(|frame| self.ready_at(frame));
+    pub(super) fn next(&mut self, window: &SendWindow, now: Instant) -> Result<QueuedFrame, Option<Instant>> {
+        let is_due = |frame: &&QueuedFrame| window.has_room(frame.charge()) || frame.deadline < now;
+        let for_worker = self.for_workers.front().filter(is_due).map(|frame| self.ready_at(frame));
         let (ready_at, queue) = match (for_worker, self.others.front().map(|frame| frame.due)) {
             (Some(ready_at), other) if other.is_none_or(|other| ready_at <= other) => {
                 (Some(ready_at), &mut self.for_workers)
@@ -74,21 +74,21 @@ impl PendingFrames {
     }
 
     /// A frame lingers only until one that does not is due behind it.
-    fn ready_at(&self, first: &Waiting) -> Instant {
+    fn ready_at(&self, first: &QueuedFrame) -> Instant {
         let last = first.due + LINGER_TIME;
-        let urgent = self.for_workers.iter().take_while(|frame| frame.due < last).find(|frame| !frame.lingers);
+        let urgent = self.for_workers.iter().take_while(|frame| frame.due < last).find(|frame| !frame.can_linger);
         urgent.map_or(last, |urgent| urgent.due.max(first.due))
     }
 
     /// Appends the messages of the following frames that are due. Returns their size in the queue.
-    pub(super) fn merge_into(&mut self, frame: &mut Waiting, under_way: &UnderWay, now: Instant) -> usize {
+    pub(super) fn merge_into(&mut self, frame: &mut QueuedFrame, window: &SendWindow, now: Instant) -> usize {
         let mut merged_bytes = 0;
-        while let Some(next) = self.for_workers.front().filter(|next| (next.due..=next.until).contains(&now))
-            && let Some(more) = frame.turn().and(next.turn())
+        while let Some(next) = self.for_workers.front().filter(|next| (next.due..=next.deadline).contains(&now))
+            && let Some(more) = frame.turn_payload().and(next.turn_payload())
             && let (bytes, messages) = (frame.bytes.len() + more.len(), frame.messages + next.messages)
             && bytes <= BATCH_BYTES
             && messages <= TURN_MESSAGES
-            && under_way.has_room(charge(bytes, messages))
+            && window.has_room(charge(bytes, messages))
         {
             frame.bytes.extend_from_slice(more);
             (frame.messages, merged_bytes) = (messages, merged_bytes + next.size());
@@ -101,7 +101,7 @@ impl PendingFrames {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.for_workers.iter().chain(&self.others).map(Waiting::size).sum()
+        self.for_workers.iter().chain(&self.others).map(QueuedFrame::size).sum()
     }
 }
 
@@ -118,9 +118,9 @@ mod tests {
     use crate::peer::{Counters, turn};
 
     /// The receiving end of a lane, which sends heartbeats and returns no credit.
-    struct Far(tokio::io::ReadHalf<tokio::io::DuplexStream>, Sequence);
+    struct Peer(tokio::io::ReadHalf<tokio::io::DuplexStream>, Sequence);
 
-    impl Far {
+    impl Peer {
         async fn next(&mut self) -> (Received, usize) {
             read(&mut self.0, &mut self.1, || usize::MAX).await.unwrap()
         }
@@ -131,18 +131,18 @@ mod tests {
         }
     }
 
-    async fn on_link(is_remote: bool, may_be_quiet: bool, test: impl AsyncFnOnce(&LaneSender, &mut Far, &Counters)) {
+    async fn on_link(is_remote: bool, may_be_quiet: bool, test: impl AsyncFnOnce(&LaneSender, &mut Peer, &Counters)) {
         let ((sender, mut queue), (near, far)) = (lane(Lane::Requests), tokio::io::duplex(1 << 20));
         let (counters, sequence) = (Counters::default(), || Sequence::new(1, Capabilities::OURS));
         let (far, mut back) = tokio::io::split(far);
-        queue.set_up(Some(Capabilities::OURS));
+        queue.set_connected(Some(Capabilities::OURS));
         sender.classify(is_remote, may_be_quiet);
         let beats = async {
             while back.write_all(&[0; 8]).await.is_ok() {
                 sleep(Duration::from_secs(1)).await;
             }
         };
-        let mut far = Far(far, sequence());
+        let mut far = Peer(far, sequence());
         tokio::select! {
             ended = queue.pump(near, sequence(), &counters) => panic!("{ended:?}"),
             () = beats => panic!("the lane closed"),
@@ -152,9 +152,9 @@ mod tests {
 
     /// Sends a delta in a frame of its own, and returns whether there was room.
     fn send(sender: &LaneSender, ticket: Ticket) -> bool {
-        let (delta, mut is_in) = (Message::Delta(ticket, PartitionId::of_slot(0), AckLevel::Memory, Vec::new()), false);
-        turn::pack([&delta].into_iter(), Capabilities::OURS, |_, frame| is_in = sender.send(frame, Duration::ZERO));
-        is_in
+        let (delta, mut fits) = (Message::Delta(ticket, PartitionId::of_slot(0), AckLevel::Memory, Vec::new()), false);
+        turn::pack([&delta].into_iter(), Capabilities::OURS, |_, frame| fits = sender.send(frame, Duration::ZERO));
+        fits
     }
 
     #[tokio::test(start_paused = true)]
@@ -206,7 +206,7 @@ mod tests {
         let large = lz4_flex::compress_prepend_size(&vec![0; 2 << 20]);
         for (block, why) in [(&large[..], "over the limit"), (&[9, 0, 0, 0, 0xff], "decompress"), (&[], "decompress")] {
             let frame = end([&begin(&PeerFrame::Compressed, 0), block].concat());
-            let refused = read(&mut &frame[..], &mut Sequence::of_greeting(), || usize::MAX).await.err().unwrap();
+            let refused = read(&mut &frame[..], &mut Sequence::for_handshake(), || usize::MAX).await.err().unwrap();
             assert!(refused.to_string().contains(why), "{refused}");
         }
     }

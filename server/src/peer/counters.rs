@@ -6,68 +6,68 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug, Default)]
 pub struct Counters {
     refused: AtomicU64,
-    broken: AtomicU64,
-    silent: AtomicU64,
+    invalid_frames: AtomicU64,
+    silent_connections: AtomicU64,
     dropped_full: AtomicU64,
     dropped_late: AtomicU64,
-    strange: AtomicU64,
-    refused_to_stand_in: AtomicU64,
-    standing_bytes: AtomicU64,
-    claimed: AtomicU64,
-    ahead: AtomicU64,
+    non_member_frames: AtomicU64,
+    stand_in_refusals: AtomicU64,
+    stand_in_bytes: AtomicU64,
+    rejected_claims: AtomicU64,
+    clocks_ahead: AtomicU64,
     alarms: AtomicU64,
     zone_bytes: AtomicU64,
 }
 
 impl Counters {
-    pub(crate) fn refused(&self) {
+    pub(crate) fn count_refused(&self) {
         self.refused.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn broken(&self) {
-        self.broken.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn count_invalid_frame(&self) {
+        self.invalid_frames.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn silent(&self) {
-        self.silent.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn count_silent(&self) {
+        self.silent_connections.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn dropped_full(&self) {
+    pub(super) fn count_dropped_full(&self) {
         self.dropped_full.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn dropped_late(&self) {
+    pub(crate) fn count_dropped_late(&self) {
         self.dropped_late.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn strange(&self) {
-        self.strange.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn count_non_member_frame(&self) {
+        self.non_member_frames.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn refused_to_stand_in(&self, writes: u64) {
-        self.refused_to_stand_in.fetch_add(writes, Ordering::Relaxed);
+    pub(super) fn count_stand_in_refusals(&self, writes: u64) {
+        self.stand_in_refusals.fetch_add(writes, Ordering::Relaxed);
     }
 
     /// Records the change in a worker's stand-in bytes.
-    pub(super) fn stands_in(&self, before_bytes: u64, bytes: u64) {
-        self.standing_bytes.fetch_add(bytes.wrapping_sub(before_bytes), Ordering::Relaxed);
+    pub(super) fn update_stand_in_bytes(&self, before_bytes: u64, bytes: u64) {
+        self.stand_in_bytes.fetch_add(bytes.wrapping_sub(before_bytes), Ordering::Relaxed);
     }
 
     /// Returns the bytes that this node holds for unreachable owners.
     #[must_use]
     pub fn standing_bytes(&self) -> u64 {
-        self.standing_bytes.load(Ordering::Relaxed)
+        self.stand_in_bytes.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn claimed(&self) {
-        self.claimed.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn count_rejected_claim(&self) {
+        self.rejected_claims.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn is_ahead(&self) {
-        self.ahead.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn count_clock_ahead(&self) {
+        self.clocks_ahead.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn crossed_zones(&self, bytes: usize) {
+    pub(super) fn add_zone_bytes(&self, bytes: usize) {
         self.zone_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
@@ -77,7 +77,7 @@ impl Counters {
         self.zone_bytes.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn alarm(&self) {
+    pub(crate) fn count_alarm(&self) {
         self.alarms.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -87,8 +87,8 @@ impl Counters {
         let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         [
             ("peers_refused", "Connections refused at the peer port; the log gives the reason", of(&self.refused)),
-            ("peer_frames_broken", "Peer connections closed because of an invalid frame", of(&self.broken)),
-            ("peers_silent", "Peer connections closed because they went silent", of(&self.silent)),
+            ("peer_frames_broken", "Peer connections closed because of an invalid frame", of(&self.invalid_frames)),
+            ("peers_silent", "Peer connections closed because they went silent", of(&self.silent_connections)),
             (
                 "peer_frames_dropped_full",
                 "Outgoing peer frames dropped because the queue was full",
@@ -98,22 +98,22 @@ impl Counters {
             (
                 "peer_frames_of_strangers",
                 "Frames dropped because their sender is not a cluster member",
-                of(&self.strange),
+                of(&self.non_member_frames),
             ),
             (
                 "stand_in_refused",
                 "Writes for unreachable owners that this node refused because it reached stand-in-bytes",
-                of(&self.refused_to_stand_in),
+                of(&self.stand_in_refusals),
             ),
             (
                 "peer_claims",
                 "Peer messages rejected for claiming unknown events or the replacement of a live node",
-                of(&self.claimed),
+                of(&self.rejected_claims),
             ),
             (
                 "peer_clocks_ahead",
                 "Minutes in which a peer's timestamps were more than a minute ahead of this machine's clock",
-                of(&self.ahead),
+                of(&self.clocks_ahead),
             ),
             (
                 "alarms",

@@ -23,11 +23,11 @@ use crate::peer::lane::Lane;
 /// The receiver reports each time it has processed this fraction of the credit.
 const REPORT_PARTS: usize = 8;
 /// The overhead of a frame: an allocation or two, and a slot in a worker's inbox.
-pub(super) const FRAME_COSTS_BYTES: usize = 256;
+pub(super) const FRAME_OVERHEAD_BYTES: usize = 256;
 
 /// Returns the size at which a frame is charged. Each further message has the overhead of a frame once it is decoded.
 pub(crate) fn charge(bytes: usize, messages: usize) -> usize {
-    bytes + messages.saturating_sub(1) * FRAME_COSTS_BYTES
+    bytes + messages.saturating_sub(1) * FRAME_OVERHEAD_BYTES
 }
 
 impl Lane {
@@ -40,11 +40,11 @@ impl Lane {
     }
 
     /// Less than one part may never be reported, so it counts as nothing.
-    fn has_room(self, under_way_bytes: usize, more_bytes: usize) -> bool {
-        under_way_bytes < self.part_bytes() || under_way_bytes + more_bytes <= self.credit_bytes()
+    fn has_room(self, in_flight_bytes: usize, more_bytes: usize) -> bool {
+        in_flight_bytes < self.report_bytes() || in_flight_bytes + more_bytes <= self.credit_bytes()
     }
 
-    fn part_bytes(self) -> usize {
+    fn report_bytes(self) -> usize {
         self.credit_bytes() / REPORT_PARTS
     }
 }
@@ -53,9 +53,9 @@ impl Lane {
 #[derive(Debug)]
 pub(crate) struct Credit {
     lane: Lane,
-    owed_bytes: AtomicUsize,
-    dealt_with_bytes: AtomicUsize,
-    is_due: Notify,
+    pending_bytes: AtomicUsize,
+    processed_bytes: AtomicUsize,
+    report_due: Notify,
     /// Whether the sender has gone quiet, and expects no heartbeats.
     is_quiet: AtomicBool,
 }
@@ -69,8 +69,14 @@ pub struct CreditGuard {
 
 impl Credit {
     pub(crate) fn new(lane: Lane) -> Arc<Self> {
-        let (owed_bytes, dealt_with_bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        Arc::new(Self { lane, owed_bytes, dealt_with_bytes, is_due: Notify::new(), is_quiet: AtomicBool::new(false) })
+        let (pending_bytes, processed_bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        Arc::new(Self {
+            lane,
+            pending_bytes,
+            processed_bytes,
+            report_due: Notify::new(),
+            is_quiet: AtomicBool::new(false),
+        })
     }
 
     /// Records whether the sender has gone quiet, and returns whether that is a change.
@@ -78,39 +84,39 @@ impl Credit {
         let has_changed = self.is_quiet.load(Ordering::Relaxed) != is_quiet;
         if has_changed {
             self.is_quiet.store(is_quiet, Ordering::Relaxed);
-            self.is_due.notify_one();
+            self.report_due.notify_one();
         }
         has_changed
     }
 
     /// Charges a received frame. Returns `None` if it exceeds the credit.
-    pub(crate) fn owe(self: &Arc<Self>, bytes: usize) -> Option<CreditGuard> {
-        let bytes = bytes + FRAME_COSTS_BYTES;
-        let before = self.owed_bytes.fetch_add(bytes, Ordering::AcqRel);
-        let owed = CreditGuard { credit: Arc::clone(self), bytes };
-        self.lane.has_room(before, bytes).then_some(owed)
+    pub(crate) fn acquire(self: &Arc<Self>, bytes: usize) -> Option<CreditGuard> {
+        let bytes = bytes + FRAME_OVERHEAD_BYTES;
+        let before = self.pending_bytes.fetch_add(bytes, Ordering::AcqRel);
+        let guard = CreditGuard { credit: Arc::clone(self), bytes };
+        self.lane.has_room(before, bytes).then_some(guard)
     }
 
     /// Reports the processed bytes to the sender until the connection closes.
-    pub(crate) async fn tell(&self, mut stream: impl AsyncWrite + Unpin, is_watched: bool) {
-        let mut in_all_bytes = 0_u64;
+    pub(crate) async fn send_reports(&self, mut stream: impl AsyncWrite + Unpin, has_heartbeats: bool) {
+        let mut total_bytes = 0_u64;
         loop {
-            if is_watched && !self.is_quiet.load(Ordering::Relaxed) {
-                let _ = timeout(HEARTBEAT_TIME, self.is_due.notified()).await;
+            if has_heartbeats && !self.is_quiet.load(Ordering::Relaxed) {
+                let _ = timeout(HEARTBEAT_TIME, self.report_due.notified()).await;
             } else {
-                self.is_due.notified().await;
+                self.report_due.notified().await;
             }
-            let more_bytes = self.dealt_with_bytes.swap(0, Ordering::AcqRel);
-            in_all_bytes += more_bytes as u64;
-            let told = async {
-                if is_watched {
-                    stream.write_all(&in_all_bytes.to_le_bytes()).await?;
+            let more_bytes = self.processed_bytes.swap(0, Ordering::AcqRel);
+            total_bytes += more_bytes as u64;
+            let write = async {
+                if has_heartbeats {
+                    stream.write_all(&total_bytes.to_le_bytes()).await?;
                 } else {
                     stream.write_all(&u32::try_from(more_bytes).unwrap_or(u32::MAX).to_le_bytes()).await?;
                 }
                 stream.flush().await
             };
-            if told.await.is_err() {
+            if write.await.is_err() {
                 return;
             }
         }
@@ -119,38 +125,38 @@ impl Credit {
 
 impl Drop for CreditGuard {
     fn drop(&mut self) {
-        self.credit.owed_bytes.fetch_sub(self.bytes, Ordering::AcqRel);
-        let before = self.credit.dealt_with_bytes.fetch_add(self.bytes, Ordering::AcqRel);
-        let part = self.credit.lane.part_bytes();
+        self.credit.pending_bytes.fetch_sub(self.bytes, Ordering::AcqRel);
+        let before = self.credit.processed_bytes.fetch_add(self.bytes, Ordering::AcqRel);
+        let part = self.credit.lane.report_bytes();
         if before < part && before + self.bytes >= part {
-            self.credit.is_due.notify_one();
+            self.credit.report_due.notify_one();
         }
     }
 }
 
 /// The sender's side.
 #[derive(Debug)]
-pub(super) struct UnderWay {
+pub(super) struct SendWindow {
     lane: Lane,
-    is_watched: bool,
+    has_heartbeats: bool,
     sent_bytes: u64,
-    dealt_with_bytes: u64,
+    processed_bytes: u64,
     /// The partly read next report.
-    word: Vec<u8>,
+    partial_report: Vec<u8>,
 }
 
-impl UnderWay {
-    pub(super) fn new(lane: Lane, is_watched: bool) -> Self {
-        Self { lane, is_watched, sent_bytes: 0, dealt_with_bytes: 0, word: Vec::new() }
+impl SendWindow {
+    pub(super) fn new(lane: Lane, has_heartbeats: bool) -> Self {
+        Self { lane, has_heartbeats, sent_bytes: 0, processed_bytes: 0, partial_report: Vec::new() }
     }
 
     /// Returns whether a frame of this size may be sent.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
-        self.lane.has_room((self.sent_bytes - self.dealt_with_bytes) as usize, bytes + FRAME_COSTS_BYTES)
+        self.lane.has_room((self.sent_bytes - self.processed_bytes) as usize, bytes + FRAME_OVERHEAD_BYTES)
     }
 
-    pub(super) fn sent(&mut self, bytes: usize) {
-        self.sent_bytes += (bytes + FRAME_COSTS_BYTES) as u64;
+    pub(super) fn note_sent(&mut self, bytes: usize) {
+        self.sent_bytes += (bytes + FRAME_OVERHEAD_BYTES) as u64;
     }
 
     /// Handles bytes from the receiver.
@@ -158,89 +164,90 @@ impl UnderWay {
     /// # Errors
     /// [`InvalidData`](std::io::ErrorKind::InvalidData) if a report is lower than the last, or higher than what was
     /// sent.
-    pub(super) fn hear(&mut self, bytes: &[u8]) -> std::io::Result<()> {
-        self.word.extend_from_slice(bytes);
-        while let Some(told_bytes) = self.next_word() {
-            if !(self.dealt_with_bytes..=self.sent_bytes).contains(&told_bytes) {
+    pub(super) fn receive(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+        self.partial_report.extend_from_slice(bytes);
+        while let Some(reported_bytes) = self.next_report() {
+            if !(self.processed_bytes..=self.sent_bytes).contains(&reported_bytes) {
                 return Err(invalid(format!(
-                    "invalid credit report: {told_bytes} bytes processed, after {} of {} sent",
-                    self.dealt_with_bytes, self.sent_bytes
+                    "invalid credit report: {reported_bytes} bytes processed, after {} of {} sent",
+                    self.processed_bytes, self.sent_bytes
                 )));
             }
-            self.dealt_with_bytes = told_bytes;
+            self.processed_bytes = reported_bytes;
         }
         Ok(())
     }
 
     /// Parses the next report as a total of processed bytes.
-    fn next_word(&mut self) -> Option<u64> {
-        if self.is_watched {
-            let word = *self.word.first_chunk()?;
-            self.word.drain(..word.len());
-            return Some(u64::from_le_bytes(word));
+    fn next_report(&mut self) -> Option<u64> {
+        if self.has_heartbeats {
+            let report = *self.partial_report.first_chunk()?;
+            self.partial_report.drain(..report.len());
+            return Some(u64::from_le_bytes(report));
         }
-        let word = *self.word.first_chunk()?;
-        self.word.drain(..word.len());
-        let more_bytes = u32::from_le_bytes(word);
+        let report = *self.partial_report.first_chunk()?;
+        self.partial_report.drain(..report.len());
+        let more_bytes = u32::from_le_bytes(report);
         // Less than one part is never reported.
-        let is_said = more_bytes as usize >= self.lane.part_bytes();
-        Some(if is_said { self.dealt_with_bytes + u64::from(more_bytes) } else { u64::MAX })
+        let is_valid = more_bytes as usize >= self.lane.report_bytes();
+        Some(if is_valid { self.processed_bytes + u64::from(more_bytes) } else { u64::MAX })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Credit, FRAME_COSTS_BYTES, UnderWay};
+    use super::{Credit, FRAME_OVERHEAD_BYTES, SendWindow};
     use crate::peer::lane::Lane;
 
     #[tokio::test(flavor = "current_thread")]
     async fn processed_frame_returns_credit_to_the_sender() {
         let (lane, limit) = (Lane::Requests, Lane::Requests.credit_bytes());
-        let (credit, mut under_way) = (Credit::new(lane), UnderWay::new(lane, true));
-        assert!(under_way.has_room(10 * limit), "one always may");
-        let part = limit / 8 - FRAME_COSTS_BYTES;
-        let mut frames: Vec<_> = (0..8).map(|_| credit.owe(part).expect("there is room")).collect();
-        frames.iter().for_each(|_| under_way.sent(part));
-        assert!(!under_way.has_room(1) && credit.owe(1).is_none());
-        let (here, mut there) = tokio::io::duplex(64);
-        let telling = credit.tell(here, true);
+        let (credit, mut window) = (Credit::new(lane), SendWindow::new(lane, true));
+        assert!(window.has_room(10 * limit), "one always may");
+        let part = limit / 8 - FRAME_OVERHEAD_BYTES;
+        let mut frames: Vec<_> = (0..8).map(|_| credit.acquire(part).expect("there is room")).collect();
+        frames.iter().for_each(|_| window.note_sent(part));
+        assert!(!window.has_room(1) && credit.acquire(1).is_none());
+        let (writer, mut reader) = tokio::io::duplex(64);
+        let reporting = credit.send_reports(writer, true);
         drop(frames.pop());
-        let mut word = [0; 8];
+        let mut report = [0; 8];
         tokio::select! {
-            () = telling => panic!("it goes on as long as somebody listens"),
-            read = tokio::io::AsyncReadExt::read_exact(&mut there, &mut word) => drop(read.expect("it is told")),
+            () = reporting => panic!("it goes on as long as somebody listens"),
+            read = tokio::io::AsyncReadExt::read_exact(&mut reader, &mut report) => drop(read.expect("it is told")),
         }
-        under_way.hear(&word[..7]).expect("it is no word yet");
-        assert!(!under_way.has_room(1));
-        under_way.hear(&word[7..]).expect("it is what was told");
-        assert!(under_way.has_room(part) && !under_way.has_room(2 * part));
-        assert!(credit.owe(part).is_some() && credit.owe(2 * part).is_none());
+        window.receive(&report[..7]).expect("it is no word yet");
+        assert!(!window.has_room(1));
+        window.receive(&report[7..]).expect("it is what was told");
+        assert!(window.has_room(part) && !window.has_room(2 * part));
+        assert!(credit.acquire(part).is_some() && credit.acquire(2 * part).is_none());
     }
 
     /// Corrupt credit messages must be detected, or the lost credit stalls the connection for good.
     #[test]
     fn impossible_credit_report_is_refused() {
         let lane = Lane::Requests;
-        let part = lane.part_bytes();
-        for (word, is_said) in [(part, true), (2 * part, true), (part - 1, false), (2 * part + 1, false), (0, false)] {
-            let mut under_way = UnderWay::new(lane, false);
-            under_way.sent(2 * part - FRAME_COSTS_BYTES);
-            assert_eq!(under_way.hear(&(word as u32).to_le_bytes()).is_ok(), is_said, "{word}");
+        let part = lane.report_bytes();
+        for (report, is_valid) in [(part, true), (2 * part, true), (part - 1, false), (2 * part + 1, false), (0, false)]
+        {
+            let mut window = SendWindow::new(lane, false);
+            window.note_sent(2 * part - FRAME_OVERHEAD_BYTES);
+            assert_eq!(window.receive(&(report as u32).to_le_bytes()).is_ok(), is_valid, "{report}");
         }
-        let mut under_way = UnderWay::new(lane, true);
-        under_way.sent(1_000 - FRAME_COSTS_BYTES);
-        for (word, is_said) in [(0, true), (500, true), (500, true), (499, false), (1_001, false), (1_000, true)] {
-            assert_eq!(under_way.hear(&u64::to_le_bytes(word)).is_ok(), is_said, "{word}");
+        let mut window = SendWindow::new(lane, true);
+        window.note_sent(1_000 - FRAME_OVERHEAD_BYTES);
+        for (report, is_valid) in [(0, true), (500, true), (500, true), (499, false), (1_001, false), (1_000, true)] {
+            assert_eq!(window.receive(&u64::to_le_bytes(report)).is_ok(), is_valid, "{report}");
         }
     }
 
     /// A small frame's credit must come back too, or a large frame behind it waits for ever.
     #[test]
     fn frame_larger_than_the_credit_can_follow_a_small_unreported_one() {
-        let (credit, mut under_way) = (Credit::new(Lane::Bulk), UnderWay::new(Lane::Bulk, true));
-        drop(credit.owe(50));
-        under_way.sent(50);
+        let (credit, mut window) = (Credit::new(Lane::Bulk), SendWindow::new(Lane::Bulk, true));
+        drop(credit.acquire(50));
+        window.note_sent(50);
         let large = 2 * Lane::Bulk.credit_bytes();
-        assert!(under_way.has_room(large) && credit.owe(large).is_some());
+        assert!(window.has_room(large) && credit.acquire(large).is_some());
     }
 }

@@ -20,23 +20,23 @@ use tokio::time::timeout;
 
 use crate::clients::pubsub::Topic;
 use crate::clients::rooms::News;
-use crate::peer::SILENT_TIME;
+use crate::peer::SILENCE_TIMEOUT;
 use crate::peer::fault::Faults;
 use crate::peer::sequence::Sequence;
 
 /// The largest frame: a key's state, or an anti-entropy batch with one value of the maximum size.
-pub(crate) const FRAME_BYTES: usize = 256 * 1024 * 1024;
+pub(crate) const MAX_FRAME_BYTES: usize = 256 * 1024 * 1024;
 /// The largest frame from a non-member.
-pub(crate) const STRANGER_FRAME_BYTES: usize = 256 * 1024;
-/// The minimum rate at which a frame must arrive, after a grace of `SILENT_TIME`. Otherwise a frame that announces too
-/// great a length would swallow the following frames for minutes.
-const SLOWEST_BYTES_PER_S: usize = 128 * 1024;
+pub(crate) const NON_MEMBER_FRAME_BYTES: usize = 256 * 1024;
+/// The minimum rate at which a frame must arrive, after a grace of `SILENCE_TIMEOUT`. Otherwise a frame with a wrong
+/// length would swallow the following frames for minutes.
+const MIN_BYTES_PER_S: usize = 128 * 1024;
 /// The initial buffer size, which fits most frames.
-pub(super) const USUAL_BYTES: usize = 320;
+pub(super) const INITIAL_BYTES: usize = 320;
 /// Length and checksum.
 pub(super) const HEAD_BYTES: usize = 8;
 /// A heartbeat: an empty payload and its checksum.
-pub(super) const BEAT: &[u8] = &[0; HEAD_BYTES];
+pub(super) const HEARTBEAT: &[u8] = &[0; HEAD_BYTES];
 
 /// A message between nodes after the handshake. New variants go at the end and need a new protocol version.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -67,7 +67,7 @@ pub(super) const TURN_MESSAGES: usize = 256;
 const LARGE_BYTES: usize = 1024 * 1024;
 
 /// A shorter frame is not worth compressing.
-const COMPRESSED_FROM_BYTES: usize = 128;
+const MIN_COMPRESSED_BYTES: usize = 128;
 /// The encoded variants [`PeerFrame::Turn`] and [`PeerFrame::Compressed`].
 pub(super) const TURN: u8 = 5;
 const COMPRESSED: u8 = 6;
@@ -80,7 +80,7 @@ pub(crate) enum Received {
 }
 
 fn decode(payload: &[u8]) -> std::io::Result<Received> {
-    Ok(match postcard::take_from_bytes(payload).map_err(undecoded)? {
+    Ok(match postcard::take_from_bytes(payload).map_err(decode_error)? {
         (PeerFrame::Core(message), _) => Received::Messages(vec![*message]),
         (PeerFrame::Turn, mut rest) => {
             let mut messages = Vec::new();
@@ -88,7 +88,7 @@ fn decode(payload: &[u8]) -> std::io::Result<Received> {
                 if messages.len() == TURN_MESSAGES {
                     return Err(invalid(format!("a frame has more than {TURN_MESSAGES} messages")));
                 }
-                let (message, after) = postcard::take_from_bytes(rest).map_err(undecoded)?;
+                let (message, after) = postcard::take_from_bytes(rest).map_err(decode_error)?;
                 messages.push(message);
                 rest = after;
             }
@@ -100,7 +100,7 @@ fn decode(payload: &[u8]) -> std::io::Result<Received> {
 
 /// Compresses a frame, if that makes it shorter.
 pub(super) fn compressed(frame: Vec<u8>) -> Vec<u8> {
-    if !(COMPRESSED_FROM_BYTES..=LARGE_BYTES).contains(&frame.len()) {
+    if !(MIN_COMPRESSED_BYTES..=LARGE_BYTES).contains(&frame.len()) {
         return frame;
     }
     let packed = [begin(&PeerFrame::Compressed, 0), lz4_flex::compress_prepend_size(&frame[HEAD_BYTES..])].concat();
@@ -141,7 +141,7 @@ impl postcard::ser_flavors::Flavor for Append<'_> {
 /// Starts a frame with its first value.
 pub(super) fn begin<T: Serialize>(value: &T, capacity_bytes: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(capacity_bytes);
-    out.extend_from_slice(BEAT);
+    out.extend_from_slice(HEARTBEAT);
     add(&mut out, value);
     out
 }
@@ -154,7 +154,7 @@ pub(super) fn add<T: Serialize>(frame: &mut Vec<u8>, value: &T) {
 
 /// A frame, ready to be sent.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    end(begin(value, USUAL_BYTES))
+    end(begin(value, INITIAL_BYTES))
 }
 
 /// Fills in a frame's length and checksum.
@@ -170,14 +170,14 @@ pub(super) fn append(out: &mut Vec<u8>, frame: &[u8], sequence: &mut Sequence) {
     let start = out.len();
     let (head, payload) = frame.split_at(HEAD_BYTES);
     out.extend_from_slice(head);
-    let place = sequence.next().to_le_bytes();
-    out[start + 4..].iter_mut().zip(place).for_each(|(sum, place)| *sum ^= place);
+    let mask = sequence.next_mask().to_le_bytes();
+    out[start + 4..].iter_mut().zip(mask).for_each(|(byte, mask)| *byte ^= mask);
     if let Some(transit) = sequence.transit() {
-        out.extend_from_slice(&transit.count_ms(Instant::now()).to_le_bytes());
+        out.extend_from_slice(&transit.elapsed_ms(Instant::now()).to_le_bytes());
     }
-    if sequence.is_watched() {
-        let sum = crc32fast::hash(&out[start..]).to_le_bytes();
-        out.extend_from_slice(&sum);
+    if sequence.has_heartbeats() {
+        let checksum = crc32fast::hash(&out[start..]).to_le_bytes();
+        out.extend_from_slice(&checksum);
     }
     out.extend_from_slice(payload);
 }
@@ -186,8 +186,8 @@ pub(super) fn append(out: &mut Vec<u8>, frame: &[u8], sequence: &mut Sequence) {
 pub(crate) async fn read_handshake<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
 ) -> std::io::Result<(T, Vec<u8>)> {
-    let bytes = read_payload(stream, || HANDSHAKE_BYTES, &mut Sequence::of_greeting()).await?;
-    let (value, more) = postcard::take_from_bytes(&bytes).map_err(undecoded)?;
+    let bytes = read_payload(stream, || HANDSHAKE_BYTES, &mut Sequence::for_handshake()).await?;
+    let (value, more) = postcard::take_from_bytes(&bytes).map_err(decode_error)?;
     Ok((value, more.to_vec()))
 }
 
@@ -200,7 +200,7 @@ pub(crate) async fn read(
 ) -> std::io::Result<(Received, usize)> {
     loop {
         let bytes = decompressed(read_payload(stream, &limit_bytes, sequence).await?)?;
-        if !bytes.is_empty() || !sequence.is_watched() {
+        if !bytes.is_empty() || !sequence.has_heartbeats() {
             let size = HEAD_BYTES + bytes.len();
             let frame = match size > LARGE_BYTES {
                 true => tokio::task::spawn_blocking(move || decode(&bytes)).await?,
@@ -219,24 +219,24 @@ async fn read_payload(
 ) -> std::io::Result<Vec<u8>> {
     let (mut head, head_bytes) = ([0; HEAD_BYTES + 4], HEAD_BYTES + if sequence.transit().is_some() { 4 } else { 0 });
     stream.read_exact(&mut head[..head_bytes]).await?;
-    if sequence.is_watched() && stream.read_u32_le().await? != crc32fast::hash(&head[..head_bytes]) {
+    if sequence.has_heartbeats() && stream.read_u32_le().await? != crc32fast::hash(&head[..head_bytes]) {
         return Err(invalid("a frame header has a bad checksum: it was damaged"));
     }
-    let [len, sum, sent_ms] =
+    let [len, checksum, sent_ms] =
         [0, 4, 8].map(|at| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]));
     if let Some(transit) = sequence.transit() {
         transit.note(Instant::now(), sent_ms);
     }
-    let (len, place) = (len as usize, sequence.next());
+    let (len, mask) = (len as usize, sequence.next_mask());
     let limit_bytes = limit_bytes();
     if len > limit_bytes {
         return Err(invalid(format!("a frame of {len} bytes is over the limit of {limit_bytes}")));
     }
     let mut bytes = Vec::with_capacity(len);
     let mut payload = stream.take(len as u64);
-    // Most have come whole, and need no timer.
+    // Most arrive whole and need no timer.
     if len > 0 && payload.read_buf(&mut bytes).now_or_never().transpose()? != Some(len) {
-        let time = SILENT_TIME + Duration::from_secs((len / SLOWEST_BYTES_PER_S) as u64);
+        let time = SILENCE_TIMEOUT + Duration::from_secs((len / MIN_BYTES_PER_S) as u64);
         timeout(time, payload.read_to_end(&mut bytes)).await.map_err(|_| {
             invalid(format!("a frame of {len} bytes was still incomplete after {} s", time.as_secs()))
         })??;
@@ -244,7 +244,7 @@ async fn read_payload(
     if bytes.len() < len {
         return Err(std::io::ErrorKind::UnexpectedEof.into());
     }
-    if crc32fast::hash(&bytes) ^ place != sum {
+    if crc32fast::hash(&bytes) ^ mask != checksum {
         return Err(invalid(format!(
             "a frame of {len} bytes has a bad checksum: it was damaged, or is out of sequence on this connection"
         )));
@@ -252,7 +252,7 @@ async fn read_payload(
     Ok(bytes)
 }
 
-fn undecoded(why: postcard::Error) -> std::io::Error {
+fn decode_error(why: postcard::Error) -> std::io::Error {
     invalid(format!("cannot decode a frame: {why}"))
 }
 
@@ -265,21 +265,21 @@ pub(super) const HANDSHAKE_BYTES: usize = 4_096;
 
 #[cfg(test)]
 mod tests {
-    use super::{BEAT, FRAME_BYTES, PeerFrame, Received, append, encode, read};
+    use super::{HEARTBEAT, MAX_FRAME_BYTES, PeerFrame, Received, append, encode, read};
     use crate::peer::sequence::Sequence;
     use quickcheck::quickcheck;
     use replica::{Capabilities, Gossip};
 
     fn decode_next(bytes: &[u8], sequence: &mut Sequence) -> std::io::Result<PeerFrame> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-        runtime.block_on(read(&mut &bytes[..], sequence, || FRAME_BYTES)).map(|(frame, _)| match frame {
+        runtime.block_on(read(&mut &bytes[..], sequence, || MAX_FRAME_BYTES)).map(|(frame, _)| match frame {
             Received::Other(frame) => frame,
             Received::Messages(_) => PeerFrame::Turn,
         })
     }
 
     fn decode(bytes: &[u8]) -> std::io::Result<PeerFrame> {
-        decode_next(bytes, &mut Sequence::of_greeting())
+        decode_next(bytes, &mut Sequence::for_handshake())
     }
 
     fn beat() -> PeerFrame {
@@ -325,11 +325,11 @@ mod tests {
     fn damaged_length_fails_the_header_checksum_without_waiting_for_a_payload() {
         let sequence = || Sequence::new(7, Capabilities::OURS);
         let mut out = Vec::new();
-        append(&mut out, BEAT, &mut sequence());
+        append(&mut out, HEARTBEAT, &mut sequence());
         let beats = out.len();
         let mut writes = sequence();
         out.clear();
-        [BEAT, &encode(&beat())].iter().for_each(|frame| append(&mut out, frame, &mut writes));
+        [HEARTBEAT, &encode(&beat())].iter().for_each(|frame| append(&mut out, frame, &mut writes));
         assert!(matches!(decode_next(&out, &mut sequence()), Ok(PeerFrame::Gossip(_))), "beats are passed over");
         for bit in 0..32 {
             let mut damaged = out.clone();

@@ -18,7 +18,7 @@ use crate::peer::lane::Lane;
 
 pub(crate) const MAGIC: &[u8; 6] = b"DOTTED";
 /// The handshake format. (1 to 8 were protocol versions that each had their own.)
-pub(crate) const FORM: u8 = 9;
+pub(crate) const FORMAT: u8 = 9;
 
 /// An inclusive range of protocol versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,7 +85,7 @@ pub enum Reply {
 }
 
 /// Returns the reason if two nodes are incompatible.
-pub(crate) fn differences(theirs: Versions, their_cluster: ClusterId, our_cluster: ClusterId) -> Option<String> {
+pub(crate) fn incompatibility(theirs: Versions, their_cluster: ClusterId, our_cluster: ClusterId) -> Option<String> {
     if Versions::OURS.common(theirs).is_none() {
         let (ours, Versions { oldest, newest }) = (Versions::OURS, theirs);
         return Some(format!(
@@ -102,7 +102,7 @@ pub(crate) fn differences(theirs: Versions, their_cluster: ClusterId, our_cluste
 
 #[cfg(test)]
 mod tests {
-    use super::{Hello, Versions, differences};
+    use super::{Hello, Versions, incompatibility};
     use crate::peer::frame::{encode, read_handshake};
     use crate::peer::lane::Lane;
     use replica::{Capabilities, ClusterId, Incarnation, NodeId};
@@ -132,13 +132,13 @@ mod tests {
     #[test]
     fn cluster_or_version_mismatch_is_refused_with_a_reason() {
         let [one, other] = [1, 2].map(|n| ClusterId(Some(Uuid::from_u128(n))));
-        assert_eq!(differences(Versions::OURS, one, one), None);
-        assert_eq!(differences(Versions::OURS, ClusterId(None), one), None);
-        assert!(differences(Versions::OURS, one, other).unwrap().contains("cluster"));
-        assert!(differences(Versions { oldest: 77, newest: 78 }, one, one).unwrap().contains("77 to 78"));
+        assert_eq!(incompatibility(Versions::OURS, one, one), None);
+        assert_eq!(incompatibility(Versions::OURS, ClusterId(None), one), None);
+        assert!(incompatibility(Versions::OURS, one, other).unwrap().contains("cluster"));
+        assert!(incompatibility(Versions { oldest: 77, newest: 78 }, one, one).unwrap().contains("77 to 78"));
     }
 
-    /// A later release says more than this one understands.
+    /// A later release may append fields to its handshake.
     #[test]
     fn unknown_trailing_fields_of_a_hello_are_ignored() {
         #[derive(Serialize, Deserialize)]

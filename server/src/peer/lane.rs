@@ -13,10 +13,10 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
 
-use crate::peer::batch::{PendingFrames, Waiting};
+use crate::peer::batch::{PendingFrames, QueuedFrame};
 use crate::peer::counters::Counters;
-use crate::peer::credit::{FRAME_COSTS_BYTES, UnderWay};
-use crate::peer::frame::{BEAT, PeerFrame, append, compressed, encode};
+use crate::peer::credit::{FRAME_OVERHEAD_BYTES, SendWindow};
+use crate::peer::frame::{HEARTBEAT, PeerFrame, append, compressed, encode};
 use crate::peer::sequence::Sequence;
 use crate::peer::{HEARTBEAT_TIME, MISSED_HEARTBEATS};
 use replica::{Capabilities, TICK_MS};
@@ -54,7 +54,7 @@ impl Lane {
     }
 
     /// Returns the longest time that a frame may wait.
-    fn patience(self) -> Duration {
+    fn max_wait(self) -> Duration {
         match self {
             Self::Requests => Duration::from_secs(5),
             Self::Bulk => Duration::from_secs(30),
@@ -75,7 +75,7 @@ pub(super) struct Outgoing {
     pub(super) is_asynchronous: bool,
 }
 
-/// What the two ends of a lane's queue share.
+/// The shared state of a lane's queue.
 #[derive(Default)]
 struct State {
     queued_bytes: AtomicUsize,
@@ -99,7 +99,7 @@ impl State {
 /// The sending end of a lane's queue.
 pub(crate) struct LaneSender {
     lane: Lane,
-    queue: Sender<Waiting>,
+    queue: Sender<QueuedFrame>,
     state: Arc<State>,
 }
 
@@ -122,8 +122,8 @@ impl LaneSender {
     /// at once.
     pub(super) fn send(&self, frame: Outgoing, delay: Duration) -> bool {
         let Outgoing { bytes, messages, timeout_ms, is_gossip, is_asynchronous } = frame;
-        let lingers = is_asynchronous && self.is_remote();
-        let len = bytes.len() + FRAME_COSTS_BYTES;
+        let can_linger = is_asynchronous && self.is_remote();
+        let len = bytes.len() + FRAME_OVERHEAD_BYTES;
         if !self.state.is_up.load(Ordering::Relaxed) {
             return true;
         }
@@ -134,13 +134,15 @@ impl LaneSender {
         self.state.queued_bytes.fetch_add(len, Ordering::Relaxed);
         let due = Instant::now() + delay;
         // The caller waits a little longer than its stated timeout, to allow for the round trip.
-        let asked_for = timeout_ms.map(|ms| (ms / 4).max(2 * TICK_MS));
-        let patience = asked_for.map_or(self.lane.patience(), |ms| self.lane.patience().min(Duration::from_millis(ms)));
-        let is_in = self.queue.try_send(Waiting { due, until: due + patience, messages, lingers, bytes }).is_ok();
-        if !is_in {
+        let requested_ms = timeout_ms.map(|ms| (ms / 4).max(2 * TICK_MS));
+        let max_wait =
+            requested_ms.map_or(self.lane.max_wait(), |ms| self.lane.max_wait().min(Duration::from_millis(ms)));
+        let fits =
+            self.queue.try_send(QueuedFrame { due, deadline: due + max_wait, messages, can_linger, bytes }).is_ok();
+        if !fits {
             self.state.queued_bytes.fetch_sub(len, Ordering::Relaxed);
         }
-        is_in
+        fits
     }
 
     /// Returns the queued bytes, including per-frame overhead.
@@ -152,7 +154,7 @@ impl LaneSender {
 /// The receiving end of a lane's queue.
 pub(crate) struct LaneQueue {
     pub(crate) lane: Lane,
-    queue: Receiver<Waiting>,
+    queue: Receiver<QueuedFrame>,
     state: Arc<State>,
 }
 
@@ -166,7 +168,7 @@ pub(crate) fn lane(lane: Lane) -> (LaneSender, LaneQueue) {
 impl LaneQueue {
     /// Marks the lane as connected to a node with these capabilities, or as down. Drops the queued frames, which are
     /// stale.
-    pub(crate) fn set_up(&mut self, other: Option<Capabilities>) {
+    pub(crate) fn set_connected(&mut self, other: Option<Capabilities>) {
         let capabilities = other.map_or(Capabilities::default(), |other| Capabilities::OURS.common(other));
         self.state.capabilities.store(capabilities.0, Ordering::Relaxed);
         while let Ok(frame) = self.queue.try_recv() {
@@ -187,21 +189,21 @@ impl LaneQueue {
         sequence: Sequence,
         counters: &Counters,
     ) -> std::io::Result<()> {
-        let mut waiting = PendingFrames::default();
-        let pumped = self.pump_from(&mut waiting, &mut stream, sequence, counters).await;
-        self.state.queued_bytes.fetch_sub(waiting.bytes(), Ordering::Relaxed);
+        let mut pending = PendingFrames::default();
+        let pumped = self.pump_from(&mut pending, &mut stream, sequence, counters).await;
+        self.state.queued_bytes.fetch_sub(pending.bytes(), Ordering::Relaxed);
         pumped
     }
 
     async fn pump_from(
         &mut self,
-        waiting: &mut PendingFrames,
+        pending: &mut PendingFrames,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         mut sequence: Sequence,
         counters: &Counters,
     ) -> std::io::Result<()> {
-        let (mut turn, mut out, mut word) = (Vec::new(), Vec::new(), [0; 64]);
-        let mut under_way = UnderWay::new(self.lane, sequence.is_watched());
+        let (mut turn, mut out, mut reports) = (Vec::new(), Vec::new(), [0; 64]);
+        let mut window = SendWindow::new(self.lane, sequence.has_heartbeats());
         let (mut beats, mut silent_beats) = (interval_at(Instant::now() + HEARTBEAT_TIME, HEARTBEAT_TIME), 0);
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut ready_at, mut idle_beats, mut is_quiet) = (None, 0, false);
@@ -209,54 +211,52 @@ impl LaneQueue {
             tokio::select! {
                 // Read first: only then is it known whether the peer is silent.
                 biased;
-                read = stream.read(&mut word) => match read? {
+                read = stream.read(&mut reports) => match read? {
                     0 => return Err(std::io::ErrorKind::ConnectionReset.into()),
                     read => {
                         silent_beats = 0;
-                        under_way.hear(&word[..read])?;
+                        window.receive(&reports[..read])?;
                     }
                 },
-                _ = beats.tick(), if sequence.is_watched() && !is_quiet => {
+                _ = beats.tick(), if sequence.has_heartbeats() && !is_quiet => {
                     (silent_beats, idle_beats) = (silent_beats + 1, idle_beats + 1);
                     if silent_beats > MISSED_HEARTBEATS {
                         return Err(std::io::ErrorKind::TimedOut.into());
                     }
                     // Only after the peer has been heard, so that a lost frame still ends the connection.
                     is_quiet = idle_beats > 2 && silent_beats == 1 && self.state.has(&self.state.may_be_quiet, Capabilities::QUIET);
-                    append(&mut out, &if is_quiet { encode(&PeerFrame::Quiet) } else { BEAT.to_vec() }, &mut sequence);
+                    append(&mut out, &if is_quiet { encode(&PeerFrame::Quiet) } else { HEARTBEAT.to_vec() }, &mut sequence);
                 }
                 () = async { sleep_until(ready_at.unwrap_or_else(Instant::now)).await }, if ready_at.is_some() => {}
                 taken = self.queue.recv_many(&mut turn, 256) => {
                     if taken == 0 {
                         return Ok(());
                     }
-                    waiting.add(turn.drain(..));
+                    pending.add(turn.drain(..));
                 }
             }
             ready_at = loop {
                 let now = Instant::now();
-                let mut frame = match waiting.next(&under_way, now) {
+                let mut frame = match pending.next(&window, now) {
                     Ok(frame) => frame,
                     Err(ready_at) => break ready_at,
                 };
-                // Whatever becomes of it, it is out of the queue.
+                // It leaves the queue, whether sent or dropped.
                 self.state.queued_bytes.fetch_sub(frame.size(), Ordering::Relaxed);
-                if now > frame.until {
-                    counters.dropped_late();
+                if now > frame.deadline {
+                    counters.count_dropped_late();
                     continue;
                 }
                 let compresses = self.state.has(&self.state.is_remote, Capabilities::COMPRESSED);
                 if compresses {
-                    self.state
-                        .queued_bytes
-                        .fetch_sub(waiting.merge_into(&mut frame, &under_way, now), Ordering::Relaxed);
+                    self.state.queued_bytes.fetch_sub(pending.merge_into(&mut frame, &window, now), Ordering::Relaxed);
                 }
                 if frame.messages > 0 {
-                    under_way.sent(frame.charge());
+                    window.note_sent(frame.charge());
                 }
                 let bytes = if compresses { compressed(frame.bytes) } else { frame.bytes };
                 if compresses {
-                    counters.crossed_zones(bytes.len());
+                    counters.add_zone_bytes(bytes.len());
                 }
                 (idle_beats, is_quiet) = (0, false);
                 append(&mut out, &bytes, &mut sequence);

@@ -15,8 +15,8 @@ use crate::peer::transit::Transit;
 pub(crate) struct Sequence {
     /// A per-connection value chosen by the accepting end; `None` if the peer does not number frames.
     salt: Option<u64>,
-    next: u64,
-    is_watched: bool,
+    position: u64,
+    has_heartbeats: bool,
     /// Measures transit times, if frames carry their send time.
     transit: Option<Transit>,
 }
@@ -26,17 +26,17 @@ impl Sequence {
     pub(crate) fn new(salt: u64, theirs: Capabilities) -> Self {
         let salt = theirs.has(Capabilities::NUMBERED_FRAMES).then_some(salt);
         let transit = theirs.has(Capabilities::TIMED).then(|| Transit::new(Instant::now()));
-        Self { salt, next: 0, is_watched: theirs.has(Capabilities::WATCHED), transit }
+        Self { salt, position: 0, has_heartbeats: theirs.has(Capabilities::WATCHED), transit }
     }
 
     /// Creates the sequence for the handshake, which is not numbered.
-    pub(super) fn of_greeting() -> Self {
+    pub(super) fn for_handshake() -> Self {
         Self::new(0, Capabilities::default())
     }
 
     /// Returns whether both ends send heartbeats and frame headers have their own checksums.
-    pub(crate) fn is_watched(&self) -> bool {
-        self.is_watched
+    pub(crate) fn has_heartbeats(&self) -> bool {
+        self.has_heartbeats
     }
 
     /// Returns the transit timer, if frames carry their send time.
@@ -45,11 +45,11 @@ impl Sequence {
     }
 
     /// Returns the value to mix into the next frame's checksum.
-    pub(super) fn next(&mut self) -> u32 {
+    pub(super) fn next_mask(&mut self) -> u32 {
         let Some(salt) = self.salt else { return 0 };
-        let place = u128::from(self.next) << 64 | u128::from(salt);
-        self.next += 1;
-        crc32fast::hash(&place.to_le_bytes())
+        let input = u128::from(self.position) << 64 | u128::from(salt);
+        self.position += 1;
+        crc32fast::hash(&input.to_le_bytes())
     }
 }
 
@@ -62,7 +62,7 @@ mod tests {
     fn checksum_masks_differ_across_positions_and_connections() {
         let first_of = |salt| {
             let mut sequence = Sequence::new(salt, Capabilities::OURS);
-            (0..1_000).map(|_| sequence.next()).collect::<Vec<_>>()
+            (0..1_000).map(|_| sequence.next_mask()).collect::<Vec<_>>()
         };
         let mut all = [first_of(1), first_of(2)].concat();
         all.sort_unstable();
@@ -73,6 +73,6 @@ mod tests {
     #[test]
     fn peer_without_numbered_frames_gets_unmasked_checksums() {
         let mut sequence = Sequence::new(7, Capabilities::default());
-        assert_eq!([sequence.next(), sequence.next()], [0, 0]);
+        assert_eq!([sequence.next_mask(), sequence.next_mask()], [0, 0]);
     }
 }

@@ -15,51 +15,51 @@ const WINDOW: Duration = Duration::from_secs(3);
 
 /// The delay of a frame in transit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct HeldUp {
+pub(crate) struct TransitDelay {
     /// The length of the delay.
     pub(crate) time: Duration,
     /// Whether the sender may have given up on this node meanwhile, and told its client so.
-    pub(crate) is_given_up: bool,
+    pub(crate) may_have_timed_out: bool,
 }
 
 /// The reading end's timing state.
 #[derive(Debug)]
 pub(crate) struct Transit {
-    began: Instant,
-    window_began: Instant,
+    started_at: Instant,
+    window_started_at: Instant,
     /// In the window before this one, and in this one.
-    least_ms: [Option<i32>; 2],
+    min_offset_ms: [Option<i32>; 2],
     /// The delay of the last frame, and the longest among the frames delayed with it.
-    held_up_ms: u64,
-    longest_ms: u64,
+    delay_ms: u64,
+    max_delay_ms: u64,
 }
 
 impl Transit {
-    pub(super) fn new(began: Instant) -> Self {
-        Self { began, window_began: began, least_ms: [None; 2], held_up_ms: 0, longest_ms: 0 }
+    pub(super) fn new(started_at: Instant) -> Self {
+        Self { started_at, window_started_at: started_at, min_offset_ms: [None; 2], delay_ms: 0, max_delay_ms: 0 }
     }
 
     /// Returns the milliseconds since the connection began. Wraps after 49 days.
-    pub(super) fn count_ms(&self, now: Instant) -> u32 {
-        now.duration_since(self.began).as_millis() as u32
+    pub(super) fn elapsed_ms(&self, now: Instant) -> u32 {
+        now.duration_since(self.started_at).as_millis() as u32
     }
 
     /// Records a frame that was sent at `sent_ms`.
     pub(super) fn note(&mut self, now: Instant, sent_ms: u32) {
-        if now.duration_since(self.window_began) >= WINDOW {
+        if now.duration_since(self.window_started_at) >= WINDOW {
             // Keep the last window however old it is: it is the baseline that reveals a stall.
-            (self.window_began, self.least_ms) = (now, [self.least_ms[1], None]);
+            (self.window_started_at, self.min_offset_ms) = (now, [self.min_offset_ms[1], None]);
         }
-        let difference_ms = self.count_ms(now).wrapping_sub(sent_ms) as i32;
-        self.least_ms[1] = Some(self.least_ms[1].map_or(difference_ms, |least_ms| least_ms.min(difference_ms)));
-        let least_ms = self.least_ms.into_iter().flatten().min().unwrap_or(difference_ms);
-        self.held_up_ms = u64::from(difference_ms.abs_diff(least_ms));
-        self.longest_ms = if self.held_up_ms < LAST_WORDS_MS { 0 } else { self.longest_ms.max(self.held_up_ms) };
+        let offset_ms = self.elapsed_ms(now).wrapping_sub(sent_ms) as i32;
+        self.min_offset_ms[1] = Some(self.min_offset_ms[1].map_or(offset_ms, |least_ms| least_ms.min(offset_ms)));
+        let min_ms = self.min_offset_ms.into_iter().flatten().min().unwrap_or(offset_ms);
+        self.delay_ms = u64::from(offset_ms.abs_diff(min_ms));
+        self.max_delay_ms = if self.delay_ms < LAST_WORDS_MS { 0 } else { self.max_delay_ms.max(self.delay_ms) };
     }
 
     /// Returns the delay of the last frame.
-    pub(crate) fn held_up(&self) -> HeldUp {
-        HeldUp { time: Duration::from_millis(self.held_up_ms), is_given_up: self.longest_ms >= SILENCE_MS }
+    pub(crate) fn delay(&self) -> TransitDelay {
+        TransitDelay { time: Duration::from_millis(self.delay_ms), may_have_timed_out: self.max_delay_ms >= SILENCE_MS }
     }
 }
 
@@ -69,44 +69,44 @@ mod tests {
 
     use replica::LAST_WORDS_MS;
 
-    use super::{HeldUp, Transit};
+    use super::{Transit, TransitDelay};
 
-    /// Reads frames at certain times that were sent at others; says what has become of each.
+    /// Feeds frames as (read time, send time), and returns each delay and timeout flag.
     fn read(transit: &mut Transit, frames: &[(u64, u32)]) -> Vec<(u64, bool)> {
-        let began = transit.began;
+        let started_at = transit.started_at;
         let read = frames.iter().map(|(read_ms, sent_ms)| {
-            transit.note(began + Duration::from_millis(*read_ms), *sent_ms);
-            let HeldUp { time, is_given_up } = transit.held_up();
-            (time.as_millis() as u64, is_given_up)
+            transit.note(started_at + Duration::from_millis(*read_ms), *sent_ms);
+            let TransitDelay { time, may_have_timed_out } = transit.delay();
+            (time.as_millis() as u64, may_have_timed_out)
         });
         read.collect()
     }
 
     #[test]
     fn delay_is_measured_against_the_baseline_despite_a_clock_offset() {
-        // The clock of the sender began three seconds earlier, or it has taken so long to listen.
+        // The sender's clock started three seconds earlier, or listening began that late.
         let mut transit = Transit::new(Instant::now());
         assert_eq!(
             read(&mut transit, &[(10, 3_005), (260, 3_259), (510, 3_500)]),
             [(0, false), (0, false), (9, false)]
         );
-        // It stands still for four seconds.
-        let held_up = read(&mut transit, &[(4_700, 3_700), (4_700, 7_000), (4_701, 7_400), (4_950, 7_949)]);
-        assert_eq!(held_up, [(3_999, true), (699, true), (300, false), (0, false)]);
-        // A short halt is no reason to give anybody up.
+        // A stall of four seconds.
+        let delays = read(&mut transit, &[(4_700, 3_700), (4_700, 7_000), (4_701, 7_400), (4_950, 7_949)]);
+        assert_eq!(delays, [(3_999, true), (699, true), (300, false), (0, false)]);
+        // A short stall does not time the sender out.
         assert_eq!(read(&mut transit, &[(6_000, 8_000)]), [(999, false)]);
     }
 
     /// Messages from before a long pause must still count as late.
     #[test]
     fn stall_longer_than_the_baseline_window_is_still_detected() {
-        for halt_ms in [2_000, 20_000, 31_000, 60_000] {
+        for stall_ms in [2_000, 20_000, 31_000, 60_000] {
             let mut transit = Transit::new(Instant::now());
             read(&mut transit, &[(0, 0), (250, 250), (500, 500), (750, 750)]);
-            let end_ms = 1_000 + halt_ms;
-            let held_up =
+            let end_ms = 1_000 + stall_ms;
+            let delays =
                 read(&mut transit, &[(end_ms, 1_000), (end_ms, end_ms as u32 - 600), (end_ms + 9, end_ms as u32)]);
-            assert_eq!(held_up, [(halt_ms, true), (600, true), (9, false)]);
+            assert_eq!(delays, [(stall_ms, true), (600, true), (9, false)]);
         }
     }
 
@@ -115,9 +115,9 @@ mod tests {
         let mut transit = Transit::new(Instant::now());
         // A second in three hours.
         let frames: Vec<(u64, u32)> = (0..50_000).map(|n| (n * 250, (n * 250 + n * 250 / 10_000) as u32)).collect();
-        assert!(read(&mut transit, &frames).iter().all(|(held_up_ms, _)| *held_up_ms < 5));
+        assert!(read(&mut transit, &frames).iter().all(|(delay_ms, _)| *delay_ms < 5));
         let mut transit = Transit::new(Instant::now());
-        let round = [(1_000, u32::MAX - 10), (1_500, 489), (1_500 + LAST_WORDS_MS, 489)];
-        assert_eq!(read(&mut transit, &round), [(0, false), (0, false), (LAST_WORDS_MS, false)]);
+        let wrapping = [(1_000, u32::MAX - 10), (1_500, 489), (1_500 + LAST_WORDS_MS, 489)];
+        assert_eq!(read(&mut transit, &wrapping), [(0, false), (0, false), (LAST_WORDS_MS, false)]);
     }
 }

@@ -3,7 +3,7 @@
 
 use replica::{Capabilities, Message};
 
-use crate::peer::frame::{PeerFrame, TURN_MESSAGES, USUAL_BYTES, add, begin, end};
+use crate::peer::frame::{INITIAL_BYTES, PeerFrame, TURN_MESSAGES, add, begin, end};
 use crate::peer::lane::{BULK_BYTES, Lane, Outgoing};
 
 /// Encodes messages for a node with these capabilities, and passes each frame to `send` with its lane. Messages keep
@@ -13,7 +13,7 @@ pub(super) fn pack<'m>(
     theirs: Capabilities,
     mut send: impl FnMut(Lane, Outgoing),
 ) {
-    let capacity_bytes = (messages.len() * USUAL_BYTES / 2).clamp(USUAL_BYTES, BULK_BYTES);
+    let capacity_bytes = (messages.len() * INITIAL_BYTES / 2).clamp(INITIAL_BYTES, BULK_BYTES);
     let empty = || Outgoing { bytes: begin(&PeerFrame::Turn, capacity_bytes), ..Outgoing::default() };
     let mut shared: Option<Outgoing> = None;
     for message in messages.filter_map(|message| message.understood(theirs)) {
@@ -24,25 +24,25 @@ pub(super) fn pack<'m>(
             if frame.bytes.len() - from <= BULK_BYTES {
                 frame.count(&message);
                 let is_full = |frame: &mut Outgoing| frame.messages == TURN_MESSAGES || frame.bytes.len() > BULK_BYTES;
-                shared.take_if(is_full).into_iter().for_each(|frame| send(Lane::Requests, frame.ended()));
+                shared.take_if(is_full).into_iter().for_each(|frame| send(Lane::Requests, frame.finished()));
                 continue;
             }
             let mut alone =
                 Outgoing { bytes: [begin(&CORE, 0), frame.bytes.split_off(from)].concat(), ..Outgoing::default() };
             frame.bytes.shrink_to(capacity_bytes);
             alone.count(&message);
-            send(Lane::Bulk, alone.ended());
+            send(Lane::Bulk, alone.finished());
             continue;
         }
-        shared.take().filter(|frame| frame.messages > 0).into_iter().for_each(|it| send(Lane::Requests, it.ended()));
-        let mut alone = Outgoing { bytes: begin(&(CORE, &message), USUAL_BYTES), ..Outgoing::default() };
+        shared.take().filter(|frame| frame.messages > 0).into_iter().for_each(|it| send(Lane::Requests, it.finished()));
+        let mut alone = Outgoing { bytes: begin(&(CORE, &message), INITIAL_BYTES), ..Outgoing::default() };
         alone.count(&message);
         send(
             if message.is_bulk() || alone.bytes.len() > BULK_BYTES { Lane::Bulk } else { Lane::Requests },
-            alone.ended(),
+            alone.finished(),
         );
     }
-    shared.filter(|frame| frame.messages > 0).into_iter().for_each(|frame| send(Lane::Requests, frame.ended()));
+    shared.filter(|frame| frame.messages > 0).into_iter().for_each(|frame| send(Lane::Requests, frame.finished()));
 }
 
 /// The encoded variant [`PeerFrame::Core`], which a message follows.
@@ -55,7 +55,7 @@ impl Outgoing {
         self.timeout_ms = self.timeout_ms.into_iter().chain(message.timeout_ms()).min();
     }
 
-    fn ended(self) -> Self {
+    fn finished(self) -> Self {
         Self { bytes: end(self.bytes), ..self }
     }
 }
@@ -78,7 +78,7 @@ mod tests {
         let (mut packed, mut frames) = (Vec::new(), Vec::new());
         pack(messages.iter(), theirs, |lane, frame| packed.push((lane, frame)));
         for (lane, frame) in packed {
-            let read = read(&mut &frame.bytes[..], &mut Sequence::of_greeting(), || usize::MAX).await;
+            let read = read(&mut &frame.bytes[..], &mut Sequence::for_handshake(), || usize::MAX).await;
             let Ok((Received::Messages(decoded), _)) = read else { panic!("a frame does not decode") };
             assert_eq!(decoded.len(), frame.messages);
             frames.push((lane, frame.timeout_ms, decoded));
@@ -111,6 +111,6 @@ mod tests {
     async fn a_frame_with_too_many_messages_is_refused() {
         let mut frame = begin(&PeerFrame::Turn, 0);
         (0..=TURN_MESSAGES).for_each(|_| add(&mut frame, &forward(1, 0)));
-        assert!(read(&mut &end(frame)[..], &mut Sequence::of_greeting(), || usize::MAX).await.is_err());
+        assert!(read(&mut &end(frame)[..], &mut Sequence::for_handshake(), || usize::MAX).await.is_err());
     }
 }

@@ -7,94 +7,94 @@ use std::sync::{Mutex, PoisonError};
 use replica::HintStats;
 use tokio::time::Instant;
 
-use crate::peer::{Peers, SAY_AGAIN_TIME, SILENT_TIME, VANISHED_TIME};
+use crate::peer::{LOG_REPEAT_TIME, Peers, SILENCE_TIMEOUT, TCP_USER_TIMEOUT};
 
 /// Recently logged warnings, which are not repeated for a while.
 #[derive(Debug, Default)]
-pub(crate) struct Complaints(Mutex<HashMap<String, Instant>>);
+pub(crate) struct RecentWarnings(Mutex<HashMap<String, Instant>>);
 
-impl Complaints {
+impl RecentWarnings {
     /// The maximum number of distinct warnings per period, because non-members control their text.
-    const MOST: usize = 256;
+    const MAX_DISTINCT: usize = 256;
 
-    pub(crate) fn is_news(&self, what: &str) -> bool {
-        let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        said.retain(|_, at| at.elapsed() < SAY_AGAIN_TIME);
-        let is_news = !said.contains_key(what) && said.len() < Self::MOST;
-        if is_news {
-            said.insert(what.to_owned(), Instant::now());
+    pub(crate) fn should_log(&self, message: &str) -> bool {
+        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        logged.retain(|_, at| at.elapsed() < LOG_REPEAT_TIME);
+        let is_new = !logged.contains_key(message) && logged.len() < Self::MAX_DISTINCT;
+        if is_new {
+            logged.insert(message.to_owned(), Instant::now());
         }
-        is_news
+        is_new
     }
 }
 
 impl Peers {
     /// Records a worker's stand-in usage, and warns if it refused writes.
-    pub(crate) fn note_standing(&self, before_bytes: u64, now: HintStats) {
-        self.counters.stands_in(before_bytes, now.bytes);
-        self.counters.refused_to_stand_in(now.refused);
-        let what = "this node has reached stand-in-bytes and refuses further writes for unreachable owners: \
+    pub(crate) fn note_hint_stats(&self, before_bytes: u64, stats: HintStats) {
+        self.counters.update_stand_in_bytes(before_bytes, stats.bytes);
+        self.counters.count_stand_in_refusals(stats.refused);
+        let message = "this node has reached stand-in-bytes and refuses further writes for unreachable owners: \
                     those writes have fewer copies until the owners return";
-        if now.refused > 0 && self.complaints.is_news(what) {
-            tracing::warn!("{what}");
+        if stats.refused > 0 && self.member_warnings.should_log(message) {
+            tracing::warn!("{message}");
         }
     }
 
     /// Logs the unexpected end of a connection. Counts invalid data, silence and refusals.
-    pub(crate) fn note_end(&self, what: &str, member: Option<&str>, why: &std::io::Error) {
+    pub(crate) fn note_disconnect(&self, direction: &str, member: Option<&str>, why: &std::io::Error) {
         let name = member.unwrap_or("a node that is not a member");
         let why = match why.kind() {
             ErrorKind::InvalidData => {
-                self.counters.broken();
+                self.counters.count_invalid_frame();
                 why.to_string()
             }
             ErrorKind::TimedOut => {
-                self.counters.silent();
+                self.counters.count_silent();
                 // The kernel gives up sooner on a connection whose data is not acknowledged.
-                let silent = if why.raw_os_error().is_some() { VANISHED_TIME } else { SILENT_TIME };
+                let silent = if why.raw_os_error().is_some() { TCP_USER_TIMEOUT } else { SILENCE_TIMEOUT };
                 format!("nothing was received for {} s", silent.as_secs())
             }
             ErrorKind::PermissionDenied => {
-                self.counters.refused();
+                self.counters.count_refused();
                 why.to_string()
             }
-            _ => return tracing::debug!("the {what} {name} ended: {why}"),
+            _ => return tracing::debug!("the {direction} {name} ended: {why}"),
         };
-        let said = format!("the {what} {name} ended: {why}");
+        let message = format!("the {direction} {name} ended: {why}");
         // Non-members choose their ids and their data, so keying by those would let them flood the log.
-        let is_news = match member {
-            Some(_) => self.complaints.is_news(&said),
-            None => self.complaints_of_strangers.is_news(name),
+        let is_new = match member {
+            Some(_) => self.member_warnings.should_log(&message),
+            None => self.non_member_warnings.should_log(name),
         };
-        if is_news {
-            tracing::warn!("{said}");
+        if is_new {
+            tracing::warn!("{message}");
         }
     }
 
     /// Warns that a peer claims that a reachable node was replaced.
-    pub(crate) fn note_usurper(&self, by: &str, replaced: &str) {
-        self.counters.claimed();
-        if self.complaints_of_strangers.is_news(&format!("the place of {replaced}")) {
+    pub(crate) fn warn_of_false_replacement(&self, by: &str, replaced: &str) {
+        self.counters.count_rejected_claim();
+        if self.non_member_warnings.should_log(&format!("the place of {replaced}")) {
             tracing::warn!("ignoring the claim by {by} that {replaced} was replaced: that node is still reachable");
         }
     }
 
     /// Warns that a member sent events of an unknown incarnation.
-    pub(crate) fn note_disbelief(&self, member: &str) {
-        self.counters.claimed();
-        let said = format!(
+    pub(crate) fn warn_of_unknown_incarnation(&self, member: &str) {
+        self.counters.count_rejected_claim();
+        let message = format!(
             "ignoring events from {member}: no member has announced their incarnation, which is dated many hours ahead; a clock is wrong, or the events are false"
         );
-        if self.complaints.is_news(&said) {
-            tracing::warn!("{said}");
+        if self.member_warnings.should_log(&message) {
+            tracing::warn!("{message}");
         }
     }
 
     /// Warns that a member's timestamps are this far ahead of the local clock.
-    pub(crate) fn note_clock(&self, member: &str, ahead_ms: u64) {
+    pub(crate) fn warn_of_clock_skew(&self, member: &str, ahead_ms: u64) {
         // Each worker detects this separately.
-        if self.complaints.is_news(&format!("the clock of {member}")) {
-            self.counters.is_ahead();
+        if self.member_warnings.should_log(&format!("the clock of {member}")) {
+            self.counters.count_clock_ahead();
             tracing::warn!(
                 "the timestamps of {member} are {} s ahead of this machine's clock: one of the two clocks is wrong; until then, its writes win over concurrent ones",
                 ahead_ms / 1_000
@@ -109,9 +109,9 @@ mod tests {
 
     #[test]
     fn warnings_are_deduplicated_and_capped_per_period() {
-        let complaints = Complaints::default();
-        let news = |n: usize| complaints.is_news(&format!("a stranger called {n}"));
-        assert_eq!([news(0), news(0), news(1)], [true, false, true]);
-        assert_eq!((0..1_000).filter(|n| news(*n)).count(), Complaints::MOST - 2);
+        let warnings = RecentWarnings::default();
+        let should_log = |n: usize| warnings.should_log(&format!("a stranger called {n}"));
+        assert_eq!([should_log(0), should_log(0), should_log(1)], [true, false, true]);
+        assert_eq!((0..1_000).filter(|n| should_log(*n)).count(), RecentWarnings::MAX_DISTINCT - 2);
     }
 }

@@ -14,60 +14,60 @@ use crate::resp::{Reply, Scanner, parse_integer};
 #[derive(Clone, Copy)]
 enum Source<'a> {
     /// Borrowed from the connection's read buffer.
-    Read(&'a Scanner, &'a [u8]),
+    Buffer(&'a Scanner, &'a [u8]),
     /// Owned copies, such as those of a queued command.
-    Kept(&'a [ByteString]),
+    Owned(&'a [ByteString]),
     /// Borrowed from an encoded call, on the coordinator.
-    Travelled(&'a [&'a Bytes]),
+    Call(&'a [&'a Bytes]),
 }
 
 /// The arguments of a command, its name first.
 #[derive(Clone, Copy)]
 pub struct Arguments<'a> {
     source: Source<'a>,
-    from: usize,
-    asker: Option<&'a Arc<User>>,
+    offset: usize,
+    restricted_user: Option<&'a Arc<User>>,
 }
 
 impl<'a> Arguments<'a> {
     /// Wraps the arguments that the scanner has just found in `bytes`.
     #[must_use]
     pub fn new(scanner: &'a Scanner, bytes: &'a [u8]) -> Self {
-        Self { source: Source::Read(scanner, bytes), from: 0, asker: None }
+        Self { source: Source::Buffer(scanner, bytes), offset: 0, restricted_user: None }
     }
 
     /// Wraps a list of owned arguments.
     #[must_use]
     pub fn kept(list: &'a [ByteString]) -> Self {
-        Self { source: Source::Kept(list), from: 0, asker: None }
+        Self { source: Source::Owned(list), offset: 0, restricted_user: None }
     }
 
     /// Wraps the arguments of a decoded call.
     #[must_use]
     pub(crate) fn from_call(list: &'a [&'a Bytes]) -> Self {
-        Self { source: Source::Travelled(list), from: 0, asker: None }
+        Self { source: Source::Call(list), offset: 0, restricted_user: None }
     }
 
     /// Sets the restricted user whose permissions apply to the command.
     #[must_use]
-    pub fn on_behalf_of(self, asker: Option<&'a Arc<User>>) -> Self {
-        Self { asker, ..self }
+    pub fn on_behalf_of(self, restricted_user: Option<&'a Arc<User>>) -> Self {
+        Self { restricted_user, ..self }
     }
 
     /// Returns the user whose permissions apply, or `None` if the command is unrestricted.
-    pub(crate) fn asker(&self) -> Option<&'a Arc<User>> {
-        self.asker
+    pub(crate) fn restricted_user(&self) -> Option<&'a Arc<User>> {
+        self.restricted_user
     }
 
     /// Returns the number of arguments, including the name.
     #[must_use]
     pub fn len(&self) -> usize {
         let all = match self.source {
-            Source::Read(scanner, _) => scanner.arg_count(),
-            Source::Kept(list) => list.len(),
-            Source::Travelled(list) => list.len(),
+            Source::Buffer(scanner, _) => scanner.arg_count(),
+            Source::Owned(list) => list.len(),
+            Source::Call(list) => list.len(),
         };
-        all - self.from
+        all - self.offset
     }
 
     /// Returns whether there are no arguments, as for an empty line.
@@ -80,12 +80,12 @@ impl<'a> Arguments<'a> {
     #[must_use]
     #[inline]
     pub fn get(&self, index: usize) -> &'a [u8] {
-        let index = self.from.saturating_add(index);
+        let index = self.offset.saturating_add(index);
         match self.source {
-            Source::Read(scanner, bytes) if index < scanner.arg_count() => scanner.arg(bytes, index),
-            Source::Read(..) => &[],
-            Source::Kept(list) => list.get(index).map_or(&[], |argument| &argument.0),
-            Source::Travelled(list) => list.get(index).map_or(&[], |argument| argument),
+            Source::Buffer(scanner, bytes) if index < scanner.arg_count() => scanner.arg(bytes, index),
+            Source::Buffer(..) => &[],
+            Source::Owned(list) => list.get(index).map_or(&[], |argument| &argument.0),
+            Source::Call(list) => list.get(index).map_or(&[], |argument| argument),
         }
     }
 
@@ -97,7 +97,7 @@ impl<'a> Arguments<'a> {
     /// Returns the arguments from `index` on, as a nested command.
     #[must_use]
     pub fn after(&self, index: usize) -> Self {
-        Self { from: self.from + index, ..*self }
+        Self { offset: self.offset + index, ..*self }
     }
 
     /// Copies the arguments into an owned list.
@@ -106,8 +106,8 @@ impl<'a> Arguments<'a> {
         self.skip(0).map(ByteString::from).collect()
     }
 
-    pub(crate) fn is(&self, index: usize, word: &str) -> bool {
-        self.get(index).eq_ignore_ascii_case(word.as_bytes())
+    pub(crate) fn is(&self, index: usize, keyword: &str) -> bool {
+        self.get(index).eq_ignore_ascii_case(keyword.as_bytes())
     }
 
     pub(crate) fn text(&self, index: usize) -> String {
@@ -115,7 +115,7 @@ impl<'a> Arguments<'a> {
     }
 
     /// Returns an argument in upper case, for matching keywords.
-    pub(crate) fn word(&self, index: usize) -> String {
+    pub(crate) fn keyword(&self, index: usize) -> String {
         self.text(index).to_ascii_uppercase()
     }
 
@@ -139,7 +139,7 @@ impl<'a> Arguments<'a> {
     }
 
     /// Parses a non-negative integer. Anything else gives the error `otherwise`.
-    pub(crate) fn natural(&self, index: usize, otherwise: &str) -> Result<u64, Refused> {
+    pub(crate) fn non_negative(&self, index: usize, otherwise: &str) -> Result<u64, Refused> {
         let number = parse_integer(self.get(index)).and_then(|number| u64::try_from(number).ok());
         number.ok_or_else(|| Reply::error(otherwise).into())
     }

@@ -18,7 +18,7 @@ pub(crate) struct Background(Mutex<Option<Box<dyn FnOnce() + Send>>>);
 
 thread_local! {
     /// The work of the step that this thread has built last.
-    static LATEST: Cell<Option<Arc<Background>>> = const { Cell::new(None) };
+    static PENDING: Cell<Option<Arc<Background>>> = const { Cell::new(None) };
 }
 
 impl Background {
@@ -34,11 +34,11 @@ impl Background {
         }
         let (done, result) = std::sync::mpsc::channel();
         let background = Arc::new(Self(Mutex::new(Some(Box::new(move || drop(done.send(work())))))));
-        LATEST.set(Some(Arc::clone(&background)));
+        PENDING.set(Some(Arc::clone(&background)));
         Step::Ask(
             Vec::new(),
             Box::new(move |_, node| {
-                LATEST.take();
+                PENDING.take();
                 background.run();
                 result.recv().map_or_else(|_| Reply::error("ERR the command failed").into(), |it| next(it, node))
             }),
@@ -52,7 +52,7 @@ impl Background {
 
     /// Takes the work of the step that was just built, if it has any.
     pub(crate) fn take() -> Option<Arc<Self>> {
-        LATEST.take()
+        PENDING.take()
     }
 
     /// Does the work, unless it is done.

@@ -59,7 +59,7 @@ pub enum Call {
 
 /// The first bytes of the two envelopes around an encoded call. No [`Call`] starts with them.
 const IN_DATABASE: u8 = 0x7f;
-const ACROSS: u8 = 0x7e;
+const CROSS_SLOT: u8 = 0x7e;
 
 /// Makes an encoded call refer to the keys of a database. Calls of database 0 have no envelope.
 pub(crate) fn in_database(database: Namespace, call: &mut ByteString) {
@@ -69,25 +69,25 @@ pub(crate) fn in_database(database: Namespace, call: &mut ByteString) {
 }
 
 /// Takes the envelopes off an encoded call, and returns its database too.
-pub(crate) fn open(call: &[u8]) -> (Namespace, &[u8]) {
-    let call = Across::decode(call).map_or(call, |across| across.call);
+pub(crate) fn strip_envelopes(call: &[u8]) -> (Namespace, &[u8]) {
+    let call = CrossSlot::decode(call).map_or(call, |across| across.call);
     let named = call.strip_prefix(&[IN_DATABASE]).and_then(<[u8]>::split_first);
     named.and_then(|(number, call)| Some((Namespace::new(*number)?, call))).unwrap_or((Namespace::default(), call))
 }
 
 /// The envelope of a call that may use the keys of any slot. Only a single node executes such calls.
-pub(crate) struct Across<'a> {
+pub(crate) struct CrossSlot<'a> {
     /// The partitions of its declared keys; at least one.
     pub(crate) partitions: Vec<PartitionId>,
     /// Whether it may write.
-    pub(crate) writes: bool,
+    pub(crate) may_write: bool,
     pub(crate) call: &'a [u8],
 }
 
-impl<'a> Across<'a> {
+impl<'a> CrossSlot<'a> {
     #[inline]
-    pub(crate) fn is(operation: &Operation) -> bool {
-        matches!(operation, Operation::Write(Write::Call(call)) if call.0.first() == Some(&ACROSS))
+    pub(crate) fn matches(operation: &Operation) -> bool {
+        matches!(operation, Operation::Write(Write::Call(call)) if call.0.first() == Some(&CROSS_SLOT))
     }
 
     pub(crate) fn of(operation: &'a Operation) -> Option<Self> {
@@ -96,13 +96,13 @@ impl<'a> Across<'a> {
     }
 
     fn decode(call: &'a [u8]) -> Option<Self> {
-        let ((partitions, writes), call) = postcard::take_from_bytes(call.strip_prefix(&[ACROSS])?).ok()?;
-        Some(Self { partitions, writes, call }).filter(|across| !across.partitions.is_empty())
+        let ((partitions, may_write), call) = postcard::take_from_bytes(call.strip_prefix(&[CROSS_SLOT])?).ok()?;
+        Some(Self { partitions, may_write, call }).filter(|across| !across.partitions.is_empty())
     }
 
     pub(crate) fn to_operation(&self) -> Operation {
         // Writing into memory does not fail for such types.
-        let mut out = postcard::to_extend(&(&self.partitions, self.writes), vec![ACROSS]).unwrap_or_default();
+        let mut out = postcard::to_extend(&(&self.partitions, self.may_write), vec![CROSS_SLOT]).unwrap_or_default();
         out.extend_from_slice(self.call);
         Operation::Write(Write::Call(out.into()))
     }
@@ -117,7 +117,7 @@ impl Call {
     }
 
     /// Returns whether an encoded call is a [`Call::Own`], without decoding it.
-    pub(crate) fn is_own(call: &[u8]) -> bool {
+    pub(crate) fn is_application(call: &[u8]) -> bool {
         call.first() == Some(&5)
     }
 
@@ -136,7 +136,7 @@ impl Call {
     /// Attaches the permissions of a restricted user, because the coordinator does not know that user.
     #[must_use]
     pub fn on_behalf_of(self, user: &User) -> Self {
-        if user.may_do_all() {
+        if user.is_unrestricted() {
             return self;
         }
         let rights = ByteString(user.rights().describe());
@@ -153,28 +153,31 @@ pub struct Conditions {
 
 /// A borrowed form of [`Call::Command`], which avoids copying the arguments on either side.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Plain<'a> {
+pub(crate) enum BorrowedCall<'a> {
     Command(#[serde(borrow)] Vec<&'a Bytes>),
 }
 
 /// Encodes a command as a [`Call::Command`].
 pub(crate) fn encode_command(arguments: &Arguments<'_>) -> ByteString {
-    let words: Vec<&Bytes> = arguments.skip(0).map(Bytes::new).collect();
-    let bytes = words.iter().map(|word| LENGTH_BYTES + word.len()).sum::<usize>();
+    let borrowed: Vec<&Bytes> = arguments.skip(0).map(Bytes::new).collect();
+    let bytes = borrowed.iter().map(|word| LENGTH_BYTES + word.len()).sum::<usize>();
     let out = Vec::with_capacity(2 * LENGTH_BYTES + bytes);
     // Writing into memory does not fail for such types.
-    ByteString(postcard::to_extend(&Plain::Command(words), out).unwrap_or_default())
+    ByteString(postcard::to_extend(&BorrowedCall::Command(borrowed), out).unwrap_or_default())
 }
 
 /// Decodes the reply to a call.
 #[must_use]
-pub fn said(bytes: &[u8]) -> Reply {
+pub fn decode_reply(bytes: &[u8]) -> Reply {
     postcard::from_bytes(bytes).unwrap_or_else(|_| Reply::error("ERR cannot decode the coordinator's reply"))
 }
 
-/// Decodes the reply to a call. After that of an [`Across`] follows the first key that it has written.
-pub(crate) fn said_and_written(bytes: &[u8]) -> (Reply, &[u8]) {
-    postcard::take_from_bytes(bytes).unwrap_or_else(|_| (said(bytes), &[]))
+#[doc(hidden)]
+pub use decode_reply as said;
+
+/// Decodes the reply to a call. That of a [`CrossSlot`] is followed by the first key it wrote.
+pub(crate) fn decode_reply_and_key(bytes: &[u8]) -> (Reply, &[u8]) {
+    postcard::take_from_bytes(bytes).unwrap_or_else(|_| (decode_reply(bytes), &[]))
 }
 
 #[cfg(test)]
@@ -186,7 +189,10 @@ mod tests {
         let words: Vec<ByteString> = ["SET", "", &"v".repeat(300)].map(ByteString::from).into();
         let arguments = Arguments::kept(&words);
         assert_eq!(encode_command(&arguments), Call::Command(words.clone()).encode());
-        assert!(Call::is_own(&Call::Own("x".into()).encode().0) && !Call::is_own(&encode_command(&arguments).0));
+        assert!(
+            Call::is_application(&Call::Own("x".into()).encode().0)
+                && !Call::is_application(&encode_command(&arguments).0)
+        );
         assert_eq!(encode_command(&arguments.after(3)), Call::Command(Vec::new()).encode());
     }
 }

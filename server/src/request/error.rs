@@ -33,7 +33,7 @@ impl Refused {
 
 impl Refused {
     /// Converts the failure of a command that has sent no requests yet into its reply.
-    pub(crate) fn at_once(self, node: &Node) -> Step {
+    pub(crate) fn into_step(self, node: &Node) -> Step {
         match self {
             Refused::Reply(reply) => reply.into(),
             Refused::Failure(failure) | Refused::Abort(failure) => refusal_of(&failure, node).into(),
@@ -69,7 +69,7 @@ pub(crate) fn refusal(answer: &Answer, node: &Node) -> Reply {
 
 fn refusal_of(failure: &Failure, node: &Node) -> Reply {
     let view = node.view();
-    let listed = |nodes: &[replica::NodeId]| {
+    let list_names = |nodes: &[replica::NodeId]| {
         let names: Vec<String> = nodes.iter().map(|node| view.name(*node)).collect();
         if names.is_empty() { "none".to_owned() } else { names.join(", ") }
     };
@@ -87,8 +87,8 @@ fn refusal_of(failure: &Failure, node: &Node) -> Reply {
         Failure::NoQuorum { needed, answered, silent, may_take_effect } => Reply::error(format!(
             "NOQUORUM {}/{needed} owners answered: {}; no answer: {}; {}{}",
             answered.len(),
-            listed(answered),
-            listed(silent),
+            list_names(answered),
+            list_names(silent),
             if answered.len() < usize::from(*needed) {
                 ""
             } else {
@@ -114,7 +114,7 @@ fn refusal_of(failure: &Failure, node: &Node) -> Reply {
         Failure::NotUnderstood => Reply::error("ERR the node that coordinates this key does not know the command"),
         Failure::Store(error) => Reply::error(format!("ERR {error}")),
         Failure::LooksOnly => Reply::error("ERR a map function is read-only, but it tried to write"),
-        Failure::TooMuch { limit_bytes } => Reply::error(crate::node::budget::too_much(*limit_bytes)),
+        Failure::TooMuch { limit_bytes } => Reply::error(crate::node::budget::over_budget_error(*limit_bytes)),
         Failure::Busy { backlog_bytes } => Reply::error(format!(
             "BUSY {backlog_bytes} bytes are queued for this node's disk, so it refuses writes for now (CONFIG GET backlog-bytes); nothing was changed"
         )),

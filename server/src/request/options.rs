@@ -8,20 +8,20 @@ use crate::request::arguments::Arguments;
 use crate::resp::{Reply, parse_integer};
 
 /// The options of a `DOT.WITH`, and the position of its inner command.
-pub(crate) struct With {
+pub(crate) struct WithOptions {
     pub(crate) quorums: Quorums,
-    pub(crate) receipt: bool,
-    pub(crate) inner: usize,
+    pub(crate) wants_receipt: bool,
+    pub(crate) inner_index: usize,
 }
 
-pub(crate) fn with_options(arguments: &Arguments<'_>) -> Result<With, Reply> {
-    let (mut quorums, mut receipt, mut at) = (Quorums::default(), false, 1);
+pub(crate) fn with_options(arguments: &Arguments<'_>) -> Result<WithOptions, Reply> {
+    let (mut quorums, mut wants_receipt, mut at) = (Quorums::default(), false, 1);
     while at < arguments.len() {
         let number = parse_integer(arguments.get(at + 1));
         let nodes = || {
             let number = number.and_then(|n| u8::try_from(n).ok()).filter(|n| (1..=replica::MAX_REPLICAS).contains(n));
-            let word = arguments.text(at).to_ascii_uppercase();
-            number.map(Some).ok_or_else(|| Reply::error(format!("ERR {word} takes a number of nodes, 1 to 9")))
+            let option = arguments.text(at).to_ascii_uppercase();
+            number.map(Some).ok_or_else(|| Reply::error(format!("ERR {option} takes a number of nodes, 1 to 9")))
         };
         if arguments.is(at, "STRICT") {
             (quorums.kind, at) = (Some(QuorumKind::Strict), at + 1);
@@ -33,7 +33,7 @@ pub(crate) fn with_options(arguments: &Arguments<'_>) -> Result<With, Reply> {
             (quorums.write_back, at) = (true, at + 1);
             continue;
         } else if arguments.is(at, "RECEIPT") {
-            (receipt, at) = (true, at + 1);
+            (wants_receipt, at) = (true, at + 1);
             continue;
         } else if arguments.is(at, "R") {
             quorums.r = nodes()?;
@@ -56,7 +56,7 @@ pub(crate) fn with_options(arguments: &Arguments<'_>) -> Result<With, Reply> {
         }
         at += 2;
     }
-    Ok(With { quorums, receipt, inner: at })
+    Ok(WithOptions { quorums, wants_receipt, inner_index: at })
 }
 
 /// Returns the command that a `DOT.WITH` wraps.
@@ -64,5 +64,5 @@ pub(crate) fn inner<'a>(arguments: &Arguments<'a>) -> Option<Arguments<'a>> {
     if !arguments.is(0, "DOT.WITH") {
         return None;
     }
-    with_options(arguments).ok().map(|with| arguments.after(with.inner))
+    with_options(arguments).ok().map(|with| arguments.after(with.inner_index))
 }

@@ -12,7 +12,7 @@ use replica::{ByteString, Context, Namespace, Receipt};
 use crate::acl::User;
 use crate::clients::Client;
 use crate::clients::pubsub::{self, Delivery, Messages, Subscriber, Topic};
-use crate::clients::tracking::Own;
+use crate::clients::tracking::OwnWrites;
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::request::session_clock::Seen;
@@ -67,9 +67,9 @@ pub struct Session {
     /// The selected database.
     pub(crate) database: Namespace,
     /// Whether its commands count as uses of their keys: `CLIENT NO-TOUCH` is off.
-    pub(crate) touches: bool,
+    pub(crate) touches_keys: bool,
     /// The number of the current command in the command statistics.
-    pub(crate) counted_as: Option<u16>,
+    pub(crate) stats_index: Option<u16>,
     /// The rest of the current command. The caller must run it when the command's step has its reply.
     pub(crate) continuation: Option<Continuation>,
 }
@@ -111,11 +111,11 @@ impl Replies {
 
     /// Advances the mode after a command, which may have changed it. Returns whether to send the reply.
     pub(crate) fn end(&mut self) -> bool {
-        let is_heard = *self == Replies::On;
+        let should_reply = *self == Replies::On;
         if *self == Replies::SkipThis {
             *self = Replies::On;
         }
-        is_heard
+        should_reply
     }
 }
 
@@ -162,7 +162,7 @@ pub struct Transaction {
 pub struct Watched {
     keys: RefCell<BTreeMap<ByteString, u64>>,
     bytes: Cell<usize>,
-    failed: Cell<bool>,
+    has_failed: Cell<bool>,
 }
 
 impl Watched {
@@ -179,7 +179,7 @@ impl Watched {
     /// Returns whether nothing is watched.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.keys.borrow().is_empty() && !self.failed.get()
+        self.keys.borrow().is_empty() && !self.has_failed.get()
     }
 
     /// Records a key's digest, or `None` if the key could not be read.
@@ -187,25 +187,25 @@ impl Watched {
         match digest {
             // The first `WATCH` of a key counts.
             Some(digest) => {
-                let bytes = kept_bytes(&key.0);
+                let bytes = table_entry_bytes(&key.0);
                 self.keys.borrow_mut().entry(key).or_insert_with(|| {
                     self.bytes.set(self.bytes.get() + bytes);
                     digest
                 });
             }
-            None => self.failed.set(true),
+            None => self.has_failed.set(true),
         }
     }
 
     /// Takes all keys and digests, once every answer has arrived. Returns `None` if a key could not be read.
     #[must_use]
     pub fn known(&self) -> Option<Vec<(ByteString, u64)>> {
-        (!self.failed.get()).then(|| self.keys.take().into_iter().collect())
+        (!self.has_failed.get()).then(|| self.keys.take().into_iter().collect())
     }
 }
 
 /// Estimates the memory that a name takes in a table.
-pub(crate) fn kept_bytes(name: &[u8]) -> usize {
+pub(crate) fn table_entry_bytes(name: &[u8]) -> usize {
     name.len() + 64
 }
 
@@ -231,7 +231,7 @@ impl Session {
             id: client.id,
             now: client.since,
             client,
-            user: User::anybody(),
+            user: User::internal(),
             is_authenticated: true,
             protocol: Protocol::Resp2,
             quorums: Quorums::default(),
@@ -250,8 +250,8 @@ impl Session {
             family: Family::NONE,
             replies: Replies::On,
             database: Namespace::default(),
-            touches: true,
-            counted_as: None,
+            touches_keys: true,
+            stats_index: None,
             continuation: None,
         }
     }
@@ -280,7 +280,7 @@ impl Session {
 
     /// Stops queueing commands, and returns the queued ones.
     pub(crate) fn end_transaction(&mut self) -> Option<Transaction> {
-        self.client.note_gathered(None);
+        self.client.note_queued(None);
         self.transaction.take()
     }
 
@@ -294,7 +294,7 @@ impl Session {
         let fresh = Self::with(Arc::clone(&self.client), self.subscriber.clone());
         *self = Self { is_authenticated: node.acl.is_open(), ..fresh };
         self.become_user(node.acl.default_user());
-        self.describe();
+        self.publish_state();
     }
 
     /// Switches the connection to this user.
@@ -327,16 +327,16 @@ impl Session {
     }
 
     /// Publishes the protocol version and subscription counts for `CLIENT LIST`.
-    pub(crate) fn describe(&self) {
-        let following = [Topic::Channel, Topic::Pattern, Topic::Shard].map(|topic| self.following(topic));
-        self.client.describe(self.protocol.version(), following, if self.monitors { "O" } else { "" });
+    pub(crate) fn publish_state(&self) {
+        let subscriptions = [Topic::Channel, Topic::Pattern, Topic::Shard].map(|topic| self.following(topic));
+        self.client.describe(self.protocol.version(), subscriptions, if self.monitors { "O" } else { "" });
     }
 
     /// Converts an out-of-band message into a reply in the connection's protocol.
-    pub(crate) fn show(&self, delivery: Delivery) -> Option<Reply> {
+    pub(crate) fn to_reply(&self, delivery: Delivery) -> Option<Reply> {
         match self.protocol {
             Protocol::Resp3 => Some(delivery.into_reply()),
-            Protocol::Resp2 => delivery.into_plain_reply(|| {
+            Protocol::Resp2 => delivery.into_resp2_reply(|| {
                 self.follows.get(&Topic::Channel).is_some_and(|channels| channels.contains(pubsub::CHANNEL))
             }),
         }
@@ -377,28 +377,28 @@ impl Mode {
 /// The `CLIENT TRACKING` options of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Choice {
-    pub(crate) which: Which,
+    pub(crate) mode: TrackingMode,
     pub(crate) prefixes: Vec<Vec<u8>>,
     pub(crate) redirect: u64,
-    pub(crate) own: Own,
+    pub(crate) own: OwnWrites,
     /// Whether `CLIENT CACHING` was sent for the next command.
-    pub(crate) caching: bool,
+    pub(crate) has_caching_flag: bool,
 }
 
 impl Choice {
-    pub(crate) fn takes_next(&self) -> bool {
-        match self.which {
-            Which::Read => true,
-            Which::OptIn => self.caching,
-            Which::OptOut => !self.caching,
-            Which::Broadcast => false,
+    pub(crate) fn tracks_next(&self) -> bool {
+        match self.mode {
+            TrackingMode::Read => true,
+            TrackingMode::OptIn => self.has_caching_flag,
+            TrackingMode::OptOut => !self.has_caching_flag,
+            TrackingMode::Broadcast => false,
         }
     }
 }
 
 /// The keys for which a connection gets invalidation messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Which {
+pub(crate) enum TrackingMode {
     /// The keys that it reads.
     Read,
     /// The keys that it reads after `CACHING YES`.

@@ -1,7 +1,7 @@
 //! A session's causal clock for each partition, and the token that lets another connection continue the session.
 //!
 //! ```text
-//! token = unpadded base64url of: version (2), checksum:4 (CRC32 of the rest, little-endian), postcard of Carried
+//! token = unpadded base64url of: version (2), checksum:4 (CRC32 of the rest, little-endian), postcard of Payload
 //! ```
 //!
 //! The token names each actor once. A session that has seen all 1,024 partitions of three nodes takes about 15 KiB.
@@ -23,20 +23,20 @@ pub const AT_ONCE: usize = 1_024;
 
 const VERSION: u8 = 2;
 /// The maximum length of a token.
-const TEXT_BYTES: usize = 256 * 1024;
+const MAX_TOKEN_BYTES: usize = 256 * 1024;
 
 /// The events that a session has seen, by partition. Commands in flight share it.
 #[derive(Clone, Debug, Default)]
 pub struct Seen(Rc<RefCell<BTreeMap<PartitionId, Context>>>);
 
 /// An interval of one node's events: the actor index and counter of the first event, then of the last.
-type Stretch = (u32, u64, u32, u64);
+type Interval = (u32, u64, u32, u64);
 
 /// The serialized body of a token.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Carried {
+struct Payload {
     actors: Vec<Actor>,
-    partitions: Vec<(u16, Vec<Stretch>)>,
+    partitions: Vec<(u16, Vec<Interval>)>,
 }
 
 impl Seen {
@@ -77,28 +77,28 @@ impl Seen {
     /// # Errors
     /// The token would exceed the size limit.
     pub fn to_text(&self) -> Result<String, String> {
-        let mut carried = Carried::default();
+        let mut token = Payload::default();
         let mut numbers = BTreeMap::new();
         for (partition, context) in self.0.borrow().iter() {
             let mut number = |actor: Actor| {
                 *numbers.entry(actor).or_insert_with(|| {
-                    carried.actors.push(actor);
-                    carried.actors.len() as u32 - 1
+                    token.actors.push(actor);
+                    token.actors.len() as u32 - 1
                 })
             };
-            let stretches = context.stretches();
-            let stretches =
-                stretches.map(|(first, last)| (number(first.actor), first.counter, number(last.actor), last.counter));
-            let stretches = stretches.collect();
-            carried.partitions.push((partition.number(), stretches));
+            let intervals = context.stretches();
+            let intervals =
+                intervals.map(|(first, last)| (number(first.actor), first.counter, number(last.actor), last.counter));
+            let intervals = intervals.collect();
+            token.partitions.push((partition.number(), intervals));
         }
         // Writing into memory does not fail for such types.
-        let body = postcard::to_allocvec(&carried).unwrap_or_default();
+        let body = postcard::to_allocvec(&token).unwrap_or_default();
         let bytes = [&[VERSION][..], &crc32fast::hash(&body).to_le_bytes(), &body].concat();
         let text = URL_SAFE_NO_PAD.encode(bytes);
-        if text.len() > TEXT_BYTES {
+        if text.len() > MAX_TOKEN_BYTES {
             return Err(format!(
-                "the session token would be {} bytes, over the limit of {TEXT_BYTES}: start a new session",
+                "the session token would be {} bytes, over the limit of {MAX_TOKEN_BYTES}: start a new session",
                 text.len()
             ));
         }
@@ -110,8 +110,8 @@ impl Seen {
     /// # Errors
     /// The token is invalid, or the merged session would exceed the size limit. The session is then unchanged.
     pub fn join_text(&self, text: &[u8]) -> Result<(), String> {
-        if text.len() > TEXT_BYTES {
-            return Err(format!("a session token of {} bytes is over the limit of {TEXT_BYTES}", text.len()));
+        if text.len() > MAX_TOKEN_BYTES {
+            return Err(format!("a session token of {} bytes is over the limit of {MAX_TOKEN_BYTES}", text.len()));
         }
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| "the session token is not valid base64url")?;
         let (head, body) = bytes.split_at_checked(5).ok_or("the session token is truncated")?;
@@ -134,20 +134,20 @@ impl Seen {
 }
 
 fn decode(body: &[u8]) -> Option<Vec<(PartitionId, Context)>> {
-    let (carried, rest): (Carried, _) = postcard::take_from_bytes(body).ok()?;
+    let (token, rest): (Payload, _) = postcard::take_from_bytes(body).ok()?;
     let dot = |actor: u32, counter: u64| {
-        let actor = *carried.actors.get(usize::try_from(actor).ok()?)?;
+        let actor = *token.actors.get(usize::try_from(actor).ok()?)?;
         Some(Dot { actor, counter })
     };
-    let context = |stretches: &[Stretch]| {
+    let context = |intervals: &[Interval]| {
         let mut context = Context::new();
-        for (first_run, first, last_run, last) in stretches {
-            context.insert_stretch(&dot(*first_run, *first)?, &dot(*last_run, *last)?).then_some(())?;
+        for (first_actor, first, last_actor, last) in intervals {
+            context.insert_stretch(&dot(*first_actor, *first)?, &dot(*last_actor, *last)?).then_some(())?;
         }
         Some(context)
     };
     let contexts =
-        carried.partitions.iter().map(|(number, stretches)| Some((PartitionId::new(*number)?, context(stretches)?)));
+        token.partitions.iter().map(|(number, intervals)| Some((PartitionId::new(*number)?, context(intervals)?)));
     contexts.collect::<Option<Vec<_>>>().filter(|_| rest.is_empty())
 }
 

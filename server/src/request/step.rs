@@ -94,9 +94,9 @@ impl Step {
         Step::Ask(requests, finish)
     }
 
-    /// Returns whether the step sends at least one request, and all of them satisfy `is_so`.
-    pub(crate) fn asks_only(&self, is_so: impl Fn(&Operation) -> bool) -> bool {
-        matches!(self, Step::Ask(all, _) if !all.is_empty() && all.iter().all(|request| is_so(&request.operation)))
+    /// Returns whether the step sends at least one request, and all satisfy `predicate`.
+    pub(crate) fn asks_only(&self, predicate: impl Fn(&Operation) -> bool) -> bool {
+        matches!(self, Step::Ask(all, _) if !all.is_empty() && all.iter().all(|request| predicate(&request.operation)))
     }
 
     /// Continues with `next` once the step has its single reply.

@@ -1,6 +1,6 @@
 //! The scanner's position in a command, and line parsing at that position.
 //!
-//! The invariant: [`Cursor::seen`] only grows within a command, and a search
+//! The invariant: [`Cursor::examined`] only grows in a command, and a search
 //! for the end of a line begins there, so that a line is searched once however
 //! many reads it takes to arrive.
 
@@ -12,7 +12,7 @@ pub(super) struct Cursor {
     /// Where the current line or argument begins.
     offset: usize,
     /// Bytes from there on that are known not to end the line.
-    searched: usize,
+    searched_bytes: usize,
 }
 
 /// The errors for an invalid count or length line.
@@ -37,14 +37,14 @@ impl Cursor {
 
     /// Bytes of the command that will not be looked at again to find out where
     /// its parts end.
-    pub(super) fn seen(&self) -> usize {
-        self.offset + self.searched
+    pub(super) fn examined(&self) -> usize {
+        self.offset + self.searched_bytes
     }
 
     /// Advances past a part that ends at `offset`.
     pub(super) fn skip_to(&mut self, offset: usize) {
         self.offset = offset;
-        self.searched = 0;
+        self.searched_bytes = 0;
     }
 
     /// Reads a line of text up to LF, without it and a CR before it; `None`
@@ -68,7 +68,7 @@ impl Cursor {
         errors: &LineErrors,
     ) -> Result<Option<i64>, ProtocolError> {
         let line = &bytes[self.offset..];
-        if self.searched == 0
+        if self.searched_bytes == 0
             && let Some((number, len)) = short_number(line)
             && len <= limit
         {
@@ -98,13 +98,13 @@ impl Cursor {
         limit: usize,
         too_big: ProtocolError,
     ) -> Result<Option<usize>, ProtocolError> {
-        let unsearched = &line[self.searched..];
+        let unsearched = &line[self.searched_bytes..];
         let found = unsearched.iter().position(|byte| *byte == end);
-        self.searched += found.unwrap_or(unsearched.len());
-        if self.searched > limit {
+        self.searched_bytes += found.unwrap_or(unsearched.len());
+        if self.searched_bytes > limit {
             return Err(too_big);
         }
-        Ok(found.map(|_| self.searched))
+        Ok(found.map(|_| self.searched_bytes))
     }
 }
 

@@ -9,10 +9,10 @@ use std::fmt::{self, Write};
 use super::integer::{IntegerText, parse_integer};
 
 /// Room for every text below: at most 24 digits of an integer and a sign.
-const LONGEST: usize = 32;
+const MAX_LEN: usize = 32;
 
 /// No double needs more digits to be told from its neighbours.
-const MOST_DIGITS: usize = 17;
+const MAX_DIGITS: usize = 17;
 
 /// Up to here a double without a fraction is written like an `i64`.
 const LARGEST_INTEGER: f64 = (i64::MAX / 2) as f64;
@@ -29,7 +29,7 @@ const LARGEST_INTEGER: f64 = (i64::MAX / 2) as f64;
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub struct DoubleText {
-    bytes: [u8; LONGEST],
+    bytes: [u8; MAX_LEN],
     len: usize,
 }
 
@@ -61,7 +61,7 @@ impl DoubleText {
     }
 
     fn empty() -> Self {
-        Self { bytes: [0; LONGEST], len: 0 }
+        Self { bytes: [0; MAX_LEN], len: 0 }
     }
 
     fn push(&mut self, bytes: &[u8]) {
@@ -117,7 +117,7 @@ impl DoubleText {
 
 impl Write for DoubleText {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        if text.len() > LONGEST - self.len {
+        if text.len() > MAX_LEN - self.len {
             return Err(fmt::Error);
         }
         self.push(text.as_bytes());
@@ -128,7 +128,7 @@ impl Write for DoubleText {
 /// The shortest digits `d.ddd` that, times ten to the exponent, read back as
 /// one positive finite double.
 struct Digits {
-    digits: [u8; MOST_DIGITS],
+    digits: [u8; MAX_DIGITS],
     count: usize,
     exponent: i32,
 }
@@ -138,7 +138,7 @@ impl Digits {
         let mut text = DoubleText::empty();
         let written = write!(text, "{value:e}");
         debug_assert!(written.is_ok(), "17 digits and an exponent fit");
-        let mut digits = Self { digits: [0; MOST_DIGITS], count: 0, exponent: 0 };
+        let mut digits = Self { digits: [0; MAX_DIGITS], count: 0, exponent: 0 };
         let mut parts = text.as_bytes().split(|byte| *byte == b'e');
         for digit in parts.next().unwrap_or_default() {
             if *digit != b'.' {

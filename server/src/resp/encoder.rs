@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_is_written_behind_what_is_there() {
+    fn encode_appends_to_the_buffer() {
         let mut out = b"+OK\r\n".to_vec();
         Reply::Null.encode(Protocol::Resp2, &mut out);
         assert_eq!(out, b"+OK\r\n$-1\r\n");
@@ -309,7 +309,7 @@ mod tests {
             reply.encode(Protocol::Resp2, &mut out);
             let (frame, len) = decode(&out).unwrap().unwrap();
             assert_eq!(len, out.len(), "{reply:?}");
-            let right = match (&reply, &frame) {
+            let is_match = match (&reply, &frame) {
                 (Reply::Simple(text), OwnedFrame::SimpleString(read)) => text.as_bytes() == read,
                 (Reply::Error(_), OwnedFrame::Error(read)) => read == "ERR it says   ",
                 (Reply::Integer(value), OwnedFrame::Integer(read)) => value == read,
@@ -324,7 +324,7 @@ mod tests {
                 }
                 _ => false,
             };
-            assert!(right, "{reply:?} was read as {frame:?}");
+            assert!(is_match, "{reply:?} was read as {frame:?}");
         }
     }
 
@@ -338,7 +338,7 @@ mod tests {
             reply.encode(Protocol::Resp3, &mut out);
             let (frame, len) = decode(&out).unwrap().unwrap();
             assert_eq!(len, out.len(), "{reply:?}");
-            let right = match (&reply, &frame) {
+            let is_match = match (&reply, &frame) {
                 (Reply::Simple(text), OwnedFrame::SimpleString { data, .. }) => text.as_bytes() == data,
                 (Reply::Error(_), OwnedFrame::SimpleError { data, .. }) => data == "ERR it says   ",
                 (Reply::Integer(value), OwnedFrame::Number { data, .. }) => value == data,
@@ -355,7 +355,7 @@ mod tests {
                 (Reply::Set(items), OwnedFrame::Set { data, .. }) => items.len() == data.len(),
                 _ => false,
             };
-            assert!(right, "{reply:?} was read as {frame:?}");
+            assert!(is_match, "{reply:?} was read as {frame:?}");
         }
     }
 }

@@ -38,8 +38,8 @@ fn word<'l>(line: &'l [u8], out: &mut Vec<u8>) -> Result<&'l [u8], ProtocolError
     let mut rest = line;
     loop {
         match rest {
-            // Not every white space ends a word that has begun; Redis lets
-            // form feeds and vertical tabs into it.
+            // Not all white space ends a word: Redis keeps form feeds and
+            // vertical tabs inside one.
             [] | [b' ' | b'\t' | b'\n' | b'\r', ..] => return Ok(rest),
             [b'"', tail @ ..] => return end_of_word(double_quoted(tail, out)?),
             [b'\'', tail @ ..] => return end_of_word(single_quoted(tail, out)?),

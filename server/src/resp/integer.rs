@@ -33,7 +33,7 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
 }
 
 /// The longest text: `-9223372036854775808`.
-const LONGEST: usize = 20;
+const MAX_LEN: usize = 20;
 
 /// The decimal text of an integer, on the stack.
 ///
@@ -45,7 +45,7 @@ const LONGEST: usize = 20;
 #[derive(Clone, Copy, Debug)]
 pub struct IntegerText {
     /// Filled from the end, because the last digit is known first.
-    bytes: [u8; LONGEST],
+    bytes: [u8; MAX_LEN],
     start: usize,
 }
 
@@ -65,7 +65,7 @@ impl IntegerText {
     }
 
     fn unsigned(mut rest: u64) -> Self {
-        let mut text = Self { bytes: [0; LONGEST], start: LONGEST };
+        let mut text = Self { bytes: [0; MAX_LEN], start: MAX_LEN };
         loop {
             text.push_front(b'0' + (rest % 10) as u8);
             rest /= 10;

@@ -26,7 +26,7 @@ use super::inline::split_line;
 use super::{Access, Limits, ProtocolError};
 
 /// Arguments, and bytes of inline words, for which an idle scanner keeps room.
-const KEPT_ROOM: usize = 1024;
+const IDLE_CAPACITY: usize = 1024;
 
 const CRLF: &[u8] = b"\r\n";
 
@@ -80,7 +80,7 @@ pub struct Scanner {
     form: Form,
     cursor: Cursor,
     /// Arguments announced and not yet read.
-    remaining: usize,
+    remaining_args: usize,
     /// Where each argument is: in the buffer, or in `words` if inline.
     args: Vec<Range<usize>>,
     /// The unquoted words of an inline command.
@@ -153,11 +153,11 @@ impl Scanner {
     /// When `bytes` lost a part of the current command, a bug of the caller.
     pub fn scan(&mut self, bytes: &[u8]) -> Result<Scan, ProtocolError> {
         match self.state {
-            State::Complete => self.begin(),
+            State::Complete => self.reset(),
             State::Failed(error) => return Err(error),
             _ => {}
         }
-        assert!(self.cursor.seen() <= bytes.len(), "the buffer of a partial command only grows");
+        assert!(self.cursor.examined() <= bytes.len(), "the buffer of a partial command only grows");
         let scan = self.advance(bytes);
         if let Err(error) = scan {
             self.state = State::Failed(error);
@@ -216,13 +216,13 @@ impl Scanner {
     }
 
     /// Forgets the last command, and the memory of an unusually large one.
-    fn begin(&mut self) {
+    fn reset(&mut self) {
         self.state = State::Start;
         self.cursor = Cursor::default();
         self.args.clear();
-        self.args.shrink_to(KEPT_ROOM);
+        self.args.shrink_to(IDLE_CAPACITY);
         self.words.clear();
-        self.words.shrink_to(KEPT_ROOM);
+        self.words.shrink_to(IDLE_CAPACITY);
     }
 
     fn advance(&mut self, bytes: &[u8]) -> Result<Scan, ProtocolError> {
@@ -231,7 +231,7 @@ impl Scanner {
                 State::Start => self.first_byte(bytes),
                 State::Inline => self.inline(bytes)?,
                 State::Count => self.count(bytes)?,
-                State::Header if self.remaining == 0 => Step::Next(State::Complete),
+                State::Header if self.remaining_args == 0 => Step::Next(State::Complete),
                 State::Header => self.header(bytes)?,
                 State::Argument { bytes: length } => self.argument(bytes, length)?,
                 State::Complete => return Ok(Scan::Command { len: self.cursor.offset() }),
@@ -267,7 +267,7 @@ impl Scanner {
         let Some(count) = self.cursor.number(bytes, line_limit, &COUNT_LINE)? else {
             return Ok(wait_for_one_more(bytes));
         };
-        self.remaining = self.limits.admit_count(count, self.access)?;
+        self.remaining_args = self.limits.admit_count(count, self.access)?;
         Ok(Step::Next(State::Header))
     }
 
@@ -301,7 +301,7 @@ impl Scanner {
         }
         self.args.push(start..end);
         self.cursor.skip_to(next);
-        self.remaining -= 1;
+        self.remaining_args -= 1;
         Ok(Step::Next(State::Header))
     }
 }

@@ -24,7 +24,7 @@ use crate::clients::admission::Admission;
 use crate::clients::pubsub::{Delivery, Messages};
 use crate::command::{dispatch, scripting};
 use crate::net::arrival::{self, Accepted, Connected};
-use crate::net::tls::HANDSHAKE_TIME;
+use crate::net::tls::TLS_TIMEOUT;
 use crate::node::Node;
 use crate::node::drain::Stage;
 use crate::peer::IN_ORDER_BYTES;
@@ -39,18 +39,18 @@ use crate::telemetry::latency::Family;
 /// The read-ahead limit while a command is blocked.
 const READ_AHEAD_BYTES: usize = 1024 * 1024;
 /// The smallest and largest read size. It adapts, so that thousands of quiet clients use little memory.
-const LEAST_READ_BYTES: usize = 1024;
-const READ_BYTES: usize = 64 * 1024;
+const MIN_READ_BYTES: usize = 1024;
+const MAX_READ_BYTES: usize = 64 * 1024;
 /// A client's buffer size is reported each time it changes by this much.
-const COUNTED_BYTES: usize = 16 * 1024;
+const REPORT_STEP_BYTES: usize = 16 * 1024;
 /// The bytes of push messages written at once, before the connection reads again.
 const PUSH_BATCH_BYTES: usize = 256 * 1024;
 /// A long pipeline yields after this time. Otherwise it could delay other clients for seconds.
 const TURN_TIME: Duration = Duration::from_millis(1);
 /// A shorter wait is not deducted from a command's timeout.
-const NOTICED: Duration = Duration::from_millis(10);
+const MIN_DEDUCTED_WAIT: Duration = Duration::from_millis(10);
 /// The TCP keepalive time, as in Redis.
-const VANISHED_TIME: Duration = Duration::from_secs(300);
+const KEEPALIVE_TIME: Duration = Duration::from_secs(300);
 
 /// Serves a new connection of any kind until it closes.
 pub(crate) async fn accept_any(client: Accepted, worker: WorkerRef, node: Arc<Node>) {
@@ -70,11 +70,11 @@ pub async fn accept(stream: TcpStream, tls: Option<TlsAcceptor>, worker: WorkerR
     let (peer, local) = (name(stream.peer_addr()), name(stream.local_addr()));
     // These options are best effort: without them a connection is slower, or a dead client is noticed later.
     let _ = stream.set_nodelay(true);
-    let keepalive = TcpKeepalive::new().with_time(VANISHED_TIME).with_interval(VANISHED_TIME / 3);
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(KEEPALIVE_TIME / 3);
     let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
-    arrival::note(&stream);
+    arrival::enable_timestamps(&stream);
     let Some(tls) = tls else { return serve(stream, peer, local, worker, node).await };
-    match timeout(HANDSHAKE_TIME, tls.accept(stream)).await {
+    match timeout(TLS_TIMEOUT, tls.accept(stream)).await {
         Ok(Ok(stream)) => serve(stream, peer, local, worker, node).await,
         Ok(Err(why)) => tracing::info!("TLS handshake with a client at {peer} failed: {why}"),
         Err(_) => tracing::info!("TLS handshake with a client at {peer} timed out"),
@@ -86,11 +86,11 @@ async fn serve(stream: impl Connected, peer: String, local: String, worker: Work
     let (id, client) = (session.id, Arc::clone(&session.client));
     client.note_socket(stream.socket().map(TcpStream::as_raw_fd));
     node.clients.enter(&client);
-    let ended = tokio::select! {
-        ended = Connection::new(worker, Arc::clone(&node), session).run(stream, messages) => ended,
+    let result = tokio::select! {
+        result = Connection::new(worker, Arc::clone(&node), session).run(stream, messages) => result,
         () = client.kill.notified() => Ok(()),
     };
-    if let Err(why) = ended {
+    if let Err(why) = result {
         tracing::debug!("connection {id} ended: {why}");
     }
     node.clients.leave(id);
@@ -101,11 +101,11 @@ async fn serve(stream: impl Connected, peer: String, local: String, worker: Work
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        if let Some(task) = self.outbox.waiting.take() {
+        if let Some(task) = self.outbox.blocked_task.take() {
             task.abort();
         }
         // Commands in flight keep the outbox alive.
-        self.outbox.ready.take();
+        self.outbox.ready_replies.take();
     }
 }
 
@@ -122,23 +122,23 @@ struct Connection {
     /// The current read size.
     read_bytes: usize,
     /// The number of bytes of `input` already executed.
-    done: usize,
+    consumed: usize,
     /// When the last input arrived. `None` if it queued behind a blocked command: its timeout starts when that ends.
-    came_at: Option<Instant>,
+    arrived_at: Option<Instant>,
     /// When the last input arrived, in any case. A lower bound for the next.
-    last_came_at: Instant,
+    last_arrived_at: Instant,
     /// The buffer size last reported.
-    counted_bytes: usize,
+    reported_bytes: usize,
     unfinished: Option<Unfinished>,
     /// The next command waits for eviction, or for a pause to end.
     is_delayed: Cell<bool>,
     /// A command was executed since the last turn ended.
-    has_worked: bool,
-    closing: bool,
+    has_executed: bool,
+    is_closing: bool,
     /// The client has closed its side.
-    has_ended: bool,
+    is_at_eof: bool,
     /// The node is shutting down: commands already received are answered, and nothing more is read.
-    draining: bool,
+    is_draining: bool,
 }
 
 impl Connection {
@@ -148,7 +148,7 @@ impl Connection {
         let access = if session.is_authenticated { Access::Authenticated } else { Access::Unauthenticated };
         let scanner = Scanner::new(Limits { bulk_bytes, ..Limits::default() }, access);
         let outbox = Rc::new(Outbox::default());
-        let draining = node.drain.has_begun();
+        let is_draining = node.drain.has_begun();
         Self {
             worker,
             node,
@@ -156,98 +156,99 @@ impl Connection {
             scanner,
             outbox,
             input: Vec::new(),
-            read_bytes: LEAST_READ_BYTES,
-            done: 0,
-            came_at: None,
-            last_came_at: Instant::now(),
-            counted_bytes: 0,
+            read_bytes: MIN_READ_BYTES,
+            consumed: 0,
+            arrived_at: None,
+            last_arrived_at: Instant::now(),
+            reported_bytes: 0,
             unfinished: None,
             is_delayed: Cell::new(false),
-            has_worked: false,
-            closing: false,
-            has_ended: false,
-            draining,
+            has_executed: false,
+            is_closing: false,
+            is_at_eof: false,
+            is_draining,
         }
     }
 
     async fn run(mut self, mut stream: impl Connected, mut messages: Messages) -> std::io::Result<()> {
         let mut drain = std::pin::pin!(self.node.drain.reached(Stage::Draining));
         loop {
-            if std::mem::take(&mut self.has_worked) {
+            if std::mem::take(&mut self.has_executed) {
                 // Let other connections run first, so that all their writes go to the disk in one piece and their
                 // replies leave together.
                 tokio::task::yield_now().await;
                 self.worker.end_turn();
             }
             // Nothing is awaited between these checks and `take`, so only later events count as new.
-            self.closing |= (self.draining || self.has_ended) && self.is_done();
-            if self.outbox.is_waiting() {
-                self.came_at = None;
+            self.is_closing |= (self.is_draining || self.is_at_eof) && self.is_done();
+            if self.outbox.is_blocked() {
+                self.arrived_at = None;
             }
-            if self.unfinished.is_some() && self.outbox.under_way() == 0 {
+            if self.unfinished.is_some() && self.outbox.in_flight() == 0 {
                 self.finish();
                 continue;
             }
             let out = self.outbox.take();
-            self.count_buffers(out.len());
+            self.report_buffers(out.len());
             if !out.is_empty() {
-                self.node.stats.give_bytes(out.len());
+                self.node.stats.count_output(out.len());
                 self.write(&mut stream, &out).await?;
             }
             drop(out);
             // Replies that completed during the write are still to be sent.
-            let is_all_told = self.outbox.ready_bytes() == 0;
-            if self.closing
-                && is_all_told
+            let is_all_sent = self.outbox.ready_bytes() == 0;
+            if self.is_closing
+                && is_all_sent
                 && self.unfinished.is_none()
-                && (self.outbox.under_way() == 0 || self.outbox.is_waiting())
+                && (self.outbox.in_flight() == 0 || self.outbox.is_blocked())
             {
                 return stream.shutdown().await;
             }
-            let crowd = self.worker.crowd();
-            let reads = !self.closing
+            let admission = self.worker.crowd();
+            let can_read = !self.is_closing
                 && self.unfinished.is_none()
                 && self.outbox.has_room()
-                && crowd.has_room(self.outbox.under_way());
+                && admission.has_room(self.outbox.in_flight());
             // A connection at its own limit resumes on its own replies and does not wait for room: two such connections
             // would wake each other forever.
-            let is_crowded = !crowd.has_room(0);
-            if reads && self.has_input() {
-                self.work();
+            let is_worker_full = !admission.has_room(0);
+            if can_read && self.has_input() {
+                self.run_commands();
                 continue;
             }
-            self.input.drain(..self.done);
-            self.done = 0;
-            if self.input.is_empty() && self.input.capacity() > 2 * READ_BYTES {
-                // A long command is over.
+            self.input.drain(..self.consumed);
+            self.consumed = 0;
+            if self.input.is_empty() && self.input.capacity() > 2 * MAX_READ_BYTES {
+                // Free a large buffer.
                 self.input = Vec::new();
             }
             self.input.reserve(self.read_bytes);
             // Stop counting the written replies: the wait that follows may be long.
-            self.count_buffers(0);
+            self.report_buffers(0);
             let room = self.input.capacity() - self.input.len();
             // Keep reading while a command is blocked, to notice a disconnect.
-            let reads = reads || (!self.closing && self.outbox.is_waiting() && self.input.len() < READ_AHEAD_BYTES);
-            self.session.client.note_activity(self.outbox.under_way() > 0);
+            let can_read =
+                can_read || (!self.is_closing && self.outbox.is_blocked() && self.input.len() < READ_AHEAD_BYTES);
+            self.session.client.note_activity(self.outbox.in_flight() > 0);
             // Not biased: a client that receives many messages must still be read.
             tokio::select! {
                 message = messages.recv() => match message {
-                    Some(message) => self.tell(message, &mut messages),
+                    Some(message) => self.push_messages(message, &mut messages),
                     None => return Ok(()),
                 },
-                read = read(&mut stream, &mut self.input, self.last_came_at, self.worker.crowd()),
-                    if reads && !self.draining && !self.has_ended =>
+                read = read(&mut stream, &mut self.input, self.last_arrived_at, self.worker.crowd()),
+                    if can_read && !self.is_draining && !self.is_at_eof =>
                 {
-                    let (bytes, came_at) = read?;
-                    (self.came_at, self.last_came_at) = (Some(came_at), came_at);
-                    self.node.stats.take_bytes(bytes);
-                    self.has_ended = bytes == 0;
-                    self.follow(bytes, room);
-                    self.work();
+                    let (bytes, arrived_at) = read?;
+                    (self.arrived_at, self.last_arrived_at) = (Some(arrived_at), arrived_at);
+                    self.node.stats.count_input(bytes);
+                    self.is_at_eof = bytes == 0;
+                    self.adapt_read_size(bytes, room);
+                    self.run_commands();
                 }
-                () = self.outbox.news() => {}
-                () = self.worker.crowd().room(), if is_crowded => {}
-                () = &mut drain, if !self.draining => self.draining = true,
+                () = self.outbox.next_event() => {}
+                () = self.worker.crowd().room(), if is_worker_full => {}
+                () = &mut drain, if !self.is_draining => self.is_draining = true,
             }
         }
     }
@@ -258,28 +259,28 @@ impl Connection {
             stream.write_all(out).await?;
             stream.flush().await
         });
-        let mut has_news = false;
+        let mut has_event = false;
         loop {
             tokio::select! {
                 biased;
                 written = &mut writing => {
-                    self.outbox.has_news.set(has_news || self.outbox.has_news.get());
+                    self.outbox.has_event.set(has_event || self.outbox.has_event.get());
                     return written;
                 }
-                () = self.outbox.news() => {
-                    has_news = self.outbox.has_news.replace(false);
-                    self.count_buffers(out.len());
+                () = self.outbox.next_event() => {
+                    has_event = self.outbox.has_event.replace(false);
+                    self.report_buffers(out.len());
                 }
             }
         }
     }
 
     /// Reports the buffer size, including the write in progress, if it has changed enough.
-    fn count_buffers(&mut self, out_bytes: usize) {
-        let replies = self.outbox.ready_bytes() + self.outbox.held_bytes.get() + out_bytes;
+    fn report_buffers(&mut self, out_bytes: usize) {
+        let replies = self.outbox.ready_bytes() + self.outbox.out_of_order_bytes.get() + out_bytes;
         let bytes = self.input.capacity() + self.scanner.held_bytes() + self.session.held_bytes() + replies;
-        if bytes.abs_diff(self.counted_bytes) >= COUNTED_BYTES {
-            self.counted_bytes = bytes;
+        if bytes.abs_diff(self.reported_bytes) >= REPORT_STEP_BYTES {
+            self.reported_bytes = bytes;
             let queued = self.session.transaction.as_ref().map_or(0, |transaction| transaction.bytes);
             self.session.client.note_buffers([
                 self.input.len(),
@@ -289,63 +290,67 @@ impl Connection {
             ]);
             let limit_bytes = self.node.config.clients_bytes.get();
             if self.node.clients.note_buffered(&self.session.client, bytes as u64, limit_bytes) {
-                self.node.stats.evict_client();
+                self.node.stats.count_evicted_client();
             }
         }
     }
 
     /// Moves a push message, and those queued behind it, to the outbox, up to `PUSH_BATCH_BYTES`.
-    fn tell(&mut self, first: Delivery, messages: &mut Messages) {
+    fn push_messages(&mut self, first: Delivery, messages: &mut Messages) {
         let mut next = Some(first);
         while let Some(message) = next {
-            let shown = self.session.show(message);
-            shown.iter().for_each(|message| self.outbox.push(self.session.protocol, message));
+            let reply = self.session.to_reply(message);
+            reply.iter().for_each(|message| self.outbox.push(self.session.protocol, message));
             next = if self.outbox.ready_bytes() < PUSH_BATCH_BYTES { messages.try_recv().ok() } else { None };
         }
     }
 
     /// Adapts the read size to the client's traffic.
-    fn follow(&mut self, bytes: usize, room: usize) {
+    fn adapt_read_size(&mut self, bytes: usize, room: usize) {
         if bytes == room {
-            self.read_bytes = (self.read_bytes * 4).min(READ_BYTES);
+            self.read_bytes = (self.read_bytes * 4).min(MAX_READ_BYTES);
         } else if bytes < self.read_bytes / 8 {
-            self.read_bytes = (self.read_bytes / 2).max(LEAST_READ_BYTES);
+            self.read_bytes = (self.read_bytes / 2).max(MIN_READ_BYTES);
             self.input.shrink_to(self.read_bytes);
         }
     }
 
     /// Returns whether a complete command is left from an earlier read.
     fn has_input(&mut self) -> bool {
-        self.done < self.input.len()
-            && !matches!(self.scanner.scan(&self.input[self.done..]), Ok(Scan::Incomplete { .. }))
+        self.consumed < self.input.len()
+            && !matches!(self.scanner.scan(&self.input[self.consumed..]), Ok(Scan::Incomplete { .. }))
     }
 
     /// Returns whether all received commands have started, once the node or the client is closing. A command that could
     /// block forever ends here.
     fn is_done(&mut self) -> bool {
-        if self.outbox.is_waiting() {
+        if self.outbox.is_blocked() {
             return !self.is_delayed.get() && dispatch::ends_with_client(self.session.client.command());
         }
         !self.has_input()
     }
 
     /// Executes received commands, until none is left or the turn is over.
-    fn work(&mut self) {
+    fn run_commands(&mut self) {
         // If its own replies woke it, it would run again before the other connections.
         self.outbox.waker.take();
         let began = Instant::now();
         self.outbox.ended_at.set(Some(began));
         while self.session.now.saturating_duration_since(began) < TURN_TIME
-            && !self.closing
+            && !self.is_closing
             && self.unfinished.is_none()
             && self.outbox.has_room()
-            && self.worker.crowd().has_room(self.outbox.under_way())
+            && self.worker.crowd().has_room(self.outbox.in_flight())
         {
-            match self.scanner.scan(&self.input[self.done..]) {
+            match self.scanner.scan(&self.input[self.consumed..]) {
                 Ok(Scan::Incomplete { .. }) => break,
                 Ok(Scan::Command { len }) => {
-                    let arguments = Arguments::new(&self.scanner, &self.input[self.done..]);
-                    if self.node.pause.holds().is_some_and(|held| dispatch::is_held_up(&arguments, &self.session, held))
+                    let arguments = Arguments::new(&self.scanner, &self.input[self.consumed..]);
+                    if self
+                        .node
+                        .pause
+                        .holds()
+                        .is_some_and(|paused| dispatch::is_held_up(&arguments, &self.session, paused))
                     {
                         let node = Arc::clone(&self.node);
                         self.wait_for(async move { node.pause.over().await });
@@ -353,46 +358,46 @@ impl Connection {
                     }
                     if self.node.awaits_eviction() && dispatch::may_add_data(&arguments) {
                         let node = Arc::clone(&self.node);
-                        self.wait_for(async move { node.eviction().await });
+                        self.wait_for(async move { node.wait_for_eviction().await });
                         break;
                     }
-                    self.outbox.is_scattered.set(self.outbox.is_scattered.get() && self.outbox.under_way() > 0);
+                    self.outbox.has_unrouted.set(self.outbox.has_unrouted.get() && self.outbox.in_flight() > 0);
                     let may_overtake = match self.node.is_standalone() {
-                        true => self.outbox.is_scattered.get() && dispatch::may_cross(&arguments, &self.node),
+                        true => self.outbox.has_unrouted.get() && dispatch::may_cross_slots(&arguments, &self.node),
                         false => self.outbox.is_reading(|| dispatch::written_keys(&arguments)),
                     };
-                    let in_turn = may_overtake || dispatch::is_in_turn(&arguments);
+                    let runs_alone = may_overtake || dispatch::is_in_turn(&arguments);
                     // Between nodes, a long command could overtake others or be overtaken.
                     let is_long = len + scripting::source_bytes(&arguments, &self.node) > IN_ORDER_BYTES;
                     // With tracking, an invalidation must follow its reply, so nothing else may be in flight. A command
                     // that first reads from the owners would be overtaken by later ones.
-                    let asks_first = self.node.asks_first() || self.session.mode != Mode::Off;
-                    self.outbox.in_turn.set(in_turn || is_long || asks_first || self.session.tracking.is_some());
+                    let reads_first = self.node.asks_first() || self.session.mode != Mode::Off;
+                    self.outbox.runs_alone.set(runs_alone || is_long || reads_first || self.session.tracking.is_some());
                     if !self.outbox.has_room() {
                         break;
                     }
                     self.execute();
-                    self.done += len;
+                    self.consumed += len;
                 }
                 Err(error) => {
                     let slot = self.outbox.open_slot();
                     self.outbox.fill(slot, self.session.protocol, &[Reply::from(error)]);
-                    self.closing = true;
+                    self.is_closing = true;
                 }
             }
         }
         self.worker.settle();
-        self.has_worked = true;
+        self.has_executed = true;
     }
 
     /// Waits before the next command. The input stays buffered and is scanned again then.
     fn wait_for(&self, event: impl Future<Output = ()> + 'static) {
         self.is_delayed.set(true);
-        let over = async move {
+        let delay = async move {
             event.await;
             None
         };
-        self.outbox.wait(self.outbox.open_slot(), self.session.protocol, over);
+        self.outbox.wait(self.outbox.open_slot(), self.session.protocol, delay);
     }
 
     /// Opens the reply slot of a command.
@@ -405,7 +410,7 @@ impl Connection {
             at,
             now: at,
             family: Family::NONE,
-            counted_as: None,
+            stats_index: None,
             what,
             client: Arc::clone(&self.session.client),
             turn: self.worker.crowd().enter(),
@@ -419,43 +424,43 @@ impl Connection {
         let Some((rest, reply, is_heard)) = self.unfinished.take() else { return };
         let reply = reply.take().unwrap_or_else(|| Reply::error("ERR the command ended without a reply"));
         let step = rest(reply, &mut self.session, &self.node);
-        let begun = InFlight { is_heard, ..self.begin(Instant::now(), SmallVec::from_slice(b"EXEC")) };
-        Gather::start(step, begun, &self.node, &self.worker);
+        let in_flight = InFlight { is_heard, ..self.begin(Instant::now(), SmallVec::from_slice(b"EXEC")) };
+        Gather::start(step, in_flight, &self.node, &self.worker);
         self.worker.settle();
-        self.has_worked = true;
+        self.has_executed = true;
     }
 
     fn execute(&mut self) {
-        let arguments = Arguments::new(&self.scanner, &self.input[self.done..]);
+        let arguments = Arguments::new(&self.scanner, &self.input[self.consumed..]);
         if arguments.is_empty() {
             return;
         }
         let at = self.outbox.ended_at.take().unwrap_or_else(Instant::now);
         self.session.now = at;
         self.is_delayed.set(false);
-        let mut begun = self.begin(at, shown(&arguments));
+        let mut in_flight = self.begin(at, slow_log_text(&arguments));
         self.session.replies.begin();
         let step = dispatch::run(&arguments, &mut self.session, &self.node);
-        let waited = self.came_at.map_or(Duration::ZERO, |came_at| at.saturating_duration_since(came_at));
-        let expected = begun.turn.crowd().expected();
-        let mut step = if waited < NOTICED { step } else { step.in_time_left(waited, expected) };
-        begun.is_heard = self.session.replies.end();
-        begun.counted_as = self.session.counted_as;
+        let waited = self.arrived_at.map_or(Duration::ZERO, |arrived_at| at.saturating_duration_since(arrived_at));
+        let expected = in_flight.turn.crowd().expected();
+        let mut step = if waited < MIN_DEDUCTED_WAIT { step } else { step.in_time_left(waited, expected) };
+        in_flight.is_heard = self.session.replies.end();
+        in_flight.stats_index = self.session.stats_index;
         if let Some(rest) = self.session.continuation.take() {
             let reply = Rc::new(Cell::new(None));
-            self.unfinished = Some((rest, Rc::clone(&reply), std::mem::take(&mut begun.is_heard)));
+            self.unfinished = Some((rest, Rc::clone(&reply), std::mem::take(&mut in_flight.is_heard)));
             step = step.map_reply(move |so_far| {
                 reply.set(Some(so_far));
                 Reply::Null
             });
         }
-        self.closing = self.session.closing;
+        self.is_closing = self.session.closing;
         // HELLO is answered in the protocol it has chosen.
-        begun.protocol = self.session.protocol;
-        begun.family = self.session.family;
+        in_flight.protocol = self.session.protocol;
+        in_flight.family = self.session.family;
         let access = if self.session.is_authenticated { Access::Authenticated } else { Access::Unauthenticated };
         self.scanner.set_access(access);
-        Gather::start(step, begun, &self.node, &self.worker);
+        Gather::start(step, in_flight, &self.node, &self.worker);
         self.worker.settle();
     }
 }
@@ -464,31 +469,31 @@ impl Connection {
 async fn read(
     stream: &mut impl Connected,
     input: &mut Vec<u8>,
-    last_came_at: Instant,
-    crowd: &Admission,
+    last_arrived_at: Instant,
+    admission: &Admission,
 ) -> std::io::Result<(usize, Instant)> {
     poll_fn(|cx| {
         let now = Instant::now();
-        let longest = now.saturating_duration_since(last_came_at);
-        let socket = stream.socket().filter(|_| crowd.is_late(now));
-        let waited = socket.map_or(Duration::ZERO, |socket| arrival::waited(socket).min(longest));
+        let longest = now.saturating_duration_since(last_arrived_at);
+        let socket = stream.socket().filter(|_| admission.is_late(now));
+        let waited = socket.map_or(Duration::ZERO, |socket| arrival::time_in_buffer(socket).min(longest));
         pin!(stream.read_buf(input)).poll(cx).map(|read| Ok((read?, now - waited)))
     })
     .await
 }
 
 /// Returns the name and first argument for the slow log, truncated with `..` to avoid an allocation.
-fn shown(arguments: &Arguments<'_>) -> SmallVec<[u8; 48]> {
+fn slow_log_text(arguments: &Arguments<'_>) -> SmallVec<[u8; 48]> {
     let (name, first) = (arguments.get(0), arguments.get(1));
-    let mut shown = SmallVec::new();
-    shown.extend_from_slice(&name[..name.len().min(16)]);
+    let mut text = SmallVec::new();
+    text.extend_from_slice(&name[..name.len().min(16)]);
     let is_secret = [&b"auth"[..], b"hello"].iter().any(|secret| name.eq_ignore_ascii_case(secret));
     if arguments.len() > 1 && !is_secret {
-        shown.push(b' ');
+        text.push(b' ');
         match first.get(..31).filter(|_| first.len() > 31) {
-            Some(begins) => shown.extend_from_slice(&[&begins[..29], b".."].concat()),
-            None => shown.extend_from_slice(first),
+            Some(head) => text.extend_from_slice(&[&head[..29], b".."].concat()),
+            None => text.extend_from_slice(first),
         }
     }
-    shown
+    text
 }

@@ -13,12 +13,12 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::config::ServeOptions;
 use crate::error::Error;
 use crate::keyspace::slots;
-use crate::net::address::{Place, is_of_this_machine};
+use crate::net::address::{Place, is_local_ip};
 use crate::node::Node;
 use crate::peer::lane::Lane;
-use crate::peer::{REDIAL_TIME, REFUSED_TIME};
-use crate::runtime::dial::{Met, dial};
-use crate::runtime::listen::cannot_reach;
+use crate::peer::{REDIAL_TIME, REFUSAL_GRACE_TIME};
+use crate::runtime::dial::{DialledNode, dial};
+use crate::runtime::listen::probe_error;
 
 /// How long a new node looks for a member.
 const JOIN_TIME: Duration = Duration::from_secs(10);
@@ -31,7 +31,7 @@ const HOST: &[u8] = b"node:host";
 
 /// Declares a starting node's zone and host name. A founder also sets the number of replicas in each zone, and so does a
 /// member of a cluster that has none.
-pub(crate) fn introduce(
+pub(crate) fn declare_node(
     cluster: &mut Cluster,
     options: &ServeOptions,
     peer_address: SocketAddr,
@@ -53,14 +53,14 @@ pub(crate) fn introduce(
         }
         _ => {}
     }
-    let name = options.advertised_name(peer_address.port()).map(|place| place.to_string());
+    let name = options.advertised_name(peer_address.port()).map(|address| address.to_string());
     cluster.declare(HOST, name.as_ref().map(String::as_bytes), out).map_err(refused("--advertise"))
 }
 
-async fn resolve(place: &Place) -> Result<Vec<SocketAddr>, Error> {
-    let found = timeout(RESOLVE_TIME, lookup_host((place.host(), place.port().unwrap_or(0)))).await;
+async fn resolve(address: &Place) -> Result<Vec<SocketAddr>, Error> {
+    let found = timeout(RESOLVE_TIME, lookup_host((address.host(), address.port().unwrap_or(0)))).await;
     let found = found.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
-    found.map(Iterator::collect).map_err(|why| Error::Unresolved(place.to_string(), why))
+    found.map(Iterator::collect).map_err(|why| Error::Unresolved(address.to_string(), why))
 }
 
 /// Finds a member at one of the `--join` addresses. Returns its id and the address at which it answered.
@@ -77,7 +77,7 @@ pub(crate) async fn find_seed(node: &Node) -> Result<(NodeId, SocketAddr), Error
                     tracing::warn!("{error}");
                 }
                 let since = *refused_since.get_or_insert_with(Instant::now);
-                if since.elapsed() > REFUSED_TIME {
+                if since.elapsed() > REFUSAL_GRACE_TIME {
                     return Err(error);
                 }
                 sleep(REDIAL_TIME).await;
@@ -88,7 +88,7 @@ pub(crate) async fn find_seed(node: &Node) -> Result<(NodeId, SocketAddr), Error
     }
 }
 
-/// Dials every address of every seed once. Of the failures, a refusal tells the most.
+/// Dials every address of every seed once. If all fail, a refusal is preferred.
 async fn try_seeds(node: &Node) -> Result<(NodeId, SocketAddr), Error> {
     let mut last = Error::JoinsItself(node.options.seeds().map(Place::to_string).collect::<Vec<_>>().join(","));
     let mut note = |why: Error| {
@@ -110,21 +110,21 @@ async fn try_seeds(node: &Node) -> Result<(NodeId, SocketAddr), Error> {
     Err(last)
 }
 
-async fn check_joinable(node: &Node, other: &Met, address: SocketAddr) -> Result<(), Error> {
-    match node.brings_in_one_slot {
-        Some(are_one) if are_one != slots::are_one_at(other.capabilities) => {
+async fn check_joinable(node: &Node, other: &DialledNode, address: SocketAddr) -> Result<(), Error> {
+    match node.brought_keys_in_one_slot {
+        Some(are_one) if are_one != slots::peer_is_one_slot(other.capabilities) => {
             Err(Error::OtherSlots { address, are_one })
         }
         Some(_) if !node.options.bring_keys => Err(Error::OwnKeys(address)),
-        Some(_) if node.brings_slot_buckets || slots::has_buckets_at(other.capabilities) => {
+        Some(_) if node.had_slot_buckets || slots::peer_has_buckets(other.capabilities) => {
             let why = "this node or the cluster has ONESLOT buckets, so their keys would be in different slots: start this node with an empty directory, and copy its keys with `dotted backup` and `dotted restore --replace`";
             Err(Error::Setting("--bring-keys".to_owned(), why.to_owned()))
         }
         // If the member is unreachable at its advertised address, this node would join and then hear nothing.
-        _ => match other.peer_address.filter(|place| *place != address) {
-            Some(place) => {
-                cannot_reach(place).await.map_or(Ok(()), |why| Err(Error::OutOfReach { dialled: address, place, why }))
-            }
+        _ => match other.peer_address.filter(|advertised| *advertised != address) {
+            Some(advertised) => probe_error(advertised)
+                .await
+                .map_or(Ok(()), |why| Err(Error::OutOfReach { dialled: address, place: advertised, why })),
             None => Ok(()),
         },
     }
@@ -139,19 +139,19 @@ pub(crate) async fn find_silent_members(node: Arc<Node>, moved_from: Option<Sock
     let mut own = BTreeSet::new();
     loop {
         let view = node.view();
-        let (heard, silent): (Vec<_>, Vec<_>) = view.members.current().partition(|(id, _)| view.alive.contains(id));
+        let (alive, silent): (Vec<_>, Vec<_>) = view.members.current().partition(|(id, _)| view.alive.contains(id));
         if silent.is_empty() {
             (moved_from, own) = (None, BTreeSet::new());
         } else if !node.is_yet_to_join() {
-            follow_own_name(&node).await;
-            let mut places: Vec<Place> = node.options.seeds().cloned().collect();
+            refresh_own_address(&node).await;
+            let mut hosts: Vec<Place> = node.options.seeds().cloned().collect();
             node.cluster(|cluster| {
                 let names = cluster.decisions().declared(HOST).filter(|(id, _)| silent.iter().any(|it| it.0 == id));
-                places.extend(names.filter_map(|(_, name)| std::str::from_utf8(name).ok()?.parse().ok()));
+                hosts.extend(names.filter_map(|(_, name)| std::str::from_utf8(name).ok()?.parse().ok()));
             });
-            let resolved = join_all(places.iter().map(resolve)).await.into_iter().flatten().flatten();
+            let resolved = join_all(hosts.iter().map(resolve)).await.into_iter().flatten().flatten();
             let mut addresses: BTreeSet<SocketAddr> = resolved.chain(moved_from).collect();
-            addresses.retain(|it| !own.contains(it) && heard.iter().all(|(_, member)| member.peer_address != *it));
+            addresses.retain(|it| !own.contains(it) && alive.iter().all(|(_, member)| member.peer_address != *it));
             own.extend(
                 join_all(addresses.into_iter().map(|address| probe(&node, address))).await.into_iter().flatten(),
             );
@@ -163,8 +163,8 @@ pub(crate) async fn find_silent_members(node: Arc<Node>, moved_from: Option<Sock
 /// Links to the member at an address, if it is a silent one. Returns the address if this node is there itself.
 async fn probe(node: &Node, address: SocketAddr) -> Option<SocketAddr> {
     match dial(address, node, Lane::Bulk).await {
-        Ok((_, met)) if met.is_member && !node.view().alive.contains(&met.node) => {
-            node.peers.connect(met.node, met.peer_address.unwrap_or(address), node.now_ms());
+        Ok((_, peer)) if peer.is_member && !node.view().alive.contains(&peer.node) => {
+            node.peers.connect(peer.node, peer.peer_address.unwrap_or(address), node.now_ms());
         }
         Err(Error::JoinsItself(_)) => return Some(address),
         _ => {}
@@ -174,18 +174,18 @@ async fn probe(node: &Node, address: SocketAddr) -> Option<SocketAddr> {
 
 /// Advertises another address of this machine if the node's name has moved to it. At the start, a resolver's cache may
 /// still have had the previous one.
-async fn follow_own_name(node: &Arc<Node>) {
+async fn refresh_own_address(node: &Arc<Node>) {
     let before = node.peer_address();
     let Some(name) = node.options.advertised_name(before.port()) else { return };
     let addresses = resolve(&name).await.unwrap_or_default();
-    let local = addresses.iter().find(|address| is_of_this_machine(address.ip()));
-    let Some(&now) = local.filter(|_| !addresses.contains(&before) && !is_of_this_machine(before.ip())) else { return };
-    tracing::info!("{name} now resolves to {now}: advertising that in place of {before}");
+    let local = addresses.iter().find(|address| is_local_ip(address.ip()));
+    let Some(&current) = local.filter(|_| !addresses.contains(&before) && !is_local_ip(before.ip())) else { return };
+    tracing::info!("{name} now resolves to {current}: advertising that in place of {before}");
     // Each connection has announced the old address in its handshake.
     node.peers.links.write().unwrap_or_else(PoisonError::into_inner).clear();
     node.with_cluster(|cluster, now_ms, out| {
-        let mut client = cluster.view().members.nodes.get(&node.id).map_or(now, |own| own.client_address);
-        client.set_ip(if client.ip() == before.ip() { now.ip() } else { client.ip() });
-        cluster.set_addresses(now, client, now_ms, out);
+        let mut client = cluster.view().members.nodes.get(&node.id).map_or(current, |own| own.client_address);
+        client.set_ip(if client.ip() == before.ip() { current.ip() } else { client.ip() });
+        cluster.set_addresses(current, client, now_ms, out);
     });
 }

@@ -23,13 +23,15 @@ use crate::node::mailbox::{FromPeer, ToWorker, worker_of};
 use crate::os::file_limit;
 use crate::peer::credit::{Credit, charge};
 use crate::peer::frame::{
-    FRAME_BYTES, PeerFrame, Received, STRANGER_FRAME_BYTES, encode, invalid, read, read_handshake,
+    MAX_FRAME_BYTES, NON_MEMBER_FRAME_BYTES, PeerFrame, Received, encode, invalid, read, read_handshake,
 };
-use crate::peer::handshake::{FORM, Hello, MAGIC, Reply, Versions, Welcome, differences};
+use crate::peer::handshake::{FORMAT, Hello, MAGIC, Reply, Versions, Welcome, incompatibility};
 use crate::peer::lane::Lane;
 use crate::peer::sequence::Sequence;
-use crate::peer::transit::HeldUp;
-use crate::peer::{CreditGuard, GUESTS, HANDSHAKE_TIMEOUT, REDIAL_TIME, SAY_AGAIN_TIME, SILENT_TIME, tune};
+use crate::peer::transit::TransitDelay;
+use crate::peer::{
+    CreditGuard, HANDSHAKE_TIMEOUT, LOG_REPEAT_TIME, MAX_NON_MEMBERS, REDIAL_TIME, SILENCE_TIMEOUT, configure_socket,
+};
 
 /// The minimum interval, in milliseconds, between liveness updates for a peer.
 const NOTE_ALIVE_MS: u64 = 100;
@@ -38,43 +40,43 @@ const REACH_TIME: Duration = Duration::from_secs(1);
 /// The limit on pending handshakes; one more evicts the oldest. A real node sends its handshake at once, so hundreds of
 /// idle connections cannot keep it out.
 const MAX_PENDING_HANDSHAKES: usize = 256;
-const GUEST_TIME: Duration = Duration::from_secs(60);
+const NON_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Accepts connections from other nodes.
 pub(crate) async fn accept(listener: TcpListener, node: Arc<Node>) {
-    let strangers = file_limit::for_others(MAX_PENDING_HANDSHAKES);
-    let (mut doors, mut said_at) = (VecDeque::<Weak<Notify>>::with_capacity(strangers), None::<Instant>);
+    let max_pending = file_limit::for_others(MAX_PENDING_HANDSHAKES);
+    let (mut pending, mut logged_at) = (VecDeque::<Weak<Notify>>::with_capacity(max_pending), None::<Instant>);
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
-                doors.retain(|door| door.strong_count() > 0);
-                if doors.len() == strangers
-                    && let Some(first) = doors.pop_front().and_then(|door| door.upgrade())
+                pending.retain(|cancel| cancel.strong_count() > 0);
+                if pending.len() == max_pending
+                    && let Some(oldest) = pending.pop_front().and_then(|cancel| cancel.upgrade())
                 {
-                    first.notify_one();
-                    if said_at.is_none_or(|at| at.elapsed() > SAY_AGAIN_TIME) {
-                        said_at = Some(Instant::now());
-                        tracing::warn!("{strangers} handshakes are pending at the peer port: closing the oldest");
+                    oldest.notify_one();
+                    if logged_at.is_none_or(|at| at.elapsed() > LOG_REPEAT_TIME) {
+                        logged_at = Some(Instant::now());
+                        tracing::warn!("{max_pending} handshakes are pending at the peer port: closing the oldest");
                     }
                 }
-                let door = Rc::new(Notify::new());
-                doors.push_back(Rc::downgrade(&door));
+                let cancel = Rc::new(Notify::new());
+                pending.push_back(Rc::downgrade(&cancel));
                 let node = Arc::clone(&node);
                 tokio::task::spawn_local(async move {
-                    let met = tokio::select! {
-                        met = timeout(HANDSHAKE_TIMEOUT, meet(stream, &node)) => met.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())),
-                        () = door.notified() => Err(std::io::Error::new(ErrorKind::TimedOut, "too many handshakes are pending")),
+                    let result = tokio::select! {
+                        result = timeout(HANDSHAKE_TIMEOUT, handshake(stream, &node)) => result.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())),
+                        () = cancel.notified() => Err(std::io::Error::new(ErrorKind::TimedOut, "too many handshakes are pending")),
                     };
-                    drop(door);
-                    match met {
-                        Ok(Some((stream, hello, sequence))) => hear(stream, hello, sequence, &node).await,
+                    drop(cancel);
+                    match result {
+                        Ok(Some((stream, hello, sequence))) => serve_peer(stream, hello, sequence, &node).await,
                         Ok(None) => {}
                         Err(why) => {
-                            node.peers.counters.refused();
+                            node.peers.counters.count_refused();
                             // Refused nodes retry. Digits are stripped because an expired certificate's error differs
                             // each time.
                             let reason = why.to_string().replace(|letter: char| letter.is_ascii_digit(), "");
-                            if node.peers.complaints_of_strangers.is_news(&format!("{} {reason}", from.ip())) {
+                            if node.peers.non_member_warnings.should_log(&format!("{} {reason}", from.ip())) {
                                 tracing::warn!("a connection from {from} at the peer port was refused: {why}");
                             }
                         }
@@ -90,38 +92,38 @@ pub(crate) async fn accept(listener: TcpListener, node: Arc<Node>) {
 }
 
 /// A connection after a successful handshake.
-type Guest = (Box<dyn Duplex>, Hello, Sequence);
+type AcceptedPeer = (Box<dyn Duplex>, Hello, Sequence);
 
 /// Performs the handshake. Returns `None` if the caller closes without sending, as a reachability probe does.
-async fn meet(stream: TcpStream, node: &Node) -> std::io::Result<Option<Guest>> {
+async fn handshake(stream: TcpStream, node: &Node) -> std::io::Result<Option<AcceptedPeer>> {
     let from = stream.peer_addr()?.ip();
     if stream.peek(&mut [0]).await? == 0 {
         return Ok(None);
     }
-    tune(&stream, &node.view())?;
+    configure_socket(&stream, &node.view())?;
     let tls = node.certificates.for_nodes();
-    let (mut stream, no_node): (Box<dyn Duplex>, _) = match &tls {
+    let (mut stream, cert_refusal): (Box<dyn Duplex>, _) = match &tls {
         Some(tls) => tls.accept(stream).await?,
         None => (Box::new(stream), None),
     };
     let hello = read_hello(&mut stream).await?;
-    let is_known = tls.as_ref().is_some_and(|tls| tls.is_mutual) || node.options.unprotected;
-    let stranger = (!is_known && !from.to_canonical().is_loopback()).then(|| {
+    let is_trusted = tls.as_ref().is_some_and(|tls| tls.is_mutual) || node.options.unprotected;
+    let remote_refusal = (!is_trusted && !from.to_canonical().is_loopback()).then(|| {
         "this node accepts other machines only with mutual TLS (--peer-tls-cert), or if started with --unprotected"
             .to_owned()
     });
     let cluster = node.view().members.cluster;
-    let refused = no_node
-        .or(stranger)
-        .or_else(|| differences(hello.versions, hello.cluster, cluster))
-        .or_else(|| nowhere(node.peer_address(), hello.peer_address));
+    let refused = cert_refusal
+        .or(remote_refusal)
+        .or_else(|| incompatibility(hello.versions, hello.cluster, cluster))
+        .or_else(|| wildcard_refusal(node.peer_address(), hello.peer_address));
     let is_itself = (hello.node, hello.incarnation) == (node.id, node.incarnation());
     if is_itself && node.peer_address() == hello.peer_address {
-        node.peers.met_itself.store(true, Ordering::Relaxed);
+        node.peers.has_dialled_itself.store(true, Ordering::Relaxed);
     }
-    let in_use = objection(node, &hello).or_else(|| dismissed(node, &hello)).filter(|_| refused.is_none());
+    let in_use = id_refusal(node, &hello).or_else(|| removed_refusal(node, &hello)).filter(|_| refused.is_none());
     let refused = match refused {
-        None if in_use.is_none() => out_of_reach(node, &hello).await,
+        None if in_use.is_none() => unreachable_refusal(node, &hello).await,
         refused => refused,
     };
     let why = refused.clone().or_else(|| in_use.clone());
@@ -130,7 +132,7 @@ async fn meet(stream: TcpStream, node: &Node) -> std::io::Result<Option<Guest>> 
         (None, Some(why)) => Reply::InUse(why),
         (None, None) => Reply::Welcome(Welcome {
             versions: Versions::OURS,
-            capabilities: node.slots.greeting(),
+            capabilities: node.slots.capabilities(),
             cluster,
             node: node.id,
         }),
@@ -153,8 +155,8 @@ async fn meet(stream: TcpStream, node: &Node) -> std::io::Result<Option<Guest>> 
 }
 
 /// Probes an address, and returns the reason if it accepts no connection.
-pub(crate) async fn cannot_reach(place: SocketAddr) -> Option<String> {
-    match timeout(REACH_TIME, TcpStream::connect(place)).await {
+pub(crate) async fn probe_error(address: SocketAddr) -> Option<String> {
+    match timeout(REACH_TIME, TcpStream::connect(address)).await {
         Ok(Ok(_)) => None,
         Ok(Err(why)) => Some(why.to_string()),
         Err(_) => Some("no answer".to_owned()),
@@ -162,14 +164,14 @@ pub(crate) async fn cannot_reach(place: SocketAddr) -> Option<String> {
 }
 
 /// Returns a refusal if a joining node is unreachable: it would be assigned partitions and receive nothing.
-async fn out_of_reach(node: &Node, hello: &Hello) -> Option<String> {
+async fn unreachable_refusal(node: &Node, hello: &Hello) -> Option<String> {
     if node.view().members.nodes.contains_key(&hello.node) {
         return None;
     }
-    let place = hello.peer_address;
-    let why = cannot_reach(place).await?;
+    let address = hello.peer_address;
+    let why = probe_error(address).await?;
     Some(format!(
-        "{} cannot reach it at {place}, its advertised address ({why}): make that address reachable, or start it with --peer-advertise HOST:PORT",
+        "{} cannot reach it at {address}, its advertised address ({why}): make that address reachable, or start it with --peer-advertise HOST:PORT",
         node.view().name(node.id)
     ))
 }
@@ -178,20 +180,20 @@ async fn read_hello(stream: &mut Box<dyn Duplex>) -> std::io::Result<Hello> {
     let mut head = [0; MAGIC.len() + 1];
     stream.read_exact(&mut head).await?;
     match head.split_last() {
-        Some((form, magic)) if magic == MAGIC && *form == FORM => Ok(read_handshake(stream).await?.0),
+        Some((form, magic)) if magic == MAGIC && *form == FORMAT => Ok(read_handshake(stream).await?.0),
         Some((form, magic)) if magic == MAGIC => Err(invalid(format!(
-            "it uses handshake format {form}, this node format {FORM}: their releases are incompatible"
+            "it uses handshake format {form}, this node format {FORMAT}: their releases are incompatible"
         ))),
         _ => Err(invalid("it does not speak the peer protocol")),
     }
 }
 
-async fn hear(stream: Box<dyn Duplex>, hello: Hello, sequence: Sequence, node: &Arc<Node>) {
-    let connection = node.peers.next_number();
-    if let Err(why) = listen_to(stream, node, &hello, (connection, sequence)).await {
+async fn serve_peer(stream: Box<dyn Duplex>, hello: Hello, sequence: Sequence, node: &Arc<Node>) {
+    let connection = node.peers.next_id();
+    if let Err(why) = receive_frames(stream, node, &hello, (connection, sequence)).await {
         let view = node.view();
         let member = view.members.nodes.contains_key(&hello.node).then(|| view.name(hello.node));
-        node.peers.note_end("connection from", member.as_deref(), &why);
+        node.peers.note_disconnect("connection from", member.as_deref(), &why);
     }
     // A connection that carried no frames was only a handshake.
     if node.peers.with_callers(|callers| callers.ended(hello.node, connection)) {
@@ -199,67 +201,68 @@ async fn hear(stream: Box<dyn Duplex>, hello: Hello, sequence: Sequence, node: &
     }
 }
 
-async fn listen_to(
+async fn receive_frames(
     stream: Box<dyn Duplex>,
     node: &Arc<Node>,
     hello: &Hello,
     (connection, mut sequence): (u64, Sequence),
 ) -> std::io::Result<()> {
     let (from, credit) = (hello.node, Credit::new(hello.lane));
-    let (stream, back) = tokio::io::split(stream);
-    let (telling, is_watched) = (Arc::clone(&credit), sequence.is_watched());
+    let (stream, writer) = tokio::io::split(stream);
+    let (reporter, has_heartbeats) = (Arc::clone(&credit), sequence.has_heartbeats());
     // It ends with the connection.
-    let _telling = Task(tokio::task::spawn_local(async move { telling.tell(back, is_watched).await }));
+    let _reporter =
+        AbortOnDrop(tokio::task::spawn_local(async move { reporter.send_reports(writer, has_heartbeats).await }));
     let mut stream = BufReader::with_capacity(64 * 1024, Box::pin(TimeoutReader::new(stream)));
-    stream.get_mut().as_mut().set_timeout_pinned(is_watched.then_some(SILENT_TIME));
+    stream.get_mut().as_mut().set_timeout_pinned(has_heartbeats.then_some(SILENCE_TIMEOUT));
     let is_member = || node.view().members.nodes.contains_key(&from);
-    let mut guest = match is_member() {
+    let mut permit = match is_member() {
         true => None,
-        false => Some(node.peers.guests.try_acquire().map_err(|_| {
-            let guests = file_limit::for_others(GUESTS);
-            turned_away(format!("{guests} connections from non-members are already open"))
+        false => Some(node.peers.non_member_permits.try_acquire().map_err(|_| {
+            let limit = file_limit::for_others(MAX_NON_MEMBERS);
+            refusal_error(format!("{limit} connections from non-members are already open"))
         })?),
     };
-    let stays_until = Instant::now() + GUEST_TIME;
-    let (mut noted_at_ms, mut is_told) = (0, false);
+    let deadline = Instant::now() + NON_MEMBER_TIMEOUT;
+    let (mut noted_at_ms, mut has_warned) = (0, false);
     loop {
-        let (frame, bytes) = if guest.is_none() {
-            read(&mut stream, &mut sequence, || FRAME_BYTES).await?
+        let (frame, bytes) = if permit.is_none() {
+            read(&mut stream, &mut sequence, || MAX_FRAME_BYTES).await?
         } else {
             // It may have become a member by the time a frame arrives.
-            let limit_bytes = || if is_member() { FRAME_BYTES } else { STRANGER_FRAME_BYTES };
+            let limit_bytes = || if is_member() { MAX_FRAME_BYTES } else { NON_MEMBER_FRAME_BYTES };
             let mut reading = std::pin::pin!(read(&mut stream, &mut sequence, limit_bytes));
-            match timeout_at(stays_until, &mut reading).await {
+            match timeout_at(deadline, &mut reading).await {
                 Ok(read) => read?,
                 Err(_) if is_member() => reading.await?,
-                Err(_) => return Err(turned_away("it completed the handshake but did not become a member")),
+                Err(_) => return Err(refusal_error("it completed the handshake but did not become a member")),
             }
         };
         let is_quiet = matches!(frame, Received::Other(PeerFrame::Quiet));
         if credit.set_quiet(is_quiet) {
-            stream.get_mut().as_mut().set_timeout_pinned((is_watched && !is_quiet).then_some(SILENT_TIME));
+            stream.get_mut().as_mut().set_timeout_pinned((has_heartbeats && !is_quiet).then_some(SILENCE_TIMEOUT));
         }
-        let cut = node.peers.is_cut_from(from);
+        let is_split = node.peers.is_split_from(from);
         let now_ms = node.now_ms();
-        let is_noted = !cut && now_ms >= noted_at_ms + NOTE_ALIVE_MS;
+        let is_noted = !is_split && now_ms >= noted_at_ms + NOTE_ALIVE_MS;
         if is_noted {
             noted_at_ms = now_ms;
-            note(node, hello, connection, now_ms)?;
+            note_alive(node, hello, connection, now_ms)?;
             // A node that was removed during a netsplit does not know it. It learns when it redials.
-            if let Some(why) = dismissed(node, hello) {
+            if let Some(why) = removed_refusal(node, hello) {
                 return Err(invalid(why));
             }
         }
-        guest = guest.filter(|_| !is_member());
-        if guest.is_some() && !matches!(frame, Received::Other(PeerFrame::Gossip(_))) {
-            node.peers.counters.strange();
-            if !std::mem::replace(&mut is_told, true) {
+        permit = permit.filter(|_| !is_member());
+        if permit.is_some() && !matches!(frame, Received::Other(PeerFrame::Gossip(_))) {
+            node.peers.counters.count_non_member_frame();
+            if !std::mem::replace(&mut has_warned, true) {
                 let address = hello.peer_address;
                 tracing::warn!("node {from} at {address} is not a member of the cluster (yet): dropping its requests");
             }
             if let Received::Messages(messages) = frame {
                 // Return its credit.
-                drop(credit.owe(charge(bytes, messages.len())));
+                drop(credit.acquire(charge(bytes, messages.len())));
             }
             continue;
         }
@@ -267,28 +270,28 @@ async fn listen_to(
             Received::Other(PeerFrame::Faults(ticket, faults)) => {
                 if node.options.faults {
                     apply_faults(node, faults);
-                    node.peers.send_at_once(from, &PeerFrame::FaultsSet(ticket));
+                    node.peers.send_ignoring_faults(from, &PeerFrame::FaultsSet(ticket));
                 }
                 continue;
             }
             Received::Other(PeerFrame::FaultsSet(ticket)) => {
-                node.peers.with_faults_set(|set| {
+                node.peers.with_fault_acks(|set| {
                     set.entry(ticket).and_modify(|set| *set += 1);
                 });
                 continue;
             }
             Received::Messages(messages) => {
-                let owed = credit
-                    .owe(charge(bytes, messages.len()))
+                let credit_guard = credit
+                    .acquire(charge(bytes, messages.len()))
                     .ok_or_else(|| invalid("it exceeded its flow-control credit"))?;
-                let mut held_up = sequence.transit().map(|transit| transit.held_up()).unwrap_or_default();
+                let mut delay = sequence.transit().map(|transit| transit.delay()).unwrap_or_default();
                 // Large frames are slow on a slow link, and the sender does not give up on a node for that.
-                held_up.is_given_up &= hello.lane == Lane::Requests;
-                if !cut {
-                    deliver(node, from, messages, owed, held_up);
+                delay.may_have_timed_out &= hello.lane == Lane::Requests;
+                if !is_split {
+                    deliver(node, from, messages, credit_guard, delay);
                 }
             }
-            _ if cut => continue,
+            _ if is_split => continue,
             Received::Other(PeerFrame::Gossip(gossip)) if !gossip.is_sound() => {
                 return Err(invalid("its gossip names an impossible incarnation"));
             }
@@ -298,7 +301,7 @@ async fn listen_to(
             Received::Other(PeerFrame::Publish(topic, channel, payload)) => {
                 node.pubsub.publish(topic, &channel, &payload);
             }
-            Received::Other(PeerFrame::Room(news)) => node.hear_of_room(from, news),
+            Received::Other(PeerFrame::Room(news)) => node.handle_room_update(from, news),
             Received::Other(PeerFrame::Core(_) | PeerFrame::Turn | PeerFrame::Compressed | PeerFrame::Quiet) => {}
         }
         if is_noted {
@@ -308,36 +311,36 @@ async fn listen_to(
 }
 
 /// The error for closing a connection after the handshake, without any protocol violation.
-fn turned_away(why: impl Into<String>) -> std::io::Error {
+fn refusal_error(why: impl Into<String>) -> std::io::Error {
     std::io::Error::new(std::io::ErrorKind::PermissionDenied, why.into())
 }
 
 /// A task that ends when this is dropped.
-struct Task(tokio::task::JoinHandle<()>);
+struct AbortOnDrop(tokio::task::JoinHandle<()>);
 
-impl Drop for Task {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
 /// Records that a node is sending, unless another process has its id by now.
-fn note(node: &Node, hello: &Hello, connection: u64, now_ms: u64) -> std::io::Result<()> {
+fn note_alive(node: &Node, hello: &Hello, connection: u64, now_ms: u64) -> std::io::Result<()> {
     let objection = node.peers.with_callers(|callers| match hello.lane {
         Lane::Requests => callers.hear(hello.node, hello.peer_address, connection, now_ms).err(),
         Lane::Bulk => callers.objection(hello.node, hello.peer_address, now_ms),
     });
     match objection {
-        Some(why) => Err(invalid(in_words(why, hello))),
+        Some(why) => Err(invalid(describe_objection(why, hello))),
         None => {
-            node.peers.follow(hello.node, hello.peer_address);
+            node.peers.update_address(hello.node, hello.peer_address);
             Ok(())
         }
     }
 }
 
 /// Returns a refusal if either node advertises a wildcard address, at which a third node could not find it.
-fn nowhere(ours: SocketAddr, theirs: SocketAddr) -> Option<String> {
+fn wildcard_refusal(ours: SocketAddr, theirs: SocketAddr) -> Option<String> {
     if ours.ip().is_unspecified() {
         return Some(format!(
             "this node advertises the wildcard address {ours}: start it with --advertise HOST, naming a host that other nodes can reach"
@@ -349,31 +352,31 @@ fn nowhere(ours: SocketAddr, theirs: SocketAddr) -> Option<String> {
 }
 
 /// Returns a refusal if the node's id is in use.
-fn objection(node: &Node, hello: &Hello) -> Option<String> {
+fn id_refusal(node: &Node, hello: &Hello) -> Option<String> {
     let now_ms = node.now_ms();
     node.peers
         .with_callers(|callers| callers.objection(hello.node, hello.peer_address, now_ms))
-        .map(|objection| in_words(objection, hello))
+        .map(|objection| describe_objection(objection, hello))
 }
 
 /// Returns a refusal if the node was removed or replaced: no other node would receive its writes.
-fn dismissed(node: &Node, hello: &Hello) -> Option<String> {
+fn removed_refusal(node: &Node, hello: &Hello) -> Option<String> {
     let members = &node.view().members;
-    let was_one =
+    let was_member =
         members.nodes.contains_key(&hello.node) && members.current().all(|(current, _)| *current != hello.node);
-    was_one.then(|| {
+    was_member.then(|| {
         let successor = members.nodes.iter().find(|(_, member)| member.replaces.contains(&hello.node));
-        let what = match successor {
+        let cause = match successor {
             Some((successor, _)) => format!("{} replaced it", node.view().name(*successor)),
             None => "it was removed from the cluster".to_owned(),
         };
         format!(
-            "{what} while it was unreachable, so the cluster lacks the writes that only it has accepted since: start it with an empty data directory and --join, or on its own directory with --alone to inspect its data"
+            "{cause} while it was unreachable, so the cluster lacks the writes that only it has accepted since: start it with an empty data directory and --join, or on its own directory with --alone to inspect its data"
         )
     })
 }
 
-fn in_words(objection: Objection, hello: &Hello) -> String {
+fn describe_objection(objection: Objection, hello: &Hello) -> String {
     match objection {
         Objection::Mine => format!(
             "its node id {} is this node's own: a copied data directory must not run beside the original",
@@ -387,34 +390,37 @@ fn in_words(objection: Objection, hello: &Hello) -> String {
 }
 
 /// Delivers a frame's messages to the workers that serve their partitions.
-fn deliver(node: &Node, from: NodeId, messages: Vec<Message>, owed: CreditGuard, held_up: HeldUp) {
-    let (owed, since) = (Arc::new(owed), std::time::Instant::now());
-    let tell = |worker: usize, messages: Vec<Message>| {
-        node.tell(worker, ToWorker::Peer(FromPeer { from, messages, owed: Arc::clone(&owed), since, held_up }));
+fn deliver(node: &Node, from: NodeId, messages: Vec<Message>, credit_guard: CreditGuard, delay: TransitDelay) {
+    let (credit_guard, arrived_at) = (Arc::new(credit_guard), std::time::Instant::now());
+    let send = |worker: usize, messages: Vec<Message>| {
+        node.send_to_worker(
+            worker,
+            ToWorker::Peer(FromPeer { from, messages, credit_guard: Arc::clone(&credit_guard), arrived_at, delay }),
+        );
     };
     if node.workers() == 1 {
-        return tell(0, messages);
+        return send(0, messages);
     }
     let mut by_worker = BTreeMap::<usize, Vec<Message>>::new();
     for message in messages {
         by_worker.entry(worker_of(message.partition(), node.workers())).or_default().push(message);
     }
-    by_worker.into_iter().for_each(|(worker, messages)| tell(worker, messages));
+    by_worker.into_iter().for_each(|(worker, messages)| send(worker, messages));
 }
 
 #[cfg(test)]
 mod tests {
-    use super::nowhere;
+    use super::wildcard_refusal;
 
     #[test]
     fn handshake_is_refused_if_either_node_advertises_a_wildcard_address() {
         let address = |text: &str| text.parse().expect("an address");
-        let well = address("10.0.0.1:17001");
-        assert_eq!(nowhere(well, address("[::1]:1")), None);
-        for none in ["0.0.0.0:17001", "[::]:17001"].map(address) {
-            let why = nowhere(none, well).expect("others could not reach it");
-            assert!(why.starts_with(&format!("this node advertises the wildcard address {none}")), "{why}");
-            let why = nowhere(well, none).expect("others could not reach it");
+        let routable = address("10.0.0.1:17001");
+        assert_eq!(wildcard_refusal(routable, address("[::1]:1")), None);
+        for wildcard in ["0.0.0.0:17001", "[::]:17001"].map(address) {
+            let why = wildcard_refusal(wildcard, routable).expect("others could not reach it");
+            assert!(why.starts_with(&format!("this node advertises the wildcard address {wildcard}")), "{why}");
+            let why = wildcard_refusal(routable, wildcard).expect("others could not reach it");
             assert!(why.starts_with("it advertises") && why.contains("--advertise HOST"), "{why}");
         }
     }

@@ -12,13 +12,13 @@ use tokio::task::AbortHandle;
 use crate::resp::{Protocol, Reply};
 
 /// The limit on a connection's commands in flight. Above it, reading stops.
-const PIPELINE_COMMANDS: usize = 1_024;
+const MAX_PIPELINE: usize = 1_024;
 
 /// The limit on reply bytes that wait for the client. Above it, execution stops.
-const WAITING_BYTES: usize = 8 * 1024 * 1024;
+const MAX_UNSENT_BYTES: usize = 8 * 1024 * 1024;
 
 /// The initial estimate of a reply's size.
-const FIRST_REPLY_BYTES: usize = WAITING_BYTES / 64;
+const INITIAL_REPLY_BYTES: usize = MAX_UNSENT_BYTES / 64;
 
 /// The position of a reply in its connection's order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,25 +26,25 @@ pub struct SlotId(u64);
 
 /// The pending replies of one connection.
 pub struct Outbox {
-    pub(super) ready: RefCell<Vec<u8>>,
+    pub(super) ready_replies: RefCell<Vec<u8>>,
     /// The bytes of replies that wait for an earlier one.
-    pub(super) held_bytes: Cell<usize>,
+    pub(super) out_of_order_bytes: Cell<usize>,
     /// The recent reply size, used as the estimate for commands in flight.
-    reply_bytes: Cell<usize>,
+    reply_size_estimate: Cell<usize>,
     slots: RefCell<VecDeque<Option<Vec<u8>>>>,
-    first: Cell<u64>,
+    first_slot: Cell<u64>,
     /// Whether anything has happened since the last `take`, and the task that waits for it.
-    pub(super) has_news: Cell<bool>,
+    pub(super) has_event: Cell<bool>,
     pub(super) waker: Cell<Option<Waker>>,
     /// The blocked command, which holds up the rest of the connection.
-    pub(super) waiting: RefCell<Option<AbortHandle>>,
+    pub(super) blocked_task: RefCell<Option<AbortHandle>>,
     /// The next or latest command must run alone.
-    pub(super) in_turn: Cell<bool>,
+    pub(super) runs_alone: Cell<bool>,
     /// A request in flight may not have reached its partition yet, so a cross-slot call could overtake it.
-    pub(super) is_scattered: Cell<bool>,
+    pub(super) has_unrouted: Cell<bool>,
     /// One bit for the hash of each key that a read in flight may still look at. A read that meets differing replicas
     /// reads again, and must not see a later write of its own connection then.
-    reading: [Cell<u64>; 16],
+    read_key_bits: [Cell<u64>; 16],
     /// When the last command ended. The next of a pipeline starts then, which saves a reading of the clock.
     pub(super) ended_at: Cell<Option<Instant>>,
 }
@@ -52,17 +52,17 @@ pub struct Outbox {
 impl Default for Outbox {
     fn default() -> Self {
         Self {
-            ready: RefCell::default(),
-            held_bytes: Cell::default(),
-            reply_bytes: Cell::new(FIRST_REPLY_BYTES),
+            ready_replies: RefCell::default(),
+            out_of_order_bytes: Cell::default(),
+            reply_size_estimate: Cell::new(INITIAL_REPLY_BYTES),
             slots: RefCell::default(),
-            first: Cell::default(),
-            has_news: Cell::default(),
+            first_slot: Cell::default(),
+            has_event: Cell::default(),
             waker: Cell::default(),
-            waiting: RefCell::default(),
-            in_turn: Cell::default(),
-            is_scattered: Cell::default(),
-            reading: Default::default(),
+            blocked_task: RefCell::default(),
+            runs_alone: Cell::default(),
+            has_unrouted: Cell::default(),
+            read_key_bits: Default::default(),
             ended_at: Cell::default(),
         }
     }
@@ -71,7 +71,7 @@ impl Default for Outbox {
 impl Outbox {
     fn bit_of(&self, key: &[u8]) -> (&Cell<u64>, u64) {
         let hash = xxhash_rust::xxh3::xxh3_64(key);
-        (&self.reading[(hash >> 6) as usize % self.reading.len()], 1 << (hash % 64))
+        (&self.read_key_bits[(hash >> 6) as usize % self.read_key_bits.len()], 1 << (hash % 64))
     }
 
     /// Records that a read of this key is in flight.
@@ -84,11 +84,11 @@ impl Outbox {
     /// needed.
     #[inline]
     pub(super) fn is_reading<'k>(&self, keys: impl FnOnce() -> Option<Vec<&'k [u8]>>) -> bool {
-        if self.under_way() == 0 {
-            self.reading.iter().for_each(|word| word.set(0));
+        if self.in_flight() == 0 {
+            self.read_key_bits.iter().for_each(|word| word.set(0));
             return false;
         }
-        self.reading.iter().any(|word| word.get() > 0)
+        self.read_key_bits.iter().any(|word| word.get() > 0)
             && keys()
                 .is_none_or(|keys| keys.into_iter().map(|key| self.bit_of(key)).any(|(word, bit)| word.get() & bit > 0))
     }
@@ -96,7 +96,7 @@ impl Outbox {
     pub(super) fn open_slot(&self) -> SlotId {
         let mut slots = self.slots.borrow_mut();
         slots.push_back(None);
-        SlotId(self.first.get() + slots.len() as u64 - 1)
+        SlotId(self.first_slot.get() + slots.len() as u64 - 1)
     }
 
     /// Stores a command's replies. Those at the head of the queue become ready to write.
@@ -107,34 +107,34 @@ impl Outbox {
     /// As [`Outbox::fill`], with a function that appends the encoded replies.
     pub(super) fn fill_with(&self, slot: SlotId, append: impl FnOnce(&mut Vec<u8>)) {
         let mut slots = self.slots.borrow_mut();
-        let index = (slot.0 - self.first.get()) as usize;
-        let mut ready = self.ready.borrow_mut();
+        let index = (slot.0 - self.first_slot.get()) as usize;
+        let mut ready = self.ready_replies.borrow_mut();
         if index > 0 {
             let mut bytes = Vec::with_capacity(32);
             append(&mut bytes);
-            self.expect_like(bytes.len());
-            self.held_bytes.set(self.held_bytes.get() + bytes.len());
+            self.update_estimate(bytes.len());
+            self.out_of_order_bytes.set(self.out_of_order_bytes.get() + bytes.len());
             slots[index] = Some(bytes);
             return;
         }
         let before = ready.len();
         append(&mut ready);
-        self.expect_like(ready.len() - before);
+        self.update_estimate(ready.len() - before);
         slots.pop_front();
-        self.first.set(self.first.get() + 1);
+        self.first_slot.set(self.first_slot.get() + 1);
         while let Some(Some(_)) = slots.front() {
             if let Some(Some(bytes)) = slots.pop_front() {
-                self.held_bytes.set(self.held_bytes.get() - bytes.len());
+                self.out_of_order_bytes.set(self.out_of_order_bytes.get() - bytes.len());
                 ready.extend_from_slice(&bytes);
             }
-            self.first.set(self.first.get() + 1);
+            self.first_slot.set(self.first_slot.get() + 1);
         }
         self.wake();
     }
 
     /// Updates the size estimate: it rises at once and decays gradually.
-    fn expect_like(&self, bytes: usize) {
-        self.reply_bytes.set(bytes.max(self.reply_bytes.get() / 2));
+    fn update_estimate(&self, bytes: usize) {
+        self.reply_size_estimate.set(bytes.max(self.reply_size_estimate.get() / 2));
     }
 
     /// Runs a blocking command, which holds up the following ones. It may produce no reply.
@@ -147,56 +147,56 @@ impl Outbox {
         let outbox = Rc::clone(self);
         let task = tokio::task::spawn_local(async move {
             let reply = future.await;
-            outbox.waiting.take();
+            outbox.blocked_task.take();
             outbox.fill(slot, protocol, reply.as_slice());
         });
-        *self.waiting.borrow_mut() = Some(task.abort_handle());
-        // From now on the connection listens for its client going away.
+        *self.blocked_task.borrow_mut() = Some(task.abort_handle());
+        // From now on the connection watches for a disconnect.
         self.wake();
     }
 
-    pub(super) fn is_waiting(&self) -> bool {
-        self.waiting.borrow().is_some()
+    pub(super) fn is_blocked(&self) -> bool {
+        self.blocked_task.borrow().is_some()
     }
 
     /// Appends a push message, which may come between any two replies.
     pub(super) fn push(&self, protocol: Protocol, message: &Reply) {
-        message.encode(protocol, &mut self.ready.borrow_mut());
+        message.encode(protocol, &mut self.ready_replies.borrow_mut());
     }
 
     /// Returns whether another command may start.
     pub(super) fn has_room(&self) -> bool {
-        let under_way = self.under_way();
-        let expected_bytes = under_way * self.reply_bytes.get();
-        !self.is_waiting()
-            && (under_way == 0 || (!self.in_turn.get() && expected_bytes < WAITING_BYTES))
-            && under_way < PIPELINE_COMMANDS
-            && self.ready_bytes() + self.held_bytes.get() < WAITING_BYTES
+        let in_flight = self.in_flight();
+        let expected_bytes = in_flight * self.reply_size_estimate.get();
+        !self.is_blocked()
+            && (in_flight == 0 || (!self.runs_alone.get() && expected_bytes < MAX_UNSENT_BYTES))
+            && in_flight < MAX_PIPELINE
+            && self.ready_bytes() + self.out_of_order_bytes.get() < MAX_UNSENT_BYTES
     }
 
     /// Returns the bytes that are ready to write.
     pub(super) fn ready_bytes(&self) -> usize {
-        self.ready.borrow().len()
+        self.ready_replies.borrow().len()
     }
 
-    pub(super) fn under_way(&self) -> usize {
+    pub(super) fn in_flight(&self) -> usize {
         self.slots.borrow().len()
     }
 
     pub(super) fn take(&self) -> Vec<u8> {
-        self.has_news.set(false);
-        self.ready.take()
+        self.has_event.set(false);
+        self.ready_replies.take()
     }
 
     fn wake(&self) {
-        self.has_news.set(true);
+        self.has_event.set(true);
         self.waker.take().into_iter().for_each(Waker::wake);
     }
 
     /// Waits for an event after the last [`Outbox::take`]. A reply that was already taken does not count.
-    pub(super) fn news(&self) -> impl Future<Output = ()> {
+    pub(super) fn next_event(&self) -> impl Future<Output = ()> {
         poll_fn(|cx| {
-            if self.has_news.get() {
+            if self.has_event.get() {
                 return Poll::Ready(());
             }
             self.waker.set(Some(cx.waker().clone()));
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     /// Begins as many commands as there is room for.
-    fn begin(outbox: &Outbox) -> Vec<super::SlotId> {
+    fn open_all_slots(outbox: &Outbox) -> Vec<super::SlotId> {
         std::iter::from_fn(|| outbox.has_room().then(|| outbox.open_slot())).collect()
     }
 
@@ -221,17 +221,17 @@ mod tests {
     #[test]
     fn in_flight_limit_adapts_to_the_size_of_recent_replies() {
         let outbox = Outbox::default();
-        let first = begin(&outbox);
-        assert_eq!(first.len(), WAITING_BYTES / FIRST_REPLY_BYTES);
+        let first = open_all_slots(&outbox);
+        assert_eq!(first.len(), MAX_UNSENT_BYTES / INITIAL_REPLY_BYTES);
         first.into_iter().for_each(|slot| fill(&outbox, slot, 1));
-        let many = begin(&outbox);
-        assert_eq!(many.len(), super::PIPELINE_COMMANDS, "short replies are expected");
-        many.into_iter().for_each(|slot| fill(&outbox, slot, WAITING_BYTES / 2_000));
+        let many = open_all_slots(&outbox);
+        assert_eq!(many.len(), super::MAX_PIPELINE, "short replies are expected");
+        many.into_iter().for_each(|slot| fill(&outbox, slot, MAX_UNSENT_BYTES / 2_000));
         outbox.take();
         let slot = outbox.open_slot();
-        fill(&outbox, slot, WAITING_BYTES / 2);
+        fill(&outbox, slot, MAX_UNSENT_BYTES / 2);
         outbox.take();
-        assert_eq!(begin(&outbox).len(), 2, "long ones are");
+        assert_eq!(open_all_slots(&outbox).len(), 2, "long ones are");
     }
 
     /// Replies that are queued behind an unfinished one count against the limit too.
@@ -239,8 +239,8 @@ mod tests {
     fn no_command_starts_while_replies_behind_an_unfinished_one_exceed_the_limit() {
         let outbox = Outbox::default();
         let slots: Vec<_> = (0..10).map(|_| outbox.open_slot()).collect();
-        slots[1..].iter().for_each(|slot| fill(&outbox, *slot, WAITING_BYTES / 8));
-        (0..20).for_each(|_| outbox.expect_like(0));
+        slots[1..].iter().for_each(|slot| fill(&outbox, *slot, MAX_UNSENT_BYTES / 8));
+        (0..20).for_each(|_| outbox.update_estimate(0));
         assert!(!outbox.has_room());
         fill(&outbox, slots[0], 1);
         outbox.take();

@@ -10,56 +10,62 @@ use std::time::Duration;
 use crate::telemetry::latency::{Counts, Latencies};
 
 /// The initial rate.
-const FIRST_BYTES_PER_S: u64 = 4 * 1024 * 1024;
+const INITIAL_BYTES_PER_S: u64 = 4 * 1024 * 1024;
 /// The minimum rate, however slow commands are.
-const LEAST_BYTES_PER_S: u64 = 256 * 1024;
+const MIN_BYTES_PER_S: u64 = 256 * 1024;
 /// With fewer commands the p99 is noise, so most must be slow, as they are on a stalled node.
-const COMMANDS: u64 = 100;
+const MIN_SAMPLES: u64 = 100;
 /// No replies may mean that all clients are stalled. After this many seconds it means that the node is idle.
-const QUIET_S: u32 = 10;
+const IDLE_AFTER_S: u32 = 10;
 /// After this many seconds without a transfer, the rate resets.
-const REST_S: u32 = 10;
+const RESET_AFTER_S: u32 = 10;
 
 /// The transfer rate, and the state that controls it.
 #[derive(Debug)]
 pub(crate) struct Throttle {
     bytes_per_s: u64,
-    seen: Counts,
+    last_counts: Counts,
     /// Whether commands have been slow since the transfer began.
-    was_late: bool,
+    was_slow: bool,
     /// Seconds since a command was last answered.
-    quiet_s: u32,
+    no_reply_s: u32,
     /// Seconds since something was last transferred.
-    rests_s: u32,
+    no_transfer_s: u32,
 }
 
 impl Throttle {
     /// Creates a throttle at the initial rate.
     pub(crate) fn new(latencies: &Latencies) -> Self {
-        Self { bytes_per_s: FIRST_BYTES_PER_S, seen: latencies.counts(), was_late: false, quiet_s: QUIET_S, rests_s: 0 }
+        Self {
+            bytes_per_s: INITIAL_BYTES_PER_S,
+            last_counts: latencies.counts(),
+            was_slow: false,
+            no_reply_s: IDLE_AFTER_S,
+            no_transfer_s: 0,
+        }
     }
 
     /// Adjusts the rate. Call once a second, with whether anything was transferred.
-    pub(crate) fn follow(&mut self, latencies: &Latencies, copied: bool, limit: Duration, most_bytes_per_s: u64) {
+    pub(crate) fn adjust(&mut self, latencies: &Latencies, copied: bool, limit: Duration, max_bytes_per_s: u64) {
         let now = latencies.counts();
-        let (all, slow) = now.since(&self.seen, limit);
-        self.seen = now;
-        self.quiet_s = if all == 0 { self.quiet_s.saturating_add(1) } else { 0 };
-        self.rests_s = if copied { 0 } else { self.rests_s.saturating_add(1) };
-        if self.rests_s >= REST_S {
-            (self.bytes_per_s, self.was_late) = (FIRST_BYTES_PER_S, false);
+        let (all, slow) = now.since(&self.last_counts, limit);
+        self.last_counts = now;
+        self.no_reply_s = if all == 0 { self.no_reply_s.saturating_add(1) } else { 0 };
+        self.no_transfer_s = if copied { 0 } else { self.no_transfer_s.saturating_add(1) };
+        if self.no_transfer_s >= RESET_AFTER_S {
+            (self.bytes_per_s, self.was_slow) = (INITIAL_BYTES_PER_S, false);
         }
-        let is_late = slow * 100 > all && (all >= COMMANDS || slow * 2 > all);
-        let may_all_wait = all == 0 && self.quiet_s < QUIET_S;
-        self.was_late = is_late || self.was_late && self.quiet_s < QUIET_S;
-        let current = self.bytes_per_s.min(most_bytes_per_s);
-        let next = match (is_late, self.was_late) {
-            _ if !copied || may_all_wait => current,
+        let is_slow = slow * 100 > all && (all >= MIN_SAMPLES || slow * 2 > all);
+        let may_be_stalled = all == 0 && self.no_reply_s < IDLE_AFTER_S;
+        self.was_slow = is_slow || self.was_slow && self.no_reply_s < IDLE_AFTER_S;
+        let current = self.bytes_per_s.min(max_bytes_per_s);
+        let next = match (is_slow, self.was_slow) {
+            _ if !copied || may_be_stalled => current,
             (true, _) => current / 2,
             (false, false) => current.saturating_mul(2),
-            (false, true) => current.saturating_add(most_bytes_per_s / 64),
+            (false, true) => current.saturating_add(max_bytes_per_s / 64),
         };
-        self.bytes_per_s = next.clamp(LEAST_BYTES_PER_S.min(most_bytes_per_s), most_bytes_per_s);
+        self.bytes_per_s = next.clamp(MIN_BYTES_PER_S.min(max_bytes_per_s), max_bytes_per_s);
     }
 
     /// Bytes per second.
@@ -72,10 +78,10 @@ impl Throttle {
 mod tests {
     use std::time::Duration;
 
-    use super::{COMMANDS, FIRST_BYTES_PER_S, LEAST_BYTES_PER_S, QUIET_S, REST_S, Throttle};
+    use super::{IDLE_AFTER_S, INITIAL_BYTES_PER_S, MIN_BYTES_PER_S, MIN_SAMPLES, RESET_AFTER_S, Throttle};
     use crate::telemetry::latency::{Family, Latencies};
 
-    const MOST: u64 = 64 * 1024 * 1024;
+    const MAX: u64 = 64 * 1024 * 1024;
     const LIMIT: Duration = Duration::from_millis(10);
 
     fn note(latencies: &Latencies, count: u64, millis: u64) {
@@ -89,14 +95,14 @@ mod tests {
         let mut second = |fast: u64, slow: u64| {
             note(&latencies, fast, 1);
             note(&latencies, slow, 30);
-            throttle.follow(&latencies, true, LIMIT, MOST);
+            throttle.adjust(&latencies, true, LIMIT, MAX);
             throttle.bytes_per_s()
         };
-        assert_eq!([second(0, 0), second(1_000, 0)], [FIRST_BYTES_PER_S * 2, FIRST_BYTES_PER_S * 4]);
-        assert_eq!([second(990, 10), second(990, 10)], [MOST / 2, MOST], "just a hundredth");
-        assert_eq!([second(989, 11), second(0, 500)], [MOST / 2, MOST / 4]);
-        assert_eq!((0..20).map(|_| second(0, 200)).last(), Some(LEAST_BYTES_PER_S), "but it goes on");
-        assert_eq!((0..64).map(|_| second(COMMANDS, 0)).last(), Some(MOST));
+        assert_eq!([second(0, 0), second(1_000, 0)], [INITIAL_BYTES_PER_S * 2, INITIAL_BYTES_PER_S * 4]);
+        assert_eq!([second(990, 10), second(990, 10)], [MAX / 2, MAX], "just a hundredth");
+        assert_eq!([second(989, 11), second(0, 500)], [MAX / 2, MAX / 4]);
+        assert_eq!((0..20).map(|_| second(0, 200)).last(), Some(MIN_BYTES_PER_S), "but it goes on");
+        assert_eq!((0..64).map(|_| second(MIN_SAMPLES, 0)).last(), Some(MAX));
     }
 
     #[test]
@@ -105,8 +111,8 @@ mod tests {
         let mut throttle = Throttle::new(&latencies);
         note(&latencies, 50, 1);
         note(&latencies, 49, 100);
-        throttle.follow(&latencies, true, LIMIT, MOST);
-        assert_eq!(throttle.bytes_per_s(), FIRST_BYTES_PER_S * 2);
+        throttle.adjust(&latencies, true, LIMIT, MAX);
+        assert_eq!(throttle.bytes_per_s(), INITIAL_BYTES_PER_S * 2);
     }
 
     /// A second in which a transfer lets few commands through, or none, must not count as a quiet one.
@@ -116,14 +122,14 @@ mod tests {
         let mut throttle = Throttle::new(&latencies);
         let mut second = |slow: u64| {
             note(&latencies, slow, 800);
-            throttle.follow(&latencies, true, LIMIT, MOST);
+            throttle.adjust(&latencies, true, LIMIT, MAX);
             throttle.bytes_per_s()
         };
-        assert_eq!(second(5), FIRST_BYTES_PER_S / 2);
-        for _ in 1..QUIET_S {
-            assert_eq!(second(0), FIRST_BYTES_PER_S / 2);
+        assert_eq!(second(5), INITIAL_BYTES_PER_S / 2);
+        for _ in 1..IDLE_AFTER_S {
+            assert_eq!(second(0), INITIAL_BYTES_PER_S / 2);
         }
-        assert_eq!(second(0), FIRST_BYTES_PER_S, "nobody is there");
+        assert_eq!(second(0), INITIAL_BYTES_PER_S, "nobody is there");
     }
 
     /// The rate must not grow while nothing is transferred, or the next layout would stall clients.
@@ -132,11 +138,11 @@ mod tests {
         let latencies = Latencies::default();
         let mut throttle = Throttle::new(&latencies);
         let mut second = |copied| {
-            throttle.follow(&latencies, copied, LIMIT, MOST);
+            throttle.adjust(&latencies, copied, LIMIT, MAX);
             throttle.bytes_per_s()
         };
-        assert_eq!([second(true), second(true)], [FIRST_BYTES_PER_S * 2, FIRST_BYTES_PER_S * 4]);
-        assert_eq!(second(false), FIRST_BYTES_PER_S * 4, "a slow range may take a second");
-        assert_eq!((0..REST_S).map(|_| second(false)).last(), Some(FIRST_BYTES_PER_S));
+        assert_eq!([second(true), second(true)], [INITIAL_BYTES_PER_S * 2, INITIAL_BYTES_PER_S * 4]);
+        assert_eq!(second(false), INITIAL_BYTES_PER_S * 4, "a slow range may take a second");
+        assert_eq!((0..RESET_AFTER_S).map(|_| second(false)).last(), Some(INITIAL_BYTES_PER_S));
     }
 }

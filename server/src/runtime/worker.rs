@@ -32,13 +32,13 @@ use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::node::mailbox::{FromPeer, ToWorker, worker_of};
 use crate::os::clock;
-use crate::peer::transit::HeldUp;
+use crate::peer::transit::TransitDelay;
 use crate::peer::{CreditGuard, PeerFrame};
-use crate::request::call::Across;
+use crate::request::call::CrossSlot;
 use crate::resp::Reply;
 use crate::runtime::throttle::Throttle;
-use crate::runtime::worker::bulk::Bulk;
-use crate::runtime::worker::cross_slot::Crossing;
+use crate::runtime::worker::bulk::BulkQueue;
+use crate::runtime::worker::cross_slot::PendingCall;
 use crate::runtime::worker::gather::Gather;
 use crate::runtime::worker::settings::settings;
 use crate::runtime::worker::shards::{Shard, Shards};
@@ -67,26 +67,26 @@ impl Drop for AbortOnPanic {
 
 /// The recipient of an answer.
 enum Waiter {
-    Here(Rc<Gather>, usize),
+    Connection(Rc<Gather>, usize),
     Worker(usize, RequestId),
-    Outside(oneshot::Sender<Answer>, Option<Arc<Budget>>),
+    External(oneshot::Sender<Answer>, Option<Arc<Budget>>),
 }
 
 impl Waiter {
     fn budget(&self) -> Option<&Budget> {
         match self {
-            Waiter::Here(gather, _) => Some(&gather.budget),
-            Waiter::Outside(_, budget) => budget.as_deref(),
+            Waiter::Connection(gather, _) => Some(&gather.budget),
+            Waiter::External(_, budget) => budget.as_deref(),
             Waiter::Worker(..) => None,
         }
     }
 }
 
 /// A request that waits because answers in flight hold too much memory.
-enum PutOff {
+enum Deferred {
     Local(Request, Waiter, Option<u64>),
     /// Forwarded by another node: the message, and since when it waits.
-    Forwarded(NodeId, Box<Message>, Instant, HeldUp),
+    Forwarded(NodeId, Box<Message>, Instant, TransitDelay),
 }
 
 /// The state of one worker.
@@ -98,34 +98,34 @@ pub struct Worker {
     waiters: HashMap<RequestId, Waiter, foldhash::fast::FixedState>,
     next_id: u64,
     /// The request that is being started without a waiter, and its answer if that came at once.
-    starting: (RequestId, Option<Answer>),
+    inline_request: (RequestId, Option<Answer>),
     /// This turn's messages to other nodes.
     outgoing: Vec<(NodeId, Vec<Message>)>,
-    started: Instant,
+    started_at: Instant,
     /// A recent reading of the wall clock, and when it was taken.
-    wall: (Instant, Duration),
+    wall_clock: (Instant, Duration),
     actions: Vec<Action>,
     /// The jobs of this turn, each with the client that causes its writes.
     jobs: Vec<(Job, Option<u64>)>,
     /// Cross-slot calls of this turn that must wait, or need a job.
-    crossings: Vec<Crossing>,
+    cross_slot_calls: Vec<PendingCall>,
     /// The clients of unanswered requests, while any client tracks keys. A request may wait for a job.
     writers: foldhash::HashMap<RequestId, u64>,
-    answered: VecDeque<(Rc<Gather>, usize, Answer)>,
-    settling: bool,
+    ready_answers: VecDeque<(Rc<Gather>, usize, Answer)>,
+    is_delivering: bool,
     /// Credit for the peer messages of this turn, and for all that arrive while the disk is behind.
-    owed: Vec<Arc<CreditGuard>>,
-    bulk: Bulk,
+    credit_guards: Vec<Arc<CreditGuard>>,
+    bulk: BulkQueue,
     /// Requests that wait for memory, in the order of their arrival.
-    put_off: VecDeque<PutOff>,
+    deferred: VecDeque<Deferred>,
     /// The due time of the pending timer for the core.
-    timed_ms: Option<u64>,
+    timer_due_ms: Option<u64>,
     throttle: Throttle,
     ticks: u64,
     /// The bytes that wait for the disk, as of the last event.
     backlog_bytes: usize,
     /// The stand-in bytes last reported.
-    standing_bytes: u64,
+    stand_in_bytes: u64,
 }
 
 /// A connection's handle to its worker and to the worker's admission control.
@@ -136,7 +136,7 @@ impl Node {
     /// Returns the prefix removals that batches may use. A tracking client gets an invalidation for each key that another
     /// node's flush removes.
     fn prefix_removals(&self) -> PrefixRemovals {
-        if self.tracking.notes_keys() { PrefixRemovals::Cells } else { PrefixRemovals::All }
+        if self.tracking.invalidates_by_key() { PrefixRemovals::Cells } else { PrefixRemovals::All }
     }
 }
 
@@ -169,44 +169,44 @@ impl Worker {
         let share = (0..PARTITIONS).filter_map(PartitionId::new).filter(|p| worker_of(*p, node.workers()) == index);
         let actor = Actor { node: node.id, incarnation: node.incarnation() };
         let core = Core::new(actor, settings(&node), share, &disk);
-        let core =
-            core.map(|core| core.with_procedures(Arc::new(Commands::of(&node))).with_scales(node.scales.clone()));
+        let core = core
+            .map(|core| core.with_procedures(Arc::new(Commands::of(&node))).with_read_budget(node.read_budget.clone()));
         let core = core.map_err(|why| Error::DamagedData { path: node.options.data.clone(), why: why.to_string() })?;
         shards.set(index, Shard { core, disk });
-        let (throttle, of) = (Throttle::new(&node.latencies), Arc::clone(&node));
+        let (throttle, shared) = (Throttle::new(&node.latencies), Arc::clone(&node));
         Ok(Self {
             index,
             shards,
-            locate: Arc::new(move |key| of.slots.partition_of(key)),
+            locate: Arc::new(move |key| shared.slots.partition_of(key)),
             node,
             waiters: HashMap::default(),
             next_id: 0,
-            starting: (RequestId(0), None),
+            inline_request: (RequestId(0), None),
             outgoing: Vec::new(),
-            started: Instant::now(),
-            wall: (Instant::now(), clock::wall()),
+            started_at: Instant::now(),
+            wall_clock: (Instant::now(), clock::wall()),
             actions: Vec::new(),
             jobs: Vec::new(),
-            crossings: Vec::new(),
+            cross_slot_calls: Vec::new(),
             backlog_bytes: 0,
             writers: foldhash::HashMap::default(),
-            answered: VecDeque::new(),
-            settling: false,
-            owed: Vec::new(),
-            bulk: Bulk::default(),
-            put_off: VecDeque::new(),
-            timed_ms: None,
+            ready_answers: VecDeque::new(),
+            is_delivering: false,
+            credit_guards: Vec::new(),
+            bulk: BulkQueue::default(),
+            deferred: VecDeque::new(),
+            timer_due_ms: None,
             throttle,
             ticks: 0,
-            standing_bytes: 0,
+            stand_in_bytes: 0,
         })
     }
 
     /// Derives both clocks from one monotonic reading. Each tick refreshes the offset.
     fn now_at(&self, at: Instant) -> Now {
-        let (noted, wall) = self.wall;
-        let wall = wall + at.saturating_duration_since(noted);
-        let mono = at.saturating_duration_since(self.started);
+        let (read_at, wall) = self.wall_clock;
+        let wall = wall + at.saturating_duration_since(read_at);
+        let mono = at.saturating_duration_since(self.started_at);
         let ms = |time: Duration| time.as_secs() * 1_000 + u64::from(time.subsec_millis());
         Now { mono_ms: ms(mono), wall_ms: ms(wall) }
     }
@@ -221,11 +221,11 @@ impl Worker {
         let _abort_on_panic = AbortOnPanic;
         let mut shard = self.shards.lock(self.index);
         let Shard { core, disk } = &mut *shard;
-        disk.removals = self.node.prefix_removals();
+        disk.prefix_removals = self.node.prefix_removals();
         core.handle(now, event, disk, &mut self.actions);
         self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.actions, &mut self.jobs, writer);
         drop(shard);
-        self.act();
+        self.perform_actions();
     }
 
     /// Handles the events that waited for a job, before any cross-slot call of another worker.
@@ -241,11 +241,11 @@ impl Worker {
             }
         }
         drop(shard);
-        self.act();
+        self.perform_actions();
     }
 
     /// Performs the core's actions, whose batch is staged already.
-    fn act(&mut self) {
+    fn perform_actions(&mut self) {
         let mut actions = std::mem::take(&mut self.actions);
         for action in actions.drain(..) {
             if let Action::Answer(id, _) = &action
@@ -256,14 +256,16 @@ impl Worker {
             match action {
                 Action::Write(_) => unreachable!("a batch is staged under the shard's lock"),
                 Action::Send(to, message) => self.send(to, message),
-                Action::Answer(id, answer) if id == self.starting.0 => self.starting.1 = Some(answer),
+                Action::Answer(id, answer) if id == self.inline_request.0 => self.inline_request.1 = Some(answer),
                 Action::Answer(id, answer) => self.answer(id, answer),
                 Action::Merged(report) => self.node.publish_merge(&report),
-                Action::Filled(partition, placement) => self.node.holdings.is_filled(partition, placement),
-                Action::Dropped(partition) => self.node.holdings.is_dropped(partition),
-                Action::Amnesia(told_by) => {
-                    if let Some(peer) = told_by {
-                        self.node.peers.counters.claimed();
+                Action::Filled(partition, placement) => {
+                    self.node.partition_changes.note_bootstrapped(partition, placement)
+                }
+                Action::Dropped(partition) => self.node.partition_changes.note_dropped(partition),
+                Action::Amnesia(source) => {
+                    if let Some(peer) = source {
+                        self.node.peers.counters.count_rejected_claim();
                         tracing::warn!(
                             "ignoring events from {} that this incarnation has not written: this data directory is an old copy or a duplicate, or the events are false",
                             self.node.view().name(peer)
@@ -271,13 +273,13 @@ impl Worker {
                     }
                     self.node.reincarnate(None);
                 }
-                Action::Disbelieved(peer) => self.node.peers.note_disbelief(&self.node.view().name(peer)),
+                Action::Disbelieved(peer) => self.node.peers.warn_of_unknown_incarnation(&self.node.view().name(peer)),
                 Action::ClockAhead(peer, ahead_ms) => {
-                    self.node.peers.note_clock(&self.node.view().name(peer), ahead_ms);
+                    self.node.peers.warn_of_clock_skew(&self.node.view().name(peer), ahead_ms);
                 }
-                Action::Alarm(what) => {
-                    self.node.peers.counters.alarm();
-                    tracing::error!("{what}");
+                Action::Alarm(alarm) => {
+                    self.node.peers.counters.count_alarm();
+                    tracing::error!("{alarm}");
                 }
             }
         }
@@ -313,19 +315,19 @@ impl Worker {
             None => answer,
         };
         match waiter {
-            Some(Waiter::Here(gather, place)) => self.answered.push_back((gather, place, answer)),
+            Some(Waiter::Connection(gather, index)) => self.ready_answers.push_back((gather, index, answer)),
             // The caller may be gone.
-            Some(Waiter::Outside(waits, _)) => drop(waits.send(answer)),
+            Some(Waiter::External(sender, _)) => drop(sender.send(answer)),
             Some(Waiter::Worker(worker, id)) => {
-                let weight = self.node.scales.weigh_answer(&answer);
-                self.node.tell(worker, ToWorker::Answered { id, answer, weight });
+                let reservation = self.node.read_budget.weigh_answer(&answer);
+                self.node.send_to_worker(worker, ToWorker::Answered { id, answer, weight: reservation });
             }
             None => {}
         }
     }
 
     /// Returns the disk backlog if it is over the limit.
-    fn is_busy(&self) -> Option<u64> {
+    fn excess_backlog(&self) -> Option<u64> {
         let (backlog, limit) = (self.backlog_bytes as u64, self.node.config.backlog_bytes.get());
         (backlog > limit / self.node.workers() as u64).then_some(backlog)
     }
@@ -333,22 +335,22 @@ impl Worker {
     /// Fails a forwarded request for the wrong slot. Fails a forwarded write, changing nothing, if the disk backlog or the
     /// keys are over their limit, or its client may already have been told that it failed. After a stall, executing such a
     /// write would overwrite what clients have written since.
-    fn is_refused(&self, from: NodeId, message: &Message, held_up: HeldUp) -> bool {
+    fn refuse_forwarded(&self, from: NodeId, message: &Message, delay: TransitDelay) -> bool {
         let (Message::Forward(ticket, request)
         | Message::ForwardWrite(ticket, request)
         | Message::ForwardRead(ticket, request, _)) = message
         else {
             return false;
         };
-        if self.node.tracks_use() && !request.key.is_empty() {
+        if self.node.tracks_access() && !request.key.is_empty() {
             self.node.touch([Namespace::split(&request.key).1]);
         }
         let Request { partition, operation, .. } = request;
-        let failure = match self.is_busy() {
+        let failure = match self.excess_backlog() {
             _ if self.node.slots.refuses(request) => Failure::NotAnOwner,
             _ if !matches!(operation, Operation::Write(_)) => return false,
-            _ if held_up.is_given_up => {
-                self.node.peers.counters.dropped_late();
+            _ if delay.may_have_timed_out => {
+                self.node.peers.counters.count_dropped_late();
                 let silent = vec![self.node.id];
                 Failure::NoQuorum { needed: 1, answered: Vec::new(), silent, may_take_effect: false }
             }
@@ -358,59 +360,65 @@ impl Worker {
                 _ => return false,
             },
         };
-        let said = Message::Forwarded(*ticket, *partition, Answer::Failed(failure));
-        self.node.peers.send(from, &PeerFrame::Core(Box::new(said)));
+        let reply = Message::Forwarded(*ticket, *partition, Answer::Failed(failure));
+        self.node.peers.send(from, &PeerFrame::Core(Box::new(reply)));
         true
     }
 
-    fn hear(&mut self, sent: FromPeer) {
-        let (FromPeer { from, messages, owed, since, held_up }, mut at) = (sent, Instant::now());
+    fn handle_frame(&mut self, frame: FromPeer) {
+        let (FromPeer { from, messages, credit_guard, arrived_at, delay }, mut at) = (frame, Instant::now());
         for message in messages {
             if !message.is_request() {
                 self.handle_at(self.now_at(at), Event::Peer(from, message), None);
-            } else if self.must_put_off() {
-                self.put_off.push_back(PutOff::Forwarded(from, Box::new(message), since, held_up));
+            } else if self.must_defer() {
+                self.deferred.push_back(Deferred::Forwarded(from, Box::new(message), arrived_at, delay));
             } else {
                 // An earlier request may have taken long.
                 at = Instant::now();
-                self.handle_request(from, message, at, (since, held_up));
+                self.handle_request(from, message, at, (arrived_at, delay));
             }
         }
-        // Also for what is put off: the replies that free memory here travel on the same credit.
-        self.owed.push(owed);
+        // Also for deferred requests: the replies that free memory here use the same credit.
+        self.credit_guards.push(credit_guard);
     }
 
-    fn handle_request(&mut self, from: NodeId, message: Message, at: Instant, (since, held_up): (Instant, HeldUp)) {
+    fn handle_request(
+        &mut self,
+        from: NodeId,
+        message: Message,
+        at: Instant,
+        (arrived_at, delay): (Instant, TransitDelay),
+    ) {
         // The caller may have given up by now.
-        match message.after((at.saturating_duration_since(since) + held_up.time).as_millis() as u64) {
-            Some(message) if self.is_refused(from, &message, held_up) => {}
+        match message.after((at.saturating_duration_since(arrived_at) + delay.time).as_millis() as u64) {
+            Some(message) if self.refuse_forwarded(from, &message, delay) => {}
             Some(message) => self.handle_at(self.now_at(at), Event::Peer(from, message), None),
-            None => self.node.peers.counters.dropped_late(),
+            None => self.node.peers.counters.count_dropped_late(),
         }
     }
 
-    fn must_put_off(&self) -> bool {
-        !self.put_off.is_empty() || self.node.scales.bytes() >= HELD_BYTES
+    fn must_defer(&self) -> bool {
+        !self.deferred.is_empty() || self.node.read_budget.bytes() >= HELD_BYTES
     }
 
-    /// Starts the requests that were put off, as far as there is memory for their answers.
-    fn take_put_off(&mut self) {
-        while self.node.scales.bytes() < HELD_BYTES
-            && let Some(next) = self.put_off.pop_front()
+    /// Starts deferred requests, as far as there is memory for their answers.
+    fn start_deferred(&mut self) {
+        while self.node.read_budget.bytes() < HELD_BYTES
+            && let Some(next) = self.deferred.pop_front()
         {
             match next {
-                PutOff::Local(request, waiter, client) => self.start(request, waiter, client),
-                PutOff::Forwarded(from, message, since, held_up) => {
-                    self.handle_request(from, *message, Instant::now(), (since, held_up));
+                Deferred::Local(request, waiter, client) => self.start(request, waiter, client),
+                Deferred::Forwarded(from, message, arrived_at, delay) => {
+                    self.handle_request(from, *message, Instant::now(), (arrived_at, delay));
                 }
             }
         }
     }
 
-    /// Starts a request, or puts it off: the size of its answer is known only once it has run.
-    fn ask(&mut self, request: Request, waiter: Waiter, client: Option<u64>) {
-        if self.must_put_off() {
-            self.put_off.push_back(PutOff::Local(request, waiter, client));
+    /// Starts or defers a request: the size of its answer is known only once it has run.
+    fn start_or_defer(&mut self, request: Request, waiter: Waiter, client: Option<u64>) {
+        if self.must_defer() {
+            self.deferred.push_back(Deferred::Local(request, waiter, client));
         } else {
             self.start(request, waiter, client);
         }
@@ -429,33 +437,37 @@ impl Worker {
 
     /// Returns the worker that executes a request. A cross-slot call stays where it is.
     fn executor(&self, request: &Request) -> usize {
-        if Across::is(&request.operation) { self.index } else { worker_of(request.partition, self.node.workers()) }
+        if CrossSlot::matches(&request.operation) {
+            self.index
+        } else {
+            worker_of(request.partition, self.node.workers())
+        }
     }
 
     fn route(&mut self, id: RequestId, request: Request, client: Option<u64>) {
         let owner = self.executor(&request);
         if owner == self.index
             && matches!(request.operation, Operation::Write(_))
-            && let Some(backlog_bytes) = self.is_busy()
-            && Across::of(&request.operation).is_none_or(|across| across.writes)
+            && let Some(backlog_bytes) = self.excess_backlog()
+            && CrossSlot::of(&request.operation).is_none_or(|across| across.may_write)
         {
             return self.answer(id, Answer::Failed(Failure::Busy { backlog_bytes }));
         }
         if owner != self.index {
-            return self.node.tell(owner, ToWorker::Ask { request, worker: self.index, id, client });
+            return self.node.send_to_worker(owner, ToWorker::Ask { request, worker: self.index, id, client });
         }
         self.submit(id, request, client, Instant::now());
     }
 
     /// Hands a client's request to the core.
     fn submit(&mut self, id: RequestId, request: Request, client: Option<u64>, at: Instant) {
-        if Across::is(&request.operation) {
-            self.cross(id, request, client);
-            return self.act();
+        if CrossSlot::matches(&request.operation) {
+            self.start_cross_slot(id, request, client);
+            return self.perform_actions();
         }
         if self.node.slots.refuses(&request) {
             self.actions.push(Action::Answer(id, Answer::Failed(Failure::NotAnOwner)));
-            return self.act();
+            return self.perform_actions();
         }
         let writer = client.filter(|_| self.node.tracking.count() > 0);
         let now = self.now_at(at);
@@ -478,9 +490,9 @@ impl WorkerRef {
     fn read_now(&self, request: &Request, at: Instant, is_only: bool) -> Option<Answer> {
         let read = if is_only { Core::read_ahead } else { Core::read_alone };
         let worker = self.0.borrow();
-        let is_here = worker_of(request.partition, worker.node.workers()) == worker.index;
-        // It must not overtake a write that was put off.
-        let may_start = is_here && worker.put_off.is_empty() && matches!(request.operation, Operation::Read(_));
+        let is_local = worker_of(request.partition, worker.node.workers()) == worker.index;
+        // It must not overtake a deferred write.
+        let may_start = is_local && worker.deferred.is_empty() && matches!(request.operation, Operation::Read(_));
         let shard = may_start.then(|| worker.shards.lock(worker.index))?;
         read(&shard.core, worker.now_at(at), request, &shard.disk)
     }
@@ -488,7 +500,7 @@ impl WorkerRef {
     /// Returns whether [`WorkerRef::start_now`] may take a request: it is this worker's, and nothing holds it up.
     fn may_start_now(&self, request: &Request) -> bool {
         let worker = self.0.borrow();
-        worker.executor(request) == worker.index && !worker.must_put_off() && worker.is_busy().is_none()
+        worker.executor(request) == worker.index && !worker.must_defer() && worker.excess_backlog().is_none()
     }
 
     /// Starts a request, and returns its answer if that is ready at once. Otherwise the caller must
@@ -497,42 +509,42 @@ impl WorkerRef {
         let worker = &mut *self.0.borrow_mut();
         worker.next_id += 1;
         let id = RequestId(worker.next_id);
-        worker.starting.0 = id;
+        worker.inline_request.0 = id;
         worker.submit(id, request, Some(client), at);
-        worker.starting.0 = RequestId(0);
-        worker.starting.1.take().ok_or(id)
+        worker.inline_request.0 = RequestId(0);
+        worker.inline_request.1.take().ok_or(id)
     }
 
     /// Returns whether a cross-slot call of this turn has not been executed yet.
-    fn has_crossings(&self) -> bool {
-        !self.0.borrow().crossings.is_empty()
+    fn has_cross_slot_calls(&self) -> bool {
+        !self.0.borrow().cross_slot_calls.is_empty()
     }
 
     fn await_answer(&self, id: RequestId, gather: Rc<Gather>) {
-        self.0.borrow_mut().waiters.insert(id, Waiter::Here(gather, 0));
-        self.1.holds(self.0.borrow().node.scales.bytes());
+        self.0.borrow_mut().waiters.insert(id, Waiter::Connection(gather, 0));
+        self.1.holds(self.0.borrow().node.read_budget.bytes());
     }
 
     /// Sends a request to the replicas. The answer goes to `gather`, at index `place`.
     pub fn ask(&self, request: Request, gather: &Rc<Gather>, place: usize) {
-        self.0.borrow_mut().ask(request, Waiter::Here(Rc::clone(gather), place), Some(gather.client));
-        self.1.holds(self.0.borrow().node.scales.bytes());
+        self.0.borrow_mut().start_or_defer(request, Waiter::Connection(Rc::clone(gather), place), Some(gather.client));
+        self.1.holds(self.0.borrow().node.read_budget.bytes());
     }
 
     /// Sets a timer for the core's next due time.
     fn set_timer(&self) {
         let worker = &mut *self.0.borrow_mut();
-        let is_earlier = |due_ms: &u64| worker.timed_ms.is_none_or(|timed_ms| *due_ms < timed_ms);
+        let is_earlier = |due_ms: &u64| worker.timer_due_ms.is_none_or(|timed_ms| *due_ms < timed_ms);
         let Some(due_ms) = worker.shards.lock(worker.index).core.due_ms().filter(is_earlier) else { return };
-        worker.timed_ms = Some(due_ms);
-        let wait = Duration::from_millis(due_ms).saturating_sub(worker.started.elapsed());
+        worker.timer_due_ms = Some(due_ms);
+        let wait = Duration::from_millis(due_ms).saturating_sub(worker.started_at.elapsed());
         let this = self.clone();
         tokio::task::spawn_local(async move {
             tokio::time::sleep(wait).await;
             {
                 let worker = &mut *this.0.borrow_mut();
                 // A timer set later, for an earlier time, may have fired first.
-                worker.timed_ms = worker.timed_ms.filter(|timed_ms| *timed_ms != due_ms);
+                worker.timer_due_ms = worker.timer_due_ms.filter(|timed_ms| *timed_ms != due_ms);
                 worker.handle(Event::Due);
             }
             this.end_turn();
@@ -541,17 +553,17 @@ impl WorkerRef {
 
     /// Delivers the answers that have arrived, and any that follow from them.
     pub fn settle(&self) {
-        if std::mem::replace(&mut self.0.borrow_mut().settling, true) {
+        if std::mem::replace(&mut self.0.borrow_mut().is_delivering, true) {
             return;
         }
-        self.1.holds(self.0.borrow().node.scales.bytes());
+        self.1.holds(self.0.borrow().node.read_budget.bytes());
         loop {
-            let Some((gather, place, answer)) = self.0.borrow_mut().answered.pop_front() else { break };
-            gather.accept(place, answer, self);
+            let Some((gather, index, answer)) = self.0.borrow_mut().ready_answers.pop_front() else { break };
+            gather.accept(index, answer, self);
         }
         let worker = &mut *self.0.borrow_mut();
-        worker.answered.shrink_to(TURN_MESSAGES);
-        worker.settling = false;
+        worker.ready_answers.shrink_to(TURN_MESSAGES);
+        worker.is_delivering = false;
     }
 
     /// Returns the worker's admission control.
@@ -562,7 +574,7 @@ impl WorkerRef {
 
     /// Ends a turn and submits its writes to the disk.
     pub fn end_turn(&self) {
-        self.0.borrow_mut().take_put_off();
+        self.0.borrow_mut().start_deferred();
         self.settle();
         {
             let worker = &mut *self.0.borrow_mut();
@@ -574,16 +586,16 @@ impl WorkerRef {
             worker.backlog_bytes = shard.disk.backlog_bytes();
             drop(shard);
             if worker.node.awaits_eviction() {
-                worker.node.memory.is_needed.notify_one();
+                worker.node.memory.eviction_needed.notify_one();
             }
-            let is_busy = worker.is_busy().is_some();
+            let is_busy = worker.excess_backlog().is_some();
             worker.node.set_busy(worker.index, is_busy);
             if !is_busy {
-                worker.owed.clear();
+                worker.credit_guards.clear();
             }
         }
         self.set_timer();
         self.start_jobs();
-        self.continue_crossings();
+        self.resume_cross_slot_calls();
     }
 }

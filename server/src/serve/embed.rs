@@ -67,7 +67,7 @@ impl Node {
                 Step::Wait => unreachable!("every request of the last step was answered"),
             };
             // Send all requests before waiting for the first.
-            let waiting: Vec<_> = requests.into_iter().map(|(id, request)| (id, self.ask_own(request))).collect();
+            let waiting: Vec<_> = requests.into_iter().map(|(id, request)| (id, self.send_tagged(request))).collect();
             step = Step::Wait;
             for (id, answer) in waiting {
                 step = service.answered(id, answer.await);
@@ -144,7 +144,7 @@ impl Node {
     /// # Errors
     /// The [`Failure`].
     pub async fn call(&self, key: &[u8], call: impl Into<ByteString>) -> Result<Vec<u8>, Failure> {
-        self.say(key, Operation::Write(Write::Call(call.into()))).await
+        self.call_procedure(key, Operation::Write(Write::Call(call.into()))).await
     }
 
     /// Runs the application's read-only procedure at the key's coordinator: see
@@ -153,11 +153,11 @@ impl Node {
     /// # Errors
     /// The [`Failure`].
     pub async fn look(&self, key: &[u8], call: impl Into<ByteString>) -> Result<Vec<u8>, Failure> {
-        self.say(key, Operation::Read(Read::Call(call.into()))).await
+        self.call_procedure(key, Operation::Read(Read::Call(call.into()))).await
     }
 
-    async fn say(&self, key: &[u8], operation: Operation) -> Result<Vec<u8>, Failure> {
-        match self.ask_own(Request::new(self.slots.partition_of(key), key, operation)).await {
+    async fn call_procedure(&self, key: &[u8], operation: Operation) -> Result<Vec<u8>, Failure> {
+        match self.send_tagged(Request::new(self.slots.partition_of(key), key, operation)).await {
             Answer::Written(written) => Ok(written.said.0),
             Answer::Found(found) => Ok(found.said.0),
             Answer::Failed(why) => Err(why),
@@ -166,7 +166,7 @@ impl Node {
     }
 
     /// Sends an application's request. Its calls are tagged, to distinguish them from the node's own commands.
-    fn ask_own(&self, mut request: Request) -> impl Future<Output = Answer> + Send + use<> {
+    fn send_tagged(&self, mut request: Request) -> impl Future<Output = Answer> + Send + use<> {
         if self.slots.bucket_of(&request.key).is_some() {
             request.partition = self.slots.partition_of(&request.key);
         }
@@ -181,13 +181,13 @@ impl Node {
         let answer = self.ask(request);
         async move {
             let mut answer = answer.await;
-            let said = match &mut answer {
+            let reply = match &mut answer {
                 Answer::Written(written) if is_call => &mut written.said,
                 Answer::Found(found) if is_call => &mut found.said,
                 _ => return answer,
             };
-            match call::said(&said.0) {
-                Reply::Bulk(own) => *said = ByteString(own.to_vec()),
+            match call::decode_reply(&reply.0) {
+                Reply::Bulk(own) => *reply = ByteString(own.to_vec()),
                 _ => return Answer::Failed(Failure::NotUnderstood),
             }
             answer
@@ -254,7 +254,7 @@ impl Node {
         on_progress: impl FnMut(&Sweep),
     ) -> Result<Mapped, Failure> {
         let job = Job { pattern: None, what: What::Own(job.into()) };
-        let sweep = self.execute(&job, replica::Namespace::default(), on_progress).await?;
+        let sweep = self.run_job(&job, replica::Namespace::default(), on_progress).await?;
         Ok(sweep.results().map(|(name, value)| (name.clone(), value.clone())).collect())
     }
 }

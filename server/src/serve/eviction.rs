@@ -19,7 +19,7 @@ use crate::node::mailbox::{ToWorker, worker_of};
 const ROUND_KEYS: usize = 512;
 const SAMPLES_PER_KEY: usize = 8;
 /// The least size of a sample, and of the part of it that one partition is asked for.
-const LEAST_SAMPLES: usize = 64;
+const MIN_SAMPLES: usize = 64;
 const PARTITION_SAMPLES: usize = 16;
 /// The number of partitions that are asked at once.
 const PARTITIONS_AT_ONCE: usize = 32;
@@ -28,17 +28,17 @@ const PARTITIONS_AT_ONCE: usize = 32;
 pub(super) async fn make_room(node: &Node) -> bool {
     let mut has_evicted = true;
     while has_evicted && node.share_to_evict() > 0.0 && node.config.eviction() != EvictionPolicy::Noeviction {
-        has_evicted = round(node).await;
-        node.memory.is_stuck.store(!has_evicted && node.is_over_limit(), Ordering::Relaxed);
-        node.memory.has_room.notify_waiters();
+        has_evicted = evict_round(node).await;
+        node.memory.is_eviction_stuck.store(!has_evicted && node.is_over_limit(), Ordering::Relaxed);
+        node.memory.eviction_done.notify_waiters();
     }
     !node.is_over_limit()
 }
 
 /// Evicts some keys. Returns whether it did, or there was no need any more.
-async fn round(node: &Node) -> bool {
+async fn evict_round(node: &Node) -> bool {
     let wanted = ((node.share_to_evict() * node.memory.keys() as f64).ceil() as usize).clamp(1, ROUND_KEYS);
-    let (view, samples) = (node.view(), LEAST_SAMPLES.max(wanted * SAMPLES_PER_KEY));
+    let (view, samples) = (node.view(), MIN_SAMPLES.max(wanted * SAMPLES_PER_KEY));
     let is_owned = |partition: &PartitionId| view.replicas(*partition).contains(node.id);
     let mut partitions: Vec<_> = PartitionId::all().take(node.slots.partitions().into()).filter(is_owned).collect();
     fastrand::shuffle(&mut partitions);
@@ -46,8 +46,9 @@ async fn round(node: &Node) -> bool {
     let mut pool = Vec::new();
     let mut batches = partitions.chunks(PARTITIONS_AT_ONCE).peekable();
     while let Some(partitions) = batches.next() {
-        let asked = partitions.iter().map(|it| node.ask(eviction::ask(*it, count, node.config.eviction())));
-        for (partition, answer) in partitions.iter().zip(join_all(asked).await) {
+        let pending =
+            partitions.iter().map(|it| node.ask(eviction::sample_request(*it, count, node.config.eviction())));
+        for (partition, answer) in partitions.iter().zip(join_all(pending).await) {
             pool.extend(eviction::candidates_in(&answer).into_iter().map(|(rank, key)| (rank, *partition, key.0)));
         }
         if pool.len() < samples && batches.peek().is_some() {
@@ -73,10 +74,10 @@ async fn round(node: &Node) -> bool {
 async fn evict(keys: impl Iterator<Item = (PartitionId, Vec<u8>)>, node: &Node) -> usize {
     let mut by_worker = vec![Vec::new(); node.workers()];
     keys.for_each(|key| by_worker[worker_of(key.0, node.workers())].push(key));
-    let asked = by_worker.into_iter().enumerate().filter(|(_, keys)| !keys.is_empty()).map(|(worker, keys)| {
+    let pending = by_worker.into_iter().enumerate().filter(|(_, keys)| !keys.is_empty()).map(|(worker, keys)| {
         let (done, evicted) = oneshot::channel();
-        node.tell(worker, ToWorker::Evict(keys, done));
+        node.send_to_worker(worker, ToWorker::Evict(keys, done));
         evicted
     });
-    join_all(asked).await.into_iter().flatten().sum()
+    join_all(pending).await.into_iter().flatten().sum()
 }

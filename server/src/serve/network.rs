@@ -19,7 +19,7 @@ use crate::net::tls::Duplex;
 use crate::node::Node;
 use crate::node::drain::{Drain, Stage};
 use crate::node::mailbox::ToWorker;
-use crate::node::ready::{CONTACT_TIME, wait_for_contact, wait_for_decisions};
+use crate::node::ready::{CONTACT_POLL_TIME, wait_for_contact, wait_for_decisions};
 use crate::os::file_limit;
 use crate::runtime::{dial, discover, listen};
 use crate::serve::tasks;
@@ -35,7 +35,7 @@ const MAX_LINGERING: usize = 64;
 const LINGER_TIME: Duration = Duration::from_secs(1);
 
 /// A listener for clients.
-enum Door {
+enum Listener {
     /// With whether it takes TLS.
     Tcp(tokio::net::TcpListener, bool),
     Unix(tokio::net::UnixListener),
@@ -47,19 +47,20 @@ pub(crate) struct Network {
     pub(crate) clients: Vec<(TcpListener, bool)>,
     pub(crate) unix: Option<UnixListener>,
     pub(crate) peers: TcpListener,
-    pub(crate) wanted: UnboundedReceiver<(NodeId, SocketAddr)>,
+    pub(crate) link_requests: UnboundedReceiver<(NodeId, SocketAddr)>,
     /// The previous incarnation's advertised address, if it differs.
     pub(crate) moved_from: Option<SocketAddr>,
 }
 
 pub(crate) async fn start_network(node: &Arc<Node>, network: Network) -> Result<(), Error> {
-    let Network { clients, unix, peers, wanted, moved_from } = network;
-    let tcp = |(listener, by_tls)| tokio::net::TcpListener::from_std(listener).map(|it| Door::Tcp(it, by_tls));
-    let unix = unix.map(|listener| tokio::net::UnixListener::from_std(listener).map(Door::Unix));
-    let doors: Vec<Door> = clients.into_iter().map(tcp).chain(unix).collect::<Result<_, _>>().map_err(Error::Thread)?;
+    let Network { clients, unix, peers, link_requests, moved_from } = network;
+    let tcp = |(listener, uses_tls)| tokio::net::TcpListener::from_std(listener).map(|it| Listener::Tcp(it, uses_tls));
+    let unix = unix.map(|listener| tokio::net::UnixListener::from_std(listener).map(Listener::Unix));
+    let listeners: Vec<Listener> =
+        clients.into_iter().map(tcp).chain(unix).collect::<Result<_, _>>().map_err(Error::Thread)?;
     let peers = tokio::net::TcpListener::from_std(peers).map_err(Error::Thread)?;
     tokio::task::spawn_local(listen::accept(peers, Arc::clone(node)));
-    tokio::task::spawn_local(dial::keep_links(wanted, Arc::clone(node)));
+    tokio::task::spawn_local(dial::keep_links(link_requests, Arc::clone(node)));
     tasks::start_on_worker(node);
     tokio::task::spawn_local(discover::find_silent_members(Arc::clone(node), moved_from));
     if node.options.join.is_some() {
@@ -75,8 +76,8 @@ pub(crate) async fn start_network(node: &Arc<Node>, network: Network) -> Result<
                 "accepting at most {files} clients, not {wanted} (maxclients): allow more open files (ulimit -n, LimitNOFILE=)"
             );
         }
-        for door in doors {
-            tokio::task::spawn_local(accept_until_drained(door, Arc::clone(&node)));
+        for port in listeners {
+            tokio::task::spawn_local(accept_until_drained(port, Arc::clone(&node)));
         }
     });
     Ok(())
@@ -85,15 +86,15 @@ pub(crate) async fn start_network(node: &Arc<Node>, network: Network) -> Result<
 /// Finds a node at one of the `--join` addresses. An existing member does not need it: other members may return first, or the
 /// address may now be its own.
 async fn join(node: &Node) -> Result<(), Error> {
-    let hears_others = async {
+    let peers_alive = async {
         while node.is_yet_to_join() || node.view().alive.len() < 2 {
-            tokio::time::sleep(CONTACT_TIME).await;
+            tokio::time::sleep(CONTACT_POLL_TIME).await;
         }
     };
     tokio::select! {
         found = discover::find_seed(node) => match found {
             Ok((other, address)) => {
-                if let Some(node_file) = node.node_file.as_ref().filter(|_| node.joins_afresh) {
+                if let Some(node_file) = node.node_file.as_ref().filter(|_| node.is_first_join) {
                     let forgotten = node_file.forget_one_slot();
                     forgotten.map_err(|why| Error::Directory(node.options.data.clone(), why))?;
                 }
@@ -104,41 +105,41 @@ async fn join(node: &Node) -> Result<(), Error> {
             }
             Err(why) => return Err(why),
         },
-        () = hears_others => {}
+        () = peers_alive => {}
     }
     Ok(())
 }
 
 /// Accepts clients until shutdown, then closes the port.
-async fn accept_until_drained(door: Door, node: Arc<Node>) {
-    let _door = Drain::door(&node); // longer than the listener
+async fn accept_until_drained(port: Listener, node: Arc<Node>) {
+    let _guard = Drain::listener_guard(&node); // longer than the listener
     tokio::select! {
-        () = accept(&door, Arc::clone(&node)) => {}
+        () = accept(&port, Arc::clone(&node)) => {}
         () = node.drain.reached(Stage::Closing) => {}
     }
-    if let (Door::Unix(_), Some(path)) = (&door, &node.options.unixsocket) {
+    if let (Listener::Unix(_), Some(path)) = (&port, &node.options.unixsocket) {
         // The next start replaces a file that is left.
         let _ = std::fs::remove_file(path);
     }
-    drop(door);
+    drop(port);
 }
 
 /// Sends an error to a refused client, best effort, and closes the connection.
-async fn turn_away(stream: TcpStream, tls: Option<TlsAcceptor>, why: &[u8], lingering: Arc<Semaphore>) {
-    let Ok(_one_of_few) = lingering.try_acquire() else {
+async fn refuse_client(stream: TcpStream, tls: Option<TlsAcceptor>, why: &[u8], lingering: Arc<Semaphore>) {
+    let Ok(_permit) = lingering.try_acquire() else {
         let _ = stream.into_std().and_then(|mut stream| stream.write(why));
         return;
     };
-    let said = async {
+    let send = async {
         match tls {
-            Some(tls) => say_last(tls.accept(stream).await?, why).await,
-            None => say_last(stream, why).await,
+            Some(tls) => send_and_close(tls.accept(stream).await?, why).await,
+            None => send_and_close(stream, why).await,
         }
     };
-    let _ = timeout(LINGER_TIME, said).await;
+    let _ = timeout(LINGER_TIME, send).await;
 }
 
-async fn say_last(mut stream: impl Duplex, why: &[u8]) -> std::io::Result<()> {
+async fn send_and_close(mut stream: impl Duplex, why: &[u8]) -> std::io::Result<()> {
     stream.write_all(why).await?;
     stream.shutdown().await?;
     while stream.read(&mut [0; 1024]).await? > 0 {}
@@ -146,44 +147,44 @@ async fn say_last(mut stream: impl Duplex, why: &[u8]) -> std::io::Result<()> {
 }
 
 /// Assigns connections to the workers round-robin.
-async fn accept(door: &Door, node: Arc<Node>) {
+async fn accept(port: &Listener, node: Arc<Node>) {
     let (lingering, files) = (Arc::new(Semaphore::new(MAX_LINGERING)), file_limit::for_clients());
-    let seat = |from: &dyn std::fmt::Display| {
-        let seat = node.clients.seat(node.config.max_clients.get().min(files));
-        if seat.is_none() {
+    let acquire = |from: &dyn std::fmt::Display| {
+        let permit = node.clients.try_permit(node.config.max_clients.get().min(files));
+        if permit.is_none() {
             tracing::warn!("a client at {from} was refused: too many clients are connected (maxclients)");
-            node.stats.refuse_client();
+            node.stats.count_refused_client();
         }
-        seat
+        permit
     };
     let refuse = |stream, tls, why| {
-        tokio::task::spawn_local(turn_away(stream, tls, why, Arc::clone(&lingering)));
+        tokio::task::spawn_local(refuse_client(stream, tls, why, Arc::clone(&lingering)));
         Ok(None)
     };
     for worker in (0..node.workers()).cycle() {
         // A stream is converted so that it can move to the runtime of the worker that serves it.
-        let accepted = match door {
-            Door::Tcp(listener, by_tls) => listener.accept().await.and_then(|(stream, from)| {
-                let tls = by_tls.then(|| node.certificates.for_clients()).flatten();
+        let accepted = match port {
+            Listener::Tcp(listener, uses_tls) => listener.accept().await.and_then(|(stream, from)| {
+                let tls = uses_tls.then(|| node.certificates.for_clients()).flatten();
                 if node.is_closed_to(from.ip()) {
                     tracing::warn!(
                         "a client at {from} was refused: no password is set, and --unprotected was not given"
                     );
                     return refuse(stream, tls, DENIED);
                 }
-                let Some(seat) = seat(&from) else { return refuse(stream, tls, FULL) };
-                Ok(Some(ToWorker::Accept(stream.into_std()?, tls, seat)))
+                let Some(permit) = acquire(&from) else { return refuse(stream, tls, FULL) };
+                Ok(Some(ToWorker::Accept(stream.into_std()?, tls, permit)))
             }),
-            Door::Unix(listener) => listener.accept().await.and_then(|(stream, _)| {
+            Listener::Unix(listener) => listener.accept().await.and_then(|(stream, _)| {
                 let mut stream = stream.into_std()?;
-                match seat(&"the Unix socket") {
-                    Some(seat) => Ok(Some(ToWorker::AcceptUnix(stream, seat))),
+                match acquire(&"the Unix socket") {
+                    Some(permit) => Ok(Some(ToWorker::AcceptUnix(stream, permit))),
                     None => stream.write(FULL).map(|_| None),
                 }
             }),
         };
         match accepted {
-            Ok(message) => message.into_iter().for_each(|message| node.tell(worker, message)),
+            Ok(message) => message.into_iter().for_each(|message| node.send_to_worker(worker, message)),
             Err(why) => {
                 tracing::warn!("a connection could not be accepted: {why}");
                 tokio::time::sleep(Duration::from_millis(50)).await;

@@ -24,7 +24,7 @@ use crate::storage::losses::Losses;
 use crate::storage::node_file::{NodeFile, NodeMetadata};
 
 /// The maximum number of damaged keys named in the log.
-const NAMED_KEYS: usize = 20;
+const MAX_LOGGED_KEYS: usize = 20;
 
 /// A node's opened records.
 pub(crate) struct Opened {
@@ -37,7 +37,7 @@ pub(crate) struct Opened {
     /// `None` for an in-memory node.
     pub(crate) node_file: Option<NodeFile>,
     /// Whether some partitions must be bootstrapped from other nodes after damage.
-    pub(crate) is_refilled: bool,
+    pub(crate) needs_bootstrap: bool,
 }
 
 /// Opens the records of a data directory, and saves the new incarnation before anything else. An in-memory node gets
@@ -53,22 +53,22 @@ pub(crate) fn open(options: &ServeOptions, losses: &Losses) -> Result<Opened, Er
             records,
             log: None,
             node_file: None,
-            is_refilled: false,
+            needs_bootstrap: false,
         });
     }
-    let (plate, unreadable) = match NodeFile::read(&options.data) {
-        Ok(plate) => (plate, None),
+    let (metadata, unreadable) = match NodeFile::read(&options.data) {
+        Ok(metadata) => (metadata, None),
         Err(Error::DamagedData { why, .. }) => (None, Some(why)),
         Err(why) => return Err(why),
     };
     // A node that has served had records: do not silently replace them with empty ones.
-    let has_served = unreadable.is_some() || plate.as_ref().is_some_and(|plate| plate.members.is_some());
+    let has_served = unreadable.is_some() || metadata.as_ref().is_some_and(|metadata| metadata.members.is_some());
     let gone = || Error::DamagedData { path: options.data.clone(), why: "the records are gone".to_owned() };
-    let opened = if has_served && !engine::is_there(options.engine, &options.data) {
+    let opened = if has_served && !engine::exists(options.engine, &options.data) {
         Err(gone())
     } else {
         engine::open_on_disk(options.engine, &options.data).and_then(|records| {
-            let own = own_records(records.as_ref()).map_err(|why| Error::of_records(&options.data, why))?;
+            let own = read_node_records(records.as_ref()).map_err(|why| Error::of_records(&options.data, why))?;
             if own.0.is_none() && has_served {
                 return Err(gone());
             }
@@ -80,10 +80,10 @@ pub(crate) fn open(options: &ServeOptions, losses: &Losses) -> Result<Opened, Er
             }
         })
     };
-    match (opened, plate, unreadable) {
-        (Ok((records, own)), plate, _) => begin(options, records, own, plate.as_ref()),
-        (Err(Error::DamagedData { path, why }), Some(plate), _) if options.when_damaged != WhenDamaged::Refuse => {
-            recover(options, (&path, &why), plate, losses)
+    match (opened, metadata, unreadable) {
+        (Ok((records, own)), metadata, _) => start_incarnation(options, records, own, metadata.as_ref()),
+        (Err(Error::DamagedData { path, why }), Some(metadata), _) if options.when_damaged != WhenDamaged::Refuse => {
+            recover(options, (&path, &why), metadata, losses)
         }
         (Err(Error::DamagedData { path, why }), None, Some(name)) => Err(Error::Records {
             path,
@@ -95,14 +95,14 @@ pub(crate) fn open(options: &ServeOptions, losses: &Losses) -> Result<Opened, Er
     }
 }
 
-type Own = (Option<Identity>, Option<Members>, Decisions);
+type NodeRecords = (Option<Identity>, Option<Members>, Decisions);
 
-fn own_records(records: &dyn Engine) -> Result<Own, EngineError> {
-    let kept = records.get(IDENTITY)?.map(|bytes| identity::decode(&bytes)).transpose();
-    let members = identity::kept_members(records.get(MEMBERS)?.as_deref());
+fn read_node_records(records: &dyn Engine) -> Result<NodeRecords, EngineError> {
+    let stored = records.get(IDENTITY)?.map(|bytes| identity::decode(&bytes)).transpose();
+    let members = identity::decode_members(records.get(MEMBERS)?.as_deref());
     let decisions = records.get(DECISIONS)?.map(|bytes| identity::decode(&bytes)).transpose();
     let decisions = decisions.map_err(EngineError::Damaged)?.unwrap_or_default();
-    Ok((kept.map_err(EngineError::Damaged)?, members.map_err(EngineError::Damaged)?, decisions))
+    Ok((stored.map_err(EngineError::Damaged)?, members.map_err(EngineError::Damaged)?, decisions))
 }
 
 /// Returns the first partition that cannot be loaded.
@@ -110,89 +110,88 @@ fn own_records(records: &dyn Engine) -> Result<Own, EngineError> {
 /// # Errors
 /// If the failure is the system's: too many open files, for example, is not damage.
 fn first_unreadable(records: &Arc<dyn Engine>) -> Result<Option<(PartitionId, replica::StoreError)>, EngineError> {
-    let (view, nobody) = (Disk::reading(Arc::clone(records)), Identity::fresh());
-    let nobody = Actor { node: nobody.node, incarnation: nobody.incarnation };
-    let load = |partitions: &[PartitionId]| {
-        Core::new(nobody, Settings::default(), partitions.iter().copied(), &view).map(drop)
-    };
+    let (view, dummy) = (Disk::read_only(Arc::clone(records)), Identity::fresh());
+    let dummy = Actor { node: dummy.node, incarnation: dummy.incarnation };
+    let load =
+        |partitions: &[PartitionId]| Core::new(dummy, Settings::default(), partitions.iter().copied(), &view).map(drop);
     let all: Vec<PartitionId> = PartitionId::all().collect();
     if load(&all).is_ok() {
         return Ok(None);
     }
     match records.scan(EVERYTHING, &mut |_, _| ControlFlow::Continue(())) {
         Ok(()) | Err(EngineError::Damaged(_)) => {}
-        Err(passing) => return Err(passing),
+        Err(transient) => return Err(transient),
     }
     Ok(all.into_iter().find_map(|partition| Some((partition, load(&[partition]).err()?))))
 }
 
-fn begin(
+fn start_incarnation(
     options: &ServeOptions,
     records: Arc<Logged>,
-    (kept, members, decisions): Own,
-    plate: Option<&NodeMetadata>,
+    (stored, members, decisions): NodeRecords,
+    metadata: Option<&NodeMetadata>,
 ) -> Result<Opened, Error> {
-    let last = match (kept, plate.map(|plate| plate.identity)) {
-        (Some(kept), Some(named)) if kept.node != named.node => {
-            let why = format!("the records belong to node {}, but the directory to node {}", kept.node, named.node);
+    let last = match (stored, metadata.map(|metadata| metadata.identity)) {
+        (Some(stored), Some(in_file)) if stored.node != in_file.node => {
+            let why = format!("the records belong to node {}, but the directory to node {}", stored.node, in_file.node);
             return Err(Error::DamagedData { path: options.data.clone(), why });
         }
-        (Some(kept), Some(named)) if kept.incarnation < named.incarnation => named,
-        (kept, named) => kept.or(named).unwrap_or_else(Identity::fresh),
+        (Some(stored), Some(in_file)) if stored.incarnation < in_file.incarnation => in_file,
+        (stored, in_file) => stored.or(in_file).unwrap_or_else(Identity::fresh),
     };
     let identity = last.next();
     // The two copies are written at different times, so take the newer.
-    let named = plate.and_then(|plate| plate.members.clone());
-    let members = named.into_iter().chain(members).max_by_key(Members::version);
+    let in_file = metadata.and_then(|metadata| metadata.members.clone());
+    let members = in_file.into_iter().chain(members).max_by_key(Members::version);
     let node_file = NodeFile::write(&options.data, NodeMetadata { identity, members: members.clone() })?;
-    let is_refilled = engine::is_refilled(options.engine, &options.data);
+    let needs_bootstrap = engine::is_bootstrapping(options.engine, &options.data);
     let encoded = identity::encode(&identity);
     let mut edits = std::iter::once((IDENTITY, Some(encoded.as_slice())));
     records.write(&mut edits, Sync::Disk).map_err(|why| Error::of_records(&options.data, why))?;
     let log = Some(Arc::clone(&records));
-    Ok(Opened { identity, members, decisions, records, log, node_file: Some(node_file), is_refilled })
+    Ok(Opened { identity, members, decisions, records, log, node_file: Some(node_file), needs_bootstrap })
 }
 
 fn recover(
     options: &ServeOptions,
     (path, why): (&Path, &str),
-    plate: NodeMetadata,
+    metadata: NodeMetadata,
     losses: &Losses,
 ) -> Result<Opened, Error> {
     tracing::warn!("the data in {} is damaged: {why}", path.display());
-    let damaged = plate.identity.incarnation;
-    let identity = plate.identity.next();
+    let damaged = metadata.identity.incarnation;
+    let identity = metadata.identity.next();
     // Save it first, so that the next attempt gets another incarnation whatever happens.
-    NodeFile::write(&options.data, NodeMetadata { identity, members: plate.members.clone() })?;
-    let is_set_aside = !engine::is_refilled(options.engine, &options.data);
-    let kept = partitions_to_keep(options.when_damaged, &plate, is_set_aside);
+    NodeFile::write(&options.data, NodeMetadata { identity, members: metadata.members.clone() })?;
+    let is_set_aside = !engine::is_bootstrapping(options.engine, &options.data);
+    let kept = partitions_to_keep(options.when_damaged, &metadata, is_set_aside);
     let is_any_kept = PartitionId::all().any(|partition| kept.contains(partition));
-    if is_any_kept && !engine::is_there(options.engine, &options.data) {
+    if is_any_kept && !engine::exists(options.engine, &options.data) {
         return Err(Error::DamagedData {
             path: path.to_owned(),
             why: format!("{why}, and other nodes do not hold all of its partitions"),
         });
     }
-    let members = plate.members.map(|members| without(members, identity, &kept));
+    let members = metadata.members.map(|members| with_only_kept(members, identity, &kept));
     let wanted = |key: &[u8]| key == DECISIONS || partition_of(key).is_some_and(|partition| kept.contains(partition));
-    let ending = format!(".damaged-{}", damaged.0);
-    let is_refilled = PartitionId::all().any(|partition| !kept.contains(partition));
+    let suffix = format!(".damaged-{}", damaged.0);
+    let needs_bootstrap = PartitionId::all().any(|partition| !kept.contains(partition));
     // The loss is recorded before the repaired records take the place of the damaged ones, which hides it from later starts.
     let complete = |records: &Arc<dyn Engine>, loss: &mut Loss| {
-        complete(records, identity, members.as_ref(), loss)?;
+        finish_repair(records, identity, members.as_ref(), loss)?;
         if is_any_kept && !loss.is_nothing() {
-            losses.add(&format!("the disk was damaged (see the folder that ends in {ending}); lost: {loss}"))?;
+            losses.add(&format!("the disk was damaged (see the folder that ends in {suffix}); lost: {loss}"))?;
         }
-        if is_refilled && losses.has_sole_writes() {
+        if needs_bootstrap && losses.has_sole_writes() {
             losses.add(&format!(
-                "the disk was damaged while it held writes that no other node had; they remain only in the folder that ends in {ending}"
+                "the disk was damaged while it held writes that no other node had; they remain only in the folder that ends in {suffix}"
             ))?;
         }
         Ok(())
     };
     let wanted: Option<&Wanted<'_>> = if is_any_kept { Some(&wanted) } else { None };
-    let mended =
-        engine::mend(options.engine, &options.data, &ending, wanted, &complete, is_refilled).map_err(|error| {
+    let repaired =
+        engine::mend(options.engine, &options.data, &suffix, wanted, &complete, needs_bootstrap).map_err(|error| {
             match error {
                 Error::DamagedData { path, why: more } => {
                     Error::DamagedData { path, why: format!("{why}; nothing could be repaired: {more}") }
@@ -200,30 +199,33 @@ fn recover(
                 error => error,
             }
         })?;
-    say(&mended, identity, is_any_kept, is_refilled);
+    log_recovery(&repaired, identity, is_any_kept, needs_bootstrap);
     let records = engine::open_on_disk(options.engine, &options.data)?;
     let node_file = NodeFile::write(&options.data, NodeMetadata { identity, members: members.clone() })?;
-    let (.., decisions) = own_records(records.as_ref()).map_err(|why| Error::of_records(&options.data, why))?;
+    let (.., decisions) = read_node_records(records.as_ref()).map_err(|why| Error::of_records(&options.data, why))?;
     let log = Some(Arc::clone(&records));
-    Ok(Opened { identity, members, decisions, records, log, node_file: Some(node_file), is_refilled })
+    Ok(Opened { identity, members, decisions, records, log, node_file: Some(node_file), needs_bootstrap })
 }
 
-fn say(mended: &Mended, identity: Identity, is_any_kept: bool, is_refilled: bool) {
-    if let Some(aside) = &mended.aside {
+fn log_recovery(repaired: &Mended, identity: Identity, is_any_kept: bool, needs_bootstrap: bool) {
+    if let Some(aside) = &repaired.aside {
         tracing::warn!("the damaged records are set aside as {}", aside.display());
     }
     if is_any_kept {
-        tracing::warn!("{} records could be read and are kept; lost: {}", mended.loss.kept, mended.loss);
-        let keys: BTreeSet<String> = mended.loss.keys.iter().filter_map(|record| user_key(record)).collect();
+        tracing::warn!("{} records could be read and are kept; lost: {}", repaired.loss.kept, repaired.loss);
+        let keys: BTreeSet<String> = repaired.loss.keys.iter().filter_map(|record| user_key(record)).collect();
         if !keys.is_empty() {
-            let more =
-                if keys.len() > NAMED_KEYS { format!(", and {} more", keys.len() - NAMED_KEYS) } else { String::new() };
-            let named: Vec<String> = keys.into_iter().take(NAMED_KEYS).collect();
+            let more = if keys.len() > MAX_LOGGED_KEYS {
+                format!(", and {} more", keys.len() - MAX_LOGGED_KEYS)
+            } else {
+                String::new()
+            };
+            let named: Vec<String> = keys.into_iter().take(MAX_LOGGED_KEYS).collect();
             tracing::warn!("keys that lost data: {}{more}", named.join(", "));
         }
     }
-    let filled = if is_refilled { ": it bootstraps from the other nodes" } else { "" };
-    tracing::warn!("the node continues as incarnation {}{filled}", identity.incarnation.0);
+    let note = if needs_bootstrap { ": it bootstraps from the other nodes" } else { "" };
+    tracing::warn!("the node continues as incarnation {}{note}", identity.incarnation.0);
 }
 
 /// Returns the user key that a record belongs to, if any.
@@ -239,9 +241,9 @@ fn user_key(record: &[u8]) -> Option<String> {
 
 /// Returns the partitions whose readable records are kept. Records that an earlier start set aside may have been put
 /// back.
-fn partitions_to_keep(when: WhenDamaged, plate: &NodeMetadata, is_set_aside: bool) -> PartitionSet {
-    let Some(members) = &plate.members else { return PartitionSet::all() };
-    let me = plate.identity.node;
+fn partitions_to_keep(when: WhenDamaged, metadata: &NodeMetadata, is_set_aside: bool) -> PartitionSet {
+    let Some(members) = &metadata.members else { return PartitionSet::all() };
+    let me = metadata.identity.node;
     let Some(own) = members.nodes.get(&me) else { return PartitionSet::all() };
     let mut kept = own.filled.clone();
     if when == WhenDamaged::Repair && is_set_aside {
@@ -261,7 +263,7 @@ fn partitions_to_keep(when: WhenDamaged, plate: &NodeMetadata, is_set_aside: boo
 }
 
 /// The member list of a node that is left with these partitions.
-fn without(mut members: Members, identity: Identity, kept: &PartitionSet) -> Members {
+fn with_only_kept(mut members: Members, identity: Identity, kept: &PartitionSet) -> Members {
     if let Some(own) = members.nodes.get_mut(&identity.node) {
         for partition in PartitionId::all().filter(|it| own.filled.contains(*it) && !kept.contains(*it)) {
             own.lost.set(partition, Presence::In);
@@ -286,16 +288,16 @@ fn partition_of(key: &[u8]) -> Option<PartitionId> {
 }
 
 /// Adds the node's own records to the repaired ones, and drops partitions that are too damaged to load.
-fn complete(
+fn finish_repair(
     records: &Arc<dyn Engine>,
     identity: Identity,
     members: Option<&Members>,
     loss: &mut Loss,
 ) -> Result<(), EngineError> {
     let is_alone = members.is_none_or(|members| members.current().count() < 2);
-    let mut introduced = BTreeSet::new();
+    let mut rebuilt = BTreeSet::new();
     while let Some((partition, why)) = first_unreadable(records)? {
-        if is_alone && introduced.insert(partition) && introduce(partition, identity, records)? {
+        if is_alone && rebuilt.insert(partition) && rebuild_actor_table(partition, identity, records)? {
             continue;
         }
         let mut keys = Vec::new();
@@ -323,9 +325,13 @@ fn complete(
 }
 
 /// Rebuilds a partition's actor table, if only that is lost. Returns whether it did.
-fn introduce(partition: PartitionId, identity: Identity, records: &Arc<dyn Engine>) -> Result<bool, EngineError> {
+fn rebuild_actor_table(
+    partition: PartitionId,
+    identity: Identity,
+    records: &Arc<dyn Engine>,
+) -> Result<bool, EngineError> {
     let me = Actor { node: identity.node, incarnation: identity.incarnation };
-    let names = replica::introduce_anew(partition, me, &Disk::reading(Arc::clone(records))).unwrap_or_default();
+    let names = replica::introduce_anew(partition, me, &Disk::read_only(Arc::clone(records))).unwrap_or_default();
     let mut edits = names.iter().map(|(key, name)| (key.as_slice(), Some(name.as_slice())));
     records.write(&mut edits, Sync::Later)?;
     Ok(!names.is_empty())
@@ -343,7 +349,7 @@ pub(super) fn log_progress(node: &Node) -> bool {
         tracing::info!("bootstrapped {serving} of {} partitions", serving + filling);
     } else {
         tracing::info!("recovery is complete: all {serving} partitions are bootstrapped");
-        if let Err(why) = engine::set_filled(node.options.engine(), &node.options.data) {
+        if let Err(why) = engine::finish_bootstrap(node.options.engine(), &node.options.data) {
             tracing::warn!("{why}");
         }
     }
@@ -355,10 +361,10 @@ mod tests {
     use super::*;
     use crate::storage::engine::{Edits, KeyRange, VisitRecord};
 
-    /// Records that the system does not let anybody read.
-    struct Refused(EngineError);
+    /// An engine that always fails with this error.
+    struct FailingEngine(EngineError);
 
-    impl Engine for Refused {
+    impl Engine for FailingEngine {
         fn get(&self, _: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
             Err(self.0.clone())
         }
@@ -387,7 +393,7 @@ mod tests {
     /// Running out of file descriptors is not damage, and must not get the records set aside.
     #[test]
     fn os_error_is_not_treated_as_damage() {
-        let first = |why| first_unreadable(&(Arc::new(Refused(why)) as Arc<dyn Engine>));
+        let first = |why| first_unreadable(&(Arc::new(FailingEngine(why)) as Arc<dyn Engine>));
         let too_many = EngineError::Failed("too many open files".to_owned());
         assert_eq!(first(too_many.clone()).err(), Some(too_many));
         assert!(first(EngineError::Damaged("a hole".to_owned())).is_ok_and(|found| found.is_some()));

@@ -30,18 +30,18 @@ impl Node {
             }
             for worker in 0..self.workers() {
                 let (done, handed_over) = oneshot::channel();
-                self.tell(worker, ToWorker::HandOver(done));
+                self.send_to_worker(worker, ToWorker::HandOver(done));
                 // A worker exits only with the process.
                 let _ = handed_over.await;
             }
         });
         // This write queues behind all pending ones, and is synced.
-        self.keep_members();
+        self.save_members();
     }
 }
 
 /// How often the connections are counted.
-const LOOK_TIME: Duration = Duration::from_millis(5);
+const POLL_TIME: Duration = Duration::from_millis(5);
 
 /// How many times the peers are told that the node is leaving, while it answers their forwarded requests.
 const LEAVE_NOTICES: u32 = 5;
@@ -49,16 +49,16 @@ const LEAVE_NOTICES: u32 = 5;
 /// Stops serving clients and peers. Acknowledged writes may not be on disk yet.
 pub(crate) async fn run(node: &Arc<Node>) {
     let (began, limit) = (Instant::now(), Duration::from_millis(node.options.drain_ms));
-    let open = || node.clients.count() + node.drain.pages.load(Ordering::Acquire);
+    let open = || node.clients.count() + node.drain.http_connections.load(Ordering::Acquire);
     let connections = open();
     tracing::info!(connections, limit_ms = node.options.drain_ms, "shutting down: finishing the commands in flight");
     node.drain.stage.send_replace(Stage::Closing);
-    while node.drain.doors.load(Ordering::Acquire) > 0 && began.elapsed() < limit {
-        tokio::time::sleep(LOOK_TIME).await;
+    while node.drain.listeners.load(Ordering::Acquire) > 0 && began.elapsed() < limit {
+        tokio::time::sleep(POLL_TIME).await;
     }
     node.drain.stage.send_replace(Stage::Draining);
     while open() > 0 && began.elapsed() < limit {
-        tokio::time::sleep(LOOK_TIME).await;
+        tokio::time::sleep(POLL_TIME).await;
     }
     let (left, took_ms) = (open(), began.elapsed().as_millis() as u64);
     if left > 0 {
@@ -79,9 +79,9 @@ fn announce_leaving(node: &Arc<Node>) -> bool {
     let mut is_alone = true;
     node.with_cluster(|cluster, _, out| {
         let members = &cluster.view().members;
-        let word = Gossip::Beat { digest: cluster.digest(), hears_you: false };
+        let notice = Gossip::Beat { digest: cluster.digest(), hears_you: false };
         let others = members.current().map(|(other, _)| *other).filter(|other| *other != node.id);
-        out.extend(others.map(|other| ClusterAction::Send(other, word.clone())));
+        out.extend(others.map(|other| ClusterAction::Send(other, notice.clone())));
         is_alone = cluster.view().alive.len() < 2;
     });
     is_alone

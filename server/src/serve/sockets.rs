@@ -44,7 +44,7 @@ fn bind_with(address: SocketAddr, is_only_v6: bool) -> Result<TcpListener, Error
 
 /// Binds the ports for clients and for other nodes.
 pub(super) fn listen(options: &ServeOptions) -> Result<(TcpListener, TcpListener), Error> {
-    let clients = if options.further_hosts().next().is_some() { bind_only } else { bind }(options.listen)?;
+    let clients = if options.extra_hosts().next().is_some() { bind_only } else { bind }(options.listen)?;
     let peer = match (options.peer_listen, options.listen.port()) {
         (Some(address), _) => address,
         (None, 0) => options.listen,

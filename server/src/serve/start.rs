@@ -36,13 +36,13 @@ use crate::keyspace::functions::Functions;
 use crate::keyspace::scripts::Scripts;
 use crate::keyspace::slots::{self, Slots};
 use crate::keyspace::stream::LastGiven;
-use crate::keyspace::stream::progress::Searches;
+use crate::keyspace::stream::progress::SearchCache;
 use crate::keyspace::token::{self, Seals};
 use crate::net::address::Place;
 use crate::net::tls::Certificates;
 use crate::node::cross_slot::CrossSlotUse;
 use crate::node::drain::Drain;
-use crate::node::holdings::Holdings;
+use crate::node::holdings::PartitionChanges;
 use crate::node::mailbox::ToWorker;
 use crate::node::memory::Memory;
 use crate::node::tasks::Tasks;
@@ -68,7 +68,7 @@ use crate::telemetry::slow_log::SlowLog;
 use crate::telemetry::stats::Stats;
 
 /// A node warns at start-up if its disk has less free space.
-const LITTLE_ROOM_BYTES: u64 = 512 * 1024 * 1024;
+const LOW_DISK_BYTES: u64 = 512 * 1024 * 1024;
 /// The stack of each thread that executes commands. In a build without optimization, the most deeply nested JSON of a script
 /// overflows the default.
 const STACK_BYTES: usize = 16 * 1024 * 1024;
@@ -106,17 +106,17 @@ impl Node {
         let tokens = Verifier::new(&options.sync)?;
         let lock = if options.is_in_memory() { None } else { Some(identity::lock(&options.data)?) };
         let (clients, peers) = listen(&options)?;
-        let pages = options.http.map(bind).transpose()?;
+        let http_socket = options.http.map(bind).transpose()?;
         let certificates = Certificates::new(&options.tls)?;
-        let secret = options.tls.tls_listen.map(bind).transpose()?;
-        let secret_pages = options.tls.https.map(bind).transpose()?;
-        let tls_port = secret.as_ref().filter(|_| options.tls_port.is_some()).map(|listener| (listener, true));
+        let tls_socket = options.tls.tls_listen.map(bind).transpose()?;
+        let https_socket = options.tls.https.map(bind).transpose()?;
+        let tls_port = tls_socket.as_ref().filter(|_| options.tls_port.is_some()).map(|listener| (listener, true));
         let plain_port = options.has_plain_port().then_some((&clients, false));
-        let mut doors = Vec::new();
-        for (first, by_tls) in plain_port.into_iter().chain(tls_port) {
+        let mut listeners = Vec::new();
+        for (first, uses_tls) in plain_port.into_iter().chain(tls_port) {
             let port = first.local_addr().map_err(|why| Error::Listen(options.listen, why))?.port();
-            for host in options.further_hosts() {
-                doors.push((bind_only(SocketAddr::new(host, port))?, by_tls));
+            for host in options.extra_hosts() {
+                listeners.push((bind_only(SocketAddr::new(host, port))?, uses_tls));
             }
         }
         let listen = options.listen;
@@ -125,20 +125,22 @@ impl Node {
         let (advertised, peer_address) = advertised(&options, client_address, address(&peers)?)?;
 
         let workers = usize::from(options.workers.unwrap_or_else(default_workers));
-        let (inboxes, outlets): (Vec<_>, Vec<_>) = (0..workers).map(|_| unbounded_channel()).unzip();
+        let (inboxes, receivers): (Vec<_>, Vec<_>) = (0..workers).map(|_| unbounded_channel()).unzip();
         let losses = Losses::open((!options.is_in_memory()).then_some(&options.data), workers);
-        let Opened { identity, members, decisions, disk, has_keys, node_file, is_refilled } =
+        let Opened { identity, members, decisions, disk, has_keys, node_file, needs_bootstrap } =
             open(&options, &inboxes, &losses)?;
-        let tls_address = secret.as_ref().map(address).transpose()?;
-        doors.extend(
-            options.has_plain_port().then_some((clients, false)).into_iter().chain(secret.map(|it| (it, true))),
+        let tls_address = tls_socket.as_ref().map(address).transpose()?;
+        listeners.extend(
+            options.has_plain_port().then_some((clients, false)).into_iter().chain(tls_socket.map(|it| (it, true))),
         );
         let unix = options.unixsocket.as_deref().map(|path| bind_unix(path, options.unixsocketperm)).transpose()?;
-        for door in doors.iter().map(|(door, _)| door).chain([&peers]).chain(&pages).chain(&secret_pages) {
-            let at = address(door)?;
-            SockRef::from(door).listen(LISTEN_BACKLOG).map_err(|why| Error::Listen(at, why))?;
+        for socket in
+            listeners.iter().map(|(listener, _)| listener).chain([&peers]).chain(&http_socket).chain(&https_socket)
+        {
+            let at = address(socket)?;
+            SockRef::from(socket).listen(LISTEN_BACKLOG).map_err(|why| Error::Listen(at, why))?;
         }
-        if let Some(free_bytes) = options.free_bytes().filter(|free| *free < LITTLE_ROOM_BYTES) {
+        if let Some(free_bytes) = options.free_bytes().filter(|free| *free < LOW_DISK_BYTES) {
             let data = options.data.display();
             tracing::warn!(
                 free_bytes,
@@ -147,52 +149,53 @@ impl Node {
         }
 
         let before = members.as_ref().and_then(|members| members.nodes.get(&identity.node));
-        let given_before = before.filter(|own| own.name != own.peer_address.to_string()).map(|own| own.name.clone());
-        let name = name.or(given_before).unwrap_or_else(|| peer_address.to_string());
+        let previous_name = before.filter(|own| own.name != own.peer_address.to_string()).map(|own| own.name.clone());
+        let name = name.or(previous_name).unwrap_or_else(|| peer_address.to_string());
         if members.is_none() {
             warn_of_redis_files(&options);
         }
         let members = if options.alone {
-            members.map(|kept| kept.alone(identity.node, ClusterId(Some(Uuid::new_v4()))))
+            members.map(|stored| stored.alone(identity.node, ClusterId(Some(Uuid::new_v4()))))
         } else {
             members
         };
         if let Some(node_file) = node_file.as_ref().filter(|_| options.alone) {
             // Written before the records: at the next start, the newer of the two lists wins.
-            let kept = node_file.change(|plate| plate.members.clone_from(&members));
+            let kept = node_file.change(|metadata| metadata.members.clone_from(&members));
             kept.map_err(|why| Error::Directory(options.data.clone(), why))?;
         }
-        let joins_afresh = options.join.is_some() && members.as_ref().is_none_or(|members| members.nodes.len() < 2);
+        let is_first_join = options.join.is_some() && members.as_ref().is_none_or(|members| members.nodes.len() < 2);
         let own = members.as_ref().and_then(|members| members.nodes.get(&identity.node));
         let filled = match own {
-            Some(own) if !joins_afresh => own.filled.clone(),
-            None if !joins_afresh => PartitionSet::all(),
+            Some(own) if !is_first_join => own.filled.clone(),
+            None if !is_first_join => PartitionSet::all(),
             _ => PartitionSet::none(),
         };
         let version = own.map_or(1, |own| own.version + 1);
-        let joins = joins_afresh || own.is_none();
+        let joins = is_first_join || own.is_none();
         let moved_from = own.map(|own| own.peer_address).filter(|before| *before != peer_address);
-        let lost = own.filter(|_| !joins_afresh).map_or_else(PartitionSet::none, |own| own.lost.clone());
+        let lost = own.filter(|_| !is_first_join).map_or_else(PartitionSet::none, |own| own.lost.clone());
         let member =
             Member { version, lost, ..Member::starting(name, peer_address, advertised, identity.incarnation, filled) };
         // A joining node discards the metadata that it had while alone.
-        let members = members.map(|kept| if joins_afresh { Members::new(kept.replicas, kept.nodes) } else { kept });
-        let brings_slot_buckets = slots::BucketSlot::all(&decisions).next().is_some();
-        let mut decisions = if joins_afresh { Decisions::default() } else { decisions };
+        let members =
+            members.map(|stored| if is_first_join { Members::new(stored.replicas, stored.nodes) } else { stored });
+        let had_slot_buckets = slots::BucketSlot::all(&decisions).next().is_some();
+        let mut decisions = if is_first_join { Decisions::default() } else { decisions };
         let had_one_slot = node_file.as_ref().is_some_and(NodeFile::has_one_slot);
-        let has_one_slot = had_one_slot && !joins_afresh;
+        let has_one_slot = had_one_slot && !is_first_join;
         let is_founder = options.join.is_none() && members.as_ref().is_none_or(|members| members.nodes.len() < 2);
         if is_founder {
             let by = Actor { node: identity.node, incarnation: identity.incarnation };
             // Only at the first start: existing keys are never moved.
             if has_one_slot || options.one_slot && members.is_none() && decisions.is_empty() {
-                slots::decide_one(&mut decisions, by);
+                slots::enable_one_slot(&mut decisions, by);
             }
-            token::decide_secret(&mut decisions, by);
+            token::ensure_secret(&mut decisions, by);
         }
         let cluster = Cluster::new(identity.node, member, members, options.replicas);
         let mut cluster = cluster.with_decisions(decisions).with_automatic_layouts();
-        discover::introduce(&mut cluster, &options, peer_address, is_founder)?;
+        discover::declare_node(&mut cluster, &options, peer_address, is_founder)?;
         let joined_in = node_file.as_ref().map(|node_file| node_file.joined_in(joins, moved_from.is_some()));
         let joined_in = joined_in.transpose().map_err(|why| Error::Directory(options.data.clone(), why))?;
         let cluster = cluster.joined_in(joined_in.unwrap_or(Incarnation(0)));
@@ -200,7 +203,8 @@ impl Node {
             Placement::Planned => cluster.with_planned_placement(),
             Placement::Automatic => cluster,
         };
-        let (links, wanted) = unbounded_channel();
+        let (links, link_requests) = unbounded_channel();
+        let read_budget = ReadBudget::default();
         let node = Arc::new(Node {
             id: identity.node,
             config: Config::new(&options),
@@ -216,10 +220,10 @@ impl Node {
             functions: Functions::default(),
             seals: Seals::default(),
             slots: Slots::new(has_one_slot),
-            joins_afresh,
-            brings_in_one_slot: (joins_afresh && has_keys).then_some(had_one_slot),
-            brings_slot_buckets,
-            holdings: Holdings::default(),
+            is_first_join,
+            brought_keys_in_one_slot: (is_first_join && has_keys).then_some(had_one_slot),
+            had_slot_buckets,
+            partition_changes: PartitionChanges::default(),
             clients: Clients::default(),
             pause: Pause::default(),
             slow_log: SlowLog::default(),
@@ -227,22 +231,23 @@ impl Node {
             stop: tokio::sync::Notify::new(),
             drain: Drain::default(),
             latencies: Latencies::default(),
-            scales: ReadBudget::default(),
+            scales: read_budget.clone(),
+            read_budget,
             last_given: LastGiven::default(),
-            searches: Searches::default(),
+            searches: SearchCache::default(),
             cursors: Cursors::new(identity.node, identity.incarnation),
             waiting_clients: WaitingClients::default(),
             tracking: Tracking::default(),
             started: Instant::now(),
-            http_address: pages.as_ref().map(address).transpose()?,
+            http_address: http_socket.as_ref().map(address).transpose()?,
             tls_address,
-            https_address: secret_pages.as_ref().map(address).transpose()?,
+            https_address: https_socket.as_ref().map(address).transpose()?,
             next_client: AtomicU64::new(1),
             stats: Stats::default(),
             merges: AtomicU64::new(0),
             incarnation: AtomicU32::new(identity.incarnation.0),
             view: RwLock::new(Arc::clone(cluster.view())),
-            has_orphans: AtomicBool::new(false),
+            has_orphan_partitions: AtomicBool::new(false),
             is_standalone: AtomicBool::new(false),
             has_met_member: AtomicBool::new(false),
             documents: Documents::default(),
@@ -253,7 +258,7 @@ impl Node {
             cross_slot: CrossSlotUse::default(),
             memory: Memory::new(workers),
             cluster: Mutex::new(cluster),
-            busy: (0..workers).map(|_| AtomicBool::new(false)).collect(),
+            is_worker_busy: (0..workers).map(|_| AtomicBool::new(false)).collect(),
             scrubs: Scrubs::new(workers),
             live_bytes: LiveBytes::new(workers),
             tasks: Tasks::default(),
@@ -264,19 +269,19 @@ impl Node {
             _lock: lock,
         });
         node.losses.all().iter().for_each(|loss| tracing::warn!("a loss of data is not acknowledged yet: {loss}"));
-        node.fit_use_table();
+        node.resize_access_table();
         node.config.ignore(node.options.ignored.iter().cloned());
         node.with_cluster(|cluster, _, out| cluster.start(out));
         // The initial state is not a change, so nothing else would write it.
-        node.keep_members();
-        node.keep_decisions();
-        tasks::start_threads(&node, is_refilled)?;
-        let plain_pages = pages.map(|listener| Listener { listener, by_tls: false });
-        let secret_pages = secret_pages.map(|listener| Listener { listener, by_tls: true });
-        let opens = http::start(&node, plain_pages.into_iter().chain(secret_pages).collect())?;
-        start_threads(&node, outlets, Network { clients: doors, unix, peers, wanted, moved_from })?;
+        node.save_members();
+        node.save_decisions();
+        tasks::start_threads(&node, needs_bootstrap)?;
+        let http_listener = http_socket.map(|listener| Listener { listener, uses_tls: false });
+        let https_listener = https_socket.map(|listener| Listener { listener, uses_tls: true });
+        let ready = http::start(&node, http_listener.into_iter().chain(https_listener).collect())?;
+        start_threads(&node, receivers, Network { clients: listeners, unix, peers, link_requests, moved_from })?;
         // There is no receiver if HTTP is off.
-        let _ = opens.send(());
+        let _ = ready.send(());
         Ok(Running { node, client_address })
     }
 }
@@ -303,12 +308,12 @@ struct Opened {
     disk: Disk,
     has_keys: bool,
     node_file: Option<NodeFile>,
-    is_refilled: bool,
+    needs_bootstrap: bool,
 }
 
 /// Opens the disk, or its in-memory substitute, with the new incarnation saved.
 fn open(options: &ServeOptions, inboxes: &[UnboundedSender<ToWorker>], losses: &Losses) -> Result<Opened, Error> {
-    let recovery::Opened { identity, members, decisions, records, log, node_file, is_refilled } =
+    let recovery::Opened { identity, members, decisions, records, log, node_file, needs_bootstrap } =
         recovery::open(options, losses)?;
     // Needed only when joining.
     let has_keys = options.join.is_some()
@@ -322,15 +327,15 @@ fn open(options: &ServeOptions, inboxes: &[UnboundedSender<ToWorker>], losses: &
     // An in-memory node has no disk to wait for.
     let durability = if options.is_in_memory() { Durability::None } else { options.durability };
     let disk = Disk::start_with(records, log, durability, on_progress)?;
-    Ok(Opened { identity, members, decisions, disk, has_keys, node_file, is_refilled })
+    Ok(Opened { identity, members, decisions, disk, has_keys, node_file, needs_bootstrap })
 }
 
-fn start_threads(node: &Arc<Node>, outlets: Vec<UnboundedReceiver<ToWorker>>, network: Network) -> Result<(), Error> {
+fn start_threads(node: &Arc<Node>, receivers: Vec<UnboundedReceiver<ToWorker>>, network: Network) -> Result<(), Error> {
     let (started, starts) = mpsc::channel();
     let mut network = Some(network);
-    let workers = outlets.len();
+    let workers = receivers.len();
     let shards = Shards::new(workers);
-    for (index, outlet) in outlets.into_iter().enumerate() {
+    for (index, inbox) in receivers.into_iter().enumerate() {
         let (node, shards, started, network) = (Arc::clone(node), shards.clone(), started.clone(), network.take());
         let thread = std::thread::Builder::new().name(format!("worker-{index}")).stack_size(STACK_BYTES);
         let body = move || {
@@ -346,7 +351,7 @@ fn start_threads(node: &Arc<Node>, outlets: Vec<UnboundedReceiver<ToWorker>>, ne
                     return drop(started.send(Err(error)));
                 }
                 let ready = started.clone();
-                let running = event_loop::run(index, (node, shards), outlet, connection::accept_any, move || {
+                let running = event_loop::run(index, (node, shards), inbox, connection::accept_any, move || {
                     drop(ready.send(Ok(())))
                 });
                 if let Err(error) = running.await {
@@ -368,13 +373,13 @@ pub(crate) fn advertised(
     clients: SocketAddr,
     peers: SocketAddr,
 ) -> Result<(SocketAddr, SocketAddr), Error> {
-    let resolve = |place: &Place, port: u16| {
-        let place = place.or_port(port);
-        place.resolve().map_err(|why| Error::Unresolved(place.to_string(), why))
+    let resolve = |address: &Place, port: u16| {
+        let address = address.or_port(port);
+        address.resolve().map_err(|why| Error::Unresolved(address.to_string(), why))
     };
-    let for_clients = options.advertise.as_ref().map_or(Ok(clients), |place| resolve(place, clients.port()))?;
+    let for_clients = options.advertise.as_ref().map_or(Ok(clients), |address| resolve(address, clients.port()))?;
     let for_peers = match (&options.peer_advertise, &options.advertise) {
-        (Some(place), _) => resolve(place, peers.port())?,
+        (Some(address), _) => resolve(address, peers.port())?,
         (None, Some(_)) => SocketAddr::new(for_clients.ip(), peers.port()),
         (None, None) => peers,
     };

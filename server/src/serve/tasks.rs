@@ -11,7 +11,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, sleep_
 
 use crate::config::EvictionPolicy;
 use crate::error::Error;
-use crate::net::tls::certificates::{DAY, warning};
+use crate::net::tls::certificates::{DAY, expiry_warning};
 use crate::node::Node;
 use crate::serve::{eviction, recovery};
 use crate::storage::compaction::{Policy, Usage};
@@ -30,7 +30,7 @@ trait Task: Send {
     async fn run(&mut self, node: &Arc<Node>) -> Result<(), String>;
 }
 
-/// Renews and expires what nodes tell each other about open documents.
+/// Renews and expires the watches and presences of open documents.
 struct Devices(Interval);
 
 #[async_trait]
@@ -56,9 +56,10 @@ async fn repeat(mut task: Box<dyn Task>, node: Arc<Node>) {
         task.wait(&node).await;
         node.tasks.update(name, |state| state.is_running = true);
         let error = task.run(&node).await.err();
-        let finished = Some(std::time::Instant::now());
-        node.tasks
-            .update(name, |state| (state.rounds, state.finished, state.error) = (state.rounds + 1, finished, error));
+        let finished_at = Some(std::time::Instant::now());
+        node.tasks.update(name, |state| {
+            (state.rounds, state.finished_at, state.error) = (state.rounds + 1, finished_at, error)
+        });
     }
 }
 
@@ -66,23 +67,22 @@ async fn repeat(mut task: Box<dyn Task>, node: Arc<Node>) {
 pub(super) fn start_on_worker(node: &Arc<Node>) {
     let mut tasks: Vec<Box<dyn Task>> = vec![
         Box::new(Heartbeat(every(Duration::from_millis(HEARTBEAT_MS)))),
-        Box::new(Announce { next: Instant::now() }),
+        Box::new(Announce { next_at: Instant::now() }),
         Box::new(Eviction),
         Box::new(Devices(every(Duration::from_secs(1)))),
     ];
     if node.certificates.has_files() {
-        tasks.push(Box::new(Certificates { checks: every(Certificates::CHECK_TIME), warned: None }));
+        tasks.push(Box::new(Certificates { checks: every(Certificates::CHECK_TIME), warned_at: None }));
     }
     tasks.into_iter().for_each(|task| drop(tokio::task::spawn_local(repeat(task, Arc::clone(node)))));
 }
 
-/// Starts the tasks that block on files, each on its own thread. `is_refilled`: other nodes bootstrap this one after a
-/// recovery.
-pub(super) fn start_threads(node: &Arc<Node>, is_refilled: bool) -> Result<(), Error> {
+/// Starts the tasks that block on files, each on its own thread. `needs_bootstrap` is set after a recovery.
+pub(super) fn start_threads(node: &Arc<Node>, needs_bootstrap: bool) -> Result<(), Error> {
     let mut tasks: Vec<Box<dyn Task>> = vec![Box::new(FileScrub)];
     if !node.options.is_in_memory() {
         SaveNodeFile::save(node);
-        tasks.push(Box::new(SaveNodeFile { logged: is_refilled.then(Instant::now) }));
+        tasks.push(Box::new(SaveNodeFile { logged_at: needs_bootstrap.then(Instant::now) }));
     }
     if node.options.sync.sync_keys.is_some() {
         tasks.push(Box::new(FetchKeys::default()));
@@ -135,14 +135,14 @@ impl Task for Heartbeat {
 /// Tells the cluster which partitions this node has bootstrapped or dropped, in batches.
 struct Announce {
     /// The earliest time for the next batch.
-    next: Instant,
+    next_at: Instant,
 }
 
 impl Announce {
     /// Changes are collected for at least this long.
     const GATHER_TIME: Duration = Duration::from_millis(20);
     /// The shortest time between two batches.
-    const PACE: Duration = Duration::from_millis(250);
+    const MIN_INTERVAL: Duration = Duration::from_millis(250);
 }
 
 #[async_trait]
@@ -152,21 +152,21 @@ impl Task for Announce {
     }
 
     async fn wait(&mut self, node: &Node) {
-        node.holdings.has_changed.notified().await;
-        sleep_until(self.next.max(Instant::now() + Self::GATHER_TIME)).await;
+        node.partition_changes.has_changed.notified().await;
+        sleep_until(self.next_at.max(Instant::now() + Self::GATHER_TIME)).await;
     }
 
     async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
-        self.next = Instant::now() + Self::PACE;
-        let changed = node.holdings.take();
-        let filled = changed.iter().filter(|(_, (presence, _))| *presence == Presence::In);
-        let recorded = record_lost_partitions(filled.map(|(partition, _)| *partition), node);
+        self.next_at = Instant::now() + Self::MIN_INTERVAL;
+        let changed = node.partition_changes.take();
+        let bootstrapped = changed.iter().filter(|(_, (presence, _))| *presence == Presence::In);
+        let recorded = record_lost_partitions(bootstrapped.map(|(partition, _)| *partition), node);
         node.with_cluster(|cluster, now, out| {
             let current = cluster.view().placement;
-            let counts = |by: &Option<u64>| by.is_none_or(|placement| placement == current);
+            let is_current = |by: &Option<u64>| by.is_none_or(|placement| placement == current);
             for to in [Presence::Out, Presence::In] {
-                let of = changed.iter().filter(|(_, (what, by))| *what == to && counts(by));
-                let partitions: Vec<PartitionId> = of.map(|(partition, _)| *partition).collect();
+                let matching = changed.iter().filter(|(_, (presence, by))| *presence == to && is_current(by));
+                let partitions: Vec<PartitionId> = matching.map(|(partition, _)| *partition).collect();
                 cluster.set_filled(&partitions, to, now, out);
             }
         });
@@ -175,10 +175,10 @@ impl Task for Announce {
 }
 
 /// Records a loss if this node begins to serve partitions whose last complete copy was on a node that it has replaced.
-fn record_lost_partitions(filled: impl Iterator<Item = PartitionId>, node: &Node) -> std::io::Result<()> {
+fn record_lost_partitions(bootstrapped: impl Iterator<Item = PartitionId>, node: &Node) -> std::io::Result<()> {
     let view = node.view();
     let replaced = view.members.nodes.get(&node.id).into_iter().flat_map(|own| &own.replaces);
-    let unserved: Vec<PartitionId> = filled.filter(|it| view.replicas(*it).serving.is_empty()).collect();
+    let unserved: Vec<PartitionId> = bootstrapped.filter(|it| view.replicas(*it).serving.is_empty()).collect();
     for member in replaced.filter_map(|id| view.members.nodes.get(id)) {
         if unserved.iter().any(|partition| member.filled.contains(*partition)) {
             node.losses
@@ -203,13 +203,13 @@ impl Task for Eviction {
     }
 
     async fn wait(&mut self, node: &Node) {
-        if node.memory.is_stuck.load(Ordering::Relaxed) {
+        if node.memory.is_eviction_stuck.load(Ordering::Relaxed) {
             sleep(Self::RETRY_TIME).await;
         }
         while !node.is_over_limit() || node.config.eviction() == EvictionPolicy::Noeviction {
-            node.memory.is_stuck.store(false, Ordering::Relaxed);
-            node.memory.has_room.notify_waiters();
-            node.memory.is_needed.notified().await;
+            node.memory.is_eviction_stuck.store(false, Ordering::Relaxed);
+            node.memory.eviction_done.notify_waiters();
+            node.memory.eviction_needed.notified().await;
         }
     }
 
@@ -222,7 +222,7 @@ impl Task for Eviction {
 /// Reloads certificates whose files were replaced, and warns daily of those that expire soon.
 struct Certificates {
     checks: Interval,
-    warned: Option<Instant>,
+    warned_at: Option<Instant>,
 }
 
 impl Certificates {
@@ -240,17 +240,21 @@ impl Task for Certificates {
     }
 
     async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
-        match node.certificates.renew() {
+        match node.certificates.reload_if_changed() {
             Ok(false) => {}
             Ok(true) => {
                 tracing::info!("reloaded the certificates: new connections use them");
-                self.warned = None;
+                self.warned_at = None;
             }
             Err(why) => tracing::warn!("{why}; keeping the current certificates"),
         }
-        if self.warned.is_none_or(|warned| warned.elapsed() >= DAY) {
-            self.warned = Some(Instant::now());
-            node.certificates.run_out().iter().filter_map(warning).for_each(|warning| tracing::warn!("{warning}"));
+        if self.warned_at.is_none_or(|warned| warned.elapsed() >= DAY) {
+            self.warned_at = Some(Instant::now());
+            node.certificates
+                .expiries()
+                .iter()
+                .filter_map(expiry_warning)
+                .for_each(|warning| tracing::warn!("{warning}"));
         }
         node.certificates.error().map_or(Ok(()), Err)
     }
@@ -259,7 +263,7 @@ impl Task for Certificates {
 /// Fetches the keys that verify tokens, if they come from a URL.
 #[derive(Default)]
 struct FetchKeys {
-    fetched: Option<Instant>,
+    fetched_at: Option<Instant>,
     error: Option<String>,
 }
 
@@ -267,7 +271,7 @@ impl FetchKeys {
     /// The longest time for which a removed key is still accepted, while the provider responds.
     const REFRESH_TIME: Duration = Duration::from_secs(60);
     /// The shortest time between two fetches. Anyone can cause one, with a token of an unknown key.
-    const PAUSE: Duration = Duration::from_secs(3);
+    const MIN_INTERVAL: Duration = Duration::from_secs(3);
 }
 
 #[async_trait]
@@ -278,16 +282,16 @@ impl Task for FetchKeys {
 
     async fn wait(&mut self, node: &Node) {
         tokio::select! {
-            () = node.tokens.keys.is_stale.notified() => {}
+            () = node.tokens.keys.refresh_requested.notified() => {}
             () = sleep(Self::REFRESH_TIME), if node.tokens.keys.has_url() => {}
         }
-        if let Some(fetched) = self.fetched {
-            sleep_until(fetched + Self::PAUSE).await;
+        if let Some(fetched_at) = self.fetched_at {
+            sleep_until(fetched_at + Self::MIN_INTERVAL).await;
         }
     }
 
     async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
-        self.fetched = Some(Instant::now());
+        self.fetched_at = Some(Instant::now());
         let outcome = node.tokens.keys.refresh();
         let error = outcome.clone().err();
         if let Some(why) = error.as_ref().filter(|_| error != self.error) {
@@ -309,7 +313,7 @@ impl Task for FileScrub {
 
     async fn wait(&mut self, node: &Node) {
         // Opening the engine has just verified the files.
-        node.scrubs.rest(Duration::from_millis(Settings::default().scrub_every_ms));
+        node.scrubs.wait_until_due(Duration::from_millis(Settings::default().scrub_every_ms));
     }
 
     async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
@@ -321,7 +325,7 @@ impl Task for FileScrub {
             Ok(()) | Err(EngineError::Damaged(_)) => {}
             Err(why) => tracing::error!("the scrub could not read the data files: {why}"),
         }
-        *node.scrubs.reads_files() = false;
+        *node.scrubs.is_scrubbing_files() = false;
         scrubbed.map_err(|why| why.to_string())
     }
 }
@@ -366,7 +370,7 @@ impl Task for Compaction {
         }
         // Records that were removed meanwhile are still in the tables, as garbage for the next round.
         let usage = Self::usage(node).map(|usage| Usage { live: usage.live.max(live_before), ..usage });
-        usage.into_iter().for_each(|usage| self.0.compacted(usage));
+        usage.into_iter().for_each(|usage| self.0.record_compaction(usage));
         compacted.map_err(|why| why.to_string())
     }
 }
@@ -374,7 +378,7 @@ impl Task for Compaction {
 /// Keeps the member list in the node file current, and logs the progress of a bootstrap after a recovery.
 struct SaveNodeFile {
     /// When progress was last logged, while there is any to log.
-    logged: Option<Instant>,
+    logged_at: Option<Instant>,
 }
 
 impl SaveNodeFile {
@@ -402,8 +406,8 @@ impl Task for SaveNodeFile {
 
     async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
         Self::save(node);
-        if self.logged.is_some_and(|at| at.elapsed() >= Self::LOG_TIME) {
-            self.logged = recovery::log_progress(node).then(Instant::now);
+        if self.logged_at.is_some_and(|at| at.elapsed() >= Self::LOG_TIME) {
+            self.logged_at = recovery::log_progress(node).then(Instant::now);
         }
         node.losses.save_sole_writes().map_err(|why| why.to_string())
     }

@@ -6,11 +6,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Less garbage than this is left alone.
-const LEAST_GARBAGE_BYTES: u64 = 16 << 20;
+const MIN_GARBAGE_BYTES: u64 = 16 << 20;
 
 /// Larger trees are left to the engine's own compaction. A full one holds up flushes, and the memtables must be able to
 /// take the writes that arrive meanwhile.
-const MOST_TABLE_BYTES: u64 = 4 << 30;
+const MAX_TABLE_BYTES: u64 = 4 << 30;
 
 /// The room that a compaction needs besides the live records, for replication logs and indexes.
 const SPARE_BYTES: u64 = 512 << 20;
@@ -26,7 +26,7 @@ impl LiveBytes {
         Self((0..workers).map(|_| AtomicU64::new(UNKNOWN)).collect())
     }
 
-    pub(crate) fn note(&self, worker: usize, bytes: Option<u64>) {
+    pub(crate) fn set(&self, worker: usize, bytes: Option<u64>) {
         if let Some(slot) = self.0.get(worker) {
             slot.store(bytes.unwrap_or(UNKNOWN), Ordering::Relaxed);
         }
@@ -60,12 +60,12 @@ impl Policy {
     /// stall, and which make the engine compact anyway.
     pub(crate) fn is_due(&mut self, Usage { tables, live, free }: Usage) -> bool {
         let is_quiet = std::mem::replace(&mut self.previous_bytes, tables) == tables;
-        let is_mostly_garbage = tables > 2 * live + self.overhead_bytes + LEAST_GARBAGE_BYTES;
-        is_quiet && is_mostly_garbage && tables <= MOST_TABLE_BYTES && free > tables.min(2 * live + SPARE_BYTES)
+        let is_mostly_garbage = tables > 2 * live + self.overhead_bytes + MIN_GARBAGE_BYTES;
+        is_quiet && is_mostly_garbage && tables <= MAX_TABLE_BYTES && free > tables.min(2 * live + SPARE_BYTES)
     }
 
     /// Records the usage after a compaction, also after a failed one, so that it is not repeated in vain.
-    pub(crate) fn compacted(&mut self, usage: Usage) {
+    pub(crate) fn record_compaction(&mut self, usage: Usage) {
         self.overhead_bytes = usage.tables.saturating_sub(usage.live);
     }
 }
@@ -96,16 +96,16 @@ mod tests {
     #[test]
     fn bytes_left_by_a_compaction_do_not_trigger_another() {
         let (mut policy, usage) = (Policy::default(), megabytes(240, 0, 1_000));
-        policy.compacted(usage);
+        policy.record_compaction(usage);
         assert!(!policy.is_due(usage) && !policy.is_due(usage));
     }
 
     #[test]
     fn total_live_bytes_is_unknown_until_every_worker_reports() {
         let live = LiveBytes::new(2);
-        live.note(0, Some(3));
+        live.set(0, Some(3));
         assert_eq!(live.total(), None);
-        live.note(1, Some(4));
+        live.set(1, Some(4));
         assert_eq!(live.total(), Some(7));
     }
 }

@@ -60,7 +60,7 @@ pub type OnProgress = Box<dyn Fn(usize, Progress) + Send>;
 struct Frozen {
     generation: Generation,
     /// Whether the engine has its edits.
-    is_stored: AtomicBool,
+    is_checkpointed: AtomicBool,
 }
 
 enum Job {
@@ -70,7 +70,7 @@ enum Job {
         frame: Frame,
     },
     /// The batches of several workers, which are written atomically.
-    Joint(Vec<(usize, BatchSeq, Frame)>),
+    AtomicBatches(Vec<(usize, BatchSeq, Frame)>),
     Checkpoint {
         worker: usize,
         frozen: Arc<Frozen>,
@@ -176,7 +176,7 @@ impl Disk {
 
 /// Exits the process. After a failed write or sync the disk's state is unknown; the next start checks it, under a new
 /// incarnation.
-pub(crate) fn stop(why: &EngineError) -> ! {
+pub(crate) fn exit_on_failure(why: &EngineError) -> ! {
     match why {
         EngineError::Full(_) => {
             tracing::error!("{why}: exiting so that no unstored write is acknowledged; make space and start it again")

@@ -35,7 +35,7 @@ use replica::StoreError;
 
 use crate::error::Error;
 use crate::storage::engine::checked::Checked;
-use crate::storage::engine::high_water::HighWater;
+use crate::storage::engine::high_water::Ledger;
 use crate::storage::engine::logged::Logged;
 use crate::storage::generation::{Direction, Generation, Span};
 
@@ -160,7 +160,7 @@ pub const EVERYTHING: KeyRange<'_> = (Bound::Unbounded, Bound::Unbounded);
 /// process: see `main`.
 #[must_use]
 pub fn bears_panic() -> bool {
-    redb::bears_panic()
+    redb::is_catching_panics()
 }
 
 /// An ordered map of byte strings.
@@ -264,53 +264,53 @@ pub(crate) fn open_on_disk(kind: EngineKind, directory: &Path) -> Result<Arc<Log
     if let Some(other) = ON_DISK.into_iter().find(|other| *other != kind && other.has_records(directory)) {
         return Err(Error::OtherEngine { path: directory.to_owned(), engine: other.name() });
     }
-    repair::finish(&path)?;
+    repair::finish_interrupted(&path)?;
     // An empty folder holds no records.
     if std::fs::remove_dir(&path).is_ok() || !path.exists() {
-        make(kind, directory, &path)?;
+        create(kind, directory, &path)?;
     }
-    let ledger = HighWater::open(&path)?;
+    let ledger = Ledger::open(&path)?;
     open_logged(kind, &path, ledger).map(Arc::new).map_err(|error| Error::of_records(&path, error))
 }
 
 /// Creates empty records under a temporary name and renames them, so that a crash leaves no partial store.
-fn make(kind: EngineKind, directory: &Path, path: &Path) -> Result<(), Error> {
-    let draft = beside(path, ".new");
+fn create(kind: EngineKind, directory: &Path, path: &Path) -> Result<(), Error> {
+    let draft = with_suffix(path, ".new");
     let io_failed = |why| Error::Directory(path.to_owned(), why);
-    unreadable::remove(&draft).map_err(io_failed)?;
-    let ledger = HighWater::create(&draft)?;
+    unreadable::remove_folder(&draft).map_err(io_failed)?;
+    let ledger = Ledger::create(&draft)?;
     open_logged(kind, &draft, ledger).map_err(|error| Error::of_records(path, error))?;
     std::fs::rename(&draft, path).and_then(|()| std::fs::File::open(directory)?.sync_all()).map_err(io_failed)
 }
 
 /// Returns whether any records exist, in whatever state.
-pub(crate) fn is_there(kind: EngineKind, directory: &Path) -> bool {
-    let is_mended = kind.path(directory).is_some_and(|path| beside(&path, ".mended").exists());
-    is_mended || ON_DISK.into_iter().any(|kind| kind.has_records(directory))
+pub(crate) fn exists(kind: EngineKind, directory: &Path) -> bool {
+    let is_repaired = kind.path(directory).is_some_and(|path| with_suffix(&path, ".mended").exists());
+    is_repaired || ON_DISK.into_iter().any(|kind| kind.has_records(directory))
 }
 
 /// An empty marker file beside records that are being bootstrapped after damage.
-const REFILLED: &str = "refilled";
+const BOOTSTRAP_MARKER: &str = "refilled";
 
 /// Returns whether these records are being bootstrapped, after damaged ones were set aside. What they lack is not lost
 /// elsewhere.
-pub(crate) fn is_refilled(kind: EngineKind, directory: &Path) -> bool {
-    kind.path(directory).is_some_and(|path| path.join(REFILLED).exists())
+pub(crate) fn is_bootstrapping(kind: EngineKind, directory: &Path) -> bool {
+    kind.path(directory).is_some_and(|path| path.join(BOOTSTRAP_MARKER).exists())
 }
 
 /// Records that the bootstrap is complete.
 ///
 /// # Errors
 /// [`Error::Directory`] if that cannot be written.
-pub(crate) fn set_filled(kind: EngineKind, directory: &Path) -> Result<(), Error> {
-    let Some(path) = kind.path(directory).map(|path| path.join(REFILLED)) else { return Ok(()) };
+pub(crate) fn finish_bootstrap(kind: EngineKind, directory: &Path) -> Result<(), Error> {
+    let Some(path) = kind.path(directory).map(|path| path.join(BOOTSTRAP_MARKER)) else { return Ok(()) };
     match std::fs::remove_file(&path) {
         Err(why) if why.kind() != std::io::ErrorKind::NotFound => Err(Error::Directory(path, why)),
         _ => Ok(()),
     }
 }
 
-fn open_logged(kind: EngineKind, path: &Path, ledger: HighWater) -> Result<Logged, EngineError> {
+fn open_logged(kind: EngineKind, path: &Path, ledger: Ledger) -> Result<Logged, EngineError> {
     let ledger = Arc::new(ledger);
     if !ledger.entry().has_log {
         migrate(kind, path, &ledger)?;
@@ -321,18 +321,18 @@ fn open_logged(kind: EngineKind, path: &Path, ledger: HighWater) -> Result<Logge
 
 /// Gives a store of the first release a log. Everything in fjall's journal goes into a table before the ledger says so,
 /// and the journal is removed only afterwards, so an interrupted migration is simply repeated.
-fn migrate(kind: EngineKind, path: &Path, ledger: &Arc<HighWater>) -> Result<(), EngineError> {
+fn migrate(kind: EngineKind, path: &Path, ledger: &Arc<Ledger>) -> Result<(), EngineError> {
     let (engine, groups) = open_checked(kind, path, ledger)?;
-    let (last, owed) = (engine.note().number, ledger.entry().owed_by(&engine));
-    if last < owed {
-        return Err(EngineError::Damaged(format!("the last stored batch is {last}, but batch {owed} was written")));
+    let (last, required) = (engine.batch_info().number, ledger.entry().last_required_for(&engine));
+    if last < required {
+        return Err(EngineError::Damaged(format!("the last stored batch is {last}, but batch {required} was written")));
     }
     engine.write(&mut groups.edits(), Sync::Disk)?;
-    Ok(ledger.begin(last)?)
+    Ok(ledger.mark_synced(last)?)
 }
 
 /// Verifies and opens an engine. For a store without a log, it also returns the changes that its migration needs.
-fn open_checked(kind: EngineKind, path: &Path, ledger: &Arc<HighWater>) -> Result<(Checked, Generation), EngineError> {
+fn open_checked(kind: EngineKind, path: &Path, ledger: &Arc<Ledger>) -> Result<(Checked, Generation), EngineError> {
     let (entry, mut groups) = (ledger.entry(), Generation::default());
     let raw: Box<dyn Engine> = if kind == EngineKind::Fjall {
         fjall::check(path, &entry)?;
@@ -342,7 +342,7 @@ fn open_checked(kind: EngineKind, path: &Path, ledger: &Arc<HighWater>) -> Resul
         }
         Box::new(opened)
     } else if entry.written > 0 && !redb::file(path).exists() {
-        return Err(gone());
+        return Err(missing_records());
     } else {
         Box::new(redb::Redb::open(path)?)
     };
@@ -366,12 +366,12 @@ pub(crate) fn scan_span(
     if direction == Direction::Ascending { engine.scan(range, visit) } else { engine.scan_back(range, visit) }
 }
 
-fn gone() -> EngineError {
+fn missing_records() -> EngineError {
     EngineError::Damaged("the records are gone".to_owned())
 }
 
 /// Probes whether the disk is full, because engines do not always report the cause of a failure.
-fn is_full(path: &Path) -> Option<EngineError> {
+fn probe_disk_full(path: &Path) -> Option<EngineError> {
     let probe = path.join("space");
     let written = std::fs::write(&probe, vec![0x5a; 256 * 1024]);
     // The file is only a probe.
@@ -380,9 +380,9 @@ fn is_full(path: &Path) -> Option<EngineError> {
 }
 
 /// Returns the path of the records with this suffix added.
-fn beside(path: &Path, ending: &str) -> PathBuf {
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(ending);
+    name.push(suffix);
     path.with_file_name(name)
 }
 

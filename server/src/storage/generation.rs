@@ -23,7 +23,7 @@ const RECORD_BYTES: usize = 48;
 /// The memory of a sorted key of a usual length.
 const SORTED_BYTES: usize = 72;
 /// A shard with this many edits keeps them sorted, because sorting them all at its first scan would stall the worker.
-const SORTED_FROM_EDITS: usize = 8_192;
+const SORT_THRESHOLD: usize = 8_192;
 
 /// Clients choose the keys, so the seed is random.
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::default);
@@ -70,10 +70,10 @@ pub(crate) enum Origin {
 struct Record(Box<[u8]>);
 
 impl Record {
-    const HEAD: usize = 6;
+    const HEADER_BYTES: usize = 6;
 
     fn new(key: &[u8], value: Option<&[u8]>, origin: Origin) -> Self {
-        let mut bytes = Vec::with_capacity(Self::HEAD + key.len() + value.map_or(0, <[u8]>::len));
+        let mut bytes = Vec::with_capacity(Self::HEADER_BYTES + key.len() + value.map_or(0, <[u8]>::len));
         let [a, b, c, d] = (key.len() as u32).to_le_bytes();
         bytes.extend_from_slice(&[a, b, c, d, origin as u8, u8::from(value.is_some())]);
         bytes.extend_from_slice(key);
@@ -82,11 +82,11 @@ impl Record {
     }
 
     fn key_end(&self) -> usize {
-        Self::HEAD + u32::from_le_bytes([self.0[0], self.0[1], self.0[2], self.0[3]]) as usize
+        Self::HEADER_BYTES + u32::from_le_bytes([self.0[0], self.0[1], self.0[2], self.0[3]]) as usize
     }
 
     fn key(&self) -> &[u8] {
-        &self.0[Self::HEAD..self.key_end()]
+        &self.0[Self::HEADER_BYTES..self.key_end()]
     }
 
     fn value(&self) -> Option<&[u8]> {
@@ -98,7 +98,7 @@ impl Record {
     }
 
     fn bytes(&self) -> usize {
-        RECORD_BYTES - Self::HEAD + self.0.len()
+        RECORD_BYTES - Self::HEADER_BYTES + self.0.len()
     }
 
     /// Replaces the value, in place if its length is the same.
@@ -118,15 +118,15 @@ impl Record {
 struct Shard {
     records: HashTable<Record>,
     /// The number of records that are not merely cached.
-    edits: usize,
+    edit_count: usize,
     /// Their keys.
-    sorted: OnceLock<BTreeSet<Box<[u8]>>>,
+    sorted_keys: OnceLock<BTreeSet<Box<[u8]>>>,
     record_bytes: usize,
 }
 
 impl Shard {
     fn bytes(&self) -> usize {
-        self.record_bytes + if self.edits >= SORTED_FROM_EDITS { self.edits * SORTED_BYTES } else { 0 }
+        self.record_bytes + if self.edit_count >= SORT_THRESHOLD { self.edit_count * SORTED_BYTES } else { 0 }
     }
 
     fn find(&self, key: &[u8]) -> Option<&Record> {
@@ -138,7 +138,7 @@ impl Shard {
     }
 
     fn sorted(&self) -> &BTreeSet<Box<[u8]>> {
-        self.sorted.get_or_init(|| self.edited().map(|record| record.key().into()).collect())
+        self.sorted_keys.get_or_init(|| self.edited().map(|record| record.key().into()).collect())
     }
 
     fn put(&mut self, key: &[u8], value: Option<&[u8]>, origin: Origin) {
@@ -152,18 +152,18 @@ impl Shard {
                 self.record_bytes += record.bytes();
                 was_edited
             }
-            Entry::Vacant(place) => {
-                self.record_bytes += place.insert(Record::new(key, value, origin)).get().bytes();
+            Entry::Vacant(slot) => {
+                self.record_bytes += slot.insert(Record::new(key, value, origin)).get().bytes();
                 false
             }
         };
         if was_edited || origin == Origin::Cached {
             return;
         }
-        self.edits += 1;
-        if let Some(sorted) = self.sorted.get_mut() {
+        self.edit_count += 1;
+        if let Some(sorted) = self.sorted_keys.get_mut() {
             sorted.insert(key.into());
-        } else if self.edits == SORTED_FROM_EDITS {
+        } else if self.edit_count == SORT_THRESHOLD {
             self.sorted();
         }
     }
@@ -173,15 +173,15 @@ impl Shard {
             return false;
         };
         self.record_bytes -= known.remove().0.bytes();
-        self.edits -= 1;
-        self.sorted.get_mut().map(|sorted| sorted.remove(key));
+        self.edit_count -= 1;
+        self.sorted_keys.get_mut().map(|sorted| sorted.remove(key));
         true
     }
 
     fn remove_prefix(&mut self, prefix: &[u8]) {
         self.records.retain(|record| !record.key().starts_with(prefix));
-        self.sorted.get_mut().into_iter().for_each(|sorted| sorted.retain(|key| !key.starts_with(prefix)));
-        (self.edits, self.record_bytes) = (self.edited().count(), self.records.iter().map(Record::bytes).sum());
+        self.sorted_keys.get_mut().into_iter().for_each(|sorted| sorted.retain(|key| !key.starts_with(prefix)));
+        (self.edit_count, self.record_bytes) = (self.edited().count(), self.records.iter().map(Record::bytes).sum());
     }
 }
 
@@ -198,7 +198,7 @@ fn shard_of(key: &[u8]) -> u32 {
 pub(crate) struct Generation {
     shards: HashMap<u32, Arc<Shard>, FixedState>,
     /// None of them starts with another.
-    removed: BTreeSet<Vec<u8>>,
+    removed_prefixes: BTreeSet<Vec<u8>>,
     bytes: usize,
     is_edited: bool,
 }
@@ -215,13 +215,13 @@ impl Generation {
     }
 
     /// Returns the prefixes that it hides in the layers below.
-    pub(crate) fn removed(&self) -> &BTreeSet<Vec<u8>> {
-        &self.removed
+    pub(crate) fn removed_prefixes(&self) -> &BTreeSet<Vec<u8>> {
+        &self.removed_prefixes
     }
 
     fn hides(&self, key: &[u8]) -> bool {
-        let before = || self.removed.range::<[u8], _>((Unbounded, Included(key))).next_back();
-        !self.removed.is_empty() && before().is_some_and(|prefix| key.starts_with(prefix))
+        let before = || self.removed_prefixes.range::<[u8], _>((Unbounded, Included(key))).next_back();
+        !self.removed_prefixes.is_empty() && before().is_some_and(|prefix| key.starts_with(prefix))
     }
 
     /// Returns a record, `Some(None)` if it is known to be absent, or `None` if the layers below decide.
@@ -258,7 +258,7 @@ impl Generation {
     }
 
     /// Returns the number of records that [`Generation::remove_prefix`] would visit.
-    pub(crate) fn records_near(&self, prefix: &[u8]) -> usize {
+    pub(crate) fn shard_len(&self, prefix: &[u8]) -> usize {
         self.shards.get(&shard_of(prefix)).map_or(0, |shard| shard.records.len())
     }
 
@@ -272,24 +272,25 @@ impl Generation {
             self.bytes += shard.bytes();
         }
         if !self.hides(prefix) {
-            let longer = self.removed.range::<[u8], _>((Included(prefix), end.as_deref().map_or(Unbounded, Excluded)));
+            let longer =
+                self.removed_prefixes.range::<[u8], _>((Included(prefix), end.as_deref().map_or(Unbounded, Excluded)));
             for longer in longer.cloned().collect::<Vec<_>>() {
-                self.removed.remove(&longer);
+                self.removed_prefixes.remove(&longer);
             }
-            self.removed.insert(prefix.to_vec());
+            self.removed_prefixes.insert(prefix.to_vec());
             self.bytes += RECORD_BYTES + prefix.len();
         }
         self.is_edited = true;
     }
 
-    /// Returns a copy that knows the same about the records of one partition.
+    /// Returns a snapshot of the records of one partition.
     pub(crate) fn of_partition(&self, partition: u16) -> Self {
-        let of_it = |table: u8| u32::from(table) << 16 | u32::from(partition);
+        let shard_id = |table: u8| u32::from(table) << 16 | u32::from(partition);
         let shards = (b'A'..=b'Z')
             .filter(|table| *table != b'M')
-            .map(of_it)
+            .map(shard_id)
             .filter_map(|id| Some((id, Arc::clone(self.shards.get(&id)?))));
-        let mut copy = Self { shards: shards.collect(), removed: self.removed.clone(), ..*self };
+        let mut copy = Self { shards: shards.collect(), removed_prefixes: self.removed_prefixes.clone(), ..*self };
         // Sharing their shard would make the next write copy it.
         let meta = [&b"M"[..], &partition.to_be_bytes()].concat();
         self.get(&meta).into_iter().for_each(|record| copy.put((&meta, record), Origin::Edited));
@@ -321,7 +322,8 @@ impl Generation {
     }
 
     fn edits_within<'a>(&'a self, span: Span<'a>, direction: Direction) -> impl Iterator<Item = Edit<'a>> {
-        let shards = self.shards_within(span).into_iter().map(|id| &self.shards[&id]).filter(|shard| shard.edits > 0);
+        let shards =
+            self.shards_within(span).into_iter().map(|id| &self.shards[&id]).filter(|shard| shard.edit_count > 0);
         direction.arrange(shards.flat_map(move |shard| {
             let keys = shard.sorted().range::<[u8], _>((Included(span.0), span.1.map_or(Unbounded, Excluded)));
             keys.map(|key| (&key[..], shard.find(key).and_then(Record::value)))
@@ -330,8 +332,8 @@ impl Generation {
 
     /// Returns the parts of a span that no removed prefix hides, in order.
     fn visible_parts(&self, (from, end): Span<'_>) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
-        let first = self.removed.range::<[u8], _>((Unbounded, Excluded(from))).next_back();
-        let within = self.removed.range::<[u8], _>((Included(from), end.map_or(Unbounded, Excluded)));
+        let first = self.removed_prefixes.range::<[u8], _>((Unbounded, Excluded(from))).next_back();
+        let within = self.removed_prefixes.range::<[u8], _>((Included(from), end.map_or(Unbounded, Excluded)));
         let (mut parts, mut from) = (Vec::new(), from.to_vec());
         for prefix in first.into_iter().chain(within) {
             parts.extend((from < *prefix).then(|| (from.clone(), Some(prefix.clone()))));
@@ -366,17 +368,17 @@ pub(crate) fn scan<E>(
     }
     let order = if direction == Direction::Ascending { Ordering::Less } else { Ordering::Greater };
     merge_scan(top.edits_within(span, direction), order, visit, |visit| {
-        if top.removed.is_empty() {
+        if top.removed_prefixes.is_empty() {
             return scan(rest, span, direction, below, visit);
         }
-        let mut is_over = false;
+        let mut is_done = false;
         for (from, end) in direction.arrange(top.visible_parts(span).into_iter()) {
             scan(rest, (&from, end.as_deref()), direction, below, &mut |key, value| {
                 let flow = visit(key, value);
-                is_over = flow.is_break();
+                is_done = flow.is_break();
                 flow
             })?;
-            if is_over {
+            if is_done {
                 break;
             }
         }
@@ -423,15 +425,15 @@ mod tests {
                 }
                 let found = stack.iter().find_map(|generation| generation.get(&other)).flatten();
                 assert_eq!(found, model.get(&other).map(Vec::as_slice), "seed {seed}");
-                let (end, most) = (Some(&other[..]).filter(|_| step % 4 > 0), random.usize(1..40));
+                let (end, limit) = (Some(&other[..]).filter(|_| step % 4 > 0), random.usize(1..40));
                 let within = model.iter().filter(|(key, _)| **key >= one && end.is_none_or(|end| &key[..] < end));
                 for direction in [Direction::Ascending, Direction::Descending] {
                     let (layers, mut seen): (Vec<_>, _) = (stack.iter().collect(), Vec::new());
                     let scanned = scan::<()>(&layers, (&one, end), direction, &|_, _| Ok(()), &mut |key, value| {
                         seen.push((key.to_vec(), value.to_vec()));
-                        if seen.len() == most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                        if seen.len() == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
                     });
-                    let expected = direction.arrange(within.clone()).take(most).map(|(k, v)| (k.clone(), v.clone()));
+                    let expected = direction.arrange(within.clone()).take(limit).map(|(k, v)| (k.clone(), v.clone()));
                     assert_eq!((scanned, seen), (Ok(()), expected.collect()), "seed {seed}");
                 }
             }

@@ -42,8 +42,8 @@ impl Identity {
             .unwrap_or_default()
             .as_secs();
         let seconds = u32::try_from(seconds).unwrap_or(0);
-        let chance = uuid::Uuid::new_v4().as_u64_pair().1;
-        Self { incarnation: self.incarnation.next(seconds, chance), ..self }
+        let random = uuid::Uuid::new_v4().as_u64_pair().1;
+        Self { incarnation: self.incarnation.next(seconds, random), ..self }
     }
 }
 
@@ -78,7 +78,7 @@ pub(crate) fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, 
 }
 
 /// Decodes the stored member list.
-pub(crate) fn kept_members(bytes: Option<&[u8]>) -> Result<Option<Members>, String> {
+pub(crate) fn decode_members(bytes: Option<&[u8]>) -> Result<Option<Members>, String> {
     bytes.map(decode).transpose()
 }
 

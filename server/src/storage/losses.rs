@@ -17,7 +17,7 @@ use crate::os::logging::one_line;
 const LOST: &str = "lost";
 const SOLE_WRITES: &str = "sole-writes";
 /// The length at which the description of a loss is cut. The log has all of it.
-const DESCRIPTION_CHARACTERS: usize = 400;
+const MAX_DESCRIPTION_CHARS: usize = 400;
 
 /// A node's unacknowledged losses.
 #[derive(Debug, Default)]
@@ -56,7 +56,7 @@ impl Losses {
 
     /// Records a loss, unless the same is on record, and waits until that is on disk.
     pub(crate) fn add(&self, description: &str) -> io::Result<()> {
-        let description: String = one_line(description).chars().take(DESCRIPTION_CHARACTERS).collect();
+        let description: String = one_line(description).chars().take(MAX_DESCRIPTION_CHARS).collect();
         let mut all = lock(&self.descriptions);
         if all.contains(&description) {
             return Ok(());
@@ -79,7 +79,7 @@ impl Losses {
         self.directory.as_ref().is_some_and(|directory| directory.join(SOLE_WRITES).exists())
     }
 
-    pub(crate) fn note_sole_writes(&self, worker: usize, state: SoleWrites) {
+    pub(crate) fn set_sole_writes(&self, worker: usize, state: SoleWrites) {
         lock(&self.sole_writes)[worker] = state;
     }
 

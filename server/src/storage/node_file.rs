@@ -33,7 +33,7 @@ pub struct NodeMetadata {
 /// The node file of a data directory.
 pub struct NodeFile {
     directory: PathBuf,
-    plate: Mutex<NodeMetadata>,
+    metadata: Mutex<NodeMetadata>,
 }
 
 impl NodeFile {
@@ -49,20 +49,20 @@ impl NodeFile {
             Err(why) => return Err(Error::Directory(directory.to_owned(), why)),
         };
         let damaged = |why: &str| Error::DamagedData { path: path.clone(), why: why.to_owned() };
-        let (plate, checksum) = bytes.split_last_chunk().ok_or_else(|| damaged("it is cut short"))?;
-        if u32::from_be_bytes(*checksum) != crc32fast::hash(plate) {
+        let (metadata, checksum) = bytes.split_last_chunk().ok_or_else(|| damaged("it is cut short"))?;
+        if u32::from_be_bytes(*checksum) != crc32fast::hash(metadata) {
             return Err(damaged("it does not match its checksum"));
         }
-        identity::decode(plate).map(Some).map_err(|why| damaged(&why))
+        identity::decode(metadata).map(Some).map_err(|why| damaged(&why))
     }
 
     /// Writes the file for a starting node.
     ///
     /// # Errors
     /// If it cannot be written.
-    pub fn write(directory: &Path, plate: NodeMetadata) -> Result<Self, Error> {
-        let node_file = Self { directory: directory.to_owned(), plate: Mutex::new(plate.clone()) };
-        node_file.put(&plate).map_err(|why| Error::of_records(directory, EngineError::from(why)))?;
+    pub fn write(directory: &Path, metadata: NodeMetadata) -> Result<Self, Error> {
+        let node_file = Self { directory: directory.to_owned(), metadata: Mutex::new(metadata.clone()) };
+        node_file.save(&metadata).map_err(|why| Error::of_records(directory, EngineError::from(why)))?;
         Ok(node_file)
     }
 
@@ -70,11 +70,11 @@ impl NodeFile {
     ///
     /// # Errors
     /// If it cannot be written.
-    pub fn change(&self, how: impl FnOnce(&mut NodeMetadata)) -> io::Result<()> {
-        let plate = &mut *self.plate.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = plate.clone();
-        how(plate);
-        if *plate == before { Ok(()) } else { self.put(plate) }
+    pub fn change(&self, edit: impl FnOnce(&mut NodeMetadata)) -> io::Result<()> {
+        let metadata = &mut *self.metadata.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = metadata.clone();
+        edit(metadata);
+        if *metadata == before { Ok(()) } else { self.save(metadata) }
     }
 
     /// Returns the incarnation in which the node joined, or 0 if its address has changed since. The file `joined` holds
@@ -85,15 +85,15 @@ impl NodeFile {
     pub fn joined_in(&self, joins: bool, moves: bool) -> io::Result<Incarnation> {
         let path = self.directory.join("joined");
         if joins || moves {
-            let run = if joins {
-                self.plate.lock().unwrap_or_else(PoisonError::into_inner).identity.incarnation.0
+            let incarnation = if joins {
+                self.metadata.lock().unwrap_or_else(PoisonError::into_inner).identity.incarnation.0
             } else {
                 0
             };
-            self.replace("joined", run.to_string().as_bytes())?;
+            self.replace("joined", incarnation.to_string().as_bytes())?;
         }
         // A missing or damaged file counts as 0.
-        Ok(Incarnation(std::fs::read_to_string(path).ok().and_then(|run| run.parse().ok()).unwrap_or(0)))
+        Ok(Incarnation(std::fs::read_to_string(path).ok().and_then(|text| text.parse().ok()).unwrap_or(0)))
     }
 
     /// Returns whether all keys are in one slot. A marker file records this while the node stays in its cluster,
@@ -118,8 +118,8 @@ impl NodeFile {
         self.replace(ONE_SLOT, b"")
     }
 
-    fn put(&self, plate: &NodeMetadata) -> io::Result<()> {
-        let mut bytes = identity::encode(plate);
+    fn save(&self, metadata: &NodeMetadata) -> io::Result<()> {
+        let mut bytes = identity::encode(metadata);
         bytes.extend(crc32fast::hash(&bytes).to_be_bytes());
         self.replace("node", &bytes)
     }
@@ -137,14 +137,15 @@ mod tests {
     fn join_incarnation_survives_restarts_until_the_address_changes() {
         let folder = tempfile::tempdir().unwrap();
         let start = |joins, moves| {
-            let before = NodeFile::read(folder.path()).unwrap().map_or_else(Identity::fresh, |plate| plate.identity);
+            let before =
+                NodeFile::read(folder.path()).unwrap().map_or_else(Identity::fresh, |metadata| metadata.identity);
             let node_file =
                 NodeFile::write(folder.path(), NodeMetadata { identity: before.next(), members: None }).unwrap();
-            (node_file.joined_in(joins, moves).unwrap(), node_file.plate.lock().unwrap().identity.incarnation)
+            (node_file.joined_in(joins, moves).unwrap(), node_file.metadata.lock().unwrap().identity.incarnation)
         };
         assert_eq!(start(false, false).0, Incarnation(0), "a directory of an earlier release does not say");
-        let (joined, run) = start(true, false);
-        assert_eq!(joined, run);
+        let (joined, incarnation) = start(true, false);
+        assert_eq!(joined, incarnation);
         assert_eq!(start(false, false).0, joined);
         assert_eq!([start(false, true).0, start(false, false).0], [Incarnation(0); 2]);
     }
@@ -153,11 +154,11 @@ mod tests {
     fn node_file_round_trips_and_any_flipped_bit_is_an_error() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(NodeFile::read(folder.path()).unwrap(), None);
-        let plate = NodeMetadata { identity: Identity::fresh(), members: None };
-        let node_file = NodeFile::write(folder.path(), plate.clone()).unwrap();
-        let next = plate.identity.next();
-        node_file.change(|plate| plate.identity = next).unwrap();
-        assert_eq!(NodeFile::read(folder.path()).unwrap(), Some(NodeMetadata { identity: next, ..plate }));
+        let metadata = NodeMetadata { identity: Identity::fresh(), members: None };
+        let node_file = NodeFile::write(folder.path(), metadata.clone()).unwrap();
+        let next = metadata.identity.next();
+        node_file.change(|metadata| metadata.identity = next).unwrap();
+        assert_eq!(NodeFile::read(folder.path()).unwrap(), Some(NodeMetadata { identity: next, ..metadata }));
         let path = folder.path().join("node");
         let bytes = std::fs::read(&path).unwrap();
         for bit in 0..bytes.len() * 8 {

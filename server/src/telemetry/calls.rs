@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// More than the number of commands and subcommands.
-const COMMANDS: usize = 1_024;
+const MAX_COMMANDS: usize = 1_024;
 
 /// The counters of one command.
 #[derive(Debug, Default)]
 struct Counters {
     calls: AtomicU64,
-    nanos: AtomicU64,
+    total_nanos: AtomicU64,
     /// Calls that were refused before they began, and those that replied with an error.
     rejected: AtomicU64,
     failed: AtomicU64,
@@ -23,17 +23,17 @@ pub(crate) struct Calls(Box<[Counters]>);
 
 impl Default for Calls {
     fn default() -> Self {
-        Self((0..COMMANDS).map(|_| Counters::default()).collect())
+        Self((0..MAX_COMMANDS).map(|_| Counters::default()).collect())
     }
 }
 
 impl Calls {
     /// Counts a call, if the command has a number.
     #[inline]
-    pub(crate) fn note(&self, command: Option<u16>, took: Duration, has_failed: bool) {
+    pub(crate) fn record(&self, command: Option<u16>, took: Duration, has_failed: bool) {
         let Some(counters) = command.and_then(|number| self.0.get(usize::from(number))) else { return };
         counters.calls.fetch_add(1, Relaxed);
-        counters.nanos.fetch_add(took.as_nanos() as u64, Relaxed);
+        counters.total_nanos.fetch_add(took.as_nanos() as u64, Relaxed);
         if has_failed {
             counters.failed.fetch_add(1, Relaxed);
         }
@@ -48,7 +48,7 @@ impl Calls {
 
     /// Formats a command's counters as Redis does, unless it was never called.
     pub(crate) fn describe(&self, command: u16) -> Option<String> {
-        let Counters { calls, nanos, rejected, failed } = self.0.get(usize::from(command))?;
+        let Counters { calls, total_nanos: nanos, rejected, failed } = self.0.get(usize::from(command))?;
         let [calls, nanos, rejected, failed] = [calls, nanos, rejected, failed].map(|counter| counter.load(Relaxed));
         let (usec, each) = (nanos / 1_000, nanos as f64 / 1_000.0 / calls.max(1) as f64);
         (calls + rejected > 0).then(|| {
@@ -57,7 +57,7 @@ impl Calls {
     }
 
     pub(super) fn reset(&self) {
-        let all = self.0.iter().flat_map(|it| [&it.calls, &it.nanos, &it.rejected, &it.failed]);
+        let all = self.0.iter().flat_map(|it| [&it.calls, &it.total_nanos, &it.rejected, &it.failed]);
         all.for_each(|counter| counter.store(0, Relaxed));
     }
 }

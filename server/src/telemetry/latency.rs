@@ -15,10 +15,10 @@ const BOUNDS_MICROS: [u64; 18] = [
 ];
 
 /// The sum in seconds, the count, and each bucket's upper bound in seconds with its own count.
-type Seen = (f64, u64, Vec<(f64, u64)>);
+type Snapshot = (f64, u64, Vec<(f64, u64)>);
 
 /// Upper bounds in microseconds, with cumulative counts.
-type Within = Vec<(u64, u64)>;
+type CumulativeCounts = Vec<(u64, u64)>;
 
 /// A latency histogram.
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ impl Histogram {
     }
 
     /// Takes a snapshot.
-    fn seen(&self) -> Seen {
+    fn snapshot(&self) -> Snapshot {
         let bounds = BOUNDS_MICROS.iter().map(|micros| *micros as f64 / 1e6).chain([f64::INFINITY]);
         let buckets: Vec<(f64, u64)> =
             bounds.zip(&self.buckets).map(|(bound, bucket)| (bound, bucket.load(Ordering::Relaxed))).collect();
@@ -126,17 +126,17 @@ impl Latencies {
 
 impl Latencies {
     /// Returns each used family's count, and the cumulative counts at its non-empty buckets.
-    pub(crate) fn histograms(&self) -> Vec<(&'static str, u64, Within)> {
+    pub(crate) fn histograms(&self) -> Vec<(&'static str, u64, CumulativeCounts)> {
         let of = |(family, histogram): (&&'static str, &Histogram)| {
-            let (mut sum, mut within) = (0, Vec::new());
+            let (mut sum, mut cumulative) = (0, Vec::new());
             for (bound, bucket) in BOUNDS_MICROS.iter().chain([&u64::MAX]).zip(&histogram.buckets) {
                 let count = bucket.load(Ordering::Relaxed);
                 sum += count;
                 if count > 0 {
-                    within.push((*bound, sum));
+                    cumulative.push((*bound, sum));
                 }
             }
-            (sum > 0).then_some((*family, sum, within))
+            (sum > 0).then_some((*family, sum, cumulative))
         };
         FAMILIES.iter().zip(&self.0).filter_map(of).collect()
     }
@@ -160,41 +160,41 @@ pub(crate) struct Counts([u64; BOUNDS_MICROS.len() + 1]);
 impl Counts {
     /// Returns the number of samples since `earlier`, and how many exceeded `limit`, rounded up to a bucket bound.
     pub(crate) fn since(&self, earlier: &Self, limit: Duration) -> (u64, u64) {
-        let within = BOUNDS_MICROS.partition_point(|bound| u128::from(*bound) < limit.as_micros()) + 1;
-        let news: Vec<u64> = self.0.iter().zip(&earlier.0).map(|(now, then)| now.saturating_sub(*then)).collect();
-        (news.iter().sum(), news.iter().skip(within).sum())
+        let first_slow = BOUNDS_MICROS.partition_point(|bound| u128::from(*bound) < limit.as_micros()) + 1;
+        let deltas: Vec<u64> = self.0.iter().zip(&earlier.0).map(|(now, then)| now.saturating_sub(*then)).collect();
+        (deltas.iter().sum(), deltas.iter().skip(first_slow).sum())
     }
 }
 
 /// A snapshot of histograms for Prometheus.
 #[derive(Debug)]
-pub(crate) struct Shown {
+pub(crate) struct HistogramCollector {
     pub(crate) name: &'static str,
     pub(crate) help: &'static str,
     /// One per family, if there are several.
-    seen: Vec<(Option<&'static str>, Seen)>,
+    snapshots: Vec<(Option<&'static str>, Snapshot)>,
 }
 
-impl Shown {
+impl HistogramCollector {
     pub(crate) fn one(name: &'static str, help: &'static str, histogram: &Histogram) -> Self {
-        Self { name, help, seen: vec![(None, histogram.seen())] }
+        Self { name, help, snapshots: vec![(None, histogram.snapshot())] }
     }
 
     /// Snapshots the families that have samples.
     pub(crate) fn families(name: &'static str, help: &'static str, latencies: &Latencies) -> Self {
-        let seen = FAMILIES.iter().zip(&latencies.0).filter(|(_, histogram)| histogram.count() > 0);
-        Self { name, help, seen: seen.map(|(family, histogram)| (Some(*family), histogram.seen())).collect() }
+        let used = FAMILIES.iter().zip(&latencies.0).filter(|(_, histogram)| histogram.count() > 0);
+        Self { name, help, snapshots: used.map(|(family, histogram)| (Some(*family), histogram.snapshot())).collect() }
     }
 }
 
-impl Collector for Shown {
+impl Collector for HistogramCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        if self.seen.is_empty() {
+        if self.snapshots.is_empty() {
             return Ok(());
         }
         let mut metric =
             encoder.encode_descriptor(self.name, self.help, Some(&Unit::Seconds), MetricType::Histogram)?;
-        for (family, (sum, count, buckets)) in &self.seen {
+        for (family, (sum, count, buckets)) in &self.snapshots {
             match family {
                 Some(family) => metric
                     .encode_family(&[("family", *family)])?
@@ -218,7 +218,7 @@ mod tests {
         for micros in [0, 10, 11, 1_000_000_000] {
             histogram.note(Duration::from_micros(micros));
         }
-        let (sum, count, buckets) = histogram.seen();
+        let (sum, count, buckets) = histogram.snapshot();
         assert_eq!((sum, count), (1_000.000_021, 4));
         let counts: Vec<u64> = buckets.iter().map(|(_, count)| *count).collect();
         assert_eq!((counts[0], counts[1], counts[BOUNDS_MICROS.len()]), (2, 1, 1));

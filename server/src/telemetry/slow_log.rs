@@ -7,10 +7,10 @@ use std::time::Duration;
 use crate::resp::Reply;
 
 /// The maximum number of entries.
-const ENTRIES: usize = 128;
+const MAX_ENTRIES: usize = 128;
 /// The limits at which a command is truncated.
-const ARGUMENTS: usize = 32;
-const ARGUMENT_BYTES: usize = 128;
+const MAX_ARGUMENTS: usize = 32;
+const MAX_ARGUMENT_BYTES: usize = 128;
 
 /// The most recent slow commands.
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub struct SlowLog(Mutex<Log>);
 
 #[derive(Debug, Default)]
 struct Log {
-    next: u64,
+    next_id: u64,
     entries: VecDeque<Entry>,
 }
 
@@ -26,10 +26,10 @@ struct Log {
 struct Entry {
     id: u64,
     at_s: u64,
-    took: Duration,
+    duration: Duration,
     command: Vec<Vec<u8>>,
     address: String,
-    name: String,
+    client_name: String,
 }
 
 impl SlowLog {
@@ -38,14 +38,21 @@ impl SlowLog {
     }
 
     /// Records a slow command.
-    pub fn note(&self, took: Duration, command: &[Vec<u8>], address: &str, name: String) {
-        let shown = |argument: &Vec<u8>| argument[..argument.len().min(ARGUMENT_BYTES)].to_vec();
-        let command = command.iter().take(ARGUMENTS).map(shown).collect();
+    pub fn note(&self, duration: Duration, command: &[Vec<u8>], address: &str, client_name: String) {
+        let truncate = |argument: &Vec<u8>| argument[..argument.len().min(MAX_ARGUMENT_BYTES)].to_vec();
+        let command = command.iter().take(MAX_ARGUMENTS).map(truncate).collect();
         self.with(|log| {
             let at_s = crate::os::clock::wall_ms() / 1_000;
-            log.entries.push_front(Entry { id: log.next, at_s, took, command, address: address.to_owned(), name });
-            log.next += 1;
-            log.entries.truncate(ENTRIES);
+            log.entries.push_front(Entry {
+                id: log.next_id,
+                at_s,
+                duration,
+                command,
+                address: address.to_owned(),
+                client_name,
+            });
+            log.next_id += 1;
+            log.entries.truncate(MAX_ENTRIES);
         });
     }
 
@@ -57,10 +64,10 @@ impl SlowLog {
             Reply::Array(vec![
                 Reply::Integer(entry.id as i64),
                 Reply::Integer(entry.at_s as i64),
-                Reply::Integer(entry.took.as_micros() as i64),
+                Reply::Integer(entry.duration.as_micros() as i64),
                 Reply::array(entry.command),
                 Reply::bulk(entry.address),
-                Reply::bulk(entry.name),
+                Reply::bulk(entry.client_name),
             ])
         });
         shown.collect()
@@ -69,7 +76,7 @@ impl SlowLog {
     /// Returns the number of entries ever recorded.
     #[must_use]
     pub fn noted(&self) -> u64 {
-        self.with(|log| log.next)
+        self.with(|log| log.next_id)
     }
 
     /// Returns the number of entries.

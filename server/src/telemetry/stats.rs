@@ -9,11 +9,11 @@ use replica::HedgeCount;
 use crate::telemetry::calls::Calls;
 
 /// The maximum number of distinct error codes, as in Redis. Scripts can invent their own.
-const ERROR_CODES: usize = 128;
+const MAX_ERROR_CODES: usize = 128;
 /// The maximum length of a code.
-const CODE_BYTES: usize = 32;
+const MAX_CODE_BYTES: usize = 32;
 /// The code under which errors beyond that number are counted.
-const FURTHER: &str = "FURTHER";
+const OVERFLOW_CODE: &str = "FURTHER";
 
 /// Counters since the start, or since CONFIG RESETSTAT.
 #[derive(Debug, Default)]
@@ -22,17 +22,17 @@ pub struct Stats {
     misses: AtomicU64,
     commands: AtomicU64,
     /// The command count a second ago.
-    before: AtomicU64,
+    previous_commands: AtomicU64,
     per_second: AtomicU64,
     /// Bytes received from clients.
-    taken_bytes: AtomicU64,
+    input_bytes: AtomicU64,
     /// Bytes sent to clients.
-    given_bytes: AtomicU64,
+    output_bytes: AtomicU64,
     /// Error counts by code.
     errors: Mutex<BTreeMap<String, u64>>,
     refused_clients: AtomicU64,
     evicted_clients: AtomicU64,
-    ended_keys: AtomicU64,
+    expired_keys: AtomicU64,
     evicted_keys: AtomicU64,
     pub(crate) calls: Calls,
     hedgeable_reads: AtomicU64,
@@ -46,45 +46,45 @@ impl Stats {
     }
 
     /// Counts a keyspace hit or miss.
-    pub fn read(&self, is_there: bool) {
-        if is_there { &self.hits } else { &self.misses }.fetch_add(1, Ordering::Relaxed);
+    pub fn read(&self, is_hit: bool) {
+        if is_hit { &self.hits } else { &self.misses }.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts bytes received from a client.
-    pub(crate) fn take_bytes(&self, bytes: usize) {
-        self.taken_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    pub(crate) fn count_input(&self, bytes: usize) {
+        self.input_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Counts bytes sent to a client.
-    pub(crate) fn give_bytes(&self, bytes: usize) {
-        self.given_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    pub(crate) fn count_output(&self, bytes: usize) {
+        self.output_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Returns the bytes received from clients and sent to them.
     #[must_use]
     pub fn bytes(&self) -> (u64, u64) {
-        (self.taken_bytes.load(Ordering::Relaxed), self.given_bytes.load(Ordering::Relaxed))
+        (self.input_bytes.load(Ordering::Relaxed), self.output_bytes.load(Ordering::Relaxed))
     }
 
-    fn counted_errors(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
+    fn lock_errors(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
         self.errors.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts an error reply by its code.
-    pub(crate) fn error(&self, text: &str) {
-        let (code, mut errors) = (code_of(text), self.counted_errors());
-        let code = if errors.len() < ERROR_CODES || errors.contains_key(code) { code } else { FURTHER };
+    pub(crate) fn count_error(&self, text: &str) {
+        let (code, mut errors) = (code_of(text), self.lock_errors());
+        let code = if errors.len() < MAX_ERROR_CODES || errors.contains_key(code) { code } else { OVERFLOW_CODE };
         *errors.entry(code.to_owned()).or_default() += 1;
     }
 
     /// Returns the error counts by code, such as `NOQUORUM` or `BUSY`.
     #[must_use]
     pub fn errors(&self) -> BTreeMap<String, u64> {
-        self.counted_errors().clone()
+        self.lock_errors().clone()
     }
 
     /// Counts a client refused at `maxclients`.
-    pub(crate) fn refuse_client(&self) {
+    pub(crate) fn count_refused_client(&self) {
         self.refused_clients.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -95,7 +95,7 @@ impl Stats {
     }
 
     /// Counts a client evicted at `maxmemory-clients`.
-    pub(crate) fn evict_client(&self) {
+    pub(crate) fn count_evicted_client(&self) {
         self.evicted_clients.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -106,7 +106,7 @@ impl Stats {
     }
 
     /// Counts the reads that could be hedged, and those that were.
-    pub(crate) fn hedge(&self, count: HedgeCount) {
+    pub(crate) fn count_hedges(&self, count: HedgeCount) {
         self.hedgeable_reads.fetch_add(count.reads, Ordering::Relaxed);
         self.hedged_reads.fetch_add(count.hedged, Ordering::Relaxed);
     }
@@ -119,18 +119,18 @@ impl Stats {
     }
 
     /// Counts expired keys that this node removed.
-    pub(crate) fn end_keys(&self, keys: u64) {
-        self.ended_keys.fetch_add(keys, Ordering::Relaxed);
+    pub(crate) fn count_expired_keys(&self, keys: u64) {
+        self.expired_keys.fetch_add(keys, Ordering::Relaxed);
     }
 
     /// Returns the number of expired keys that this node removed. Only one node counts each key.
     #[must_use]
     pub fn ended_keys(&self) -> u64 {
-        self.ended_keys.load(Ordering::Relaxed)
+        self.expired_keys.load(Ordering::Relaxed)
     }
 
     /// Counts a key that this node evicted.
-    pub(crate) fn evict_key(&self) {
+    pub(crate) fn count_evicted_key(&self) {
         self.evicted_keys.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -141,9 +141,10 @@ impl Stats {
     }
 
     /// Updates the command rate. Call once a second.
-    pub(crate) fn note_second(&self) {
+    pub(crate) fn update_rate(&self) {
         let now = self.commands();
-        self.per_second.store(now.saturating_sub(self.before.swap(now, Ordering::Relaxed)), Ordering::Relaxed);
+        self.per_second
+            .store(now.saturating_sub(self.previous_commands.swap(now, Ordering::Relaxed)), Ordering::Relaxed);
     }
 
     /// Returns the number of commands.
@@ -172,47 +173,47 @@ impl Stats {
             hits,
             misses,
             commands,
-            before,
+            previous_commands,
             per_second,
-            taken_bytes,
-            given_bytes,
+            input_bytes,
+            output_bytes,
             refused_clients,
             evicted_clients,
-            ended_keys,
+            expired_keys,
             evicted_keys,
             calls,
             hedgeable_reads,
             hedged_reads,
         } = self;
-        self.counted_errors().clear();
+        self.lock_errors().clear();
         calls.reset();
-        let commands_and_reads = [hits, misses, commands, before, per_second, evicted_keys];
+        let commands_and_reads = [hits, misses, commands, previous_commands, per_second, evicted_keys];
         let rest =
-            [taken_bytes, given_bytes, refused_clients, evicted_clients, ended_keys, hedgeable_reads, hedged_reads];
+            [input_bytes, output_bytes, refused_clients, evicted_clients, expired_keys, hedgeable_reads, hedged_reads];
         commands_and_reads.into_iter().chain(rest).for_each(|number| number.store(0, Ordering::Relaxed));
     }
 }
 
 /// The first word of an error; a script's may begin with anything.
 fn code_of(text: &str) -> &str {
-    let code = text.split(' ').next().filter(|code| (1..=CODE_BYTES).contains(&code.len()));
+    let code = text.split(' ').next().filter(|code| (1..=MAX_CODE_BYTES).contains(&code.len()));
     code.filter(|code| code.bytes().all(|byte| byte.is_ascii_alphanumeric())).unwrap_or("ERR")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ERROR_CODES, FURTHER, Stats};
+    use super::{MAX_ERROR_CODES, OVERFLOW_CODE, Stats};
 
     #[test]
     fn errors_are_counted_by_code_and_distinct_codes_are_capped() {
         let stats = Stats::default();
-        stats.error("BUSY 7 bytes wait");
-        (0..2 * ERROR_CODES).for_each(|n| stats.error(&format!("E{n} of a script")));
-        stats.error("BUSY again");
-        stats.error("user:7=unknown");
+        stats.count_error("BUSY 7 bytes wait");
+        (0..2 * MAX_ERROR_CODES).for_each(|n| stats.count_error(&format!("E{n} of a script")));
+        stats.count_error("BUSY again");
+        stats.count_error("user:7=unknown");
         let errors = stats.errors();
-        assert_eq!((errors["BUSY"], errors[FURTHER]), (2, ERROR_CODES as u64 + 2));
-        assert_eq!(errors.len(), ERROR_CODES + 1);
+        assert_eq!((errors["BUSY"], errors[OVERFLOW_CODE]), (2, MAX_ERROR_CODES as u64 + 2));
+        assert_eq!(errors.len(), MAX_ERROR_CODES + 1);
         stats.reset();
         assert!(stats.errors().is_empty());
     }

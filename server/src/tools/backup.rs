@@ -17,12 +17,12 @@ use redis_protocol::resp2::decode::decode;
 
 use crate::error::Error;
 use crate::os::files;
-use crate::tools::client::{Client, ServerOptions, Words, bytes, encode, items, number, select, words};
-use crate::tools::copy::{KEYS_DONE, Outcome, Present, SEND_BYTES, Selection, Sink, ToServer, copy, key_of};
+use crate::tools::client::{Argv, Client, ServerOptions, argv, bytes, encode, items, number, select};
+use crate::tools::copy::{KEYS_PROGRESS, OnExisting, Outcome, SEND_BYTES, Selection, ServerSink, Sink, copy, key_of};
 use crate::tools::import::note_other_masters;
 use crate::tools::progress::bar;
 
-const MARK: &str = "dotted-backup";
+const TRAILER: &str = "dotted-backup";
 
 /// The flags of `dotted backup`.
 #[derive(Args, Clone, Debug)]
@@ -65,30 +65,30 @@ pub fn backup(options: &BackupOptions) -> Result<(), Error> {
     let partial = options.file.with_added_extension("partial");
     let failed = |why| Error::File(partial.clone(), why);
     let file = files::create_private(&partial).map_err(failed)?;
-    let to = ToFile {
+    let to = FileSink {
         out: BufWriter::new(file),
         path: partial.clone(),
-        sum: crc32fast::Hasher::new(),
+        checksum: crc32fast::Hasher::new(),
         version: 1,
         database: 0,
     };
     // A partial backup is useless, and may be what filled the disk.
     let mut outcome = write_all(&mut from, options, to).inspect_err(|_| drop(std::fs::remove_file(&partial)))?;
     files::rename_durably(&partial, &options.file).map_err(|why| Error::File(options.file.clone(), why))?;
-    outcome.tell("saved");
+    outcome.print_summary("saved");
     note_other_masters(&mut from, &mut outcome.losses);
     outcome.losses.report(options.accept_losses)
 }
 
-fn write_all(from: &mut Client, options: &BackupOptions, mut to: ToFile) -> Result<Outcome, Error> {
+fn write_all(from: &mut Client, options: &BackupOptions, mut to: FileSink) -> Result<Outcome, Error> {
     let selection = Selection {
-        only: options.from.node.database,
-        named_by: "the address with /",
-        matching: options.matching.as_deref(),
+        only_database: options.from.node.database,
+        database_syntax: "the address with /",
+        pattern: options.matching.as_deref(),
     };
     let outcome = copy(from, selection, &mut to)?;
-    let mark = format!("{MARK} {} {} {:08x}", to.version, outcome.copied, to.sum.clone().finalize());
-    to.put(words([&b"ECHO"[..], mark.as_bytes()]))?;
+    let trailer = format!("{TRAILER} {} {} {:08x}", to.version, outcome.copied, to.checksum.clone().finalize());
+    to.put(argv([&b"ECHO"[..], trailer.as_bytes()]))?;
     let synced = to.out.flush().and_then(|()| to.out.get_ref().sync_all());
     synced.map(|()| outcome).map_err(|why| Error::File(to.path, why))
 }
@@ -101,7 +101,7 @@ fn write_all(from: &mut Client, options: &BackupOptions, mut to: ToFile) -> Resu
 pub fn restore(options: &RestoreOptions) -> Result<(), Error> {
     let mut databases = Vec::new();
     let keys = read_backup(&options.file, &mut |command| {
-        databases.extend(selected(&command));
+        databases.extend(selected_database(&command));
         Ok(())
     })?;
     let first = options.to.node.database.unwrap_or(0);
@@ -109,28 +109,28 @@ pub fn restore(options: &RestoreOptions) -> Result<(), Error> {
         let why = "the backup has several databases: give an address without a database".to_owned();
         return Err(Error::Setting(options.to.node.to_string(), why));
     }
-    let (mut client, mut there) = (options.to.connect()?, 0);
+    let (mut client, mut existing) = (options.to.connect()?, 0);
     for database in databases.into_iter().chain([first]) {
         client.select(database)?;
-        there += number(&client.call(&words([&b"DBSIZE"[..]]))?);
+        existing += number(&client.call(&argv([&b"DBSIZE"[..]]))?);
     }
-    if there > 0 && !options.replace {
-        return Err(Error::NotEmpty { address: options.to.node.to_string(), keys: there.unsigned_abs() });
+    if existing > 0 && !options.replace {
+        return Err(Error::NotEmpty { address: options.to.node.to_string(), keys: existing.unsigned_abs() });
     }
-    let bar = bar(keys, KEYS_DONE);
-    let mut to = ToServer::new(client, if options.replace { Present::Replaced } else { Present::None });
+    let bar = bar(keys, KEYS_PROGRESS);
+    let mut to = ServerSink::new(client, if options.replace { OnExisting::Replace } else { OnExisting::AssumeEmpty });
     let mut last = None;
     read_backup(&options.file, &mut |command| {
         if [&b"FUNCTION"[..], b"DOT.BUCKET"].contains(&command[0].as_slice()) {
-            return to.decide(command);
+            return to.put_keyless(command);
         }
-        if let Some(database) = selected(&command) {
+        if let Some(database) = selected_database(&command) {
             last = None;
             return to.client()?.select(database);
         }
         if last.as_deref() != Some(key_of(&command)) {
             last = Some(key_of(&command).to_vec());
-            to.begin(&[key_of(&command)])?;
+            to.should_copy(&[key_of(&command)])?;
             bar.inc(1);
         }
         to.put(command)
@@ -140,67 +140,67 @@ pub fn restore(options: &RestoreOptions) -> Result<(), Error> {
 }
 
 /// Returns the database that a command selects.
-fn selected(command: &Words) -> Option<u32> {
+fn selected_database(command: &Argv) -> Option<u32> {
     let [name, number] = &command[..] else { return None };
     std::str::from_utf8(number).ok()?.parse().ok().filter(|_| name == b"SELECT")
 }
 
 /// Visits the commands of a backup and returns its number of keys.
-fn read_backup(path: &Path, visit: &mut dyn FnMut(Words) -> Result<(), Error>) -> Result<u64, Error> {
+fn read_backup(path: &Path, visit: &mut dyn FnMut(Argv) -> Result<(), Error>) -> Result<u64, Error> {
     let failed = |why| Error::File(path.to_owned(), why);
-    let not_one = |why: &str| Error::NotABackup { path: path.to_owned(), why: why.to_owned() };
+    let invalid = |why: &str| Error::NotABackup { path: path.to_owned(), why: why.to_owned() };
     let mut file = BufReader::new(File::open(path).map_err(failed)?);
-    let (mut unread, mut sum, mut chunk) = (Vec::new(), crc32fast::Hasher::new(), vec![0; SEND_BYTES]);
+    let (mut unread, mut checksum, mut chunk) = (Vec::new(), crc32fast::Hasher::new(), vec![0; SEND_BYTES]);
     loop {
         let read = file.read(&mut chunk).map_err(failed)?;
         unread.extend_from_slice(&chunk[..read]);
-        let mut done = 0;
+        let mut consumed = 0;
         while let Some((frame, used)) =
-            decode(&unread[done..]).map_err(|_| not_one("it is not a sequence of RESP commands"))?
+            decode(&unread[consumed..]).map_err(|_| invalid("it is not a sequence of RESP commands"))?
         {
-            let command: Words = items(&frame).iter().map(|word| bytes(word).to_vec()).collect();
-            let whole = &unread[done..done + used];
-            done += used;
-            let is_mark = command.len() == 2 && command[0] == b"ECHO";
-            if is_mark {
-                let said = String::from_utf8_lossy(&command[1]).into_owned();
-                let mut rest = said.strip_prefix(MARK).unwrap_or_default().split_whitespace();
+            let command: Argv = items(&frame).iter().map(|word| bytes(word).to_vec()).collect();
+            let whole = &unread[consumed..consumed + used];
+            consumed += used;
+            let is_trailer = command.len() == 2 && command[0] == b"ECHO";
+            if is_trailer {
+                let trailer = String::from_utf8_lossy(&command[1]).into_owned();
+                let mut rest = trailer.strip_prefix(TRAILER).unwrap_or_default().split_whitespace();
                 let version = rest.next().filter(|version| ["1", "2", "3", "4", "5"].contains(version));
-                let version = version.ok_or_else(|| not_one("its trailer has an unsupported version"))?;
+                let version = version.ok_or_else(|| invalid("its trailer has an unsupported version"))?;
                 let keys = rest.next().and_then(|keys| keys.parse().ok()).unwrap_or(0);
-                if said != format!("{MARK} {version} {keys} {:08x}", sum.finalize()) {
-                    return Err(not_one("its checksum is wrong"));
+                if trailer != format!("{TRAILER} {version} {keys} {:08x}", checksum.finalize()) {
+                    return Err(invalid("its checksum is wrong"));
                 }
                 let rest = file.read(&mut chunk).map_err(failed)?;
-                return if done == unread.len() && rest == 0 {
+                return if consumed == unread.len() && rest == 0 {
                     Ok(keys)
                 } else {
-                    Err(not_one("it has data after its trailer"))
+                    Err(invalid("it has data after its trailer"))
                 };
             }
-            if command.len() < 3 && selected(&command).is_none() {
-                return Err(not_one("it has a command with too few arguments"));
+            if command.len() < 3 && selected_database(&command).is_none() {
+                return Err(invalid("it has a command with too few arguments"));
             }
-            sum.update(whole);
+            checksum.update(whole);
             visit(command)?;
         }
-        unread.drain(..done);
+        unread.drain(..consumed);
         if read == 0 {
-            return Err(not_one("it is truncated"));
+            return Err(invalid("it is truncated"));
         }
     }
 }
 
-struct ToFile {
+struct FileSink {
     out: BufWriter<File>,
     path: PathBuf,
-    sum: crc32fast::Hasher,
+    checksum: crc32fast::Hasher,
     version: u8,
     database: u32,
 }
 
-impl Sink for ToFile {
-    fn begin(&mut self, keys: &[&[u8]]) -> Result<Vec<bool>, Error> {
+impl Sink for FileSink {
+    fn should_copy(&mut self, keys: &[&[u8]]) -> Result<Vec<bool>, Error> {
         Ok(vec![true; keys.len()])
     }
 
@@ -211,12 +211,12 @@ impl Sink for ToFile {
         Ok(true)
     }
 
-    fn decide(&mut self, command: Words) -> Result<(), Error> {
+    fn put_keyless(&mut self, command: Argv) -> Result<(), Error> {
         self.version = self.version.max(3);
         self.put(command)
     }
 
-    fn put(&mut self, command: Words) -> Result<(), Error> {
+    fn put(&mut self, command: Argv) -> Result<(), Error> {
         self.version = self.version.max(match command[0].as_slice() {
             b"SELECT" | b"XSETID" | b"HPEXPIREAT" => 5,
             b"DOT.IMPORT" if command.get(2).is_some_and(|kind| kind == b"json") => 5,
@@ -226,7 +226,7 @@ impl Sink for ToFile {
         });
         let mut encoded = Vec::new();
         encode(&command, &mut encoded);
-        self.sum.update(&encoded);
+        self.checksum.update(&encoded);
         self.out.write_all(&encoded).map_err(|why| Error::File(self.path.clone(), why))
     }
 }

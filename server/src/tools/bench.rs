@@ -21,12 +21,12 @@ use tokio_rustls::TlsConnector;
 
 use crate::error::Error;
 use crate::net::tls::Duplex;
-use crate::tools::client::{Address, Client, ServerOptions, Words, encode, words};
+use crate::tools::client::{Address, Argv, Client, ServerOptions, argv, encode};
 use crate::tools::progress::bar;
-use crate::tools::table::{Table, say};
+use crate::tools::table::{Table, print};
 
 /// The timeout for a reply.
-const PATIENCE: Duration = Duration::from_secs(60);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum size of one pipeline.
 const PIPELINE_BYTES: u64 = 64 * 1024 * 1024;
 /// The prefix of all benchmark keys.
@@ -36,7 +36,7 @@ const PAGE_KEYS: u64 = 500;
 /// The maximum number of members in a set, or fields in a hash.
 const MEMBERS: u64 = 1_000;
 /// The upper bound of the latency histogram.
-const LONGEST_MICROS: u64 = 3_600_000_000;
+const MAX_LATENCY_MICROS: u64 = 3_600_000_000;
 
 /// A command that is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -112,17 +112,17 @@ impl Measured {
         let member = fastrand::u64(..MEMBERS).to_string();
         let member = member.as_bytes();
         let command = match self {
-            Measured::Ping => words([&b"PING"[..]]),
-            Measured::Set => words([b"SET", key, value]),
-            Measured::Get => words([b"GET", key]),
-            Measured::Incr => words([b"INCR", key]),
-            Measured::Lpush => words([b"LPUSH", key, value]),
-            Measured::Sadd => words([b"SADD", key, member]),
-            Measured::Hset => words([b"HSET", key, member, value]),
-            Measured::Zadd => words([b"ZADD", key, member, member]),
+            Measured::Ping => argv([&b"PING"[..]]),
+            Measured::Set => argv([b"SET", key, value]),
+            Measured::Get => argv([b"GET", key]),
+            Measured::Incr => argv([b"INCR", key]),
+            Measured::Lpush => argv([b"LPUSH", key, value]),
+            Measured::Sadd => argv([b"SADD", key, member]),
+            Measured::Hset => argv([b"HSET", key, member, value]),
+            Measured::Zadd => argv([b"ZADD", key, member, member]),
         };
-        let within = options.timeout_ms.map(|ms| ms.to_string());
-        let with = within.iter().flat_map(|ms| words([&b"DOT.WITH"[..], b"TIMEOUT", ms.as_bytes()]));
+        let timeout_ms = options.timeout_ms.map(|ms| ms.to_string());
+        let with = timeout_ms.iter().flat_map(|ms| argv([&b"DOT.WITH"[..], b"TIMEOUT", ms.as_bytes()]));
         encode(&with.chain(command).collect(), out);
     }
 }
@@ -133,34 +133,34 @@ fn key(family: &str, number: u64) -> String {
 
 /// The results for one command.
 struct Outcome {
-    micros: RefCell<Histogram<u64>>,
+    latency_micros: RefCell<Histogram<u64>>,
     errors: Cell<u64>,
     first_error: RefCell<Option<String>>,
     /// Successful replies that arrived after `--timeout-ms`.
-    late: Cell<u64>,
-    within: Duration,
+    late_replies: Cell<u64>,
+    late_after: Duration,
     /// The number of requests left to send, with `--requests`.
-    left: Cell<u64>,
-    ends: Instant,
+    requests_left: Cell<u64>,
+    ends_at: Instant,
     bar: ProgressBar,
 }
 
 impl Outcome {
     /// Claims up to `wanted` requests and returns how many may be sent.
-    fn take(&self, wanted: u64) -> u64 {
-        let taken = if Instant::now() < self.ends { wanted.min(self.left.get()) } else { 0 };
-        self.left.set(self.left.get() - taken);
+    fn claim(&self, wanted: u64) -> u64 {
+        let taken = if Instant::now() < self.ends_at { wanted.min(self.requests_left.get()) } else { 0 };
+        self.requests_left.set(self.requests_left.get() - taken);
         taken
     }
 
-    fn note(&self, answer: &OwnedFrame, took: Duration) {
-        if let OwnedFrame::Error(why) = answer {
+    fn record(&self, reply: &OwnedFrame, took: Duration) {
+        if let OwnedFrame::Error(why) = reply {
             self.errors.set(self.errors.get() + 1);
             self.first_error.borrow_mut().get_or_insert_with(|| why.clone());
-        } else if took > self.within {
-            self.late.set(self.late.get() + 1);
+        } else if took > self.late_after {
+            self.late_replies.set(self.late_replies.get() + 1);
         }
-        self.micros.borrow_mut().saturating_record(took.as_micros() as u64);
+        self.latency_micros.borrow_mut().saturating_record(took.as_micros() as u64);
     }
 }
 
@@ -179,8 +179,8 @@ pub fn bench(options: &BenchOptions) -> Result<(), Error> {
     let address = options.server.address()?;
     let mut client = Client::connect(&address)?;
     // Fail early on a rejected connection or a missing password. A user who may not run PING can still measure.
-    let ping = words([&b"PING"[..]]);
-    if let [OwnedFrame::Error(why)] = &client.ask_each(std::slice::from_ref(&ping))?[..]
+    let ping = argv([&b"PING"[..]]);
+    if let [OwnedFrame::Error(why)] = &client.pipeline_raw(std::slice::from_ref(&ping))?[..]
         && !why.starts_with("NOPERM ")
     {
         return Err(client.refused(&ping[0], why));
@@ -191,14 +191,14 @@ pub fn bench(options: &BenchOptions) -> Result<(), Error> {
         Table::new(["COMMAND", "REQUESTS", "ERRORS", "LATE", "PER SECOND", "P50 MS", "P99 MS", "P99.9 MS", "MAX MS"]);
     let mut refused = None;
     let measured = LocalSet::new().block_on(&runtime, async {
-        let mut connection = Connection::to(&address).await?;
-        let mut written = false;
+        let mut connection = Connection::connect(&address).await?;
+        let mut is_populated = false;
         for command in &options.commands {
             // Reads of missing keys would not be representative.
-            if *command == Measured::Get && !written {
-                connection.fill(options).await?;
+            if *command == Measured::Get && !is_populated {
+                connection.populate(options).await?;
             }
-            written |= matches!(command, Measured::Get);
+            is_populated |= matches!(command, Measured::Get);
             let began = Instant::now();
             let outcome = measure(*command, options, &address).await?;
             table.row(row(*command, &outcome, began.elapsed()));
@@ -209,9 +209,9 @@ pub fn bench(options: &BenchOptions) -> Result<(), Error> {
     if table.rows() == 0 {
         // The error says why.
     } else if options.tsv {
-        say(table.tab_separated());
+        print(table.tab_separated());
     } else {
-        say(format_args!(
+        print(format_args!(
             "{} clients, pipelines of {}, values of {} bytes, {} keys\n{table}",
             options.clients, options.pipeline, options.value_bytes, options.keys
         ));
@@ -224,14 +224,14 @@ pub fn bench(options: &BenchOptions) -> Result<(), Error> {
 }
 
 fn row(command: Measured, outcome: &Outcome, took: Duration) -> [String; 9] {
-    let micros = outcome.micros.borrow();
+    let micros = outcome.latency_micros.borrow();
     let ms = |micros: u64| format!("{:.3}", micros as f64 / 1_000.0);
     let quantile = |at: f64| ms(micros.value_at_quantile(at));
     [
         command.name(),
         micros.len().to_string(),
         outcome.errors.get().to_string(),
-        outcome.late.get().to_string(),
+        outcome.late_replies.get().to_string(),
         format!("{:.0}", micros.len() as f64 / took.as_secs_f64()),
         quantile(0.5),
         quantile(0.99),
@@ -244,21 +244,22 @@ async fn measure(command: Measured, options: &BenchOptions, address: &Address) -
     // Connect all clients before any starts.
     let mut connections = Vec::new();
     for _ in 0..options.clients {
-        connections.push(Connection::to(address).await?);
+        connections.push(Connection::connect(address).await?);
     }
     let length = options.requests.unwrap_or(options.seconds * 1_000);
     let unit = if options.requests.is_some() { "{pos}/{len} requests" } else { "{elapsed}" };
-    let micros = Histogram::new_with_bounds(1, LONGEST_MICROS, 3);
+    let micros = Histogram::new_with_bounds(1, MAX_LATENCY_MICROS, 3);
     let micros = micros.map_err(|why| Error::NotWell(format!("cannot create the latency histogram: {why}")))?;
     let began = Instant::now();
     let outcome = Rc::new(Outcome {
-        micros: RefCell::new(micros),
+        latency_micros: RefCell::new(micros),
         errors: Cell::new(0),
         first_error: RefCell::default(),
-        late: Cell::new(0),
-        within: options.timeout_ms.map_or(Duration::MAX, Duration::from_millis),
-        left: Cell::new(options.requests.unwrap_or(u64::MAX)),
-        ends: began + if options.requests.is_some() { PATIENCE * 1_440 } else { Duration::from_secs(options.seconds) },
+        late_replies: Cell::new(0),
+        late_after: options.timeout_ms.map_or(Duration::MAX, Duration::from_millis),
+        requests_left: Cell::new(options.requests.unwrap_or(u64::MAX)),
+        ends_at: began
+            + if options.requests.is_some() { REPLY_TIMEOUT * 1_440 } else { Duration::from_secs(options.seconds) },
         bar: bar(length, &format!("{} {unit} {{msg}}", command.name())),
     });
     let mut clients = JoinSet::new();
@@ -281,14 +282,14 @@ async fn run(
     let value: Vec<u8> = (0..options.value_bytes).map(|_| fastrand::alphanumeric() as u8).collect();
     let (mut out, began) = (Vec::new(), Instant::now());
     loop {
-        let count = outcome.take(options.pipeline);
+        let count = outcome.claim(options.pipeline);
         if count == 0 {
             return Ok(());
         }
         out.clear();
         (0..count).for_each(|_| command.write(&options, &value, &mut out));
         let sent = Instant::now();
-        connection.send(&out, count, |answer| outcome.note(answer, sent.elapsed())).await?;
+        connection.send(&out, count, |reply| outcome.record(reply, sent.elapsed())).await?;
         if options.requests.is_some() {
             outcome.bar.inc(count);
         } else {
@@ -304,72 +305,72 @@ struct Connection {
 }
 
 impl Connection {
-    async fn to(address: &Address) -> Result<Self, Error> {
+    async fn connect(address: &Address) -> Result<Self, Error> {
         let failed = |why| Error::Unreachable(address.to_string(), why);
-        let stream = TcpStream::connect(address.place()).await.map_err(failed)?;
+        let stream = TcpStream::connect(address.endpoint()).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         let stream: Box<dyn Duplex> = match address.tls()? {
             Some((config, name)) => Box::new(TlsConnector::from(config).connect(name, stream).await.map_err(failed)?),
             None => Box::new(stream),
         };
         let mut connection = Self { stream, unread: Vec::new(), address: address.to_string() };
-        if let Some(login) = address.login() {
+        if let Some(login) = address.auth_command() {
             connection.execute(&[login]).await?;
         }
         Ok(connection)
     }
 
-    /// Sends `count` encoded commands, and passes each reply to `note` as it arrives.
-    async fn send(&mut self, commands: &[u8], count: u64, mut note: impl FnMut(&OwnedFrame)) -> Result<(), Error> {
+    /// Sends `count` encoded commands, and passes each reply to `on_reply` in turn.
+    async fn send(&mut self, commands: &[u8], count: u64, mut on_reply: impl FnMut(&OwnedFrame)) -> Result<(), Error> {
         let address = self.address.clone();
         let failed = |why| Error::Unreachable(address.clone(), why);
-        let late = |_| failed(std::io::ErrorKind::TimedOut.into());
-        timeout(PATIENCE, self.stream.write_all(commands)).await.map_err(late)?.map_err(failed)?;
-        timeout(PATIENCE, self.stream.flush()).await.map_err(late)?.map_err(failed)?;
-        let (mut missing, mut done) = (count, 0);
+        let timed_out = |_| failed(std::io::ErrorKind::TimedOut.into());
+        timeout(REPLY_TIMEOUT, self.stream.write_all(commands)).await.map_err(timed_out)?.map_err(failed)?;
+        timeout(REPLY_TIMEOUT, self.stream.flush()).await.map_err(timed_out)?.map_err(failed)?;
+        let (mut missing, mut consumed) = (count, 0);
         while missing > 0 {
-            match decode(&self.unread[done..]) {
-                Ok(Some((answer, used))) => {
-                    done += used;
+            match decode(&self.unread[consumed..]) {
+                Ok(Some((reply, used))) => {
+                    consumed += used;
                     missing -= 1;
-                    note(&answer);
+                    on_reply(&reply);
                     continue;
                 }
                 Ok(None) => {}
                 Err(why) => return Err(failed(std::io::Error::other(format!("its reply is not valid RESP ({why})")))),
             }
-            self.unread.drain(..done);
-            done = 0;
-            let read = timeout(PATIENCE, self.stream.read_buf(&mut self.unread)).await.map_err(late)?;
+            self.unread.drain(..consumed);
+            consumed = 0;
+            let read = timeout(REPLY_TIMEOUT, self.stream.read_buf(&mut self.unread)).await.map_err(timed_out)?;
             if read.map_err(failed)? == 0 {
                 return Err(failed(std::io::ErrorKind::UnexpectedEof.into()));
             }
         }
-        self.unread.drain(..done);
+        self.unread.drain(..consumed);
         Ok(())
     }
 
-    async fn execute(&mut self, commands: &[Words]) -> Result<(), Error> {
+    async fn execute(&mut self, commands: &[Argv]) -> Result<(), Error> {
         let mut out = Vec::new();
         commands.iter().for_each(|command| encode(command, &mut out));
         let mut refused = None;
-        let note = |answer: &OwnedFrame| {
-            if let OwnedFrame::Error(why) = answer {
+        let on_reply = |reply: &OwnedFrame| {
+            if let OwnedFrame::Error(why) = reply {
                 refused.get_or_insert_with(|| why.clone());
             }
         };
-        self.send(&out, commands.len() as u64, note).await?;
+        self.send(&out, commands.len() as u64, on_reply).await?;
         let command = commands.first().and_then(|command| command.first()).cloned().unwrap_or_default();
         let command = String::from_utf8_lossy(&command).into_owned();
         refused.map_or(Ok(()), |why| Err(Error::Answer { address: self.address.clone(), command, why }))
     }
 
     /// Writes every key that GET may read.
-    async fn fill(&mut self, options: &BenchOptions) -> Result<(), Error> {
+    async fn populate(&mut self, options: &BenchOptions) -> Result<(), Error> {
         let value = vec![b'x'; options.value_bytes as usize];
-        let at_once = (PIPELINE_BYTES / options.value_bytes.max(1)).clamp(1, PAGE_KEYS);
-        let set = |number| words([b"SET", key("string", number).as_bytes(), &value]);
-        self.pages(options.keys, at_once, "keys written", set).await
+        let batch_keys = (PIPELINE_BYTES / options.value_bytes.max(1)).clamp(1, PAGE_KEYS);
+        let set = |number| argv([b"SET", key("string", number).as_bytes(), &value]);
+        self.run_in_batches(options.keys, batch_keys, "keys written", set).await
     }
 
     /// Removes every key of every family that was measured.
@@ -378,23 +379,23 @@ impl Connection {
         families.sort_unstable();
         families.dedup();
         for family in families {
-            let unlink = |number| words([b"UNLINK", key(family, number).as_bytes()]);
-            self.pages(options.keys, PAGE_KEYS, "keys removed", unlink).await?;
+            let unlink = |number| argv([b"UNLINK", key(family, number).as_bytes()]);
+            self.run_in_batches(options.keys, PAGE_KEYS, "keys removed", unlink).await?;
         }
         Ok(())
     }
 
-    async fn pages(
+    async fn run_in_batches(
         &mut self,
         keys: u64,
-        at_once: u64,
-        what: &str,
-        command: impl Fn(u64) -> Words,
+        batch_keys: u64,
+        label: &str,
+        command: impl Fn(u64) -> Argv,
     ) -> Result<(), Error> {
-        let bar = bar(keys, &format!("{{pos}}/{{len}} {what}"));
+        let bar = bar(keys, &format!("{{pos}}/{{len}} {label}"));
         let mut first = 0;
         while first < keys {
-            let last = keys.min(first + at_once);
+            let last = keys.min(first + batch_keys);
             self.execute(&(first..last).map(&command).collect::<Vec<_>>()).await?;
             bar.inc(last - first);
             first = last;

@@ -17,31 +17,31 @@ use crate::net::address::with_host;
 use crate::tools::tls::Trust;
 
 /// The default timeout for one reply.
-const PATIENCE: Duration = Duration::from_secs(60);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The least idle time after which a server may have closed a connection.
-const IDLE: Duration = Duration::from_millis(900);
+const MIN_IDLE_TIME: Duration = Duration::from_millis(900);
 /// The maximum size of a reply.
 const MAX_TOOL_REPLY_BYTES: usize = 512 * 1024 * 1024;
 
 /// A command and its arguments.
-pub(super) type Words = Vec<Vec<u8>>;
+pub(super) type Argv = Vec<Vec<u8>>;
 
 /// Builds a command from its name and arguments.
-pub(super) fn words<'w>(words: impl IntoIterator<Item = &'w [u8]>) -> Words {
+pub(super) fn argv<'w>(words: impl IntoIterator<Item = &'w [u8]>) -> Argv {
     words.into_iter().map(<[u8]>::to_vec).collect()
 }
 
-pub(super) fn select(database: u32) -> Words {
-    words([&b"SELECT"[..], database.to_string().as_bytes()])
+pub(super) fn select(database: u32) -> Argv {
+    argv([&b"SELECT"[..], database.to_string().as_bytes()])
 }
 
 /// Encodes a command as RESP, for the wire or a backup.
-pub(super) fn encode(command: &Words, out: &mut Vec<u8>) {
+pub(super) fn encode(command: &Argv, out: &mut Vec<u8>) {
     // Writing into memory does not fail.
     let _ = write!(out, "*{}\r\n", command.len());
-    for word in command {
-        let _ = write!(out, "${}\r\n", word.len());
-        out.extend_from_slice(word);
+    for argument in command {
+        let _ = write!(out, "${}\r\n", argument.len());
+        out.extend_from_slice(argument);
         out.extend_from_slice(b"\r\n");
     }
 }
@@ -82,16 +82,16 @@ impl FromStr for Address {
             "" => None,
             number => Some(number.parse().map_err(|_| format!("{number} is not a database number"))?),
         };
-        let (login, place) = rest.rsplit_once('@').map_or((None, rest), |(login, place)| (Some(login), place));
+        let (login, host_port) = rest.rsplit_once('@').map_or((None, rest), |(login, place)| (Some(login), place));
         let decoded = |part: &str| percent_encoding::percent_decode_str(part).decode_utf8_lossy().into_owned();
         let (user, password) = match login.map(|login| login.split_once(':').unwrap_or(("", login))) {
             Some((user, password)) => (Some(decoded(user)).filter(|user| !user.is_empty()), Some(decoded(password))),
             None => (None, None),
         };
-        let place = &*with_host(place);
-        let (host, port) = match place.rsplit_once(':').filter(|_| !place.ends_with(']')) {
+        let host_port = &*with_host(host_port);
+        let (host, port) = match host_port.rsplit_once(':').filter(|_| !host_port.ends_with(']')) {
             Some((host, port)) => (host, port.parse().map_err(|_| format!("{port} is not a valid port"))?),
-            None => (place, 6379),
+            None => (host_port, 6379),
         };
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         if host.is_empty() {
@@ -103,21 +103,21 @@ impl FromStr for Address {
 
 impl std::fmt::Display for Address {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (before, behind) = if self.host.contains(':') { ("[", "]") } else { ("", "") };
-        write!(f, "{before}{}{behind}:{}", self.host, self.port)
+        let (open, close) = if self.host.contains(':') { ("[", "]") } else { ("", "") };
+        write!(f, "{open}{}{close}:{}", self.host, self.port)
     }
 }
 
 impl Address {
     /// Returns this address with another host and port, and the same credentials.
-    pub(super) fn at(&self, host: &str, port: u16) -> Self {
+    pub(super) fn with_endpoint(&self, host: &str, port: u16) -> Self {
         let host = host.trim_matches(['[', ']']).to_owned();
         Self { host, port, ..self.clone() }
     }
 
     /// Applies the TLS flags. Fails if they are given for a plain address, as the password would be sent unencrypted.
-    pub(super) fn trusting(mut self, trust: &Trust) -> Result<Self, Error> {
-        if !self.is_by_tls() && *trust != Trust::default() {
+    pub(super) fn with_trust(mut self, trust: &Trust) -> Result<Self, Error> {
+        if !self.uses_tls() && *trust != Trust::default() {
             let why =
                 "TLS flags were given, but this address does not use TLS: write rediss://HOST:PORT, or omit the flags";
             return Err(Error::Setting(self.to_string(), why.to_owned()));
@@ -127,20 +127,20 @@ impl Address {
     }
 
     /// Returns whether the address uses TLS.
-    pub(super) fn is_by_tls(&self) -> bool {
+    pub(super) fn uses_tls(&self) -> bool {
         self.trust.is_some()
     }
 
     /// Returns the TLS configuration and server name, or `None` for plain TCP.
     pub(super) fn tls(&self) -> Result<Option<(Arc<ClientConfig>, ServerName<'static>)>, Error> {
-        self.trust.as_ref().map(|trust| trust.of_host(&self.host)).transpose()
+        self.trust.as_ref().map(|trust| trust.config_for(&self.host)).transpose()
     }
 
     /// Returns the `AUTH` command, if the address has a user or a password.
-    pub(super) fn login(&self) -> Option<Words> {
+    pub(super) fn auth_command(&self) -> Option<Argv> {
         let password = self.password.as_deref().or_else(|| self.user.as_ref().map(|_| ""))?.as_bytes();
         let user = self.user.iter().map(String::as_bytes);
-        Some(words([&b"AUTH"[..]].into_iter().chain(user).chain([password])))
+        Some(argv([&b"AUTH"[..]].into_iter().chain(user).chain([password])))
     }
 
     /// Returns this address without credentials.
@@ -149,16 +149,16 @@ impl Address {
     }
 
     /// Host and port, as sockets take them.
-    pub(super) fn place(&self) -> (&str, u16) {
+    pub(super) fn endpoint(&self) -> (&str, u16) {
         (&self.host, self.port)
     }
 }
 
 /// Returns whether the address belongs to this machine.
 pub(super) fn is_local_address(address: &Address) -> bool {
-    let mut places = address.place().to_socket_addrs().into_iter().flatten();
+    let mut resolved = address.endpoint().to_socket_addrs().into_iter().flatten();
     // Only an address of this machine can be bound here.
-    places.any(|place| place.ip().is_loopback() || std::net::UdpSocket::bind((place.ip(), 0)).is_ok())
+    resolved.any(|it| it.ip().is_loopback() || std::net::UdpSocket::bind((it.ip(), 0)).is_ok())
 }
 
 /// The flags that select a node and authenticate to it.
@@ -191,7 +191,7 @@ impl ServerOptions {
 
     /// Returns the address with the credentials and TLS flags applied.
     pub(super) fn address(&self) -> Result<Address, Error> {
-        let mut address = self.node.clone().trusting(&self.trust)?;
+        let mut address = self.node.clone().with_trust(&self.trust)?;
         address.user = address.user.or_else(|| self.user.clone());
         address.password = address.password.or_else(|| self.password.clone());
         Ok(address)
@@ -207,9 +207,9 @@ impl<T: Read + Write + Send> Stream for T {}
 pub(super) struct Client {
     stream: Box<dyn Stream>,
     socket: TcpStream,
-    /// How it was opened, and when it was last used.
-    origin: (Address, Duration),
-    used: Instant,
+    /// Its address and timeout, and its last use.
+    opened_with: (Address, Duration),
+    used_at: Instant,
     database: u32,
     unread: Vec<u8>,
     address: String,
@@ -218,8 +218,8 @@ pub(super) struct Client {
 }
 
 /// The number of attempts on transient errors, and the first delay, which doubles after each attempt.
-pub(super) const TRIES: u32 = 7;
-pub(super) const TRY_AGAIN_TIME: Duration = Duration::from_millis(100);
+pub(super) const MAX_ATTEMPTS: u32 = 7;
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Returns whether the reply is a transient error.
 pub(super) fn is_transient_error(answer: &OwnedFrame) -> bool {
@@ -229,22 +229,22 @@ pub(super) fn is_transient_error(answer: &OwnedFrame) -> bool {
 
 impl Client {
     pub(super) fn connect(address: &Address) -> Result<Self, Error> {
-        Self::connect_with(address, PATIENCE)
+        Self::connect_with(address, REPLY_TIMEOUT)
     }
 
     /// Connects with this timeout for the connection and for each reply.
-    pub(super) fn connect_with(address: &Address, patience: Duration) -> Result<Self, Error> {
+    pub(super) fn connect_with(address: &Address, timeout: Duration) -> Result<Self, Error> {
         let failed = |why| Error::Unreachable(address.to_string(), why);
-        let mut met = Err(ErrorKind::NotFound.into());
-        for place in address.place().to_socket_addrs().map_err(failed)? {
-            met = TcpStream::connect_timeout(&place, patience);
-            if met.is_ok() {
+        let mut connected = Err(ErrorKind::NotFound.into());
+        for resolved in address.endpoint().to_socket_addrs().map_err(failed)? {
+            connected = TcpStream::connect_timeout(&resolved, timeout);
+            if connected.is_ok() {
                 break;
             }
         }
-        let stream = met.map_err(failed)?;
-        stream.set_read_timeout(Some(patience)).map_err(failed)?;
-        stream.set_write_timeout(Some(patience)).map_err(failed)?;
+        let stream = connected.map_err(failed)?;
+        stream.set_read_timeout(Some(timeout)).map_err(failed)?;
+        stream.set_write_timeout(Some(timeout)).map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         let socket = stream.try_clone().map_err(failed)?;
         let stream: Box<dyn Stream> = match address.tls()? {
@@ -257,14 +257,14 @@ impl Client {
         let mut client = Self {
             stream,
             socket,
-            origin: (address.clone(), patience),
-            used: Instant::now(),
+            opened_with: (address.clone(), timeout),
+            used_at: Instant::now(),
             database: 0,
             unread: Vec::new(),
             address: address.to_string(),
             retries_transient: false,
         };
-        if let Some(login) = address.login() {
+        if let Some(login) = address.auth_command() {
             client.call(&login)?;
         }
         client.select(address.database.unwrap_or(0))?;
@@ -280,18 +280,18 @@ impl Client {
         Ok(())
     }
 
-    /// Sends a command whose reply is not RESP, and gives up the stream. Reads on it time out after `patience`.
-    pub(super) fn into_stream(mut self, command: &Words, patience: Duration) -> Result<Box<dyn Stream>, Error> {
+    /// Sends a command whose reply is not RESP, and gives up the stream. Reads on it fail after `timeout`.
+    pub(super) fn into_stream(mut self, command: &Argv, timeout: Duration) -> Result<Box<dyn Stream>, Error> {
         let mut bytes = Vec::new();
         encode(command, &mut bytes);
-        let sent = self.stream.write_all(&bytes).and_then(|()| self.socket.set_read_timeout(Some(patience)));
+        let sent = self.stream.write_all(&bytes).and_then(|()| self.socket.set_read_timeout(Some(timeout)));
         sent.map_err(|why| self.unreachable(why)).map(|()| self.stream)
     }
 
     fn unreachable(&self, why: std::io::Error) -> Error {
         // A socket timeout is reported as `WouldBlock`.
-        let is_late = why.kind() == ErrorKind::WouldBlock;
-        let why = if is_late {
+        let is_timeout = why.kind() == ErrorKind::WouldBlock;
+        let why = if is_timeout {
             std::io::Error::new(ErrorKind::TimedOut, "it accepted the connection but did not reply")
         } else {
             why
@@ -310,8 +310,8 @@ impl Client {
     }
 
     /// Pipelines the commands and returns their replies. Fails if any reply is an error.
-    pub(super) fn ask(&mut self, commands: &[Words]) -> Result<Vec<OwnedFrame>, Error> {
-        let answers = self.ask_each(commands)?;
+    pub(super) fn pipeline(&mut self, commands: &[Argv]) -> Result<Vec<OwnedFrame>, Error> {
+        let answers = self.pipeline_raw(commands)?;
         let refused = commands.iter().zip(&answers).find_map(|(command, answer)| match answer {
             OwnedFrame::Error(why) => Some(self.refused(&command[0], why)),
             _ => None,
@@ -320,39 +320,39 @@ impl Client {
     }
 
     /// Pipelines the commands and returns their replies, including error replies.
-    pub(super) fn ask_each(&mut self, commands: &[Words]) -> Result<Vec<OwnedFrame>, Error> {
-        let mut answers = self.ask_once(commands)?;
-        let mut pause = TRY_AGAIN_TIME;
-        for _ in 1..TRIES {
+    pub(super) fn pipeline_raw(&mut self, commands: &[Argv]) -> Result<Vec<OwnedFrame>, Error> {
+        let mut answers = self.pipeline_once(commands)?;
+        let mut pause = RETRY_DELAY;
+        for _ in 1..MAX_ATTEMPTS {
             if !self.retries_transient || !answers.iter().any(is_transient_error) {
                 break;
             }
             std::thread::sleep(pause);
             pause *= 2;
-            answers = self.ask_once(commands)?;
+            answers = self.pipeline_once(commands)?;
         }
         Ok(answers)
     }
 
     /// Connects again if the server has closed the connection while it was idle, as one with a `timeout` does.
-    fn reopen(&mut self) -> Result<(), Error> {
-        if std::mem::replace(&mut self.used, Instant::now()).elapsed() < IDLE {
+    fn reconnect_if_closed(&mut self) -> Result<(), Error> {
+        if std::mem::replace(&mut self.used_at, Instant::now()).elapsed() < MIN_IDLE_TIME {
             return Ok(());
         }
         let peeked = self.socket.set_nonblocking(true).and_then(|()| self.socket.peek(&mut [0]));
         if !peeked.is_err_and(|why| why.kind() == ErrorKind::WouldBlock) {
-            let mut new = Self::connect_with(&self.origin.0, self.origin.1)?;
+            let mut new = Self::connect_with(&self.opened_with.0, self.opened_with.1)?;
             new.select(self.database)?;
             *self = Self { retries_transient: self.retries_transient, ..new };
         }
         self.socket.set_nonblocking(false).map_err(|why| self.unreachable(why))
     }
 
-    fn ask_once(&mut self, commands: &[Words]) -> Result<Vec<OwnedFrame>, Error> {
+    fn pipeline_once(&mut self, commands: &[Argv]) -> Result<Vec<OwnedFrame>, Error> {
         if commands.is_empty() {
             return Ok(Vec::new());
         }
-        self.reopen()?;
+        self.reconnect_if_closed()?;
         let mut bytes = Vec::new();
         commands.iter().for_each(|command| encode(command, &mut bytes));
         let sent = self.stream.write_all(&bytes);
@@ -367,9 +367,9 @@ impl Client {
                 Ok(answer) => answers.push(answer),
                 // A rejected connection gets one error reply, however many commands it sent.
                 Err(why) => {
-                    let is_late = matches!(&why, Error::Unreachable(_, why) if why.kind() == ErrorKind::TimedOut);
+                    let is_timeout = matches!(&why, Error::Unreachable(_, why) if why.kind() == ErrorKind::TimedOut);
                     return Err(match (&answers[..], sent) {
-                        ([OwnedFrame::Error(said)], _) if !is_late => self.refused(&commands[0][0], said),
+                        ([OwnedFrame::Error(error)], _) if !is_timeout => self.refused(&commands[0][0], error),
                         (_, Err(why)) => self.unreachable(why),
                         _ => why,
                     });
@@ -380,15 +380,15 @@ impl Client {
     }
 
     /// Sends one command and returns its reply.
-    pub(super) fn call(&mut self, command: &Words) -> Result<OwnedFrame, Error> {
-        let mut answers = self.ask(std::slice::from_ref(command))?;
+    pub(super) fn call(&mut self, command: &Argv) -> Result<OwnedFrame, Error> {
+        let mut answers = self.pipeline(std::slice::from_ref(command))?;
         answers.pop().ok_or_else(|| self.refused(&command[0], "nothing"))
     }
 
     /// The answers to reads; nil where a key was removed, or changed its type, after it was listed.
-    pub(super) fn ask_unless_gone(&mut self, commands: &[Words]) -> Result<Vec<OwnedFrame>, Error> {
+    pub(super) fn pipeline_unless_gone(&mut self, commands: &[Argv]) -> Result<Vec<OwnedFrame>, Error> {
         const GONE: [&str; 3] = ["WRONGTYPE ", "NOGROUP ", "ERR no such key"];
-        let answers = self.ask_each(commands)?.into_iter().zip(commands).map(|(answer, command)| match answer {
+        let answers = self.pipeline_raw(commands)?.into_iter().zip(commands).map(|(answer, command)| match answer {
             OwnedFrame::Error(why) if GONE.iter().any(|gone| why.starts_with(gone)) => Ok(OwnedFrame::Null),
             OwnedFrame::Error(why) => Err(self.refused(&command[0], &why)),
             answer => Ok(answer),
@@ -396,24 +396,24 @@ impl Client {
         answers.collect()
     }
 
-    /// The answer to one read, as [`Client::ask_unless_gone`] gives it.
-    pub(super) fn call_unless_gone(&mut self, command: &Words) -> Result<OwnedFrame, Error> {
-        Ok(self.ask_unless_gone(std::slice::from_ref(command))?.pop().unwrap_or(OwnedFrame::Null))
+    /// The reply to one read, as in [`Client::pipeline_unless_gone`].
+    pub(super) fn call_unless_gone(&mut self, command: &Argv) -> Result<OwnedFrame, Error> {
+        Ok(self.pipeline_unless_gone(std::slice::from_ref(command))?.pop().unwrap_or(OwnedFrame::Null))
     }
 
     /// The server's error for a command that is sent only to see whether it is supported.
-    pub(super) fn refusal_of(&mut self, command: Words) -> Result<Option<String>, Error> {
+    pub(super) fn refusal_of(&mut self, command: Argv) -> Result<Option<String>, Error> {
         Ok(self
-            .ask_each(&[command])?
+            .pipeline_raw(&[command])?
             .pop()
             .and_then(|it| if let OwnedFrame::Error(why) = it { Some(why) } else { None }))
     }
 
     /// Sends one idempotent command, retrying after transient errors.
-    pub(super) fn call_with_retries(&mut self, command: &Words) -> Result<OwnedFrame, Error> {
-        let was_patient = std::mem::replace(&mut self.retries_transient, true);
+    pub(super) fn call_with_retries(&mut self, command: &Argv) -> Result<OwnedFrame, Error> {
+        let was_retrying = std::mem::replace(&mut self.retries_transient, true);
         let answer = self.call(command);
-        self.retries_transient = was_patient;
+        self.retries_transient = was_retrying;
         answer
     }
 
@@ -485,10 +485,10 @@ mod tests {
         let name = Trust { tls_name: Some("host".to_owned()), ..Trust::default() };
         for trust in [&ca, &name] {
             let plain: Address = "redis://:secret@host:6380".parse().unwrap();
-            let why = plain.trusting(trust).unwrap_err().to_string();
+            let why = plain.with_trust(trust).unwrap_err().to_string();
             assert!(why.starts_with("host:6380: ") && why.contains("write rediss://HOST:PORT"), "{why}");
-            let secret: Address = "rediss://:secret@host:6380".parse().unwrap();
-            assert_eq!(secret.trusting(trust).unwrap().trust.as_ref(), Some(trust));
+            let secure: Address = "rediss://:secret@host:6380".parse().unwrap();
+            assert_eq!(secure.with_trust(trust).unwrap().trust.as_ref(), Some(trust));
         }
     }
 
@@ -504,10 +504,10 @@ mod tests {
             let address: Address = text.parse().unwrap();
             assert_eq!((address.host.as_str(), address.to_string().as_str()), ("::1", shown));
         }
-        let secret: Address = "rediss://host:6390".parse().unwrap();
-        assert_eq!((secret.to_string().as_str(), secret.trust.is_some()), ("host:6390", true));
-        assert!(!plain.is_by_tls() && !plain.trusting(&Trust::default()).unwrap().is_by_tls());
-        assert!(secret.tls().is_err(), "TLS needs a CA");
+        let secure: Address = "rediss://host:6390".parse().unwrap();
+        assert_eq!((secure.to_string().as_str(), secure.trust.is_some()), ("host:6390", true));
+        assert!(!plain.uses_tls() && !plain.with_trust(&Trust::default()).unwrap().uses_tls());
+        assert!(secure.tls().is_err(), "TLS needs a CA");
         for wrong in ["", ":7001", "host:port", "rediss://", "redis://host/x", "host:70000"] {
             assert!(wrong.parse::<Address>().is_err(), "{wrong}");
         }

@@ -15,12 +15,12 @@ use std::io::Write as _;
 
 pub(super) use dumps::put_dump;
 pub(super) use losses::Losses;
-pub(super) use server::{Present, ToServer};
+pub(super) use server::{OnExisting, ServerSink};
 pub(super) use snapshot::copy_snapshot;
 use source::Source;
 
 use crate::error::Error;
-use crate::tools::client::{Client, Words, bytes, items, number, text, words};
+use crate::tools::client::{Argv, Client, argv, bytes, items, number, text};
 use crate::tools::progress::bar;
 
 /// The number of keys read per batch.
@@ -29,19 +29,19 @@ const PAGE_KEYS: usize = 64;
 pub(super) const SEND_BYTES: usize = 1024 * 1024;
 /// The approximate maximum size of a command that carries part of a key.
 const PART_BYTES: usize = 4 * 1024 * 1024;
-pub(super) const KEYS_DONE: &str = "{pos}/{len} keys, {per_sec}, {eta} left";
+pub(super) const KEYS_PROGRESS: &str = "{pos}/{len} keys, {per_sec}, {eta} left";
 /// The set of partly copied keys. An import that is rerun after a failure replaces them.
-const UNFINISHED: &[u8] = b"dotted-import:unfinished";
+const UNFINISHED_KEY: &[u8] = b"dotted-import:unfinished";
 
 /// The maximum displayed length of a key.
 const SHOWN_CHARACTERS: usize = 64;
 
-pub(super) fn shown(key: &[u8]) -> String {
+pub(super) fn display_key(key: &[u8]) -> String {
     String::from_utf8_lossy(key).chars().take(SHOWN_CHARACTERS).collect()
 }
 
 /// Returns the key that a command writes.
-pub(super) fn key_of(command: &Words) -> &[u8] {
+pub(super) fn key_of(command: &Argv) -> &[u8] {
     // In XGROUP the key follows the subcommand.
     let at = if command[0] == b"XGROUP" { 2 } else { 1 };
     command.get(at).map_or(&[], Vec::as_slice)
@@ -59,32 +59,32 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    pub(super) fn tell(&self, what: &str) {
-        let mut said = format!("{} keys {what}", self.copied);
+    pub(super) fn print_summary(&self, verb: &str) {
+        let mut summary = format!("{} keys {verb}", self.copied);
         if self.skipped_existing > 0 {
-            said +=
+            summary +=
                 &format!("; {} already existed and were skipped (--replace overwrites them)", self.skipped_existing);
         }
         if self.overwritten > 0 {
-            said += &format!("; {} existing keys were overwritten", self.overwritten);
+            summary += &format!("; {} existing keys were overwritten", self.overwritten);
         }
         // Standard output may be closed.
-        let _ = writeln!(std::io::stdout(), "{said}");
+        let _ = writeln!(std::io::stdout(), "{summary}");
     }
 }
 
 /// The destination of a copy.
 pub(super) trait Sink {
     /// Returns, for each key, whether to copy it. A key that already exists may be skipped.
-    fn begin(&mut self, keys: &[&[u8]]) -> Result<Vec<bool>, Error>;
+    fn should_copy(&mut self, keys: &[&[u8]]) -> Result<Vec<bool>, Error>;
 
-    fn put(&mut self, command: Words) -> Result<(), Error>;
+    fn put(&mut self, command: Argv) -> Result<(), Error>;
 
     /// Makes the keys that follow go to this database. Returns whether the destination has it.
     fn select(&mut self, database: u32) -> Result<bool, Error>;
 
     /// Writes a command that has no key: a function library, or the settings of a bucket.
-    fn decide(&mut self, command: Words) -> Result<(), Error>;
+    fn put_keyless(&mut self, command: Argv) -> Result<(), Error>;
 
     /// Returns whether the sink uses this key itself, in which case the source's key of that name is not copied.
     fn reserves(&self, _key: &[u8]) -> bool {
@@ -92,7 +92,7 @@ pub(super) trait Sink {
     }
 
     /// Marks the start or the end of a key that takes several commands.
-    fn note_parts(&mut self, _key: &[u8], _begins: bool) -> Result<(), Error> {
+    fn mark_unfinished(&mut self, _key: &[u8], _is_start: bool) -> Result<(), Error> {
         Ok(())
     }
 }
@@ -101,20 +101,20 @@ pub(super) trait Sink {
 #[derive(Clone, Copy)]
 pub(super) struct Selection<'s> {
     /// The one database to copy, into the one that the destination has selected. With `None`, each goes to its own number.
-    pub(super) only: Option<u32>,
-    /// How the user names a database: the text before its number.
-    pub(super) named_by: &'static str,
-    pub(super) matching: Option<&'s str>,
+    pub(super) only_database: Option<u32>,
+    /// The text before a database's number in the user's syntax.
+    pub(super) database_syntax: &'static str,
+    pub(super) pattern: Option<&'s str>,
 }
 
 impl Selection<'_> {
     /// Prepares the destination for the keys of a database, and returns whether to copy them. If not, that is a loss.
     pub(super) fn enter(&self, database: u32, to: &mut dyn Sink, losses: &mut Losses) -> Result<bool, Error> {
-        let is_copied = self.only.map_or_else(|| to.select(database), |only| Ok(only == database))?;
+        let is_copied = self.only_database.map_or_else(|| to.select(database), |only| Ok(only == database))?;
         if !is_copied {
-            let why = self
-                .only
-                .map_or("the target does not have it".to_owned(), |_| format!("use {}{database}", self.named_by));
+            let why = self.only_database.map_or("the target does not have it".to_owned(), |_| {
+                format!("use {}{database}", self.database_syntax)
+            });
             losses.add(
                 "other databases have keys as well, which were not copied",
                 format!("database {database} ({why})"),
@@ -124,30 +124,30 @@ impl Selection<'_> {
     }
 
     pub(super) fn matches(&self, key: &[u8]) -> bool {
-        self.matching.is_none_or(|pattern| crate::glob::matches(pattern.as_bytes(), key))
+        self.pattern.is_none_or(|pattern| crate::glob::matches(pattern.as_bytes(), key))
     }
 }
 
 /// Returns the databases of a server that have keys.
 pub(super) fn databases(from: &mut Client) -> Result<Vec<u32>, Error> {
-    let keyspace = text(&from.call(&words([&b"INFO"[..], b"keyspace"]))?);
+    let keyspace = text(&from.call(&argv([&b"INFO"[..], b"keyspace"]))?);
     Ok(keyspace.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok()).collect())
 }
 
 pub(super) fn copy(from: &mut Client, selection: Selection<'_>, to: &mut dyn Sink) -> Result<Outcome, Error> {
     let mut outcome = Outcome::default();
-    let mut source = Source::new(from, selection.matching, &mut outcome.losses)?;
+    let mut source = Source::new(from, selection.pattern, &mut outcome.losses)?;
     // A bucket can be put into one slot only before it has keys.
-    if selection.matching.is_none() {
-        source.decisions(&mut outcome.losses)?.into_iter().try_for_each(|command| to.decide(command))?;
+    if selection.pattern.is_none() {
+        source.keyless_commands(&mut outcome.losses)?.into_iter().try_for_each(|command| to.put_keyless(command))?;
     }
     // `INFO` does not count the empty streams of an earlier release.
     let all: std::collections::BTreeSet<u32> =
-        databases(source.from)?.into_iter().chain([selection.only.unwrap_or(0)]).collect();
+        databases(source.from)?.into_iter().chain([selection.only_database.unwrap_or(0)]).collect();
     for database in all {
         if selection.enter(database, to, &mut outcome.losses)? {
             source.select(database)?;
-            copy_database(&mut source, selection.matching, to, &mut outcome)?;
+            copy_database(&mut source, selection.pattern, to, &mut outcome)?;
         }
     }
     Ok(outcome)
@@ -159,10 +159,10 @@ fn copy_database(
     to: &mut dyn Sink,
     outcome: &mut Outcome,
 ) -> Result<(), Error> {
-    let keys = number(&source.from.call(&words([&b"DBSIZE"[..]]))?);
-    let (bar, mut cursor) = (bar(keys.unsigned_abs(), KEYS_DONE), b"0".to_vec());
+    let keys = number(&source.from.call(&argv([&b"DBSIZE"[..]]))?);
+    let (bar, mut cursor) = (bar(keys.unsigned_abs(), KEYS_PROGRESS), b"0".to_vec());
     loop {
-        let mut scan = words([source.listing(), &cursor, b"COUNT", b"1000"]);
+        let mut scan = argv([source.scan_command(), &cursor, b"COUNT", b"1000"]);
         scan.extend(matching.iter().flat_map(|pattern| [b"MATCH".to_vec(), pattern.as_bytes().to_vec()]));
         let page = source.from.call(&scan)?;
         let [next, found] = items(&page) else { break };

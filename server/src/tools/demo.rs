@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use crate::config::sources::ENVIRONMENT;
+use crate::config::sources::ENV_PREFIX;
 use crate::error::Error;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -79,7 +79,7 @@ fn start(options: &DemoOptions, index: usize, name: &str) -> Result<Child, Error
     }
     // A setting in the environment would apply to all three nodes.
     for (name, _) in std::env::vars_os() {
-        if name.as_encoded_bytes().starts_with(ENVIRONMENT.as_bytes()) {
+        if name.as_encoded_bytes().starts_with(ENV_PREFIX.as_bytes()) {
             command.env_remove(name);
         }
     }
@@ -127,7 +127,7 @@ fn info(port: u16) -> std::io::Result<String> {
 
 fn banner(options: &DemoOptions) -> String {
     let port = |index: u16| options.port + index;
-    let reach = |name: &str, index: u16| {
+    let describe = |name: &str, index: u16| {
         let zone = if options.regions { format!("   {:7}", ZONES[usize::from(index)]) } else { String::new() };
         format!(
             "  node {name}{zone}   redis-cli -p {}   http://127.0.0.1:{}/",
@@ -135,7 +135,7 @@ fn banner(options: &DemoOptions) -> String {
             port(index) + HTTP_PORT_OFFSET
         )
     };
-    let lines: Vec<String> = NAMES.iter().zip(0..).map(|(name, index)| reach(name, index)).collect();
+    let lines: Vec<String> = NAMES.iter().zip(0..).map(|(name, index)| describe(name, index)).collect();
     let (a, b, c) = (port(0), port(1), port(2));
     let steps = if options.regions {
         [

@@ -11,32 +11,32 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::error::Error;
-use crate::tools::client::{Address, Client, words};
+use crate::tools::client::{Address, Client, argv};
 use crate::tools::progress::bar;
 
 /// The programs that read such files.
-const READERS: [&str; 2] = ["redis-server", "valkey-server"];
+const SERVER_PROGRAMS: [&str; 2] = ["redis-server", "valkey-server"];
 /// A watchdog script. Its input closes when this process exits; it then kills the server and removes its directory.
 const WATCHDOG: &str = r#"trap '' INT HUP TERM; read -r _; kill -9 "$0"; rm -rf "$1""#;
 /// Commands disabled in the server, because an untrusted AOF could contain them.
 const DISABLED_COMMANDS: [&str; 5] = ["MODULE", "CONFIG", "DEBUG", "REPLICAOF", "SLAVEOF"];
 /// The interval for polling whether loading has finished.
-const ASK_TIME: Duration = Duration::from_millis(50);
+const POLL_TIME: Duration = Duration::from_millis(50);
 /// The number of log lines quoted when loading fails.
 const LOG_LINES: usize = 3;
 
 /// A server that has loaded the files. It is killed on drop.
-pub(super) struct Loaded {
+pub(super) struct TempServer {
     pub(super) address: Address,
-    reader: Child,
+    server: Child,
     /// The watchdog that cleans up if this process is killed.
-    keeper: Option<Child>,
+    watchdog: Option<Child>,
     folder: TempDir,
 }
 
-impl Drop for Loaded {
+impl Drop for TempServer {
     fn drop(&mut self) {
-        for process in self.keeper.iter_mut().chain([&mut self.reader]) {
+        for process in self.watchdog.iter_mut().chain([&mut self.server]) {
             // It may have ended by itself.
             let _ = process.kill();
             let _ = process.wait();
@@ -48,11 +48,11 @@ impl Drop for Loaded {
 ///
 /// # Errors
 /// [`Error::File`]; [`Error::Setting`] if no server program is installed or it cannot load the files.
-pub(super) fn load(path: &Path) -> Result<Loaded, Error> {
+pub(super) fn load(path: &Path) -> Result<TempServer, Error> {
     let failed = |why| Error::File(path.to_owned(), why);
     let refused = |why: String| Error::Setting(path.display().to_string(), why);
     let folder = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir().map_err(failed)?;
-    let files = lay_out(path, folder.path()).map_err(failed)?;
+    let files = stage_files(path, folder.path()).map_err(failed)?;
     let port = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).map_err(failed)?.port();
     let password = uuid::Uuid::new_v4().simple();
     let address = format!("redis://:{password}@127.0.0.1:{port}").parse().map_err(refused)?;
@@ -62,43 +62,44 @@ pub(super) fn load(path: &Path) -> Result<Loaded, Error> {
         command.arg("-").current_dir(folder.path()).stdin(Stdio::piped()).stderr(log.try_clone()?).stdout(log).spawn()
     };
     let started =
-        READERS.into_iter().map(start).find(|it| !matches!(it, Err(why) if why.kind() == ErrorKind::NotFound));
+        SERVER_PROGRAMS.into_iter().map(start).find(|it| !matches!(it, Err(why) if why.kind() == ErrorKind::NotFound));
     let missing =
         || refused("importing this file needs redis-server or valkey-server, and neither is installed".to_owned());
-    let mut loaded = Loaded { address, reader: started.ok_or_else(missing)?.map_err(failed)?, keeper: None, folder };
-    let mut keeper = Command::new("sh");
-    keeper.args(["-c", WATCHDOG, &loaded.reader.id().to_string()]).arg(loaded.folder.path());
-    loaded.keeper = keeper.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok();
-    let barred = DISABLED_COMMANDS.map(|command| format!("rename-command {command} \"\"\n")).concat();
+    let mut loaded =
+        TempServer { address, server: started.ok_or_else(missing)?.map_err(failed)?, watchdog: None, folder };
+    let mut watchdog = Command::new("sh");
+    watchdog.args(["-c", WATCHDOG, &loaded.server.id().to_string()]).arg(loaded.folder.path());
+    loaded.watchdog = watchdog.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok();
+    let disabled = DISABLED_COMMANDS.map(|command| format!("rename-command {command} \"\"\n")).concat();
     // Use standard input, as other users could read the password on the command line.
-    if let Some(mut settings) = loaded.reader.stdin.take() {
-        writeln!(settings, "bind 127.0.0.1\nport {port}\nrequirepass {password}\nsave \"\"\n{barred}{files}")
+    if let Some(mut settings) = loaded.server.stdin.take() {
+        writeln!(settings, "bind 127.0.0.1\nport {port}\nrequirepass {password}\nsave \"\"\n{disabled}{files}")
             .map_err(failed)?;
     }
     let bar = bar(1, "loading the file, {elapsed}");
     while Client::connect(&loaded.address)
-        .and_then(|mut client| client.call(&words([&b"DBSIZE"[..]])))
-        .is_err_and(|why| is_early(&why))
+        .and_then(|mut client| client.call(&argv([&b"DBSIZE"[..]])))
+        .is_err_and(|why| is_starting(&why))
     {
-        if loaded.reader.try_wait().map_err(failed)?.is_some() {
+        if loaded.server.try_wait().map_err(failed)?.is_some() {
             let log = std::fs::read_to_string(loaded.folder.path().join("log")).unwrap_or_default();
             let last: Vec<&str> = log.lines().skip(log.lines().count().saturating_sub(LOG_LINES)).collect();
             return Err(refused(format!("redis-server cannot load it: {}", last.join(" / "))));
         }
-        std::thread::sleep(ASK_TIME);
+        std::thread::sleep(POLL_TIME);
     }
     bar.finish_and_clear();
     Ok(loaded)
 }
 
 /// Returns whether the server is still starting or loading.
-fn is_early(why: &Error) -> bool {
+fn is_starting(why: &Error) -> bool {
     matches!(why, Error::Unreachable(..)) || matches!(why, Error::Answer { why, .. } if why.starts_with("LOADING "))
 }
 
 /// Places the files in the server's directory and returns its settings for them. An AOF is copied, because the server
 /// repairs it and appends to it.
-fn lay_out(path: &Path, folder: &Path) -> std::io::Result<String> {
+fn stage_files(path: &Path, folder: &Path) -> std::io::Result<String> {
     if path.extension().is_some_and(|ending| ending == "rdb") {
         std::os::unix::fs::symlink(path.canonicalize()?, folder.join("dump.rdb"))?;
         return Ok("appendonly no".to_owned());

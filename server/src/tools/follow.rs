@@ -12,22 +12,22 @@ use std::time::{Duration, Instant};
 
 use crate::error::Error;
 use crate::os::signals::Signals;
-use crate::tools::client::{Address, Client, Words, text, words};
-use crate::tools::copy::{Outcome, Selection, ToServer, copy_snapshot, shown};
-use crate::tools::follow::feed::{Feed, POLL};
+use crate::tools::client::{Address, Argv, Client, argv, text};
+use crate::tools::copy::{Outcome, Selection, ServerSink, copy_snapshot, display_key};
+use crate::tools::follow::feed::{Feed, POLL_TIME};
 use crate::tools::follow::mirror::{Mirror, offset_in};
 use crate::tools::follow::verification::Verification;
 
 /// The time without a write after which the source counts as stopped, and the interval between reports.
-const QUIET: Duration = Duration::from_secs(2);
-const REPORT: Duration = Duration::from_secs(1);
+const QUIET_TIME: Duration = Duration::from_secs(2);
+const REPORT_TIME: Duration = Duration::from_secs(1);
 /// The most commands that are taken before they are applied.
 const ROUND_COMMANDS: usize = 10_000;
 /// The length of the mark after a snapshot of unknown size.
 const MARK_BYTES: usize = 40;
 
 /// Reads a line that is not empty. Redis sends empty ones while it prepares the snapshot.
-fn line(stream: &mut impl BufRead) -> std::io::Result<String> {
+fn read_line(stream: &mut impl BufRead) -> std::io::Result<String> {
     let mut line = String::new();
     while line.trim().is_empty() {
         stream.take(1_024).read_line(&mut line)?;
@@ -36,9 +36,9 @@ fn line(stream: &mut impl BufRead) -> std::io::Result<String> {
 }
 
 /// Reads a command, and adds its length to the offset.
-fn command(stream: &mut impl BufRead, offset: &mut u64) -> std::io::Result<Words> {
+fn read_command(stream: &mut impl BufRead, offset: &mut u64) -> std::io::Result<Argv> {
     let mut size = |stream: &mut _, mark: char| {
-        let line = line(stream)?;
+        let line = read_line(stream)?;
         let size: Option<u64> = line.strip_prefix(mark).and_then(|size| size.parse().ok());
         let size = size.ok_or_else(|| std::io::Error::other("its replication stream is not RESP"))?;
         *offset += line.len() as u64 + 2 + if mark == '$' { size + 2 } else { 0 };
@@ -54,7 +54,7 @@ fn command(stream: &mut impl BufRead, offset: &mut u64) -> std::io::Result<Words
 }
 
 /// Returns a flag that SIGINT and SIGTERM set. A second signal ends the process.
-fn interrupted() -> Result<Arc<AtomicBool>, Error> {
+fn interrupt_flag() -> Result<Arc<AtomicBool>, Error> {
     let ((runtime, mut signals), flag) = (Signals::caught()?, Arc::<AtomicBool>::default());
     let own = Arc::clone(&flag);
     let wait = move || {
@@ -70,70 +70,72 @@ fn interrupted() -> Result<Arc<AtomicBool>, Error> {
 ///
 /// # Errors
 /// A server is lost or refuses a command, or the process is interrupted while the target is behind.
-pub(super) fn follow(address: &Address, selection: Selection<'_>, to: &mut ToServer) -> Result<Outcome, Error> {
+pub(super) fn follow(address: &Address, selection: Selection<'_>, to: &mut ServerSink) -> Result<Outcome, Error> {
     let lost = |why| Error::Unreachable(address.to_string(), why);
     let (mut mirror, mut replica) = (Mirror::new(Client::connect(address)?, selection), Client::connect(address)?);
-    let unfit = |why: String| {
+    let unsupported = |why: String| {
         Error::Setting(address.to_string(), format!("--follow needs a Redis that accepts replicas: {why}"))
     };
     replica
-        .call(&words([&b"REPLCONF"[..], b"capa", b"eof", b"capa", b"psync2"]))
-        .map_err(|why| unfit(why.to_string()))?;
+        .call(&argv([&b"REPLCONF"[..], b"capa", b"eof", b"capa", b"psync2"]))
+        .map_err(|why| unsupported(why.to_string()))?;
     // Valkey sends an older format, or nothing, to a replica that does not name its version. Redis refuses the option.
-    replica.refusal_of(words([&b"REPLCONF"[..], b"version", b"9.0.0"]))?;
-    let feed = Feed::start(replica.into_stream(&words([&b"PSYNC"[..], b"?", b"-1"]), POLL)?).map_err(lost)?;
+    replica.refusal_of(argv([&b"REPLCONF"[..], b"version", b"9.0.0"]))?;
+    let feed = Feed::start(replica.into_stream(&argv([&b"PSYNC"[..], b"?", b"-1"]), POLL_TIME)?).map_err(lost)?;
     let mut stream = BufReader::new(feed.clone());
-    let accepted = line(&mut stream).map_err(lost)?;
+    let accepted = read_line(&mut stream).map_err(lost)?;
     let offset = accepted.strip_prefix("+FULLRESYNC ").and_then(|rest| rest.split(' ').nth(1)?.parse().ok());
-    let mut offset: u64 = offset.ok_or_else(|| unfit(accepted.escape_debug().to_string()))?;
-    let has_mark = line(&mut stream).map_err(lost)?.starts_with("$EOF:");
+    let mut offset: u64 = offset.ok_or_else(|| unsupported(accepted.escape_debug().to_string()))?;
+    let has_mark = read_line(&mut stream).map_err(lost)?.starts_with("$EOF:");
     let mut keys = Vec::new();
     mirror.outcome =
         copy_snapshot((&address.to_string(), &mut stream), selection, to, &mut |database, key, is_copied| {
             keys.push((database, key, is_copied));
         })?;
-    mirror.current = mirror.outcome.stream_database;
-    keys.into_iter().for_each(|(database, key, is_copied)| mirror.note(database, key, is_copied));
+    mirror.current_database = mirror.outcome.stream_database;
+    keys.into_iter().for_each(|(database, key, is_copied)| mirror.note_key(database, key, is_copied));
     stream.read_exact(&mut [0; MARK_BYTES][..if has_mark { MARK_BYTES } else { 0 }]).map_err(lost)?;
-    let stops = interrupted()?;
-    let mut written = Instant::now();
-    let mut reported = Instant::now() - REPORT;
+    let should_stop = interrupt_flag()?;
+    let mut written_at = Instant::now();
+    let mut reported_at = Instant::now() - REPORT_TIME;
     let mut progress = Progress::default();
     let mut verification = Verification::default();
     loop {
-        // All that the source has written by now must be applied before the target counts as up to date.
-        let is_last = stops.load(Ordering::Relaxed);
-        let info =
-            (is_last || reported.elapsed() >= REPORT).then(|| mirror.from.call(&words([&b"INFO"[..], b"replication"])));
+        // All writes of the source so far must be applied before the target counts as up to date.
+        let is_last = should_stop.load(Ordering::Relaxed);
+        let info = (is_last || reported_at.elapsed() >= REPORT_TIME)
+            .then(|| mirror.from.call(&argv([&b"INFO"[..], b"replication"])));
         let info = info.transpose()?;
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_TIME);
         for _ in 0..ROUND_COMMANDS {
             if stream.buffer().is_empty() && feed.is_drained() {
                 break;
             }
-            let command = command(&mut stream, &mut offset).map_err(lost)?;
+            let command = read_command(&mut stream, &mut offset).map_err(lost)?;
             // Redis announces each expiry as a removal, and may do so all the time.
             let is_removal = command.first().is_some_and(|name| matches!(&name[..], b"DEL" | b"UNLINK" | b"HDEL"));
             if mirror.take(command, offset, to)? && !is_removal {
-                written = Instant::now();
+                written_at = Instant::now();
                 verification.restart();
             }
         }
         mirror.apply(to)?;
-        feed.applied.store(offset, Ordering::Relaxed);
+        feed.applied_offset.store(offset, Ordering::Relaxed);
         let Some(lag) = info.as_ref().and_then(offset_in).map(|source| source.saturating_sub(offset)) else { continue };
-        let is_orphan = info.is_some_and(|info| text(&info).contains("master_link_status:down"));
-        let is_idle = lag == 0 && written.elapsed() >= QUIET && !is_orphan;
+        let has_lost_primary = info.is_some_and(|info| text(&info).contains("master_link_status:down"));
+        let is_idle = lag == 0 && written_at.elapsed() >= QUIET_TIME && !has_lost_primary;
         if is_idle && verification.is_due() {
             progress.show("the source is idle: comparing it with the target");
             verification.advance(&mut mirror, to)?;
-            reported = Instant::now() - REPORT;
+            reported_at = Instant::now() - REPORT_TIME;
             continue;
         }
         let is_exact =
             verification.differences().is_empty() && !to.has_refused() && !mirror.outcome.losses.has_lost_data();
         progress.show(&match lag {
-            _ if is_orphan => "the source is a replica that has lost its primary, and may miss writes".to_owned(),
+            _ if has_lost_primary => {
+                "the source is a replica that has lost its primary, and may miss writes".to_owned()
+            }
             1.. => format!("lag: {lag} bytes"),
             0 if !is_idle => "lag: 0 bytes; stop the writers of the source before you switch".to_owned(),
             0 if !is_exact => {
@@ -143,20 +145,20 @@ pub(super) fn follow(address: &Address, selection: Selection<'_>, to: &mut ToSer
                 "safe to switch: the source is idle, and the target has all its writes; press Ctrl-C to end".to_owned()
             }
         });
-        reported = Instant::now();
+        reported_at = Instant::now();
         if is_last {
             let losses = &mut mirror.outcome.losses;
             if lag > 0 {
                 losses.add("writes not applied before the interrupt", format!("{lag} bytes"));
             }
-            if is_orphan {
+            if has_lost_primary {
                 losses.add("writes that the source has missed, as it lost its primary", address.to_string());
             }
             if verification.is_due() {
                 progress.show("the source was not idle for long enough to be compared with the target");
             }
             for (_, key) in verification.differences() {
-                losses.add("keys that differ between the source and the target", shown(key));
+                losses.add("keys that differ between the source and the target", display_key(key));
             }
             return Ok(mirror.outcome);
         }

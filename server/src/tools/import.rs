@@ -10,8 +10,8 @@ use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::error::Error;
 use crate::keyspace::rdb::{Snapshot, Unreadable};
-use crate::tools::client::{Address, Client, ServerOptions, text, words};
-use crate::tools::copy::{Losses, Outcome, Present, Selection, ToServer, copy, copy_snapshot};
+use crate::tools::client::{Address, Client, ServerOptions, argv, text};
+use crate::tools::copy::{Losses, OnExisting, Outcome, Selection, ServerSink, copy, copy_snapshot};
 use crate::tools::tls::Trust;
 use crate::tools::{dump_file, follow};
 
@@ -95,20 +95,20 @@ impl ImportOptions {
     fn selection(&self, database: Option<u32>) -> Selection<'_> {
         let into_one = self.to.node.database.filter(|database| *database > 0).map(|_| 0);
         Selection {
-            only: self.database.or(database).or(into_one),
-            named_by: "--database ",
-            matching: self.matching.as_deref(),
+            only_database: self.database.or(database).or(into_one),
+            database_syntax: "--database ",
+            pattern: self.matching.as_deref(),
         }
     }
 
-    fn target(&self, client: Client) -> ToServer {
-        ToServer::new(client, if self.replace { Present::Replaced } else { Present::Left })
+    fn target(&self, client: Client) -> ServerSink {
+        ServerSink::new(client, if self.replace { OnExisting::Replace } else { OnExisting::Skip })
     }
 
-    fn finish(&self, to: ToServer, mut outcome: Outcome) -> Result<(), Error> {
-        let taken = to.finish(&mut outcome, "imported");
+    fn finish(&self, to: ServerSink, mut outcome: Outcome) -> Result<(), Error> {
+        let finished = to.finish(&mut outcome, "imported");
         let is_accepted = |why: &Error| self.accept_losses && matches!(why, Error::NotAllTaken { .. });
-        taken
+        finished
             .or_else(|why| if is_accepted(&why) { Ok(()) } else { Err(why) })
             .and(outcome.losses.report(self.accept_losses))
     }
@@ -137,14 +137,14 @@ fn import_snapshot(path: &Path, options: &ImportOptions) -> Result<(), Error> {
 fn import_from(address: &Address, options: &ImportOptions) -> Result<(), Error> {
     let (ca, name) = (options.from_tls_ca.clone(), options.from_tls_name.clone());
     // The target's TLS flags are the defaults for a source that uses TLS.
-    let shared = if address.is_by_tls() { options.to.trust.clone() } else { Trust::default() };
+    let shared = if address.uses_tls() { options.to.trust.clone() } else { Trust::default() };
     let (own_certificate, own_key) = match &options.from_tls_cert {
         Some(certificate) => (Some(certificate.clone()), options.from_tls_key.clone()),
         None => (shared.tls_cert.clone(), shared.tls_key.clone()),
     };
     let ca = ca.or_else(|| shared.tls_ca.clone());
     let trust = Trust { tls_ca: ca, tls_name: name, tls_cert: own_certificate, tls_key: own_key };
-    let address = &address.clone().trusting(&trust)?;
+    let address = &address.clone().with_trust(&trust)?;
     let mut from = Client::connect(address)?;
     let mut client = options.to.connect()?;
     let origin = cluster_of(&mut from);
@@ -174,15 +174,15 @@ pub(super) fn note_other_masters(from: &mut Client, losses: &mut Losses) {
 
 /// Returns the id of the server's Dotted cluster, if it has one and this user may read it.
 fn cluster_of(client: &mut Client) -> Option<String> {
-    let info = text(&client.call(&words([&b"INFO"[..], b"dotted"])).ok()?);
+    let info = text(&client.call(&argv([&b"INFO"[..], b"dotted"])).ok()?);
     info.lines().find_map(|line| line.strip_prefix("cluster:")).map(|id| id.trim().to_owned())
 }
 
 /// Returns whether `other` lists `one` as a member. The cluster id is not enough, as two halves that have removed each
 /// other still share it. Returns true if the user may not run the commands.
 fn is_member(one: &mut Client, other: &mut Client) -> bool {
-    let id = one.call(&words([&b"CLUSTER"[..], b"MYID"])).map(|id| text(&id));
-    let members = other.call(&words([&b"CLUSTER"[..], b"NODES"])).map(|nodes| text(&nodes));
+    let id = one.call(&argv([&b"CLUSTER"[..], b"MYID"])).map(|id| text(&id));
+    let members = other.call(&argv([&b"CLUSTER"[..], b"NODES"])).map(|nodes| text(&nodes));
     match (id, members) {
         (Ok(id), Ok(members)) => members.lines().any(|line| line.starts_with(&id)),
         _ => true,
@@ -192,7 +192,7 @@ fn is_member(one: &mut Client, other: &mut Client) -> bool {
 /// Returns the other masters of a Redis Cluster that have slots. Any Dotted node can serve all keys.
 fn other_masters(from: &mut Client, is_dotted: bool) -> Vec<String> {
     // A standalone server replies with an error.
-    let Ok(OwnedFrame::BulkString(nodes)) = from.call(&words([&b"CLUSTER"[..], b"NODES"])) else { return Vec::new() };
+    let Ok(OwnedFrame::BulkString(nodes)) = from.call(&argv([&b"CLUSTER"[..], b"NODES"])) else { return Vec::new() };
     let nodes = String::from_utf8_lossy(&nodes).into_owned();
     let masters = nodes.lines().filter(|_| !is_dotted).filter_map(|line| {
         let words: Vec<&str> = line.split(' ').collect();

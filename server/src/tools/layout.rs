@@ -6,13 +6,13 @@ use clap::{Args, Subcommand};
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::error::Error;
-use crate::tools::client::{Client, ServerOptions, items, named, number, text, words};
+use crate::tools::client::{Client, ServerOptions, argv, items, named, number, text};
 use crate::tools::cluster::{field, nodes};
 use crate::tools::progress::bar;
-use crate::tools::table::{Table, say};
+use crate::tools::table::{Table, print};
 
 /// The interval for polling the progress of a move.
-const LOOK_TIME: Duration = Duration::from_millis(200);
+const POLL_TIME: Duration = Duration::from_millis(200);
 
 /// The flags of `dotted layout`.
 #[derive(Args, Clone, Debug)]
@@ -91,16 +91,16 @@ struct CommitOptions {
 /// [`Error::Unreachable`] and [`Error::Answer`]; [`Error::NotWell`] if `--timeout` has passed.
 pub fn layout(options: &LayoutOptions) -> Result<(), Error> {
     match &options.task {
-        LayoutTask::Show(server) => show(&server.connect()?.call(&words([&b"DOT.LAYOUT"[..], b"SHOW"]))?),
+        LayoutTask::Show(server) => show(&server.connect()?.call(&argv([&b"DOT.LAYOUT"[..], b"SHOW"]))?),
         LayoutTask::Stage(options) => return stage_one(options),
         LayoutTask::Plan(server) => {
             let plan = plan(&mut server.connect()?)?;
-            say(format_args!("{}commit it: dotted layout commit {}\n", described(&plan), field(&plan, "plan")));
+            print(format_args!("{}commit it: dotted layout commit {}\n", format_plan(&plan), field(&plan, "plan")));
         }
         LayoutTask::Commit(options) => return commit_one(options),
         LayoutTask::Revert(server) => {
-            server.connect()?.call(&words([&b"DOT.LAYOUT"[..], b"REVERT"]))?;
-            say("staged changes discarded\n");
+            server.connect()?.call(&argv([&b"DOT.LAYOUT"[..], b"REVERT"]))?;
+            print("staged changes discarded\n");
         }
     }
     Ok(())
@@ -119,7 +119,7 @@ fn show(layout: &OwnedFrame) {
     let mut table =
         Table::new(["NODE", "ALIVE", "ZONE", "CAPACITY", "OWNS", "SERVING", "BOOTSTRAPPING", "HANDING OFF"]);
     for node in nodes(layout) {
-        let answers = named(node, "alive").is_some_and(|alive| number(alive) == 1);
+        let is_alive = named(node, "alive").is_some_and(|alive| number(alive) == 1);
         // Concurrently committed layouts each give a count.
         let owns: Vec<String> = match named(node, "owns") {
             Some(OwnedFrame::Array(each)) => each.iter().map(text).collect(),
@@ -127,7 +127,7 @@ fn show(layout: &OwnedFrame) {
         };
         table.row([
             field(node, "node"),
-            if answers { "yes" } else { "NO" }.to_owned(),
+            if is_alive { "yes" } else { "NO" }.to_owned(),
             field(node, "zone"),
             Some(field(node, "capacity")).filter(|capacity| capacity != "0").unwrap_or_default(),
             owns.join("+"),
@@ -139,7 +139,7 @@ fn show(layout: &OwnedFrame) {
     table.sort_by_column(0);
     let staged: Vec<String> = named(layout, "staged").map_or(&[][..], items).iter().map(text).collect();
     let staged = if staged.is_empty() { "nothing".to_owned() } else { staged.join("; ") };
-    say(format_args!(
+    print(format_args!(
         "placement {placement}{by}; {replicas} replicas of each partition\n{table}staged here: {staged}\n"
     ));
 }
@@ -162,7 +162,7 @@ fn stage_one(options: &StageOptions) -> Result<(), Error> {
     }
     stage(&mut client, &change)?;
     let staged = staged(&mut client)?;
-    say(format_args!(
+    print(format_args!(
         "staged at {}: {}\nnothing has changed yet: `dotted layout plan` shows the effect\n",
         options.server.node,
         staged.join("; ")
@@ -179,28 +179,28 @@ pub(super) fn role(zone: Option<&str>, capacity: Option<u32>) -> Vec<String> {
 
 /// Stages one change, given as the arguments of `DOT.LAYOUT STAGE`.
 pub(super) fn stage(client: &mut Client, change: &[String]) -> Result<(), Error> {
-    let words = words([&b"DOT.LAYOUT"[..], b"STAGE"].into_iter().chain(change.iter().map(String::as_bytes)));
+    let words = argv([&b"DOT.LAYOUT"[..], b"STAGE"].into_iter().chain(change.iter().map(String::as_bytes)));
     client.call(&words).map(drop)
 }
 
 /// Returns the changes staged on the node.
 pub(super) fn staged(client: &mut Client) -> Result<Vec<String>, Error> {
-    let shown = client.call(&words([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
+    let shown = client.call(&argv([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
     Ok(named(&shown, "staged").map_or(&[][..], items).iter().map(text).collect())
 }
 
 /// Discards the staged changes.
 pub(super) fn revert(client: &mut Client) -> Result<(), Error> {
-    client.call(&words([&b"DOT.LAYOUT"[..], b"REVERT"])).map(drop)
+    client.call(&argv([&b"DOT.LAYOUT"[..], b"REVERT"])).map(drop)
 }
 
 /// Returns the plan for the staged changes.
 pub(super) fn plan(client: &mut Client) -> Result<OwnedFrame, Error> {
-    client.call(&words([&b"DOT.LAYOUT"[..], b"PLAN"]))
+    client.call(&argv([&b"DOT.LAYOUT"[..], b"PLAN"]))
 }
 
 /// Formats a plan for display.
-pub(super) fn described(plan: &OwnedFrame) -> String {
+pub(super) fn format_plan(plan: &OwnedFrame) -> String {
     let mut table = Table::new([
         "NODE",
         "ZONE",
@@ -216,14 +216,14 @@ pub(super) fn described(plan: &OwnedFrame) -> String {
     for node in nodes(plan) {
         let names = ["node", "zone", "capacity", "fair-share", "owns-now", "owns-then", "receives", "gives"];
         let [name, zone, capacity, share, now, then, receives, gives] = names.map(|name| field(node, name));
-        let [bytes_in, bytes_out] = ["receives-bytes", "gives-bytes"].map(|name| bytes(node, name));
+        let [bytes_in, bytes_out] = ["receives-bytes", "gives-bytes"].map(|name| format_size(node, name));
         table.row([name, zone, capacity, share, now, then, receives, gives, bytes_in, bytes_out]);
     }
     table.sort_by_column(0);
     let warnings = named(plan, "violations").map_or(&[][..], items);
     let warnings: String = warnings.iter().map(|what| format!("warning: {}\n", text(what))).collect();
     let (id, moves, replicas) = (field(plan, "plan"), field(plan, "moves"), field(plan, "replicas"));
-    let bytes = match bytes(plan, "bytes").as_str() {
+    let bytes = match format_size(plan, "bytes").as_str() {
         UNKNOWN => "size unknown".to_owned(),
         bytes => bytes.to_owned(),
     };
@@ -234,7 +234,7 @@ pub(super) fn described(plan: &OwnedFrame) -> String {
 const UNKNOWN: &str = "-";
 
 /// Formats a size for display.
-fn bytes(of: &OwnedFrame, name: &str) -> String {
+fn format_size(of: &OwnedFrame, name: &str) -> String {
     match named(of, name) {
         Some(OwnedFrame::Integer(bytes)) => indicatif::BinaryBytes(bytes.unsigned_abs()).to_string(),
         _ => UNKNOWN.to_owned(),
@@ -247,10 +247,10 @@ fn commit_one(options: &CommitOptions) -> Result<(), Error> {
         Some(id) => id.clone(),
         None => {
             if staged(&mut client)?.is_empty() {
-                say("nothing is staged on this node: commit changes on the node where they were staged\n");
+                print("nothing is staged on this node: commit changes on the node where they were staged\n");
             }
             let plan = plan(&mut client)?;
-            say(described(&plan));
+            print(format_plan(&plan));
             field(&plan, "plan")
         }
     };
@@ -260,8 +260,8 @@ fn commit_one(options: &CommitOptions) -> Result<(), Error> {
 
 /// Commits a plan.
 pub(super) fn commit(client: &mut Client, id: &str) -> Result<(), Error> {
-    client.call(&words([&b"DOT.LAYOUT"[..], b"COMMIT", id.as_bytes()]))?;
-    say("committed\n");
+    client.call(&argv([&b"DOT.LAYOUT"[..], b"COMMIT", id.as_bytes()]))?;
+    print("committed\n");
     Ok(())
 }
 
@@ -270,13 +270,13 @@ pub(super) fn wait(client: &mut Client, timeout_s: Option<u64>) -> Result<(), Er
     let began = Instant::now();
     let mut bar = None;
     loop {
-        let layout = client.call(&words([&b"DOT.LAYOUT"[..], b"SHOW"])).map_err(|why| {
+        let layout = client.call(&argv([&b"DOT.LAYOUT"[..], b"SHOW"])).map_err(|why| {
             let next = "the moves continue; check them on another member: dotted layout show --node HOST:PORT";
             Error::NotWell(format!("{why}; {next}"))
         })?;
         let sum = |name: &str| nodes(&layout).iter().filter_map(|node| named(node, name)).map(number).sum::<i64>();
-        let (filling, giving_away) = (sum("filling").unsigned_abs(), sum("giving-away").unsigned_abs());
-        let left = filling + giving_away;
+        let (bootstrapping, handing_off) = (sum("filling").unsigned_abs(), sum("giving-away").unsigned_abs());
+        let left = bootstrapping + handing_off;
         let bar = bar.get_or_insert_with(|| bar_of(left));
         bar.set_length(bar.length().unwrap_or(left).max(left));
         bar.set_position(bar.length().unwrap_or(left) - left);
@@ -286,21 +286,21 @@ pub(super) fn wait(client: &mut Client, timeout_s: Option<u64>) -> Result<(), Er
             .map(|node| field(node, "node"))
             .collect();
         let silent = if silent.is_empty() { String::new() } else { format!("; unreachable: {}", silent.join(", ")) };
-        bar.set_message(format!("{filling} bootstrapping, {giving_away} handing off{silent}"));
+        bar.set_message(format!("{bootstrapping} bootstrapping, {handing_off} handing off{silent}"));
         if left == 0 {
             bar.finish_and_clear();
-            say(format_args!("all partitions are in place after {:.1} s\n", began.elapsed().as_secs_f64()));
+            print(format_args!("all partitions are in place after {:.1} s\n", began.elapsed().as_secs_f64()));
             return Ok(());
         }
         if timeout_s.is_some_and(|seconds| began.elapsed() >= Duration::from_secs(seconds)) {
             bar.finish_and_clear();
             return Err(Error::NotWell(format!(
-                "timed out after {} s with {filling} replicas bootstrapping and {giving_away} handing off{silent}; \
+                "timed out after {} s with {bootstrapping} replicas bootstrapping and {handing_off} handing off{silent}; \
                  the moves continue",
                 began.elapsed().as_secs()
             )));
         }
-        std::thread::sleep(LOOK_TIME);
+        std::thread::sleep(POLL_TIME);
     }
 }
 

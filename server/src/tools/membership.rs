@@ -5,10 +5,10 @@
 use clap::Args;
 
 use crate::error::Error;
-use crate::tools::client::{Client, ServerOptions, named, number, words};
+use crate::tools::client::{Client, ServerOptions, argv, named, number};
 use crate::tools::cluster::{Member, field, members, nodes};
-use crate::tools::layout::{commit, described, is_automatic, plan, revert, role, stage, staged, wait};
-use crate::tools::table::say;
+use crate::tools::layout::{commit, format_plan, is_automatic, plan, revert, role, stage, staged, wait};
+use crate::tools::table::print;
 
 /// The flags that control committing and waiting.
 #[derive(Args, Clone, Debug)]
@@ -73,11 +73,11 @@ pub fn join(options: &JoinOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     find(&mut client, &options.server, &options.member)?;
     let role = role(options.zone.as_deref(), options.capacity);
-    let layout = client.call(&words([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
+    let layout = client.call(&argv([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
     let own = nodes(&layout).iter().find(|node| field(node, "node") == options.member);
     let capacity = own.and_then(|node| named(node, "capacity")).map_or(0, number);
     if is_automatic(&layout) && capacity > 0 && role.is_empty() {
-        say(format_args!(
+        print(format_args!(
             "placement is automatic: {} got its share when it joined; use --zone or --capacity to change it\n",
             options.member
         ));
@@ -85,7 +85,7 @@ pub fn join(options: &JoinOptions) -> Result<(), Error> {
     }
     // A member that already has a capacity keeps it.
     let role = if role.is_empty() { vec!["CAPACITY".to_owned(), capacity.max(1).to_string()] } else { role };
-    decide(&mut client, &options.agreement, &[[vec![options.member.clone()], role].concat()])
+    plan_and_commit(&mut client, &options.agreement, &[[vec![options.member.clone()], role].concat()])
 }
 
 /// Moves all partitions off a member.
@@ -95,16 +95,16 @@ pub fn join(options: &JoinOptions) -> Result<(), Error> {
 pub fn leave(options: &LeaveOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     let member = find(&mut client, &options.server, &options.member)?;
-    if !member.answers {
+    if !member.is_alive {
         return Err(Error::NotWell(format!(
             "{0} is unreachable and cannot hand off its partitions: start it, or remove it permanently with `dotted \
              layout stage {0} --remove` and `dotted layout commit`, or replace it with `dotted replace`",
             options.member
         )));
     }
-    decide(&mut client, &options.agreement, &[[options.member.clone(), "LEAVE".to_owned()].to_vec()])?;
+    plan_and_commit(&mut client, &options.agreement, &[[options.member.clone(), "LEAVE".to_owned()].to_vec()])?;
     if options.agreement.yes && !options.agreement.no_wait {
-        let layout = client.call(&words([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
+        let layout = client.call(&argv([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
         let own = nodes(&layout).iter().find(|node| field(node, "node") == options.member);
         let serving = own.and_then(|node| named(node, "serving")).map_or(0, number);
         if serving > 0 {
@@ -113,7 +113,7 @@ pub fn leave(options: &LeaveOptions) -> Result<(), Error> {
                 options.member
             )));
         }
-        say(format_args!(
+        print(format_args!(
             "{0} holds no partitions and can be stopped; then: dotted layout stage {0} --remove && dotted layout \
              commit --yes\n",
             options.member
@@ -133,19 +133,19 @@ pub fn replace(options: &ReplaceOptions) -> Result<(), Error> {
     }
     let (old, new) =
         (find(&mut client, &options.server, &options.old)?, find(&mut client, &options.server, &options.new)?);
-    if !new.answers {
+    if !new.is_alive {
         return Err(Error::NotWell(format!("{} is unreachable: start it first", new.name)));
     }
-    let layout = client.call(&words([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
+    let layout = client.call(&argv([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
     let of = nodes(&layout).iter().find(|node| field(node, "node") == old.name);
     let zone = of.map(|node| field(node, "zone")).filter(|zone| !zone.is_empty());
     let capacity = of.and_then(|node| named(node, "capacity")).map_or(0, number);
     let capacity = u32::try_from(capacity).ok().filter(|capacity| *capacity > 0).unwrap_or(1);
-    let goes = if old.answers { "LEAVE" } else { "REMOVE" };
-    let comes = [vec![new.name.clone()], role(zone.as_deref(), Some(capacity))].concat();
-    decide(&mut client, &options.agreement, &[comes, vec![old.name.clone(), goes.to_owned()]])?;
-    if options.agreement.yes && !options.agreement.no_wait && old.answers {
-        say(format_args!(
+    let old_change = if old.is_alive { "LEAVE" } else { "REMOVE" };
+    let new_change = [vec![new.name.clone()], role(zone.as_deref(), Some(capacity))].concat();
+    plan_and_commit(&mut client, &options.agreement, &[new_change, vec![old.name.clone(), old_change.to_owned()]])?;
+    if options.agreement.yes && !options.agreement.no_wait && old.is_alive {
+        print(format_args!(
             "{0} can be stopped; then: dotted layout stage {0} --remove && dotted layout commit --yes\n",
             old.name
         ));
@@ -165,7 +165,7 @@ fn find(client: &mut Client, server: &ServerOptions, name: &str) -> Result<Membe
 }
 
 /// Stages the changes, shows the plan, and commits it if `--yes` was given.
-fn decide(client: &mut Client, agreement: &Agreement, changes: &[Vec<String>]) -> Result<(), Error> {
+fn plan_and_commit(client: &mut Client, agreement: &Agreement, changes: &[Vec<String>]) -> Result<(), Error> {
     let others = staged(client)?;
     if !others.is_empty() {
         return Err(Error::NotWell(format!(
@@ -180,13 +180,13 @@ fn decide(client: &mut Client, agreement: &Agreement, changes: &[Vec<String>]) -
         revert(client)?;
     }
     let plan = planned?;
-    say(described(&plan));
-    if is_automatic(&client.call(&words([&b"DOT.LAYOUT"[..], b"SHOW"]))?) {
-        say("note: this plan ends automatic placement: a node that joins later owns nothing until `dotted join`\n");
+    print(format_plan(&plan));
+    if is_automatic(&client.call(&argv([&b"DOT.LAYOUT"[..], b"SHOW"]))?) {
+        print("note: this plan ends automatic placement: a node that joins later owns nothing until `dotted join`\n");
     }
     let id = field(&plan, "plan");
     if !agreement.yes {
-        say("nothing has changed: add --yes to commit this plan\n");
+        print("nothing has changed: add --yes to commit this plan\n");
         return Ok(());
     }
     commit(client, &id)?;

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use clap::Args;
 
 use crate::error::Error;
-use crate::tools::client::{Client, ServerOptions, named, number, words};
+use crate::tools::client::{Client, ServerOptions, argv, named, number};
 use crate::tools::cluster::{Member, members};
 use crate::tools::progress::bar;
-use crate::tools::table::{Table, say};
+use crate::tools::table::{Table, print};
 
 /// The flags of `dotted scrub`.
 #[derive(Args, Clone, Debug)]
@@ -24,7 +24,7 @@ pub struct ScrubOptions {
 }
 
 /// The interval for polling progress.
-const LOOK_TIME: Duration = Duration::from_secs(1);
+const POLL_TIME: Duration = Duration::from_secs(1);
 
 /// Starts a scrub on the members.
 ///
@@ -34,11 +34,11 @@ const LOOK_TIME: Duration = Duration::from_secs(1);
 pub fn scrub(options: &ScrubOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     let all = members(&mut client, &options.server)?;
-    let (mut table, mut failed, mut begun) = (Table::new(["NODE", "SCRUB"]), Vec::new(), Vec::new());
-    for member in all.iter().filter(|member| member.is_asked || !options.only_this) {
-        let said = match begin(member) {
+    let (mut table, mut failed, mut started) = (Table::new(["NODE", "SCRUB"]), Vec::new(), Vec::new());
+    for member in all.iter().filter(|member| member.is_entry_node || !options.only_this) {
+        let outcome = match start_scrub(member) {
             Ok(client) => {
-                begun.push((member.name.clone(), client));
+                started.push((member.name.clone(), client));
                 "started".to_owned()
             }
             Err(why) => {
@@ -46,13 +46,13 @@ pub fn scrub(options: &ScrubOptions) -> Result<(), Error> {
                 why.to_string()
             }
         };
-        table.row([member.name.clone(), said]);
+        table.row([member.name.clone(), outcome]);
     }
-    say(format_args!(
+    print(format_args!(
         "{table}The scrub runs in the background at about 4 MiB/s per worker. Each node logs what it finds.\n"
     ));
     if options.wait {
-        wait(&mut begun)?;
+        wait(&mut started)?;
     }
     if failed.is_empty() {
         Ok(())
@@ -61,12 +61,12 @@ pub fn scrub(options: &ScrubOptions) -> Result<(), Error> {
     }
 }
 
-fn begin(member: &Member) -> Result<Client, Error> {
+fn start_scrub(member: &Member) -> Result<Client, Error> {
     let Some(address) = &member.address else {
         return Err(Error::NotWell("its address is unknown: scrub it with --node HOST:PORT --only-this".to_owned()));
     };
     let mut client = Client::connect(address)?;
-    client.call(&words([&b"DOT.SCRUB"[..]]))?;
+    client.call(&argv([&b"DOT.SCRUB"[..]]))?;
     Ok(client)
 }
 
@@ -75,14 +75,14 @@ fn wait(members: &mut [(String, Client)]) -> Result<(), Error> {
     let began = Instant::now();
     let bar = bar(0, "{pos}/{len} partitions, {elapsed}: {msg}");
     loop {
-        std::thread::sleep(LOOK_TIME);
+        std::thread::sleep(POLL_TIME);
         let (mut read, mut all, mut reading, mut damaged) = (0, 0, Vec::new(), Vec::new());
         for (name, client) in members.iter_mut() {
-            let status = client.call(&words([&b"DOT.STATUS"[..]]))?;
-            let said = |what: &str| named(&status, "scrub").and_then(|scrub| named(scrub, what)).map_or(0, number);
-            read += said("partitions-read").unsigned_abs();
-            all += said("partitions").unsigned_abs();
-            if said("under-way") > 0 {
+            let status = client.call(&argv([&b"DOT.STATUS"[..]]))?;
+            let count = |what: &str| named(&status, "scrub").and_then(|scrub| named(scrub, what)).map_or(0, number);
+            read += count("partitions-read").unsigned_abs();
+            all += count("partitions").unsigned_abs();
+            if count("under-way") > 0 {
                 reading.push(name.as_str());
             }
             if named(&status, "disk").and_then(|disk| named(disk, "has-met-damage")).is_some_and(|it| number(it) > 0) {
@@ -94,7 +94,7 @@ fn wait(members: &mut [(String, Client)]) -> Result<(), Error> {
         bar.set_message(reading.join(", "));
         if reading.is_empty() {
             bar.finish_and_clear();
-            say(format_args!("scrub finished after {:.1} s\n", began.elapsed().as_secs_f64()));
+            print(format_args!("scrub finished after {:.1} s\n", began.elapsed().as_secs_f64()));
             return match damaged.join(", ") {
                 none if none.is_empty() => Ok(()),
                 damaged => Err(Error::NotWell(format!(

@@ -7,8 +7,8 @@ use clap::Args;
 
 use crate::command::dot::anti_entropy::BEHIND_EVENTS;
 use crate::error::Error;
-use crate::tools::client::{Client, ServerOptions, items, named, number, text, words};
-use crate::tools::table::{Table, say};
+use crate::tools::client::{Client, ServerOptions, argv, items, named, number, text};
+use crate::tools::table::{Table, print};
 
 /// The flags of `dotted status`.
 #[derive(Args, Clone, Debug)]
@@ -38,20 +38,20 @@ pub fn status(options: &StatusOptions) -> Result<(), Error> {
     }
     let mut client = options.server.connect()?;
     if options.acknowledge_loss {
-        losses_of(&mut client)?.iter().for_each(|loss| say(format_args!("acknowledged: {loss}\n")));
-        client.call(&words([&b"DOT.LOSS"[..], b"ACK"]))?;
+        losses_of(&mut client)?.iter().for_each(|loss| print(format_args!("acknowledged: {loss}\n")));
+        client.call(&argv([&b"DOT.LOSS"[..], b"ACK"]))?;
     }
     if options.ready {
-        let status = client.call(&words([&b"DOT.STATUS"[..]]))?;
+        let status = client.call(&argv([&b"DOT.STATUS"[..]]))?;
         if named(&status, "ready").map(number) != Some(1) {
             let health = named(&status, "health").map(text).unwrap_or_default();
             return Err(Error::NotWell(format!("not ready: {}", health.split_once(": ").map_or(&*health, |it| it.1))));
         }
-        say(format_args!("the node at {} is ready\n", options.server.node));
+        print(format_args!("the node at {} is ready\n", options.server.node));
         return Ok(());
     }
     let commands = [&[&b"INFO"[..]][..], &[b"DOT.LAYOUT", b"SHOW"], &[b"DOT.ENTROPY"]];
-    let answers = client.ask(&commands.map(|command| words(command.iter().copied())))?;
+    let answers = client.pipeline(&commands.map(|command| argv(command.iter().copied())))?;
     let [info, layout, entropy] = &answers[..] else { return Ok(()) };
     let info = text(info);
     let of = |name: &str| {
@@ -74,38 +74,39 @@ pub fn status(options: &StatusOptions) -> Result<(), Error> {
     let heading =
         ["", "NODE", "ALIVE", "ZONE", "CAPACITY", "SERVING", "BOOTSTRAPPING", "HANDING OFF", "BEHIND", "AHEAD"];
     let mut table = Table::new(heading);
-    let (mut silent, mut behind, mut filling) = (Vec::new(), BTreeSet::new(), 0);
+    let (mut silent, mut behind, mut bootstrapping) = (Vec::new(), BTreeSet::new(), 0);
     for node in named(layout, "nodes").map_or(&[][..], items) {
         let field = |name: &str| named(node, name).map(text).unwrap_or_default();
         let name = field("node");
-        let lacks = items(entropy).iter().find(|peer| named(peer, "node").map(text).as_deref() == Some(name.as_str()));
-        let lack = |which: &str| lacks.and_then(|peer| named(peer, which)).map(text).unwrap_or_default();
-        let is_much = |which: &str| lack(which).parse().is_ok_and(|events: u64| events >= BEHIND_EVENTS);
-        let answers = named(node, "alive").is_some_and(|alive| number(alive) == 1);
-        if !answers {
+        let peer_lag =
+            items(entropy).iter().find(|peer| named(peer, "node").map(text).as_deref() == Some(name.as_str()));
+        let lag = |which: &str| peer_lag.and_then(|peer| named(peer, which)).map(text).unwrap_or_default();
+        let is_far_behind = |which: &str| lag(which).parse().is_ok_and(|events: u64| events >= BEHIND_EVENTS);
+        let is_alive = named(node, "alive").is_some_and(|alive| number(alive) == 1);
+        if !is_alive {
             silent.push(name.clone());
-        } else if is_much("missing-there") {
+        } else if is_far_behind("missing-there") {
             behind.insert(name.clone());
         }
-        if is_much("missing-here") {
+        if is_far_behind("missing-here") {
             behind.insert(of("node"));
         }
-        filling += named(node, "filling").map_or(0, number);
+        bootstrapping += named(node, "filling").map_or(0, number);
         table.row([
             if name == of("node") { "*".to_owned() } else { String::new() },
             name,
-            if answers { "yes" } else { "NO" }.to_owned(),
+            if is_alive { "yes" } else { "NO" }.to_owned(),
             field("zone"),
             Some(field("capacity")).filter(|capacity| capacity != "0").unwrap_or_default(),
             field("serving"),
             field("filling"),
             field("giving-away"),
-            lack("missing-there"),
-            lack("missing-here"),
+            lag("missing-there"),
+            lag("missing-here"),
         ]);
     }
     table.sort_by_column(1);
-    say(format_args!(
+    print(format_args!(
         "{shown}{table}BEHIND and AHEAD count events relative to this node (*), as of each member's last report. Some \
          lag is normal while clients write.\n"
     ));
@@ -121,8 +122,8 @@ pub fn status(options: &StatusOptions) -> Result<(), Error> {
         let losses = losses_of(&mut client)?.join("; ");
         faults.push(format!("{} has lost data (dotted status --acknowledge-loss clears this): {losses}", of("node")));
     }
-    if filling > 0 {
-        faults.push(format!("{filling} partition replicas are bootstrapping"));
+    if bootstrapping > 0 {
+        faults.push(format!("{bootstrapping} partition replicas are bootstrapping"));
     }
     if !behind.is_empty() {
         let behind = behind.into_iter().collect::<Vec<_>>().join(", ");
@@ -133,15 +134,15 @@ pub fn status(options: &StatusOptions) -> Result<(), Error> {
 
 /// Returns the descriptions of a node's unacknowledged losses.
 pub(super) fn losses_of(client: &mut Client) -> Result<Vec<String>, Error> {
-    Ok(items(&client.call(&words([&b"DOT.LOSS"[..], b"LIST"]))?).iter().map(text).collect())
+    Ok(items(&client.call(&argv([&b"DOT.LOSS"[..], b"LIST"]))?).iter().map(text).collect())
 }
 
 fn check_alive(server: &ServerOptions) -> Result<(), Error> {
     // Unlike PING, HELLO is answered during a pause.
-    match server.connect().and_then(|mut client| client.call(&words([&b"HELLO"[..]]))) {
+    match server.connect().and_then(|mut client| client.call(&argv([&b"HELLO"[..]]))) {
         Err(Error::Answer { why, .. }) if why.starts_with("ERR max number of clients") => {}
         answer => drop(answer?),
     }
-    say(format_args!("the node at {} is alive\n", server.node));
+    print(format_args!("the node at {} is alive\n", server.node));
     Ok(())
 }

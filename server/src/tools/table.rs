@@ -47,6 +47,6 @@ impl std::fmt::Display for Table {
 }
 
 /// Prints to standard output, ignoring errors such as a closed pipe.
-pub(super) fn say(text: impl std::fmt::Display) {
+pub(super) fn print(text: impl std::fmt::Display) {
     let _ = write!(std::io::stdout(), "{text}");
 }

@@ -29,16 +29,16 @@ pub struct Trust {
 
 impl Trust {
     /// Returns the TLS configuration for a host, and the name that its certificate must have.
-    pub(super) fn of_host(&self, host: &str) -> Result<(Arc<ClientConfig>, ServerName<'static>), Error> {
-        let place = || format!("rediss://{host}");
+    pub(super) fn config_for(&self, host: &str) -> Result<(Arc<ClientConfig>, ServerName<'static>), Error> {
+        let url = || format!("rediss://{host}");
         let Some(ca) = &self.tls_ca else {
             let why =
                 "give the server's CA certificate with --tls-ca FILE (or --from-tls-ca for the source of an import)";
-            return Err(Error::Setting(place(), why.to_owned()));
+            return Err(Error::Setting(url(), why.to_owned()));
         };
         let own = self.tls_cert.as_deref().zip(self.tls_key.as_deref());
         let name = self.tls_name.as_deref().unwrap_or(host).to_owned();
-        let name = ServerName::try_from(name).map_err(|why| Error::Setting(place(), why.to_string()))?;
-        Ok((Arc::new(tls::to_servers(ca, own)?), name))
+        let name = ServerName::try_from(name).map_err(|why| Error::Setting(url(), why.to_string()))?;
+        Ok((Arc::new(tls::client_config(ca, own)?), name))
     }
 }

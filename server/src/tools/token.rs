@@ -9,7 +9,7 @@ use crate::acl::tokens::{Prefixes, sign};
 use crate::config::DEFAULT_CLAIM;
 use crate::error::Error;
 use crate::os::clock::wall_ms;
-use crate::tools::table::say;
+use crate::tools::table::print;
 
 /// The options of `dotted token`.
 #[derive(Args, Debug)]
@@ -54,6 +54,6 @@ pub fn token(options: &TokenOptions) -> Result<(), Error> {
     for (name, value) in [("aud", &options.sync_audience), ("iss", &options.sync_issuer)] {
         value.iter().for_each(|value| claims[name] = json!(value));
     }
-    say(format_args!("{}\n", sign(&claims, &options.sync_keys)?));
+    print(format_args!("{}\n", sign(&claims, &options.sync_keys)?));
     Ok(())
 }

@@ -33,7 +33,7 @@ thread_local! {
         let matches = ServeOptions::augment_args(clap::Command::new("dotted")).get_matches_from(flags);
         Node::start(ServeOptions::from_arg_matches(&matches).unwrap()).unwrap().node
     };
-    static RUNS: Cell<u32> = const { Cell::new(1) };
+    static NEXT_INCARNATION: Cell<u32> = const { Cell::new(1) };
     static VIEWS: RefCell<Views> = RefCell::default();
 }
 
@@ -88,7 +88,7 @@ pub struct Cluster {
     partition: PartitionId,
     replicas: Vec<Replica>,
     /// The nodes that are cut off from the rest.
-    pub cut: Vec<usize>,
+    pub isolated: Vec<usize>,
     /// With several, the nodes are dealt out among them, and every command is local.
     pub zones: usize,
     /// The database that commands use: 0 or 1.
@@ -101,7 +101,7 @@ pub struct Cluster {
     pub lost: u64,
     rng: fastrand::Rng,
     /// Whether the event at hand is a request.
-    is_asked: bool,
+    is_request: bool,
     now_ms: u64,
     requests: u64,
     queue: VecDeque<(usize, Event)>,
@@ -118,7 +118,7 @@ impl Cluster {
         let owners = view(id(0), size, all.clone(), Zones::new()).replicas(partition).serving.clone();
         let ids = all.iter().filter(|id| !owners.contains(id)).chain(&owners);
         // The node's caches outlive a cluster, and rely on dots that never repeat.
-        let first_run = RUNS.replace(RUNS.get() + 8);
+        let first_run = NEXT_INCARNATION.replace(NEXT_INCARNATION.get() + 8);
         let replica = |(id, skew_ms): (&NodeId, &u64)| {
             let (actor, store) = (Actor { node: *id, incarnation: Incarnation(first_run) }, MemoryStore::new());
             Replica { actor, core: core(actor, partition, &store, &node), store, skew_ms: *skew_ms }
@@ -129,14 +129,14 @@ impl Cluster {
             node,
             partition,
             replicas,
-            cut,
+            isolated: cut,
             zones,
             database: 0,
             is_volatile: false,
             lossy: None,
             lost: 0,
             rng: fastrand::Rng::with_seed(0),
-            is_asked: false,
+            is_request: false,
             now_ms: 0,
             requests: 0,
             queue,
@@ -146,12 +146,14 @@ impl Cluster {
         };
         cluster.set_policy("allkeys-lru");
         cluster.split(&[]);
-        cluster.pass(2 * TICK_MS);
+        cluster.advance(2 * TICK_MS);
         cluster
     }
 
     pub fn side(&self, node: usize) -> Vec<usize> {
-        (0..self.replicas.len()).filter(|other| self.cut.contains(other) == self.cut.contains(&node)).collect()
+        (0..self.replicas.len())
+            .filter(|other| self.isolated.contains(other) == self.isolated.contains(&node))
+            .collect()
     }
 
     /// The owners on the side of this node.
@@ -168,7 +170,7 @@ impl Cluster {
 
     /// Cuts these nodes off; none: heals.
     pub fn split(&mut self, cut: &[usize]) {
-        self.cut = cut.to_vec();
+        self.isolated = cut.to_vec();
         (0..self.replicas.len()).for_each(|node| self.queue.push_back((node, Event::View(self.view(node)))));
         self.deliver();
     }
@@ -177,7 +179,7 @@ impl Cluster {
         let replica = &mut self.replicas[node];
         replica.actor.incarnation.0 += 1;
         replica.core = core(replica.actor, self.partition, &replica.store, &self.node);
-        self.split(&self.cut.clone());
+        self.split(&self.isolated.clone());
     }
 
     pub fn set_policy(&mut self, policy: &str) {
@@ -199,7 +201,7 @@ impl Cluster {
     }
 
     /// Lets time pass, and gives what the nodes have removed by themselves.
-    pub fn pass(&mut self, ms: u64) -> Vec<Batch> {
+    pub fn advance(&mut self, ms: u64) -> Vec<Batch> {
         let end_ms = self.now_ms + ms;
         while (self.now_ms / TICK_MS + 1) * TICK_MS <= end_ms {
             self.now_ms = (self.now_ms / TICK_MS + 1) * TICK_MS;
@@ -219,9 +221,9 @@ impl Cluster {
     fn deliver(&mut self) {
         while let Some((node, event)) = self.queue.pop_front() {
             let (now, mut actions) = (Now { mono_ms: self.now_ms, wall_ms: self.wall_ms(node) }, Vec::new());
-            self.is_asked =
+            self.is_request =
                 matches!(&event, Event::Client(..)) || matches!(&event, Event::Peer(_, it) if it.is_request());
-            if self.is_asked {
+            if self.is_request {
                 self.coordinator = node;
             }
             let Replica { core, store, .. } = &mut self.replicas[node];
@@ -247,7 +249,7 @@ impl Cluster {
                     && self.batches.iter().all(|batch| batch.changes != *changes)
                 {
                     let is_sweep =
-                        matches!(message, Message::Delta(Ticket::NOBODY, ..)) && !(self.zones > 1 && self.is_asked);
+                        matches!(message, Message::Delta(Ticket::NOBODY, ..)) && !(self.zones > 1 && self.is_request);
                     self.batches.push(Batch { node, wall_ms: self.wall_ms(node), changes: changes.clone(), is_sweep });
                 }
                 let to = self.side(node).into_iter().find(|other| self.replicas[*other].actor.node == to);
@@ -264,7 +266,7 @@ impl Cluster {
         }
     }
 
-    fn ask(&mut self, node: usize, request: Request) -> Answer {
+    fn submit(&mut self, node: usize, request: Request) -> Answer {
         self.requests += 1;
         self.queue.push_back((node, Event::Client(RequestId(self.requests), request)));
         self.deliver();
@@ -296,7 +298,7 @@ impl Cluster {
             step = match step {
                 Step::Reply(reply) => return reply,
                 Step::Ask(requests, finish) => {
-                    finish(requests.into_iter().map(|request| self.ask(node, request)).collect(), &self.node)
+                    finish(requests.into_iter().map(|request| self.submit(node, request)).collect(), &self.node)
                 }
                 _ => panic!("a session without a connection does not wait"),
             };
@@ -309,7 +311,7 @@ impl Cluster {
         let words: Vec<&str> = command.split(' ').collect();
         let word = |word: &&str| match *word {
             "<context>" => match self.reply(node, &["DOT.GET".into(), words[1].into()]) {
-                Reply::Map(pairs) if pairs[0].1 != Reply::Null => tokens(pairs[0].1.clone()).concat().into(),
+                Reply::Map(pairs) if pairs[0].1 != Reply::Null => flatten(pairs[0].1.clone()).concat().into(),
                 _ => "-".into(),
             },
             "<other>" => (1 - self.database).to_string().into(),
@@ -317,7 +319,7 @@ impl Cluster {
             word => word.trim_matches('"').into(),
         };
         let words: Vec<ByteString> = words.iter().map(word).collect();
-        let reply = tokens(self.reply(node, &words));
+        let reply = flatten(self.reply(node, &words));
         Outcome { reply, wall_ms: self.wall_ms(self.coordinator), batches: std::mem::take(&mut self.batches) }
     }
 }
@@ -334,11 +336,11 @@ fn core(actor: Actor, partition: PartitionId, store: &MemoryStore, node: &Arc<No
 }
 
 /// A reply without its nesting. Of an error only the code is kept.
-fn tokens(reply: Reply) -> Vec<String> {
+fn flatten(reply: Reply) -> Vec<String> {
     match reply {
-        Reply::Array(all) | Reply::Set(all) => all.into_iter().flat_map(tokens).collect(),
+        Reply::Array(all) | Reply::Set(all) => all.into_iter().flat_map(flatten).collect(),
         Reply::Map(all) | Reply::Pairs(all) | Reply::Keyed(all) => {
-            all.into_iter().flat_map(<[Reply; 2]>::from).flat_map(tokens).collect()
+            all.into_iter().flat_map(<[Reply; 2]>::from).flat_map(flatten).collect()
         }
         Reply::Simple(text) => vec![text.into_owned()],
         Reply::Error(text) => vec![format!("-{}", text.split(' ').next().unwrap())],

@@ -7,7 +7,7 @@ use crdt::hub::{Device, Opening, ProblemKind, Status, Subscription, Task};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
-use crate::number;
+use crate::env_number;
 
 fn value(cluster: &mut Cluster, node: usize) -> Value {
     let reply = cluster.run(node, "JSON.GET k").reply.concat();
@@ -16,7 +16,7 @@ fn value(cluster: &mut Cluster, node: usize) -> Value {
 
 fn heal(cluster: &mut Cluster) {
     cluster.split(&[]);
-    cluster.pass(3_000);
+    cluster.advance(3_000);
 }
 
 /// Every order of writes, deletions and heals on the two sides of a split. A write is large, so that it is a snapshot.
@@ -25,7 +25,7 @@ fn heal(cluster: &mut Cluster) {
 /// nothing that was written only under others. No time is involved: a marker that expires could not give that.
 #[test]
 fn del_removes_exactly_the_document_creations_it_has_seen() {
-    let steps = number("DOTTED_STEPS", 4) as u32;
+    let steps = env_number("DOTTED_STEPS", 4) as u32;
     for plan in 0..5_usize.pow(steps) {
         let mut cluster = Cluster::new(&[0; 3], 1);
         cluster.split(&[0]);
@@ -71,7 +71,7 @@ fn snapshot_from_a_long_netsplit_does_not_revive_a_deleted_document() {
     cluster.split(&[0]);
     cluster.run(0, &format!("JSON.SET k $.a {}", json!(["x".repeat(10_000)])));
     cluster.run(1, "DEL k");
-    cluster.pass(30 * crate::cluster::GRACE_MS);
+    cluster.advance(30 * crate::cluster::GRACE_MS);
     heal(&mut cluster);
     assert_eq!([0, 1, 2].map(|node| cluster.run(node, "EXISTS k").reply.concat()), ["0"; 3]);
 }
@@ -200,7 +200,7 @@ fn simulate(seed: u64) {
             94..96 => cluster.split(&[node, random.usize(..size)]),
             96..98 => cluster.split(&[]),
             98 => cluster.restart(node),
-            _ => drop(cluster.pass(300)),
+            _ => drop(cluster.advance(300)),
         }
         // What is confirmed is on a majority of the owners, so every majority has it.
         if phones[which].device.status() == Status::Synced && cluster.owners(node).len() > 1 && random.u8(..4) == 0 {
@@ -231,6 +231,6 @@ fn simulate(seed: u64) {
 
 #[test]
 fn no_edit_of_a_device_is_lost_or_applied_twice() {
-    let first = number("DOTTED_FIRST_SEED", 0);
-    (first..first + number("DOTTED_SEEDS", 1_000) / 10).for_each(simulate);
+    let first = env_number("DOTTED_FIRST_SEED", 0);
+    (first..first + env_number("DOTTED_SEEDS", 1_000) / 10).for_each(simulate);
 }

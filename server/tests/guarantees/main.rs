@@ -18,15 +18,15 @@ use std::collections::BTreeSet;
 use cluster::Cluster;
 use scenario::{Line, Scenario};
 
-fn number(name: &str, otherwise: u64) -> u64 {
+fn env_number(name: &str, otherwise: u64) -> u64 {
     std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
 }
 
 #[test]
 fn random_scenarios_reply_as_the_specification_says() {
     let (first, threads) =
-        (number("DOTTED_FIRST_SEED", 0), std::thread::available_parallelism().map_or(1, usize::from));
-    let seeds = first..first + number("DOTTED_SEEDS", 1_000);
+        (env_number("DOTTED_FIRST_SEED", 0), std::thread::available_parallelism().map_or(1, usize::from));
+    let seeds = first..first + env_number("DOTTED_SEEDS", 1_000);
     let failures: Vec<String> = std::thread::scope(|scope| {
         let check = |thread: usize| {
             let failed = seeds.clone().skip(thread).step_by(threads).filter_map(|seed| {
@@ -68,7 +68,7 @@ fn flushdb_removes_the_groups_of_streams_without_entries_in_its_database_only() 
         cluster.run(0, "DEL s");
         cluster.run(1, "XGROUP CREATE s g 0");
         cluster.split(&[]);
-        cluster.pass(3_000);
+        cluster.advance(3_000);
         cluster.database = flush;
         assert_eq!(cluster.run(0, "FLUSHDB").reply, ["OK"]);
         cluster.database = 0;

@@ -40,7 +40,7 @@ pub struct Scenario {
 }
 
 /// The first line that went wrong, what it should have given, and what it gave.
-pub struct Fault(usize, Vec<String>, Vec<String>);
+pub struct Mismatch(usize, Vec<String>, Vec<String>);
 
 /// How long nodes take to notice a cut, or to catch up.
 const SETTLE_MS: u64 = 2_200;
@@ -77,7 +77,7 @@ impl Scenario {
     }
 
     /// The scenario up to its fault.
-    pub fn text(&self, Fault(at, expected, given): &Fault) -> String {
+    pub fn text(&self, Mismatch(at, expected, given): &Mismatch) -> String {
         let name = |node: &usize| char::from(b'a' + *node as u8).to_string();
         let line = |line: &Line| match line {
             Line::Run { node, command, .. } => format!("{}: {command}", name(node)),
@@ -123,10 +123,10 @@ impl Scenario {
         self.text(&fault)
     }
 
-    pub fn check(&self) -> Result<(), Fault> {
+    pub fn check(&self) -> Result<(), Mismatch> {
         let mut run = Run { cluster: Cluster::new(&self.skews_ms, self.zones), sides: Default::default(), facts: 0 };
         for (at, line) in self.lines.iter().enumerate() {
-            run.line(line).map_err(|(expected, given)| Fault(at, expected, given))?;
+            run.line(line).map_err(|(expected, given)| Mismatch(at, expected, given))?;
         }
         Ok(())
     }
@@ -158,9 +158,9 @@ impl Run {
                 0
             }
             Line::Run { node, command, reply } => return self.command(*node, command, reply.as_deref()),
-            Line::Cut(nodes) if self.cluster.cut.is_empty() => {
+            Line::Cut(nodes) if self.cluster.isolated.is_empty() => {
                 self.stop_losing()?;
-                self.pass(SETTLE_MS)?;
+                self.advance(SETTLE_MS)?;
                 self.cluster.split(nodes);
                 let rest = (0..).find(|node| !nodes.contains(node)).unwrap();
                 let known = std::mem::take(&mut self.sides[0]);
@@ -195,23 +195,23 @@ impl Run {
             }
             Line::Evict(node, key) => return self.evict(*node, key),
         };
-        self.pass(pause_ms)
+        self.advance(pause_ms)
     }
 
     fn stop_losing(&mut self) -> Checked {
-        if self.cluster.lossy.take().is_some() { self.pass(RETRY_MS) } else { Ok(()) }
+        if self.cluster.lossy.take().is_some() { self.advance(RETRY_MS) } else { Ok(()) }
     }
 
     fn evict(&mut self, node: usize, key: &str) -> Checked {
         self.stop_losing()?;
         let key = if self.cluster.database == 0 { key.to_owned() } else { in_other_database(key) };
-        let is_open = !self.cluster.cut.is_empty() && self.side(node, 0, &[]).has_cancelled_increments(&key);
+        let is_open = !self.cluster.isolated.is_empty() && self.side(node, 0, &[]).has_cancelled_increments(&key);
         if self.cluster.owners(node).contains(&node) && !is_open {
             let Batch { wall_ms, changes, .. } =
                 self.cluster.evict(node, key.trim_start_matches(&in_other_database("")));
             self.side(node, wall_ms, &changes).evict(&key);
         }
-        self.pass(COMMAND_MS)
+        self.advance(COMMAND_MS)
     }
 
     fn side<'s>(&'s mut self, node: usize, wall_ms: u64, changes: &[replica::Change]) -> Side<'s> {
@@ -228,16 +228,20 @@ impl Run {
             is_blind: self.cluster.owners(node).is_empty(),
             is_volatile: self.cluster.is_volatile,
         };
-        Side { history: &mut self.sides[usize::from(self.cluster.cut.contains(&node))], facts: &mut self.facts, moment }
+        Side {
+            history: &mut self.sides[usize::from(self.cluster.isolated.contains(&node))],
+            facts: &mut self.facts,
+            moment,
+        }
     }
 
-    fn pass(&mut self, ms: u64) -> Checked {
-        let sweeps = self.cluster.pass(ms);
-        self.follow(sweeps)
+    fn advance(&mut self, ms: u64) -> Checked {
+        let sweeps = self.cluster.advance(ms);
+        self.check_sweeps(sweeps)
     }
 
     /// When expired keys are removed is up to the nodes, within the rule.
-    fn follow(&mut self, sweeps: Vec<Batch>) -> Checked {
+    fn check_sweeps(&mut self, sweeps: Vec<Batch>) -> Checked {
         for Batch { node, wall_ms, changes, .. } in sweeps {
             let owners = self.cluster.owners(node).len();
             let until_ms = [0, 0, wall_ms - GRACE_MS, wall_ms][owners];
@@ -264,11 +268,11 @@ impl Run {
             };
             match batch.is_sweep {
                 true if batch.changes.iter().any(is_written) => after.push(batch),
-                true => self.follow(vec![batch])?,
+                true => self.check_sweeps(vec![batch])?,
                 false => changes.extend(batch.changes),
             }
         }
-        let given = essence(command, outcome.reply);
+        let given = normalize(command, outcome.reply);
         let swaps = self.cluster.database == 1;
         let mut side = self.side(node, outcome.wall_ms, &changes);
         let expected = if swaps { side.reply_in_database_1(command, &given) } else { side.reply(command, &given) };
@@ -277,13 +281,13 @@ impl Run {
                 return Err((expected.to_vec(), given));
             }
         }
-        self.follow(after)?;
-        self.pass(COMMAND_MS)
+        self.check_sweeps(after)?;
+        self.advance(COMMAND_MS)
     }
 }
 
 /// A reply without what the specification leaves open: contexts, dots and times.
-fn essence(command: &str, reply: Vec<String>) -> Vec<String> {
+fn normalize(command: &str, reply: Vec<String>) -> Vec<String> {
     let after = |name: &str| reply.windows(2).filter(|two| two[0] == name).map(|two| two[1].clone()).collect();
     match command.split(' ').next().unwrap() {
         _ if reply.first().is_some_and(|first| first.starts_with("-") && first.parse::<f64>().is_err()) => reply,

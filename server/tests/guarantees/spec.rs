@@ -26,7 +26,7 @@ enum Type {
 
 /// How a value was written.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum How {
+enum WriteMode {
     Plain,
     Blind,
     Greatest,
@@ -34,8 +34,8 @@ enum How {
 }
 
 #[derive(Clone)]
-enum What {
-    Value(String, How),
+enum Content {
+    Value(String, WriteMode),
     /// The increments that one actor has made in a row.
     Increments(Option<replica::Actor>, Vec<(Id, f64)>),
     /// A group has come to this id, and has read or skipped these entries.
@@ -44,7 +44,7 @@ enum What {
     /// The key has expired: what was written before this time stays gone.
     Expired(u64),
     /// One of the last two, for a hash field.
-    OfField(Box<What>),
+    OfField(Box<Content>),
 }
 
 type Id = u32;
@@ -60,7 +60,7 @@ struct Fact {
     at: u64,
     /// The value with a TTL that this one was computed from, in one or more steps.
     origin: Option<Id>,
-    what: What,
+    what: Content,
 }
 
 /// What one side of a netsplit knows.
@@ -124,17 +124,17 @@ fn number(text: &str) -> Option<f64> {
 }
 
 impl Fact {
-    fn value(&self) -> Option<(&str, How)> {
-        if let What::Value(text, how) = &self.what { Some((text, *how)) } else { None }
+    fn value(&self) -> Option<(&str, WriteMode)> {
+        if let Content::Value(text, how) = &self.what { Some((text, *how)) } else { None }
     }
 
     /// Do increments add to it?
     fn is_base(&self) -> bool {
-        self.value().is_some_and(|(text, how)| how != How::Blind && number(text).is_some())
+        self.value().is_some_and(|(text, how)| how != WriteMode::Blind && number(text).is_some())
     }
 
     fn is_increment(&self) -> bool {
-        matches!(self.what, What::Increments(..))
+        matches!(self.what, Content::Increments(..))
     }
 }
 
@@ -164,8 +164,9 @@ impl Side<'_> {
     fn siblings(&self, key: &str, of: Type, name: &str) -> Vec<Sibling> {
         let (increments, mut values): (Vec<_>, Vec<_>) =
             self.cell(key, of, name).into_iter().partition(Fact::is_increment);
-        let parts =
-            increments.iter().flat_map(|it| if let What::Increments(_, parts) = &it.what { &parts[..] } else { &[] });
+        let parts = increments
+            .iter()
+            .flat_map(|it| if let Content::Increments(_, parts) = &it.what { &parts[..] } else { &[] });
         let sum =
             parts.filter(|(id, _)| !self.history.cancelled.contains(id)).fold(0.0, |sum, (_, amount)| sum + amount);
         let counted_at = increments.iter().map(|fact| fact.at).max();
@@ -174,14 +175,15 @@ impl Side<'_> {
         let is_beaten = |fact: &Fact| {
             let (text, how) = fact.value().unwrap();
             values.iter().filter_map(Fact::value).any(|(other, its)| match how {
-                How::Greatest => its == how && number(other) > number(text),
-                How::Least => its == how && number(other) < number(text),
+                WriteMode::Greatest => its == how && number(other) > number(text),
+                WriteMode::Least => its == how && number(other) < number(text),
                 _ => false,
             })
         };
         let mut ranked = values.clone();
         ranked.sort_by_key(is_beaten);
-        let (blind, sighted): (Vec<_>, Vec<_>) = ranked.into_iter().partition(|it| it.value().unwrap().1 == How::Blind);
+        let (blind, sighted): (Vec<_>, Vec<_>) =
+            ranked.into_iter().partition(|it| it.value().unwrap().1 == WriteMode::Blind);
         // Increments add to every number that knew of them, and are otherwise a value of their own.
         let shown = |fact: Fact| match (fact.value().unwrap().0, counted_at.filter(|_| fact.is_base())) {
             (text, Some(at)) => (at.max(fact.at), (number(text).unwrap() + sum).to_string(), Some(fact.clone())),
@@ -208,7 +210,7 @@ impl Side<'_> {
         std::array::from_fn(word)
     }
 
-    fn make(&mut self, key: &str, of: Type, name: &str, what: What) -> Id {
+    fn make(&mut self, key: &str, of: Type, name: &str, what: Content) -> Id {
         *self.facts += 1;
         let (id, at) = (*self.facts, self.moment.stamps.get(key).copied().unwrap_or(self.moment.wall_ms << 16));
         self.history
@@ -220,7 +222,7 @@ impl Side<'_> {
     fn replace(&mut self, facts: impl IntoIterator<Item = Fact>) {
         for fact in facts {
             self.history.replaced.insert(fact.id);
-            if let What::Increments(_, parts) = fact.what {
+            if let Content::Increments(_, parts) = fact.what {
                 self.history.cancelled.extend(parts.iter().map(|(id, _)| id));
             }
         }
@@ -243,16 +245,16 @@ impl Side<'_> {
         self.write(key, change);
     }
 
-    fn overwrite(&mut self, key: &str, of: Type, name: &str, text: &str, how: How) {
+    fn overwrite(&mut self, key: &str, of: Type, name: &str, text: &str, how: WriteMode) {
         let is_blind =
-            self.moment.is_blind && how == How::Plain && matches!(of, Type::String | Type::Hash | Type::Zset);
+            self.moment.is_blind && how == WriteMode::Plain && matches!(of, Type::String | Type::Hash | Type::Zset);
         self.clear_cell(key, of, name);
-        self.make(key, of, name, What::Value(text.to_owned(), if is_blind { How::Blind } else { how }));
+        self.make(key, of, name, Content::Value(text.to_owned(), if is_blind { WriteMode::Blind } else { how }));
     }
 
     /// Writes a cell in place of all that is seen there.
     fn put(&mut self, key: &str, of: Type, name: &str, text: &str) {
-        self.write_cell((key, of, name), |side| side.overwrite(key, of, name, text, How::Plain));
+        self.write_cell((key, of, name), |side| side.overwrite(key, of, name, text, WriteMode::Plain));
     }
 
     fn remove(&mut self, key: &str, of: Type, names: &[String]) -> usize {
@@ -265,7 +267,7 @@ impl Side<'_> {
     fn delete(&mut self, key: &str) {
         self.expire_fields(key, true);
         self.write(key, |side| {
-            side.replace(side.live(key).into_iter().filter(|it| !matches!(it.what, What::Expired(_))))
+            side.replace(side.live(key).into_iter().filter(|it| !matches!(it.what, Content::Expired(_))))
         });
     }
 
@@ -274,7 +276,7 @@ impl Side<'_> {
         self.write(key, |side| {
             let winner = side.siblings(key, Type::String, "").into_iter().next();
             let (old, fact) = winner.map_or((None, None), |it| (Some(it.text), it.fact));
-            let is_blind = fact.as_ref().is_some_and(|fact| fact.value().unwrap().1 == How::Blind);
+            let is_blind = fact.as_ref().is_some_and(|fact| fact.value().unwrap().1 == WriteMode::Blind);
             let is_counter = fact.as_ref().is_none_or(Fact::is_base);
             let origin = fact.as_ref().filter(|_| side.ttl(key).is_some()).map(|it| it.origin.unwrap_or(it.id));
             let base = fact.as_ref().and_then(Fact::value).map(|it| it.0);
@@ -283,8 +285,8 @@ impl Side<'_> {
                 None => is_counter,
             };
             side.replace(side.cell(key, Type::String, "").into_iter().filter(|it| joins || is_replaced(it)));
-            let how = if is_blind || side.moment.is_blind { How::Blind } else { How::Plain };
-            let id = side.make(key, Type::String, "", What::Value(text.to_owned(), how));
+            let how = if is_blind || side.moment.is_blind { WriteMode::Blind } else { WriteMode::Plain };
+            let id = side.make(key, Type::String, "", Content::Value(text.to_owned(), how));
             side.history.facts.get_mut(&id).unwrap().origin = origin;
         });
     }
@@ -302,24 +304,24 @@ impl Side<'_> {
     fn add_to_cell(&mut self, key: &str, of: Type, name: &str, amount: f64) {
         // A blind value has not seen the counter, so the count starts over from it.
         if let Some(Sibling { text, fact: Some(fact) }) = self.siblings(key, of, name).into_iter().next()
-            && fact.value().unwrap().1 == How::Blind
+            && fact.value().unwrap().1 == WriteMode::Blind
         {
             if self.moment.is_blind {
-                return self.overwrite(key, of, name, &(number(&text).unwrap() + amount).to_string(), How::Plain);
+                return self.overwrite(key, of, name, &(number(&text).unwrap() + amount).to_string(), WriteMode::Plain);
             }
-            self.overwrite(key, of, name, &text, How::Plain);
+            self.overwrite(key, of, name, &text, WriteMode::Plain);
         }
         // An amount that is no decimal stands by itself.
         let actor = self.moment.actor.filter(|_| amount.abs() > 1e-3);
         let mut parts = vec![(*self.facts + 1, amount)];
         for fact in self.cell(key, of, name) {
-            if let What::Increments(by @ Some(_), earlier) = fact.what
+            if let Content::Increments(by @ Some(_), earlier) = fact.what
                 && by == actor
             {
                 parts.extend(earlier);
                 self.history.replaced.insert(fact.id);
             }
         }
-        self.make(key, of, name, What::Increments(actor, parts));
+        self.make(key, of, name, Content::Increments(actor, parts));
     }
 }

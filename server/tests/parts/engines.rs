@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use quickcheck::{Gen, QuickCheck};
 use server::engine::{EVERYTHING, Engine, EngineKind, KeyRange, Sync, mend, open};
 
-use store::{Batch, KINDS, ON_DISK, Records, all, all_back, apply, opened, write};
+use store::{Batch, KINDS, ON_DISK, Records, all, all_back, apply, must_open, write};
 
 fn key(n: u8) -> Vec<u8> {
     // Keys of several lengths, prefixes of each other among them.
@@ -28,7 +28,7 @@ fn engine_matches_a_btreemap_model_before_and_after_reopening() {
         KINDS.into_iter().all(|kind| {
             let folder = tempfile::tempdir().unwrap();
             let mut model = Records::new();
-            let engine = opened(kind, folder.path());
+            let engine = must_open(kind, folder.path());
             for (n, batch) in batches.iter().enumerate() {
                 let value = |value: &u8| vec![*value; usize::from(*value) * 20];
                 let batch: Batch = batch.iter().map(|(at, edit)| (key(*at), edit.as_ref().map(value))).collect();
@@ -49,7 +49,7 @@ fn engine_matches_a_btreemap_model_before_and_after_reopening() {
             let before = reads(engine.as_ref());
             engine.sync().unwrap();
             drop(engine);
-            before && (kind == EngineKind::Memory || reads(opened(kind, folder.path()).as_ref()))
+            before && (kind == EngineKind::Memory || reads(must_open(kind, folder.path()).as_ref()))
         })
     }
     QuickCheck::new().rng(Gen::new(12)).tests(25).quickcheck(holds as fn(_, _, _) -> bool);
@@ -64,7 +64,7 @@ fn new_store_directory_appears_only_when_fully_created() {
         let folder = tempfile::tempdir().unwrap();
         let records = folder.path().join(name);
         std::thread::scope(|threads| {
-            let opening = threads.spawn(|| drop(opened(kind, folder.path())));
+            let opening = threads.spawn(|| drop(must_open(kind, folder.path())));
             while !opening.is_finished() {
                 assert!(!records.exists() || records.join(last).exists(), "{kind:?}");
             }
@@ -77,7 +77,7 @@ fn new_store_directory_appears_only_when_fully_created() {
 fn scan_stops_when_the_visitor_breaks() {
     for kind in KINDS {
         let folder = tempfile::tempdir().unwrap();
-        let engine = opened(kind, folder.path());
+        let engine = must_open(kind, folder.path());
         write(engine.as_ref(), &(0..9).map(|n| (vec![n], Some(vec![n]))).collect(), Sync::Disk);
         let mut seen = 0;
         engine
@@ -95,11 +95,11 @@ fn scan_stops_when_the_visitor_breaks() {
 fn concurrent_readers_see_every_earlier_write() {
     const WRITERS: usize = 3;
     const TURNS: u8 = 100;
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
     let ends = |writer: usize| [vec![writer as u8, 0], vec![writer as u8, u8::MAX]];
     for kind in KINDS {
         let folder = tempfile::tempdir().unwrap();
-        let engine = opened(kind, folder.path());
+        let engine = must_open(kind, folder.path());
         let engine = engine.as_ref();
         let (done, looks) = ([const { AtomicU8::new(0) }; WRITERS], AtomicU64::new(0));
         std::thread::scope(|threads| {
@@ -109,7 +109,7 @@ fn concurrent_readers_see_every_earlier_write() {
                     for turn in 1..=TURNS {
                         // Half-way, so that somebody looks before all is written.
                         let began = Instant::now();
-                        while turn == TURNS / 2 && looks.load(SeqCst) == 0 && began.elapsed() < PATIENCE {
+                        while turn == TURNS / 2 && looks.load(SeqCst) == 0 && began.elapsed() < TIMEOUT {
                             std::thread::yield_now();
                         }
                         let mut batch: Batch = ends(writer).map(|key| (key, Some(vec![turn; 64]))).into();
@@ -152,7 +152,7 @@ fn concurrent_readers_see_every_earlier_write() {
 fn a_directory_of_one_engine_is_refused_to_another() {
     for (kind, other) in [(ON_DISK[0], ON_DISK[1]), (ON_DISK[1], ON_DISK[0])] {
         let folder = tempfile::tempdir().unwrap();
-        drop(opened(kind, folder.path()));
+        drop(must_open(kind, folder.path()));
         let refused = open(other, folder.path()).err().map(|why| why.to_string()).unwrap_or_default();
         assert!(refused.contains("engine"), "{kind:?}: {refused}");
     }
@@ -161,12 +161,12 @@ fn a_directory_of_one_engine_is_refused_to_another() {
 #[test]
 fn memory_engine_writes_no_files_and_cannot_be_repaired() {
     let folder = tempfile::tempdir().unwrap();
-    let engine = opened(EngineKind::Memory, folder.path());
+    let engine = must_open(EngineKind::Memory, folder.path());
     write(engine.as_ref(), &[(b"k".to_vec(), Some(b"v".to_vec()))].into(), Sync::Disk);
     assert_eq!((engine.count(), engine.wants_syncs()), (Some(1), false));
     drop(engine);
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
-    assert_eq!(opened(EngineKind::Memory, folder.path()).get(b"k").unwrap(), None);
+    assert_eq!(must_open(EngineKind::Memory, folder.path()).get(b"k").unwrap(), None);
     let mended = mend(EngineKind::Memory, folder.path(), ".damaged", None, &|_, _| Ok(()), false);
     assert!(mended.is_err_and(|why| why.to_string().contains("cannot be repaired")));
 }
@@ -177,7 +177,7 @@ fn memory_engine_writes_no_files_and_cannot_be_repaired() {
 fn a_torn_tail_leaves_a_whole_number_of_batches_or_an_error() {
     for kind in ON_DISK {
         let folder = tempfile::tempdir().unwrap();
-        let engine = opened(kind, folder.path());
+        let engine = must_open(kind, folder.path());
         for n in 0..40_u8 {
             let value = Some(vec![n; 300]);
             write(engine.as_ref(), &[(b"x".to_vec(), value.clone()), (b"y".to_vec(), value)].into(), Sync::Disk);
@@ -185,7 +185,7 @@ fn a_torn_tail_leaves_a_whole_number_of_batches_or_an_error() {
         let (mut opened_again, mut refused) = (0, 0);
         for cut in (0..60).map(|n| n * 331) {
             let copy = tempfile::tempdir().unwrap();
-            copy_cutting(folder.path(), copy.path(), cut).unwrap();
+            copy_with_truncated_log(folder.path(), copy.path(), cut).unwrap();
             // Some engines panic over what they cannot make sense of: that is no silent loss either.
             let outcome = std::panic::catch_unwind(|| {
                 let engine = open(kind, copy.path()).map_err(|why| why.to_string())?;
@@ -208,7 +208,7 @@ fn a_torn_tail_leaves_a_whole_number_of_batches_or_an_error() {
 }
 
 /// Copies a folder; the log loses so many bytes at its end.
-fn copy_cutting(from: &Path, to: &Path, cut: u64) -> std::io::Result<()> {
+fn copy_with_truncated_log(from: &Path, to: &Path, cut: u64) -> std::io::Result<()> {
     let (mut journal, mut folders) = (None, vec![from.to_owned()]);
     while let Some(folder) = folders.pop() {
         let target = to.join(folder.strip_prefix(from).unwrap_or(&folder));
@@ -236,7 +236,7 @@ fn copy_cutting(from: &Path, to: &Path, cut: u64) -> std::io::Result<()> {
 fn scrub_reports_no_damage_during_concurrent_writes() {
     for kind in ON_DISK {
         let folder = tempfile::tempdir().unwrap();
-        let engine = opened(kind, folder.path());
+        let engine = must_open(kind, folder.path());
         let mut read_bytes = 0;
         std::thread::scope(|threads| {
             let writing = threads.spawn(|| {

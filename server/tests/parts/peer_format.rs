@@ -133,7 +133,7 @@ fn contents() -> Vec<(&'static str, Content<Actor>)> {
 }
 
 /// Members that live by a committed layout.
-fn laid_out() -> Members {
+fn members_with_layout() -> Members {
     let members = members();
     let own = members.nodes.values().next().expect("there is one").clone();
     let mut cluster = Cluster::new(node(1), own, Some(members), 3);
@@ -189,7 +189,7 @@ fn frames() -> Vec<(&'static str, PeerFrame)> {
         ("verify-nodes", core(Message::Verify(partition, compared(Compared::Nodes(vec![5, 6], ticket))))),
         ("verify-leaves", core(Message::Verify(partition, compared(Compared::Leaves(vec![(1, vec![5, 6])]))))),
         ("verify-want", core(Message::Verify(partition, compared(Compared::Want(vec![bytes().into()]))))),
-        ("members-with-a-layout", PeerFrame::Gossip(Gossip::List(Box::new(laid_out())))),
+        ("members-with-a-layout", PeerFrame::Gossip(Gossip::List(Box::new(members_with_layout())))),
     ]);
     let mut in_zone = Request::new(partition, "k", Operation::Count);
     in_zone.quorum.locality = replica::Locality::Zone;
@@ -291,7 +291,7 @@ fn frames() -> Vec<(&'static str, PeerFrame)> {
     frames
 }
 
-fn greetings() -> (Hello, [Reply; 3]) {
+fn handshake() -> (Hello, [Reply; 3]) {
     let (versions, capabilities, cluster) = (Versions { oldest: 9, newest: 9 }, Capabilities(0), members().cluster);
     let peer_address = ([127, 0, 0, 1], 17_001).into();
     let hello = Hello {
@@ -320,7 +320,7 @@ fn bytes(hex: &str) -> Vec<u8> {
 
 #[test]
 fn peer_frames_encode_and_decode_as_in_the_golden_file() {
-    let (hello, replies) = greetings();
+    let (hello, replies) = handshake();
     let mut now: Vec<(&str, String)> = vec![("hello", hex(&postcard::to_allocvec(&hello).unwrap()))];
     now.extend(
         ["welcome", "refused", "in-use"]

@@ -137,7 +137,7 @@ fn damaged(g: &mut Gen) -> Vec<u8> {
 
 /// Everything there is to see of a scanner.
 #[derive(Debug, PartialEq)]
-struct Seen {
+struct Scanned {
     commands: Vec<Command>,
     end: Result<Scan, ProtocolError>,
 }
@@ -149,23 +149,23 @@ struct Command {
 }
 
 #[derive(Clone, Copy)]
-enum Patience {
+enum Strategy {
     /// Scan after each read.
     ScanAlways,
     /// Believe the scanner when it says that scanning is useless.
     WaitForUsefulBytes,
 }
 
-fn scan(pieces: &[&[u8]], patience: Patience) -> Seen {
+fn scan(pieces: &[&[u8]], patience: Strategy) -> Scanned {
     let mut scanner = Scanner::default();
     let mut buffer = Vec::new();
     let mut received = 0;
-    let mut seen = Seen { commands: Vec::new(), end: scanner.scan(&buffer) };
+    let mut seen = Scanned { commands: Vec::new(), end: scanner.scan(&buffer) };
     for piece in pieces {
         received += piece.len();
         buffer.extend_from_slice(piece);
         let needed = match (patience, seen.end) {
-            (Patience::WaitForUsefulBytes, Ok(Scan::Incomplete { at_least_bytes })) => at_least_bytes,
+            (Strategy::WaitForUsefulBytes, Ok(Scan::Incomplete { at_least_bytes })) => at_least_bytes,
             _ => 0,
         };
         if buffer.len() >= needed {
@@ -222,7 +222,7 @@ fn verdict(bytes: &[u8]) -> Verdict {
 }
 
 fn agrees_with_the_decoder(stream: Stream) -> bool {
-    let ours = scan(&[&stream.bytes], Patience::ScanAlways);
+    let ours = scan(&[&stream.bytes], Strategy::ScanAlways);
     let first = ours.commands.first();
     match verdict(&stream.bytes) {
         Verdict::NotAsked => true,
@@ -238,11 +238,11 @@ fn agrees_with_the_decoder(stream: Stream) -> bool {
 
 fn agrees_with_itself_in_pieces(stream: Stream) -> bool {
     let pieces = stream.pieces();
-    let whole = scan(&[&stream.bytes], Patience::ScanAlways);
+    let whole = scan(&[&stream.bytes], Strategy::ScanAlways);
     let bytes: Vec<&[u8]> = stream.bytes.chunks(1).collect();
-    whole == scan(&pieces, Patience::ScanAlways)
-        && whole == scan(&pieces, Patience::WaitForUsefulBytes)
-        && whole == scan(&bytes, Patience::ScanAlways)
+    whole == scan(&pieces, Strategy::ScanAlways)
+        && whole == scan(&pieces, Strategy::WaitForUsefulBytes)
+        && whole == scan(&bytes, Strategy::ScanAlways)
 }
 
 fn check(property: fn(Stream) -> bool, seed: u64) {
@@ -267,7 +267,7 @@ fn generated_inputs_cover_commands_pipelines_partial_input_and_errors() {
     let mut errors = Vec::new();
     for _ in 0..STREAMS / 4 {
         let stream = Stream::arbitrary(&mut g);
-        let seen = scan(&[&stream.bytes], Patience::ScanAlways);
+        let seen = scan(&[&stream.bytes], Strategy::ScanAlways);
         let both = matches!(verdict(&stream.bytes), Verdict::Command(_));
         compared += u64::from(both && !seen.commands.is_empty());
         pipelined += u64::from(seen.commands.len() > 1);
@@ -294,9 +294,9 @@ fn generated_inputs_cover_commands_pipelines_partial_input_and_errors() {
 #[test]
 fn deep_nesting_and_huge_counts_are_refused_at_once() {
     let nested = b"*1\r\n".repeat(8_000);
-    let seen = scan(&[&nested], Patience::ScanAlways);
+    let seen = scan(&[&nested], Strategy::ScanAlways);
     assert_eq!(seen.end, Err(ProtocolError::ExpectedBulk { got: b'*' }));
 
-    let seen = scan(&[b"*3000000000\r\n"], Patience::ScanAlways);
+    let seen = scan(&[b"*3000000000\r\n"], Strategy::ScanAlways);
     assert_eq!(seen.end, Err(ProtocolError::InvalidMultibulkLength));
 }

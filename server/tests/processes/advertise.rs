@@ -3,10 +3,10 @@
 use std::process::Command;
 use std::time::Duration;
 
-use crate::support::{Process, dotted, refused, said, three_free_ports};
+use crate::support::{Process, dotted, error_of, stdout_of, three_free_ports};
 
 /// Bound to every address, at free ports, and reached at the name of this machine.
-fn anywhere(data: &std::path::Path, name: &str, more: &[&str]) -> Process {
+fn serve_on_wildcard(data: &std::path::Path, name: &str, more: &[&str]) -> Process {
     let flags = ["--listen", "0.0.0.0:0", "--peer-listen", "0.0.0.0:0", "--advertise", "localhost", "--name", name];
     Process::serve(data, &[&flags[..], more].concat())
 }
@@ -14,12 +14,12 @@ fn anywhere(data: &std::path::Path, name: &str, more: &[&str]) -> Process {
 #[test]
 fn nodes_on_a_wildcard_address_form_a_cluster_at_their_advertised_host() {
     let data = tempfile::tempdir().expect("a directory");
-    let a = anywhere(&data.path().join("a"), "a", &[]);
+    let a = serve_on_wildcard(&data.path().join("a"), "a", &[]);
     let at = a.peer_address();
     let (host, port) = at.rsplit_once(':').expect("a port");
     assert!(matches!(host, "127.0.0.1" | "[::1]") && port != "0", "{at}");
     let join = format!("localhost:{port}");
-    let [b, mut c] = ["b", "c"].map(|name| anywhere(&data.path().join(name), name, &["--join", &join]));
+    let [b, mut c] = ["b", "c"].map(|name| serve_on_wildcard(&data.path().join(name), name, &["--join", &join]));
     for node in [&a, &b, &c] {
         assert!(node.address.starts_with("0.0.0.0:"), "it says where it listens: {}", node.address);
         node.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 3);
@@ -32,12 +32,12 @@ fn nodes_on_a_wildcard_address_form_a_cluster_at_their_advertised_host() {
     assert_eq!(c.client().run("GET k"), "v");
     // Tools find every member by what it advertises.
     let node = a.address.replace("0.0.0.0", "127.0.0.1");
-    let found = said(&dotted(&["doctor", "--node", &node]));
+    let found = stdout_of(&dotted(&["doctor", "--node", &node]));
     assert!(found.contains("all 3 members can reach each other"), "{found}");
     // Comes back at other ports, and is found again.
     c.kill();
     assert_eq!(a.client().run("SET k w"), "OK");
-    let c = anywhere(&data.path().join("c"), "c", &["--join", &join]);
+    let c = serve_on_wildcard(&data.path().join("c"), "c", &["--join", &join]);
     c.client().until("GET k", |value| value == "w");
     a.client()
         .until("INFO", |info| info.lines().any(|line| line.starts_with("alive:") && line.split(',').count() == 3));
@@ -99,13 +99,13 @@ fn unreachable_or_invalid_addresses_fail_the_start() {
     let data = data.path().join("data");
     let data = data.to_str().expect("a path");
     let serve = ["serve", "--data", data, "--listen", "0.0.0.0:0", "--join"];
-    let why = refused(&dotted(&[&serve[..], &["127.0.0.1:1"]].concat()));
+    let why = error_of(&dotted(&[&serve[..], &["127.0.0.1:1"]].concat()));
     assert!(why.contains("other nodes cannot reach this one at 0.0.0.0:") && why.contains("--advertise HOST"), "{why}");
     for wrong in ["localhost", "localhost:x", "http://localhost:1"] {
-        assert!(refused(&dotted(&[&serve[..], &[wrong]].concat())).contains("invalid value"), "{wrong}");
+        assert!(error_of(&dotted(&[&serve[..], &[wrong]].concat())).contains("invalid value"), "{wrong}");
     }
     let mut nobody = Command::new(env!("CARGO_BIN_EXE_dotted"));
     let nobody = nobody.args(["serve", "--in-memory", "--listen", "127.0.0.1:0", "--join", "no-such-host.invalid:1"]);
-    let why = refused(&nobody.output().expect("it runs"));
+    let why = error_of(&nobody.output().expect("it runs"));
     assert!(why.contains("cannot resolve no-such-host.invalid:1"), "{why}");
 }

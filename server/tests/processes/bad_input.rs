@@ -137,7 +137,7 @@ fn half_closed_connection_still_gets_its_replies() {
     let node = Process::serve(data.path(), &[]);
     let mut client = node.client();
     client.send(b"SET k v\r\nGET k\r\n");
-    client.finish();
+    client.shutdown_write();
     assert_eq!(client.receive_text(), "OK");
     assert_eq!(client.receive_text(), "v");
     assert!(client.is_closed());

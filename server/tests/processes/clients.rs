@@ -6,9 +6,9 @@
 mod redis_rs;
 use std::process::Command;
 
-use crate::support::{Process, said, three_nodes};
+use crate::support::{Process, stdout_of, three_nodes};
 
-fn try_with(program: &str, script: &str) {
+fn run_on_one_and_three_nodes(program: &str, script: &str) {
     let data = tempfile::tempdir().expect("a directory");
     let one = Process::serve(&data.path().join("one"), &[]);
     run(program, script, &[port(&one)]);
@@ -23,25 +23,25 @@ fn port(node: &Process) -> &str {
 fn run(program: &str, script: &str, arguments: &[&str]) {
     let path = format!("{}/tests/clients/{script}", env!("CARGO_MANIFEST_DIR"));
     // One that waits for a lost job fails.
-    said(&Command::new("timeout").args(["180", program, &path]).args(arguments).output().expect("timeout runs"));
+    stdout_of(&Command::new("timeout").args(["180", program, &path]).args(arguments).output().expect("timeout runs"));
 }
 
 #[test]
 #[ignore = "needs redis-py"]
-fn redis_py() {
-    try_with("python3", "redis_py.py");
+fn redis_py_works_on_one_node_and_on_three() {
+    run_on_one_and_three_nodes("python3", "redis_py.py");
 }
 
 #[test]
 #[ignore = "needs ioredis"]
-fn ioredis() {
-    try_with("node", "ioredis.js");
+fn ioredis_works_on_one_node_and_on_three() {
+    run_on_one_and_three_nodes("node", "ioredis.js");
 }
 
 #[test]
 #[ignore = "needs node-redis"]
-fn node_redis() {
-    try_with("node", "node_redis.js");
+fn node_redis_works_on_one_node_and_on_three() {
+    run_on_one_and_three_nodes("node", "node_redis.js");
 }
 
 /// Two nodes that keep all keys in one slot.
@@ -61,7 +61,7 @@ fn python_job_queues_and_rate_limiters_work_on_a_one_slot_cluster() {
 
 #[test]
 #[ignore = "needs BullMQ"]
-fn bullmq() {
+fn bullmq_works_with_one_slot_or_a_hash_tag() {
     let data = tempfile::tempdir().expect("a directory");
     let [_first, second] = two_nodes_with_one_slot(&data.path().join("one"));
     run("node", "bullmq.js", &[port(&second), "bull"]);
@@ -99,12 +99,12 @@ fn django_and_channels_run_with_their_documented_settings() {
 
 #[test]
 #[ignore = "needs redis-py"]
-fn json_of_redis_py() {
-    try_with("python3", "redis_py_json.py");
+fn redis_py_json_commands_work() {
+    run_on_one_and_three_nodes("python3", "redis_py_json.py");
 }
 
 #[test]
 #[ignore = "needs node-redis"]
 fn node_redis_json_commands_work() {
-    try_with("node", "node_redis_json.js");
+    run_on_one_and_three_nodes("node", "node_redis_json.js");
 }

@@ -11,12 +11,12 @@ mod transactions;
 use crate::support::{Client, Process, request};
 
 /// Three nodes that hold everything.
-struct Three {
+struct ThreeNodes {
     nodes: Vec<Process>,
     _data: tempfile::TempDir,
 }
 
-impl Three {
+impl ThreeNodes {
     fn start() -> Self {
         let data = tempfile::tempdir().unwrap();
         let first = Process::serve(&data.path().join("a"), &["--name", "a"]);
@@ -38,7 +38,7 @@ impl Three {
     }
 }
 
-fn alone() -> (Process, tempfile::TempDir) {
+fn single_node() -> (Process, tempfile::TempDir) {
     let data = tempfile::tempdir().unwrap();
     (Process::serve(data.path(), &["--in-memory"]), data)
 }

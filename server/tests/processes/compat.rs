@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use server::engine::{EngineKind, open};
 
-use crate::support::{Client, Process, dotted, in_memory, said, sibling_values, until_well};
+use crate::support::{Client, Process, dotted, in_memory, sibling_values, stdout_of, until_synced};
 
 /// The commands that wrote the data.
 const WRITES: &[&str] = &[
@@ -45,7 +45,7 @@ const WRITES: &[&str] = &[
 const LIBRARY: &str = "#!lua name=kept\nredis.register_function('seven', function() return 7 end)";
 
 /// Commands with the replies that the data must give, reads first.
-const FACTS: &[(&str, &str)] = &[
+const EXPECTED_REPLIES: &[(&str, &str)] = &[
     ("MGET text expiring removed visits price", "hello\nlater\n(nil)\n40\n2.5"),
     ("EXPIRETIME expiring", "4102444800"),
     ("BITPOS flags 1", "70"),
@@ -64,7 +64,7 @@ const FACTS: &[(&str, &str)] = &[
 ];
 
 /// The longest name that the release took: a record's key has it twice or three times.
-fn longest() -> String {
+fn longest_name() -> String {
     "n".repeat(16 * 1024)
 }
 
@@ -101,7 +101,9 @@ fn current() -> &'static Path {
 /// With `DOTTED_KEEP_DATA=FILE`, saves the data as an archive.
 fn keep_data(data: &Path) {
     if let Some(archive) = std::env::var_os("DOTTED_KEEP_DATA") {
-        said(&Command::new("tar").arg("-czSf").arg(archive).arg("-C").arg(data).arg(".").output().expect("tar runs"));
+        stdout_of(
+            &Command::new("tar").arg("-czSf").arg(archive).arg("-C").arg(data).arg(".").output().expect("tar runs"),
+        );
     }
 }
 
@@ -117,7 +119,7 @@ fn serve(binary: &Path, data: &Path, more: &[&str]) -> Process {
 fn cluster(binary: &Path, data: &Path) -> [Process; 3] {
     let a = serve(binary, &data.join("a"), &["--name", "a"]);
     let [b, c] = ["b", "c"].map(|name| serve(binary, &data.join(name), &["--name", name, "--join", &a.peer_address()]));
-    until_well(&[&a, &b, &c]);
+    until_synced(&[&a, &b, &c]);
     [a, b, c]
 }
 
@@ -129,20 +131,20 @@ fn stop(node: &mut Process) {
 fn write(client: &mut Client) {
     WRITES.iter().for_each(|command| assert!(!client.run(command).starts_with("ERR"), "{command}"));
     assert_eq!(client.call(&["FUNCTION", "LOAD", LIBRARY]), "kept");
-    let name = longest();
+    let name = longest_name();
     client.call(&["XADD", &name, "1-1", "f", "v"]);
     client.call(&["XGROUP", "CREATE", &name, &name, "0"]);
     client.call(&["XREADGROUP", "GROUP", &name, &name, "STREAMS", &name, ">"]);
 }
 
 fn check(client: &mut Client) {
-    for (command, expected) in FACTS {
+    for (command, expected) in EXPECTED_REPLIES {
         // A backup of that release holds the time that was left, so an expiry time moves by a moment.
         let reply = client.run(command).replace("4102444801", "4102444800");
         assert_eq!(reply, *expected, "{command}");
     }
     assert_eq!(sibling_values(&client.run("DOT.GET cart")), ["bread", "milk"]);
-    let name = longest();
+    let name = longest_name();
     assert_eq!(client.call(&["XGROUP", "DELCONSUMER", &name, &name, &name]), "1");
 }
 
@@ -177,8 +179,8 @@ fn write_all(binary: &Path, data: &Path) {
         client.run("DOT.WITH W 1 HINCRBY split count 1");
     }
     b.run("DOT.FAULT HEAL");
-    until_well(&nodes.each_ref());
-    said(
+    until_synced(&nodes.each_ref());
+    stdout_of(
         &Command::new(binary)
             .args(["backup", "--node", &nodes[2].address])
             .arg(data.join("backup"))
@@ -212,7 +214,7 @@ fn check_all(data: &Path) {
         assert_eq!(client.run("HGET split count"), "2");
     }
     let restored = in_memory(&[]);
-    said(&dotted(&["restore", data.join("backup").to_str().expect("a path"), "--node", &restored.address]));
+    stdout_of(&dotted(&["restore", data.join("backup").to_str().expect("a path"), "--node", &restored.address]));
     check(&mut restored.client());
 }
 
@@ -220,7 +222,7 @@ fn check_all(data: &Path) {
 fn extract(release: Release, data: &Path, patterns: &[&str]) {
     let archive = format!("{}/tests/released/{}.tar.gz", env!("CARGO_MANIFEST_DIR"), release.commit());
     let mut tar = Command::new("tar");
-    said(&tar.args(["-xzf", &archive, "-C"]).arg(data).args(patterns).output().expect("tar runs"));
+    stdout_of(&tar.args(["-xzf", &archive, "-C"]).arg(data).args(patterns).output().expect("tar runs"));
 }
 
 #[test]

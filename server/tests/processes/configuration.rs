@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::support::{Process, dotted, dotted_with, refused, said};
+use crate::support::{Process, dotted, dotted_with, error_of, stdout_of};
 
 fn file(directory: &tempfile::TempDir, text: &str) -> PathBuf {
     let path = directory.path().join("dotted.toml");
@@ -25,7 +25,7 @@ fn settings_take_precedence_in_the_order_flag_environment_file_default() {
     );
     let path = path.to_str().unwrap();
     let environment = [("DOTTED_NAME", "environment"), ("DOTTED_TIMEOUT_MS", "4000"), ("DOTTED_CONFIG", path)];
-    let shown = said(&dotted_with(&["serve", "--print-config", "--name", "flag"], &environment));
+    let shown = stdout_of(&dotted_with(&["serve", "--print-config", "--name", "flag"], &environment));
     for (name, expected) in [
         ("name", "name = \"flag\"  # --name".to_owned()),
         ("timeout-ms", "timeout-ms = 4000  # DOTTED_TIMEOUT_MS".to_owned()),
@@ -38,14 +38,14 @@ fn settings_take_precedence_in_the_order_flag_environment_file_default() {
         assert_eq!(words, expected.split_whitespace().collect::<Vec<_>>());
     }
     // What the file says can be taken back.
-    let shown = said(&dotted(&["serve", "--print-config", "--config", path, "--faults=no"]));
+    let shown = stdout_of(&dotted(&["serve", "--print-config", "--config", path, "--faults=no"]));
     assert!(line(&shown, "faults").starts_with("faults = false "), "{shown}");
-    let shown = said(&dotted_with(&["serve", "--print-config", "--config", path], &[("DOTTED_FAULTS", "0")]));
+    let shown = stdout_of(&dotted_with(&["serve", "--print-config", "--config", path], &[("DOTTED_FAULTS", "0")]));
     assert!(line(&shown, "faults").contains("false") && line(&shown, "faults").ends_with("# DOTTED_FAULTS"), "{shown}");
 
     // What is shown is a file that says the same.
     let again = file(&directory, &shown);
-    let second = said(&dotted(&["serve", "--print-config", "--config", again.to_str().unwrap()]));
+    let second = stdout_of(&dotted(&["serve", "--print-config", "--config", again.to_str().unwrap()]));
     let settings = |shown: &str| -> Vec<String> {
         shown.lines().map(|line| line.split("  #").next().unwrap_or_default().trim().to_owned()).collect()
     };
@@ -78,16 +78,16 @@ fn invalid_setting_is_refused_with_its_file_line_or_variable() {
         ("replicas = 99999999999999999999", "line 1: replicas: 99999999999999999999 is too large"),
     ] {
         let path = file(&directory, text);
-        let why = refused(&dotted(&["serve", "--config", path.to_str().unwrap()]));
+        let why = error_of(&dotted(&["serve", "--config", path.to_str().unwrap()]));
         assert!(why.contains(&format!("{}, {expected}", path.display())), "{text}: {why}");
     }
-    let why = refused(&dotted(&["serve", "--config", "nowhere.toml"]));
+    let why = error_of(&dotted(&["serve", "--config", "nowhere.toml"]));
     assert!(why.contains("nowhere.toml cannot be read or written: No such file"), "{why}");
-    let why = refused(&dotted_with(&["serve"], &[("DOTTED_LISTEN", "here")]));
+    let why = error_of(&dotted_with(&["serve"], &[("DOTTED_LISTEN", "here")]));
     assert!(why.contains("the variable DOTTED_LISTEN: invalid value 'here' for '--listen"), "{why}");
-    let why = refused(&dotted_with(&["serve"], &[("DOTTED_FAULTS", "perhaps")]));
+    let why = error_of(&dotted_with(&["serve"], &[("DOTTED_FAULTS", "perhaps")]));
     assert!(why.contains("the variable DOTTED_FAULTS: invalid value 'perhaps'"), "{why}");
-    let why = refused(&dotted(&["serve", "--log-level", "loud=?"]));
+    let why = error_of(&dotted(&["serve", "--log-level", "loud=?"]));
     assert!(why.contains("expected error, warn, info, debug, trace"), "{why}");
 }
 
@@ -96,17 +96,17 @@ fn related_tls_settings_may_come_from_different_sources() {
     let directory = tempfile::tempdir().unwrap();
     let path = file(&directory, "tls-cert = \"cert.pem\"\ntls-key = \"key.pem\"\npeer-tls-any-client = false\n");
     let with = ["serve", "--print-config", "--tls-listen", "127.0.0.1:1", "--config", path.to_str().unwrap()];
-    let shown = said(&dotted(&with));
+    let shown = stdout_of(&dotted(&with));
     assert!(
         line(&shown, "tls-cert").starts_with("tls-cert = \"cert.pem\"") && shown.contains("# --tls-listen"),
         "{shown}"
     );
     let path = file(&directory, "tls-cert = \"cert.pem\"\n");
-    let why = refused(&dotted(&["serve", "--print-config", "--config", path.to_str().unwrap()]));
+    let why = error_of(&dotted(&["serve", "--print-config", "--config", path.to_str().unwrap()]));
     assert!(why.contains("--tls-key"), "{why}");
     let path = path.to_str().unwrap();
-    said(&dotted_with(&["serve", "--print-config", "--config", path], &[("DOTTED_TLS_KEY", "key.pem")]));
-    assert!(refused(&dotted(&["serve", "--config", path, "--nonsense"])).contains("unexpected argument '--nonsense'"));
+    stdout_of(&dotted_with(&["serve", "--print-config", "--config", path], &[("DOTTED_TLS_KEY", "key.pem")]));
+    assert!(error_of(&dotted(&["serve", "--config", path, "--nonsense"])).contains("unexpected argument '--nonsense'"));
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn config_file_applies_and_config_get_never_shows_the_password() {
     let directory = tempfile::tempdir().unwrap();
     let path = file(&directory, "requirepass = \"open sesame\"\nwrite-quorum = 1\nname = \"n1\"\nin-memory = true\n");
     let path = path.to_str().unwrap();
-    let shown = said(&dotted(&["serve", "--print-config", "--config", path]));
+    let shown = stdout_of(&dotted(&["serve", "--print-config", "--config", path]));
     assert!(shown.contains("# requirepass is set, and not shown") && !shown.contains("sesame"), "{shown}");
     let node = Process::serve(directory.path(), &["--config", path, "--timeout-ms", "2500"]);
     let mut client = node.client();
@@ -148,7 +148,7 @@ fn log_format_and_log_level_flags_control_the_log() {
     let brief = ["serve", "--in-memory", "--listen", "127.0.0.1:0", "--stop-with-parent"];
     let heard = |more: &[&str]| {
         let output = dotted_with(&[&brief[..], more].concat(), &[("RUST_LOG", "info")]);
-        said(&output);
+        stdout_of(&output);
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
     assert!(heard(&[]).contains("takes clients at"));
@@ -164,7 +164,7 @@ fn demo_ignores_dotted_environment_variables() {
     demo.args(["demo", "--port", &port_text, "--data"]).arg(data);
     let child = demo.env("DOTTED_REQUIREPASS", "x").env("DOTTED_PEER_LISTEN", "127.0.0.1:1").spawn();
     let mut child = child.expect("the binary runs");
-    let deadline = std::time::Instant::now() + crate::support::PATIENCE;
+    let deadline = std::time::Instant::now() + crate::support::TIMEOUT;
     while std::net::TcpStream::connect(("127.0.0.1", port)).is_err() {
         assert!(std::time::Instant::now() < deadline, "node a does not start");
         std::thread::sleep(std::time::Duration::from_millis(20));

@@ -11,7 +11,7 @@ mod random;
 mod rights;
 
 use crate::support::Process;
-use peer::{Redis, Speaker, Value};
+use peer::{RawClient, Redis, Value};
 
 /// What a line asks to be compared.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -74,7 +74,7 @@ fn compare(line: &str, compared: Compared, ours: &Value, theirs: &Value) -> Resu
     if same { Ok(()) } else { Err(format!("{line}\n    here:  {ours}\n    redis: {theirs}")) }
 }
 
-fn run_script(script: &str, ours: &mut Speaker, theirs: &mut Speaker) -> Vec<String> {
+fn run_script(script: &str, ours: &mut RawClient, theirs: &mut RawClient) -> Vec<String> {
     let lines = script.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let differences = lines.filter_map(|line| {
         let (compared, command) = match line.split_at(2) {
@@ -90,15 +90,16 @@ fn run_script(script: &str, ours: &mut Speaker, theirs: &mut Speaker) -> Vec<Str
 }
 
 /// Both servers.
-fn both() -> (Process, tempfile::TempDir, Redis) {
+fn start_both() -> (Process, tempfile::TempDir, Redis) {
     let data = tempfile::tempdir().unwrap();
     (Process::serve(data.path(), &["--in-memory"]), data, Redis::start())
 }
 
-fn conforms(script: &str) {
-    let (dotted, _data, redis) = both();
+fn check_script(script: &str) {
+    let (dotted, _data, redis) = start_both();
     for protocol in [2, 3] {
-        let (mut ours, mut theirs) = (Speaker::new(&dotted.address, protocol), Speaker::new(&redis.address, protocol));
+        let (mut ours, mut theirs) =
+            (RawClient::new(&dotted.address, protocol), RawClient::new(&redis.address, protocol));
         ours.call(&words("FLUSHALL"));
         theirs.call(&words("FLUSHALL"));
         let differences = run_script(script, &mut ours, &mut theirs);
@@ -112,7 +113,7 @@ macro_rules! scripts {
             #[test]
             #[ignore = "needs redis-server"]
             fn $name() {
-                conforms(include_str!(concat!("conformance/", stringify!($name), ".txt")));
+                check_script(include_str!(concat!("conformance/", stringify!($name), ".txt")));
             }
         )*
     };
@@ -121,7 +122,7 @@ macro_rules! scripts {
 scripts! { scripting functions strings keys hashes sets geo sorted_sets lists streams groups bits transactions connection acl tracking }
 
 /// What a subscriber hears until this marker comes by.
-fn heard(subscriber: &mut Speaker, marker: &str) -> Vec<Value> {
+fn messages_until(subscriber: &mut RawClient, marker: &str) -> Vec<Value> {
     let mut heard = Vec::new();
     loop {
         let message = subscriber.read();
@@ -137,15 +138,15 @@ fn heard(subscriber: &mut Speaker, marker: &str) -> Vec<Value> {
 #[test]
 #[ignore = "needs redis-server"]
 fn keyspace_notifications_match_redis() {
-    let (dotted, _data, redis) = both();
+    let (dotted, _data, redis) = start_both();
     for protocol in [2, 3] {
         let mut sides = [&dotted.address, &redis.address].map(|address| {
-            let (mut speaker, mut subscriber) = (Speaker::new(address, protocol), Speaker::new(address, protocol));
+            let (mut speaker, mut subscriber) = (RawClient::new(address, protocol), RawClient::new(address, protocol));
             speaker.call(&words("FLUSHALL"));
             speaker.call(&words("CONFIG SET notify-keyspace-events KEAnm"));
             subscriber.call(&words("PSUBSCRIBE __key*__:* marker"));
             subscriber.read();
-            (speaker, Speaker::new(address, protocol), subscriber)
+            (speaker, RawClient::new(address, protocol), subscriber)
         });
         let script = include_str!("conformance/notifications.txt");
         let lines = script.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -160,7 +161,7 @@ fn keyspace_notifications_match_redis() {
                 let reply = speaker.call(&words(command));
                 // Perhaps within a transaction: the marker comes by another connection.
                 marking.call(&words(&format!("PUBLISH marker {marker}")));
-                let mut events = heard(subscriber, &marker);
+                let mut events = messages_until(subscriber, &marker);
                 if !in_order {
                     events.sort();
                 }
@@ -181,11 +182,11 @@ fn keyspace_notifications_match_redis() {
 /// What a monitor sees of each command, without time and address; and what it is told of its own.
 #[test]
 #[ignore = "needs redis-server"]
-fn a_monitor_sees_what_redis_shows_it() {
-    let (dotted, _data, redis) = both();
+fn monitor_output_matches_redis() {
+    let (dotted, _data, redis) = start_both();
     for protocol in [2, 3] {
         let [ours, theirs] = [&dotted.address, &redis.address].map(|address| {
-            let (mut speaker, mut monitor) = (Speaker::new(address, protocol), Speaker::new(address, protocol));
+            let (mut speaker, mut monitor) = (RawClient::new(address, protocol), RawClient::new(address, protocol));
             let mut seen = vec![monitor.call(&words("MONITOR")).to_string()];
             let script = include_str!("conformance/monitored.txt");
             for line in script.lines() {
@@ -217,10 +218,11 @@ fn a_monitor_sees_what_redis_shows_it() {
 #[test]
 #[ignore = "needs redis-server"]
 fn random_commands_on_large_keys_match_redis() {
-    let (dotted, _data, redis) = both();
+    let (dotted, _data, redis) = start_both();
     for seed in 0..random::LARGE_SEEDS {
         let protocol = 2 + (seed % 2) as u8;
-        let (mut ours, mut theirs) = (Speaker::new(&dotted.address, protocol), Speaker::new(&redis.address, protocol));
+        let (mut ours, mut theirs) =
+            (RawClient::new(&dotted.address, protocol), RawClient::new(&redis.address, protocol));
         ours.call(&words("FLUSHALL"));
         theirs.call(&words("FLUSHALL"));
         for (number, line) in random::on_large_keys(seed).into_iter().enumerate() {
@@ -233,11 +235,12 @@ fn random_commands_on_large_keys_match_redis() {
 
 #[test]
 #[ignore = "needs redis-server"]
-fn random_commands_have_the_same_replies() {
-    let (dotted, _data, redis) = both();
+fn random_commands_match_redis() {
+    let (dotted, _data, redis) = start_both();
     for seed in 0..random::SEEDS {
         let protocol = 2 + (seed % 2) as u8;
-        let (mut ours, mut theirs) = (Speaker::new(&dotted.address, protocol), Speaker::new(&redis.address, protocol));
+        let (mut ours, mut theirs) =
+            (RawClient::new(&dotted.address, protocol), RawClient::new(&redis.address, protocol));
         ours.call(&words("FLUSHALL"));
         theirs.call(&words("FLUSHALL"));
         let mut said = Vec::new();
@@ -257,7 +260,7 @@ fn random_commands_have_the_same_replies() {
 
 /// Commands of later releases, databases, the state of streams, and keys of several slots. `K` is a key, `F` a field or
 /// value, `D` a database, `T` an expiry time and `I` an entry's id.
-const NEWER: &str = "HSET K F F F F; HINCRBY K F 1; HINCRBYFLOAT K F 0.5; HDEL K F; HLEN K; HMGET K a b 7; \
+const NEWER_COMMANDS: &str = "HSET K F F F F; HINCRBY K F 1; HINCRBYFLOAT K F 0.5; HDEL K F; HLEN K; HMGET K a b 7; \
     HPEXPIREAT K T FIELDS 2 F F; HPEXPIREAT K T GT FIELDS 1 F; HPEXPIREAT K T LT FIELDS 1 F; HPEXPIREAT K T NX FIELDS 1 F; \
     HEXPIRE K 0 XX FIELDS 1 F; HPERSIST K FIELDS 2 F F; HPEXPIRETIME K FIELDS 3 a b 7; HEXPIRETIME K FIELDS 1 F; \
     HGETEX K PXAT T FIELDS 1 F; HGETEX K PERSIST FIELDS 1 F; HGETDEL K FIELDS 2 F F; HSETEX K PXAT T FIELDS 1 F F; \
@@ -272,10 +275,10 @@ const NEWER: &str = "HSET K F F F F; HINCRBY K F 1; HINCRBYFLOAT K F 0.5; HDEL K
 #[ignore = "needs valkey-server"]
 fn random_newer_commands_match_valkey() {
     let (dotted, valkey) = (crate::support::in_memory(&["--workers", "3"]), Redis::start_program("valkey-server"));
-    let (mut ours, mut theirs) = (Speaker::new(&dotted.address, 2), Speaker::new(&valkey.address, 2));
+    let (mut ours, mut theirs) = (RawClient::new(&dotted.address, 2), RawClient::new(&valkey.address, 2));
     let (mut rng, mut said) = (fastrand::Rng::with_seed(0), Vec::new());
     for _ in 0..30_000 {
-        let command = rng.choice(NEWER.split("; ").collect::<Vec<_>>()).unwrap();
+        let command = rng.choice(NEWER_COMMANDS.split("; ").collect::<Vec<_>>()).unwrap();
         let word = |word: &str| match word {
             "K" => format!("k{}", rng.u8(..4)),
             "F" => rng.choice(["a", "b", "7"]).unwrap().to_owned(),

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::support::{
-    Client, Process, Redis, dotted, in_memory, refused, said, sibling_values, three_nodes, until_well,
+    Client, Process, Redis, dotted, error_of, in_memory, sibling_values, stdout_of, three_nodes, until_synced,
 };
 
 const KEYS: usize = 150;
@@ -52,7 +52,7 @@ fn write(client: &mut Client, rng: &mut fastrand::Rng) {
 }
 
 /// What ordinary commands show of a key, without what depends on the time of the read or on dots.
-fn shown(client: &mut Client, key: &str) -> Vec<String> {
+fn read_key(client: &mut Client, key: &str) -> Vec<String> {
     let reads = ["DOT.TYPES K", "PEXPIRETIME K", "GET K", "SMEMBERS K", "HGETALL K", "ZRANGE K 0 -1 WITHSCORES"];
     let reads = reads.iter().chain(&["LRANGE K 0 -1", "XRANGE K - +", "XINFO GROUPS K", "XPENDING K g"]);
     let mut all: Vec<String> = reads.map(|read| client.run(&read.replace(" K", &format!(" {key}")))).collect();
@@ -85,7 +85,7 @@ fn backup_and_import_preserve_random_data_with_siblings() {
     let nodes = three_nodes(data.path());
     let [mut a, mut b, _] = nodes.each_ref().map(Process::client);
     write(&mut a, &mut rng);
-    until_well(&nodes.each_ref());
+    until_synced(&nodes.each_ref());
     a.run("DOT.FAULT CUT a");
     a.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
     b.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 2);
@@ -99,27 +99,27 @@ fn backup_and_import_preserve_random_data_with_siblings() {
     }
     b.run("SET dotted-import:unfinished mine");
     b.run("DOT.FAULT HEAL");
-    until_well(&nodes.each_ref());
+    until_synced(&nodes.each_ref());
 
     let file = data.path().join("backup").to_str().unwrap().to_owned();
     let (restored, imported) = (in_memory(&[]), in_memory(&[]));
-    said(&dotted(&["backup", &file, "--node", &nodes[2].address]));
-    said(&dotted(&["import", &nodes[2].address, "--node", &imported.address]));
+    stdout_of(&dotted(&["backup", &file, "--node", &nodes[2].address]));
+    stdout_of(&dotted(&["import", &nodes[2].address, "--node", &imported.address]));
     // The second restore replaces what the first has written.
     for _ in 0..2 {
-        said(&dotted(&["restore", &file, "--node", &restored.address, "--replace"]));
+        stdout_of(&dotted(&["restore", &file, "--node", &restored.address, "--replace"]));
     }
     assert_eq!(restored.client().run("GET dotted-import:unfinished"), "mine");
     let (mut copies, mut covered) = ([restored.client(), imported.client()], BTreeMap::<String, usize>::new());
     for key in (0..=KEYS).map(|key| format!("key{key}")) {
-        let (expected, expected_cells) = (shown(&mut a, &key), cells(&mut a, &key));
+        let (expected, expected_cells) = (read_key(&mut a, &key), cells(&mut a, &key));
         for copy in &mut copies {
             // Groups that have outlived their stream come back with an empty one.
             if expected[0].is_empty() && !expected_cells.is_empty() {
-                assert_eq!(shown(copy, &key)[7..], expected[7..], "{key}");
+                assert_eq!(read_key(copy, &key)[7..], expected[7..], "{key}");
                 continue;
             }
-            assert_eq!(shown(copy, &key), expected, "{key}");
+            assert_eq!(read_key(copy, &key), expected, "{key}");
             assert_eq!(cells(copy, &key), expected_cells, "{key}");
         }
         let siblings =
@@ -155,7 +155,7 @@ fn data_directories_and_backups_are_readable_only_by_their_owner() {
     std::fs::create_dir(&empty).unwrap();
     let nodes = [&nested, &empty].map(|directory| Process::serve(directory, &[]));
     // A bare number is a port on this machine.
-    said(&dotted(&["backup", file.to_str().unwrap(), "--node", nodes[0].address.rsplit(':').next().unwrap()]));
+    stdout_of(&dotted(&["backup", file.to_str().unwrap(), "--node", nodes[0].address.rsplit(':').next().unwrap()]));
     assert_eq!([mode(&nested), mode(&empty), mode(&file)], [0o700, 0o700, 0o600]);
 }
 
@@ -179,7 +179,7 @@ fn import_from_valkey_converts_all_types_and_reports_every_loss() {
     ] {
         from.run(command);
     }
-    assert_eq!(said(&import(&[])), "3 keys imported\n");
+    assert_eq!(stdout_of(&import(&[])), "3 keys imported\n");
     for read in [
         "GET surname",
         "PEXPIRETIME surname",
@@ -210,11 +210,11 @@ fn import_from_valkey_converts_all_types_and_reports_every_loss() {
     ] {
         from.run(command);
     }
-    let why = refused(&import(&[]));
+    let why = error_of(&import(&[]));
     for loss in ["another hash: ", "--accept-losses"] {
         assert!(why.contains(loss), "{loss} is not in {why}");
     }
-    said(&import(&["--accept-losses"]));
+    stdout_of(&import(&["--accept-losses"]));
     let reads = "HGET h f; HPEXPIRETIME h FIELDS 1 f; XADD cut 2-1 f v; XINFO STREAM cut; SELECT 2; GET k; SELECT 0";
     assert_eq!(to.run_all(reads), from.run_all(reads));
     let words = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
@@ -242,8 +242,8 @@ fn import_reports_every_refused_key_and_does_not_overwrite_an_empty_stream() {
     from.run("XGROUP CREATE jobs theirs $ MKSTREAM");
     to.run("XGROUP CREATE jobs mine $ MKSTREAM");
     let import = ["import", &source.address, "--node", &target.address, "--accept-losses"];
-    let why = refused(&dotted(&import[..4]));
+    let why = error_of(&dotted(&import[..4]));
     assert!(why.contains("long1") && why.contains("long2"), "{why}");
-    said(&dotted(&import));
+    stdout_of(&dotted(&import));
     assert!(!to.run("XINFO GROUPS jobs").contains("theirs"));
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use server::engine::{EngineKind, Sync, open};
 
-use crate::support::{Process, dotted, refused, said, three_nodes};
+use crate::support::{Process, dotted, error_of, stdout_of, three_nodes};
 
 /// The file that holds the records that were written last.
 pub(crate) fn records_file(data: &Path, engine: &str) -> PathBuf {
@@ -35,7 +35,7 @@ fn incarnation(node: &Process) -> u32 {
 }
 
 /// What was set aside.
-fn aside(data: &Path) -> Vec<PathBuf> {
+fn quarantined(data: &Path) -> Vec<PathBuf> {
     let found = fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path());
     found.filter(|path| path.to_string_lossy().contains(".damaged-")).collect()
 }
@@ -79,7 +79,7 @@ fn damaged_cluster_node_quarantines_its_records_and_bootstraps_from_peers() {
         c.until_logged("recovery is complete: all 1024 partitions are bootstrapped");
         assert!(lives.insert(incarnation(&c)), "an incarnation of its own");
         if let Some(damaged) = damaged {
-            let kept = aside(&data);
+            let kept = quarantined(&data);
             assert!(log.contains(&kept[0].display().to_string()), "{log}");
             assert_eq!(fs::read(records_file_in(&kept[0])).unwrap(), damaged, "as it was");
         }
@@ -142,7 +142,7 @@ fn cluster_with_every_node_damaged_refuses_requests_instead_of_starting_empty() 
     first.kill();
     let data = folder.path().join("a");
     fs::remove_dir_all(data.join("records")).unwrap();
-    fs::rename(&aside(&data)[0], data.join("records")).unwrap();
+    fs::rename(&quarantined(&data)[0], data.join("records")).unwrap();
     let _first = serve(0, &["--when-damaged", "repair"]);
     let mut client = second.client();
     client.until("GET key7", |reply| reply == "value-7-");
@@ -188,7 +188,7 @@ fn damaged_single_node_keeps_readable_records_and_logs_the_losses() {
             let log = node.log();
             assert!(log.contains("records could be read and are kept; lost: "), "{log}");
             assert!(!log.contains("lost: nothing"), "{log}");
-            assert_eq!(aside(data.path()).len(), 1);
+            assert_eq!(quarantined(data.path()).len(), 1);
             assert!(incarnation(&node) > before);
             let mut client = node.client();
             let left = (0..120).filter(|n| client.run(&format!("GET key{n}")) == format!("value-{n}-")).count();
@@ -337,9 +337,9 @@ fn scrub_finds_file_damage_while_the_data_is_cached() {
             assert_eq!(node.client().run(&format!("SET key{n} value-{n}-")), "OK");
         }
         let scrub = || dotted(&["scrub", "--wait", "--node", &node.address]);
-        said(&scrub());
+        stdout_of(&scrub());
         damage(&records_file(folder.path(), engine), &["value-7-"]);
-        assert!(refused(&scrub()).contains("damaged records were found"), "{engine}");
+        assert!(error_of(&scrub()).contains("damaged records were found"), "{engine}");
         assert_eq!(node.client().run("GET key7"), "value-7-", "{engine}: it can still be saved");
     }
 }
@@ -364,7 +364,7 @@ fn a_scrub_notices_a_file_that_was_removed_under_a_running_node() {
         let node = Process::serve(folder.path(), &["--engine", engine]);
         assert_eq!(node.client().run("SET cart milk"), "OK");
         fs::remove_file(records_file(folder.path(), engine)).unwrap();
-        let said = refused(&dotted(&["scrub", "--wait", "--node", &node.address]));
+        let said = error_of(&dotted(&["scrub", "--wait", "--node", &node.address]));
         assert!(said.contains("damaged records were found"), "{engine}: {said}");
     }
 }

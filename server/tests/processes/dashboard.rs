@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::path::Path;
 
 use crate::authority::Authority;
-use crate::support::{Process, until_well};
+use crate::support::{Process, until_synced};
 
 pub(crate) fn scrape(node: &Process) -> String {
     let mut stream = std::net::TcpStream::connect(node.client().info("http_address")).expect("the node answers");
@@ -124,7 +124,7 @@ fn coordinated_keys_metric_sums_to_the_clusters_key_count() {
     let (data, http) = (tempfile::tempdir().unwrap(), ["--http", "127.0.0.1:0"]);
     let a = Process::serve(&data.path().join("a"), &http);
     let b = Process::serve(&data.path().join("b"), &[&http[..], &["--join", &a.peer_address()]].concat());
-    until_well(&[&a, &b]);
+    until_synced(&[&a, &b]);
     let mut client = a.client();
     (0..100).for_each(|n| assert_eq!(client.run(&format!("SET k{n} v")), "OK"));
     let sum = |name| metric(&a, name) + metric(&b, name);

@@ -1,8 +1,8 @@
 //! The sixteen databases, on one node and in a cluster.
 
-use crate::support::{Process, dotted, in_memory, said, three_nodes};
+use crate::support::{Process, dotted, in_memory, stdout_of, three_nodes};
 
-fn are_separate(node: &Process) {
+fn check_isolation(node: &Process) {
     let mut client = node.client();
     assert_eq!(
         client.run_all("SET k 0; SET other 0; SELECT 1; GET k; SET k 1 EX 99; DBSIZE; KEYS *; RANDOMKEY"),
@@ -30,9 +30,9 @@ fn are_separate(node: &Process) {
 
 #[test]
 fn databases_are_separate_on_one_node_and_on_three() {
-    are_separate(&in_memory(&[]));
+    check_isolation(&in_memory(&[]));
     let data = tempfile::tempdir().expect("a directory");
-    are_separate(&three_nodes(data.path())[1]);
+    check_isolation(&three_nodes(data.path())[1]);
 }
 
 #[test]
@@ -56,8 +56,8 @@ fn a_backup_and_a_restart_keep_databases_field_ttls_and_empty_streams() {
     node.client().run_all("SET k 0; SELECT 7; HSETEX h PXAT 4102444800000 FIELDS 1 f v; XADD x 5-1 f v; XDEL x 5-1; EXPIREAT x 4102444800");
     node.kill();
     let (node, file) = (Process::serve(&data.path().join("a"), &[]), data.path().join("backup").display().to_string());
-    said(&dotted(&["backup", &file, "--node", &node.address]));
-    said(&dotted(&["restore", &file, "--node", &copy.address]));
+    stdout_of(&dotted(&["backup", &file, "--node", &node.address]));
+    stdout_of(&dotted(&["restore", &file, "--node", &copy.address]));
     for node in [&node, &copy] {
         let read =
             node.client().run_all("KEYS *; SELECT 7; DBSIZE; HEXPIRETIME h FIELDS 1 f; EXPIRETIME x; XINFO STREAM x");
@@ -68,7 +68,7 @@ fn a_backup_and_a_restart_keep_databases_field_ttls_and_empty_streams() {
         );
     }
     assert!(
-        said(&dotted(&["restore", &file, "--node", &copy.address, "--replace"]))
+        stdout_of(&dotted(&["restore", &file, "--node", &copy.address, "--replace"]))
             .contains("3 existing keys were overwritten")
     );
 }

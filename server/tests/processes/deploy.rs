@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::support::{dotted, dotted_with, said};
+use crate::support::{dotted, dotted_with, stdout_of};
 
 fn read(name: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy").join(name)).expect("it is there")
@@ -19,8 +19,8 @@ fn variables<'t>(text: &'t str, begin: &str) -> Vec<(&'t str, &'t str)> {
     lines.flat_map(|line| line.split(' ')).filter_map(|pair| pair.split_once('=')).collect()
 }
 
-fn every_variable_is_a_setting(environment: &[(&str, &str)]) {
-    let shown = said(&dotted_with(&["serve", "--print-config"], environment));
+fn check_variables_are_settings(environment: &[(&str, &str)]) {
+    let shown = stdout_of(&dotted_with(&["serve", "--print-config"], environment));
     for (name, value) in environment {
         let line = shown.lines().find(|line| line.ends_with(&format!("# {name}")));
         let line = line.unwrap_or_else(|| panic!("{name} in {shown}"));
@@ -31,14 +31,14 @@ fn every_variable_is_a_setting(environment: &[(&str, &str)]) {
 #[test]
 fn systemd_unit_has_valid_settings_and_passes_systemd_analyze() {
     let unit = read("dotted.service");
-    every_variable_is_a_setting(&variables(&unit, "Environment="));
+    check_variables_are_settings(&variables(&unit, "Environment="));
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("dotted.toml");
     std::fs::write(&file, "name = \"n1\"\n").unwrap();
     let command = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
     let command = command.replace("%E/dotted/dotted.toml", file.to_str().unwrap());
     let words: Vec<&str> = command.split(' ').skip(1).chain(["--print-config"]).collect();
-    assert!(said(&dotted(&words)).contains("name = \"n1\""));
+    assert!(stdout_of(&dotted(&words)).contains("name = \"n1\""));
 
     // Where systemd is, it has the last word; the program stands elsewhere here.
     let path = directory.path().join("dotted.service");
@@ -62,7 +62,7 @@ fn log_lines_carry_a_priority_prefix_under_journald() {
     let said = || std::fs::read_to_string(&path).unwrap();
     let began = Instant::now();
     while !said().contains("takes clients") {
-        assert!(began.elapsed() < crate::support::PATIENCE, "{}", said());
+        assert!(began.elapsed() < crate::support::TIMEOUT, "{}", said());
         std::thread::sleep(Duration::from_millis(20));
     }
     node.kill().and_then(|()| node.wait()).unwrap();
@@ -79,28 +79,30 @@ fn log_lines_carry_a_priority_prefix_under_journald() {
 #[test]
 fn containerfile_has_valid_settings_a_non_root_user_and_a_working_health_check() {
     let text = read("Containerfile");
-    every_variable_is_a_setting(&variables(&text, "ENV "));
+    check_variables_are_settings(&variables(&text, "ENV "));
     assert!(text.contains("\nUSER dotted\n") && text.contains("\nVOLUME /data\n"));
     let health = text.lines().find_map(|line| line.split_once(" CMD dotted ")).map(|(_, command)| command).unwrap();
     let data = tempfile::tempdir().unwrap();
     let node = crate::support::Process::serve(data.path(), &["--in-memory"]);
     let command = health.replace("\"$DOTTED_LISTEN\"", &node.address);
-    assert!(said(&dotted(&command.split(' ').collect::<Vec<_>>())).ends_with(" is alive\n"));
+    assert!(stdout_of(&dotted(&command.split(' ').collect::<Vec<_>>())).ends_with(" is alive\n"));
 }
 
-fn play(file: &str) {
+fn simulate_deployment(file: &str) {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/deploy/play.py");
-    said(&Command::new("python3").args([script, env!("CARGO_BIN_EXE_dotted"), file]).output().expect("python3 runs"));
+    stdout_of(
+        &Command::new("python3").args([script, env!("CARGO_BIN_EXE_dotted"), file]).output().expect("python3 runs"),
+    );
 }
 
 #[test]
 #[ignore = "needs root, iproute2 and PyYAML"]
 fn the_stateful_set_forms_one_cluster_through_restarts_at_new_addresses() {
-    play("kubernetes");
+    simulate_deployment("kubernetes");
 }
 
 #[test]
 #[ignore = "needs root, iproute2 and PyYAML"]
 fn the_compose_file_forms_one_cluster_through_restarts_at_new_addresses() {
-    play("compose");
+    simulate_deployment("compose");
 }

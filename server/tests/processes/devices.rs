@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use client::{Client, DeviceError, Document, Event, Options, ProblemKind, Status, json};
 use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, Message, WebSocket};
 
-use crate::support::{Process, dotted, in_memory, said, three_free_ports};
+use crate::support::{Process, dotted, in_memory, stdout_of, three_free_ports};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const HTTP: [&str; 2] = ["--http", "127.0.0.1:0"];
 
 pub(crate) fn url(node: &Process) -> String {
@@ -20,7 +20,7 @@ pub(crate) fn url(node: &Process) -> String {
 
 #[track_caller]
 pub(crate) fn until(holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !holds() {
         assert!(Instant::now() < deadline);
         std::thread::sleep(Duration::from_millis(10));
@@ -67,7 +67,7 @@ fn offline_device_edits_merge_with_json_commands_and_survive_node_failover() {
     let (_bob, his) = open(&data.path().join("bob"), Options::new([url(&c)]), "list");
     assert_eq!((hers.status(), ann.keys().unwrap()), (Status::Offline, vec!["list".to_owned()]));
     ann.set_online(true);
-    [&hers, &his].iter().for_each(|document| document.wait_synced(PATIENCE).unwrap());
+    [&hers, &his].iter().for_each(|document| document.wait_synced(TIMEOUT).unwrap());
     assert_eq!(c.client().run("JSON.GET list"), r#"{"milk":true,"n":2,"tea":true}"#);
     until(|| hers.value() == his.value());
 
@@ -85,7 +85,7 @@ fn offline_device_edits_merge_with_json_commands_and_survive_node_failover() {
     his.edit(|list| list.key("n").add(1)).unwrap();
     until_failed(&his, ProblemKind::Unavailable);
     let _b = Process::serve(&data.path().join("b"), &["--join", &c.peer_address()]);
-    his.wait_synced(PATIENCE).unwrap();
+    his.wait_synced(TIMEOUT).unwrap();
     until(|| hers.value()["n"] == 11);
 }
 
@@ -96,7 +96,7 @@ fn changes_and_presence_reach_devices_at_nodes_that_do_not_own_the_key() {
     let mut devices = Vec::from([0, 1, 2].map(|at| {
         let (client, document) = open(&data.path().join(at.to_string()), Options::new([url(&nodes[at])]), "k");
         document.set_presence(&json!(at)).unwrap();
-        document.wait_synced(PATIENCE).unwrap();
+        document.wait_synced(TIMEOUT).unwrap();
         (client, document)
     }));
     for round in 1..=3 {
@@ -114,17 +114,17 @@ fn device_learns_that_its_document_was_deleted_and_a_restore_revives_it() {
     let (mut redis, backup) = (node.client(), data.path().join("backup"));
     let (client, document) = open(data.path(), Options::new([url(&node)]), "k");
     document.edit(|doc| doc.key("old").set(1)).unwrap();
-    document.wait_synced(PATIENCE).unwrap();
-    said(&dotted(&["backup", "--node", &node.address, backup.to_str().unwrap()]));
+    document.wait_synced(TIMEOUT).unwrap();
+    stdout_of(&dotted(&["backup", "--node", &node.address, backup.to_str().unwrap()]));
     client.set_online(false);
     until(|| document.status() == Status::Offline);
     document.edit(|doc| doc.key("offline").set(1)).unwrap();
     redis.run("DEL k");
     client.set_online(true);
-    assert_eq!(document.wait_synced(PATIENCE), Err(Status::Deleted));
+    assert_eq!(document.wait_synced(TIMEOUT), Err(Status::Deleted));
     assert_eq!((document.edit(|doc| doc.set(1)), redis.run("EXISTS k")), (Err(DeviceError::Deleted), "0".to_owned()));
 
-    said(&dotted(&["restore", "--node", &node.address, backup.to_str().unwrap()]));
+    stdout_of(&dotted(&["restore", "--node", &node.address, backup.to_str().unwrap()]));
     redis.until("JSON.GET k", |value| value == r#"{"offline":1,"old":1}"#);
 
     redis.run_all("DEL k; JSON.SET k $ [1]");
@@ -160,7 +160,7 @@ fn oversized_edit_stays_pending_until_another_edit_makes_room() {
             assert_eq!(node.client().run("JSON.OBJKEYS k"), "fits");
             document.edit(|doc| doc.remove(key)).unwrap();
         }
-        document.wait_synced(PATIENCE).unwrap();
+        document.wait_synced(TIMEOUT).unwrap();
     }
 }
 
@@ -169,12 +169,12 @@ pub(crate) fn connect(url: &str, token: Option<&str>, origin: Option<&str>) -> R
     request = token.into_iter().fold(request, |it, token| it.with_sub_protocol(format!("bearer.{token}")));
     request = origin.into_iter().fold(request, |it, origin| it.with_header("origin", origin));
     let stream = TcpStream::connect(&url[5..url.len() - 5]).expect("the node listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout is set");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout is set");
     tungstenite::client(request, stream).map(|(socket, _)| socket).map_err(|why| why.to_string())
 }
 
 /// Opens the key `k`, and returns the reason if the node closes the connection instead.
-pub(crate) fn refusal(mut socket: WebSocket<TcpStream>) -> String {
+pub(crate) fn close_reason(mut socket: WebSocket<TcpStream>) -> String {
     socket.send(Message::binary(b"\x01\0\0\x01k\0\0".to_vec())).expect("the request is sent");
     if let Message::Close(frame) = socket.read().expect("an answer") {
         frame.expect("a reason").reason.to_string()
@@ -191,12 +191,12 @@ fn without_sync_keys_only_allowed_origins_sync_and_only_without_a_password() {
         [("http://localhost:5173", true), ("http://[::1]", true), ("https://localhost.example", false), ("null", false)]
     {
         assert_eq!(
-            connect(&at, None, Some(origin)).map(refusal).map_err(|why| why.contains("403")),
+            connect(&at, None, Some(origin)).map(close_reason).map_err(|why| why.contains("403")),
             if is_allowed { Ok(String::new()) } else { Err(true) }
         );
     }
     node.client().run("ACL SETUSER default >secret");
-    assert!(refusal(connect(&at, None, None).unwrap()).contains("--sync-keys"));
+    assert!(close_reason(connect(&at, None, None).unwrap()).contains("--sync-keys"));
     let listed = in_memory(&[&HTTP[..], &["--sync-origins", "https://app.example/"]].concat());
     let allows = |origin| connect(&url(&listed), None, Some(origin)).is_ok();
     assert_eq!(["https://app.example", "http://localhost"].map(allows), [true, false]);
@@ -256,19 +256,19 @@ fn the_npm_package_works_in_node() {
     std::fs::write(&keys, &secret).unwrap();
     let guarded = in_memory(&[&HTTP[..], &["--sync-keys", keys.to_str().unwrap()]].concat());
     let settings = [("DOTTED_SYNC", url(&node)), ("DOTTED_GUARDED_SYNC", url(&guarded)), ("DOTTED_SECRET", secret)];
-    said(&in_package("node").args(["--test", "test/node.js"]).envs(settings).output().unwrap());
+    stdout_of(&in_package("node").args(["--test", "test/node.js"]).envs(settings).output().unwrap());
 }
 
 #[test]
 #[ignore = "needs `cargo xtask js`, Chromium and playwright"]
 fn the_shopping_list_converges_in_two_browsers_and_two_tabs() {
     let port = three_free_ports().to_string();
-    said(&in_package("python3").args(["test/shopping.py", env!("CARGO_BIN_EXE_dotted"), &port]).output().unwrap());
+    stdout_of(&in_package("python3").args(["test/shopping.py", env!("CARGO_BIN_EXE_dotted"), &port]).output().unwrap());
 }
 
 #[test]
 #[ignore = "needs `cargo xtask js`, Chromium and playwright"]
 fn a_page_keeps_its_edits_when_the_browser_closes_or_clears_its_storage() {
     let node = in_memory(&HTTP);
-    said(&in_package("python3").args(["test/storage.py", &url(&node)]).output().unwrap());
+    stdout_of(&in_package("python3").args(["test/storage.py", &url(&node)]).output().unwrap());
 }

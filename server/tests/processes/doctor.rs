@@ -1,6 +1,6 @@
 //! `dotted doctor` on real clusters: what is well, what is not, what to do, and whether it fails.
 
-use crate::support::{Process, dotted, refused, said, three_nodes};
+use crate::support::{Process, dotted, error_of, stdout_of, three_nodes};
 
 /// The lines of a verdict.
 fn lines<'t>(shown: &'t str, verdict: &str) -> Vec<&'t str> {
@@ -14,7 +14,7 @@ fn healthy_cluster_passes_with_a_warning_about_fault_injection() {
     a.client().until("INFO Dotted", |info| {
         info.lines().any(|line| line.starts_with("alive:") && line.matches(',').count() == 2)
     });
-    let shown = said(&dotted(&["doctor", "--node", &a.address]));
+    let shown = stdout_of(&dotted(&["doctor", "--node", &a.address]));
     assert!(lines(&shown, "FAIL").is_empty(), "{shown}");
     for expected in [
         "OK    a responds at 127.0.0.1:",
@@ -54,12 +54,12 @@ fn dead_member_fails_the_check_with_advice() {
         "{shown}"
     );
     assert!(failed[1].contains("a cannot reach c"), "{shown}");
-    assert!(refused(&output).contains("2 checks failed: see FAIL above"));
+    assert!(error_of(&output).contains("2 checks failed: see FAIL above"));
     let other = tempfile::tempdir().unwrap();
     let _other = Process::serve(other.path(), &["--listen", &c.address, "--peer-listen", "127.0.0.1:0", "--name", "x"]);
     let shown = String::from_utf8_lossy(&dotted(&["doctor", "--node", &a.address]).stdout).into_owned();
     assert!(lines(&shown, "FAIL")[0].contains("x responds at") && shown.contains(" instead of c:"), "{shown}");
-    let nobody = refused(&dotted(&["doctor", "--node", "127.0.0.1:1"]));
+    let nobody = error_of(&dotted(&["doctor", "--node", "127.0.0.1:1"]));
     assert!(nobody.contains("no server responds at 127.0.0.1:1"), "{nobody}");
 }
 
@@ -98,13 +98,13 @@ fn unsafe_durability_and_access_settings_are_reported() {
         ],
     );
     let address = closed.address.replace("0.0.0.0", "127.0.0.1");
-    let shown = said(&dotted(&["doctor", "--node", &address, "--password", "sesame"]));
+    let shown = stdout_of(&dotted(&["doctor", "--node", &address, "--password", "sesame"]));
     assert!(lines(&shown, "OK").iter().any(|line| line.contains("requires a password")), "{shown}");
     assert!(
         lines(&shown, "WARN").iter().any(|line| line.contains("before they are on disk (--durability interval)")),
         "{shown}"
     );
-    assert!(refused(&dotted(&["doctor", "--node", &address])).contains("NOAUTH"));
+    assert!(error_of(&dotted(&["doctor", "--node", &address])).contains("NOAUTH"));
 }
 
 #[test]

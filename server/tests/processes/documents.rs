@@ -1,6 +1,6 @@
 //! JSON documents through Redis commands.
 
-use crate::support::{Client, Process, dotted, in_memory, said, three_nodes, until_well};
+use crate::support::{Client, Process, dotted, in_memory, stdout_of, three_nodes, until_synced};
 
 /// Runs lines of `command => reply`. Words end at spaces, and an expected reply that ends in `..` is a prefix.
 fn check(client: &mut Client, script: &str) {
@@ -121,8 +121,8 @@ fn many_edits_keep_a_document_small_and_survive_a_restart_and_a_backup() {
     node.terminate();
     node.wait();
     let (node, other, file) = (Process::serve(&data.path().join("a"), &[]), in_memory(&[]), data.path().join("backup"));
-    said(&dotted(&["backup", "--node", &node.address, file.to_str().unwrap()]));
-    said(&dotted(&["restore", "--node", &other.address, file.to_str().unwrap()]));
+    stdout_of(&dotted(&["backup", "--node", &node.address, file.to_str().unwrap()]));
+    stdout_of(&dotted(&["restore", "--node", &other.address, file.to_str().unwrap()]));
     for node in [node, other] {
         assert_eq!(node.client().run_all("JSON.NUMINCRBY d n 1; JSON.STRLEN d s; PERSIST d"), "3001; 50000; 1");
     }
@@ -156,7 +156,7 @@ fn concurrent_edits_merge_and_conflicts_are_resolved_by_path() {
         );
     }
     left.run("DOT.FAULT HEAL");
-    until_well(&[&a, &b, &c]);
+    until_synced(&[&a, &b, &c]);
     let script = r#"
         JSON.GET d => {"l":[1,1],"n":3,"who":"bob"}
         DOT.GET d => context nil siblings value "bob" path $.who value "ann" path $.who

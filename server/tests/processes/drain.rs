@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::support::{Process, request, three_nodes};
 
 /// Sends a command behind a PING: when that is answered, the command has begun.
-fn begin(client: &mut crate::support::Client, command: &[&str]) {
+fn start_command(client: &mut crate::support::Client, command: &[&str]) {
     client.send(&[request(&["PING"]), request(command)].concat());
     assert_eq!(client.receive_text(), "PONG");
 }
@@ -23,7 +23,7 @@ fn shutdown_finishes_commands_in_flight_and_refuses_new_connections() {
     let mut idle = a.client();
     assert_eq!(idle.run("PING"), "PONG");
     let began = Instant::now();
-    begin(&mut client, &["SET", "k", "1"]);
+    start_command(&mut client, &["SET", "k", "1"]);
     a.terminate();
     // A client that has asked for nothing is let go at once, but not before the port is closed: it would come back by
     // it.
@@ -44,11 +44,11 @@ fn blocked_clients_and_subscribers_do_not_delay_shutdown() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &["--drain-ms", "600000", "--http", "127.0.0.1:0"]);
     let (mut blocked, mut following) = (node.client(), node.client());
-    begin(&mut blocked, &["BLPOP", "nothing", "0"]);
+    start_command(&mut blocked, &["BLPOP", "nothing", "0"]);
     following.run("SUBSCRIBE news");
     // Merges over HTTP never end by themselves either.
     let mut merges = std::net::TcpStream::connect(node.client().info("http_address")).unwrap();
-    merges.set_read_timeout(Some(crate::support::PATIENCE)).unwrap();
+    merges.set_read_timeout(Some(crate::support::TIMEOUT)).unwrap();
     merges.write_all(b"GET /merges HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
     let mut head = [0; 12];
     std::io::Read::read_exact(&mut merges, &mut head).unwrap();
@@ -69,10 +69,10 @@ fn drain_stops_at_drain_ms_or_a_second_signal() {
         client.until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 2);
         assert_eq!(client.run("CONFIG SET timeout-ms 600000"), "OK");
         assert_eq!(client.run("DOT.FAULT DELAY 60000"), "OK");
-        begin(&mut client, &["DOT.WITH", "W", "2", "SET", "k", "v"]);
+        start_command(&mut client, &["DOT.WITH", "W", "2", "SET", "k", "v"]);
         a.terminate();
         if signals == 2 {
-            let deadline = Instant::now() + crate::support::PATIENCE;
+            let deadline = Instant::now() + crate::support::TIMEOUT;
             while std::net::TcpStream::connect(&a.address).is_ok() {
                 assert!(Instant::now() < deadline, "it takes new clients");
                 std::thread::sleep(Duration::from_millis(5));
@@ -97,7 +97,7 @@ fn peers_stop_routing_to_a_node_that_shuts_down() {
         info.lines().any(|line| line.starts_with("alive:") && line.matches(',').count() == 2)
     });
     let mut at_c = c.client();
-    begin(&mut at_c, &["SHUTDOWN"]);
+    start_command(&mut at_c, &["SHUTDOWN"]);
     at_a.until("INFO Dotted", |info| !info.lines().any(|line| line.starts_with("alive:") && line.contains('c')));
     assert!(c.wait().success());
     // Nobody waits for it.
@@ -112,7 +112,7 @@ fn systemd_is_notified_of_ready_and_stopping() {
     let data = tempfile::tempdir().unwrap();
     let path = data.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(crate::support::PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(crate::support::TIMEOUT)).unwrap();
     let environment = [("NOTIFY_SOCKET", path.to_str().unwrap())];
     let mut node = Process::try_serve_with(data.path(), &["--in-memory"], &environment).unwrap();
     let mut told = [0; 256];

@@ -1,6 +1,6 @@
 //! Expired keys are removed while a node is down, and do not come back with it.
 
-use crate::support::{Process, three_nodes, until_well};
+use crate::support::{Process, three_nodes, until_synced};
 
 const KEYS: usize = 200;
 
@@ -37,7 +37,7 @@ fn a_dead_node_does_not_stop_expiry() {
         clients[0].until(&format!("DOT.EXPLAIN {key}"), |it| it.matches("cells-total\n0\n").count() == 2);
     }
     let c = Process::serve(&data.path().join("c"), &["--name", "c", "--join", &a.peer_address()]);
-    until_well(&[&a, &b, &c]);
+    until_synced(&[&a, &b, &c]);
     assert_eq!([c.client().run("KEYS *"), c.client().run("DBSIZE")], ["kept", "1"]);
 }
 
@@ -68,7 +68,7 @@ fn expired_hash_field_is_removed_everywhere_but_a_concurrent_write_survives() {
     assert_eq!(b.run_all("HPEXPIRE h 200 FIELDS 2 f g; HPEXPIRE only 200 FIELDS 1 f"), "1 1; 1");
     b.until("HLEN h", |fields| fields == "1");
     b.run("DOT.FAULT HEAL");
-    crate::support::until_well(&nodes.each_ref());
+    crate::support::until_synced(&nodes.each_ref());
     for client in [&mut a, &mut b, &mut c] {
         client.until("HGETALL h", |all| all == "f\nnew\nkept\nv");
         client.until("DBSIZE", |keys| keys == "1");

@@ -12,7 +12,7 @@ const VALUE_BYTES: usize = 3 * 1024 * 1024;
 
 /// What bounds the space.
 #[derive(Clone, Copy, Debug)]
-enum Way {
+enum SpaceLimit {
     /// A file system of this size, where one can be mounted.
     FileSystem,
     /// A limit on the size of files, which is another error of the system.
@@ -63,13 +63,13 @@ fn serve_bounded(data: &Path, engine: &str) -> Process {
     Process::run(command).unwrap_or_else(|output| panic!("the node did not start: {output}"))
 }
 
-fn fill(way: Way, engine: &str) {
-    let mount = matches!(way, Way::FileSystem).then(Mount::new);
+fn check_full_disk(way: SpaceLimit, engine: &str) {
+    let mount = matches!(way, SpaceLimit::FileSystem).then(Mount::new);
     let folder = tempfile::tempdir().unwrap();
     let data = mount.as_ref().map_or(folder.path(), |mount| mount.0.path()).join("data");
     let mut node = match way {
-        Way::FileSystem => Process::serve(&data, &["--engine", engine]),
-        Way::FileSize => serve_bounded(&data, engine),
+        SpaceLimit::FileSystem => Process::serve(&data, &["--engine", engine]),
+        SpaceLimit::FileSize => serve_bounded(&data, engine),
     };
     if mount.is_some() {
         node.until_logged("is nearly full");
@@ -107,12 +107,12 @@ fn fill(way: Way, engine: &str) {
 #[test]
 #[ignore = "needs the right to mount a tmpfs"]
 fn full_file_system_stops_the_node_and_loses_no_acknowledged_write() {
-    fill(Way::FileSystem, "fjall");
-    fill(Way::FileSystem, "redb");
+    check_full_disk(SpaceLimit::FileSystem, "fjall");
+    check_full_disk(SpaceLimit::FileSystem, "redb");
 }
 
 #[test]
 fn file_size_limit_stops_the_node_and_loses_no_acknowledged_write() {
-    fill(Way::FileSize, "fjall");
-    fill(Way::FileSize, "redb");
+    check_full_disk(SpaceLimit::FileSize, "fjall");
+    check_full_disk(SpaceLimit::FileSize, "redb");
 }

@@ -4,17 +4,17 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Instant;
 
-use crate::support::{PATIENCE, Process};
+use crate::support::{Process, TIMEOUT};
 use serde_json::{Value, json};
 
 /// An answer.
-struct Answer {
+struct Response {
     status: u16,
     head: String,
     body: Vec<u8>,
 }
 
-impl Answer {
+impl Response {
     fn text(&self) -> &str {
         std::str::from_utf8(&self.body).expect("it is text")
     }
@@ -39,19 +39,19 @@ impl Http {
         Self(client.info("http_address"))
     }
 
-    fn send(&self, request: &[u8]) -> Answer {
+    fn send(&self, request: &[u8]) -> Response {
         let mut stream = TcpStream::connect(&self.0).expect("the node listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout can be set");
         stream.write_all(request).expect("the node reads");
         let mut bytes = Vec::new();
         stream.read_to_end(&mut bytes).expect("the node answers");
         let end = bytes.windows(4).position(|it| it == b"\r\n\r\n").expect("an answer has a head");
         let head = String::from_utf8(bytes[..end].to_vec()).expect("a head is text");
         let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("an answer has a status");
-        Answer { status, head, body: bytes[end + 4..].to_vec() }
+        Response { status, head, body: bytes[end + 4..].to_vec() }
     }
 
-    fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
+    fn call(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Response {
         let mut head = format!("{method} {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n", self.0);
         for (name, value) in headers {
             head.push_str(&format!("{name}: {value}\r\n"));
@@ -60,16 +60,16 @@ impl Http {
         self.send(&[head.as_bytes(), body].concat())
     }
 
-    fn get(&self, path: &str) -> Answer {
-        self.ask("GET", path, &[], b"")
+    fn get(&self, path: &str) -> Response {
+        self.call("GET", path, &[], b"")
     }
 
-    fn post(&self, path: &str, body: &Value) -> Answer {
-        self.ask("POST", path, &[("Content-Type", "application/json")], body.to_string().as_bytes())
+    fn post(&self, path: &str, body: &Value) -> Response {
+        self.call("POST", path, &[("Content-Type", "application/json")], body.to_string().as_bytes())
     }
 }
 
-fn alone(more: &[&str]) -> (Process, Http, tempfile::TempDir) {
+fn single_node(more: &[&str]) -> (Process, Http, tempfile::TempDir) {
     let data = tempfile::tempdir().expect("a folder can be made");
     let node = Process::serve(data.path(), &[&["--in-memory", "--http", "127.0.0.1:0"], more].concat());
     let http = Http::of(&node);
@@ -78,8 +78,8 @@ fn alone(more: &[&str]) -> (Process, Http, tempfile::TempDir) {
 
 #[test]
 fn kv_route_writes_reads_and_deletes_a_value() {
-    let (node, http, _data) = alone(&[]);
-    assert_eq!(http.ask("POST", "/kv/user1", &[], br#"{"name": "Jack"}"#).status, 204);
+    let (node, http, _data) = single_node(&[]);
+    assert_eq!(http.call("POST", "/kv/user1", &[], br#"{"name": "Jack"}"#).status, 204);
     let read = http.get("/kv/user1");
     assert_eq!((read.status, read.text()), (200, r#"{"name": "Jack"}"#));
     assert_eq!(read.header("content-type"), Some("application/json"));
@@ -87,51 +87,51 @@ fn kv_route_writes_reads_and_deletes_a_value() {
     assert_eq!(node.client().run("GET user1"), r#"{"name": "Jack"}"#);
     let tag = read.header("etag").unwrap();
     for known in [tag, &format!("W/{tag}"), &format!("\"other\", {tag}"), "*"] {
-        assert_eq!(http.ask("GET", "/kv/user1", &[("If-None-Match", known)], b"").status, 304, "{known}");
+        assert_eq!(http.call("GET", "/kv/user1", &[("If-None-Match", known)], b"").status, 304, "{known}");
     }
-    assert_eq!(http.ask("HEAD", "/kv/user1", &[], b"").status, 200);
-    assert_eq!(http.ask("DELETE", "/kv/user1", &[], b"").status, 204);
-    assert_eq!(http.ask("DELETE", "/kv/user1", &[], b"").status, 404);
+    assert_eq!(http.call("HEAD", "/kv/user1", &[], b"").status, 200);
+    assert_eq!(http.call("DELETE", "/kv/user1", &[], b"").status, 204);
+    assert_eq!(http.call("DELETE", "/kv/user1", &[], b"").status, 404);
     assert_eq!(http.get("/kv/user1").status, 404);
     // A name is any bytes, and slashes are part of it.
-    http.ask("PUT", "/kv/a/b%2Fc%FF", &[], b"\xff\x00");
+    http.call("PUT", "/kv/a/b%2Fc%FF", &[], b"\xff\x00");
     let read = http.get("/kv/a%2Fb/c%ff");
     assert_eq!((read.status, &read.body[..]), (200, &b"\xff\x00"[..]));
     assert_eq!(read.header("content-type"), Some("application/octet-stream"));
     assert_eq!(http.get("/kv").json()["keys"], json!([{ "base64": "YS9iL2P/" }]));
-    http.ask("PUT", "/kv/html", &[], b"<script>alert(1)</script>");
+    http.call("PUT", "/kv/html", &[], b"<script>alert(1)</script>");
     assert_eq!(http.get("/kv/html").header("content-type"), Some("text/plain; charset=utf-8"));
-    http.ask("PUT", "/kv/short?ttl_ms=100000", &[], b"x");
+    http.call("PUT", "/kv/short?ttl_ms=100000", &[], b"x");
     assert!(node.client().run("PTTL short").parse::<u64>().unwrap() > 90_000);
 }
 
 /// Owners, those that stand in for owners, and who has it on disk.
-fn receipt(answer: &Answer) -> [Option<&str>; 3] {
+fn receipt(answer: &Response) -> [Option<&str>; 3] {
     ["x-dotted-owners", "x-dotted-stand-ins", "x-dotted-on-disk"].map(|name| answer.header(name))
 }
 
 #[test]
 fn receipt_headers_are_sent_only_on_request() {
-    let (_node, http, _data) = alone(&["--name", "a"]);
-    let written = http.ask("PUT", "/kv/cart?receipt=true", &[], b"milk");
+    let (_node, http, _data) = single_node(&["--name", "a"]);
+    let written = http.call("PUT", "/kv/cart?receipt=true", &[], b"milk");
     // Without a directory nothing is on disk.
     assert_eq!((written.status, receipt(&written)), (204, [Some("a"), Some(""), Some("")]));
     let read = http.get("/kv/cart?receipt=true");
     assert_eq!((read.text(), receipt(&read)[0]), ("milk", Some("a")));
     let context = read.header("x-dotted-context").expect("there is one");
-    let written = http.ask("PUT", "/kv/cart?receipt=true", &[("X-Dotted-Context", context)], b"bread");
+    let written = http.call("PUT", "/kv/cart?receipt=true", &[("X-Dotted-Context", context)], b"bread");
     assert_eq!((written.header("x-dotted-siblings"), receipt(&written)[0]), (Some("1"), Some("a")));
     assert_eq!(receipt(&http.get("/kv/cart")), [None; 3]);
-    let failed = http.ask("PUT", "/kv/cart?receipt=true&pw=3", &[], b"eggs");
+    let failed = http.call("PUT", "/kv/cart?receipt=true&pw=3", &[], b"eggs");
     assert_eq!(failed.status, 400, "there are no three");
     assert_eq!(http.get("/types/cart?receipt=true").status, 400);
 }
 
 #[test]
 fn siblings_return_300_and_are_replaced_by_a_write_with_their_context() {
-    let (node, http, _data) = alone(&[]);
+    let (node, http, _data) = single_node(&[]);
     for value in ["milk", "bread"] {
-        let written = http.ask("PUT", "/kv/cart", &[("X-Dotted-Context", "-")], value.as_bytes());
+        let written = http.call("PUT", "/kv/cart", &[("X-Dotted-Context", "-")], value.as_bytes());
         assert_eq!(written.status, 204);
     }
     let both = http.get("/kv/cart");
@@ -144,30 +144,30 @@ fn siblings_return_300_and_are_replaced_by_a_write_with_their_context() {
     assert_eq!(shown["context"].as_str(), both.header("x-dotted-context"));
     assert_eq!(http.get("/kv?conflicts=true").json()["keys"], json!(["cart"]));
     let context = both.header("x-dotted-context").unwrap();
-    let written = http.ask("PUT", "/kv/cart", &[("X-Dotted-Context", context)], b"milk, bread");
+    let written = http.call("PUT", "/kv/cart", &[("X-Dotted-Context", context)], b"milk, bread");
     assert_eq!((written.status, written.header("x-dotted-siblings")), (204, Some("1")));
     // Whoever knows less than there is does not overwrite, if asked to look.
-    let late = http.ask("PUT", "/kv/cart", &[("If-Match", both.header("etag").unwrap())], b"late");
+    let late = http.call("PUT", "/kv/cart", &[("If-Match", both.header("etag").unwrap())], b"late");
     assert_eq!(late.status, 412);
     let current = http.get("/kv/cart");
     assert_eq!(current.text(), "milk, bread");
-    let timely = http.ask("PUT", "/kv/cart", &[("If-Match", current.header("etag").unwrap())], b"eggs");
+    let timely = http.call("PUT", "/kv/cart", &[("If-Match", current.header("etag").unwrap())], b"eggs");
     assert_eq!(timely.status, 204);
     assert_eq!(node.client().run("GET cart"), "eggs");
-    assert_eq!(http.ask("PUT", "/kv/cart", &[("If-None-Match", "*")], b"new").status, 412);
-    assert_eq!(http.ask("PUT", "/kv/other", &[("If-None-Match", "*")], b"new").status, 204);
-    let removed = http.ask("DELETE", "/kv/cart", &[("X-Dotted-Context", context)], b"");
+    assert_eq!(http.call("PUT", "/kv/cart", &[("If-None-Match", "*")], b"new").status, 412);
+    assert_eq!(http.call("PUT", "/kv/other", &[("If-None-Match", "*")], b"new").status, 204);
+    let removed = http.call("DELETE", "/kv/cart", &[("X-Dotted-Context", context)], b"");
     assert_eq!((removed.status, removed.header("x-dotted-siblings")), (204, Some("1")), "it had not seen the eggs");
-    let foreign = http.ask("PUT", "/kv/elsewhere", &[("X-Dotted-Context", context)], b"x");
+    let foreign = http.call("PUT", "/kv/elsewhere", &[("X-Dotted-Context", context)], b"x");
     assert_eq!((foreign.status, &foreign.json()["error"]), (400, &json!("BADCONTEXT")));
-    assert_eq!(http.ask("PUT", "/kv/profile?field=name", &[("X-Dotted-Context", "-")], b"Jack").status, 204);
+    assert_eq!(http.call("PUT", "/kv/profile?field=name", &[("X-Dotted-Context", "-")], b"Jack").status, 204);
     assert_eq!(node.client().run("HGET profile name"), "Jack");
     assert_eq!(http.get("/kv/profile?field=name").text(), "Jack");
 }
 
 #[test]
 fn types_and_command_routes_read_and_write_as_json() {
-    let (node, http, _data) = alone(&[]);
+    let (node, http, _data) = single_node(&[]);
     let change = |key: &str, body: Value| {
         let answer = http.post(&format!("/types/{key}"), &body);
         assert_eq!(answer.status, 200, "{}", answer.text());
@@ -210,32 +210,32 @@ fn types_and_command_routes_read_and_write_as_json() {
     assert_eq!(node.client().run("PUBSUB NUMSUB ch"), "ch\n0");
     // What has more digits than a number of JSON is not written as another one.
     let long = br#"["SET", "big", 123456789012345678901234567890]"#;
-    assert_eq!(http.ask("POST", "/command", &[("Content-Type", "application/json")], long).status, 400);
+    assert_eq!(http.call("POST", "/command", &[("Content-Type", "application/json")], long).status, 400);
     assert_eq!(http.post("/types/visits", &json!({ "increment": u64::MAX })).status, 409);
     assert!(node.client().run("PUBLISH __dot__:merges forged").starts_with("ERR this channel is reserved"));
 }
 
 #[test]
 fn malformed_oversized_and_cross_origin_requests_are_refused() {
-    let (_node, http, _data) = alone(&[]);
+    let (_node, http, _data) = single_node(&[]);
     assert_eq!(http.get("/nothing").status, 404);
-    assert_eq!(http.ask("PATCH", "/kv/k", &[], b"").status, 405);
+    assert_eq!(http.call("PATCH", "/kv/k", &[], b"").status, 405);
     assert!(http.get("/kv/k?rr=1").json()["message"].as_str().unwrap().contains("unknown field `rr`"));
-    let foreign = http.ask("POST", "/command", &[("Origin", "http://evil.example")], b"[\"FLUSHALL\"]");
+    let foreign = http.call("POST", "/command", &[("Origin", "http://evil.example")], b"[\"FLUSHALL\"]");
     assert_eq!((foreign.status, &foreign.json()["error"]), (403, &json!("DENIED")));
     // A name of theirs may point to this machine: page and node are one site then, as far as a browser knows.
     let rebound =
         b"GET /kv HTTP/1.1\r\nHost: evil.example:8001\r\nOrigin: http://evil.example:8001\r\nConnection: close\r\n\r\n";
     assert_eq!(http.send(rebound).status, 403);
-    assert_eq!(http.ask("GET", "/kv", &[("Sec-Fetch-Site", "cross-site")], b"").status, 403);
+    assert_eq!(http.call("GET", "/kv", &[("Sec-Fetch-Site", "cross-site")], b"").status, 403);
     let linked = [("Sec-Fetch-Site", "cross-site"), ("Sec-Fetch-Mode", "navigate")];
-    assert_eq!(http.ask("GET", "/", &linked, b"").status, 200);
+    assert_eq!(http.call("GET", "/", &linked, b"").status, 200);
     let mut many = vec!["SADD", "k"];
     many.resize(70_000, "m");
     assert_eq!(http.post("/command", &json!(many)).status, 413);
     let own = format!("http://{}", http.0);
-    assert_eq!(http.ask("GET", "/kv", &[("Origin", &own)], b"").status, 200);
-    assert_eq!(http.ask("POST", "/command", &[("Content-Type", "text/plain")], b"[\"PING\"]").status, 415);
+    assert_eq!(http.call("GET", "/kv", &[("Origin", &own)], b"").status, 200);
+    assert_eq!(http.call("POST", "/command", &[("Content-Type", "text/plain")], b"[\"PING\"]").status, 415);
     assert_eq!(http.post("/command", &json!([])).status, 400);
     let huge = format!(
         "PUT /kv/k HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
@@ -243,18 +243,18 @@ fn malformed_oversized_and_cross_origin_requests_are_refused() {
     );
     assert_eq!(http.send(huge.as_bytes()).status, 413);
     assert_eq!(http.send(b"nonsense\r\n\r\n").status, 400);
-    assert_eq!(http.ask("PUT", "/kv/k", &[("If-Match", "no quotes")], b"").status, 400);
+    assert_eq!(http.call("PUT", "/kv/k", &[("If-Match", "no quotes")], b"").status, 400);
     assert_eq!(http.get("/health").text(), "ok\n");
 }
 
 #[test]
 fn requirepass_demands_basic_auth_except_for_health() {
-    let (_node, http, _data) = alone(&["--requirepass", "sesame"]);
+    let (_node, http, _data) = single_node(&["--requirepass", "sesame"]);
     let refused = http.get("/kv");
     assert_eq!((refused.status, refused.header("www-authenticate")), (401, Some("Basic realm=\"dotted\"")));
     assert_eq!(http.get("/").status, 401);
     assert_eq!(http.get("/health").status, 200);
-    let with = |secret: &str| http.ask("GET", "/kv", &[("Authorization", secret)], b"").status;
+    let with = |secret: &str| http.call("GET", "/kv", &[("Authorization", secret)], b"").status;
     assert_eq!(with("Basic ZGVmYXVsdDpzZXNhbWU="), 200);
     let empty = Process::try_serve(std::path::Path::new("."), &["--in-memory", "--requirepass", ""]);
     assert!(empty.err().expect("it is none").contains("a value is required for '--requirepass"));
@@ -265,8 +265,8 @@ fn requirepass_demands_basic_auth_except_for_health() {
 
 #[test]
 fn ready_metrics_status_and_static_pages_are_served() {
-    let (_node, http, _data) = alone(&[]);
-    http.ask("PUT", "/kv/k", &[], b"v");
+    let (_node, http, _data) = single_node(&[]);
+    http.call("PUT", "/kv/k", &[], b"v");
     assert_eq!(http.get("/ready").json()["ready"], json!(true));
     let metrics = http.get("/metrics");
     for line in
@@ -287,7 +287,7 @@ fn ready_metrics_status_and_static_pages_are_served() {
 #[test]
 fn health_check_is_not_delayed_by_stalled_connections() {
     const REQUESTS: usize = 256;
-    let (_node, http, _data) = alone(&[]);
+    let (_node, http, _data) = single_node(&[]);
     let begin = |head: &str| {
         let mut stream = TcpStream::connect(&http.0).expect("the node listens");
         stream.write_all(head.as_bytes()).expect("the node reads");
@@ -302,20 +302,20 @@ fn health_check_is_not_delayed_by_stalled_connections() {
 
 #[test]
 fn merge_streams_have_their_own_limit_and_do_not_block_other_requests() {
-    const FOLLOWERS: usize = 256;
-    let (_node, http, _data) = alone(&[]);
+    const STREAMS: usize = 256;
+    let (_node, http, _data) = single_node(&[]);
     let follow = || {
         let (mut stream, mut status) = (TcpStream::connect(&http.0).expect("the node listens"), [0; 12]);
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout can be set");
         stream.write_all(b"GET /merges HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("the node reads");
         stream.read_exact(&mut status).expect("it is answered");
         (&status == b"HTTP/1.1 200").then_some(stream)
     };
-    let mut followers: Vec<TcpStream> = std::iter::from_fn(follow).take(FOLLOWERS + 1).collect();
-    assert_eq!(followers.len(), FOLLOWERS, "one more is refused");
+    let mut followers: Vec<TcpStream> = std::iter::from_fn(follow).take(STREAMS + 1).collect();
+    assert_eq!(followers.len(), STREAMS, "one more is refused");
     assert_eq!(["/health", "/ready", "/kv/user"].map(|path| http.get(path).status), [200, 200, 404]);
     drop(followers.pop());
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while follow().is_none() {
         assert!(Instant::now() < deadline, "the place of one that has gone is never free");
     }
@@ -339,7 +339,7 @@ fn netsplit_readiness_depends_on_quorum_settings_and_merges_are_streamed() {
     }
     let (mut at_a, mut at_b) = (a.client(), b.client());
     let mut merges = TcpStream::connect(Http::of(&b).0).unwrap();
-    merges.set_read_timeout(Some(PATIENCE)).unwrap();
+    merges.set_read_timeout(Some(TIMEOUT)).unwrap();
     merges.write_all(b"GET /merges HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
     let mut followed = String::new();
     let mut read_until = |wanted: &str| {
@@ -387,7 +387,7 @@ fn restarted_node_serves_http_reads_only_after_contacting_its_peers() {
     b.kill();
     a.client().until("SET key new", |reply| reply == "OK");
     let _b = start(&a.peer_address());
-    let read = Http(http).ask("GET", "/kv/key?r=1", &[], b"");
+    let read = Http(http).call("GET", "/kv/key?r=1", &[], b"");
     assert_eq!((read.status, read.text()), (200, "new"));
 }
 
@@ -412,7 +412,7 @@ fn node_waiting_to_join_is_healthy_but_not_ready() {
 
 #[test]
 fn cache_control_forbids_reuse_without_revalidation() {
-    let (node, http, _data) = alone(&[]);
+    let (node, http, _data) = single_node(&[]);
     node.client().run("DOT.SET cart - milk");
     node.client().run("DOT.SET cart - bread");
     let cart = http.get("/kv/cart");
@@ -420,18 +420,18 @@ fn cache_control_forbids_reuse_without_revalidation() {
     for path in ["/kv/none", "/kv", "/types/cart", "/status", "/health", "/page.js", "/nowhere"] {
         assert_eq!(http.get(path).header("cache-control"), Some("no-store"), "{path}");
     }
-    let foreign = http.ask("GET", "/kv/cart", &[("Origin", "http://elsewhere")], b"");
+    let foreign = http.call("GET", "/kv/cart", &[("Origin", "http://elsewhere")], b"");
     assert_eq!((foreign.status, foreign.header("cache-control")), (403, Some("no-store")));
 }
 
 #[test]
 fn if_match_is_honoured_on_reads_and_writes() {
-    let (node, http, _data) = alone(&[]);
+    let (node, http, _data) = single_node(&[]);
     for path in ["/kv/k", "/kv/h?field=f"] {
-        let status = |method, tag: &str| http.ask(method, path, &[("If-Match", tag)], b"new").status;
+        let status = |method, tag: &str| http.call(method, path, &[("If-Match", tag)], b"new").status;
         let tag = || http.get(path).header("etag").expect("a tag").to_owned();
         assert_eq!([status("PUT", "*"), status("GET", "*"), http.get(path).status], [412, 412, 404], "{path}");
-        http.ask("PUT", path, &[], b"old");
+        http.call("PUT", path, &[], b"old");
         let old = tag();
         assert_eq!([status("GET", &old), status("GET", &format!("W/{old}")), status("PUT", "*")], [200, 412, 204]);
         assert_eq!([status("GET", &old), status("PUT", &old), status("DELETE", &old)], [412, 412, 400]);
@@ -444,7 +444,7 @@ fn if_match_is_honoured_on_reads_and_writes() {
 
 #[test]
 fn a_header_that_a_route_does_not_honour_is_refused() {
-    let (node, http, _data) = alone(&[]);
+    let (node, http, _data) = single_node(&[]);
     let date = "Sat, 01 Jan 2000 00:00:00 GMT";
     let everywhere = [
         ("Content-Range", "bytes 0-1/9", 400),
@@ -458,20 +458,20 @@ fn a_header_that_a_route_does_not_honour_is_refused() {
     for (path, more) in [("/kv/k", &[][..]), ("/types/k", &tags), ("/command", &tags)] {
         for (name, value, status) in everywhere.iter().chain(more) {
             let headers = [("Content-Type", "application/json"), (name, value)];
-            let answer = http.ask("POST", path, &headers, br#"["SET", "k", "v"]"#);
+            let answer = http.call("POST", path, &headers, br#"["SET", "k", "v"]"#);
             assert_eq!(answer.status, *status, "{path}, {name}");
             assert!(answer.text().contains(&name.to_ascii_lowercase()), "{}", answer.text());
         }
     }
     let twice = [("X-Dotted-Context", "-"), ("X-Dotted-Context", "-")];
-    assert_eq!(http.ask("PUT", "/kv/k", &twice, b"v").status, 400);
-    assert_eq!(http.ask("GET", "/status", &[("If-Match", "\"x\"")], b"").status, 400);
+    assert_eq!(http.call("PUT", "/kv/k", &twice, b"v").status, 400);
+    assert_eq!(http.call("GET", "/status", &[("If-Match", "\"x\"")], b"").status, 400);
     assert_eq!(node.client().run("DBSIZE"), "0");
 }
 
 #[test]
 fn node_name_is_escaped_in_metric_labels() {
-    let (node, http, data) = alone(&["--name", "a"]);
+    let (node, http, data) = single_node(&["--name", "a"]);
     let _other = Process::serve(data.path(), &["--in-memory", "--name", "b\"} 1 \\", "--join", &node.peer_address()]);
     node.client().until("PING", |_| http.get("/metrics").text().contains(r#"peer="b\"} 1 \\""#));
 }

@@ -9,7 +9,7 @@ fn join(data: &Path, first: &Process, name: &str) -> Process {
     Process::serve(data, &["--join", &first.peer_address(), "--name", name])
 }
 
-fn wait_until_filled(node: &Process, members: usize) {
+fn until_bootstrapped(node: &Process, members: usize) {
     node.client().until("INFO", |info| {
         info.contains(&format!("\r\nmembers:{members}\r\n"))
             && info.contains("\r\npartitions_filling:0\r\n")
@@ -18,7 +18,7 @@ fn wait_until_filled(node: &Process, members: usize) {
 }
 
 /// Does the node hear so many nodes, itself among them?
-fn all_answer(info: &str, nodes: usize) -> bool {
+fn has_alive(info: &str, nodes: usize) -> bool {
     info.lines().any(|line| line.starts_with("alive:") && line.split(',').count() == nodes)
 }
 
@@ -34,11 +34,11 @@ fn joining_node_bootstraps_existing_data_and_every_node_serves_every_key() {
     let mut nodes = vec![first];
     for n in 1..4 {
         nodes.push(join(dirs[n].path(), &nodes[0], &format!("n{n}")));
-        wait_until_filled(&nodes[n], n + 1);
+        until_bootstrapped(&nodes[n], n + 1);
     }
     for node in &nodes {
         let mut client = node.client();
-        client.until("INFO", |info| info.contains("\r\nmembers:4\r\n") && all_answer(info, 4));
+        client.until("INFO", |info| info.contains("\r\nmembers:4\r\n") && has_alive(info, 4));
         for n in 0..300 {
             assert_eq!(client.run(&format!("GET key{n}")), format!("v{n}"));
         }
@@ -60,7 +60,7 @@ fn joining_node_bootstraps_existing_data_and_every_node_serves_every_key() {
     }
     // Four nodes, three replicas: each holds three quarters of the partitions, and drops the rest.
     let share = |node: &Process| node.client().info("partitions_serving").parse::<u32>().unwrap();
-    nodes.iter().for_each(Process::until_four_share);
+    nodes.iter().for_each(Process::until_four_nodes_are_balanced);
     assert_eq!(nodes.iter().map(share).sum::<u32>(), 3 * 1024);
 }
 
@@ -83,7 +83,7 @@ fn nodes_still_waiting_to_join_do_not_form_a_cluster_of_their_own() {
         [first, second.join().unwrap(), third.join().unwrap()]
     });
     for node in &nodes {
-        wait_until_filled(node, 3);
+        until_bootstrapped(node, 3);
         assert_eq!(node.client().run("GET key"), "value");
     }
 }
@@ -103,7 +103,7 @@ fn nodes_that_swap_addresses_at_a_restart_stay_one_cluster() {
             Process::serve(&data.path().join(&name), if joins { &all } else { &all[..4] })
         };
         let mut nodes: Vec<_> = (0..places.len()).map(|node| start(node, node, node > 0)).collect();
-        nodes.iter().for_each(|node| wait_until_filled(node, places.len()));
+        nodes.iter().for_each(|node| until_bootstrapped(node, places.len()));
         assert_eq!(nodes[0].client().run("SET key before"), "OK");
         for node in &mut nodes {
             node.terminate();
@@ -111,7 +111,7 @@ fn nodes_that_swap_addresses_at_a_restart_stay_one_cluster() {
         }
         let nodes: Vec<_> = places.iter().enumerate().map(|(node, at)| start(node, *at, joins_again)).collect();
         for node in &nodes {
-            node.client().until("INFO", |info| all_answer(info, places.len()));
+            node.client().until("INFO", |info| has_alive(info, places.len()));
         }
         for (n, node) in nodes.iter().enumerate() {
             assert_eq!(node.client().run("GET key"), if n == 0 { "before" } else { "after" });
@@ -125,9 +125,9 @@ fn dead_node_is_skipped_and_catches_up_after_its_restart() {
     let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
     let a = Process::serve(dirs[0].path(), &["--name", "a"]);
     let b = join(dirs[1].path(), &a, "b");
-    wait_until_filled(&b, 2);
+    until_bootstrapped(&b, 2);
     let mut c = join(dirs[2].path(), &a, "c");
-    wait_until_filled(&c, 3);
+    until_bootstrapped(&c, 3);
     c.kill();
     a.until_logged("c is unreachable");
     let mut client = a.client();
@@ -138,7 +138,7 @@ fn dead_node_is_skipped_and_catches_up_after_its_restart() {
         client.until(&format!("SET key{n} v{n}"), |reply| reply == "OK");
     }
     let c = Process::serve(dirs[2].path(), &["--name", "c"]);
-    wait_until_filled(&c, 3);
+    until_bootstrapped(&c, 3);
     let mut client = c.client();
     for n in 0..100 {
         assert_eq!(client.until(&format!("DOT.WITH R 1 GET key{n}"), |reply| reply != "(nil)"), format!("v{n}"));
@@ -150,10 +150,10 @@ fn three_directories() -> Vec<tempfile::TempDir> {
 }
 
 /// Two nodes in the first two directories; the third one has a copy of the second.
-fn beside_a_copy(dirs: &[tempfile::TempDir]) -> (Process, Process) {
+fn two_nodes_and_a_clone(dirs: &[tempfile::TempDir]) -> (Process, Process) {
     let a = Process::serve(dirs[0].path(), &["--name", "a"]);
     let mut b = join(dirs[1].path(), &a, "b");
-    wait_until_filled(&b, 2);
+    until_bootstrapped(&b, 2);
     b.kill();
     copy(dirs[1].path(), dirs[2].path()).expect("it is copied");
     let b = Process::serve(dirs[1].path(), &["--name", "b"]);
@@ -164,7 +164,7 @@ fn beside_a_copy(dirs: &[tempfile::TempDir]) -> (Process, Process) {
 #[ignore = "long: restarts nodes or waits for timeouts"]
 fn clone_of_a_running_nodes_directory_is_refused() {
     let dirs = three_directories();
-    let (a, b) = beside_a_copy(&dirs);
+    let (a, b) = two_nodes_and_a_clone(&dirs);
     // Whoever comes first has the id: here the original is back before its copy tries.
     b.client().until("INFO", |info| info.lines().any(|line| line.starts_with("alive:") && line.contains(',')));
     let output = Process::try_serve(dirs[2].path(), &["--join", &a.peer_address(), "--name", "b"]);
@@ -178,12 +178,12 @@ fn clone_of_a_running_nodes_directory_is_refused() {
 #[ignore = "long: restarts nodes or waits for timeouts"]
 fn paused_node_exits_on_resuming_if_its_clone_has_joined() {
     let dirs = three_directories();
-    let (a, mut b) = beside_a_copy(&dirs);
-    a.client().until("INFO", |info| all_answer(info, 2));
+    let (a, mut b) = two_nodes_and_a_clone(&dirs);
+    a.client().until("INFO", |info| has_alive(info, 2));
     b.signal("STOP");
-    a.client().until("INFO", |info| all_answer(info, 1));
+    a.client().until("INFO", |info| has_alive(info, 1));
     let copied = Process::serve(dirs[2].path(), &["--name", "b"]);
-    a.client().until("INFO", |info| all_answer(info, 2));
+    a.client().until("INFO", |info| has_alive(info, 2));
     b.signal("CONT");
     assert!(!b.wait().success(), "it goes on beside its copy");
     b.until_logged("is in use at");
@@ -212,11 +212,11 @@ fn node_removed_while_down_exits_at_restart_without_serving_clients() {
     let a = Process::serve(dirs[0].path(), &["--name", "a"]);
     let b = join(dirs[1].path(), &a, "b");
     let mut c = join(dirs[2].path(), &a, "c");
-    wait_until_filled(&b, 3);
-    wait_until_filled(&c, 3);
+    until_bootstrapped(&b, 3);
+    until_bootstrapped(&c, 3);
     c.kill();
     let mut client = a.client();
-    client.until("INFO", |info| all_answer(info, 2));
+    client.until("INFO", |info| has_alive(info, 2));
     assert_eq!(client.run("DOT.LAYOUT STAGE c REMOVE"), "OK");
     let plan = client.run("DOT.LAYOUT PLAN").lines().nth(1).expect("its number").to_owned();
     assert_eq!(client.run(&format!("DOT.LAYOUT COMMIT {plan}")), "OK");
@@ -237,11 +237,11 @@ fn node_removed_during_a_netsplit_exits_on_heal_and_stays_readable_standalone() 
     let a = Process::serve(dirs[0].path(), &["--name", "a"]);
     let b = join(dirs[1].path(), &a, "b");
     let mut c = join(dirs[2].path(), &a, "c");
-    wait_until_filled(&b, 3);
-    wait_until_filled(&c, 3);
+    until_bootstrapped(&b, 3);
+    until_bootstrapped(&c, 3);
     let mut client = a.client();
     client.until("DOT.FAULT CUT c", |reply| reply == "OK");
-    client.until("INFO", |info| all_answer(info, 2));
+    client.until("INFO", |info| has_alive(info, 2));
     assert_eq!(c.client().until("SET only-here v", |reply| reply == "OK"), "OK");
     assert_eq!(client.run("DOT.LAYOUT STAGE c REMOVE"), "OK");
     let plan = client.run("DOT.LAYOUT PLAN");
@@ -296,8 +296,8 @@ fn commands_pipelined_at_any_node_take_effect_in_their_order() {
     let a = Process::serve(dirs[0].path(), &["--name", "a", "--workers", "2"]);
     let b = join(dirs[1].path(), &a, "b");
     let c = join(dirs[2].path(), &a, "c");
-    wait_until_filled(&b, 3);
-    wait_until_filled(&c, 3);
+    until_bootstrapped(&b, 3);
+    until_bootstrapped(&c, 3);
     for node in [&a, &b, &c] {
         let mut client = node.client();
         for key in ["k", "l", "m", "n"] {
@@ -320,8 +320,8 @@ fn large_value_keeps_its_order_among_pipelined_commands() {
     let a = Process::serve(dirs[0].path(), &["--name", "a"]);
     let b = join(dirs[1].path(), &a, "b");
     let c = join(dirs[2].path(), &a, "c");
-    wait_until_filled(&b, 3);
-    wait_until_filled(&c, 3);
+    until_bootstrapped(&b, 3);
+    until_bootstrapped(&c, 3);
     let long = "x".repeat(300_000);
     for node in [&a, &b, &c] {
         let mut client = node.client();
@@ -343,8 +343,8 @@ fn empty_node_at_a_dead_members_address_replaces_that_member() {
     let a = Process::serve(dirs[0].path(), &["--name", "a"]);
     let b = join(dirs[1].path(), &a, "b");
     let mut c = join(dirs[2].path(), &a, "c");
-    wait_until_filled(&b, 3);
-    wait_until_filled(&c, 3);
+    until_bootstrapped(&b, 3);
+    until_bootstrapped(&c, 3);
     let mut client = a.client();
     for n in 0..50 {
         client.until(&format!("SET key{n} v{n}"), |reply| reply == "OK");
@@ -353,7 +353,7 @@ fn empty_node_at_a_dead_members_address_replaces_that_member() {
     c.kill();
     let c =
         Process::serve(dirs[3].path(), &["--join", &a.peer_address(), "--name", "c", "--peer-listen", &peer_address]);
-    wait_until_filled(&c, 3);
+    until_bootstrapped(&c, 3);
     for node in [&a, &b, &c] {
         node.client().until("INFO", |info| {
             info.contains("\r\nmembers:3\r\n") && info.contains("\r\npartitions_serving:1024\r\n")

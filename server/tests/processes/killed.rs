@@ -27,7 +27,7 @@ fn write_and_read(mut client: Client, name: usize, is_over: &AtomicBool) -> Vec<
 }
 
 /// What clients of the other nodes are refused while this happens to the first of three.
-fn refused_while(retry_writes: Option<u8>, happens: impl FnOnce(&mut Process)) -> Vec<String> {
+fn errors_during(retry_writes: Option<u8>, happens: impl FnOnce(&mut Process)) -> Vec<String> {
     let data = tempfile::tempdir().expect("a folder");
     let [mut first, b, c] = three_nodes(data.path());
     let others: [&Process; 2] = [&b, &c];
@@ -50,7 +50,7 @@ fn refused_while(retry_writes: Option<u8>, happens: impl FnOnce(&mut Process)) -
 
 #[test]
 fn killing_one_node_causes_no_errors_for_clients_of_the_others() {
-    let refused = refused_while(None, Process::kill);
+    let refused = errors_during(None, Process::kill);
     assert!(refused.is_empty(), "{} of them, such as {:?}", refused.len(), refused.first());
 }
 
@@ -92,7 +92,7 @@ fn retried_then_deleted_write_does_not_return_with_its_killed_coordinator() {
 
 #[test]
 fn graceful_shutdown_causes_no_errors_for_clients_of_other_nodes() {
-    let refused = refused_while(Some(0), |node| {
+    let refused = errors_during(Some(0), |node| {
         node.terminate();
         assert!(node.wait().success());
     });

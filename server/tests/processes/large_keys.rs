@@ -1,6 +1,6 @@
 //! Commands on keys that are large enough to run as jobs, or to be removed by prefix, behave like those on small keys.
 
-use crate::support::{Client, Process, request, three_nodes, until_well};
+use crate::support::{Client, Process, request, three_nodes, until_synced};
 
 /// More than a command may touch on its worker's thread.
 const ELEMENTS: usize = 40_000;
@@ -51,7 +51,7 @@ fn exercise(client: &mut Client) {
     pipelined(client, &steps);
 }
 
-const LEFT: [(&str, &str); 7] = [
+const FINAL_STATE: [(&str, &str); 7] = [
     ("SCARD {k}moved", "40001"),
     ("SMEMBERS {k}moved", "40001 lines"),
     ("PEXPIRETIME {k}moved", "4102444800000"),
@@ -66,9 +66,9 @@ fn pipelined_commands_on_large_keys_keep_their_order_and_survive_a_kill() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &[]);
     exercise(&mut node.client());
-    pipelined(&mut node.client(), &LEFT);
+    pipelined(&mut node.client(), &FINAL_STATE);
     node.kill();
-    pipelined(&mut Process::serve(data.path(), &[]).client(), &LEFT);
+    pipelined(&mut Process::serve(data.path(), &[]).client(), &FINAL_STATE);
 }
 
 #[test]
@@ -78,11 +78,11 @@ fn every_replica_has_the_result_of_commands_on_large_keys() {
     let nodes = three_nodes(data.path());
     nodes.iter().for_each(|node| assert_eq!(node.client().run("CONFIG SET timeout-ms 20000"), "OK"));
     exercise(&mut nodes[1].client());
-    until_well(&nodes.each_ref());
+    until_synced(&nodes.each_ref());
     for node in &nodes {
         let mut client = node.client();
         client.run("CONFIG SET read-quorum 3");
-        pipelined(&mut client, &LEFT);
+        pipelined(&mut client, &FINAL_STATE);
         assert!(!node.log().contains("ERROR"), "{}", node.log());
     }
 }

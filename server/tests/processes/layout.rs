@@ -94,7 +94,7 @@ fn a_layout_is_planned_committed_and_drains_a_node_that_leaves() {
 }
 
 /// A number that a plan says of every node, nothing where it is not known.
-fn of_nodes(plan: &str, name: &str) -> Vec<Option<u64>> {
+fn per_node(plan: &str, name: &str) -> Vec<Option<u64>> {
     let lines: Vec<&str> = plan.lines().collect();
     lines.windows(2).filter(|pair| pair[0] == name).map(|pair| pair[1].parse().ok()).collect()
 }
@@ -119,7 +119,7 @@ fn layout_plan_reports_the_bytes_to_move() {
     let plan = client.until("DOT.LAYOUT PLAN", |plan| value(plan, "", "bytes") != "(nil)");
     let all: u64 = value(&plan, "", "bytes").parse().unwrap();
     assert!((50_000..300_000).contains(&all), "{plan}");
-    assert_eq!(of_nodes(&plan, "receives-bytes").iter().flatten().sum::<u64>(), all);
+    assert_eq!(per_node(&plan, "receives-bytes").iter().flatten().sum::<u64>(), all);
     assert_eq!(value(&plan, "n0", "receives-bytes"), all.to_string());
     assert_eq!((value(&plan, "n1", "gives-bytes"), value(&plan, "n0", "gives-bytes")), (all.to_string(), "0".into()));
     // What nobody can say is not said to be nothing.
@@ -217,7 +217,7 @@ fn automatic_shares_are_even_and_a_dead_member_blocks_only_its_own_partitions() 
     let dirs: Vec<_> = (0..6).map(|_| tempfile::tempdir().unwrap()).collect();
     let mut nodes = cluster(&dirs[..5]);
     let mut client = nodes[0].client();
-    client.until("DOT.LAYOUT SHOW", |shown| of_nodes(shown, "serving").iter().all(|it| matches!(it, Some(612..=615))));
+    client.until("DOT.LAYOUT SHOW", |shown| per_node(shown, "serving").iter().all(|it| matches!(it, Some(612..=615))));
     until_settled(&nodes.iter().collect::<Vec<_>>(), "automatic");
     let is_elsewhere = |key: &String| !client.run(&format!("DOT.EXPLAIN {key}")).lines().any(|line| line == "n1");
     let keys: Vec<String> = (0..150).map(|n| format!("key{n}")).filter(is_elsewhere).collect();

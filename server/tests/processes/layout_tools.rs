@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::support::{Process, dotted, refused, said, three_nodes};
+use crate::support::{Process, dotted, error_of, stdout_of, three_nodes};
 
 fn run(task: &[&str], node: &Process) -> std::process::Output {
     dotted(&[task, &["--node", &node.address]].concat())
@@ -35,7 +35,7 @@ fn join(data: &Path, name: &str, to: &Process) -> Process {
 fn a_layout_is_staged_shown_committed_and_waited_for() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, _c] = three_nodes(data.path());
-    let shown = said(&run(&["layout", "show"], &b));
+    let shown = stdout_of(&run(&["layout", "show"], &b));
     assert!(
         shown.starts_with("placement automatic: every member has the same capacity; 3 replicas of each partition\n"),
         "{shown}"
@@ -43,10 +43,10 @@ fn a_layout_is_staged_shown_committed_and_waited_for() {
     assert_eq!(row(&shown, "b")[1..], ["yes", "default", "1", "1024", "1024", "0", "0"], "{shown}");
     assert!(shown.ends_with("staged here: nothing\n"), "{shown}");
 
-    let staged = said(&run(&["layout", "stage", "a", "--zone", "cellar", "--capacity", "2"], &a));
+    let staged = stdout_of(&run(&["layout", "stage", "a", "--zone", "cellar", "--capacity", "2"], &a));
     assert!(staged.contains("a ZONE cellar CAPACITY 2\nnothing has changed yet"), "{staged}");
-    said(&run(&["layout", "stage", "--replicas", "2"], &a));
-    let planned = said(&run(&["layout", "plan"], &a));
+    stdout_of(&run(&["layout", "stage", "--replicas", "2"], &a));
+    let planned = stdout_of(&run(&["layout", "plan"], &a));
     assert!(
         planned.contains(" replicas move, ") && planned.contains("; 2 replicas per partition\nNODE  ZONE"),
         "{planned}"
@@ -57,17 +57,17 @@ fn a_layout_is_staged_shown_committed_and_waited_for() {
     let id = plan_of(&planned).to_owned();
     assert!(planned.ends_with(&format!("commit it: dotted layout commit {id}\n")), "{planned}");
 
-    let other = refused(&run(&["layout", "commit", "1234"], &a));
+    let other = error_of(&run(&["layout", "commit", "1234"], &a));
     assert!(other.contains("that is not the plan as it is now"), "{other}");
-    let committed = said(&run(&["layout", "commit", &id, "--wait", "--timeout", "20"], &a));
+    let committed = stdout_of(&run(&["layout", "commit", &id, "--wait", "--timeout", "20"], &a));
     assert!(committed.starts_with("committed\nall partitions are in place after "), "{committed}");
-    let shown = said(&run(&["layout", "show"], &a));
+    let shown = stdout_of(&run(&["layout", "show"], &a));
     assert!(shown.starts_with("placement committed (a."), "{shown}");
     assert_eq!(row(&shown, "c")[1..], ["yes", "default", "1", "512", "512", "0", "0"], "{shown}");
 
-    said(&run(&["layout", "stage", "a", "--leave"], &a));
-    assert_eq!(said(&run(&["layout", "revert"], &a)), "staged changes discarded\n");
-    assert!(said(&run(&["layout", "show"], &a)).ends_with("staged here: nothing\n"));
+    stdout_of(&run(&["layout", "stage", "a", "--leave"], &a));
+    assert_eq!(stdout_of(&run(&["layout", "revert"], &a)), "staged changes discarded\n");
+    assert!(stdout_of(&run(&["layout", "show"], &a)).ends_with("staged here: nothing\n"));
     for (wrong, why) in [
         (&["layout", "stage", "nobody", "--leave"][..], "no node is called 'nobody'"),
         (&["layout", "stage", "a"], "specify a change: --zone, --capacity, --leave or --remove"),
@@ -76,7 +76,7 @@ fn a_layout_is_staged_shown_committed_and_waited_for() {
         (&["layout", "stage", "a", "--remove"], "a answers: stage LEAVE"),
         (&["layout", "commit"], "required arguments were not provided"),
     ] {
-        let said = refused(&run(wrong, &a));
+        let said = error_of(&run(wrong, &a));
         assert!(said.contains(why), "{said}");
     }
 }
@@ -89,43 +89,43 @@ fn a_member_joins_leaves_and_is_removed() {
     for n in 0..50 {
         assert_eq!(a.client().run(&format!("SET key{n} v{n}")), "OK");
     }
-    let why = refused(&run(&["join", "d"], &a));
+    let why = error_of(&run(&["join", "d"], &a));
     assert!(
         why.contains("no member is named d (members: a, b, c): start it with `dotted serve --name d --join"),
         "{why}"
     );
     let mut d = join(data.path(), "d", &a);
-    b.until_four_share();
-    let automatic = said(&run(&["join", "d"], &b));
+    b.until_four_nodes_are_balanced();
+    let automatic = stdout_of(&run(&["join", "d"], &b));
     assert!(automatic.starts_with("placement is automatic: d got its share when it joined"), "{automatic}");
 
-    let shown = said(&run(&["join", "d", "--zone", "attic", "--capacity", "3"], &b));
+    let shown = stdout_of(&run(&["join", "d", "--zone", "attic", "--capacity", "3"], &b));
     assert_eq!(row(&shown, "d")[1..3], ["attic", "3"], "{shown}");
     assert!(shown.ends_with("nothing has changed: add --yes to commit this plan\n"), "{shown}");
     assert!(
-        said(&run(&["layout", "show"], &b)).ends_with("staged here: nothing\n"),
+        stdout_of(&run(&["layout", "show"], &b)).ends_with("staged here: nothing\n"),
         "nor is it left for another commit"
     );
-    said(&run(&["layout", "stage", "c", "--leave"], &b));
-    let why = refused(&run(&["join", "d", "--capacity", "3", "--yes"], &b));
+    stdout_of(&run(&["layout", "stage", "c", "--leave"], &b));
+    let why = error_of(&run(&["join", "d", "--capacity", "3", "--yes"], &b));
     assert!(why.contains("other changes are already staged on this node (c LEAVE)"), "{why}");
-    said(&run(&["layout", "revert"], &b));
-    assert!(said(&run(&["layout", "show"], &a)).starts_with("placement automatic"), "nothing is committed");
-    let joined = said(&run(&["join", "d", "--zone", "attic", "--capacity", "3", "--yes"], &b));
+    stdout_of(&run(&["layout", "revert"], &b));
+    assert!(stdout_of(&run(&["layout", "show"], &a)).starts_with("placement automatic"), "nothing is committed");
+    let joined = stdout_of(&run(&["join", "d", "--zone", "attic", "--capacity", "3", "--yes"], &b));
     assert!(joined.contains("committed\nall partitions are in place"), "{joined}");
-    assert_eq!(row(&said(&run(&["layout", "show"], &b)), "d")[4..], ["1024", "1024", "0", "0"]);
+    assert_eq!(row(&stdout_of(&run(&["layout", "show"], &b)), "d")[4..], ["1024", "1024", "0", "0"]);
 
-    let left = said(&run(&["leave", "d", "--yes"], &b));
+    let left = stdout_of(&run(&["leave", "d", "--yes"], &b));
     assert!(left.contains("d holds no partitions and can be stopped; then: dotted layout stage d --remove"), "{left}");
-    assert_eq!(row(&said(&run(&["layout", "show"], &b)), "d"), ["d", "yes", "0", "0", "0", "0"]);
+    assert_eq!(row(&stdout_of(&run(&["layout", "show"], &b)), "d"), ["d", "yes", "0", "0", "0", "0"]);
     d.terminate();
     assert!(d.wait().success());
     b.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 3);
-    let why = refused(&run(&["leave", "d"], &b));
+    let why = error_of(&run(&["leave", "d"], &b));
     assert!(why.contains("d is unreachable and cannot hand off"), "{why}");
-    said(&run(&["layout", "stage", "d", "--remove"], &b));
-    said(&run(&["layout", "commit", "--yes", "--wait"], &b));
-    assert_eq!(said(&run(&["layout", "show"], &b)).lines().count(), 6);
+    stdout_of(&run(&["layout", "stage", "d", "--remove"], &b));
+    stdout_of(&run(&["layout", "commit", "--yes", "--wait"], &b));
+    assert_eq!(stdout_of(&run(&["layout", "show"], &b)).lines().count(), 6);
     for n in 0..50 {
         a.client().until(&format!("DOT.WITH R 3 GET key{n}"), |value| value == format!("v{n}"));
     }
@@ -136,24 +136,24 @@ fn replace_hands_over_from_a_live_or_dead_member() {
     let data = tempfile::tempdir().unwrap();
     let [a, mut b, c] = three_nodes(data.path());
     assert_eq!(a.client().run("SET k v"), "OK");
-    said(&run(&["layout", "stage", "c", "--zone", "attic", "--capacity", "2"], &a));
-    said(&run(&["layout", "commit", "--yes", "--wait"], &a));
+    stdout_of(&run(&["layout", "stage", "c", "--zone", "attic", "--capacity", "2"], &a));
+    stdout_of(&run(&["layout", "commit", "--yes", "--wait"], &a));
     let _d = join(data.path(), "d", &a);
     a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 4);
-    let why = refused(&run(&["replace", "c", "c"], &a));
+    let why = error_of(&run(&["replace", "c", "c"], &a));
     assert!(why.contains("c cannot replace itself"), "{why}");
-    let shown = said(&run(&["replace", "c", "d", "--yes"], &a));
+    let shown = stdout_of(&run(&["replace", "c", "d", "--yes"], &a));
     assert!(shown.contains("c can be stopped; then: dotted layout stage c --remove"), "{shown}");
-    let layout = said(&run(&["layout", "show"], &a));
+    let layout = stdout_of(&run(&["layout", "show"], &a));
     assert_eq!(row(&layout, "d")[2..4], ["attic", "2"], "{layout}");
     assert_eq!(row(&layout, "c")[2..], ["0", "0", "0", "0"], "{layout}");
 
     b.kill();
     a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 3);
-    let timed = refused(&run(&["replace", "d", "b"], &a));
+    let timed = error_of(&run(&["replace", "d", "b"], &a));
     assert!(timed.contains("b is unreachable: start it first"), "{timed}");
-    said(&run(&["replace", "b", "c", "--yes"], &a));
-    let layout = said(&run(&["layout", "show"], &a));
+    stdout_of(&run(&["replace", "b", "c", "--yes"], &a));
+    let layout = stdout_of(&run(&["layout", "show"], &a));
     assert!(!layout.lines().any(|line| line.starts_with("b ")), "{layout}");
     assert_eq!(row(&layout, "c")[4..], ["1024", "1024", "0", "0"], "{layout}");
     c.client().until("DOT.WITH R 3 GET k", |value| value == "v");
@@ -163,13 +163,13 @@ fn replace_hands_over_from_a_live_or_dead_member() {
 fn scrub_starts_on_every_member_or_names_the_unreachable_ones() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, mut c] = three_nodes(data.path());
-    let shown = said(&run(&["scrub"], &a));
+    let shown = stdout_of(&run(&["scrub"], &a));
     assert!(["a", "b", "c"].iter().all(|node| row(&shown, node)[1] == "started"), "{shown}");
-    assert_eq!(said(&run(&["scrub", "--only-this"], &b)).matches("started").count(), 1);
-    let waited = said(&run(&["scrub", "--wait"], &a));
+    assert_eq!(stdout_of(&run(&["scrub", "--only-this"], &b)).matches("started").count(), 1);
+    let waited = stdout_of(&run(&["scrub", "--wait"], &a));
     assert!(waited.contains("scrub finished after "), "{waited}");
     c.kill();
-    let why = refused(&run(&["scrub"], &a));
+    let why = error_of(&run(&["scrub"], &a));
     assert!(why.contains("could not start a scrub on c"), "{why}");
 }
 
@@ -181,7 +181,7 @@ fn with_planned_placement_a_new_node_owns_nothing_until_a_commit() {
     let a = Process::serve(&data.path().join("a"), &["--name", "a"]);
     assert_eq!(a.client().run("SET key value"), "OK");
     let _b = join(data.path(), "b", &a);
-    let shown = said(&run(&["layout", "show"], &a));
+    let shown = stdout_of(&run(&["layout", "show"], &a));
     assert!(shown.starts_with("placement committed (a."), "{shown}");
     assert_eq!(row(&shown, "b"), ["b", "yes", "0", "0", "0", "0"], "{shown}");
     let advice = String::from_utf8(run(&["doctor"], &a).stdout).expect("text");
@@ -189,7 +189,7 @@ fn with_planned_placement_a_new_node_owns_nothing_until_a_commit() {
         advice.contains("has 1 of its 3 replicas") && advice.contains("b has no partitions yet: dotted join b"),
         "{advice}"
     );
-    let joined = said(&run(&["join", "b", "--yes"], &a));
+    let joined = stdout_of(&run(&["join", "b", "--yes"], &a));
     assert!(joined.contains("1024 replicas move") && joined.contains("all partitions are in place"), "{joined}");
     assert_eq!(a.client().run("DOT.WITH R 2 PR 2 GET key"), "value");
 }
@@ -200,7 +200,7 @@ fn with_planned_placement_a_new_node_owns_nothing_until_a_commit() {
 fn commit_wait_reports_that_moves_continue_when_its_node_is_killed() {
     let data = tempfile::tempdir().unwrap();
     let [mut a, _b, mut c] = three_nodes(data.path());
-    said(&run(&["layout", "stage", "--replicas", "2"], &a));
+    stdout_of(&run(&["layout", "stage", "--replicas", "2"], &a));
     c.signal("STOP"); // what it is to give away it keeps
     let mut waiting = Command::new(env!("CARGO_BIN_EXE_dotted"))
         .args(["layout", "commit", "--yes", "--wait", "--node", &a.address])
@@ -211,7 +211,7 @@ fn commit_wait_reports_that_moves_continue_when_its_node_is_killed() {
     let mut lines = BufReader::new(waiting.stdout.take().unwrap()).lines();
     assert!(lines.any(|line| line.unwrap() == "committed"));
     a.kill();
-    let refused = refused(&waiting.wait_with_output().unwrap());
+    let refused = error_of(&waiting.wait_with_output().unwrap());
     assert!(refused.contains("the moves continue") && refused.contains("layout show"), "{refused}");
     c.kill();
 }

@@ -1,6 +1,6 @@
 //! `dotted bench` on real nodes: what it sends, what it prints, and that it leaves nothing behind.
 
-use crate::support::{Process, dotted, dotted_with, refused, said};
+use crate::support::{Process, dotted, dotted_with, error_of, stdout_of};
 
 #[test]
 fn bench_sends_the_requested_count_of_each_command_and_removes_its_keys() {
@@ -13,7 +13,7 @@ fn bench_sends_the_requested_count_of_each_command_and_removes_its_keys() {
     let load =
         ["bench", "--node", &node.address, "--requests", "1003", "--clients", "4", "--pipeline", "7", "--keys", "50"];
     let environment = [("DOTTED_REQUIREPASS", "sesame")];
-    let shown = said(&dotted_with(
+    let shown = stdout_of(&dotted_with(
         &[&load[..], &["--commands", &commands.join(","), "--tsv", "--keep"]].concat(),
         &environment,
     ));
@@ -34,7 +34,7 @@ fn bench_sends_the_requested_count_of_each_command_and_removes_its_keys() {
     assert_eq!(count(&mut client, "list", "LLEN"), 1_003);
     // Every key is there that GET has asked for; values are as large as they should be.
     assert_eq!(count(&mut client, "string", "STRLEN"), 50 * 16);
-    said(&dotted_with(&[&load[..], &["--commands", &commands.join(",")]].concat(), &environment));
+    stdout_of(&dotted_with(&[&load[..], &["--commands", &commands.join(",")]].concat(), &environment));
     assert_eq!(client.run("KEYS *"), "mine");
 }
 
@@ -55,7 +55,7 @@ fn bench_timeout_ms_is_sent_and_late_replies_are_counted() {
         "--timeout-ms",
     ];
     node.client().run("CONFIG SET slowlog-log-slower-than 0");
-    let shown = said(&dotted(&[&load[..], &["600000"]].concat()));
+    let shown = stdout_of(&dotted(&[&load[..], &["600000"]].concat()));
     assert!(shown.contains("\nset\t1000\t0\t0\t"), "{shown}");
     assert!(node.client().run("SLOWLOG GET 50").contains("DOT.WITH\nTIMEOUT"));
     // A thousand at once take longer than that: what is not refused is late.
@@ -71,7 +71,7 @@ fn bench_honours_seconds_prints_a_table_and_reports_errors() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--in-memory"]);
     let began = std::time::Instant::now();
-    let shown = said(&dotted(&[
+    let shown = stdout_of(&dotted(&[
         "bench",
         "--node",
         &node.address,
@@ -83,7 +83,7 @@ fn bench_honours_seconds_prints_a_table_and_reports_errors() {
         "100",
     ]));
     let took = began.elapsed();
-    assert!(took >= std::time::Duration::from_secs(1) && took < crate::support::PATIENCE, "{took:?}");
+    assert!(took >= std::time::Duration::from_secs(1) && took < crate::support::TIMEOUT, "{took:?}");
     assert!(
         shown.starts_with("50 clients, pipelines of 1, values of 100 bytes, 10000 keys\nCOMMAND  REQUESTS  ERRORS"),
         "{shown}"
@@ -94,11 +94,11 @@ fn bench_honours_seconds_prints_a_table_and_reports_errors() {
     client.run("RPUSH dotted-bench:string:0 x");
     let output =
         dotted(&["bench", "--node", &node.address, "--requests", "10", "--keys", "1", "--commands", "incr,sadd"]);
-    said(&output);
+    stdout_of(&output);
     client.run("RPUSH dotted-bench:number:0 x");
     let output = dotted(&["bench", "--node", &node.address, "--requests", "10", "--keys", "1", "--commands", "incr"]);
     assert!(String::from_utf8_lossy(&output.stdout).contains("incr     10        10 "), "{output:?}");
-    assert!(refused(&output).contains("incr failed; the first error was: WRONGTYPE"), "{output:?}");
+    assert!(error_of(&output).contains("incr failed; the first error was: WRONGTYPE"), "{output:?}");
 
     for (wrong, why) in [
         (&["--commands", "flushall"][..], "invalid value 'flushall' for '--commands <COMMANDS>'"),
@@ -107,7 +107,7 @@ fn bench_honours_seconds_prints_a_table_and_reports_errors() {
         (&["--pipeline", "1024", "--value-bytes", "1000000"], "choose a smaller --pipeline or --value-bytes"),
         (&["--node", "127.0.0.1:1"], "no server responds at 127.0.0.1:1"),
     ] {
-        let said = refused(&dotted(&[&["bench"], wrong].concat()));
+        let said = error_of(&dotted(&[&["bench"], wrong].concat()));
         assert!(said.contains(why), "{said}");
     }
 }

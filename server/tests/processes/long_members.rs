@@ -1,6 +1,6 @@
 //! Members and fields as long as values: exact, ordered as in Redis, durable and replicated.
 
-use crate::support::{Client, Process, sibling_values, three_nodes, until_well};
+use crate::support::{Client, Process, sibling_values, three_nodes, until_synced};
 
 /// In their order. They differ only at their ends, on both sides of the length at which a record's key is split.
 fn members() -> Vec<String> {
@@ -72,7 +72,7 @@ fn long_members_replicate_and_merge_after_a_netsplit() {
     at_a.call(&["HSET", "both", &field, "one"]);
     at_c.call(&["DOT.WITH", "W", "1", "HSET", "both", &field, "other"]);
     at_a.run("DOT.FAULT HEAL");
-    until_well(&[&a, &b, &c]);
+    until_synced(&[&a, &b, &c]);
     at_c.until(&format!("DOT.GET both FIELD {field}"), |reply| sibling_values(reply).len() == 2);
     a.kill();
     b.kill();

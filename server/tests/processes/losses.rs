@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::damage::{damage, records_file};
 use crate::dashboard::metric;
-use crate::support::{Process, dotted, refused, said, three_free_ports, three_nodes, until_well};
+use crate::support::{Process, dotted, error_of, stdout_of, three_free_ports, three_nodes, until_synced};
 
 const HTTP: [&str; 2] = ["--http", "127.0.0.1:0"];
 
@@ -26,17 +26,17 @@ fn a_loss_is_reported_across_restarts_until_it_is_acknowledged() {
     for _ in 0..2 {
         let node = Process::serve(data.path(), &HTTP);
         assert!(node.client().run("DOT.STATUS").contains("bad: this node has lost data"));
-        assert!(refused(&dotted(&["status", "--node", &node.address])).contains("has lost data"));
+        assert!(error_of(&dotted(&["status", "--node", &node.address])).contains("has lost data"));
         let doctor = dotted(&["doctor", "--node", &node.address]);
         assert!(!doctor.status.success() && String::from_utf8_lossy(&doctor.stdout).contains("--acknowledge-loss"));
         assert_eq!(metric(&node, "dotted_unacknowledged_losses"), 1.0);
-        said(&dotted(&["status", "--ready", "--node", &node.address]));
+        stdout_of(&dotted(&["status", "--ready", "--node", &node.address]));
     }
     let node = Process::serve(data.path(), &HTTP);
-    assert!(said(&dotted(&["status", "--acknowledge-loss", "--node", &node.address])).contains("acknowledged: "));
+    assert!(stdout_of(&dotted(&["status", "--acknowledge-loss", "--node", &node.address])).contains("acknowledged: "));
     drop(node);
     let node = Process::serve(data.path(), &HTTP);
-    said(&dotted(&["status", "--node", &node.address]));
+    stdout_of(&dotted(&["status", "--node", &node.address]));
     assert_eq!(metric(&node, "dotted_unacknowledged_losses"), 0.0);
 }
 
@@ -46,10 +46,10 @@ fn damage_in_a_cluster_is_a_loss_only_if_no_peer_has_the_writes() {
     let data = tempfile::tempdir().unwrap();
     let (directory, [a, b, mut c]) = (data.path().join("c"), three_nodes(data.path()));
     c.client().run_all("DOT.WITH W 3; SET shared value-shared; SET later 1");
-    until_well(&[&a, &b, &c]);
+    until_synced(&[&a, &b, &c]);
     kill_and_damage(&mut c, &directory, "value-shared");
     let mut c = Process::serve(&directory, &["--name", "c"]);
-    until_well(&[&a, &b, &c]);
+    until_synced(&[&a, &b, &c]);
     assert_eq!(losses(&c), "");
 
     let mut client = c.client();
@@ -71,7 +71,7 @@ fn the_replacement_of_a_node_that_had_the_only_copy_reports_the_loss() {
         Process::serve(&data.path().join(name), &["--name", name, "--listen", &listen, "--join", &a.peer_address()])
     };
     let mut b = join("b");
-    until_well(&[&a, &b]);
+    until_synced(&[&a, &b]);
     b.kill();
     a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
     let c = join("c");

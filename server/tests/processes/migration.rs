@@ -5,7 +5,7 @@ use std::process::{Child, Command, Output, Stdio};
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::support::{Client, Process, Redis, dotted, in_memory, refused, said};
+use crate::support::{Client, Process, Redis, dotted, error_of, in_memory, stdout_of};
 
 const SERVERS: [&str; 2] = ["redis-server", "valkey-server"];
 
@@ -100,8 +100,8 @@ fn dumps_and_rdb_files_are_imported_exactly_and_a_damaged_file_is_refused() {
         std::fs::write(&damaged, bytes).expect("it is written");
         let import =
             |file: &std::path::Path| dotted(&["import", &file.display().to_string(), "--node", &imported.address]);
-        assert!(refused(&import(&damaged)).contains("checksum") && imported.client().run("DBSIZE") == "0");
-        said(&import(&file));
+        assert!(error_of(&import(&damaged)).contains("checksum") && imported.client().run("DBSIZE") == "0");
+        stdout_of(&import(&file));
         assert_same(&mut imported.client(), &mut source);
     }
 }
@@ -127,7 +127,7 @@ fn import_follow_applies_writes_during_and_after_the_copy_and_keeps_other_keys()
         source.run("CONFIG SET maxmemory 0");
         assert_same(&mut node.client(), &mut source);
         assert_eq!(node.client().run("GET foreign"), "mine");
-        assert!(refused(&interrupt(import)).contains("overwrites them): foreign"));
+        assert!(error_of(&interrupt(import)).contains("overwrites them): foreign"));
     }
 }
 
@@ -141,7 +141,7 @@ fn follow(source: &Redis, node: &Process) -> (Child, impl Iterator<Item = String
 
 /// Interrupts an import, and returns its output.
 fn interrupt(import: Child) -> Output {
-    said(&Command::new("kill").args(["-INT", &import.id().to_string()]).output().expect("kill runs"));
+    stdout_of(&Command::new("kill").args(["-INT", &import.id().to_string()]).output().expect("kill runs"));
     import.wait_with_output().expect("it ends")
 }
 
@@ -170,5 +170,5 @@ fn import_follow_of_a_replica_keeps_the_database_and_verifies_before_cutover() {
     target.run("SET before changed");
     writer.run("SET last 3");
     assert!(lines.any(|line| line.starts_with("the source is idle, but")));
-    assert!(refused(&interrupt(import)).contains("keys that differ between the source and the target"));
+    assert!(error_of(&interrupt(import)).contains("keys that differ between the source and the target"));
 }

@@ -11,12 +11,12 @@ struct Raw(TcpStream);
 impl Raw {
     fn connect(node: &Process) -> Self {
         let stream = TcpStream::connect(&node.address).expect("the node listens");
-        stream.set_read_timeout(Some(crate::support::PATIENCE)).expect("a timeout can be set");
+        stream.set_read_timeout(Some(crate::support::TIMEOUT)).expect("a timeout can be set");
         Self(stream)
     }
 
     /// What is said to a command, up to the answer to a `PING` behind it.
-    fn said(&mut self, command: &str) -> String {
+    fn run(&mut self, command: &str) -> String {
         self.0.write_all(format!("{command}\r\nPING\r\n").as_bytes()).expect("the node reads");
         let mut said = Vec::new();
         while !said.ends_with(b"+PONG\r\n") {
@@ -45,21 +45,21 @@ fn push_and_attr_modes_add_context_and_sibling_count_to_plain_replies() {
     plain.run("DOT.SET cart - milk");
     plain.run("DOT.SET cart - bread");
     let mut client = Raw::connect(&node);
-    client.said("HELLO 3");
-    assert_eq!(client.said("DOT.MODE PUSH"), "+OK\r\n");
-    let got = client.said("GET cart");
+    client.run("HELLO 3");
+    assert_eq!(client.run("DOT.MODE PUSH"), "+OK\r\n");
+    let got = client.run("GET cart");
     let length = got.split("\r\n").nth(5).expect("a token").to_owned();
     assert_eq!(without_token(&got), format!(">4 $6 causal $4 cart {length} TOKEN :2 $5 bread "));
-    assert!(client.said("SET cart eggs").contains(":1\r\n+OK"), "it replaced what its coordinator saw");
-    assert_eq!(without_token(&client.said("GET nothing")), ">4 $6 causal $7 nothing _ :0 _ ");
-    assert_eq!(client.said("SADD set a"), ":1\r\n");
-    let token = client.said("GET cart").split("\r\n").nth(6).expect("a token").to_owned();
+    assert!(client.run("SET cart eggs").contains(":1\r\n+OK"), "it replaced what its coordinator saw");
+    assert_eq!(without_token(&client.run("GET nothing")), ">4 $6 causal $7 nothing _ :0 _ ");
+    assert_eq!(client.run("SADD set a"), ":1\r\n");
+    let token = client.run("GET cart").split("\r\n").nth(6).expect("a token").to_owned();
     assert!(plain.run(&format!("DOT.SET cart {token} tea")).ends_with("\n1"), "the token is one like any other");
-    client.said("DOT.MODE ATTR");
-    assert!(without_token(&client.said("GET cart")).starts_with("|1 $6 causal *3 $4 cart $"));
-    assert_eq!(client.said("GET nothing"), "_\r\n");
-    client.said("RESET");
-    assert_eq!(client.said("GET cart"), "$3\r\ntea\r\n");
+    client.run("DOT.MODE ATTR");
+    assert!(without_token(&client.run("GET cart")).starts_with("|1 $6 causal *3 $4 cart $"));
+    assert_eq!(client.run("GET nothing"), "_\r\n");
+    client.run("RESET");
+    assert_eq!(client.run("GET cart"), "$3\r\ntea\r\n");
 }
 
 #[test]
@@ -91,9 +91,9 @@ fn push_mode_is_silent_with_reply_off_and_ends_with_resp2() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &[]);
     let mut client = Raw::connect(&node);
-    client.said("HELLO 3");
-    client.said("DOT.MODE PUSH");
-    assert_eq!(client.said("CLIENT REPLY OFF\r\nSET k v\r\nCLIENT REPLY ON"), "+OK\r\n");
-    client.said("HELLO 2");
-    assert_eq!(client.said("SET k v\r\nDOT.MODE"), "+OK\r\n$3\r\nOFF\r\n");
+    client.run("HELLO 3");
+    client.run("DOT.MODE PUSH");
+    assert_eq!(client.run("CLIENT REPLY OFF\r\nSET k v\r\nCLIENT REPLY ON"), "+OK\r\n");
+    client.run("HELLO 2");
+    assert_eq!(client.run("SET k v\r\nDOT.MODE"), "+OK\r\n$3\r\nOFF\r\n");
 }

@@ -20,7 +20,7 @@ fn subscribers(nodes: &[Process], flags: &str) -> Vec<Client> {
 }
 
 /// What each subscriber has been told by now: event and key.
-fn told(nodes: &[Process], subscribers: &mut [Client]) -> Vec<Vec<String>> {
+fn received_events(nodes: &[Process], subscribers: &mut [Client]) -> Vec<Vec<String>> {
     let of_one = |(node, subscriber): (&Process, &mut Client)| {
         // Messages reach the subscribers of all nodes: each time and node has a marker of its own.
         static NEXT: AtomicU32 = AtomicU32::new(0);
@@ -41,7 +41,7 @@ fn told(nodes: &[Process], subscribers: &mut [Client]) -> Vec<Vec<String>> {
 }
 
 /// Waits until a subscriber is told of this.
-fn until_told(subscriber: &mut Client, event: &str, key: &str) {
+fn until_event(subscriber: &mut Client, event: &str, key: &str) {
     loop {
         let message = subscriber.receive_text();
         if message.lines().nth(2) == Some(&format!("__keyevent@0__:{event}")) && message.lines().nth(3) == Some(key) {
@@ -70,7 +70,7 @@ fn cluster_wide_flag_delivers_every_event_once_to_each_node() {
         assert_eq!(keys, expected);
     }
     // A marker of one node could overtake an event of another, so none is sent before all events have arrived.
-    assert_eq!(told(&nodes, &mut subscribers), [[""; 0]; 3]);
+    assert_eq!(received_events(&nodes, &mut subscribers), [[""; 0]; 3]);
 }
 
 /// The second of two writes to a key has seen the first alone, and what that one had replaced was taken for a sibling by the
@@ -91,7 +91,7 @@ fn key_written_twice_in_a_transaction_emits_no_merge_event() {
     ] {
         assert_eq!(client.run(command), reply);
     }
-    assert_eq!(told(&nodes, &mut subscribers), [[""; 0]; 3]);
+    assert_eq!(received_events(&nodes, &mut subscribers), [[""; 0]; 3]);
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn write_event_is_published_by_exactly_one_node() {
         assert_eq!(client.run(&format!("RENAME list{at} renamed{at}")), "OK");
     }
     let mut all: Vec<String> = Vec::new();
-    told(&nodes, &mut subscribers).into_iter().for_each(|told| all.extend(told));
+    received_events(&nodes, &mut subscribers).into_iter().for_each(|told| all.extend(told));
     all.sort();
     let expected = (0..3).flat_map(|at| {
         [
@@ -144,23 +144,23 @@ fn sibling_and_resolved_events_are_published_only_with_flag_d() {
         }
     };
     diverge(&mut a, &mut b, "first");
-    let said = told(&nodes, &mut quiet).concat();
+    let said = received_events(&nodes, &mut quiet).concat();
     assert!(said.iter().all(|event| event == "set first"), "{said:?}");
 
     let mut loud = subscribers(&nodes, "ED");
     diverge(&mut a, &mut b, "cart");
     let mut a_hears = loud.remove(0);
-    until_told(&mut a_hears, "sibling", "cart");
+    until_event(&mut a_hears, "sibling", "cart");
     loud.insert(0, a_hears);
-    told(&nodes, &mut loud);
+    received_events(&nodes, &mut loud);
     let context = b.run("DOT.GET cart").lines().nth(1).unwrap().to_owned();
     assert!(b.run(&format!("DOT.SET cart {context} milk,bread")).ends_with("\n1"));
-    assert_eq!(told(&nodes, &mut loud).concat(), ["resolved cart"]);
+    assert_eq!(received_events(&nodes, &mut loud).concat(), ["resolved cart"]);
     // Who has seen nothing makes a sibling, which the other owners merge with what they have.
     assert!(b.run("DOT.SET cart - eggs").ends_with("\n2"));
-    loud.iter_mut().for_each(|subscriber| until_told(subscriber, "sibling", "cart"));
+    loud.iter_mut().for_each(|subscriber| until_event(subscriber, "sibling", "cart"));
     assert!(b.run("DOT.RESOLVE cart VALUE all").ends_with("\n1"));
-    assert_eq!(told(&nodes, &mut loud).concat(), ["resolved cart"]);
+    assert_eq!(received_events(&nodes, &mut loud).concat(), ["resolved cart"]);
 }
 
 #[test]
@@ -173,5 +173,5 @@ fn expiry_publishes_an_expired_event() {
     let mut subscriber = nodes[0].client();
     subscriber.run("PSUBSCRIBE __keyevent@0__:*");
     assert_eq!(client.run("SET brief v PX 20"), "OK");
-    until_told(&mut subscriber, "expired", "brief");
+    until_event(&mut subscriber, "expired", "brief");
 }

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use crate::support::{Client, Process, request};
 
 /// A test that floods the disk would have the syncs of another outlast its timeouts.
-fn alone_on_the_disk() -> MutexGuard<'static, ()> {
+fn lock_disk() -> MutexGuard<'static, ()> {
     static DISK: Mutex<()> = Mutex::new(());
     DISK.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -41,7 +41,7 @@ fn maxclients_holds_for_simultaneous_connections() {
 /// Far more than the disk takes at once: what is refused says so, everything else is there, and so is room soon after.
 #[test]
 fn writes_over_the_disk_backlog_get_busy_and_accepted_ones_are_kept() {
-    let _alone = alone_on_the_disk();
+    let _alone = lock_disk();
     let data = tempfile::tempdir().expect("a directory");
     let flags = ["--backlog-bytes", "1048576", "--durability", "interval", "--workers", "1"];
     let node = Process::serve(data.path(), &flags);
@@ -124,7 +124,7 @@ fn unread_replies_count_towards_maxmemory_clients() {
 #[test]
 fn mset_of_50_000_keys_succeeds_in_a_cluster() {
     const KEYS: usize = 50_000;
-    let _alone = alone_on_the_disk();
+    let _alone = lock_disk();
     let data = tempfile::tempdir().expect("a directory");
     let [a, b, _c] = crate::support::three_nodes(data.path());
     let keys: Vec<String> = (0..KEYS).map(|n| format!("key-{n}")).collect();
@@ -137,7 +137,7 @@ fn mset_of_50_000_keys_succeeds_in_a_cluster() {
 /// A reply that has been sent must stop counting, or idle clients are disconnected.
 #[test]
 fn sent_replies_stop_counting_as_client_memory() {
-    let _alone = alone_on_the_disk();
+    let _alone = lock_disk();
     let data = tempfile::tempdir().expect("a directory");
     let [a, b, c] = crate::support::three_nodes(data.path());
     assert_eq!(a.client().call(&[b"SET".as_slice(), b"k", &vec![b'x'; 4 << 20]]), "OK");

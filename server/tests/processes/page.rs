@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::support::{Process, said};
+use crate::support::{Process, stdout_of};
 
 #[test]
 #[ignore = "needs Chromium and playwright"]
@@ -22,7 +22,7 @@ fn web_page_shows_and_resolves_siblings_and_escapes_html_in_values() {
     client.run("XADD visits * event signed-in");
     let page = format!("http://{}/", client.info("http_address"));
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/look.py");
-    said(&Command::new("python3").args([script, &page]).output().expect("python3 runs"));
+    stdout_of(&Command::new("python3").args([script, &page]).output().expect("python3 runs"));
     assert_eq!(client.run("GET cart"), "milk and eggs");
     assert_eq!(client.run("HGET profile city"), "Bergen");
     assert_eq!(client.run("HVALS binary"), "tea");
@@ -51,5 +51,5 @@ fn http_responses_conform_to_the_openapi_description() {
         "--seed",
         "1",
     ];
-    said(&Command::new("schemathesis").args(flags).current_dir(data.path()).output().expect("schemathesis runs"));
+    stdout_of(&Command::new("schemathesis").args(flags).current_dir(data.path()).output().expect("schemathesis runs"));
 }

@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
-use crate::support::{Client, PATIENCE, Process, three_free_ports};
+use crate::support::{Client, Process, TIMEOUT, three_free_ports};
 use redis_protocol::resp2::types::OwnedFrame;
 
 pub(crate) struct Demo(Child);
@@ -30,7 +30,7 @@ pub(crate) fn start(data: &std::path::Path, port: u16, flags: &[&str]) -> Demo {
     demo
 }
 
-fn line_after<'a>(reply: &'a str, word: &str) -> Vec<&'a str> {
+fn values_of<'a>(reply: &'a str, word: &str) -> Vec<&'a str> {
     let lines: Vec<&str> = reply.lines().collect();
     lines.windows(2).filter(|pair| pair[0] == word).map(|pair| pair[1]).collect()
 }
@@ -63,8 +63,8 @@ fn quick_start_netsplit_accepts_writes_on_both_sides_and_loses_none() {
     assert_eq!(b.run("DOT.FAULT HEAL"), "OK");
 
     let siblings = c.until("DOT.GET cart", |reply| reply.contains("milk") && reply.contains("bread"));
-    assert_eq!(line_after(&siblings, "context").len(), 1, "one context for both: {siblings}");
-    let mut nodes = line_after(&siblings, "node");
+    assert_eq!(values_of(&siblings, "context").len(), 1, "one context for both: {siblings}");
+    let mut nodes = values_of(&siblings, "node");
     nodes.sort_unstable();
     assert_eq!(nodes[0], "a");
     let shown = c.run("GET cart");
@@ -87,20 +87,19 @@ fn quick_start_netsplit_accepts_writes_on_both_sides_and_loses_none() {
         seen.push(String::from_utf8(payload).expect("it is text"));
     }
 
-    let context = line_after(&siblings, "context")[0].to_owned();
+    let context = values_of(&siblings, "context")[0].to_owned();
     let replaced = c.run(&format!("DOT.SET cart {context} milk,bread"));
     assert!(replaced.ends_with("\n1"), "one sibling is left: {replaced}");
     for node in [&mut a, &mut b, &mut c] {
         assert_eq!(node.until("GET cart", |reply| reply == "milk,bread"), "milk,bread");
     }
     let now = c.run("DOT.GET cart");
-    assert_eq!(line_after(&now, "value"), ["milk,bread"]);
-    let context = line_after(&now, "context")[0].to_owned();
+    assert_eq!(values_of(&now, "value"), ["milk,bread"]);
+    let context = values_of(&now, "context")[0].to_owned();
     assert!(b.run(&format!("DOT.DEL cart {context}")).ends_with("\n0"));
     assert_eq!(a.until("GET cart", |reply| reply == "(nil)"), "(nil)");
     let gone = |reply: &str| {
-        let zero =
-            |word| line_after(reply, word).iter().all(|value| *value == "0") && line_after(reply, word).len() == 3;
+        let zero = |word| values_of(reply, word).iter().all(|value| *value == "0") && values_of(reply, word).len() == 3;
         zero("cells-total") && zero("metadata-bytes") && zero("log-entries") && zero("missing-dots")
     };
     a.until("DOT.EXPLAIN cart", gone);
@@ -112,7 +111,7 @@ fn quick_start_netsplit_accepts_writes_on_both_sides_and_loses_none() {
         .client()
         .until("INFO dotted", |info| info.contains("partitions_filling:0") && !info.contains("partitions_serving:0"));
     drop((demo, fourth));
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     for name in ["a", "b", "c"] {
         let lock = std::fs::File::open(data.path().join(name).join("lock")).unwrap();
         while lock.try_lock().is_err() {

@@ -25,7 +25,7 @@ fn framed<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 /// Where a stranger can be reached: he is looked up there.
-fn place() -> std::net::SocketAddr {
+fn stranger_address() -> std::net::SocketAddr {
     static LISTENER: std::sync::OnceLock<std::net::TcpListener> = std::sync::OnceLock::new();
     let listener = LISTENER.get_or_init(|| std::net::TcpListener::bind("127.0.0.1:0").expect("a port"));
     listener.local_addr().expect("it has one")
@@ -40,21 +40,21 @@ fn hello(cluster: ClusterId) -> Hello {
         cluster,
         node: NodeId(Uuid::from_u128(77)),
         incarnation: Incarnation(1),
-        peer_address: place(),
+        peer_address: stranger_address(),
         lane: Lane::Requests,
     }
 }
 
 /// Greets a node, and says what it answered.
-fn greet(node: &Process, hello: &Hello) -> (TcpStream, Reply) {
-    let (stream, (reply, _)) = greet_and_number(node, hello);
+fn handshake(node: &Process, hello: &Hello) -> (TcpStream, Reply) {
+    let (stream, (reply, _)) = handshake_with_salt(node, hello);
     (stream, reply)
 }
 
 /// The same, with the number that the sums of frames are mixed with.
-fn greet_and_number(node: &Process, hello: &Hello) -> (TcpStream, (Reply, u64)) {
+fn handshake_with_salt(node: &Process, hello: &Hello) -> (TcpStream, (Reply, u64)) {
     let mut stream = TcpStream::connect(node.peer_address()).expect("it works");
-    stream.set_read_timeout(Some(crate::support::PATIENCE)).expect("it works");
+    stream.set_read_timeout(Some(crate::support::TIMEOUT)).expect("it works");
     stream.write_all(&[b"DOTTED\x09".to_vec(), framed(hello)].concat()).expect("it works");
     let mut head = [0; 8];
     stream.read_exact(&mut head).expect("it works");
@@ -63,15 +63,15 @@ fn greet_and_number(node: &Process, hello: &Hello) -> (TcpStream, (Reply, u64)) 
     (stream, postcard::from_bytes(&payload).expect("it works"))
 }
 
-fn reason(node: &Process, hello: &Hello) -> String {
-    match greet(node, hello).1 {
+fn refusal_reason(node: &Process, hello: &Hello) -> String {
+    match handshake(node, hello).1 {
         Reply::Refused(why) | Reply::InUse(why) => why,
         Reply::Welcome(_) => panic!("it was let in"),
     }
 }
 
 fn cluster_of(node: &Process) -> ClusterId {
-    match greet(node, &hello(ClusterId(None))).1 {
+    match handshake(node, &hello(ClusterId(None))).1 {
         Reply::Welcome(welcome) => welcome.cluster,
         Reply::Refused(why) | Reply::InUse(why) => panic!("{why}"),
     }
@@ -94,21 +94,21 @@ fn incompatible_peers_are_refused_with_a_reason_and_counted() {
     assert!(own.0.is_some());
     // Who only looks whether somebody is there is no matter, and not counted.
     drop(TcpStream::connect(node.peer_address()).expect("it works"));
-    assert!(reason(&node, &hello(ClusterId(Some(Uuid::from_u128(5))))).contains("belongs to cluster"));
+    assert!(refusal_reason(&node, &hello(ClusterId(Some(Uuid::from_u128(5))))).contains("belongs to cluster"));
     let later = Hello { versions: Versions { oldest: 1_000, newest: 1_001 }, ..hello(own) };
-    assert!(reason(&node, &later).contains("versions 1000 to 1001"));
+    assert!(refusal_reason(&node, &later).contains("versions 1000 to 1001"));
     let itself = Hello { node: id_of(&node), ..hello(own) };
-    assert!(reason(&node, &itself).contains("this node's own"));
+    assert!(refusal_reason(&node, &itself).contains("this node's own"));
     let mut old = TcpStream::connect(node.peer_address()).expect("it works");
     old.write_all(b"DOTTED\x07\x00\x00\x00\x00").expect("it works");
     assert!(is_closed(old));
     let unheard = Hello { peer_address: ([127, 0, 0, 1], 9).into(), ..hello(own) };
-    assert!(reason(&node, &unheard).contains("cannot reach it at 127.0.0.1:9"));
+    assert!(refusal_reason(&node, &unheard).contains("cannot reach it at 127.0.0.1:9"));
     let mut client = node.client();
     client.until("INFO", |info| info.contains("\r\npeers_refused:5\r\n"));
     // One that speaks a version more than this node, and has capabilities that nobody knows of, is welcome.
     let newer = Hello { versions: Versions { newest: Versions::OURS.newest + 1, ..Versions::OURS }, ..hello(own) };
-    assert!(matches!(greet(&node, &newer).1, Reply::Welcome(_)));
+    assert!(matches!(handshake(&node, &newer).1, Reply::Welcome(_)));
     assert_eq!((client.run("GET k"), client.info("members")), ("v".to_owned(), "1".to_owned()));
 }
 
@@ -123,13 +123,13 @@ fn damaged_forged_and_oversized_frames_affect_only_their_connection() {
     let mut huge = vec![0xff; 8];
     huge.extend([0; 64]);
     for bytes in [damaged, huge, framed(&255_u8), framed(&vec![200_u8; 40])] {
-        let (mut stream, reply) = greet(&node, &hello(own));
+        let (mut stream, reply) = handshake(&node, &hello(own));
         assert!(matches!(reply, Reply::Welcome(_)));
         stream.write_all(&bytes).expect("it works");
         assert!(is_closed(stream), "{bytes:?}");
     }
     // It tells the node of a run of its own after which there could be no other.
-    let (mut stream, _) = greet(&node, &hello(own));
+    let (mut stream, _) = handshake(&node, &hello(own));
     let address = ([127, 0, 0, 1], 9).into();
     let last = Member::starting("it".to_owned(), address, address, Incarnation(u32::MAX), PartitionSet::all());
     let list = Members { cluster: own, ..Members::new(3, [(id_of(&node), last)].into()) };
@@ -137,7 +137,7 @@ fn damaged_forged_and_oversized_frames_affect_only_their_connection() {
     assert!(is_closed(stream), "such a list is none");
     // Sound frames of a node that is no member: clocks that claim what nobody has written, removals of everything, and
     // words that no detector said.
-    let (mut stream, _) = greet(&node, &hello(own));
+    let (mut stream, _) = handshake(&node, &hello(own));
     let everything = [Dot::new(Actor { node: id_of(&node), incarnation: Incarnation(1) }, 1 << 20)];
     let note = replica::ClockNote { ask: true, counts_you: true, retired: None, placement: 0, serves: true };
     for number in 0..50 {
@@ -165,7 +165,7 @@ fn forged_clocks_from_a_member_change_no_data() {
     let mut client = node.client();
     client.run("SET k v");
     let greeting = hello(cluster_of(&node));
-    let (mut stream, _) = greet(&node, &greeting);
+    let (mut stream, _) = handshake(&node, &greeting);
     let address = ([127, 0, 0, 1], 9).into();
     let liar = Member::starting("liar".to_owned(), address, address, Incarnation(1), PartitionSet::none());
     let list = Members { cluster: greeting.cluster, ..Members::new(3, [(greeting.node, liar)].into()) };
@@ -205,7 +205,7 @@ fn replayed_or_skipped_frames_close_their_connection() {
     };
     let mut client = node.client();
     for (broken, numbers) in [(1, vec![0, 1, 1]), (2, vec![0, 2]), (3, vec![1])] {
-        let (mut stream, (_, salt)) = greet_and_number(&node, &numbering);
+        let (mut stream, (_, salt)) = handshake_with_salt(&node, &numbering);
         let (last, before) = numbers.split_last().expect("there is one");
         before.iter().for_each(|number| stream.write_all(&numbered(*number, salt)).expect("it works"));
         assert!(!client.run("INFO").contains(&format!("peer_frames_broken:{broken}")));
@@ -214,8 +214,8 @@ fn replayed_or_skipped_frames_close_their_connection() {
         client.until("INFO", |info| info.contains(&format!("\r\npeer_frames_broken:{broken}\r\n")));
     }
     // What was said on one connection says nothing on another.
-    let (_, (_, salt)) = greet_and_number(&node, &numbering);
-    let (mut other, _) = greet_and_number(&node, &numbering);
+    let (_, (_, salt)) = handshake_with_salt(&node, &numbering);
+    let (mut other, _) = handshake_with_salt(&node, &numbering);
     other.write_all(&numbered(0, salt)).expect("it works");
     assert!(is_closed(other));
 }
@@ -284,7 +284,7 @@ fn client_tls_requires_a_certificate_only_with_tls_ca() {
         let name = "localhost".try_into().expect("it works");
         let connection = rustls::ClientConnection::new(Arc::new(config), name).map_err(std::io::Error::other)?;
         let stream = TcpStream::connect(&listen)?;
-        stream.set_read_timeout(Some(crate::support::PATIENCE))?;
+        stream.set_read_timeout(Some(crate::support::TIMEOUT))?;
         let mut stream = rustls::StreamOwned::new(connection, stream);
         stream.write_all(b"PING\r\n")?;
         let mut pong = [0; 7];
@@ -334,7 +334,7 @@ fn member_keeps_running_when_a_foreign_node_takes_a_peers_address() {
 
 /// What lies between a node and those that dial it: once it is stuck, the connections that there are stay open, and
 /// nothing comes through them any more. New ones are none the worse.
-fn way(from: u16, to: u16) -> Arc<AtomicUsize> {
+fn stallable_proxy(from: u16, to: u16) -> Arc<AtomicUsize> {
     let stuck = Arc::new(AtomicUsize::new(0));
     let (listener, times) = (TcpListener::bind(("127.0.0.1", from)).expect("it is free"), Arc::clone(&stuck));
     let pass = |mut from: TcpStream, mut to: TcpStream, times: Arc<AtomicUsize>| {
@@ -370,7 +370,7 @@ fn way(from: u16, to: u16) -> Arc<AtomicUsize> {
 fn stalled_peer_connection_is_replaced() {
     let data = tempfile::tempdir().expect("it works");
     let (port, way_port) = (crate::support::three_free_ports(), crate::support::three_free_ports());
-    let stuck = way(way_port, port);
+    let stuck = stallable_proxy(way_port, port);
     let (listens, reached) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{way_port}"));
     let flags = ["--peer-listen", &listens, "--peer-advertise", &reached, "--name", "a"];
     let a = Process::serve(&data.path().join("a"), &flags);
@@ -397,7 +397,7 @@ fn stalled_peer_connection_is_replaced() {
 fn incomplete_frame_times_out_and_closes_its_connection() {
     let data = tempfile::tempdir().expect("it works");
     let node = Process::serve(data.path(), &[]);
-    let (mut stream, _) = greet(&node, &hello(cluster_of(&node)));
+    let (mut stream, _) = handshake(&node, &hello(cluster_of(&node)));
     let frame = framed(&PeerFrame::Gossip(Gossip::Beat { digest: 1, hears_you: true }));
     stream.write_all(&frame[..frame.len() - 1]).expect("it works");
     node.client().until("INFO", |info| info.contains("\r\npeer_frames_broken:1\r\n"));

@@ -1,6 +1,6 @@
 //! The liveness and readiness probes, and `--version`.
 
-use crate::support::{Client, Process, dotted, in_memory, refused, said, three_nodes};
+use crate::support::{Client, Process, dotted, error_of, in_memory, stdout_of, three_nodes};
 
 fn probe(node: &Process, kind: &str) -> std::process::Output {
     dotted(&["status", kind, "--node", &node.address])
@@ -11,15 +11,15 @@ fn liveness_probe_passes_while_paused_or_at_maxclients() {
     let mut node = in_memory(&[]);
     let mut client = node.client();
     assert_eq!(client.run("CLIENT PAUSE 600000 ALL"), "OK");
-    said(&probe(&node, "--alive"));
+    stdout_of(&probe(&node, "--alive"));
     node.kill();
-    refused(&probe(&node, "--alive"));
+    error_of(&probe(&node, "--alive"));
 
     let node = in_memory(&["--maxclients", "1"]);
     let mut client = node.client();
     assert_eq!(client.run("PING"), "PONG");
     assert!(Client::connect(&node.address).receive_text().contains("max number of clients"));
-    said(&probe(&node, "--alive"));
+    stdout_of(&probe(&node, "--alive"));
 }
 
 #[test]
@@ -30,15 +30,15 @@ fn readiness_probe_passes_only_while_the_default_quorum_is_reachable() {
     let mut client = a.client();
     client.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
     assert_eq!(client.run_all("SET k v; GET k"), "OK; v");
-    said(&probe(&a, "--ready"));
+    stdout_of(&probe(&a, "--ready"));
     assert_eq!(client.run("CONFIG SET strict-quorum 1"), "OK");
     assert!(a.client().run("GET k").starts_with("NOQUORUM"));
-    refused(&probe(&a, "--ready"));
+    error_of(&probe(&a, "--ready"));
 }
 
 #[test]
 fn the_version_names_the_commit() {
     let commit = in_memory(&[]).client().info("dotted_commit");
-    assert_eq!(said(&dotted(&["--version"])).trim(), format!("dotted {} ({commit})", env!("CARGO_PKG_VERSION")));
+    assert_eq!(stdout_of(&dotted(&["--version"])).trim(), format!("dotted {} ({commit})", env!("CARGO_PKG_VERSION")));
     assert!(commit.len() >= 7, "{commit}");
 }

@@ -2,7 +2,7 @@
 
 use std::io::{Read as _, Write as _};
 
-use crate::support::{Process, dotted, in_memory, refused, three_nodes};
+use crate::support::{Process, dotted, error_of, in_memory, three_nodes};
 
 #[test]
 fn a_redis_conf_is_read_and_settings_without_effect_are_named_once() {
@@ -30,7 +30,7 @@ fn a_redis_conf_is_read_and_settings_without_effect_are_named_once() {
     unix.write_all(b"GET k\r\n").and_then(|()| unix.read_exact(&mut reply)).expect("it answers");
     assert_eq!(&reply, b"-NOAUTH");
     std::fs::write(&file, "rename-command FLUSHALL \"\"\n").expect("it is written");
-    assert!(refused(&dotted(&["serve", &file, "--in-memory"])).contains("rename-command cannot be honoured"));
+    assert!(error_of(&dotted(&["serve", &file, "--in-memory"])).contains("rename-command cannot be honoured"));
 }
 
 #[test]

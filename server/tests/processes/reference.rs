@@ -8,7 +8,7 @@ use clap::{Arg, Args as _};
 use redis_protocol::resp2::types::OwnedFrame;
 use server::config::ServeOptions;
 
-use crate::support::{dotted, in_memory, said};
+use crate::support::{dotted, in_memory, stdout_of};
 
 /// Everything below this line of a page is generated.
 const MARK: &str =
@@ -33,7 +33,7 @@ fn items(frame: &OwnedFrame) -> &[OwnedFrame] {
     if let OwnedFrame::Array(all) = frame { all } else { panic!("{frame:?} is no array") }
 }
 
-fn word(frame: &OwnedFrame) -> String {
+fn text_of(frame: &OwnedFrame) -> String {
     let (OwnedFrame::BulkString(bytes) | OwnedFrame::SimpleString(bytes)) = frame else {
         panic!("{frame:?} is no text")
     };
@@ -45,13 +45,13 @@ fn the_reference_of_commands_is_current() {
     let all = in_memory(&[]).client().call_frame(&["COMMAND"]);
     let mut groups: BTreeMap<&str, BTreeMap<&str, String>> = BTreeMap::new();
     for info in items(&all).iter().map(items) {
-        let command = server::command::find(word(&info[0]).as_bytes()).expect("a listed command exists");
+        let command = server::command::find(text_of(&info[0]).as_bytes()).expect("a listed command exists");
         let arguments = match command.arity {
             ..0 => format!("{} or more", -command.arity - 1),
             exact => (exact - 1).to_string(),
         };
-        let categories: Vec<String> = items(&info[6]).iter().map(word).collect();
-        let subcommands = items(&info[9]).iter().map(|sub| word(&items(sub)[0]).to_uppercase());
+        let categories: Vec<String> = items(&info[6]).iter().map(text_of).collect();
+        let subcommands = items(&info[9]).iter().map(|sub| text_of(&items(sub)[0]).to_uppercase());
         let subcommands: Vec<String> =
             subcommands.map(|name| format!("`{}`", &name[command.name.len() + 1..])).collect();
         let more =
@@ -116,7 +116,7 @@ fn the_reference_of_settings_is_current() {
     let _ = write!(
         page,
         "\n## Tools\n\n`dotted TOOL --help` lists the flags of each.\n\n```text\n{}```\n",
-        said(&dotted(&["--help"]))
+        stdout_of(&dotted(&["--help"]))
     );
     check("configuration.md", &page);
 }

@@ -1,9 +1,9 @@
 //! The ACL file as editors save it, SIGHUP, and text that must not forge a log line.
 
 use crate::authority::Authority;
-use crate::support::{Process, dotted, in_memory, refused};
+use crate::support::{Process, dotted, error_of, in_memory};
 
-const OPEN: &str = "leaves the user default without a password";
+const NO_PASSWORD_WARNING: &str = "leaves the user default without a password";
 
 #[test]
 fn acl_file_accepts_any_line_ending_and_warns_of_a_passwordless_default_user() {
@@ -17,16 +17,16 @@ fn acl_file_accepts_any_line_ending_and_warns_of_a_passwordless_default_user() {
         let node = start(text);
         let mut client = node.client();
         assert_eq!([client.run("PING"), client.run("AUTH secret")], ["NOAUTH Authentication required.", "OK"]);
-        assert!(!node.log().contains(OPEN));
+        assert!(!node.log().contains(NO_PASSWORD_WARNING));
         std::fs::write(&file, "").unwrap();
         node.signal("HUP");
         node.until_logged("would let clients in without a password");
         assert_eq!(node.client().run("PING"), "NOAUTH Authentication required.");
         assert_eq!(client.run("ACL LOAD"), "OK");
-        node.until_logged(OPEN);
+        node.until_logged(NO_PASSWORD_WARNING);
     }
     for text in ["", "user ann on >secret +@all\n", "user default on nopass +@all\n"] {
-        assert!(start(text).log().contains(OPEN), "{text}");
+        assert!(start(text).log().contains(NO_PASSWORD_WARNING), "{text}");
     }
 }
 
@@ -67,7 +67,7 @@ fn newline_in_a_name_or_path_cannot_forge_a_log_line() {
         |log: &str| log.contains("forged") && !log.lines().any(|line| line.starts_with("ERROR forged"));
     let why = Process::try_serve(data.path(), &["--name", forged]).err().expect("it is refused");
     assert!(why.contains("control characters") && has_no_forged_line(&why), "{why}");
-    let why = refused(&dotted(&["restore", forged]));
+    let why = error_of(&dotted(&["restore", forged]));
     assert!(has_no_forged_line(&why), "{why}");
 
     let file = data.path().join(forged);

@@ -13,7 +13,7 @@ use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 
 /// How long anything may take.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A `dotted` process; it ends with this value.
 pub struct Process {
@@ -87,7 +87,7 @@ impl Process {
 
     /// Waits until it has logged this.
     pub fn until_logged(&self, words: &str) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !self.log().contains(words) {
             assert!(Instant::now() < deadline, "it never said {words}: {}", self.log());
             std::thread::sleep(Duration::from_millis(20));
@@ -99,7 +99,7 @@ impl Process {
     }
 
     /// Waits until it hears four members, each of whom serves its three quarters.
-    pub fn until_four_share(&self) {
+    pub fn until_four_nodes_are_balanced(&self) {
         let of_all = |shown: &str, what: &str| shown.matches(what).count() == 4;
         self.client().until("DOT.LAYOUT SHOW", |it| of_all(it, "alive\n1") && of_all(it, "serving\n768\nfilling\n0\n"));
     }
@@ -134,7 +134,7 @@ impl Process {
 
     /// Waits until it has ended.
     pub fn wait(&mut self) -> ExitStatus {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             if let Some(status) = self.child.try_wait().expect("it is a child") {
                 return status;
@@ -167,7 +167,7 @@ pub struct Client {
 impl Client {
     pub fn connect(address: &str) -> Self {
         let stream = TcpStream::connect(address).expect("the node listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout can be set");
         Self { stream, unread: Vec::new() }
     }
 
@@ -187,7 +187,7 @@ impl Client {
             if let Some((frame, used)) = decode(&self.unread).expect("the node speaks RESP") {
                 self.unread.drain(..used);
                 let mut lines = Vec::new();
-                show(&frame, &mut lines);
+                flatten(&frame, &mut lines);
                 return Some(lines.join("\n"));
             }
             let mut chunk = [0; 64 * 1024];
@@ -211,14 +211,14 @@ impl Client {
     }
 
     /// Says that nothing more will be sent.
-    pub fn finish(&mut self) {
+    pub fn shutdown_write(&mut self) {
         self.stream.shutdown(std::net::Shutdown::Write).expect("it is open");
     }
 
     /// The next reply, as text.
     pub fn receive_text(&mut self) -> String {
         let mut lines = Vec::new();
-        show(&self.receive(), &mut lines);
+        flatten(&self.receive(), &mut lines);
         lines.join("\n")
     }
 
@@ -235,7 +235,7 @@ impl Client {
     /// Carries a command out; nested replies are shown as redis-cli does, a line each, nil as `(nil)`.
     pub fn call<T: AsRef<[u8]>>(&mut self, arguments: &[T]) -> String {
         let mut lines = Vec::new();
-        show(&self.call_frame(arguments), &mut lines);
+        flatten(&self.call_frame(arguments), &mut lines);
         lines.join("\n")
     }
 
@@ -265,7 +265,7 @@ impl Client {
 
     /// Repeats a command until its reply is as wanted.
     pub fn until(&mut self, command: &str, wanted: impl Fn(&str) -> bool) -> String {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let reply = self.run(command);
             if wanted(&reply) {
@@ -287,7 +287,7 @@ pub fn request<T: AsRef<[u8]>>(arguments: &[T]) -> Vec<u8> {
     out
 }
 
-fn show(frame: &OwnedFrame, lines: &mut Vec<String>) {
+fn flatten(frame: &OwnedFrame, lines: &mut Vec<String>) {
     match frame {
         OwnedFrame::SimpleString(bytes) | OwnedFrame::BulkString(bytes) => {
             lines.push(String::from_utf8_lossy(bytes).into_owned())
@@ -295,7 +295,7 @@ fn show(frame: &OwnedFrame, lines: &mut Vec<String>) {
         OwnedFrame::Error(text) => lines.push(text.clone()),
         OwnedFrame::Integer(number) => lines.push(number.to_string()),
         OwnedFrame::Null => lines.push("(nil)".to_owned()),
-        OwnedFrame::Array(items) => items.iter().for_each(|item| show(item, lines)),
+        OwnedFrame::Array(items) => items.iter().for_each(|item| flatten(item, lines)),
     }
 }
 
@@ -311,7 +311,7 @@ pub fn dotted_with(arguments: &[&str], environment: &[(&str, &str)]) -> Output {
 }
 
 /// What it printed; it has done what it was told.
-pub fn said(output: &Output) -> String {
+pub fn stdout_of(output: &Output) -> String {
     assert!(
         output.status.success(),
         "{}{}",
@@ -322,7 +322,7 @@ pub fn said(output: &Output) -> String {
 }
 
 /// Why it has not.
-pub fn refused(output: &Output) -> String {
+pub fn error_of(output: &Output) -> String {
     assert!(!output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
@@ -339,8 +339,8 @@ pub fn three_nodes(data: &Path) -> [Process; 3] {
 }
 
 /// Waits until every node hears all the others, and none lacks an event.
-pub fn until_well(nodes: &[&Process]) {
-    let deadline = Instant::now() + 3 * PATIENCE;
+pub fn until_synced(nodes: &[&Process]) {
+    let deadline = Instant::now() + 3 * TIMEOUT;
     for node in nodes {
         loop {
             let status = dotted(&["status", "--node", &node.address]);
@@ -381,7 +381,7 @@ impl Redis {
             stream.read_exact(&mut answer)?;
             Ok(&answer == b"-NOAUTH")
         };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !is_there().unwrap_or(false) {
             assert!(Instant::now() < deadline, "{program} does not answer");
             std::thread::sleep(Duration::from_millis(20));
@@ -421,10 +421,10 @@ pub fn sibling_values(reply: &str) -> Vec<&str> {
 /// Three consecutive free ports, whose peer ports are free as well. Each call gives others, and none that the system
 /// gives to whoever asks for any (from 32,768 on).
 pub fn three_free_ports() -> u16 {
-    static GIVEN: AtomicU16 = AtomicU16::new(0);
+    static NEXT: AtomicU16 = AtomicU16::new(0);
     let free = |port: u16| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
     let first = 10_240 + (std::process::id() % 60) as u16 * 200;
-    std::iter::repeat_with(|| first + GIVEN.fetch_add(1, Ordering::Relaxed) % 40 * 5)
+    std::iter::repeat_with(|| first + NEXT.fetch_add(1, Ordering::Relaxed) % 40 * 5)
         .take(40)
         .find(|port| (*port..port + 3).all(|port| free(port) && free(port + 10_000)))
         .expect("three free ports")

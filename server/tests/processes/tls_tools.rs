@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 use crate::authority::Authority;
-use crate::support::{Process, dotted, refused, said};
+use crate::support::{Process, dotted, error_of, stdout_of};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
@@ -42,43 +42,43 @@ fn every_tool_speaks_tls() {
     let to: Vec<&str> = vec!["--node", &address, "--user", "operator", "--password", "tools", "--tls-ca", &ca];
     let whole = [&to[..], &["--tls-cert", &cert, "--tls-key", &key]].concat();
     let run = |task: &[&str], to: &[&str]| dotted(&[task, to].concat());
-    assert!(said(&run(&["status"], &whole)).contains("the cluster has 0 keys"));
-    assert!(said(&run(&["layout", "show"], &whole)).contains("placement automatic"));
-    assert!(said(&run(&["doctor"], &whole)).contains("accepts local clients only"));
-    assert!(said(&run(&["bench", "--requests", "100", "--clients", "3"], &whole)).contains("set"));
+    assert!(stdout_of(&run(&["status"], &whole)).contains("the cluster has 0 keys"));
+    assert!(stdout_of(&run(&["layout", "show"], &whole)).contains("placement automatic"));
+    assert!(stdout_of(&run(&["doctor"], &whole)).contains("accepts local clients only"));
+    assert!(stdout_of(&run(&["bench", "--requests", "100", "--clients", "3"], &whole)).contains("set"));
     let from = format!("rediss://127.0.0.1:{source_port}");
     let import = ["import", &from, "--from-tls-ca", &other_ca, "--from-tls-name", "localhost"];
-    assert_eq!(said(&run(&import, &whole)), "1 keys imported\n");
+    assert_eq!(stdout_of(&run(&import, &whole)), "1 keys imported\n");
     assert_eq!(client.run("GET k"), "v");
     let backup = data.path().join("backup");
     let backup = backup.to_str().expect("a path");
-    assert_eq!(said(&run(&["backup", backup], &whole)), "1 keys saved\n");
+    assert_eq!(stdout_of(&run(&["backup", backup], &whole)), "1 keys saved\n");
     assert_eq!(
-        said(&run(&["restore", "--replace", backup], &whole)),
+        stdout_of(&run(&["restore", "--replace", backup], &whole)),
         "1 keys restored; 1 existing keys were overwritten\n"
     );
 
     // Without a certificate of one's own, by another authority, under another name, without any.
-    assert!(refused(&run(&["status"], &to)).contains(&format!("localhost:{port}")));
+    assert!(error_of(&run(&["status"], &to)).contains(&format!("localhost:{port}")));
     let strange = whole.iter().map(|flag| if *flag == ca { other_ca.as_str() } else { *flag }).collect::<Vec<_>>();
-    let why = refused(&run(&["status"], &strange));
+    let why = error_of(&run(&["status"], &strange));
     assert!(why.contains("invalid peer certificate"), "{why}");
-    let why = refused(&run(&["status", "--tls-name", "elsewhere"], &whole));
+    let why = error_of(&run(&["status", "--tls-name", "elsewhere"], &whole));
     assert!(why.contains("not valid for name"), "{why}");
-    let why = refused(&dotted(&["status", "--node", &address]));
+    let why = error_of(&dotted(&["status", "--node", &address]));
     assert!(why.contains("give the server's CA certificate with --tls-ca FILE"), "{why}");
     // Flags of TLS are for TLS: without it a password would go over the wire as it is.
     let plain = ["--node", &node.address, "--password", "sesame"];
-    let why = refused(&run(&["status", "--tls-ca", &ca], &plain));
+    let why = error_of(&run(&["status", "--tls-ca", &ca], &plain));
     assert!(why.contains("write rediss://HOST:PORT"), "{why}");
-    let why = refused(&run(&["import", &source.address, "--from-tls-ca", &other_ca], &plain));
+    let why = error_of(&run(&["import", &source.address, "--from-tls-ca", &other_ca], &plain));
     assert!(why.contains("write rediss://HOST:PORT"), "{why}");
     assert_eq!(
-        said(&run(&["import", "--replace", &source.address], &whole)),
+        stdout_of(&run(&["import", "--replace", &source.address], &whole)),
         "1 keys imported; 1 existing keys were overwritten\n"
     );
     let missing = data.path().join("nothing.pem");
-    let why = refused(&dotted(&["status", "--node", &address, "--tls-ca", missing.to_str().expect("a path")]));
+    let why = error_of(&dotted(&["status", "--node", &address, "--tls-ca", missing.to_str().expect("a path")]));
     assert!(why.contains("cannot be used for TLS"), "{why}");
 }
 
@@ -89,7 +89,7 @@ fn get(address: &str, ca: &str, path: &str) -> std::io::Result<String> {
     let name = "localhost".try_into().expect("a name");
     let connection = rustls::ClientConnection::new(Arc::new(config), name).map_err(std::io::Error::other)?;
     let stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(crate::support::PATIENCE))?;
+    stream.set_read_timeout(Some(crate::support::TIMEOUT))?;
     let mut stream = rustls::StreamOwned::new(connection, stream);
     write!(stream, "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")?;
     let mut answer = Vec::new();

@@ -15,13 +15,13 @@ use rustls::pki_types::pem::PemObject as _;
 use tokio_tungstenite::tungstenite::Message;
 
 use crate::authority::Authority;
-use crate::devices::{HTTP, PATIENCE, connect, open, refusal, until, until_failed, url};
-use crate::support::{Process, dotted, in_memory, refused, said};
+use crate::devices::{HTTP, TIMEOUT, close_reason, connect, open, until, until_failed, url};
+use crate::support::{Process, dotted, error_of, in_memory, stdout_of};
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 
 fn token(keys: &Path, flags: &[&str]) -> String {
-    said(&dotted(&[&["token", "--sync-keys", keys.to_str().expect("a path in UTF-8")], flags].concat()))
+    stdout_of(&dotted(&[&["token", "--sync-keys", keys.to_str().expect("a path in UTF-8")], flags].concat()))
         .trim()
         .to_owned()
 }
@@ -59,7 +59,7 @@ fn serve_with_keys(data: &Path, keys: &str, more: &[&str]) -> Process {
 }
 
 fn refusal_of(node: &Process, token: &str) -> String {
-    refusal(connect(&url(node), Some(token), None).unwrap())
+    close_reason(connect(&url(node), Some(token), None).unwrap())
 }
 
 #[test]
@@ -85,10 +85,10 @@ fn a_token_grants_prefixes_until_it_expires() {
     until_failed(&news, ProblemKind::Forbidden);
     until(|| asked.load(Ordering::Relaxed) > 1);
     own.edit(|doc| doc.set(2)).unwrap();
-    own.wait_synced(PATIENCE).unwrap();
+    own.wait_synced(TIMEOUT).unwrap();
     assert_eq!((foreign.value(), node.client().run("JSON.MGET ann:1 news:1 .")), (json!(null), "2\n1".to_owned()));
 
-    let reason = |token: Option<&str>| refusal(connect(&url(&node), token, Some("https://app.example")).unwrap());
+    let reason = |token: Option<&str>| close_reason(connect(&url(&node), token, Some("https://app.example")).unwrap());
     let good = token(&keys, &["--read", "k"]);
     let unsigned = format!("eyJhbGciOiJub25lIn0.{}.", good.split('.').nth(1).unwrap());
     assert_eq!(reason(Some(&good)), "");
@@ -110,7 +110,7 @@ fn a_token_grants_prefixes_until_it_expires() {
         ("https://issuer.example/keys", "only a shared secret can sign"),
     ] {
         std::fs::write(&keys, text).unwrap();
-        assert!(refused(&dotted(&["token", "--sync-keys", keys.to_str().unwrap(), "--read", "k"])).contains(why));
+        assert!(error_of(&dotted(&["token", "--sync-keys", keys.to_str().unwrap(), "--read", "k"])).contains(why));
     }
 }
 
@@ -135,12 +135,14 @@ fn a_device_syncs_over_tls_with_the_token_of_an_issuer() {
     let options = options.tls(config.into()).token(move || Ok(token.clone()));
     let (_client, document) = open(&data.path().join("device"), options, "k");
     document.edit(|doc| doc.set(1)).unwrap();
-    document.wait_synced(PATIENCE).unwrap();
+    document.wait_synced(TIMEOUT).unwrap();
     assert_eq!(node.client().run("JSON.GET k"), "1");
 
     let forged =
         jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(public.as_bytes()).unwrap());
-    assert!(refusal(connect(&url(&node), Some(&forged.unwrap()), None).unwrap()).contains("none of this node's keys"));
+    assert!(
+        close_reason(connect(&url(&node), Some(&forged.unwrap()), None).unwrap()).contains("none of this node's keys")
+    );
 }
 
 #[test]
@@ -243,7 +245,7 @@ fn sync_rules_substitute_the_subject_and_sync_claim_selects_a_nested_claim() {
         let options = Options::new([url(&node)]).token(move || Ok(token.clone()));
         let (client, own) = open(&data.path().join(at.to_string()), options, allowed);
         own.edit(|doc| doc.set(1)).unwrap();
-        own.wait_synced(PATIENCE).unwrap();
+        own.wait_synced(TIMEOUT).unwrap();
         until_failed(&client.document(forbidden).unwrap(), ProblemKind::Forbidden);
     }
 }

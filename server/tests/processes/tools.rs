@@ -3,7 +3,7 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 
-use crate::support::{Client, Process, Redis, dotted, refused, request, said, three_nodes};
+use crate::support::{Client, Process, Redis, dotted, error_of, request, stdout_of, three_nodes};
 
 /// Keys of every type, some of more than a page.
 fn fill(client: &mut Client) {
@@ -27,7 +27,7 @@ fn fill(client: &mut Client) {
 }
 
 /// What they are, in an order.
-fn shown(client: &mut Client) -> Vec<String> {
+fn read_all(client: &mut Client) -> Vec<String> {
     let sorted = |reply: String| {
         let mut lines: Vec<&str> = reply.lines().collect();
         lines.sort_unstable();
@@ -63,9 +63,9 @@ fn restore_reproduces_a_backup_and_refuses_a_damaged_one() {
     old_client.run("DOT.SET cart - eggs");
     let file = data.path().join("backup");
     let path = file.to_str().unwrap();
-    assert_eq!(said(&dotted(&["backup", path, "--node", &old.address])), "11 keys saved\n");
-    assert_eq!(said(&dotted(&["restore", path, "--node", &new.address])), "11 keys restored\n");
-    assert_eq!(shown(&mut new_client), shown(&mut old_client));
+    assert_eq!(stdout_of(&dotted(&["backup", path, "--node", &old.address])), "11 keys saved\n");
+    assert_eq!(stdout_of(&dotted(&["restore", path, "--node", &new.address])), "11 keys restored\n");
+    assert_eq!(read_all(&mut new_client), read_all(&mut old_client));
     assert_eq!(new_client.run("PFCOUNT seen"), "3");
     let siblings = new_client.run("DOT.GET cart");
     assert!(["milk", "bread", "eggs"].iter().all(|value| siblings.contains(value)), "{siblings}");
@@ -73,13 +73,13 @@ fn restore_reproduces_a_backup_and_refuses_a_damaged_one() {
     assert_eq!(new_client.run("GET cart"), "eggs");
     assert_eq!(new_client.run("INCR number"), "43");
 
-    let why = refused(&dotted(&["restore", path, "--node", &new.address]));
+    let why = error_of(&dotted(&["restore", path, "--node", &new.address]));
     assert!(why.contains("has 11 keys: restore into an empty one"), "{why}");
     assert_eq!(
-        said(&dotted(&["restore", path, "--node", &new.address, "--replace"])),
+        stdout_of(&dotted(&["restore", path, "--node", &new.address, "--replace"])),
         "11 keys restored; 11 existing keys were overwritten\n"
     );
-    assert_eq!(shown(&mut new_client), shown(&mut old_client));
+    assert_eq!(read_all(&mut new_client), read_all(&mut old_client));
 
     // Anything but the whole is refused before the first command is sent.
     let whole = std::fs::read(&file).unwrap();
@@ -91,7 +91,7 @@ fn restore_reproduces_a_backup_and_refuses_a_damaged_one() {
         [&whole[..whole.len() - 5], &whole[..whole.len() / 2], &damaged, b"", b"PING\r\n", &[&whole[..], b"x"].concat()]
     {
         std::fs::write(&file, wrong).unwrap();
-        let why = refused(&dotted(&["restore", path, "--node", &empty.address]));
+        let why = error_of(&dotted(&["restore", path, "--node", &empty.address]));
         assert!(why.contains("is not a valid backup"), "{why}");
     }
     assert_eq!(empty.client().run("DBSIZE"), "0");
@@ -111,9 +111,9 @@ fn backup_restores_large_elements_functions_and_buckets() {
     assert_eq!(from.run("DOT.BUCKET SET orders: W 1 STRICT MONOTONIC TIMEOUT 900"), "OK");
     let file = data.path().join("backup");
     std::fs::File::create(&file).unwrap().set_permissions(Permissions::from_mode(0o644)).unwrap();
-    said(&dotted(&["backup", file.to_str().unwrap(), "--node", &old.address]));
+    stdout_of(&dotted(&["backup", file.to_str().unwrap(), "--node", &old.address]));
     assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
-    assert_eq!(said(&dotted(&["restore", file.to_str().unwrap(), "--node", &new.address])), "2 keys restored\n");
+    assert_eq!(stdout_of(&dotted(&["restore", file.to_str().unwrap(), "--node", &new.address])), "2 keys restored\n");
     for command in ["LLEN jobs", "LINDEX jobs 57", "HLEN pages", "HGET pages 9", "FCALL f 0", "DOT.BUCKET LIST"] {
         assert!(to.run(command) == from.run(command), "{command}");
     }
@@ -129,22 +129,22 @@ fn a_running_redis_is_imported_into_a_cluster() {
     let three = three_nodes(data.path());
     let url = redis.url();
     let to = ["--node", &three[0].address];
-    assert_eq!(said(&dotted(&[&["import", &url, "--accept-losses"], &to[..]].concat())), "10 keys imported\n");
-    assert_eq!(shown(&mut three[1].client()), shown(&mut from));
+    assert_eq!(stdout_of(&dotted(&[&["import", &url, "--accept-losses"], &to[..]].concat())), "10 keys imported\n");
+    assert_eq!(read_all(&mut three[1].client()), read_all(&mut from));
     assert_eq!(three[2].client().run("DBSIZE"), "10");
 
     three[0].client().run("SET number 7");
-    let again = said(&dotted(&[&["import", &url, "--matching", "n*"], &to[..]].concat()));
+    let again = stdout_of(&dotted(&[&["import", &url, "--matching", "n*"], &to[..]].concat()));
     assert_eq!(again, "0 keys imported; 1 already existed and were skipped (--replace overwrites them)\n");
     assert_eq!(three[0].client().run("GET number"), "7");
-    said(&dotted(&[&["import", &url, "--matching", "n*", "--replace"], &to[..]].concat()));
+    stdout_of(&dotted(&[&["import", &url, "--matching", "n*", "--replace"], &to[..]].concat()));
     assert_eq!(three[0].client().run("GET number"), "42");
 
     // Of what an earlier import has left unfinished there is only a part.
     (0..3_000).for_each(|n| drop(from.call(&["HSET", "huge", &n.to_string(), "v"])));
     three[0].client().run("HSET huge 1 v");
     three[0].client().run("SADD dotted-import:unfinished huge");
-    said(&dotted(&[&["import", &url, "--matching", "huge"], &to[..]].concat()));
+    stdout_of(&dotted(&[&["import", &url, "--matching", "huge"], &to[..]].concat()));
     assert_eq!(three[0].client().run("HLEN huge"), "3000");
     assert_eq!(three[0].client().run("EXISTS dotted-import:unfinished"), "0");
 
@@ -154,7 +154,7 @@ fn a_running_redis_is_imported_into_a_cluster() {
     from.call(&["SADD", "long", &long]);
     from.call(&["SET", &format!("long{long}"), "v"]);
     (0..50).for_each(|n| drop(from.call(&["SET", &format!("long{n}"), "v"])));
-    let partly = refused(&dotted(&[&["import", &url, "--matching", "long*"], &to[..]].concat()));
+    let partly = error_of(&dotted(&[&["import", &url, "--matching", "long*"], &to[..]].concat()));
     assert!(
         partly.contains("2 keys were rejected, entirely or in part; all others were copied. The first is 'long"),
         "{partly}"
@@ -166,12 +166,12 @@ fn a_running_redis_is_imported_into_a_cluster() {
     (0..1_500).for_each(|n| drop(from.call(&["SADD", "wide", &n.to_string()])));
     from.call(&["SADD", "wide", &long]);
     for _ in 0..2 {
-        refused(&dotted(&[&["import", &url, "--matching", "wide"], &to[..]].concat()));
+        error_of(&dotted(&[&["import", &url, "--matching", "wide"], &to[..]].concat()));
     }
 
-    let wrong = refused(&dotted(&[&["import", &format!("redis://:no@{address}")], &to[..]].concat()));
+    let wrong = error_of(&dotted(&[&["import", &format!("redis://:no@{address}")], &to[..]].concat()));
     assert!(wrong.contains("replied to AUTH with: WRONGPASS"), "{wrong}");
-    let nobody = refused(&dotted(&["import", "127.0.0.1:1"]));
+    let nobody = error_of(&dotted(&["import", "127.0.0.1:1"]));
     assert!(nobody.contains("no server responds at 127.0.0.1:1"), "{nobody}");
 }
 
@@ -196,20 +196,20 @@ fn rdb_and_aof_files_are_imported_and_left_unchanged() {
     };
     let mut client = node.client();
     for (name, keys) in [("dump.rdb", 3), ("appendonlydir", 3), ("old.aof", 2)] {
-        assert_eq!(said(&import(name, &[])), format!("{keys} keys imported\n"), "{name}");
+        assert_eq!(stdout_of(&import(name, &[])), format!("{keys} keys imported\n"), "{name}");
         assert_eq!(client.run("LRANGE q 0 -1"), "a\nb");
         assert!(client.run("TTL k").parse::<i64>().unwrap() > 900);
         client.run("FLUSHALL");
     }
     assert_eq!(std::fs::read(data.path().join("old.aof")).unwrap(), old_log);
-    assert!(refused(&import("dump.rdb", &["--database", "3"])).contains("database 0 (use --database 0)"));
+    assert!(error_of(&import("dump.rdb", &["--database", "3"])).contains("database 0 (use --database 0)"));
     assert_eq!(client.run("KEYS *"), "other");
-    assert!(refused(&import("broken.rdb", &[])).contains("it is truncated"));
+    assert!(error_of(&import("broken.rdb", &[])).contains("it is truncated"));
     std::fs::write(data.path().join("later.rdb"), "REDIS0042 and no more").unwrap();
-    let why = refused(&import("later.rdb", &[]));
+    let why = error_of(&import("later.rdb", &[]));
     assert!(why.contains("version 42") && why.contains("redis-server cannot load it"), "{why}");
-    assert!(refused(&import("absent.rdb", &[])).contains("cannot be read"));
-    assert!(refused(&import(".", &[])).contains("no .manifest"));
+    assert!(error_of(&import("absent.rdb", &[])).contains("cannot be read"));
+    assert!(error_of(&import(".", &[])).contains("no .manifest"));
 }
 
 #[test]
@@ -217,13 +217,13 @@ fn status_shows_members_and_fails_when_one_does_not_answer() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, mut c] = three_nodes(data.path());
     a.client().run("SET k v");
-    let shown = said(&dotted(&["status", "--node", &b.address]));
+    let shown = stdout_of(&dotted(&["status", "--node", &b.address]));
     assert!(shown.starts_with("node b, dotted ") && shown.contains("the cluster has 1 keys"), "{shown}");
     let rows: Vec<Vec<&str>> = shown.lines().map(|line| line.split_whitespace().collect()).collect();
     assert_eq!(rows[2][..2], ["a", "yes"], "{shown}");
     assert_eq!(rows[3][..3], ["*", "b", "yes"], "{shown}");
     c.kill();
     a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 2);
-    let why = refused(&dotted(&["status", "--node", &a.address]));
+    let why = error_of(&dotted(&["status", "--node", &a.address]));
     assert!(why.contains("1 of 3 members are unreachable: c"), "{why}");
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-use crate::support::{PATIENCE, Process, three_nodes};
+use crate::support::{Process, TIMEOUT, three_nodes};
 use redis::{PushInfo, PushKind, Value};
 
 /// A connection that keeps what it has read.
@@ -45,7 +45,7 @@ impl Reader {
     }
 
     /// The keys that were told to be void up to now; `*`: all of them.
-    fn void(&mut self) -> Vec<String> {
+    fn invalidated(&mut self) -> Vec<String> {
         assert_eq!(self.run("PING"), "PONG");
         let name = |value: &Value| match value {
             Value::BulkString(bytes) => String::from_utf8_lossy(bytes).into_owned(),
@@ -60,42 +60,42 @@ impl Reader {
         keys.collect()
     }
 
-    fn until_void(&mut self, key: &str) {
+    fn until_invalidated(&mut self, key: &str) {
         let since = Instant::now();
         loop {
-            let void = self.void();
+            let void = self.invalidated();
             if void.iter().any(|told| told == key) {
                 return;
             }
-            assert!(since.elapsed() < PATIENCE, "{key} was never told to be void");
+            assert!(since.elapsed() < TIMEOUT, "{key} was never told to be void");
             std::thread::sleep(Duration::from_millis(10));
         }
     }
 }
 
-fn alone() -> (Process, tempfile::TempDir) {
+fn single_node() -> (Process, tempfile::TempDir) {
     let data = tempfile::tempdir().expect("a directory");
     (Process::serve(data.path(), &["--in-memory"]), data)
 }
 
 #[test]
 fn tracked_key_is_invalidated_once_when_it_changes() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let (mut reader, mut writer) = (Reader::tracking(&node, ""), node.client());
     writer.run("MSET k 1 other 1");
     writer.run("HSET h f 1");
     assert_eq!((reader.run("GET k"), reader.run("HGET h f")), ("1".to_owned(), "1".to_owned()));
-    assert_eq!(reader.void(), Vec::<String>::new());
+    assert_eq!(reader.invalidated(), Vec::<String>::new());
     writer.run("SET k 2");
     writer.run("SET k 3");
     writer.run("SET other 2");
-    assert_eq!(reader.void(), ["k"]);
+    assert_eq!(reader.invalidated(), ["k"]);
     // What the reader itself writes is told as well; nothing is told of what it has only written.
     reader.run("HSET h f 2");
     reader.run("SET written 1");
-    assert_eq!(reader.void(), ["h"]);
+    assert_eq!(reader.invalidated(), ["h"]);
     writer.run("SET written 2");
-    assert_eq!(reader.void(), Vec::<String>::new());
+    assert_eq!(reader.invalidated(), Vec::<String>::new());
     for (read, key, change) in [
         ("EVAL_RO return(redis.call('GET',KEYS[1])) 1 k", "k", "APPEND k x"),
         ("DOT.WITH R 1 GET k", "k", "DEL k"),
@@ -105,19 +105,19 @@ fn tracked_key_is_invalidated_once_when_it_changes() {
         ("DOT.GET other", "*", "FLUSHALL"),
     ] {
         assert!(!reader.run(read).contains("rror"), "{read}");
-        reader.void();
+        reader.invalidated();
         writer.run(change);
-        assert!(reader.void().contains(&key.to_owned()), "{read}, {change}");
+        assert!(reader.invalidated().contains(&key.to_owned()), "{read}, {change}");
     }
     writer.run("SET {t}a 1");
     assert_eq!((reader.run("MULTI"), reader.run("GET {t}a")), ("OK".to_owned(), "QUEUED".to_owned()));
     assert!(reader.run("EXEC").contains('1'));
     writer.run("SET {t}a 2");
-    assert_eq!(reader.void(), ["{t}a"]);
+    assert_eq!(reader.invalidated(), ["{t}a"]);
     assert_eq!(reader.run("CLIENT TRACKING OFF"), "OK");
     reader.run("GET k");
     writer.run("SET k 9");
-    assert_eq!(reader.void(), Vec::<String>::new());
+    assert_eq!(reader.invalidated(), Vec::<String>::new());
     assert_eq!(writer.info("tracking_clients"), "0");
 }
 
@@ -134,23 +134,23 @@ fn noloop_invalidates_only_for_writes_of_other_clients() {
         other.run(&format!("GET {key}"));
         own.run(&format!("SET {key} 1"));
         own.run(&format!("APPEND {key} 2"));
-        assert_eq!(own.void(), Vec::<String>::new(), "{options}");
-        assert!(other.void().contains(&key.to_owned()), "{options}");
+        assert_eq!(own.invalidated(), Vec::<String>::new(), "{options}");
+        assert!(other.invalidated().contains(&key.to_owned()), "{options}");
         other.run(&format!("SET {key} 3"));
-        assert_eq!(own.void(), [key], "it may have kept what it wrote");
+        assert_eq!(own.invalidated(), [key], "it may have kept what it wrote");
         own.run(&format!("GET {key}"));
         own.run("FLUSHALL");
-        assert_eq!(own.void(), ["*"], "a flush invalidates everything");
+        assert_eq!(own.invalidated(), ["*"], "a flush invalidates everything");
     }
 }
 
 #[test]
 fn noloop_also_applies_to_a_write_run_as_a_background_job() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let mut own = Reader::tracking(&node, "NOLOOP BCAST");
     let members: Vec<String> = (0..30_000).map(|number| number.to_string()).collect();
     assert_eq!(own.run(&format!("SADD large {}", members.join(" "))), "int(30000)");
-    assert_eq!(own.void(), Vec::<String>::new());
+    assert_eq!(own.invalidated(), Vec::<String>::new());
 }
 
 #[test]
@@ -160,12 +160,12 @@ fn noloop_invalidates_all_keys_after_a_write_with_an_unknown_outcome() {
     let mut own = Reader::tracking(&a, "NOLOOP");
     c.signal("STOP");
     assert!(own.run("DOT.WITH W 3 TIMEOUT 50 SET k v").contains("NOQUORUM"));
-    assert!(own.void().contains(&"*".to_owned()));
+    assert!(own.invalidated().contains(&"*".to_owned()));
 }
 
 #[test]
 fn optin_optout_and_bcast_prefixes_select_the_tracked_keys() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let mut writer = node.client();
     let (mut asks, mut declines) = (Reader::tracking(&node, "OPTIN"), Reader::tracking(&node, "OPTOUT"));
     let mut follows = Reader::tracking(&node, "BCAST PREFIX user: PREFIX shop:");
@@ -182,16 +182,16 @@ fn optin_optout_and_bcast_prefixes_select_the_tracked_keys() {
     for key in ["first", "second", "{t}third", "fourth", "user:1", "shop:2", "elsewhere"] {
         writer.run(&format!("SET {key} x"));
     }
-    assert_eq!(asks.void(), ["first", "{t}third"]);
-    assert_eq!(declines.void(), ["second", "fourth"]);
-    assert_eq!(follows.void(), ["user:1", "shop:2"]);
+    assert_eq!(asks.invalidated(), ["first", "{t}third"]);
+    assert_eq!(declines.invalidated(), ["second", "fourth"]);
+    assert_eq!(follows.invalidated(), ["user:1", "shop:2"]);
     writer.run("SET user:1 y");
-    assert_eq!(follows.void(), ["user:1"]);
+    assert_eq!(follows.invalidated(), ["user:1"]);
 }
 
 #[test]
 fn redirect_sends_invalidations_to_another_connection_and_reports_its_loss() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let (mut told, mut plain, mut writer) = (node.client(), node.client(), node.client());
     let id = told.run("CLIENT ID");
     assert!(told.run("SUBSCRIBE __redis__:invalidate").starts_with("subscribe"));
@@ -220,17 +220,17 @@ fn writes_at_other_nodes_and_netsplit_merges_invalidate_tracked_keys() {
     for (writer, value) in [(&a, "2"), (&b, "3"), (&c, "4")] {
         reader.run("GET k");
         writer.client().run(&format!("SET k {value}"));
-        reader.until_void("k");
+        reader.until_invalidated("k");
         assert_eq!(reader.run("GET k"), value, "it is read anew");
     }
     assert_eq!(a.client().run("DOT.FAULT CUT a"), "OK");
     assert_eq!(a.client().run("DOT.WITH W 1 SET k there"), "OK");
     assert_eq!(b.client().run("DOT.WITH W 1 SET k here"), "OK");
-    reader.until_void("k");
+    reader.until_invalidated("k");
     assert_eq!(reader.run("GET k"), "here");
-    assert_eq!(reader.void(), Vec::<String>::new(), "what is on the other side is not known here");
+    assert_eq!(reader.invalidated(), Vec::<String>::new(), "what is on the other side is not known here");
     assert_eq!(b.client().run("DOT.FAULT HEAL"), "OK");
-    reader.until_void("k");
+    reader.until_invalidated("k");
     assert!(a.client().until("DOT.GET k", |shown| shown.contains("here") && shown.contains("there")).len() > 10);
 }
 
@@ -241,12 +241,12 @@ fn key_read_at_a_non_owner_is_invalidated_at_once() {
     let [a, b, c] = three_nodes(data.path());
     let (mut early, mut follows) = (Reader::tracking(&a, ""), Reader::tracking(&a, "BCAST"));
     let d = Process::serve(&data.path().join("d"), &["--name", "d", "--join", &a.peer_address()]);
-    [&a, &b, &c, &d].into_iter().for_each(Process::until_four_share);
+    [&a, &b, &c, &d].into_iter().for_each(Process::until_four_nodes_are_balanced);
     // Who ceases to own something has everything void, and cannot follow prefixes any more.
-    early.until_void("*");
+    early.until_invalidated("*");
     let since = Instant::now();
     while follows.run("PING") == "PONG" {
-        assert!(since.elapsed() < PATIENCE, "it is still told of everything");
+        assert!(since.elapsed() < TIMEOUT, "it is still told of everything");
         std::thread::sleep(Duration::from_millis(10));
     }
     let mut reader = Reader::tracking(&d, "");
@@ -256,9 +256,9 @@ fn key_read_at_a_non_owner_is_invalidated_at_once() {
     // What was still on its way when it was read is void as well, and read again.
     keys.iter().for_each(|key| drop(reader.run(&format!("GET {key}"))));
     std::thread::sleep(Duration::from_millis(300));
-    reader.void();
+    reader.invalidated();
     keys.iter().for_each(|key| assert_eq!(reader.run(&format!("GET {key}")), "1"));
-    let foreign: BTreeSet<String> = reader.void().into_iter().collect();
+    let foreign: BTreeSet<String> = reader.invalidated().into_iter().collect();
     for key in &keys {
         let owners = d.client().run(&format!("DOT.EXPLAIN {key}"));
         let owners = owners.split("owners").nth(1).unwrap_or_default();
@@ -273,7 +273,7 @@ fn key_read_at_a_non_owner_is_invalidated_at_once() {
     let since = Instant::now();
     let mut told = BTreeSet::new();
     while told.len() + foreign.len() < keys.len() {
-        told.extend(reader.void());
-        assert!(since.elapsed() < PATIENCE, "{told:?}");
+        told.extend(reader.invalidated());
+        assert!(since.elapsed() < TIMEOUT, "{told:?}");
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::{Client, Process, dotted, refused, said, sibling_values, three_free_ports, until_well};
+use crate::support::{Client, Process, dotted, error_of, sibling_values, stdout_of, three_free_ports, until_synced};
 
 /// Starts a node for each name, in the zone that its first letter names, and waits until all serve their partitions.
 fn cluster<const N: usize>(data: &Path, names: [&str; N], flags: &[&str]) -> [Process; N] {
@@ -23,7 +23,7 @@ fn cluster<const N: usize>(data: &Path, names: [&str; N], flags: &[&str]) -> [Pr
     nodes
 }
 
-fn after<'r>(reply: &'r str, field: &str) -> Vec<&'r str> {
+fn values_of<'r>(reply: &'r str, field: &str) -> Vec<&'r str> {
     let lines: Vec<&str> = reply.lines().collect();
     lines.windows(2).filter(|pair| pair[0] == field).map(|pair| pair[1]).collect()
 }
@@ -42,7 +42,7 @@ fn two_zones_keep_two_replicas_each_and_survive_the_loss_of_one_zone() {
     let (mut east, mut west) = ([&e1, &e2, &e3].map(Process::client), w2.client());
     for key in 0..50 {
         let explained = west.run(&format!("DOT.EXPLAIN k{key}"));
-        let mut zones: Vec<&str> = after(&explained, "node").iter().map(|name| &name[..1]).collect();
+        let mut zones: Vec<&str> = values_of(&explained, "node").iter().map(|name| &name[..1]).collect();
         zones.sort_unstable();
         assert_eq!(zones, ["e", "e", "w", "w"], "{explained}");
         assert_eq!(zones_in_receipt(&east[key % 3].run(&format!("DOT.WITH RECEIPT SET k{key} v"))), "ee");
@@ -53,8 +53,9 @@ fn two_zones_keep_two_replicas_each_and_survive_the_loss_of_one_zone() {
     assert_eq!(west.run("INCR n"), "2");
 
     let ports = |nodes: &[&Process]| nodes.iter().map(|it| it.address[10..].to_owned()).collect::<BTreeSet<_>>();
-    let given =
-        |client: &mut Client| after(&client.run("CLUSTER SLOTS"), "127.0.0.1").into_iter().map(str::to_owned).collect();
+    let given = |client: &mut Client| {
+        values_of(&client.run("CLUSTER SLOTS"), "127.0.0.1").into_iter().map(str::to_owned).collect()
+    };
     assert_eq!((ports(&[&w1, &w2]), ports(&[&e1, &e2, &e3])), (given(&mut west), given(&mut east[0])));
     assert_eq!(west.run_all("CONFIG SET locality CLUSTER; CONFIG GET locality"), "OK; locality cluster");
     assert_eq!(ports(&[&e1, &e2, &e3, &w1, &w2]), given(&mut west));
@@ -70,11 +71,11 @@ fn two_zones_keep_two_replicas_each_and_survive_the_loss_of_one_zone() {
     w1.kill();
     w2.kill();
     east[0].until("DOT.STATUS", |status| {
-        after(status, "health")[0].starts_with("fair: 2 members do not answer: this zone")
+        values_of(status, "health")[0].starts_with("fair: 2 members do not answer: this zone")
     });
     assert_eq!(east[1].run("DOT.WITH STRICT GET k7"), "v");
     assert!(east[0].run("DOT.WITH LOCALITY CLUSTER STRICT GET k7").starts_with("NOQUORUM"));
-    said(&dotted(&["status", "--ready", "--node", &e1.address]));
+    stdout_of(&dotted(&["status", "--ready", "--node", &e1.address]));
 }
 
 #[test]
@@ -105,17 +106,18 @@ fn zone_and_cluster_locality_sessions_and_lag_work_with_a_300_ms_round_trip() {
 
     assert_eq!(a.run_all("DOT.FAULT CUT c; INCR visits"), "OK; 1");
     assert_eq!(c.run("INCR visits"), "1");
-    let lags = |status: &str| after(status, "lag-seconds").iter().map(|it| it.parse().unwrap()).collect::<Vec<f64>>();
+    let lags =
+        |status: &str| values_of(status, "lag-seconds").iter().map(|it| it.parse().unwrap()).collect::<Vec<f64>>();
     let status = a.until("DOT.STATUS", |status| lags(status)[2] > 2.0 && lags(status)[1] == 0.0);
-    assert!(matches!(after(&status, "lag-bytes")[..], ["0", "0", bytes] if bytes != "0"), "{status}");
+    assert!(matches!(values_of(&status, "lag-bytes")[..], ["0", "0", bytes] if bytes != "0"), "{status}");
     assert_eq!(a.run("DOT.FAULT HEAL"), "OK");
     b.until("GET visits", |visits| visits == "2");
     a.until("DOT.STATUS", |status| lags(status) == [0.0; 3]);
-    until_well(&nodes.each_ref());
+    until_synced(&nodes.each_ref());
 
     let (file, copy) = (data.path().join("backup"), crate::support::in_memory(&[]));
-    said(&dotted(&["backup", "--node", &nodes[0].address, file.to_str().unwrap()]));
-    said(&dotted(&["restore", "--node", &copy.address, file.to_str().unwrap()]));
+    stdout_of(&dotted(&["backup", "--node", &nodes[0].address, file.to_str().unwrap()]));
+    stdout_of(&dotted(&["restore", "--node", &copy.address, file.to_str().unwrap()]));
     assert_eq!(copy.client().run("DOT.BUCKET LIST"), a.run("DOT.BUCKET LIST"));
 }
 
@@ -128,24 +130,27 @@ fn restarted_node_keeps_its_zone_and_is_not_ready_until_it_reaches_a_member() {
     }
     let a = Process::serve(&data.path().join("a"), &["--locality", "zone"]);
     assert_eq!(a.client().run("CONFIG GET zone"), "zone\na");
-    said(&dotted(&["status", "--alive", "--node", &a.address]));
-    assert!(refused(&dotted(&["status", "--ready", "--node", &a.address])).contains("too few reachable owners"));
+    stdout_of(&dotted(&["status", "--alive", "--node", &a.address]));
+    assert!(error_of(&dotted(&["status", "--ready", "--node", &a.address])).contains("too few reachable owners"));
     let b = Process::serve(&data.path().join("b"), &["--join", &format!("127.0.0.1:1,{}", a.peer_address())]);
-    until_well(&[&a, &b]);
-    said(&dotted(&["status", "--ready", "--node", &a.address]));
+    until_synced(&[&a, &b]);
+    stdout_of(&dotted(&["status", "--ready", "--node", &a.address]));
 }
 
 #[test]
 fn invalid_zone_locality_and_join_values_are_refused_and_seed_lists_parse() {
     let serve = |flags: &[&str]| dotted(&[&["serve", "--print-config"], flags].concat());
-    assert!(refused(&serve(&["--zone", ""])).contains("1 to 64 bytes"));
-    assert!(refused(&serve(&["--zone", "a\nb"])).contains("control characters"));
-    assert!(refused(&serve(&["--locality", "near"])).contains("cluster, zone"));
-    assert!(refused(&serve(&["--join", "a:1,b"])).contains("the port is missing"));
+    assert!(error_of(&serve(&["--zone", ""])).contains("1 to 64 bytes"));
+    assert!(error_of(&serve(&["--zone", "a\nb"])).contains("control characters"));
+    assert!(error_of(&serve(&["--locality", "near"])).contains("cluster, zone"));
+    assert!(error_of(&serve(&["--join", "a:1,b"])).contains("the port is missing"));
     let file = tempfile::NamedTempFile::new().unwrap();
     for text in ["join = [\"a:1\", \"b:2\"]", "join = \"a:1,b:2\"", "join a:1,b:2"] {
         std::fs::write(&file, text).unwrap();
-        assert!(said(&serve(&["--config", file.path().to_str().unwrap()])).contains("join = \"a:1,b:2\""), "{text}");
+        assert!(
+            stdout_of(&serve(&["--config", file.path().to_str().unwrap()])).contains("join = \"a:1,b:2\""),
+            "{text}"
+        );
     }
     let node = crate::support::in_memory(&[]);
     assert_eq!(node.client().run("DOT.WITH LOCALITY near GET k"), "ERR LOCALITY takes ZONE or CLUSTER");
@@ -159,7 +164,7 @@ fn demo_page_with_regions_shows_lag_and_isolates_a_zone() {
     let (data, port) = (tempfile::tempdir().unwrap(), three_free_ports());
     let _demo = crate::partition_transcript::start(data.path(), port, &["--regions"]);
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/regions.py");
-    said(&Command::new("python3").args([script, &(port + 1_000).to_string()]).output().expect("python3 runs"));
+    stdout_of(&Command::new("python3").args([script, &(port + 1_000).to_string()]).output().expect("python3 runs"));
 }
 
 #[test]
@@ -177,7 +182,7 @@ fn restarted_owner_serves_no_stale_data_while_the_other_zone_is_down() {
         e2.kill();
         east.until("DOT.LAYOUT SHOW", |it| it.matches("alive\n1").count() == 1);
         assert_eq!(east.run("CONFIG SET strict-quorum 1"), "OK");
-        assert!(refused(&dotted(&["status", "--ready", "--node", &e1.address])).contains("not ready: "));
+        assert!(error_of(&dotted(&["status", "--ready", "--node", &e1.address])).contains("not ready: "));
         assert_eq!(east.run("CONFIG SET strict-quorum 0"), "OK");
         (0..5).for_each(|_| round(&mut east));
         let flags = ["--locality", "zone", "--workers", "1", "--join", &e1.peer_address()];
@@ -204,7 +209,7 @@ fn first_replicas_per_zone_flag_sets_the_cluster_value_and_later_ones_are_ignore
         Process::serve(&data.path().join("w2"), &["--replicas-per-zone", replicas, "--join", &e1.peer_address()])
     };
     w2 = restart("2");
-    e1.client().until("DOT.LAYOUT SHOW", |it| after(it, "replicas").first() == Some(&"4"));
+    e1.client().until("DOT.LAYOUT SHOW", |it| values_of(it, "replicas").first() == Some(&"4"));
     w2.kill();
     restart("1").until_logged("--replicas-per-zone 1 has no effect");
 }

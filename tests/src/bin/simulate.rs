@@ -58,7 +58,7 @@ struct Arguments {
     rot: bool,
     /// Stage this again and again.
     #[arg(long, value_enum)]
-    scene: Option<Staged>,
+    scene: Option<SceneArg>,
     /// Stop at the first violation.
     #[arg(long)]
     first: bool,
@@ -66,7 +66,7 @@ struct Arguments {
 
 /// What can be staged.
 #[derive(Clone, Copy, clap::ValueEnum)]
-enum Staged {
+enum SceneArg {
     /// Owners are cut off, handed what they missed, and lose power. Wants five nodes.
     Handover,
     /// An owner leaves and comes back while it is told late what another wrote alone.
@@ -77,7 +77,7 @@ enum Staged {
 
 /// What all runs came to.
 #[derive(Default)]
-struct Sums {
+struct Totals {
     acknowledged: u64,
     stood_in: u64,
     delivered: u64,
@@ -108,9 +108,9 @@ fn main() -> ExitCode {
     } = Arguments::parse();
     let troubled_ms = seconds * 1_000;
     let scene = scene.map(|scene| match scene {
-        Staged::Handover => Scene::Handover,
-        Staged::Bridge => Scene::Bridge,
-        Staged::Relapse => Scene::Relapse,
+        SceneArg::Handover => Scene::Handover,
+        SceneArg::Bridge => Scene::Bridge,
+        SceneArg::Relapse => Scene::Relapse,
     });
     let plan = Plan {
         scene,
@@ -129,7 +129,7 @@ fn main() -> ExitCode {
         ..Plan::default()
     };
     let (next, done) = (AtomicU64::new(from), AtomicU64::new(0));
-    let sums = Mutex::new(Sums::default());
+    let totals = Mutex::new(Totals::default());
     let work = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -137,14 +137,14 @@ fn main() -> ExitCode {
                 return;
             }
             let outcome = if counters { run_counting(seed, &plan) } else { run(seed, &plan) };
-            let sums = &mut *sums.lock().unwrap_or_else(PoisonError::into_inner);
-            sums.acknowledged += outcome.acknowledged;
-            sums.stood_in += outcome.stood_in;
-            sums.delivered += outcome.delivered;
-            sums.compared += outcome.compared;
-            outcome.faults.iter().for_each(|(fault, times)| *sums.faults.entry(*fault).or_default() += times);
+            let totals = &mut *totals.lock().unwrap_or_else(PoisonError::into_inner);
+            totals.acknowledged += outcome.acknowledged;
+            totals.stood_in += outcome.stood_in;
+            totals.delivered += outcome.delivered;
+            totals.compared += outcome.compared;
+            outcome.faults.iter().for_each(|(fault, times)| *totals.faults.entry(*fault).or_default() += times);
             if let Some(violation) = outcome.violation {
-                sums.failed += 1;
+                totals.failed += 1;
                 println!("seed {seed}: {violation}");
                 if first {
                     next.store(u64::MAX / 2, Ordering::Relaxed);
@@ -152,18 +152,18 @@ fn main() -> ExitCode {
             }
             let done = done.fetch_add(1, Ordering::Relaxed) + 1;
             if done.is_multiple_of(500) {
-                eprintln!("{done} of {seeds} seeds, {} failed", sums.failed);
+                eprintln!("{done} of {seeds} seeds, {} failed", totals.failed);
             }
         }
     };
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
-    let sums = sums.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let faults: Vec<String> = sums.faults.iter().map(|(fault, times)| format!("{fault:?} {times}")).collect();
+    let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let faults: Vec<String> = totals.faults.iter().map(|(fault, times)| format!("{fault:?} {times}")).collect();
     println!("faults: {}", faults.join(", "));
     println!(
         "{seeds} seeds, {} acknowledged events, {} times held by a stand-in, {} messages, {} reads held against majorities, {} violations",
-        sums.acknowledged, sums.stood_in, sums.delivered, sums.compared, sums.failed
+        totals.acknowledged, totals.stood_in, totals.delivered, totals.compared, totals.failed
     );
-    if sums.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if totals.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -27,9 +27,9 @@ where
         + Sync
         + 'static,
 {
-    let (name, begun) = (format!("{model:?}"), Instant::now());
+    let (name, start) = (format!("{model:?}"), Instant::now());
     let checker = model.checker().threads(2).spawn_bfs().join();
-    println!("{name}: {} states, {:?}", checker.unique_state_count(), begun.elapsed());
+    println!("{name}: {} states, {:?}", checker.unique_state_count(), start.elapsed());
     assert!(checker.is_done(), "not all was explored");
     checker.assert_properties();
     checker.unique_state_count()
@@ -44,9 +44,9 @@ where
         + Sync
         + 'static,
 {
-    let (name, begun) = (format!("{model:?}"), Instant::now());
+    let (name, start) = (format!("{model:?}"), Instant::now());
     let checker = model.checker().threads(2).target_max_depth(steps).spawn_bfs().join();
-    println!("{name}: {} states, {:?}", checker.unique_state_count(), begun.elapsed());
+    println!("{name}: {} states, {:?}", checker.unique_state_count(), start.elapsed());
     let properties = checker.model().properties();
     let always = properties.iter().filter(|property| matches!(property.expectation, Expectation::Always));
     always.for_each(|property| checker.assert_no_discovery(property.name));
@@ -61,7 +61,7 @@ where
         + Sync
         + 'static,
 {
-    let (name, begun) = (format!("{model:?}"), Instant::now());
+    let (name, start) = (format!("{model:?}"), Instant::now());
     let until = HasDiscoveries::AllOf(BTreeSet::from([property]));
     let checker = model.checker().threads(1).finish_when(until).spawn_bfs().join();
     let states = checker.unique_state_count();
@@ -69,6 +69,6 @@ where
         panic!("{name}: \"{property}\" holds without the guard, in all of {states} states")
     };
     let actions = path.into_actions();
-    println!("{name}: {states} states, {:?}, {property}:\n    {actions:?}", begun.elapsed());
+    println!("{name}: {states} states, {:?}, {property}:\n    {actions:?}", start.elapsed());
     actions
 }

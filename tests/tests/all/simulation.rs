@@ -106,7 +106,7 @@ fn late_reply_to_an_owner_that_left_and_returned_revives_no_removed_value() {
 #[test]
 #[ignore = "long: many seeds"]
 fn simulator_injects_every_fault_and_checks_majority_reads() {
-    let (mut struck, mut compared) = (std::collections::BTreeMap::<Fault, u64>::new(), 0);
+    let (mut injected, mut compared) = (std::collections::BTreeMap::<Fault, u64>::new(), 0);
     let plans = [
         Plan { rot: true, ..Plan::default() },
         Plan { layouts: true, ..Plan::default() },
@@ -115,11 +115,11 @@ fn simulator_injects_every_fault_and_checks_majority_reads() {
     ];
     for (seed, plan) in plans.iter().flat_map(|plan| (0..20).map(move |seed| (seed, plan))) {
         let outcome = run(seed, plan);
-        outcome.faults.into_iter().for_each(|(fault, times)| *struck.entry(fault).or_default() += times);
+        outcome.faults.into_iter().for_each(|(fault, times)| *injected.entry(fault).or_default() += times);
         compared += outcome.compared;
     }
     for fault in Fault::ALL {
-        assert!(struck.contains_key(&fault), "{fault:?} never struck: {struck:?}");
+        assert!(injected.contains_key(&fault), "{fault:?} never struck: {injected:?}");
     }
     assert!(compared > 50, "{compared} reads were held against what majorities had taken");
 }

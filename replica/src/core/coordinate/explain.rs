@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::coordinate::{Awaited, Pending, Task};
-use crate::core::durability::{Held, Until};
+use crate::core::coordinate::{Awaited, PendingRequest, Task};
+use crate::core::durability::{Deferred, WaitFor};
 use crate::core::{Action, Core, Step};
 use crate::id::NodeId;
 use crate::message::{Message, Ticket};
@@ -11,44 +11,45 @@ use crate::operation::{ByteString, Failure, OwnerReport};
 use crate::quorum::{AckLevel, Part};
 
 /// The longest time that an explain request waits for a node.
-const EXPLAIN_MS: u64 = 500;
+const EXPLAIN_TIMEOUT_MS: u64 = 500;
 /// The longer wait for reports of durable state, since a node may flush only once a second.
-const STORED_MS: u64 = 1_500;
+const STORED_TIMEOUT_MS: u64 = 1_500;
 
 impl Core {
-    pub(super) fn coordinate_explain(&mut self, step: &mut Step<'_>, task: Task, key: Vec<u8>, medium: AckLevel) {
+    pub(super) fn coordinate_explain(&mut self, step: &mut Step<'_>, task: Task, key: Vec<u8>, ack_level: AckLevel) {
         let Task { origin, partition, .. } = task;
-        let own = match self.on_partition(step, partition, |p, txn| p.explain(txn, &key)) {
-            Ok(report) => self.told_of(report, medium),
+        let own = match self.transact(step, partition, |p, txn| p.explain(txn, &key)) {
+            Ok(report) => self.report_at_level(report, ack_level),
             Err(error) => return step.out.push(origin.fail(Failure::Store(error))),
         };
         let Some(view) = self.view.clone() else { return };
-        let mut order: Vec<(NodeId, Part)> = view.replicas(partition).all().map(|node| (node, Part::Owner)).collect();
+        let mut nodes: Vec<(NodeId, Part)> = view.replicas(partition).all().map(|node| (node, Part::Owner)).collect();
         // Add the current stand-ins, and earlier ones that still hold data.
-        let slot = self.partitions[usize::from(partition.number())].as_ref();
-        let stand_ins_with_data = slot.into_iter().flat_map(|slot| slot.stand_ins_with_data());
+        let local = self.partitions[usize::from(partition.number())].as_ref();
+        let stand_ins_with_data = local.into_iter().flat_map(|local| local.stand_ins_with_data());
         for node in view.stand_ins(partition).into_iter().chain(stand_ins_with_data).chain([self.me.node]) {
-            if !order.iter().any(|(known, _)| *known == node) {
-                order.push((node, Part::StandIn));
+            if !nodes.iter().any(|(known, _)| *known == node) {
+                nodes.push((node, Part::StandIn));
             }
         }
-        let others = order.iter().map(|(node, _)| *node);
+        let others = nodes.iter().map(|(node, _)| *node);
         let others: Vec<NodeId> = others.filter(|node| *node != self.me.node && view.alive.contains(node)).collect();
-        let ticket = self.ticket();
+        let ticket = self.new_ticket();
         for node in &others {
             let key = ByteString(key.clone());
-            let message = match medium {
+            let message = match ack_level {
                 AckLevel::Memory => Message::Inspect(ticket, partition, key),
                 AckLevel::Disk => Message::InspectStored(ticket, partition, key),
             };
             step.out.push(Action::Send(*node, message));
         }
-        let most_ms = if medium == AckLevel::Disk { STORED_MS } else { EXPLAIN_MS };
-        let what = Awaited::Explain { order, reports: BTreeMap::new(), asked: others.len() + 1 };
-        let task = Task { timeout_ms: task.timeout_ms.min(most_ms), ..task };
-        self.pending.insert(ticket, task.pending(step, what));
-        match self.waits_for(Until::OnDisk(self.batch_of(partition))).filter(|_| medium == AckLevel::Disk) {
-            Some(seq) => self.hold(seq, Held::OwnReport(ticket, Box::new(own))),
+        let max_ms = if ack_level == AckLevel::Disk { STORED_TIMEOUT_MS } else { EXPLAIN_TIMEOUT_MS };
+        let awaited = Awaited::Explain { nodes, reports: BTreeMap::new(), expected_reports: others.len() + 1 };
+        let task = Task { timeout_ms: task.timeout_ms.min(max_ms), ..task };
+        self.pending.insert(ticket, task.into_pending(step, awaited));
+        match self.awaited_batch(WaitFor::OnDisk(self.last_batch_of(partition))).filter(|_| ack_level == AckLevel::Disk)
+        {
+            Some(seq) => self.defer(seq, Deferred::OwnReport(ticket, Box::new(own))),
             None => self.on_inspected(step, self.me.node, ticket, own),
         }
     }
@@ -60,19 +61,21 @@ impl Core {
         ticket: Ticket,
         report: OwnerReport,
     ) {
-        if let Some(Pending { what: Awaited::Explain { reports, .. }, .. }) = self.pending.get_mut(&ticket) {
+        if let Some(PendingRequest { awaited: Awaited::Explain { reports, .. }, .. }) = self.pending.get_mut(&ticket) {
             reports.insert(from, report);
             self.finish_explain(step, ticket);
         }
     }
 
     fn finish_explain(&mut self, step: &mut Step<'_>, ticket: Ticket) {
-        let complete = match self.pending.get(&ticket) {
-            Some(Pending { what: Awaited::Explain { reports, asked, .. }, .. }) => reports.len() >= *asked,
+        let is_complete = match self.pending.get(&ticket) {
+            Some(PendingRequest { awaited: Awaited::Explain { reports, expected_reports, .. }, .. }) => {
+                reports.len() >= *expected_reports
+            }
             _ => false,
         };
-        if complete && let Some(pending) = self.pending.remove(&ticket) {
-            self.give_up(step, pending);
+        if is_complete && let Some(pending) = self.pending.remove(&ticket) {
+            self.finish_without_quorum(step, pending);
         }
     }
 }

@@ -13,8 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 
-use crate::core::coordinate::route::in_time_left;
-use crate::core::coordinate::{Awaited, Parked, Pending};
+use crate::core::coordinate::route::with_time_left;
+use crate::core::coordinate::{Awaited, PendingRequest, QueuedRequest};
 use crate::core::{Core, LAST_WORDS_MS, Origin, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
@@ -23,58 +23,58 @@ use crate::operation::{Operation, Request};
 use crate::quorum::{Locality, Part, Route};
 
 /// The most pending requests that are searched for a forwarded write.
-const LOOKED_THROUGH: usize = 512;
+const MAX_PENDING_SEARCHED: usize = 512;
 
 /// The reads on a route that wait for other owners, and the requests queued behind them.
 #[derive(Debug, Default)]
-pub(in crate::core) struct InPlace {
-    reads: Vec<Ticket>,
+pub(in crate::core) struct OrderingQueue {
+    reads_in_flight: Vec<Ticket>,
     /// Requests on an old route that may still be answered, and until when to wait for each.
-    last_words: Vec<(Ticket, u64)>,
-    behind: Vec<Parked>,
+    old_route_requests: Vec<(Ticket, u64)>,
+    queued: Vec<QueuedRequest>,
 }
 
 impl Core {
     /// Returns whether this node is an owner with a readable copy of the partition.
-    pub(super) fn may_read(&self, route: Route) -> bool {
-        self.part_of(self.me.node, route.partition) == Part::Owner && self.can_be_read(route)
+    pub(super) fn is_readable_owner(&self, route: Route) -> bool {
+        self.role_of(self.me.node, route.partition) == Part::Owner && self.can_be_read(route)
     }
 
     /// Returns whether this node may coordinate reads in place of another. A non-replica gets everything from the
     /// owners.
-    pub(super) fn may_read_in_place(&self, route: Route) -> bool {
-        self.may_read(route) || !self.is_replica(route.partition)
+    pub(super) fn can_read_locally(&self, route: Route) -> bool {
+        self.is_readable_owner(route) || !self.is_replica(route.partition)
     }
 
     /// Returns whether this node executes a read itself because the coordinator is slow.
-    pub(super) fn reads_in_place_of(&self, coordinator: NodeId, request: &Request) -> bool {
+    pub(super) fn should_bypass(&self, coordinator: NodeId, request: &Request) -> bool {
         matches!(request.operation, Operation::Read(_))
-            && self.hedges.is_late(coordinator)
-            && self.may_read_in_place(request.route())
-            && !self.is_behind(request)
-            && !self.awaits_write(request.partition)
+            && self.hedges.is_slow(coordinator)
+            && self.can_read_locally(request.route())
+            && !self.is_behind_session(request)
+            && !self.has_forwarded_write(request.partition)
     }
 
     /// Returns whether a forwarded write to the partition has produced neither an answer nor a delta yet.
-    fn awaits_write(&self, partition: PartitionId) -> bool {
-        let is_one = |pending: &Pending| {
-            pending.partition == partition && matches!(pending.what, Awaited::Forwarded { read: None, .. })
+    fn has_forwarded_write(&self, partition: PartitionId) -> bool {
+        let is_forwarded_write = |pending: &PendingRequest| {
+            pending.partition == partition && matches!(pending.awaited, Awaited::Forwarded { read: None, .. })
         };
         // With too many to search, assume that there is one.
-        self.pending.len() > LOOKED_THROUGH || self.pending.values().any(is_one)
+        self.pending.len() > MAX_PENDING_SEARCHED || self.pending.values().any(is_forwarded_write)
     }
 
-    pub(super) fn read_in_place(&mut self, step: &mut Step<'_>, origin: Origin, request: Request) {
+    pub(super) fn read_locally(&mut self, step: &mut Step<'_>, origin: Origin, request: Request) {
         let (route, ticket) = (request.route(), Ticket(self.next_ticket + 1));
         self.coordinate(step, origin, request, None);
         if self.pending.contains_key(&ticket) {
-            self.in_place.entry(route).or_default().reads.push(ticket);
+            self.ordering_queues.entry(route).or_default().reads_in_flight.push(ticket);
         }
     }
 
     /// Executes a forwarded read locally, if that preserves the order of commands.
-    pub(super) fn read_instead(&mut self, step: &mut Step<'_>, ticket: Ticket) {
-        let Some(Pending { partition, what: Awaited::Forwarded { to, read: Some(request), .. }, .. }) =
+    pub(super) fn take_over_read(&mut self, step: &mut Step<'_>, ticket: Ticket) {
+        let Some(PendingRequest { partition, awaited: Awaited::Forwarded { to, read: Some(request), .. }, .. }) =
             self.pending.get(&ticket)
         else {
             return;
@@ -82,117 +82,125 @@ impl Core {
         let (to, partition) = (*to, *partition);
         // The read must not see a later write either.
         let is_last = self.last_write_forwarded[usize::from(partition.number())] < ticket;
-        let may = is_last
-            && self.may_read_in_place(request.route())
-            && !self.is_behind(request)
-            && !self.awaits_write(partition);
-        self.hedges.note_late(to);
-        if may
-            && let Some(Pending { origin, deadline_ms, what: Awaited::Forwarded { read: Some(request), .. }, .. }) =
-                self.pending.remove(&ticket)
+        let can_take_over = is_last
+            && self.can_read_locally(request.route())
+            && !self.is_behind_session(request)
+            && !self.has_forwarded_write(partition);
+        self.hedges.mark_slow(to);
+        if can_take_over
+            && let Some(PendingRequest {
+                origin,
+                deadline_ms,
+                awaited: Awaited::Forwarded { read: Some(request), .. },
+                ..
+            }) = self.pending.remove(&ticket)
         {
-            let request = in_time_left(step, *request, deadline_ms);
-            self.read_in_place(step, origin, request);
+            let request = with_time_left(step, *request, deadline_ms);
+            self.read_locally(step, origin, request);
         }
     }
 
     /// Returns the partitions in which a client's non-retryable write was forwarded to a node that is now unreachable.
     pub(super) fn partitions_in_doubt(&self) -> BTreeSet<PartitionId> {
-        let has_gone = |to: &NodeId| self.view.as_ref().is_some_and(|view| !view.alive.contains(to));
+        let is_unreachable = |to: &NodeId| self.view.as_ref().is_some_and(|view| !view.alive.contains(to));
         let writes = self.pending.values().filter(|pending| {
-            let is_clients = matches!(pending.origin, Origin::Client(_));
-            is_clients
-                && matches!(&pending.what, Awaited::Forwarded { to, read: None, write: None, .. } if has_gone(to))
+            let is_from_client = matches!(pending.origin, Origin::Client(_));
+            is_from_client
+                && matches!(&pending.awaited, Awaited::Forwarded { to, read: None, write: None, .. } if is_unreachable(to))
         });
         writes.map(|pending| pending.partition).collect()
     }
 
     /// Starts waiting for final answers from unreachable nodes, in partitions that have a non-retryable client write
     /// among those requests or are already waiting.
-    pub(super) fn await_last_words(&mut self, step: &Step<'_>) {
+    pub(super) fn await_final_answers(&mut self, step: &Step<'_>) {
         let Some(view) = &self.view else { return };
-        let awaited = self.in_place.iter().filter(|(_, in_place)| !in_place.last_words.is_empty());
+        let awaited = self.ordering_queues.iter().filter(|(_, queue)| !queue.old_route_requests.is_empty());
         let mut partitions = self.partitions_in_doubt();
         partitions.extend(awaited.map(|(route, _)| route.partition));
         let until_ms = step.now.mono_ms + LAST_WORDS_MS;
         for (ticket, pending) in self.pending.iter_mut().filter(|(_, pending)| partitions.contains(&pending.partition))
         {
             let route = pending.route();
-            if let Awaited::Forwarded { to, last_words_ms: last_words_ms @ None, .. } = &mut pending.what
+            if let Awaited::Forwarded { to, grace_until_ms: last_words_ms @ None, .. } = &mut pending.awaited
                 && !view.alive.contains(to)
             {
                 *last_words_ms = Some(until_ms);
-                self.in_place.entry(route).or_default().last_words.push((*ticket, until_ms));
+                self.ordering_queues.entry(route).or_default().old_route_requests.push((*ticket, until_ms));
             }
         }
     }
 
     /// Makes later requests wait for reads and writes that were forwarded along a route that has changed.
-    pub(in crate::core) fn await_old_ways(&mut self, step: &Step<'_>, before: &View, view: &View) {
+    pub(in crate::core) fn await_old_routes(&mut self, step: &Step<'_>, before: &View, view: &View) {
         for (ticket, pending) in &self.pending {
-            let Awaited::Forwarded { to, read, .. } = &pending.what else { continue };
-            let first = view.asked_first(pending.route());
-            let is_old_way =
-                first != before.asked_first(pending.route()) && first != Some(*to) && view.alive.contains(to);
-            if is_old_way && read.as_ref().is_none_or(|read| matches!(read.operation, Operation::Read(_))) {
-                self.in_place.entry(pending.route()).or_default().last_words.push((*ticket, step.now.mono_ms));
+            let Awaited::Forwarded { to, read, .. } = &pending.awaited else { continue };
+            let first = view.first_hop(pending.route());
+            let is_old_route =
+                first != before.first_hop(pending.route()) && first != Some(*to) && view.alive.contains(to);
+            if is_old_route && read.as_ref().is_none_or(|read| matches!(read.operation, Operation::Read(_))) {
+                self.ordering_queues
+                    .entry(pending.route())
+                    .or_default()
+                    .old_route_requests
+                    .push((*ticket, step.now.mono_ms));
             }
         }
     }
 
-    /// Queues earlier requests ahead of everything that waits here.
-    pub(super) fn go_before_what_waits(&mut self, earlier: BTreeMap<Route, Vec<Parked>>) {
+    /// Puts earlier requests at the front of their queues.
+    pub(super) fn queue_in_front(&mut self, earlier: BTreeMap<Route, Vec<QueuedRequest>>) {
         for (route, earlier) in earlier {
-            self.in_place.entry(route).or_default().behind.splice(0..0, earlier);
+            self.ordering_queues.entry(route).or_default().queued.splice(0..0, earlier);
         }
     }
 
     /// Queues a request that earlier reads must not see, or that follows a queued one. Otherwise returns it.
-    pub(super) fn keep_behind_reads(&mut self, step: &Step<'_>, origin: Origin, request: Request) -> Option<Request> {
+    pub(super) fn queue_or_admit(&mut self, step: &Step<'_>, origin: Origin, request: Request) -> Option<Request> {
         let deadline_ms = step.now.mono_ms.saturating_add(self.timeout_ms(&request));
-        let Some(in_place) = self.in_place.get_mut(&request.route()) else { return Some(request) };
+        let Some(queue) = self.ordering_queues.get_mut(&request.route()) else { return Some(request) };
         let waits = match request.operation {
             Operation::Write(_) => true,
-            Operation::Read(_) => !in_place.behind.is_empty() || !in_place.last_words.is_empty(),
+            Operation::Read(_) => !queue.queued.is_empty() || !queue.old_route_requests.is_empty(),
             _ => false,
         };
         if !waits {
             return Some(request);
         }
-        in_place.behind.push(Parked { origin, request, deadline_ms });
+        queue.queued.push(QueuedRequest { origin, request, deadline_ms });
         None
     }
 
     /// Dispatches queued requests whose predecessors are answered, and fails those that have timed out: in all
-    /// partitions, or `only` in one.
-    pub(in crate::core) fn go_on_behind_reads(&mut self, step: &mut Step<'_>, only: Option<PartitionId>) {
-        let (mut free, mut late, now_ms) = (Vec::new(), Vec::new(), step.now.mono_ms);
-        let of =
+    /// partitions, or just in one.
+    pub(in crate::core) fn dispatch_queued(&mut self, step: &mut Step<'_>, only: Option<PartitionId>) {
+        let (mut ready, mut timed_out, now_ms) = (Vec::new(), Vec::new(), step.now.mono_ms);
+        let routes_of =
             |partition| (Included(Route::from(partition)), Included(Route { partition, locality: Locality::Zone }));
-        let ended = self.in_place.extract_if(only.map_or((Unbounded, Unbounded), of), |_, in_place| {
-            late.extend(in_place.behind.extract_if(.., |parked| parked.deadline_ms <= now_ms));
-            in_place.reads.retain(|ticket| self.pending.contains_key(ticket));
-            in_place.last_words.retain(|(ticket, until_ms)| {
-                match self.pending.get(ticket).map(|pending| &pending.what) {
+        let drained = self.ordering_queues.extract_if(only.map_or((Unbounded, Unbounded), routes_of), |_, queue| {
+            timed_out.extend(queue.queued.extract_if(.., |parked| parked.deadline_ms <= now_ms));
+            queue.reads_in_flight.retain(|ticket| self.pending.contains_key(ticket));
+            queue.old_route_requests.retain(|(ticket, until_ms)| {
+                match self.pending.get(ticket).map(|pending| &pending.awaited) {
                     // It times out at a tick, and its retry then goes first.
                     Some(Awaited::Forwarded { .. }) => true,
-                    // It waits for the other owners by now.
+                    // It is now waiting for its quorum.
                     Some(_) => *until_ms > now_ms,
                     None => false,
                 }
             });
-            let is_over = in_place.reads.is_empty() && in_place.last_words.is_empty();
-            if is_over {
-                free.append(&mut in_place.behind);
+            let is_drained = queue.reads_in_flight.is_empty() && queue.old_route_requests.is_empty();
+            if is_drained {
+                ready.append(&mut queue.queued);
             }
-            is_over
+            is_drained
         });
-        ended.for_each(drop);
-        for Parked { origin, request, .. } in late {
+        drained.for_each(drop);
+        for QueuedRequest { origin, request, .. } in timed_out {
             let need = request.quorum.need(1);
             step.out.push(origin.fail(self.no_quorum(request.partition, need, Vec::new(), false)));
         }
-        for parked in free {
+        for parked in ready {
             self.dispatch(step, parked);
         }
     }

@@ -2,26 +2,26 @@
 
 use std::sync::Arc;
 
-use crate::core::coordinate::{Parked, Task};
+use crate::core::coordinate::{QueuedRequest, Task};
 use crate::core::{Core, Origin, Step};
 use crate::operation::{Exposure, Failure, Found, Operation, Request};
-use crate::partition::Order;
+use crate::partition::WriteOp;
 
 impl Core {
     /// Starts a write that has spent its budget again as a job.
     pub(super) fn write_as_job(&mut self, step: &Step<'_>, task: Task, request: Request) {
-        let (moment, procedures, began_ms) = (self.moment(step.now), Arc::clone(&self.procedures), step.now.mono_ms);
-        let others = self.told(task).len();
+        let (env, procedures, started_ms) = (self.env(step.now), Arc::clone(&self.procedures), step.now.mono_ms);
+        let others = self.write_recipients(task).len();
         let has_zones = self.view.as_ref().is_some_and(|view| view.has_zones());
         self.start_job(
             task.partition,
             request,
             move |request, partition, txn| {
                 let Operation::Write(write) = &request.operation else { return Err(Failure::NotUnderstood) };
-                let order = Order { write, moment, procedures: procedures.as_ref() };
-                let (written, mut changes) = match task.tells {
+                let order = WriteOp { write, env, procedures: procedures.as_ref() };
+                let (written, mut changes) = match task.exposure {
                     Exposure::Values => partition.write(txn, &request.key, &order)?,
-                    Exposure::Events => partition.show_all_within(|it| it.write(txn, &request.key, &order))?,
+                    Exposure::Events => partition.with_all_observed(|it| it.write(txn, &request.key, &order))?,
                 };
                 if others == 0 && !has_zones {
                     // No node is sent them, so free them on this thread.
@@ -34,8 +34,8 @@ impl Core {
                 it.and_then(|(written, changes, copies)| core.replicate(step, task, written, changes, copies))
             }) {
                 Some(Ok(())) => {}
-                Some(Err(failure)) => core.fail_here(step, task.origin, request, failure),
-                None => core.start_over(step, task, request, began_ms),
+                Some(Err(failure)) => core.fail_or_forward(step, task.origin, request, failure),
+                None => core.restart_request(step, task, request, started_ms),
             },
         );
     }
@@ -43,38 +43,38 @@ impl Core {
     /// Coordinates a read, with its local result if a job has computed that. Starts a job if the read is long.
     pub(super) fn read_or_fail(&mut self, step: &mut Step<'_>, task: Task, request: Request, found: Option<Found>) {
         let Operation::Read(read) = request.operation else { return };
-        step.is_exhausted = false;
+        step.is_over_budget = false;
         let Err((failure, key, read)) = self.coordinate_read(step, task, (request.key, read), found).map_err(|it| *it)
         else {
             return;
         };
-        if !step.is_exhausted {
+        if !step.is_over_budget {
             let request = Request { key, operation: Operation::Read(read), ..request };
-            return self.fail_here(step, task.origin, request, failure);
+            return self.fail_or_forward(step, task.origin, request, failure);
         }
-        let (looking, now) = (self.looking(step, &read), step.now);
+        let (procedure, now) = (self.prepare_procedure(step, &read), step.now);
         self.start_job(
             task.partition,
             Request { key, operation: Operation::Read(read), ..request },
             move |request, partition, txn| {
                 let Operation::Read(read) = &request.operation else { return Err(Failure::NotUnderstood) };
                 let found = partition.read(txn, &request.key, read, now.wall_ms)?;
-                looking.carry_out(partition, txn, found)
+                procedure.run(partition, txn, found)
             },
             move |core, step, request, outcome| match outcome {
                 Some(Ok(found)) => core.read_or_fail(step, task, request, Some(found)),
-                Some(Err(failure)) => core.fail_here(step, task.origin, request, failure),
-                None => core.start_over(step, task, request, now.mono_ms),
+                Some(Err(failure)) => core.fail_or_forward(step, task.origin, request, failure),
+                None => core.restart_request(step, task, request, now.mono_ms),
             },
         );
     }
 
     /// Routes a request again whose job was discarded. A forwarded one keeps its deadline, because its sender does.
-    fn start_over(&mut self, step: &mut Step<'_>, task: Task, request: Request, began_ms: u64) {
-        let from_ms = if matches!(task.origin, Origin::Client(_)) { step.now.mono_ms } else { began_ms };
+    fn restart_request(&mut self, step: &mut Step<'_>, task: Task, request: Request, started_ms: u64) {
+        let from_ms = if matches!(task.origin, Origin::Client(_)) { step.now.mono_ms } else { started_ms };
         let deadline_ms = from_ms.saturating_add(task.timeout_ms);
         if deadline_ms >= step.now.mono_ms {
-            self.dispatch(step, Parked { origin: task.origin, request, deadline_ms });
+            self.dispatch(step, QueuedRequest { origin: task.origin, request, deadline_ms });
         }
     }
 }

@@ -8,8 +8,8 @@ use crdt::rules::number;
 
 use crate::context::Context;
 use crate::core::coordinate::session::WriteBack;
-use crate::core::coordinate::{Awaited, Pending, Share, Task};
-use crate::core::durability::Until;
+use crate::core::coordinate::{Awaited, ForwarderRole, PendingRequest, Task};
+use crate::core::durability::WaitFor;
 use crate::core::{Core, Now, Step};
 use crate::error::StoreError;
 use crate::id::{Actor, Dot, NodeId, PartitionId};
@@ -17,30 +17,30 @@ use crate::message::{KeyState, Ticket};
 use crate::model::place::{CellId, CellKind};
 use crate::operation::{Answer, ByteString, Exposure, Failure, Found, Operation, Read, Request};
 use crate::partition::procedure::Procedures;
-use crate::partition::{KeyView, Moment, Partition};
-use crate::quorum::{AckLevel, Holder, Need, Part, Receipt, Verdict};
+use crate::partition::{KeyView, Partition, WriteEnv};
+use crate::quorum::{AckLevel, Holder, Part, QuorumCounts, QuorumState, Receipt};
 use crate::record::CellState;
 use crate::store::{Edits, Store, Txn};
 
 /// A read that waits for other nodes.
 #[derive(Debug)]
-pub(super) struct Reading {
+pub(super) struct PendingRead {
     pub(super) key: Vec<u8>,
     pub(super) read: Read,
-    /// The local result when the read arrived, without its cells if `view` has them.
-    found: Found,
+    /// The local result when the read arrived, minus any cells in `merged_state`.
+    local_result: Found,
     /// The clock at that time, the number of events minted, and whether cells were ahead of the clock.
-    clock: Context,
-    minted: u64,
-    is_ahead: bool,
+    start_clock: Context,
+    start_counter: u64,
+    is_ahead_of_clock: bool,
     pub(super) own_digest: u64,
-    differing: BTreeMap<NodeId, u64>,
+    differing_digests: BTreeMap<NodeId, u64>,
     /// The local state if the read names its cells; the merged state once a node differs.
-    view: Option<Box<KeyView>>,
+    merged_state: Option<Box<KeyView>>,
     /// The nodes that were asked.
-    pub(super) asked: Vec<NodeId>,
+    pub(super) queried_nodes: Vec<NodeId>,
     /// Whether there are further nodes to hedge to.
-    pub(super) may_ask_more: bool,
+    pub(super) can_hedge: bool,
     started_ms: u64,
 }
 
@@ -49,7 +49,7 @@ impl Core {
     /// `None`, and the caller submits the request as an [`Event::Client`](crate::Event::Client).
     #[must_use]
     pub fn read_alone(&self, now: Now, request: &Request, store: &dyn Store) -> Option<Answer> {
-        if self.jobs.has(request.partition) { None } else { self.read_ahead(now, request, store) }
+        if self.jobs.is_busy(request.partition) { None } else { self.read_ahead(now, request, store) }
     }
 
     /// As [`Core::read_alone`], but ahead of a [job](crate::Job) on the partition and the requests that wait for it. Its
@@ -60,21 +60,21 @@ impl Core {
         let partition = request.partition;
         let replicas = self.view.as_ref()?.replicas(partition);
         let is_alone = replicas.serving == [self.me.node] && replicas.owners_with_lost() == 1;
-        let may_be_read = is_alone && self.can_be_read(partition) && self.waits_for_promise(partition).is_none();
-        let says_something = matches!(read, Read::Call(_));
-        if !may_be_read || says_something || request.session.is_some() || request.quorum.need(1).greatest() > 1 {
+        let may_be_read = is_alone && self.can_be_read(partition) && self.unflushed_batch_of(partition).is_none();
+        let is_procedure_call = matches!(read, Read::Call(_));
+        if !may_be_read || is_procedure_call || request.session.is_some() || request.quorum.need(1).max_count() > 1 {
             return None;
         }
-        let slot = self.partitions[usize::from(partition.number())].as_ref()?;
+        let local = self.partitions[usize::from(partition.number())].as_ref()?;
         if request.tells == Exposure::Events {
-            slot.show();
+            local.mark_observed();
         }
         let mut txn = Txn::new(store, Edits::new());
-        txn.limit(self.settings.job_records);
-        let found = slot.read(&txn, &request.key, read, now.wall_ms);
+        txn.set_budget(self.settings.job_records);
+        let found = local.read(&txn, &request.key, read, now.wall_ms);
         // A job takes effect as of its start, when the key may not have expired yet.
-        let has_expired = || slot.read(&txn, &request.key, read, 0) != found;
-        if txn.is_exhausted() || (self.jobs.has(partition) && has_expired()) {
+        let has_expired = || local.read(&txn, &request.key, read, 0) != found;
+        if txn.is_over_budget() || (self.jobs.is_busy(partition) && has_expired()) {
             return None;
         }
         let receipt = Receipt::read_by(self.me.node);
@@ -95,245 +95,281 @@ impl Core {
         (key, read): (Vec<u8>, Read),
         found: Option<Found>,
     ) -> Result<(), Box<(Failure, Vec<u8>, Read)>> {
-        let Task { origin, partition, keeps_session, .. } = task;
+        let Task { origin, partition, has_session, .. } = task;
         let (me, now_ms) = (self.me.node, step.now.wall_ms);
-        let owns = self.part_of(me, partition) == Part::Owner;
-        let own = Holder { node: me, part: self.part_of(me, partition), medium: AckLevel::Memory };
+        let owns = self.role_of(me, partition) == Part::Owner;
+        let own = Holder { node: me, part: self.role_of(me, partition), medium: AckLevel::Memory };
         let can_answer = owns && self.can_be_read(task.route());
-        let alone = can_answer.then(|| Receipt { holders: vec![own] }).filter(|own| self.is_enough(task, own));
-        let at_once = alone.or_else(|| self.agreed(step, task, own, (&key, &read)).filter(|_| can_answer));
+        let alone = can_answer.then(|| Receipt { holders: vec![own] }).filter(|own| self.is_quorum(task, own));
+        let immediate =
+            alone.or_else(|| self.quorum_with_forwarder(step, task, own, (&key, &read)).filter(|_| can_answer));
         let may_be_job = match &read {
             Read::Cells(_) => false,
             Read::Call(call) => self.procedures.may_become_job(&call.0),
             _ => true,
         };
-        let budget = self.budget(step, partition).filter(|_| can_answer && may_be_job);
-        if let Some(receipt) = at_once {
-            let looking = self.looking(step, &read);
-            let found = self.attempt(step, partition, budget, |p, txn| {
+        let budget = self.record_budget(step, partition).filter(|_| can_answer && may_be_job);
+        if let Some(receipt) = immediate {
+            let procedure = self.prepare_procedure(step, &read);
+            let found = self.transact_within(step, partition, budget, |p, txn| {
                 if let Some(found) = found {
                     return Ok(found);
                 }
                 let found = p.read(txn, &key, &read, now_ms)?;
-                looking.carry_out(p, txn, found)
+                procedure.run(p, txn, found)
             });
-            let seen = self.seen(partition, keeps_session);
+            let seen = self.session_clock(partition, has_session);
             let answer = match found {
                 Ok(found) => Answer::Found(Found { receipt, seen, ..found }),
                 Err(failure) => return Err(Box::new((failure, key, read))),
             };
-            self.release(step, Until::Promised(self.batch_of(partition)), origin.answer(answer));
+            self.emit_after(step, WaitFor::Promised(self.last_batch_of(partition)), origin.answer(answer));
             return Ok(());
         }
-        let looking = self.looking(step, &read);
-        let looked = self.attempt(step, partition, budget, |p, txn| {
-            let state = |p: &Partition| (p.clock().clone(), p.minted(), !p.clock().has_all_of(&p.ahead));
+        let procedure = self.prepare_procedure(step, &read);
+        let local_read = self.transact_within(step, partition, budget, |p, txn| {
+            let state = |p: &Partition| (p.clock().clone(), p.minted(), !p.clock().has_all_of(&p.ahead_of_clock));
             if let Some(found) = found {
                 return Ok((p.read_digest(txn, &key, &read)?, found, None, state(p)));
             }
             // For a whole key, a later merge uses the state at that time.
-            let (mut found, digest, view) = p.look(txn, &key, &read, now_ms)?;
-            // Whether a stand-in holds all of a string shows in its cell.
+            let (mut found, digest, view) = p.read_for_quorum(txn, &key, &read, now_ms)?;
+            // The cell shows whether a stand-in holds the whole string.
             let is_summary = matches!(read, Read::Summary | Read::Call(_));
             if !owns && is_summary && found.kind == Some(CellKind::Value) {
                 found.cells = p.read(txn, &key, &Read::Cells(vec![CellId::value()]), now_ms)?.cells;
             }
-            let found = looking.carry_out(p, txn, found)?;
+            let found = procedure.run(p, txn, found)?;
             Ok::<_, Failure>((digest, found, view, state(p)))
         });
-        let (own_digest, found, view, (clock, minted, is_ahead)) = match looked {
-            Ok(looked) => looked,
+        let (own_digest, found, merged_state, (start_clock, start_counter, is_ahead_of_clock)) = match local_read {
+            Ok(local_read) => local_read,
             Err(failure) => return Err(Box::new((failure, key, read))),
         };
         // A stand-in counts only if it has data and no owner is reachable.
         let sees_owner = self.view.as_ref().is_some_and(|view| view.coordinator(partition).is_some());
         let counts = if owns { can_answer } else { own_digest != 0 && !sees_owner };
-        let found = Found { seen: self.seen(partition, keeps_session), ..found };
-        let (differing, asked, started_ms) = (BTreeMap::new(), Vec::new(), step.now.mono_ms);
-        let may_ask_more = false;
-        let reading = Reading {
+        let found = Found { seen: self.session_clock(partition, has_session), ..found };
+        let (differing_digests, queried_nodes, started_ms) = (BTreeMap::new(), Vec::new(), step.now.mono_ms);
+        let can_hedge = false;
+        let reading = PendingRead {
             key,
             read,
-            found,
-            clock,
-            minted,
-            is_ahead,
+            local_result: found,
+            start_clock,
+            start_counter,
+            is_ahead_of_clock,
             own_digest,
-            differing,
-            view,
-            asked,
-            may_ask_more,
+            differing_digests,
+            merged_state,
+            queried_nodes,
+            can_hedge,
             started_ms,
         };
-        let ticket = self.ticket();
-        let kept = reading.view.as_ref().map_or(&reading.found.cells, |view| &view.state.cells);
+        let ticket = self.new_ticket();
+        let kept = reading.merged_state.as_ref().map_or(&reading.local_result.cells, |view| &view.state.cells);
         let kept_bytes: usize = kept.iter().map(|(id, cell)| id.name.len() + cell.payload_bytes()).sum();
-        let weight = Some(self.scales.weigh(kept_bytes + reading.found.said.0.len()));
-        self.pending.insert(ticket, Pending { weight, ..task.pending(step, Awaited::Read(Box::new(reading))) });
-        self.ask_enough(step, task, ticket);
+        let reservation = Some(self.read_budget.reserve(kept_bytes + reading.local_result.said.0.len()));
+        self.pending.insert(
+            ticket,
+            PendingRequest { reservation, ..task.into_pending(step, Awaited::Read(Box::new(reading))) },
+        );
+        self.query_quorum(step, task, ticket);
         if counts {
-            self.took_part(step, me, ticket, AckLevel::Memory);
+            self.count_response(step, me, ticket, AckLevel::Memory);
         } else if let Some(pending) = self.pending.get_mut(&ticket) {
-            pending.declined.push(me);
-            self.settle_one(step, ticket);
+            pending.declined_by.push(me);
+            self.try_finish(step, ticket);
         }
         Ok(())
     }
 
     /// Returns a receipt for this node and the forwarding one, if they agree and form a quorum.
-    fn agreed(&mut self, step: &mut Step<'_>, task: Task, own: Holder, (key, read): (&[u8], &Read)) -> Option<Receipt> {
-        let Some((other, Share::Looked(digest))) = task.shared.filter(|_| !task.need.write_back) else { return None };
-        let part = self.part_of(other, task.partition);
+    fn quorum_with_forwarder(
+        &mut self,
+        step: &mut Step<'_>,
+        task: Task,
+        own: Holder,
+        (key, read): (&[u8], &Read),
+    ) -> Option<Receipt> {
+        let Some((other, ForwarderRole::HasRead(digest))) = task.forwarder.filter(|_| !task.need.write_back) else {
+            return None;
+        };
+        let part = self.role_of(other, task.partition);
         let receipt = Receipt { holders: vec![own, Holder { node: other, part, medium: AckLevel::Memory }] };
-        if part != Part::Owner || !self.is_enough(task, &receipt) {
+        if part != Part::Owner || !self.is_quorum(task, &receipt) {
             return None;
         }
-        let own_digest = self.quietly(step, task.partition, |p, txn| p.read_digest(txn, key, read));
+        let own_digest = self.transact_or_warn(step, task.partition, |p, txn| p.read_digest(txn, key, read));
         (own_digest == Some(digest)).then_some(receipt)
     }
 
     /// Returns whether these nodes form a quorum.
-    fn is_enough(&self, task: Task, receipt: &Receipt) -> bool {
-        let Need { nodes, owners, strict, .. } = task.need;
+    fn is_quorum(&self, task: Task, receipt: &Receipt) -> bool {
+        let QuorumCounts { nodes, owners, is_strict: strict, .. } = task.need;
         let held = receipt.holders.len();
         usize::from(nodes) <= held
             && usize::from(owners) <= held
             && self.view.as_ref().is_some_and(|view| {
-                let need = Need { nodes, owners, strict, ..Need::ANYBODY };
-                view.on(task.route()).verdict(need, receipt, &self.candidates(task.route())) == Verdict::Reached
+                let need = QuorumCounts { nodes, owners, is_strict: strict, ..QuorumCounts::ANY_NODE };
+                view.replicas_on(task.route()).verdict(need, receipt, &self.candidates(task.route()))
+                    == QuorumState::Reached
             })
     }
 
     pub(in crate::core) fn on_fetched(
         &mut self,
         step: &mut Step<'_>,
-        (from, as_what): (NodeId, Part),
+        (from, claimed_role): (NodeId, Part),
         ticket: Ticket,
         state: Option<(KeyState, Context)>,
     ) {
         let Some(pending) = self.pending.get_mut(&ticket) else { return };
-        let Awaited::Read(reading) = &mut pending.what else { return };
-        if pending.receipt.contains(from) || pending.declined.contains(&from) {
+        let Awaited::Read(reading) = &mut pending.awaited else { return };
+        if pending.receipt.contains(from) || pending.declined_by.contains(&from) {
             return;
         }
-        let Reading { key, read, own_digest, differing, view, clock: own_clock, minted, is_ahead, .. } = &mut **reading;
-        let mut theirs_digest = *own_digest;
+        let PendingRead {
+            key,
+            read,
+            own_digest,
+            differing_digests,
+            merged_state,
+            start_clock: own_clock,
+            start_counter,
+            is_ahead_of_clock,
+            ..
+        } = &mut **reading;
+        let mut their_digest = *own_digest;
         // Ignore this node's own later writes: a read must not see the commands that follow it.
-        let (me, then) = (self.me, *minted);
-        let now = self.partitions[usize::from(pending.partition.number())].as_ref().map_or(then, |slot| slot.minted());
-        let since = own_since(me, then, now);
-        let is_news = |state: &KeyState, clock: &Context| {
+        let (me, then) = (self.me, *start_counter);
+        let now =
+            self.partitions[usize::from(pending.partition.number())].as_ref().map_or(then, |local| local.minted());
+        let since = dots_minted_between(me, then, now);
+        let has_new_events = |state: &KeyState, clock: &Context| {
             let foreign = |theirs: &Context| !since.covers(&own_clock.lacking(theirs));
             let of_cells = |(_, cell): &(CellId, CellState)| {
                 foreign(&cell.residual) || cell.live.dots().any(|dot| !own_clock.contains(dot) && !since.contains(dot))
             };
-            *is_ahead
+            *is_ahead_of_clock
                 || !clock.has_all_of(own_clock)
                 || foreign(clock)
                 || foreign(&state.residual)
                 || state.cells.iter().any(of_cells)
         };
-        if let Some((state, clock)) = state.filter(|(state, clock)| is_news(state, clock)) {
-            if view.is_none() {
-                let slot = self.partitions[usize::from(pending.partition.number())].as_ref();
+        if let Some((state, clock)) = state.filter(|(state, clock)| has_new_events(state, clock)) {
+            if merged_state.is_none() {
+                let local = self.partitions[usize::from(pending.partition.number())].as_ref();
                 let own =
-                    slot.and_then(|p| p.view(&Txn::new(step.store, step.edits.clone()), key, read).ok().flatten());
+                    local.and_then(|p| p.view(&Txn::new(step.store, step.edits.clone()), key, read).ok().flatten());
                 // Too large to be compared, or damaged.
-                let Some(own) = own else { return self.on_nothing(step, from, ticket) };
-                *view = Some(Box::new(own));
+                let Some(own) = own else { return self.on_declined(step, from, ticket) };
+                *merged_state = Some(Box::new(own));
             }
             let theirs = KeyView { state, clock };
-            theirs_digest = theirs.digest();
-            differing.insert(from, theirs_digest);
-            if let Some(view) = view {
+            their_digest = theirs.digest();
+            differing_digests.insert(from, their_digest);
+            if let Some(view) = merged_state {
                 view.join(&theirs.state, &theirs.clock);
             }
         }
         let partition = pending.partition;
         // A node that is an owner only in this node's view contributes its data, but does not count.
-        let stands_in = self.part_of(from, partition) == Part::StandIn;
+        let stands_in = self.role_of(from, partition) == Part::StandIn;
         // Nor does a bootstrapping node count while an owner is reachable.
         let is_filling = self.view.as_ref().is_some_and(|view| {
             view.replicas(partition).filling.contains(&from) && view.coordinator(partition).is_some()
         });
-        if (theirs_digest == 0 && stands_in) || (as_what == Part::StandIn && !stands_in) || is_filling {
-            self.on_nothing(step, from, ticket);
+        if (their_digest == 0 && stands_in) || (claimed_role == Part::StandIn && !stands_in) || is_filling {
+            self.on_declined(step, from, ticket);
         } else {
-            self.took_part(step, from, ticket, AckLevel::Memory);
+            self.count_response(step, from, ticket, AckLevel::Memory);
         }
     }
 
     /// Answers a read with the merged state. If nodes differed, exchanges clocks with them, so that each pulls its
     /// missing events without waiting for the next round (read repair).
-    pub(super) fn finish_read(&mut self, step: &mut Step<'_>, pending: Pending) {
-        let Pending { origin, deadline_ms, partition, need, receipt, declined, what, .. } = pending;
-        let Awaited::Read(reading) = what else { return };
-        let Reading { read, found, own_digest, differing, view, started_ms, asked, .. } = *reading;
-        if !asked.is_empty() {
-            self.hedges.learn(step.now.mono_ms.saturating_sub(started_ms));
+    pub(super) fn finish_read(&mut self, step: &mut Step<'_>, pending: PendingRequest) {
+        let PendingRequest { origin, deadline_ms, partition, need, receipt, declined_by, awaited, .. } = pending;
+        let Awaited::Read(reading) = awaited else { return };
+        let PendingRead {
+            read,
+            local_result: found,
+            own_digest,
+            differing_digests,
+            merged_state: view,
+            started_ms,
+            queried_nodes,
+            ..
+        } = *reading;
+        if !queried_nodes.is_empty() {
+            self.hedges.record_latency(step.now.mono_ms.saturating_sub(started_ms));
         }
         let view = match view {
-            Some(view) if !differing.is_empty() => view,
+            Some(view) if !differing_digests.is_empty() => view,
             own => {
                 let found = match own {
                     Some(view) => Found { cells: view.into_cells(), ..found },
                     None => found,
                 };
-                if is_known_in_part(&read, &found, &receipt) {
+                if may_be_partial(&read, &found, &receipt) {
                     return step.out.push(origin.fail(self.no_quorum(partition, need, Vec::new(), false)));
                 }
                 let answer = origin.answer(Answer::Found(Found { receipt, ..found }));
-                return self.release(step, Until::Promised(self.batch_of(partition)), answer);
+                return self.emit_after(step, WaitFor::Promised(self.last_batch_of(partition)), answer);
             }
         };
         if let Some(cluster) = self.view.clone() {
             let me = self.me.node;
             for node in receipt.all().into_iter().filter(|node| *node != me) {
-                self.tell(step, &cluster, partition, node, true);
+                self.send_clock(step, &cluster, partition, node, true);
             }
         }
-        let mut known = view.clock.clone();
-        if let Some(own) = self.seen(partition, true) {
-            known.union(&own);
+        let mut merged_clock = view.clock.clone();
+        if let Some(own) = self.session_clock(partition, true) {
+            merged_clock.union(&own);
         }
         // Store the merged state now, so that a following write replaces all of it. The clock catches up when the
         // events arrive.
         let mut has_all = self.is_replica(partition);
         if has_all && own_digest != view.digest() {
-            let joined = self.quietly(step, partition, |p, txn| {
-                p.ahead.union(&known);
+            let joined = self.transact_or_warn(step, partition, |p, txn| {
+                p.ahead_of_clock.union(&merged_clock);
                 p.repair(txn, &view.state, &view.clock)
             });
             has_all = joined.is_some();
-            if let (Some(joined), Some(from)) = (joined, differing.keys().next()) {
-                self.report(step, *from, joined);
+            if let (Some(joined), Some(from)) = (joined, differing_digests.keys().next()) {
+                self.report_merges(step, *from, joined);
             }
         }
         // The session has now seen the other nodes' clocks too.
-        let seen = found.seen.as_ref().map(|_| Box::new(known.clone()));
-        let said = self.reply_from_merged(step, partition, &read, &view, has_all);
+        let seen = found.seen.as_ref().map(|_| Box::new(merged_clock.clone()));
+        let reply = self.reply_from_merged(step, partition, &read, &view, has_all);
         // A few cells do not determine the key's type. If the merge did not change them, the local record does.
         let keeps_summary = matches!(read, Read::Cells(_)) && own_digest == view.digest();
         let merged = view.found(step.now.wall_ms);
         let found = if keeps_summary { Found { cells: merged.cells, ..found } } else { merged };
-        if is_known_in_part(&read, &found, &receipt) {
+        if may_be_partial(&read, &found, &receipt) {
             return step.out.push(origin.fail(self.no_quorum(partition, need, Vec::new(), false)));
         }
-        let found = match said {
-            Ok(said) => Found { seen, said, ..read.pick(found) },
+        let found = match reply {
+            Ok(reply) => Found { seen, said: reply, ..read.select_from(found) },
             Err(failure) => return step.out.push(origin.fail(failure)),
         };
         if need.write_back {
-            return self.bring(step, WriteBack { origin, deadline_ms, need, partition, found, known, declined });
+            return self.start_write_back(
+                step,
+                WriteBack { origin, deadline_ms, need, partition, result: found, merged_clock, declined_by },
+            );
         }
         let answer = Answer::Found(Found { receipt, ..found });
-        self.release(step, Until::Promised(self.batch_of(partition)), origin.answer(answer));
+        self.emit_after(step, WaitFor::Promised(self.last_batch_of(partition)), origin.answer(answer));
     }
 
     /// Prepares the read's procedure call, if it has one.
-    pub(super) fn looking(&mut self, step: &Step<'_>, read: &Read) -> Looking {
-        let Read::Call(call) = read else { return Looking(None) };
-        Looking(Some((call.clone(), Arc::clone(&self.procedures), self.moment(step.now))))
+    pub(super) fn prepare_procedure(&mut self, step: &Step<'_>, read: &Read) -> ReadProcedure {
+        let Read::Call(call) = read else { return ReadProcedure(None) };
+        ReadProcedure(Some((call.clone(), Arc::clone(&self.procedures), self.env(step.now))))
     }
 
     /// Runs the read's procedure on the merged state. If that state is not stored here, as on a stand-in, it is applied
@@ -346,27 +382,27 @@ impl Core {
         view: &KeyView,
         has_all: bool,
     ) -> Result<ByteString, Failure> {
-        let looking = self.looking(step, read);
-        if looking.0.is_none() {
+        let procedure = self.prepare_procedure(step, read);
+        if procedure.0.is_none() {
             return Ok(ByteString::default());
         }
-        let said = self.on_partition(step, partition, |p, txn| {
+        let reply = self.transact(step, partition, |p, txn| {
             if !has_all {
                 p.repair(txn, &view.state, &view.clock)?;
             }
-            let said = looking.carry_out(p, txn, Found::default())?.said;
-            if has_all { Ok(said) } else { Err(Undone::Said(said)) }
+            let reply = procedure.run(p, txn, Found::default())?.said;
+            if has_all { Ok(reply) } else { Err(RolledBack::Reply(reply)) }
         });
-        match said {
-            Ok(said) | Err(Undone::Said(said)) => Ok(said),
-            Err(Undone::Failed(failure)) => Err(failure),
+        match reply {
+            Ok(reply) | Err(RolledBack::Reply(reply)) => Ok(reply),
+            Err(RolledBack::Failed(failure)) => Err(failure),
         }
     }
 }
 
 /// Returns whether only stand-ins answered, with a possibly partial value. They hold the whole of an overwritten cell,
 /// but only those additions to a collection or counter that were made during the netsplit.
-fn is_known_in_part(read: &Read, found: &Found, receipt: &Receipt) -> bool {
+fn may_be_partial(read: &Read, found: &Found, receipt: &Receipt) -> bool {
     if receipt.nodes(Part::Owner).next().is_some() {
         return false;
     }
@@ -376,49 +412,44 @@ fn is_known_in_part(read: &Read, found: &Found, receipt: &Receipt) -> bool {
         cell.is_some_and(|live| !live.iter().any(|(dot, entry)| number::is_increment(dot, entry)))
     };
     match read {
-        Read::Cells(asked) if asked.iter().any(|id| found.kind == Some(id.kind)) => {
-            !asked.iter().filter(|id| found.kind == Some(id.kind)).all(is_whole)
+        Read::Cells(ids) if ids.iter().any(|id| found.kind == Some(id.kind)) => {
+            !ids.iter().filter(|id| found.kind == Some(id.kind)).all(is_whole)
         }
         _ => !is_whole(&CellId::value()),
     }
 }
 
 /// Returns the dots that an actor minted between two counter values.
-fn own_since(me: Actor, then: u64, now: u64) -> Context {
+fn dots_minted_between(me: Actor, then: u64, now: u64) -> Context {
     let mut since = Context::new();
     since.insert_stretch(&Dot { actor: me, counter: then + 1 }, &Dot { actor: me, counter: now });
     since
 }
 
 /// A read-only procedure call and its time.
-pub(super) struct Looking(Option<(ByteString, Arc<dyn Procedures>, Moment)>);
+pub(super) struct ReadProcedure(Option<(ByteString, Arc<dyn Procedures>, WriteEnv)>);
 
-impl Looking {
-    pub(super) fn carry_out(
-        &self,
-        partition: &mut Partition,
-        txn: &mut Txn<'_>,
-        found: Found,
-    ) -> Result<Found, Failure> {
-        let Some((call, procedures, moment)) = &self.0 else { return Ok(found) };
-        Ok(Found { said: partition.say(txn, call, procedures.as_ref(), *moment)?, ..found })
+impl ReadProcedure {
+    pub(super) fn run(&self, partition: &mut Partition, txn: &mut Txn<'_>, found: Found) -> Result<Found, Failure> {
+        let Some((call, procedures, env)) = &self.0 else { return Ok(found) };
+        Ok(Found { said: partition.call_read_only(txn, call, procedures.as_ref(), *env)?, ..found })
     }
 }
 
 /// An outcome passed as an error, so that the temporary merge is rolled back.
-enum Undone {
-    Said(ByteString),
+enum RolledBack {
+    Reply(ByteString),
     Failed(Failure),
 }
 
-impl From<Failure> for Undone {
+impl From<Failure> for RolledBack {
     fn from(failure: Failure) -> Self {
-        Undone::Failed(failure)
+        RolledBack::Failed(failure)
     }
 }
 
-impl From<StoreError> for Undone {
+impl From<StoreError> for RolledBack {
     fn from(error: StoreError) -> Self {
-        Undone::Failed(error.into())
+        RolledBack::Failed(error.into())
     }
 }

@@ -1,12 +1,12 @@
 //! Routing: executes a request on this node, or forwards it to another.
 
-use crate::core::coordinate::{Awaited, Pending, Share, Task};
+use crate::core::coordinate::{Awaited, ForwarderRole, PendingRequest, Task};
 use crate::core::{Action, Core, Event, Origin, RequestId, RetryPolicy, Step, TICK_MS};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Failure, Operation, Request};
-use crate::quorum::{Locality, Need, Part, Route};
+use crate::quorum::{Locality, Part, QuorumCounts, Route};
 
 /// Returns how much longer the forwarding node waits than the coordinator.
 fn slack_ms(timeout_ms: u64) -> u64 {
@@ -14,7 +14,7 @@ fn slack_ms(timeout_ms: u64) -> u64 {
 }
 
 /// Reduces a forwarded request's timeout to its remaining time, for a retry.
-pub(super) fn in_time_left(step: &Step<'_>, request: Request, deadline_ms: u64) -> Request {
+pub(super) fn with_time_left(step: &Step<'_>, request: Request, deadline_ms: u64) -> Request {
     let timeout_ms = request.timeout_ms.map(|timeout_ms| {
         let left_ms = deadline_ms.saturating_sub(step.now.mono_ms + slack_ms(timeout_ms.into()));
         u32::try_from(left_ms).unwrap_or(u32::MAX)
@@ -24,32 +24,32 @@ pub(super) fn in_time_left(step: &Step<'_>, request: Request, deadline_ms: u64) 
 
 impl Core {
     pub(in crate::core) fn on_client(&mut self, step: &mut Step<'_>, id: RequestId, mut request: Request) {
-        self.localize(&mut request);
-        if self.jobs.has(request.partition) {
-            return self.jobs.wait(request.partition, Event::Client(id, request), step.now);
+        self.normalize_locality(&mut request);
+        if self.jobs.is_busy(request.partition) {
+            return self.jobs.queue_event(request.partition, Event::Client(id, request), step.now);
         }
         let origin = Origin::Client(id);
         let Some(view) = self.view.clone() else {
             return step.out.push(origin.fail(Failure::NotAnOwner));
         };
-        let Some(request) = self.keep_behind_reads(step, origin, request) else { return };
+        let Some(request) = self.queue_or_admit(step, origin, request) else { return };
         let route @ Route { partition, locality } = request.route();
         if matches!(request.operation, Operation::Entropy) {
             return step.out.push(origin.answer(Answer::Entropy(self.entropy(partition))));
         }
         let serves = view.replicas(partition).serving.contains(&self.me.node);
         // Reads go where writes go, so that a client's pipelined commands on one key take effect in their order.
-        let follows_writes = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
-        let coordinator =
-            if follows_writes { view.asked_first(route) } else { view.coordinator_for(partition, locality) };
-        let instead = coordinator.filter(|to| *to == self.me.node).and_then(|_| self.coordinates_instead(&request));
-        match instead.or(coordinator) {
-            Some(to) if self.reads_in_place_of(to, &request) => self.read_in_place(step, origin, request),
-            Some(to) if to == self.me.node && (follows_writes || self.can_be_read(route)) => {
+        let is_keyed = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
+        let coordinator = if is_keyed { view.first_hop(route) } else { view.coordinator_for(partition, locality) };
+        let substitute =
+            coordinator.filter(|to| *to == self.me.node).and_then(|_| self.substitute_coordinator(&request));
+        match substitute.or(coordinator) {
+            Some(to) if self.should_bypass(to, &request) => self.read_locally(step, origin, request),
+            Some(to) if to == self.me.node && (is_keyed || self.can_be_read(route)) => {
                 self.coordinate(step, origin, request, None);
             }
             // The coordinator knows every acknowledged write; this owner may receive one a moment later.
-            Some(_) if !follows_writes && request.quorum.nodes == Some(1) && serves && self.can_be_read(route) => {
+            Some(_) if !is_keyed && request.quorum.nodes == Some(1) && serves && self.can_be_read(route) => {
                 self.coordinate(step, origin, request, None);
             }
             // A node with a partial copy must not answer a request about the whole partition.
@@ -63,7 +63,7 @@ impl Core {
                 }
             }
             Some(to) => {
-                let may_be_read_here = matches!(request.operation, Operation::Read(_)) && self.may_read_in_place(route);
+                let may_be_read_here = matches!(request.operation, Operation::Read(_)) && self.can_read_locally(route);
                 let ticket = self.forward(step, origin, to, request);
                 if may_be_read_here {
                     self.hedges.start(ticket, step.now.mono_ms);
@@ -87,33 +87,37 @@ impl Core {
         from: NodeId,
         ticket: Ticket,
         mut request: Request,
-        share: Option<Share>,
+        share: Option<ForwarderRole>,
     ) {
-        self.localize(&mut request);
-        if self.jobs.has(request.partition) {
-            return self.jobs.wait(request.partition, Event::Peer(from, Message::Forward(ticket, request)), step.now);
+        self.normalize_locality(&mut request);
+        if self.jobs.is_busy(request.partition) {
+            return self.jobs.queue_event(
+                request.partition,
+                Event::Peer(from, Message::Forward(ticket, request)),
+                step.now,
+            );
         }
         let origin = Origin::Node(from, ticket, request.partition);
         let route @ Route { partition, .. } = request.route();
-        let follows_writes = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
+        let is_keyed = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
         // Relayed requests are kept in order like those of local clients.
-        let is_between = self.part_of(self.me.node, partition) == Part::StandIn;
-        let request = if is_between { self.keep_behind_reads(step, origin, request) } else { Some(request) };
+        let is_relay = self.role_of(self.me.node, partition) == Part::StandIn;
+        let request = if is_relay { self.queue_or_admit(step, origin, request) } else { Some(request) };
         let Some(request) = request else { return };
         let coordinates = self.view.as_ref().is_some_and(|view| {
             view.replicas(partition).serving.contains(&self.me.node)
-                || (follows_writes
+                || (is_keyed
                     && view.coordinator(partition).is_none()
                     && view.stand_ins(partition).contains(&self.me.node))
         });
-        let behind_this = || self.view.as_ref()?.asked_first(route).filter(|to| ![from, self.me.node].contains(to));
-        let relays = follows_writes && !coordinates && self.timeout_ms(&request) > 0;
-        if let Some(to) = self.coordinates_instead(&request).or_else(|| relays.then(behind_this)?) {
+        let next_hop = || self.view.as_ref()?.first_hop(route).filter(|to| ![from, self.me.node].contains(to));
+        let relays = is_keyed && !coordinates && self.timeout_ms(&request) > 0;
+        if let Some(to) = self.substitute_coordinator(&request).or_else(|| relays.then(next_hop)?) {
             // The shrinking timeout ends a loop between two nodes that rank the owners differently.
             let timeout_ms = u32::try_from(self.timeout_ms(&request) * 3 / 4).ok();
             self.forward(step, origin, to, Request { timeout_ms, ..request });
         // A node with a partial copy must not answer a request about the whole partition.
-        } else if coordinates && (follows_writes || self.can_be_read(route)) {
+        } else if coordinates && (is_keyed || self.can_be_read(route)) {
             self.coordinate(step, origin, request, share.map(|share| (from, share)));
         } else {
             step.out.push(origin.fail(Failure::NotAnOwner));
@@ -121,7 +125,7 @@ impl Core {
     }
 
     /// In a cluster of one zone, the two localities are the same.
-    fn localize(&self, request: &mut Request) {
+    fn normalize_locality(&self, request: &mut Request) {
         if request.quorum.locality != Locality::Cluster && !self.view.as_ref().is_some_and(|view| view.has_zones()) {
             request.quorum.locality = Locality::Cluster;
         }
@@ -130,45 +134,46 @@ impl Core {
     /// Returns the node that coordinates while this one is catching up: the next reachable owner. The last owner
     /// coordinates regardless. After an absence reads go there too, to stay behind the writes. A full stand-in sends
     /// everything to the next stand-in, so that a small write cannot overtake a refused one.
-    fn coordinates_instead(&self, request: &Request) -> Option<NodeId> {
-        let slot = self.partitions[usize::from(request.partition.number())].as_ref();
+    fn substitute_coordinator(&self, request: &Request) -> Option<NodeId> {
+        let local = self.partitions[usize::from(request.partition.number())].as_ref();
         let route = request.route();
-        // In a zone that is cut off, every owner stays away until the cut heals. Only one that has resumed is stale.
+        // In an isolated zone all owners count as absent until the netsplit heals. Only a resumed one is stale.
         let is_cut_off =
             |view: &View| route.locality != Locality::Cluster && !view.has_majority(route.partition, Locality::Cluster);
-        let was_away = slot.is_some_and(|slot| {
-            slot.was_away && (slot.resumed_ms.is_some() || !self.view.as_deref().is_some_and(is_cut_off))
+        let was_away = local.is_some_and(|local| {
+            local.is_catching_up && (local.resumed_at_ms.is_some() || !self.view.as_deref().is_some_and(is_cut_off))
         });
-        let knows = match request.operation {
+        let is_current = match request.operation {
             Operation::Read(_) if route.locality == Locality::Cluster => !was_away,
             Operation::Write(_) | Operation::Read(_) => !was_away && self.can_be_read(route),
             _ => true,
         };
         match request.operation {
             _ if self.timeout_ms(request) == 0 => None,
-            Operation::Write(_) | Operation::Read(_) if self.too_full_for.contains(&request.partition) => {
+            Operation::Write(_) | Operation::Read(_) if self.hints_full_for.contains(&request.partition) => {
                 self.next_stand_in(request.partition)
             }
-            _ if knows => None,
+            _ if is_current => None,
             _ if self.can_be_read(route) => self.next_owner(route, self.me.node),
             _ => self.next_owner_anywhere(route, self.me.node),
         }
     }
 
-    /// Returns the first reachable owner after `behind` in the preference list, other than this node. It may be the
+    /// Returns the first reachable owner past `after` in the preference list, other than this node. It may be the
     /// sender of the request: that way a single node writes, whichever node is asked.
-    fn next_owner(&self, route: Route, behind: NodeId) -> Option<NodeId> {
+    fn next_owner(&self, route: Route, after: NodeId) -> Option<NodeId> {
         let view = self.view.as_ref()?;
-        let may = |node: &&NodeId| **node != self.me.node && view.alive.contains(node);
-        view.on(route).serving.iter().skip_while(|node| **node != behind).skip(1).find(may).copied()
+        let is_eligible = |node: &&NodeId| **node != self.me.node && view.alive.contains(node);
+        view.replicas_on(route).serving.iter().skip_while(|node| **node != after).skip(1).find(is_eligible).copied()
     }
 
     /// As [`Core::next_owner`]. After the last owner of a zone comes the first reachable one of another.
-    fn next_owner_anywhere(&self, route: Route, behind: NodeId) -> Option<NodeId> {
+    fn next_owner_anywhere(&self, route: Route, after: NodeId) -> Option<NodeId> {
         let view = self.view.as_ref()?;
-        let is_elsewhere = |node: &&NodeId| view.alive.contains(node) && !view.on(route).contains(**node);
-        let mut owners = view.replicas(route.partition).serving.iter().filter(|_| view.on(route).contains(behind));
-        self.next_owner(route, behind).or_else(|| owners.find(is_elsewhere).copied())
+        let is_elsewhere = |node: &&NodeId| view.alive.contains(node) && !view.replicas_on(route).contains(**node);
+        let mut owners =
+            view.replicas(route.partition).serving.iter().filter(|_| view.replicas_on(route).contains(after));
+        self.next_owner(route, after).or_else(|| owners.find(is_elsewhere).copied())
     }
 
     fn forward(&mut self, step: &mut Step<'_>, origin: Origin, to: NodeId, mut request: Request) -> Ticket {
@@ -177,29 +182,29 @@ impl Core {
         request.timeout_ms = u32::try_from(timeout_ms).ok();
         let is_read = !matches!(request.operation, Operation::Write(_));
         let read = is_read.then(|| Box::new(request.clone()));
-        let (write, if_ended) = match self.repeats(origin, &request) {
+        let (write, retry_on_exit) = match self.retry_policy(origin, &request) {
             RetryPolicy::Never => (None, None),
             RetryPolicy::IfEnded => (None, Some(Box::new(request.clone()))),
             RetryPolicy::IfGone => (Some(Box::new(request.clone())), None),
         };
         let timeout_ms = timeout_ms.saturating_add(slack_ms(timeout_ms));
         let partition = request.partition;
-        let counted = if is_read { None } else { self.need_counted_here(&request) };
-        let (need, placement) = (
-            counted.unwrap_or(Need { locality: request.quorum.locality, ..Need::ANYBODY }),
+        let counted = if is_read { None } else { self.forwarder_quorum(&request) };
+        let (need, placement_digest) = (
+            counted.unwrap_or(QuorumCounts { locality: request.quorum.locality, ..QuorumCounts::ANY_NODE }),
             self.view.as_ref().map_or(0, |view| view.placement),
         );
-        let (keeps_session, tells, shared) = (false, request.tells, None);
-        let task = Task { origin, partition, need, timeout_ms, keeps_session, tells, shared, placement };
-        let ticket = self.ticket();
+        let (has_session, exposure, forwarder) = (false, request.tells, None);
+        let task = Task { origin, partition, need, timeout_ms, has_session, exposure, forwarder, placement_digest };
+        let ticket = self.new_ticket();
         if !is_read {
             self.last_write_forwarded[usize::from(partition.number())] = ticket;
         }
         let own = self.own_digest(step, &request);
-        // What comes back is about as large.
-        let weight = own.map(|(_, bytes)| self.scales.weigh(bytes));
-        let what = Awaited::Forwarded { to, read, write, if_ended, last_words_ms: None };
-        self.pending.insert(ticket, Pending { weight, ..task.pending(step, what) });
+        // The reply will be about as large.
+        let reservation = own.map(|(_, bytes)| self.read_budget.reserve(bytes));
+        let awaited = Awaited::Forwarded { to, read, write, retry_on_exit, grace_until_ms: None };
+        self.pending.insert(ticket, PendingRequest { reservation, ..task.into_pending(step, awaited) });
         let message = match own {
             Some((digest, _)) => Message::ForwardRead(ticket, request, digest),
             None if counted.is_some() => Message::ForwardWrite(ticket, request),
@@ -213,55 +218,55 @@ impl Core {
     fn own_digest(&mut self, step: &mut Step<'_>, request: &Request) -> Option<(u64, usize)> {
         let Operation::Read(read) = &request.operation else { return None };
         let partition = request.partition;
-        let owns = self.part_of(self.me.node, partition) == Part::Owner;
-        let counts = owns && self.can_be_read(partition) && self.waits_for_promise(partition).is_none();
+        let owns = self.role_of(self.me.node, partition) == Part::Owner;
+        let counts = owns && self.can_be_read(partition) && self.unflushed_batch_of(partition).is_none();
         if !counts {
             return None;
         }
-        self.quietly(step, partition, |p, txn| p.weigh(txn, &request.key, read))
+        self.transact_or_warn(step, partition, |p, txn| p.digest_and_size(txn, &request.key, read))
     }
 
     pub(in crate::core) fn on_forwarded(&mut self, step: &mut Step<'_>, by: NodeId, ticket: Ticket, answer: Answer) {
         let Some(pending) = self.pending.remove(&ticket) else { return };
         if matches!(answer, Answer::Written(_)) {
-            self.note_executed(pending.partition, ticket);
+            self.record_executed(pending.partition, ticket);
         }
-        let next = match &pending.what {
+        let next = match &pending.awaited {
             Awaited::Forwarded { to, read: Some(_), .. } if matches!(answer, Answer::Failed(Failure::NotAnOwner)) => {
                 self.next_owner_anywhere(pending.route(), *to)
             }
             _ => None,
         };
-        match (next, pending.what) {
+        match (next, pending.awaited) {
             (Some(next), Awaited::Forwarded { read: Some(request), .. }) => {
-                let request = in_time_left(step, *request, pending.deadline_ms);
+                let request = with_time_left(step, *request, pending.deadline_ms);
                 self.forward(step, pending.origin, next, request);
             }
-            _ => step.out.push(pending.origin.relay(by, answer.received(by))),
+            _ => step.out.push(pending.origin.relay(by, answer.restore_from_wire(by))),
         }
     }
 
     /// Handles a request that failed locally and changed nothing. Forwards it to the next owner if a record is
     /// unreadable, or to the next stand-in if this one is full.
-    pub(super) fn fail_here(&mut self, step: &mut Step<'_>, origin: Origin, request: Request, failure: Failure) {
+    pub(super) fn fail_or_forward(&mut self, step: &mut Step<'_>, origin: Origin, request: Request, failure: Failure) {
         let partition = request.partition;
         // A local client's request may also go to an owner earlier in the preference list.
-        let before = || {
+        let earlier_owner = || {
             let view = self.view.as_ref().filter(|_| matches!(origin, Origin::Client(_)))?;
             view.coordinator(partition).filter(|node| *node != self.me.node)
         };
         let next = match failure {
-            Failure::Store(_) => self.next_owner_anywhere(request.route(), self.me.node).or_else(before),
+            Failure::Store(_) => self.next_owner_anywhere(request.route(), self.me.node).or_else(earlier_owner),
             Failure::StandInFull { .. } => {
-                self.too_full_for.insert(partition);
-                self.coordinates_instead(&request)
+                self.hints_full_for.insert(partition);
+                self.substitute_coordinator(&request)
             }
             _ => None,
         };
         let Some(next) = next else { return step.out.push(origin.fail(failure)) };
         if matches!(failure, Failure::Store(_)) {
             // The scrub finds the damage and starts its repair.
-            self.scrub_now();
+            self.start_scrub();
         }
         self.forward(step, origin, next, request);
     }

@@ -10,133 +10,133 @@
 //! are ahead of the clock.
 
 use crate::context::Context;
-use crate::core::durability::Until;
+use crate::core::durability::WaitFor;
 use crate::core::{Core, Origin, Step, TICK_MS};
 use crate::id::{NodeId, PartitionId};
 use crate::operation::{Answer, Failure, Found, Operation, Request};
-use crate::quorum::{AckLevel, Holder, Need, Part, Receipt, Route, Verdict};
+use crate::quorum::{AckLevel, Holder, Part, QuorumCounts, QuorumState, Receipt, Route};
 
 /// The time after which a waiting request lets another node be asked. It exceeds a round trip between continents.
-const PULL_MS: u64 = 5 * TICK_MS;
+const PULL_TIMEOUT_MS: u64 = 5 * TICK_MS;
 
 /// A request that waits for this node to catch up with its session, or for earlier reads.
 #[derive(Debug)]
-pub(in crate::core) struct Parked {
+pub(in crate::core) struct QueuedRequest {
     pub(super) origin: Origin,
     pub(super) request: Request,
     pub(super) deadline_ms: u64,
 }
 
-/// A write-back read, which is answered once a quorum has what it found.
+/// A write-back read, which is answered once a quorum has its result.
 #[derive(Debug)]
 pub(in crate::core) struct WriteBack {
     pub(super) origin: Origin,
     pub(super) deadline_ms: u64,
-    pub(super) need: Need,
+    pub(super) need: QuorumCounts,
     pub(super) partition: PartitionId,
-    pub(super) found: Found,
+    pub(super) result: Found,
     /// The union of the clocks of the nodes that answered.
-    pub(super) known: Context,
-    pub(super) declined: Vec<NodeId>,
+    pub(super) merged_clock: Context,
+    pub(super) declined_by: Vec<NodeId>,
 }
 
 impl Core {
     /// Returns whether the session has seen events that are missing here, or could be shown cells that are ahead of the
     /// clock. Cells are ahead during a bootstrap and just after a read repair.
-    pub(super) fn is_behind(&self, request: &Request) -> bool {
-        let follows = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
-        let slot = self.partitions[usize::from(request.partition.number())].as_ref();
-        match (&request.session, slot) {
-            (Some(session), Some(slot)) if follows => {
-                let is_ahead = !slot.clock().has_all_of(&slot.ahead) || !self.can_be_read(request.partition);
-                !slot.clock().has_all_of(session) || is_ahead
+    pub(super) fn is_behind_session(&self, request: &Request) -> bool {
+        let is_read_or_write = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
+        let local = self.partitions[usize::from(request.partition.number())].as_ref();
+        match (&request.session, local) {
+            (Some(session), Some(local)) if is_read_or_write => {
+                let is_ahead = !local.clock().has_all_of(&local.ahead_of_clock) || !self.can_be_read(request.partition);
+                !local.clock().has_all_of(session) || is_ahead
             }
             _ => false,
         }
     }
 
     /// Returns the clock for a session's answer, including dots merged ahead of the partition clock.
-    pub(super) fn seen(&self, partition: PartitionId, keeps_session: bool) -> Option<Box<Context>> {
-        let slot = self.partitions[usize::from(partition.number())].as_ref();
-        slot.filter(|_| keeps_session).map(|slot| {
-            let mut seen = slot.clock().clone();
-            seen.union(&slot.ahead);
+    pub(super) fn session_clock(&self, partition: PartitionId, has_session: bool) -> Option<Box<Context>> {
+        let local = self.partitions[usize::from(partition.number())].as_ref();
+        local.filter(|_| has_session).map(|local| {
+            let mut seen = local.clock().clone();
+            seen.union(&local.ahead_of_clock);
             Box::new(seen)
         })
     }
 
-    /// Keeps a request until this node has caught up, and asks for what it lacks.
-    pub(super) fn park(&mut self, step: &mut Step<'_>, origin: Origin, request: Request) {
+    /// Keeps a request until this node has caught up, and requests peer clocks.
+    pub(super) fn wait_for_session(&mut self, step: &mut Step<'_>, origin: Origin, request: Request) {
         let (partition, deadline_ms) = (request.partition, step.now.mono_ms.saturating_add(self.timeout_ms(&request)));
-        let parked = self.parked.entry(partition).or_default();
-        parked.push(Parked { origin, request, deadline_ms });
+        let parked = self.session_waiters.entry(partition).or_default();
+        parked.push(QueuedRequest { origin, request, deadline_ms });
         if parked.len() == 1 {
-            self.ask_for_more(step, partition);
+            self.request_peer_clocks(step, partition);
         }
     }
 
-    /// Answers a write-back read once a quorum has what it found.
-    pub(super) fn bring(&mut self, step: &mut Step<'_>, bringing: WriteBack) {
-        let partition = bringing.partition;
-        self.bringing.entry(partition).or_default().push(bringing);
-        self.settle_write_backs(step, partition);
+    /// Answers a write-back read once a quorum has its result.
+    pub(super) fn start_write_back(&mut self, step: &mut Step<'_>, write_back: WriteBack) {
+        let partition = write_back.partition;
+        self.write_backs.entry(partition).or_default().push(write_back);
+        self.try_finish_write_backs(step, partition);
     }
 
-    fn ask_for_more(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    fn request_peer_clocks(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let Some(view) = self.view.clone() else { return };
-        if let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() {
+        if let Some(local) = self.partitions[usize::from(partition.number())].as_mut() {
             // The node that was asked before may have failed.
-            slot.expire_questions(step.now.mono_ms, PULL_MS);
+            local.time_out_pull(step.now.mono_ms, PULL_TIMEOUT_MS);
         }
         let me = self.me.node;
         for node in self.candidates(partition.into()).into_iter().filter(|node| *node != me) {
-            self.tell(step, &view, partition, node, true);
+            self.send_clock(step, &view, partition, node, true);
         }
     }
 
     /// Resumes the partition's waiting requests that can proceed now.
-    pub(in crate::core) fn resume(&mut self, step: &mut Step<'_>, partition: PartitionId) {
-        if !self.bringing.is_empty() {
-            self.settle_write_backs(step, partition);
+    pub(in crate::core) fn resume_waiters(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+        if !self.write_backs.is_empty() {
+            self.try_finish_write_backs(step, partition);
         }
-        if self.parked.is_empty() {
+        if self.session_waiters.is_empty() {
             return;
         }
-        for parked in self.parked.remove(&partition).unwrap_or_default() {
-            if !self.is_behind(&parked.request) {
+        for parked in self.session_waiters.remove(&partition).unwrap_or_default() {
+            if !self.is_behind_session(&parked.request) {
                 self.dispatch(step, parked);
             } else if parked.deadline_ms <= step.now.mono_ms {
-                let slot = self.partitions[usize::from(partition.number())].as_ref();
-                let missing = parked.request.session.as_ref().zip(slot);
-                let missing = missing.map_or(0, |(session, slot)| slot.clock().lacking(session).events());
+                let local = self.partitions[usize::from(partition.number())].as_ref();
+                let missing = parked.request.session.as_ref().zip(local);
+                let missing = missing.map_or(0, |(session, local)| local.clock().lacking(session).events());
                 step.out.push(parked.origin.fail(Failure::Behind { missing }));
             } else {
-                self.parked.entry(partition).or_default().push(parked);
+                self.session_waiters.entry(partition).or_default().push(parked);
             }
         }
     }
 
-    /// Fails the requests that have timed out, and asks again for what the others are missing.
-    pub(in crate::core) fn resume_all(&mut self, step: &mut Step<'_>) {
-        let waiting = self.parked.keys().chain(self.bringing.keys()).copied();
+    /// Fails the requests that have timed out, and requests peer clocks again for the rest.
+    pub(in crate::core) fn resume_all_waiters(&mut self, step: &mut Step<'_>) {
+        let waiting = self.session_waiters.keys().chain(self.write_backs.keys()).copied();
         for partition in waiting.collect::<std::collections::BTreeSet<_>>() {
-            self.resume(step, partition);
-            if self.parked.contains_key(&partition) || self.bringing.contains_key(&partition) {
-                self.ask_for_more(step, partition);
+            self.resume_waiters(step, partition);
+            if self.session_waiters.contains_key(&partition) || self.write_backs.contains_key(&partition) {
+                self.request_peer_clocks(step, partition);
             }
         }
     }
 
     /// Routes all parked requests again, since their coordinator may have changed.
-    pub(in crate::core) fn dispatch_parked(&mut self, step: &mut Step<'_>) {
-        for parked in std::mem::take(&mut self.parked).into_values().flatten() {
+    pub(in crate::core) fn reroute_waiters(&mut self, step: &mut Step<'_>) {
+        for parked in std::mem::take(&mut self.session_waiters).into_values().flatten() {
             self.dispatch(step, parked);
         }
     }
 
     /// Restarts a request with its remaining time.
-    pub(super) fn dispatch(&mut self, step: &mut Step<'_>, parked: Parked) {
-        let Parked { origin, request, deadline_ms } = parked;
+    pub(super) fn dispatch(&mut self, step: &mut Step<'_>, parked: QueuedRequest) {
+        let QueuedRequest { origin, request, deadline_ms } = parked;
         let left_ms = deadline_ms.saturating_sub(step.now.mono_ms);
         let timeout_ms = Some(u32::try_from(left_ms).unwrap_or(u32::MAX));
         let request = Request { timeout_ms, ..request };
@@ -146,39 +146,40 @@ impl Core {
         }
     }
 
-    fn settle_write_backs(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    fn try_finish_write_backs(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let Some(view) = self.view.clone() else { return };
-        for bringing in self.bringing.remove(&partition).unwrap_or_default() {
-            let route = Route { partition, locality: bringing.need.locality };
+        for write_back in self.write_backs.remove(&partition).unwrap_or_default() {
+            let route = Route { partition, locality: write_back.need.locality };
             let candidates = self.candidates(route);
-            let slot = self.partitions[usize::from(partition.number())].as_ref();
-            let knows = |node: &NodeId| {
-                let clock = slot.and_then(|slot| match *node == self.me.node {
-                    true => Some(slot.clock()),
-                    false => slot.peers.get(node).map(|peer| &peer.clock),
+            let local = self.partitions[usize::from(partition.number())].as_ref();
+            let has_result = |node: &NodeId| {
+                let clock = local.and_then(|local| match *node == self.me.node {
+                    true => Some(local.clock()),
+                    false => local.peers.get(node).map(|peer| &peer.clock),
                 });
-                clock.is_some_and(|clock| clock.has_all_of(&bringing.known))
+                clock.is_some_and(|clock| clock.has_all_of(&write_back.merged_clock))
             };
             let holder =
-                |node: &NodeId| Holder { node: *node, part: self.part_of(*node, partition), medium: AckLevel::Memory };
+                |node: &NodeId| Holder { node: *node, part: self.role_of(*node, partition), medium: AckLevel::Memory };
             let (mut receipt, mut possible) = (Receipt::default(), candidates.clone());
-            candidates.iter().filter(|node| knows(node)).for_each(|node| receipt.note(holder(node)));
+            candidates.iter().filter(|node| has_result(node)).for_each(|node| receipt.record(holder(node)));
             // A stand-in does not pull.
             possible.retain(|node| {
-                knows(node) || (self.part_of(*node, partition) == Part::Owner && !bringing.declined.contains(node))
+                has_result(node)
+                    || (self.role_of(*node, partition) == Part::Owner && !write_back.declined_by.contains(node))
             });
-            let replicas = view.on(route);
-            match replicas.verdict(bringing.need, &receipt, &possible) {
-                Verdict::Reached => {
-                    let answer = bringing.origin.answer(Answer::Found(Found { receipt, ..bringing.found }));
-                    self.release(step, Until::Promised(self.batch_of(partition)), answer);
+            let replicas = view.replicas_on(route);
+            match replicas.verdict(write_back.need, &receipt, &possible) {
+                QuorumState::Reached => {
+                    let answer = write_back.origin.answer(Answer::Found(Found { receipt, ..write_back.result }));
+                    self.emit_after(step, WaitFor::Promised(self.last_batch_of(partition)), answer);
                 }
-                Verdict::Open if bringing.deadline_ms > step.now.mono_ms => {
-                    self.bringing.entry(partition).or_default().push(bringing);
+                QuorumState::Waiting if write_back.deadline_ms > step.now.mono_ms => {
+                    self.write_backs.entry(partition).or_default().push(write_back);
                 }
                 _ => {
-                    let failure = self.no_quorum(partition, bringing.need, receipt.all().into_vec(), false);
-                    step.out.push(bringing.origin.fail(failure));
+                    let failure = self.no_quorum(partition, write_back.need, receipt.all().into_vec(), false);
+                    step.out.push(write_back.origin.fail(failure));
                 }
             }
         }

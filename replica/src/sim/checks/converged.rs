@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use crate::sim::checks::AtRest;
+use crate::sim::checks::FinalCell;
 use crate::sim::{Oracle, World};
 use crate::store::Store as _;
 use crate::{CellState, Contents, Context, NodeId};
 
 /// Returns whether the clock has one interval per node, however often the node has restarted.
-fn is_short(clock: &Context) -> bool {
+fn is_compact(clock: &Context) -> bool {
     let nodes: BTreeSet<NodeId> = clock.stretches().map(|(first, _)| first.actor.node).collect();
     clock.stretches().count() == nodes.len()
 }
 
 impl World<'_> {
-    pub(super) fn check_rest(&self, owners: &[usize]) -> Result<(), String> {
+    pub(super) fn check_converged(&self, owners: &[usize]) -> Result<(), String> {
         for n in 0..self.nodes.len() {
             let (contents, logged) = (self.contents(n), self.log_entries(n));
             if !owners.contains(&n) {
@@ -24,7 +24,7 @@ impl World<'_> {
                 }
             } else if logged > 0 {
                 return Err(format!("node {n} still logs {logged} events that everybody has"));
-            } else if !is_short(&contents.clock) && !self.plan.copies {
+            } else if !is_compact(&contents.clock) && !self.plan.copies {
                 return Err(format!("a clock still tells earlier runs of nodes apart: {:?}", contents.clock));
             }
         }
@@ -53,18 +53,19 @@ impl Oracle {
     }
 }
 
-impl AtRest<'_> {
-    /// Nothing is left of what was removed.
+impl FinalCell<'_> {
+    /// Removed entries leave no residual.
     pub(super) fn check_cleared(&self) -> Result<(), String> {
         // A machine that was shut down permanently may have an incarnation that no other node knows, and that is never
         // closed.
-        let residual = &self.state.residual;
-        let is_of_one_turned_off = self.oracle.has_given_up() && residual.dots().all(|dot| !self.known.contains(&dot));
-        if !residual.is_empty() && !is_of_one_turned_off {
+        let residual = &self.actual.residual;
+        let is_of_lost_machine =
+            self.oracle.has_lost_machine() && residual.dots().all(|dot| !self.owners_clock.contains(&dot));
+        if !residual.is_empty() && !is_of_lost_machine {
             return Err(format!("what was lost is remembered for ever: {residual:?}"));
         }
-        if self.state.live.is_empty() && residual.is_empty() && *self.state != CellState::default() {
-            return Err(format!("nothing is left and it is still stored: {:?}", self.state));
+        if self.actual.live.is_empty() && residual.is_empty() && *self.actual != CellState::default() {
+            return Err(format!("nothing is left and it is still stored: {:?}", self.actual));
         }
         Ok(())
     }

@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use crdt::{Content, Decimal, reading};
 
 use crate::sim::Oracle;
-use crate::sim::checks::AtRest;
+use crate::sim::checks::FinalCell;
 use crate::{Actor, CellId, Change, Context, Dot, Entry};
 
-impl AtRest<'_> {
+impl FinalCell<'_> {
     pub(super) fn check_counted(&self) -> Result<(), String> {
-        let counted = reading::tallies(&self.state.live).value();
-        let must = self.oracle.increments(self.place, self.known);
-        if counted == must || self.oracle.left_over(self.place, self.known).next().is_some() {
+        let counted = reading::tallies(&self.actual.live).value();
+        let expected = self.oracle.increments(self.place, self.owners_clock);
+        if counted == expected || self.oracle.orphaned_events(self.place, self.owners_clock).next().is_some() {
             return Ok(());
         }
-        Err(format!("{counted} is counted, the increments that no reset has seen are {must}"))
+        Err(format!("{counted} is counted, the increments that no reset has seen are {expected}"))
     }
 }
 
@@ -31,7 +31,7 @@ impl Oracle {
         }
         let is_reset = |event: &&Change| {
             let own = matches!(event.entry, Some(Entry { content: Content::Tally(_), .. }));
-            known.contains(&event.dot) && event.reaches(place) && !own
+            known.contains(&event.dot) && event.affects(place) && !own
         };
         let resets: Vec<&Change> = self.events.values().filter(is_reset).collect();
         runs.iter()
@@ -39,7 +39,7 @@ impl Oracle {
                 let first = Dot { actor: *actor, counter: *run };
                 let seen = |counter: &u64| {
                     let dot = Dot { actor: *actor, counter: *counter };
-                    resets.iter().any(|reset| reset.seen.contains(&dot) || marks(reset, &first) >= Some(*counter))
+                    resets.iter().any(|reset| reset.seen.contains(&dot) || reset_upto(reset, &first) >= Some(*counter))
                 };
                 let undone = totals.iter().filter(|(counter, _)| seen(counter)).map(|(_, total)| *total).next_back();
                 let total = totals.last().map_or(Decimal::default(), |(_, total)| *total);
@@ -50,7 +50,7 @@ impl Oracle {
 }
 
 /// The last increment of this counter run that the event has seen. An earlier event that removed them may be lost.
-fn marks(event: &Change, run: &Dot) -> Option<u64> {
+fn reset_upto(event: &Change, run: &Dot) -> Option<u64> {
     let seen = match &event.entry.as_ref()?.content {
         Content::Value { seen, .. } | Content::Reset { seen } => seen,
         _ => return None,

@@ -8,7 +8,7 @@ impl Oracle {
     pub fn minted(&mut self, change: &Change) {
         match self.events.insert(change.dot, change.clone()) {
             Some(before) if before != *change => {
-                self.complain(format!("dot {} names two writes: {before:?} and {change:?}", change.dot));
+                self.report(format!("dot {} names two writes: {before:?} and {change:?}", change.dot));
             }
             _ => {}
         }
@@ -24,7 +24,7 @@ impl Oracle {
         others.for_each(|event| may_be_seen.union(&event.seen));
         if !may_be_seen.covers(&change.seen) {
             let more = change.seen.minus(&may_be_seen);
-            self.complain(format!(
+            self.report(format!(
                 "{} removes everything, and says to have seen {more:?}, which never reached its author",
                 change.dot
             ));
@@ -36,7 +36,7 @@ impl Oracle {
     pub fn acknowledged(&mut self, dots: &Context) {
         for dot in dots.dots() {
             if !self.acknowledged.insert(dot) {
-                self.complain(format!("{dot} is told to belong to two writes: {:?}", self.events.get(&dot)));
+                self.report(format!("{dot} is told to belong to two writes: {:?}", self.events.get(&dot)));
             }
         }
     }

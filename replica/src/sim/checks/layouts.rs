@@ -7,18 +7,18 @@ use crate::sim::{World, partition};
 use crate::{Layout, NodeId, PartitionId, View};
 
 /// Returns a layout's first violation, if any.
-fn flaw(layout: &Layout) -> Option<String> {
+fn violation(layout: &Layout) -> Option<String> {
     let wanted = usize::from(layout.replicas).min(layout.roles.len());
     let zone = |node: &NodeId| layout.roles.get(node).map(|role| role.zone.as_str());
     let mut sizes: BTreeMap<_, usize> = BTreeMap::new();
     layout.roles.keys().for_each(|node| *sizes.entry(zone(node)).or_default() += 1);
-    let room = |most: usize| sizes.values().map(|size| most.min(*size)).sum::<usize>();
-    let most = (0..=wanted).find(|most| room(*most) >= wanted).unwrap_or(wanted);
+    let room = |limit: usize| sizes.values().map(|size| limit.min(*size)).sum::<usize>();
+    let per_zone = (0..=wanted).find(|most| room(*most) >= wanted).unwrap_or(wanted);
     PartitionId::all().find_map(|partition| {
         let owners = layout.owners.of(partition);
         let together = |node: &NodeId| owners.iter().filter(|other| zone(other) == zone(node)).count();
         let is_twice = |node: &NodeId| owners.iter().filter(|other| *other == node).count() > 1;
-        let is_wrong = |node: &NodeId| zone(node).is_none() || is_twice(node) || together(node) > most;
+        let is_wrong = |node: &NodeId| zone(node).is_none() || is_twice(node) || together(node) > per_zone;
         (owners.len() != wanted || owners.iter().any(is_wrong))
             .then(|| format!("{partition:?} is to be owned by {owners:?}, of {:?}", layout.roles))
     })
@@ -28,27 +28,27 @@ impl World<'_> {
     /// Checks the layouts in a node's new view.
     pub(in crate::sim) fn check_layouts(&mut self, view: &View) {
         for (commit, layout) in view.members.layouts.iter() {
-            if self.layouts.insert(*commit) {
-                self.alarm = self.alarm.take().or_else(|| flaw(layout));
+            if self.seen_layouts.insert(*commit) {
+                self.violation = self.violation.take().or_else(|| violation(layout));
             }
         }
     }
 
-    /// Those that own the partition once everything has healed.
-    pub(super) fn owners_at_rest(&self) -> Result<Vec<usize>, String> {
-        let Some((_, cluster)) = self.nodes.iter().find_map(|node| node.running.as_ref()) else {
+    /// The partition's owners after all faults have healed.
+    pub(super) fn final_owners(&self) -> Result<Vec<usize>, String> {
+        let Some((_, cluster)) = self.nodes.iter().find_map(|node| node.process.as_ref()) else {
             return Err("after healing no node runs".to_owned());
         };
         let (replicas, members) = (cluster.view().replicas(partition()), &cluster.view().members);
-        let bearing = members.layouts.iter().map(|(_, layout)| layout.roles.len()).max();
-        let bearing = bearing.unwrap_or(self.nodes.iter().filter(|node| !node.is_off).count());
-        if !replicas.filling.is_empty() || replicas.serving.len() != bearing.min(members.replicas().into()) {
+        let with_role = members.layouts.iter().map(|(_, layout)| layout.roles.len()).max();
+        let with_role = with_role.unwrap_or(self.nodes.iter().filter(|node| !node.is_decommissioned).count());
+        if !replicas.filling.is_empty() || replicas.serving.len() != with_role.min(members.replicas().into()) {
             return Err(format!("after healing the owners are still {replicas:?}"));
         }
         if members.layouts.iter().len() > 1 {
             return Err("after one more commit there are still several layouts".to_owned());
         }
         let owners = (0..self.nodes.len()).filter(|n| replicas.serving.contains(&self.nodes[*n].id));
-        self.differ_in_decisions().map_or_else(|| Ok(owners.collect()), Err)
+        self.metadata_mismatch().map_or_else(|| Ok(owners.collect()), Err)
     }
 }

@@ -9,36 +9,36 @@ use crate::sim::Oracle;
 use crate::{CellId, CellKind, Context, Dot, Found, Locality, Operation, Place, QuorumKind, Read, Request, RequestId};
 
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Majorities {
-    /// What majorities have taken, in the order of the answers.
-    taken: Vec<Dot>,
-    /// Requests under way, with how much had been taken when they were asked.
-    asked: BTreeMap<RequestId, usize>,
-    has_given_up: bool,
+pub(in crate::sim) struct QuorumCheck {
+    /// The dots of majority writes, in the order acknowledged.
+    acked_dots: Vec<Dot>,
+    /// Pending requests, with the length of `acked_dots` when they were sent.
+    acked_at_request: BTreeMap<RequestId, usize>,
+    is_disabled: bool,
 }
 
-impl Majorities {
-    pub(in crate::sim) fn give_up(&mut self) {
-        self.has_given_up = true;
+impl QuorumCheck {
+    pub(in crate::sim) fn disable(&mut self) {
+        self.is_disabled = true;
     }
 
-    pub(in crate::sim) fn asked(&mut self, id: RequestId, request: &Request) {
+    pub(in crate::sim) fn on_request(&mut self, id: RequestId, request: &Request) {
         let is_strict = request.quorum.kind == QuorumKind::Strict
             && request.quorum.nodes.is_none()
             && request.quorum.locality == Locality::Cluster;
-        if is_strict && !self.has_given_up {
-            self.asked.insert(id, self.taken.len());
+        if is_strict && !self.is_disabled {
+            self.acked_at_request.insert(id, self.acked_dots.len());
         }
     }
 
-    pub(in crate::sim) fn wrote(&mut self, id: RequestId, dots: &Context) {
-        if self.asked.remove(&id).is_some() {
-            self.taken.extend(dots.dots());
+    pub(in crate::sim) fn on_write(&mut self, id: RequestId, dots: &Context) {
+        if self.acked_at_request.remove(&id).is_some() {
+            self.acked_dots.extend(dots.dots());
         }
     }
 
-    /// What the read should have shown, if it did not.
-    pub(in crate::sim) fn read(
+    /// Describes a write that the read missed.
+    pub(in crate::sim) fn check_read(
         &mut self,
         id: RequestId,
         request: &Request,
@@ -46,7 +46,7 @@ impl Majorities {
         oracle: &Oracle,
         compared: &mut u64,
     ) -> Option<String> {
-        let taken = self.asked.remove(&id).filter(|_| !self.has_given_up)?;
+        let acked = self.acked_at_request.remove(&id).filter(|_| !self.is_disabled)?;
         let Operation::Read(read) = &request.operation else { return None };
         let is_read = |cell: &CellId| match read {
             Read::All => true,
@@ -54,11 +54,11 @@ impl Majorities {
             _ => false,
         };
         // Expired entries are not returned.
-        if oracle.has_deadline(&request.key) {
+        if oracle.has_ttl(&request.key) {
             return None;
         }
         *compared += 1;
-        let missed = self.taken[..taken].iter().find(|dot| match oracle.value_at(dot) {
+        let missed = self.acked_dots[..acked].iter().find(|dot| match oracle.value_at(dot) {
             Some(Place::Cell(key, cell)) if *key == request.key && is_read(cell) => {
                 let shows = found.cell(cell).is_some_and(|state| state.live.get(dot).is_some());
                 !shows && !oracle.has_successor(dot)
@@ -70,7 +70,7 @@ impl Majorities {
 }
 
 impl Oracle {
-    /// Where a value or member was written by this event.
+    /// The place of the value or member that this event wrote.
     fn value_at(&self, dot: &Dot) -> Option<&Place> {
         let event = self.events.get(dot)?;
         let is_value = matches!(
@@ -80,7 +80,7 @@ impl Oracle {
         is_value.then_some(&event.place)
     }
 
-    fn has_deadline(&self, key: &[u8]) -> bool {
+    fn has_ttl(&self, key: &[u8]) -> bool {
         self.events
             .values()
             .any(|event| matches!(&event.place, Place::Cell(of, cell) if cell.kind == CellKind::Deadline && of == key))

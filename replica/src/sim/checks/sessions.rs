@@ -6,8 +6,8 @@ use crdt::Content;
 
 use crate::{Answer, CellId, CellState, Context, Dot, Failure, Operation, Read, Request};
 
-/// How many gone dots a session remembers.
-const GONE: usize = 64;
+/// The most removed dots that a session keeps.
+const MAX_REMOVED_DOTS: usize = 64;
 
 /// A client session that checks its guarantees, with any number of requests in flight.
 ///
@@ -15,10 +15,10 @@ const GONE: usize = 64;
 #[derive(Debug, Default)]
 pub struct Session {
     seen: Context,
-    /// What it has read as alive, by key.
-    alive: BTreeSet<(Vec<u8>, CellId, Dot)>,
-    /// What it has then read as gone, and what it had seen by then.
-    gone: Vec<(Vec<u8>, Dot, Context)>,
+    /// The dots read as live, by key.
+    read_as_live: BTreeSet<(Vec<u8>, CellId, Dot)>,
+    /// The dots later read as removed, with the clock at that time.
+    read_as_removed: Vec<(Vec<u8>, Dot, Context)>,
 }
 
 impl Session {
@@ -30,7 +30,7 @@ impl Session {
 
     /// Records an answer, and returns a violation if it is older than the clock in the request.
     pub fn hear(&mut self, request: &Request, answer: &Answer) -> Option<String> {
-        let asked_with = request.session.as_deref()?;
+        let sent_clock = request.session.as_deref()?;
         let seen = match answer {
             Answer::Found(found) => found.seen.as_deref()?,
             Answer::Written(written) => written.seen.as_deref()?,
@@ -42,14 +42,14 @@ impl Session {
             _ => return None,
         };
         self.seen.union(seen);
-        if !seen.has_all_of(asked_with) {
-            return Some(format!("a session had seen {asked_with:?} and was answered with {seen:?}"));
+        if !seen.has_all_of(sent_clock) {
+            return Some(format!("a session had seen {sent_clock:?} and was answered with {seen:?}"));
         }
         let Answer::Found(found) = answer else { return None };
         let live = |dot: &Dot| found.cells.iter().any(|(_, state)| values(state).any(|live| live == *dot));
-        let back =
-            |(key, dot, by): &&(Vec<u8>, Dot, Context)| *key == request.key && asked_with.covers(by) && live(dot);
-        if let Some((key, dot, _)) = self.gone.iter().find(back) {
+        let reappeared =
+            |(key, dot, by): &&(Vec<u8>, Dot, Context)| *key == request.key && sent_clock.covers(by) && live(dot);
+        if let Some((key, dot, _)) = self.read_as_removed.iter().find(reappeared) {
             return Some(format!(
                 "a session has read {dot} of {:?} as gone, and then as alive",
                 String::from_utf8_lossy(key)
@@ -60,16 +60,16 @@ impl Session {
             _ => true,
         };
         let was_read = |(key, cell, dot): &&(Vec<u8>, CellId, Dot)| *key == request.key && is_read(cell) && !live(dot);
-        // Only what was answered later than what showed it alive says that it is gone.
-        let gone: Vec<_> =
-            self.alive.iter().filter(was_read).filter(|(.., dot)| asked_with.contains(dot)).cloned().collect();
-        for place in gone {
-            self.alive.remove(&place);
-            self.gone.push((place.0, place.2, seen.clone()));
+        // Only a read sent after the one that showed a dot live proves its removal.
+        let removed: Vec<_> =
+            self.read_as_live.iter().filter(was_read).filter(|(.., dot)| sent_clock.contains(dot)).cloned().collect();
+        for place in removed {
+            self.read_as_live.remove(&place);
+            self.read_as_removed.push((place.0, place.2, seen.clone()));
         }
-        self.gone.drain(..self.gone.len().saturating_sub(GONE));
+        self.read_as_removed.drain(..self.read_as_removed.len().saturating_sub(MAX_REMOVED_DOTS));
         for (cell, state) in &found.cells {
-            self.alive.extend(values(state).map(|dot| (request.key.clone(), cell.clone(), dot)));
+            self.read_as_live.extend(values(state).map(|dot| (request.key.clone(), cell.clone(), dot)));
         }
         None
     }

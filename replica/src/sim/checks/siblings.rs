@@ -16,6 +16,6 @@ impl Oracle {
             let (later, sibling) = later.find(|(later, sibling)| later.seen.contains(&sibling.dot))?;
             Some(format!("{cell:?} shows {} beside {}, which had seen it", sibling.dot, later.dot))
         });
-        replaced.into_iter().for_each(|what| self.complain(what));
+        replaced.into_iter().for_each(|why| self.report(why));
     }
 }

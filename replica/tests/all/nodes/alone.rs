@@ -1,4 +1,4 @@
-//! Reads of a node that is alone: answered at once, and never with what is not on disk yet.
+//! Reads on a single node: answered at once, and never with unflushed data.
 
 use replica::{Answer, CellId, CellKind, Operation, QuorumKind, Read, Settings, Write};
 
@@ -16,19 +16,19 @@ fn write(value: &str) -> replica::Request {
 #[test]
 fn single_node_fast_read_matches_the_normal_read_path() {
     let mut one = Nodes::new(1, Settings::default());
-    one.ask(0, write("v"));
-    let at_once = one.read_alone(0, &read()).expect("nobody else need be asked");
-    assert!(matches!(&at_once, Answer::Found(found) if found.kind == Some(CellKind::Value)));
-    let [(_, asked)] = &one.ask(0, read())[..] else { panic!("one answer") };
-    assert_eq!(at_once, *asked);
+    one.send(0, write("v"));
+    let immediate = one.read_alone(0, &read()).expect("nobody else need be asked");
+    assert!(matches!(&immediate, Answer::Found(found) if found.kind == Some(CellKind::Value)));
+    let [(_, normal)] = &one.send(0, read())[..] else { panic!("one answer") };
+    assert_eq!(immediate, *normal);
 }
 
-/// Whoever has read a value must find it after a power loss.
+/// A value that was read must survive a power loss.
 #[test]
 fn single_node_fast_read_declines_until_the_write_is_flushed() {
     let mut one = Nodes::new(1, Settings::default());
     one.hold_flushes();
-    assert!(one.ask(0, write("v")).is_empty());
+    assert!(one.send(0, write("v")).is_empty());
     assert_eq!(one.read_alone(0, &read()), None);
     one.flush(0);
     assert!(one.read_alone(0, &read()).is_some());
@@ -37,13 +37,13 @@ fn single_node_fast_read_declines_until_the_write_is_flushed() {
 #[test]
 fn fast_read_declines_writes_multiple_owners_and_unreachable_quorums() {
     let mut two = Nodes::new(2, Settings::default());
-    two.ask(0, write("v"));
+    two.send(0, write("v"));
     assert_eq!(two.read_alone(0, &read()), None);
     two.up(&[0]);
     assert_eq!(two.read_alone(0, &read()), None, "an owner that is away is one all the same");
     let one = Nodes::new(1, Settings::default());
-    let mut greedy = read();
-    (greedy.quorum.nodes, greedy.quorum.kind) = (Some(2), QuorumKind::Strict);
-    assert_eq!(one.read_alone(0, &greedy), None);
+    let mut needs_two = read();
+    (needs_two.quorum.nodes, needs_two.quorum.kind) = (Some(2), QuorumKind::Strict);
+    assert_eq!(one.read_alone(0, &needs_two), None);
     assert_eq!(one.read_alone(0, &write("v")), None, "a write is none");
 }

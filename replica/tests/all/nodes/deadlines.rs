@@ -1,5 +1,4 @@
-//! Keys that end: hidden at once, removed by one coordinator when everybody is there, and never against a later
-//! deadline.
+//! Expired keys: hidden at once, removed by one coordinator when all owners are up, and never if a later expiry exists.
 
 use crdt::{Content, Hlc, reading};
 use replica::{
@@ -9,19 +8,19 @@ use replica::{
 
 use crate::nodes::support::{Nodes, partition, request};
 
-/// What the machines' clocks say when the nodes have been started.
+/// The wall clock time once the nodes have been started.
 const START_MS: u64 = 1_767_225_600_000 + 2_000;
 
 fn nodes() -> Nodes {
     Nodes::new(3, Settings::default())
 }
 
-fn deadline(at_ms: u64) -> Write {
+fn expire_at(at_ms: u64) -> Write {
     Write::Put(CellKind::Deadline, vec![("".into(), at_ms.to_string().into())])
 }
 
 fn write(nodes: &mut Nodes, at: usize, key: &str, write: Write) -> replica::Written {
-    let answers = nodes.ask(at, request(key, Operation::Write(write)));
+    let answers = nodes.send(at, request(key, Operation::Write(write)));
     match &answers[0].1 {
         Answer::Written(written) => written.clone(),
         other => panic!("{other:?}"),
@@ -29,7 +28,7 @@ fn write(nodes: &mut Nodes, at: usize, key: &str, write: Write) -> replica::Writ
 }
 
 fn read(nodes: &mut Nodes, at: usize, key: &str, read: Read) -> Found {
-    let answers = nodes.ask(at, request(key, Operation::Read(read)));
+    let answers = nodes.send(at, request(key, Operation::Read(read)));
     match &answers[0].1 {
         Answer::Found(found) => found.clone(),
         other => panic!("{other:?}"),
@@ -46,7 +45,7 @@ fn value(nodes: &mut Nodes, at: usize, key: &str) -> Option<String> {
 fn expired_key_is_hidden_and_then_removed_from_every_owner() {
     let mut nodes = nodes();
     write(&mut nodes, 0, "k", Write::Set(b"v".to_vec()));
-    write(&mut nodes, 1, "k", deadline(START_MS + 3_000));
+    write(&mut nodes, 1, "k", expire_at(START_MS + 3_000));
     assert_eq!(value(&mut nodes, 2, "k"), Some("v".to_owned()));
     assert_eq!(read(&mut nodes, 2, "k", Read::Summary).deadline_ms, Some(START_MS + 3_000));
     nodes.pass_time(60);
@@ -64,7 +63,7 @@ fn keys_that_expire_together_are_removed_in_small_batches() {
     let mut one = Nodes::new(1, Settings::default());
     for n in 0..100 {
         write(&mut one, 0, &format!("k{n}"), Write::Set(b"v".to_vec()));
-        write(&mut one, 0, &format!("k{n}"), deadline(START_MS + 3_000));
+        write(&mut one, 0, &format!("k{n}"), expire_at(START_MS + 3_000));
     }
     one.sleep(3_000);
     let keys = |nodes: &Nodes| nodes.contents(0).cells.len() / 2;
@@ -82,7 +81,7 @@ fn expiry_sweep_spares_a_key_rewritten_in_the_same_event() {
     let mut one = Nodes::new(1, Settings::default());
     for n in 0..40 {
         write(&mut one, 0, &format!("k{n}"), Write::Set(b"old".to_vec()));
-        write(&mut one, 0, &format!("k{n}"), deadline(START_MS + 3_000 + n));
+        write(&mut one, 0, &format!("k{n}"), expire_at(START_MS + 3_000 + n));
     }
     one.sleep(4_000);
     while one.contents(0).cells.len() == 80 {
@@ -99,7 +98,7 @@ fn expiry_sweep_spares_a_key_rewritten_in_the_same_event() {
 fn fast_clock_on_a_peer_does_not_expire_keys_early() {
     let mut nodes = nodes();
     write(&mut nodes, 0, "k", Write::Increment(CellId::value(), 5));
-    write(&mut nodes, 0, "k", deadline(START_MS + 40_000));
+    write(&mut nodes, 0, "k", expire_at(START_MS + 40_000));
     let ahead = Entry {
         at: Hlc((START_MS + 50_000) << 16),
         content: Content::Value { bytes: b"v".to_vec(), seen: Vec::new() },
@@ -107,20 +106,20 @@ fn fast_clock_on_a_peer_does_not_expire_keys_early() {
     let dot = Dot::new(Actor { node: nodes.id(1), incarnation: Incarnation(1) }, 1_000);
     let place = Place::Cell(b"other".to_vec(), CellId::value());
     let change = Change { place, dot, entry: Some(ahead), seen: Context::new() };
-    let news = Message::Delta(Ticket(1), partition(), AckLevel::Memory, vec![change]);
+    let delta = Message::Delta(Ticket(1), partition(), AckLevel::Memory, vec![change]);
     let other = nodes.id(1);
-    nodes.handle_quietly(0, Event::Peer(other, news));
+    nodes.process(0, Event::Peer(other, delta));
     assert_eq!(write(&mut nodes, 0, "k", Write::Increment(CellId::value(), 1)).number, Some(6));
 }
 
-/// One owner is away, and a client of its has given the key more time: whoever removed it meanwhile would have lost it.
+/// An absent owner's client has extended the TTL. Removing the key meanwhile would have lost it.
 #[test]
 fn expired_key_is_kept_while_an_absent_owner_may_have_extended_its_ttl() {
     let mut nodes = nodes();
     write(&mut nodes, 0, "k", Write::Set(b"v".to_vec()));
-    write(&mut nodes, 0, "k", deadline(START_MS + 3_000));
+    write(&mut nodes, 0, "k", expire_at(START_MS + 3_000));
     nodes.up(&[2]);
-    write(&mut nodes, 2, "k", deadline(START_MS + 3_600_000));
+    write(&mut nodes, 2, "k", expire_at(START_MS + 3_600_000));
     nodes.up(&[0, 1]);
     nodes.pass_time(60);
     assert_eq!(value(&mut nodes, 0, "k"), None, "it is hidden all the same");
@@ -135,7 +134,7 @@ fn after_the_grace_period_only_a_majority_removes_expired_keys() {
     for (owners, expiry_grace_ms, is_removed) in [(3, 1_000, true), (3, 0, false), (2, 1_000, false)] {
         let mut nodes = Nodes::new(owners, Settings { expiry_grace_ms, ..Settings::default() });
         write(&mut nodes, 0, "k", Write::Set(b"v".to_vec()));
-        write(&mut nodes, 0, "k", deadline(START_MS + 3_000));
+        write(&mut nodes, 0, "k", expire_at(START_MS + 3_000));
         nodes.up(&(0..owners as usize - 1).collect::<Vec<_>>());
         nodes.pass_time(100);
         assert_eq!(nodes.contents(0).cells.is_empty(), is_removed, "{owners} owners, {expiry_grace_ms} ms");
@@ -146,9 +145,9 @@ fn after_the_grace_period_only_a_majority_removes_expired_keys() {
 fn persist_wins_over_a_concurrent_expire() {
     let mut nodes = nodes();
     write(&mut nodes, 0, "k", Write::Set(b"v".to_vec()));
-    write(&mut nodes, 0, "k", deadline(START_MS + 60_000));
+    write(&mut nodes, 0, "k", expire_at(START_MS + 60_000));
     nodes.up(&[2]);
-    write(&mut nodes, 2, "k", deadline(START_MS + 3_600_000));
+    write(&mut nodes, 2, "k", expire_at(START_MS + 3_600_000));
     nodes.up(&[0, 1]);
     write(&mut nodes, 0, "k", Write::Put(CellKind::Deadline, vec![("".into(), NEVER.into())]));
     nodes.up(&[0, 1, 2]);
@@ -163,7 +162,7 @@ fn persist_wins_over_a_concurrent_expire() {
 fn write_to_an_expired_but_unremoved_key_starts_from_empty_without_a_ttl() {
     let mut nodes = nodes();
     write(&mut nodes, 0, "n", Write::Increment(CellId::value(), 41));
-    write(&mut nodes, 0, "n", deadline(START_MS + 1_000));
+    write(&mut nodes, 0, "n", expire_at(START_MS + 1_000));
     nodes.up(&[0, 1]);
     nodes.pass_time(60);
     assert_eq!(write(&mut nodes, 0, "n", Write::Increment(CellId::value(), 1)).number, Some(1));
@@ -176,25 +175,25 @@ fn write_to_an_expired_but_unremoved_key_starts_from_empty_without_a_ttl() {
 #[test]
 fn ttl_is_dropped_with_the_last_cell_and_does_not_create_a_key() {
     let mut nodes = nodes();
-    write(&mut nodes, 0, "s", deadline(START_MS + 60_000));
+    write(&mut nodes, 0, "s", expire_at(START_MS + 60_000));
     assert!(nodes.contents(0).cells.is_empty());
     write(&mut nodes, 0, "s", Write::Add(vec!["m".into()]));
-    write(&mut nodes, 0, "s", deadline(START_MS + 60_000));
+    write(&mut nodes, 0, "s", expire_at(START_MS + 60_000));
     write(&mut nodes, 0, "s", Write::Remove(CellKind::Member, vec!["m".into()]));
     write(&mut nodes, 0, "s", Write::Add(vec!["n".into()]));
     assert_eq!(read(&mut nodes, 1, "s", Read::Summary).deadline_ms, None);
 }
 
 #[test]
-fn a_scan_does_not_show_what_has_ended() {
+fn scan_omits_expired_keys() {
     let mut nodes = nodes();
     write(&mut nodes, 0, "stays", Write::Set(b"v".to_vec()));
     write(&mut nodes, 0, "ends", Write::Set(b"v".to_vec()));
-    write(&mut nodes, 0, "ends", deadline(START_MS + 1_000));
+    write(&mut nodes, 0, "ends", expire_at(START_MS + 1_000));
     nodes.up(&[0, 1]);
     nodes.pass_time(60);
     let scan = Operation::Scan { from: replica::KeyHash(0), count_keys: 100, conflicts_only: false };
-    let answers = nodes.ask(0, request("", scan));
+    let answers = nodes.send(0, request("", scan));
     let Answer::Page(keys, None, _) = &answers[0].1 else { panic!("{answers:?}") };
     assert_eq!(keys.iter().map(|(key, _)| key.0.as_slice()).collect::<Vec<_>>(), [b"stays"]);
 }

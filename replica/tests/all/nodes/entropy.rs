@@ -1,16 +1,16 @@
-//! Entropy as a number: what is missing, and not what is on its way.
+//! The entropy metric counts missing writes, not those in flight.
 
 use replica::{Answer, Durability, Operation, Settings, Write};
 
 use crate::nodes::support::{Nodes, request};
 
 fn write(nodes: &mut Nodes) {
-    nodes.ask(0, request("k", Operation::Write(Write::Set(b"v".to_vec()))));
+    nodes.send(0, request("k", Operation::Write(Write::Set(b"v".to_vec()))));
 }
 
-/// What the other owners lack together, as the first sees it.
-fn missing(nodes: &mut Nodes) -> u64 {
-    let answers = nodes.ask(0, request("", Operation::Entropy));
+/// Writes missing at other owners, as the first sees it.
+fn missing_at_peers(nodes: &mut Nodes) -> u64 {
+    let answers = nodes.send(0, request("", Operation::Entropy));
     let [(_, Answer::Entropy(peers))] = &answers[..] else { panic!("{answers:?}") };
     peers.iter().map(|peer| peer.missing_there).sum()
 }
@@ -25,17 +25,17 @@ fn writes_waiting_for_a_periodic_flush_are_not_reported_as_missing() {
         write(&mut nodes);
         nodes.pass_time(1);
         (0..3).filter(|at| tick % 10 == at * 3).for_each(|at| drop(nodes.flush(at)));
-        assert_eq!(missing(&mut nodes), 0, "tick {tick}");
+        assert_eq!(missing_at_peers(&mut nodes), 0, "tick {tick}");
     }
 }
 
 #[test]
 fn write_lost_on_the_way_to_a_live_owner_is_reported_missing_after_some_seconds() {
     let mut nodes = Nodes::new(3, Settings::default());
-    nodes.up_unseen(&[0, 1]);
+    nodes.up_undetected(&[0, 1]);
     write(&mut nodes);
     nodes.pass_time(70);
-    assert_eq!(missing(&mut nodes), 1);
+    assert_eq!(missing_at_peers(&mut nodes), 1);
 }
 
 #[test]
@@ -44,12 +44,12 @@ fn writes_missed_by_a_down_owner_are_still_reported_missing_when_it_returns() {
     nodes.up(&[0, 1]);
     write(&mut nodes);
     nodes.pass_time(20);
-    assert_eq!(missing(&mut nodes), 1);
-    // It says what it has at once, and is sent what it lacks once that is on disk here.
+    assert_eq!(missing_at_peers(&mut nodes), 1);
+    // It reports its clock at once, and gets missing writes once flushed here.
     nodes.hold_flushes();
     write(&mut nodes);
     nodes.flush(1);
     nodes.up(&[0, 1, 2]);
     nodes.pass_time(2);
-    assert_eq!(missing(&mut nodes), 2);
+    assert_eq!(missing_at_peers(&mut nodes), 2);
 }

@@ -43,7 +43,7 @@ fn removal_by_prefix_leaves_the_same_state_as_removal_cell_by_cell() {
                 2 => both.iter_mut().for_each(|nodes| nodes.pass_time(25)),
                 _ => {
                     let (at, request) = (up[random.usize(..up.len())], random_write(&mut random));
-                    let [plain, by_prefix] = both.each_mut().map(|nodes| nodes.ask(at, request.clone()));
+                    let [plain, by_prefix] = both.each_mut().map(|nodes| nodes.send(at, request.clone()));
                     assert_eq!(plain, by_prefix, "seed {seed}, step {step}: {request:?}");
                 }
             }
@@ -60,7 +60,7 @@ fn removal_by_prefix_leaves_the_same_state_as_removal_cell_by_cell() {
 /// Returns a node with a job that adds a hundred members.
 fn with_a_job() -> Nodes {
     let mut nodes = Nodes::new(1, Settings { job_records: Some(20), ..Settings::default() });
-    assert_eq!(nodes.ask(0, write("set", Write::Add(members(0..100)))), []);
+    assert_eq!(nodes.send(0, write("set", Write::Add(members(0..100)))), []);
     nodes
 }
 
@@ -76,12 +76,12 @@ fn changed(answers: Vec<(replica::RequestId, Answer)>) -> Vec<u64> {
 fn writes_queue_in_order_behind_a_job_while_a_single_node_read_passes_it() {
     let mut nodes = with_a_job();
     let result = nodes.run_job(0).unwrap();
-    assert_eq!(nodes.ask(0, write("set", Write::Remove(CellKind::Member, members(98..103)))), []);
-    assert_eq!(nodes.ask(0, write("set", Write::Add(members(97..100)))), []);
+    assert_eq!(nodes.send(0, write("set", Write::Remove(CellKind::Member, members(98..103)))), []);
+    assert_eq!(nodes.send(0, write("set", Write::Add(members(97..100)))), []);
     let get = request("other", Operation::Read(Read::Cells(vec![CellId::value()])));
     assert!(nodes.read_alone(0, &get).is_none() && nodes.read_ahead(0, &get).is_some());
     assert!(nodes.contents(0).cells.is_empty());
-    assert_eq!(changed(nodes.answers_of(|nodes| assert!(nodes.finish_job(0, result)))), [100, 2, 2]);
+    assert_eq!(changed(nodes.answers_to(|nodes| assert!(nodes.finish_job(0, result)))), [100, 2, 2]);
     assert_eq!(nodes.contents(0).cells.len(), 100);
 }
 
@@ -90,7 +90,7 @@ fn job_from_an_earlier_incarnation_is_discarded_and_its_write_applies_once() {
     let mut nodes = with_a_job();
     let result = nodes.run_job(0).unwrap();
     nodes.restart(0);
-    assert_eq!(changed(nodes.answers_of(|nodes| assert!(!nodes.finish_job(0, result)))), [100]);
+    assert_eq!(changed(nodes.answers_to(|nodes| assert!(!nodes.finish_job(0, result)))), [100]);
     let cells = nodes.contents(0).cells;
     assert_eq!(cells.len(), 100);
     assert!(cells.values().flat_map(|cell| cell.live.dots()).all(|dot| dot.actor.incarnation.0 == 2));

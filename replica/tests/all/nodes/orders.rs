@@ -1,5 +1,5 @@
-//! Orders of large keys, kept in step with their cells, and looked at where they are on what enough owners have
-//! together.
+//! The rank index of a large key: kept in step with its cells, and queried in place on the merged state of a read
+//! quorum.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use replica::{
 
 use crate::nodes::support::{Nodes, request};
 
-/// So many that the order is kept.
+/// Enough cells to keep an index.
 const MANY: usize = 300;
 
-/// Looks at scores: all in their order, one's place, or how many are between two. Called, it writes and then fails, or
+/// Queries scores: all in order, one member's rank, or the count in a range. A writing call writes and then fails, or
 /// pushes.
 #[derive(Debug)]
 struct Scores;
@@ -64,19 +64,19 @@ fn nodes(count: u128) -> Nodes {
 }
 
 fn found(nodes: &mut Nodes, at: usize, read: Read) -> Found {
-    match nodes.ask(at, request("z", Operation::Read(read))).pop() {
+    match nodes.send(at, request("z", Operation::Read(read))).pop() {
         Some((_, Answer::Found(found))) => found,
         other => panic!("{other:?}"),
     }
 }
 
-fn said(nodes: &mut Nodes, at: usize, call: &str) -> String {
+fn query(nodes: &mut Nodes, at: usize, call: &str) -> String {
     String::from_utf8_lossy(&found(nodes, at, Read::Call(call.into())).said.0).into_owned()
 }
 
 fn write(nodes: &mut Nodes, at: usize, write: Write) -> Option<Answer> {
-    let asked = Request { quorum: Quorum::of(1), ..request("z", Operation::Write(write)) };
-    nodes.ask(at, asked).pop().map(|(_, answer)| answer)
+    let command = Request { quorum: Quorum::of(1), ..request("z", Operation::Write(write)) };
+    nodes.send(at, command).pop().map(|(_, answer)| answer)
 }
 
 fn put(nodes: &mut Nodes, at: usize, member: usize, score: i64) {
@@ -84,7 +84,7 @@ fn put(nodes: &mut Nodes, at: usize, member: usize, score: i64) {
     write(nodes, at, Write::Put(CellKind::Score, cells));
 }
 
-fn filled(count: u128) -> Nodes {
+fn populated(count: u128) -> Nodes {
     let mut nodes = nodes(count);
     for member in 0..MANY {
         put(&mut nodes, 0, member, (member as i64 * 37) % 101);
@@ -92,8 +92,8 @@ fn filled(count: u128) -> Nodes {
     nodes
 }
 
-/// What is said is what the cells come to.
-fn assert_is_right(nodes: &mut Nodes, at: usize) {
+/// Queries must agree with the cells.
+fn assert_index_matches(nodes: &mut Nodes, at: usize) {
     let found = found(nodes, at, Read::All);
     let mut all: Vec<(f64, String)> = found
         .of(CellKind::Score)
@@ -101,17 +101,17 @@ fn assert_is_right(nodes: &mut Nodes, at: usize) {
         .collect();
     all.sort_by(|x, y| x.0.total_cmp(&y.0).then_with(|| x.1.cmp(&y.1)));
     let shown: String = all.iter().map(|(score, name)| format!("{name}={score} ")).collect();
-    assert_eq!(said(nodes, at, "all"), shown);
+    assert_eq!(query(nodes, at, "all"), shown);
     let between = all.iter().filter(|(score, _)| (10.0..50.0).contains(score)).count();
-    assert_eq!(said(nodes, at, "many"), between.to_string());
+    assert_eq!(query(nodes, at, "many"), between.to_string());
     let place = all.iter().position(|(_, name)| name == "m7").map_or("nowhere".to_owned(), |at| at.to_string());
-    assert_eq!(said(nodes, at, "m7"), place);
+    assert_eq!(query(nodes, at, "m7"), place);
 }
 
 #[test]
 fn rank_index_matches_the_cells_after_every_kind_of_write() {
-    let mut nodes = filled(3);
-    assert_is_right(&mut nodes, 0);
+    let mut nodes = populated(3);
+    assert_index_matches(&mut nodes, 0);
     for n in 0..60 {
         let name = || ByteString(format!("m{}", (n * 11) % MANY).into_bytes());
         match n % 6 {
@@ -122,57 +122,57 @@ fn rank_index_matches_the_cells_after_every_kind_of_write() {
             4 => assert!(matches!(write(&mut nodes, 0, Write::Call("".into())), Some(Answer::Failed(_)))),
             _ => put(&mut nodes, 0, 1_000 + n, 33),
         }
-        assert_is_right(&mut nodes, 0);
+        assert_index_matches(&mut nodes, 0);
     }
     write(&mut nodes, 0, Write::RemoveKey);
-    assert_eq!(said(&mut nodes, 0, "all"), "");
+    assert_eq!(query(&mut nodes, 0, "all"), "");
     put(&mut nodes, 0, 7, 1);
-    assert_is_right(&mut nodes, 0);
+    assert_index_matches(&mut nodes, 0);
     write(&mut nodes, 0, Write::Clear);
-    assert_eq!(said(&mut nodes, 1, "m7"), "nowhere");
+    assert_eq!(query(&mut nodes, 1, "m7"), "nowhere");
 }
 
-/// An order made of what a call has written, which then fails, would be kept.
+/// An index built from the writes of a call that then fails must not be kept.
 #[test]
 fn rank_index_built_inside_a_failed_call_is_discarded() {
-    let mut nodes = filled(3);
+    let mut nodes = populated(3);
     assert!(matches!(write(&mut nodes, 0, Write::Call("".into())), Some(Answer::Failed(_))));
-    assert_is_right(&mut nodes, 0);
+    assert_index_matches(&mut nodes, 0);
 }
 
-/// Where a damaged cell stood cannot be told any more.
+/// A damaged cell's old position is unknown.
 #[test]
 fn rank_index_is_rebuilt_when_a_damaged_cell_is_overwritten() {
-    let mut nodes = filled(3);
+    let mut nodes = populated(3);
     nodes.up(&[1, 2]);
-    assert_is_right(&mut nodes, 1);
+    assert_index_matches(&mut nodes, 1);
     assert!(nodes.tamper(1, b'C', b"m7", Some(&[3, 0xff, 0xff])) > 0);
     nodes.up(&[0, 1, 2]);
     for member in (0..MANY).filter(|member| member.to_string().starts_with('7')) {
         put(&mut nodes, 0, member, 1_000);
     }
     nodes.up(&[1, 2]);
-    assert_is_right(&mut nodes, 1);
+    assert_index_matches(&mut nodes, 1);
 }
 
-/// A cell that is lost on one disk stood in the order still when it was healed with another score.
+/// A cell lost on one disk kept its old index entry after being repaired with another score.
 #[test]
 fn rank_index_is_rebuilt_when_a_lost_cell_is_repaired() {
-    let mut nodes = filled(3);
-    assert_is_right(&mut nodes, 0);
+    let mut nodes = populated(3);
+    assert_index_matches(&mut nodes, 0);
     assert!(nodes.tamper(0, b'C', b"m7", None) > 0);
     for member in (0..MANY).filter(|member| member.to_string().starts_with('7')) {
         put(&mut nodes, 0, member, 1_000);
     }
-    nodes.handle_quietly(0, Event::Scrub);
+    nodes.process(0, Event::Scrub);
     nodes.pass_time(300);
-    assert_is_right(&mut nodes, 0);
+    assert_index_matches(&mut nodes, 0);
 }
 
 #[test]
 fn rank_queries_include_writes_from_both_sides_of_a_healed_netsplit() {
-    let mut nodes = filled(3);
-    assert_is_right(&mut nodes, 0);
+    let mut nodes = populated(3);
+    assert_index_matches(&mut nodes, 0);
     nodes.up(&[0]);
     put(&mut nodes, 0, 7, 1_000);
     put(&mut nodes, 0, 2_000, 20);
@@ -180,20 +180,20 @@ fn rank_queries_include_writes_from_both_sides_of_a_healed_netsplit() {
     put(&mut nodes, 1, 8, -5);
     write(&mut nodes, 1, Write::Remove(CellKind::Score, vec!["m9".into()]));
     nodes.up(&[0, 1, 2]);
-    let all = said(&mut nodes, 0, "all");
+    let all = query(&mut nodes, 0, "all");
     assert!(
         all.starts_with("m8=-5 ") && all.ends_with("m7=1000 ") && !all.contains("m9=") && all.contains("m2000=20 ")
     );
     for at in 0..3 {
-        assert_is_right(&mut nodes, at);
+        assert_index_matches(&mut nodes, at);
     }
     nodes.pass_time(60);
     for at in 0..3 {
-        assert_is_right(&mut nodes, at);
+        assert_index_matches(&mut nodes, at);
     }
 }
 
-/// One that stands in has not what the other has that stands in, and joins it only to say something of it.
+/// Each stand-in is missing the other's writes, and merges them only to answer a query.
 #[test]
 fn stand_ins_do_not_answer_a_query_from_a_partial_collection() {
     let mut nodes = nodes(5);
@@ -203,43 +203,43 @@ fn stand_ins_do_not_answer_a_query_from_a_partial_collection() {
     put(&mut nodes, 4, 2, 20);
     nodes.up(&[3, 4]);
     let before = nodes.contents(3);
-    let answer = nodes.ask(3, request("z", Operation::Read(Read::Call("all".into())))).pop().map(|(_, answer)| answer);
+    let answer = nodes.send(3, request("z", Operation::Read(Read::Call("all".into())))).pop().map(|(_, answer)| answer);
     assert!(matches!(answer, Some(Answer::Failed(replica::Failure::NoQuorum { .. }))), "{answer:?}");
     assert_eq!(nodes.contents(3), before);
     nodes.up(&[0, 1, 2, 3, 4]);
     nodes.pass_time(60);
-    assert_eq!(said(&mut nodes, 0, "all"), "m1=10 m2=20 ");
+    assert_eq!(query(&mut nodes, 0, "all"), "m1=10 m2=20 ");
 }
 
-/// What was said was lost where a key's time was over.
+/// The call's reply was lost if the key had expired.
 #[test]
 fn read_only_call_on_an_expired_key_still_returns_its_reply() {
-    let mut nodes = filled(3);
+    let mut nodes = populated(3);
     let deadline = vec![(ByteString(Vec::new()), ByteString(b"5".to_vec()))];
     write(&mut nodes, 0, Write::Put(CellKind::Deadline, deadline));
     nodes.sleep(1_000);
     assert!(found(&mut nodes, 0, Read::Summary).kind.is_none(), "it has ended");
-    assert_eq!(said(&mut nodes, 0, "nobody"), "nowhere");
+    assert_eq!(query(&mut nodes, 0, "nobody"), "nowhere");
 }
 
-/// New elements are put without being looked for before.
+/// New elements are inserted without a prior look-up.
 #[test]
 fn rank_index_includes_newly_pushed_list_elements() {
     let mut nodes = nodes(3);
     for _ in 0..MANY + 10 {
         assert!(matches!(write(&mut nodes, 0, Write::Call("push".into())), Some(Answer::Written(_))));
     }
-    let all = said(&mut nodes, 0, "items");
+    let all = query(&mut nodes, 0, "items");
     assert_eq!(all.split(' ').count(), MANY + 11);
     write(&mut nodes, 0, Write::Call("push".into()));
-    assert!(said(&mut nodes, 0, "items").starts_with(&all));
+    assert!(query(&mut nodes, 0, "items").starts_with(&all));
 }
 
 #[test]
 fn read_only_call_that_writes_is_refused_and_changes_nothing() {
-    let mut nodes = filled(3);
+    let mut nodes = populated(3);
     let before = nodes.contents(0);
-    let answers = nodes.ask(0, request("z", Operation::Read(Read::Call("write".into()))));
+    let answers = nodes.send(0, request("z", Operation::Read(Read::Call("write".into()))));
     assert!(matches!(answers[..], [(_, Answer::Failed(Failure::LooksOnly))]), "{answers:?}");
     assert_eq!(nodes.contents(0), before);
 }

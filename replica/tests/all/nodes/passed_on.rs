@@ -1,4 +1,4 @@
-//! Who carries a request out if the node that coordinates its key cannot, or takes long.
+//! Forwarding and retries when a key's coordinator is unavailable or slow.
 
 use replica::{
     Answer, CellId, DAMAGED, Durability, Event, Failure, LAST_WORDS_MS, Message, Operation, Quorum, Read, Request,
@@ -7,8 +7,8 @@ use replica::{
 
 use crate::nodes::support::{Nodes, partition, request};
 
-/// Then nothing is expected any more of a node that has gone.
-const LAST_WORDS_TICKS: usize = (LAST_WORDS_MS / TICK_MS) as usize + 1;
+/// After this, no reply is expected from a node that is down.
+const GRACE_TICKS: usize = (LAST_WORDS_MS / TICK_MS) as usize + 1;
 
 fn read() -> Request {
     request("k", Operation::Read(Read::Cells(vec![CellId::value()])))
@@ -18,8 +18,8 @@ fn set(value: &str) -> Request {
     request("k", Operation::Write(Write::Set(value.into())))
 }
 
-/// The last of three nodes hears that the process of another has ended.
-fn has_ended(nodes: &mut Nodes, node: usize) {
+/// Notifies the last of three nodes that another's process has exited.
+fn report_exit(nodes: &mut Nodes, node: usize) {
     let sent = nodes.handle(2, Event::Ended(nodes.id(node)));
     nodes.deliver(2, sent);
 }
@@ -34,72 +34,71 @@ fn value(answers: &[(RequestId, Answer)]) -> Option<String> {
     }
 }
 
-/// Which node has written.
+/// The write's author.
 fn writer(nodes: &Nodes, answers: &[(RequestId, Answer)]) -> usize {
     let [(_, Answer::Written(written))] = answers else { panic!("it is written: {answers:?}") };
     let author = written.own.context.dots().next().expect("one event").actor.node;
     (0..3).find(|at| nodes.id(*at) == author).expect("an owner")
 }
 
-/// The first owner has missed so much that it is streamed the partition, and no range has come yet.
-fn with_a_first_owner_that_is_filled(count: u128) -> Nodes {
+/// The first owner is so far behind that it needs a stream, and no range has arrived yet.
+fn with_first_owner_bootstrapping(count: u128) -> Nodes {
     let mut nodes = Nodes::new(count, Settings::default());
-    nodes.ask(0, set("v"));
-    nodes.up_unseen(&[0]);
+    nodes.send(0, set("v"));
+    nodes.up_undetected(&[0]);
     let source = nodes.id(1);
-    nodes.handle_quietly(0, Event::Peer(source, Message::MustStream(partition())));
-    nodes.up_unseen(&(0..count as usize).collect::<Vec<_>>());
+    nodes.process(0, Event::Peer(source, Message::MustStream(partition())));
+    nodes.up_undetected(&(0..count as usize).collect::<Vec<_>>());
     nodes
 }
 
 /// A node that has just returned must not grant a lock that was taken while it was away.
 #[test]
 fn bootstrapping_owner_forwards_writes_to_the_next_owner() {
-    let mut nodes = with_a_first_owner_that_is_filled(4);
+    let mut nodes = with_first_owner_bootstrapping(4);
     for at in 0..4 {
-        let answers = nodes.ask(at, set("w"));
+        let answers = nodes.send(at, set("w"));
         assert_eq!(writer(&nodes, &answers), 1, "asked at {at}");
     }
     nodes.pass_time(40);
-    let answers = nodes.ask(2, set("x"));
+    let answers = nodes.send(2, set("x"));
     assert_eq!(writer(&nodes, &answers), 0, "it knows what there is now");
 }
 
 #[test]
 fn key_count_is_complete_while_the_first_owner_is_bootstrapping() {
-    let mut nodes = with_a_first_owner_that_is_filled(4);
-    let answers = nodes.ask(3, request("", Operation::Count));
+    let mut nodes = with_first_owner_bootstrapping(4);
+    let answers = nodes.send(3, request("", Operation::Count));
     assert!(matches!(answers[..], [(_, Answer::Count(1, _))]), "{answers:?}");
 }
 
-/// One flipped bit on the disk of the first owner, and the key could neither be read nor written, though two others had
-/// it.
+/// One flipped bit on the first owner's disk made the key unreadable and unwritable, though two others had it.
 #[test]
 fn next_owner_serves_reads_and_writes_of_a_record_damaged_at_the_coordinator() {
     let mut nodes = Nodes::new(3, Settings::default());
-    nodes.ask(0, set("v"));
+    nodes.send(0, set("v"));
     for at in 0..3 {
         assert!(nodes.tamper(0, b'K', b"k", Some(DAMAGED)) > 0);
-        assert_eq!(value(&nodes.ask(at, read())).as_deref(), Some("v"), "asked at {at}");
-        let answers = nodes.ask(at, set("v"));
+        assert_eq!(value(&nodes.send(at, read())).as_deref(), Some("v"), "asked at {at}");
+        let answers = nodes.send(at, set("v"));
         assert_eq!(writer(&nodes, &answers), 1, "asked at {at}");
-        assert_eq!(value(&nodes.ask(0, read())).as_deref(), Some("v"), "it is written anew by that");
+        assert_eq!(value(&nodes.send(0, read())).as_deref(), Some("v"), "it is written anew by that");
     }
 }
 
 #[test]
 fn forwarding_owner_takes_over_a_read_when_the_coordinator_stalls() {
     let mut nodes = Nodes::new(3, Settings::default());
-    nodes.ask(0, set("v"));
-    nodes.up_unseen(&[1, 2]);
-    assert!(nodes.ask(2, read()).is_empty(), "the first owner says nothing");
-    let answers = nodes.answers_of(|nodes| nodes.pass_time(1));
+    nodes.send(0, set("v"));
+    nodes.up_undetected(&[1, 2]);
+    assert!(nodes.send(2, read()).is_empty(), "the first owner says nothing");
+    let answers = nodes.answers_to(|nodes| nodes.pass_time(1));
     assert_eq!(value(&answers).as_deref(), Some("v"), "long before the request would fail");
-    assert_eq!(value(&nodes.ask(2, read())).as_deref(), Some("v"), "and at once from then on");
+    assert_eq!(value(&nodes.send(2, read())).as_deref(), Some("v"), "and at once from then on");
     // A write waits there, which the next read has to see.
-    assert!(nodes.ask(2, set("w")).is_empty());
-    assert!(nodes.ask(2, read()).is_empty());
-    assert!(nodes.answers_of(|nodes| nodes.pass_time(5)).is_empty());
+    assert!(nodes.send(2, set("w")).is_empty());
+    assert!(nodes.send(2, read()).is_empty());
+    assert!(nodes.answers_to(|nodes| nodes.pass_time(5)).is_empty());
 }
 
 /// A forwarded `GET` in a pipeline must not see the `SET` behind it, even if the other owner has it by the time it is
@@ -107,16 +106,16 @@ fn forwarding_owner_takes_over_a_read_when_the_coordinator_stalls() {
 #[test]
 fn read_taken_over_from_a_stalled_coordinator_does_not_see_later_pipelined_writes() {
     let mut nodes = Nodes::new(3, Settings::default());
-    nodes.ask(0, set("v"));
-    nodes.up_unseen(&[1, 2]);
-    assert!(nodes.ask(2, read()).is_empty(), "the first owner says nothing");
-    assert_eq!(value(&nodes.answers_of(|nodes| nodes.pass_time(1))).as_deref(), Some("v"));
-    nodes.up_unseen(&[0, 1, 2]);
-    let asked = nodes.handle(2, Event::Client(RequestId(77), read()));
-    assert!(matches!(asked[..], [(_, Message::Fetch(..))]), "it is carried out here: {asked:?}");
-    assert!(nodes.ask(2, set("later")).is_empty(), "it waits for the read");
-    assert!(nodes.ask(2, read()).is_empty(), "and this for the write");
-    let answers = nodes.answers_of(|nodes| nodes.deliver(2, asked));
+    nodes.send(0, set("v"));
+    nodes.up_undetected(&[1, 2]);
+    assert!(nodes.send(2, read()).is_empty(), "the first owner says nothing");
+    assert_eq!(value(&nodes.answers_to(|nodes| nodes.pass_time(1))).as_deref(), Some("v"));
+    nodes.up_undetected(&[0, 1, 2]);
+    let sent = nodes.handle(2, Event::Client(RequestId(77), read()));
+    assert!(matches!(sent[..], [(_, Message::Fetch(..))]), "it is carried out here: {sent:?}");
+    assert!(nodes.send(2, set("later")).is_empty(), "it waits for the read");
+    assert!(nodes.send(2, read()).is_empty(), "and this for the write");
+    let answers = nodes.answers_to(|nodes| nodes.deliver(2, sent));
     let (first, rest) = answers.split_at(1);
     assert_eq!(value(first).as_deref(), Some("v"));
     let (write, second) = rest.split_at(1);
@@ -124,14 +123,14 @@ fn read_taken_over_from_a_stalled_coordinator_does_not_see_later_pipelined_write
     assert_eq!(value(second).as_deref(), Some("later"));
 }
 
-/// A read whose coordinator was gone began anew, with all the time that a request has.
+/// A read whose coordinator was down restarted with its full timeout.
 #[test]
 fn retried_read_keeps_its_original_timeout() {
     let mut nodes = Nodes::new(4, Settings::default());
-    nodes.ask(0, set("v"));
-    nodes.up_unseen(&[3]);
-    let answers = nodes.answers_of(|nodes| {
-        assert!(nodes.ask(3, Request { timeout_ms: Some(1_000), ..read() }).is_empty());
+    nodes.send(0, set("v"));
+    nodes.up_undetected(&[3]);
+    let answers = nodes.answers_to(|nodes| {
+        assert!(nodes.send(3, Request { timeout_ms: Some(1_000), ..read() }).is_empty());
         nodes.pass_time(8);
         nodes.up(&[3]);
         nodes.pass_time(4);
@@ -139,15 +138,15 @@ fn retried_read_keeps_its_original_timeout() {
     assert!(matches!(answers[..], [(_, Answer::Found(_) | Answer::Failed(_))]), "{answers:?}");
 }
 
-/// An owner that passes a write on counts itself who holds it: the coordinator's word, and the third's.
+/// An owner that forwards a write counts the acks itself: the coordinator's and the third owner's.
 #[test]
 fn write_forwarded_by_an_owner_takes_five_messages_or_four_without_a_flush() {
     for (durability, messages) in [(Durability::Flushed, 5), (Durability::Applied, 4)] {
         let mut nodes = Nodes::new(3, Settings { durability, ..Settings::default() });
-        let before = nodes.sent();
-        let answers = nodes.ask(2, set("v"));
+        let before = nodes.sent_count();
+        let answers = nodes.send(2, set("v"));
         assert_eq!(writer(&nodes, &answers), 0);
-        assert_eq!(nodes.sent() - before, messages);
+        assert_eq!(nodes.sent_count() - before, messages);
         let [(_, Answer::Written(written))] = &answers[..] else { panic!("one answer: {answers:?}") };
         assert_eq!(written.receipt.holders.len(), 2);
     }
@@ -157,13 +156,13 @@ fn write_forwarded_by_an_owner_takes_five_messages_or_four_without_a_flush() {
 #[test]
 fn forwarded_write_succeeds_after_its_coordinator_dies_if_two_other_owners_hold_it() {
     let mut nodes = Nodes::new(3, Settings::default());
-    let passed_on = nodes.handle(2, Event::Client(RequestId(7), set("v")));
-    let [(_, request)] = &passed_on[..] else { panic!("it is passed on: {passed_on:?}") };
+    let forwarded = nodes.handle(2, Event::Client(RequestId(7), set("v")));
+    let [(_, request)] = &forwarded[..] else { panic!("it is passed on: {forwarded:?}") };
     nodes.hold_flushes();
     let from = nodes.id(2);
     let deltas = nodes.handle(0, Event::Peer(from, request.clone()));
-    nodes.up_unseen(&[1, 2]);
-    let answers = nodes.answers_of(|nodes| {
+    nodes.up_undetected(&[1, 2]);
+    let answers = nodes.answers_to(|nodes| {
         nodes.deliver(0, deltas);
         nodes.up(&[1, 2]);
     });
@@ -177,46 +176,46 @@ fn forwarded_write_succeeds_after_its_coordinator_dies_if_two_other_owners_hold_
 #[test]
 fn forwarded_write_is_still_answered_by_a_coordinator_that_is_shutting_down() {
     let mut nodes = Nodes::new(3, Settings::default());
-    let passed_on = nodes.handle(2, Event::Client(RequestId(7), set("v")));
-    let answers = nodes.answers_of(|nodes| {
+    let forwarded = nodes.handle(2, Event::Client(RequestId(7), set("v")));
+    let answers = nodes.answers_to(|nodes| {
         nodes.up(&[1, 2]);
-        nodes.up_unseen(&[0, 1, 2]); // it is not counted with any more, and still hears and speaks
-        nodes.deliver(2, passed_on);
+        nodes.up_undetected(&[0, 1, 2]); // marked down, but it still receives and sends
+        nodes.deliver(2, forwarded);
     });
     assert_eq!(writer(&nodes, &answers), 0);
 }
 
-/// Whoever coordinates now may not know of that write yet, and its client has sent more before and behind it.
+/// The new coordinator may not have that write yet, and the client has pipelined commands around it.
 #[test]
 fn pipelined_commands_keep_their_order_when_the_coordinator_shuts_down() {
     for is_answered in [true, false] {
         let mut nodes = Nodes::new(3, Settings::default());
-        nodes.ask(2, set("before"));
+        nodes.send(2, set("before"));
         let client = |id, request| Event::Client(RequestId(id), request);
-        let passed_on = [(6, read()), (7, set("v")), (8, read())].map(|(id, it)| nodes.handle(2, client(id, it)));
-        let answers = nodes.answers_of(|nodes| {
+        let forwarded = [(6, read()), (7, set("v")), (8, read())].map(|(id, it)| nodes.handle(2, client(id, it)));
+        let answers = nodes.answers_to(|nodes| {
             nodes.up(&[1, 2]);
             let _waits = nodes.handle(2, client(9, set("later")));
         });
         assert!(answers.is_empty(), "{answers:?}");
-        let answers = nodes.answers_of(|nodes| {
+        let answers = nodes.answers_to(|nodes| {
             if is_answered {
-                nodes.up_unseen(&[0, 1, 2]);
-                passed_on.into_iter().for_each(|sent| nodes.deliver(2, sent));
-                nodes.up_unseen(&[1, 2]);
+                nodes.up_undetected(&[0, 1, 2]);
+                forwarded.into_iter().for_each(|sent| nodes.deliver(2, sent));
+                nodes.up_undetected(&[1, 2]);
             }
-            nodes.pass_time(LAST_WORDS_TICKS);
+            nodes.pass_time(GRACE_TICKS);
         });
-        let told = |id| {
+        let answer_to = |id| {
             let of_it: Vec<_> = answers.iter().filter(|(other, _)| *other == RequestId(id)).cloned().collect();
             assert_eq!(of_it.len(), 1, "{answers:?}");
             of_it
         };
-        assert_eq!(value(&told(6)).as_deref(), Some("before"));
-        assert_eq!(matches!(told(7)[..], [(_, Answer::Written(_))]), is_answered);
-        assert_eq!(value(&told(8)).as_deref(), Some(if is_answered { "v" } else { "before" }));
-        assert!(matches!(told(9)[..], [(_, Answer::Written(_))]));
-        assert_eq!(value(&nodes.ask(2, read())).as_deref(), Some("later"));
+        assert_eq!(value(&answer_to(6)).as_deref(), Some("before"));
+        assert_eq!(matches!(answer_to(7)[..], [(_, Answer::Written(_))]), is_answered);
+        assert_eq!(value(&answer_to(8)).as_deref(), Some(if is_answered { "v" } else { "before" }));
+        assert!(matches!(answer_to(9)[..], [(_, Answer::Written(_))]));
+        assert_eq!(value(&nodes.send(2, read())).as_deref(), Some("later"));
     }
 }
 
@@ -228,26 +227,26 @@ fn write_retried_after_a_stall_does_not_overwrite_a_later_queued_write() {
     let _lost = nodes.handle(2, Event::Client(RequestId(6), set("first")));
     let _lost = nodes.handle(2, Event::Client(RequestId(7), increment));
     nodes.up(&[1, 2]);
-    assert!(nodes.ask(2, set("second")).is_empty(), "it waits");
+    assert!(nodes.send(2, set("second")).is_empty(), "it waits");
     nodes.sleep(LAST_WORDS_MS + 3 * TICK_MS);
-    assert!(nodes.ask(2, read()).is_empty(), "no tick has come yet");
+    assert!(nodes.send(2, read()).is_empty(), "no tick has come yet");
     nodes.pass_time(2);
-    assert_eq!(value(&nodes.ask(2, read())).as_deref(), Some("second"));
+    assert_eq!(value(&nodes.send(2, read())).as_deref(), Some("second"));
 }
 
 /// A forwarded read must be retried if its coordinator exits.
 #[test]
 fn twice_forwarded_read_is_retried_when_the_last_hop_is_marked_down() {
     let mut nodes = Nodes::new(4, Settings::default());
-    nodes.ask(0, set("v"));
+    nodes.send(0, set("v"));
     nodes.up(&[0]);
     nodes.up(&[0, 1, 2, 3]);
-    let passed_on = nodes.handle(3, Event::Client(RequestId(7), read()));
-    assert!(matches!(passed_on[..], [(to, _)] if to == nodes.id(0)), "{passed_on:?}");
-    nodes.up_unseen(&[0, 2, 3]);
-    let answers = nodes.answers_of(|nodes| nodes.deliver(3, passed_on));
+    let forwarded = nodes.handle(3, Event::Client(RequestId(7), read()));
+    assert!(matches!(forwarded[..], [(to, _)] if to == nodes.id(0)), "{forwarded:?}");
+    nodes.up_undetected(&[0, 2, 3]);
+    let answers = nodes.answers_to(|nodes| nodes.deliver(3, forwarded));
     assert!(answers.is_empty(), "the one that it was passed on to is gone: {answers:?}");
-    let answers = nodes.answers_of(|nodes| nodes.up(&[0, 2, 3]));
+    let answers = nodes.answers_to(|nodes| nodes.up(&[0, 2, 3]));
     assert_eq!(value(&answers).as_deref(), Some("v"));
 }
 
@@ -263,10 +262,10 @@ fn write_to_an_unreachable_coordinator_is_retried_only_if_idempotent_and_policy_
         let mut nodes = Nodes::new(3, Settings { repeats_writes, ..Settings::default() });
         let lost = nodes.handle(2, Event::Client(RequestId(7), write));
         assert!(matches!(lost[..], [(to, _)] if to == nodes.id(0)), "{lost:?}");
-        let answers = nodes.answers_of(|nodes| {
+        let answers = nodes.answers_to(|nodes| {
             nodes.up(&[1, 2]);
-            // What may not be repeated is given up later: the node may only be ending.
-            nodes.pass_time(if is_written { 0 } else { LAST_WORDS_TICKS });
+            // A write without retry fails later: the node may just be shutting down.
+            nodes.pass_time(if is_written { 0 } else { GRACE_TICKS });
         });
         match &answers[..] {
             [(RequestId(7), Answer::Written(_))] => assert!(is_written && writer(&nodes, &answers) == 1),
@@ -279,7 +278,7 @@ fn write_to_an_unreachable_coordinator_is_retried_only_if_idempotent_and_policy_
 #[test]
 fn short_idempotent_write_is_retried_at_once_when_its_coordinator_has_exited() {
     let increment = request("n", Operation::Write(Write::Increment(CellId::value(), 1)));
-    for (repeats_writes, write, ended, goes_on) in [
+    for (repeats_writes, write, exited, is_retried) in [
         (RetryPolicy::IfEnded, set("v"), 0, true),
         (RetryPolicy::IfEnded, set("v"), 1, false),
         (RetryPolicy::IfEnded, set(&"v".repeat(32 * 1024)), 0, false),
@@ -288,11 +287,11 @@ fn short_idempotent_write_is_retried_at_once_when_its_coordinator_has_exited() {
     ] {
         let mut nodes = Nodes::new(3, Settings { repeats_writes, ..Settings::default() });
         let _lost = nodes.handle(2, Event::Client(RequestId(7), write));
-        assert!(nodes.answers_of(|nodes| nodes.up(&[1, 2])).is_empty(), "it may only be cut off");
-        let answers = nodes.answers_of(|nodes| has_ended(nodes, ended));
-        assert_eq!(matches!(answers[..], [(RequestId(7), Answer::Written(_))]), goes_on, "{answers:?}");
-        let later = nodes.answers_of(|nodes| nodes.pass_time(LAST_WORDS_TICKS));
-        assert_eq!(matches!(later[..], [(RequestId(7), Answer::Failed(_))]), !goes_on, "{later:?}");
+        assert!(nodes.answers_to(|nodes| nodes.up(&[1, 2])).is_empty(), "it may only be cut off");
+        let answers = nodes.answers_to(|nodes| report_exit(nodes, exited));
+        assert_eq!(matches!(answers[..], [(RequestId(7), Answer::Written(_))]), is_retried, "{answers:?}");
+        let later = nodes.answers_to(|nodes| nodes.pass_time(GRACE_TICKS));
+        assert_eq!(matches!(later[..], [(RequestId(7), Answer::Failed(_))]), !is_retried, "{later:?}");
     }
 }
 
@@ -305,13 +304,13 @@ fn requests_forwarded_to_an_exited_node_are_retried_in_order() {
             let _lost = nodes.handle(2, Event::Client(RequestId(id), request));
         }
         nodes.up(&[1, 2]);
-        assert!(nodes.ask(2, set("third")).is_empty(), "it waits");
-        let mut answers = nodes.answers_of(|nodes| has_ended(nodes, 0));
+        assert!(nodes.send(2, set("third")).is_empty(), "it waits");
+        let mut answers = nodes.answers_to(|nodes| report_exit(nodes, 0));
         assert_eq!(answers.is_empty(), has_increment, "whose answer may be on its way");
-        answers.extend(nodes.answers_of(|nodes| nodes.pass_time(LAST_WORDS_TICKS)));
+        answers.extend(nodes.answers_to(|nodes| nodes.pass_time(GRACE_TICKS)));
         answers.retain(|(id, _)| *id == RequestId(8));
         assert_eq!(value(&answers).as_deref(), Some("first"));
-        assert_eq!(value(&nodes.ask(2, read())).as_deref(), Some("third"));
+        assert_eq!(value(&nodes.send(2, read())).as_deref(), Some("third"));
     }
 }
 
@@ -324,11 +323,11 @@ fn write_is_not_retried_once_a_later_write_has_been_applied() {
     for (_, message) in removal {
         let _lost = nodes.handle(0, Event::Peer(nodes.id(2), message));
     }
-    assert!(matches!(nodes.ask(2, set("later"))[..], [(_, Answer::Written(_))]));
+    assert!(matches!(nodes.send(2, set("later"))[..], [(_, Answer::Written(_))]));
     nodes.up(&[1, 2]);
-    let answers = nodes.answers_of(|nodes| has_ended(nodes, 0));
+    let answers = nodes.answers_to(|nodes| report_exit(nodes, 0));
     assert!(matches!(answers[..], [(RequestId(7), Answer::Failed(_))]), "{answers:?}");
-    assert_eq!(value(&nodes.ask(2, read())).as_deref(), Some("later"));
+    assert_eq!(value(&nodes.send(2, read())).as_deref(), Some("later"));
 }
 
 #[test]
@@ -336,7 +335,7 @@ fn failed_retry_of_a_write_reports_that_it_may_have_taken_effect() {
     let mut nodes = Nodes::new(3, Settings { repeats_writes: RetryPolicy::IfGone, ..Settings::default() });
     let strict = Request { quorum: Quorum { kind: replica::QuorumKind::Strict, ..Quorum::default() }, ..set("v") };
     let _lost = nodes.handle(2, Event::Client(RequestId(7), strict));
-    let answers = nodes.answers_of(|nodes| nodes.up(&[2]));
+    let answers = nodes.answers_to(|nodes| nodes.up(&[2]));
     let [(RequestId(7), Answer::Failed(Failure::NoQuorum { may_take_effect, .. }))] = answers[..] else {
         panic!("one answer: {answers:?}")
     };
@@ -348,22 +347,22 @@ fn failed_retry_of_a_write_reports_that_it_may_have_taken_effect() {
 fn returning_owner_does_not_coordinate_until_it_has_caught_up() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.up(&[1, 2]);
-    nodes.ask(1, set("while it was away"));
-    // It has heard nobody meanwhile, nor been heard.
+    nodes.send(1, set("while it was away"));
+    // Meanwhile it was isolated from all its peers.
     nodes.up(&[0]);
     nodes.up(&[0, 1, 2]);
     for at in 0..3 {
-        assert_eq!(value(&nodes.ask(at, read())).as_deref(), Some("while it was away"), "asked at {at}");
-        let removed = nodes.ask(at, request("k", Operation::Write(Write::RemoveKey)));
+        assert_eq!(value(&nodes.send(at, read())).as_deref(), Some("while it was away"), "asked at {at}");
+        let removed = nodes.send(at, request("k", Operation::Write(Write::RemoveKey)));
         assert!(
             matches!(&removed[..], [(_, Answer::Written(written))] if written.changed == 1),
             "at {at}: {removed:?}"
         );
-        let answers = nodes.ask(at, set("while it was away"));
+        let answers = nodes.send(at, set("while it was away"));
         assert_eq!(writer(&nodes, &answers), 1, "asked at {at}");
     }
     nodes.pass_time(20);
-    let answers = nodes.ask(2, set("w"));
+    let answers = nodes.send(2, set("w"));
     assert_eq!(writer(&nodes, &answers), 0, "it knows what there is now");
 }
 
@@ -373,41 +372,41 @@ fn returning_owner_does_not_coordinate_until_it_has_caught_up() {
 fn owner_resuming_from_a_pause_does_not_coordinate_until_it_has_caught_up() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.up(&[1, 2]);
-    nodes.ask(1, set("while it stood still"));
+    nodes.send(1, set("while it stood still"));
     nodes.pass_time(30);
-    nodes.up_unseen(&[0, 1, 2]);
-    let answers = nodes.ask(0, set("w"));
+    nodes.up_undetected(&[0, 1, 2]);
+    let answers = nodes.send(0, set("w"));
     assert_eq!(writer(&nodes, &answers), 1);
     nodes.up(&[0, 1, 2]);
     nodes.pass_time(20);
-    let answers = nodes.ask(0, set("x"));
+    let answers = nodes.send(0, set("x"));
     assert_eq!(writer(&nodes, &answers), 0, "it knows what there is now");
 }
 
-/// Of two, the one that was up knows all there is; the other one has just started.
+/// Of two owners, the one that stayed up is current; the other has just restarted.
 #[test]
 fn surviving_owner_of_two_keeps_coordinating_when_its_peer_restarts() {
     let mut nodes = Nodes::new(2, Settings::default());
     nodes.up(&[0]);
-    nodes.ask(0, set("alone"));
+    nodes.send(0, set("alone"));
     nodes.restart(1);
     nodes.up(&[0, 1]);
-    let answers = nodes.ask(0, set("w"));
+    let answers = nodes.send(0, set("w"));
     assert_eq!(writer(&nodes, &answers), 0);
 }
 
-/// The other owner says nothing, and the read may wait for it much longer than what came behind it.
+/// The other owner is silent, and the read's timeout is much longer than the queued write's.
 #[test]
 fn write_queued_behind_a_slow_read_fails_at_its_own_timeout() {
     let mut nodes = Nodes::new(3, Settings::default());
-    nodes.ask(0, set("v"));
-    nodes.up_unseen(&[1, 2]);
-    assert!(nodes.ask(2, read()).is_empty(), "the first owner says nothing");
-    assert_eq!(value(&nodes.answers_of(|nodes| nodes.pass_time(1))).as_deref(), Some("v"));
-    nodes.up_unseen(&[2]);
-    assert!(nodes.ask(2, Request { timeout_ms: Some(60_000), ..read() }).is_empty());
-    assert!(nodes.ask(2, Request { timeout_ms: Some(500), ..set("w") }).is_empty());
-    let answers = nodes.answers_of(|nodes| nodes.pass_time(6));
+    nodes.send(0, set("v"));
+    nodes.up_undetected(&[1, 2]);
+    assert!(nodes.send(2, read()).is_empty(), "the first owner says nothing");
+    assert_eq!(value(&nodes.answers_to(|nodes| nodes.pass_time(1))).as_deref(), Some("v"));
+    nodes.up_undetected(&[2]);
+    assert!(nodes.send(2, Request { timeout_ms: Some(60_000), ..read() }).is_empty());
+    assert!(nodes.send(2, Request { timeout_ms: Some(500), ..set("w") }).is_empty());
+    let answers = nodes.answers_to(|nodes| nodes.pass_time(6));
     let failed = |answer: &Answer| matches!(answer, Answer::Failed(Failure::NoQuorum { may_take_effect: false, .. }));
     assert!(matches!(&answers[..], [(_, answer)] if failed(answer)), "{answers:?}");
 }
@@ -416,10 +415,10 @@ fn write_queued_behind_a_slow_read_fails_at_its_own_timeout() {
 #[test]
 fn key_count_at_the_default_quorum_includes_every_acknowledged_write() {
     let mut nodes = Nodes::new(3, Settings::default());
-    nodes.up_unseen(&[0, 2]);
-    assert!(matches!(&nodes.ask(0, set("v"))[..], [(_, Answer::Written(_))]));
-    nodes.up_unseen(&[0, 1, 2]);
-    let count = |nodes: &mut Nodes, quorum| nodes.ask(1, Request { quorum, ..request("", Operation::Count) });
+    nodes.up_undetected(&[0, 2]);
+    assert!(matches!(&nodes.send(0, set("v"))[..], [(_, Answer::Written(_))]));
+    nodes.up_undetected(&[0, 1, 2]);
+    let count = |nodes: &mut Nodes, quorum| nodes.send(1, Request { quorum, ..request("", Operation::Count) });
     assert!(matches!(&count(&mut nodes, Quorum::default())[..], [(_, Answer::Count(1, _))]));
     assert!(matches!(&count(&mut nodes, Quorum::of(1))[..], [(_, Answer::Count(0, _))]), "one is enough: itself");
 }
@@ -427,12 +426,12 @@ fn key_count_at_the_default_quorum_includes_every_acknowledged_write() {
 #[test]
 fn scan_receipt_names_the_owner_that_served_it_even_after_a_fallback() {
     let mut nodes = Nodes::new(3, Settings::default());
-    nodes.ask(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
-    let looked = |nodes: &mut Nodes| {
+    nodes.send(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
+    let scanned_by = |nodes: &mut Nodes| {
         let scan = Operation::Scan { from: replica::KeyHash(0), count_keys: 9, conflicts_only: false };
-        nodes.ask(2, request("", scan))[0].1.covered_by().expect("a page").holders[0].node
+        nodes.send(2, request("", scan))[0].1.covered_by().expect("a page").holders[0].node
     };
-    assert_eq!(looked(&mut nodes), nodes.id(0));
+    assert_eq!(scanned_by(&mut nodes), nodes.id(0));
     assert_eq!(nodes.tamper(0, b'K', b"cart", Some(replica::DAMAGED)), 1);
-    assert_eq!(looked(&mut nodes), nodes.id(1));
+    assert_eq!(scanned_by(&mut nodes), nodes.id(1));
 }

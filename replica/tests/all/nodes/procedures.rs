@@ -1,4 +1,4 @@
-//! Commands of an application's own: atomic, carried out by whoever coordinates, on what that one sees.
+//! Application procedures: atomic, and executed by the coordinator on its own copy.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ fn nodes() -> Nodes {
 }
 
 fn call(nodes: &mut Nodes, at: usize, call: &str) -> Result<String, Failure> {
-    let answers = nodes.ask(at, request("l", Operation::Write(Write::Call(call.into()))));
+    let answers = nodes.send(at, request("l", Operation::Write(Write::Call(call.into()))));
     match answers.into_iter().next().expect("it is answered").1 {
         Answer::Written(written) => Ok(String::from_utf8_lossy(&written.said.0).into_owned()),
         Answer::Failed(failure) => Err(failure),
@@ -64,7 +64,7 @@ fn call(nodes: &mut Nodes, at: usize, call: &str) -> Result<String, Failure> {
 }
 
 fn list(nodes: &mut Nodes, at: usize, read: Read) -> Vec<String> {
-    let answers = nodes.ask(at, request("l", Operation::Read(read)));
+    let answers = nodes.send(at, request("l", Operation::Read(read)));
     let Answer::Found(found) = &answers[0].1 else { panic!("{answers:?}") };
     let items = found.of(CellKind::Item);
     items
@@ -89,7 +89,7 @@ fn pushes_on_both_sides_of_a_netsplit_all_survive_in_each_sides_order() {
     assert_eq!((of("x"), of("y")), (vec!["x1".to_owned(), "x2".to_owned()], vec!["y1".to_owned(), "y2".to_owned()]));
 }
 
-/// Slices are read from the nearer end; where owners differ, from what they have together.
+/// Slices are read from the nearer end; if owners differ, from their merged state.
 #[test]
 fn list_slice_is_the_same_at_every_node_even_with_a_stale_owner() {
     let mut nodes = nodes();

@@ -1,16 +1,16 @@
-//! Ranges of a key's cells: read without the others, wherever they are read, and where owners differ.
+//! Range reads of a key's cells: without the other cells, at any node, and with owners that differ.
 
 use replica::{Answer, CellKind, Operation, Read, Settings, Write};
 
 use crate::nodes::support::{Nodes, request};
 
 fn write(nodes: &mut Nodes, at: usize, write: Write) {
-    let answers = nodes.ask(at, request("k", Operation::Write(write)));
+    let answers = nodes.send(at, request("k", Operation::Write(write)));
     assert!(matches!(answers[0].1, Answer::Written(_)), "{answers:?}");
 }
 
 fn names(nodes: &mut Nodes, at: usize, read: Read) -> Vec<String> {
-    let answers = nodes.ask(at, request("k", Operation::Read(read)));
+    let answers = nodes.send(at, request("k", Operation::Read(read)));
     let Answer::Found(found) = &answers[0].1 else { panic!("{answers:?}") };
     found.of(CellKind::Member).map(|(name, _)| String::from_utf8_lossy(name).into_owned()).collect()
 }
@@ -38,7 +38,7 @@ fn member_range_read_is_the_same_at_every_node_even_with_a_stale_owner() {
     assert_eq!(Read::prefix(CellKind::Member, &[0xff, 0xff], 1), within_bytes(&[0xff, 0xff]));
 }
 
-/// Behind the last byte there is no end.
+/// A range without an upper bound.
 fn within_bytes(from: &[u8]) -> Read {
     Read::Within { kind: CellKind::Member, from: Some(from.into()), below: None, count: 1 }
 }

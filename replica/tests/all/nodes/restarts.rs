@@ -1,4 +1,4 @@
-//! Nodes that start again and again: their clocks do not grow with it.
+//! Repeated restarts do not make the partition clocks grow.
 
 use std::collections::BTreeSet;
 
@@ -7,20 +7,20 @@ use replica::{CellId, Event, Incarnation, Message, Operation, Request, RequestId
 use crate::nodes::support::{Nodes, partition, request};
 
 fn write(nodes: &mut Nodes, at: usize, value: &str) {
-    nodes.ask(at, request("k", Operation::Write(Write::Set(value.as_bytes().to_vec()))));
+    nodes.send(at, request("k", Operation::Write(Write::Set(value.as_bytes().to_vec()))));
 }
 
-fn stretches(nodes: &Nodes, at: usize) -> usize {
+fn interval_count(nodes: &Nodes, at: usize) -> usize {
     nodes.contents(at).clock.stretches().count()
 }
 
-/// Each of three nodes starts five times, and writes a little in each run.
+/// Each of three nodes restarts five times, writing once per incarnation.
 fn restarted(over_after_ms: u64) -> Nodes {
     let mut nodes = Nodes::new(3, Settings { over_after_ms, ..Settings::default() });
-    for (run, at) in (0..5).flat_map(|run| (0..3).map(move |at| (run, at))) {
-        // Only one that is alone coordinates without being the first.
+    for (round, at) in (0..5).flat_map(|run| (0..3).map(move |at| (run, at))) {
+        // Only an isolated node coordinates without being first.
         nodes.up(&[at]);
-        write(&mut nodes, at, &format!("{run}"));
+        write(&mut nodes, at, &format!("{round}"));
         nodes.up(&[0, 1, 2]);
         nodes.pass_time(40);
         nodes.restart(at);
@@ -32,49 +32,49 @@ fn restarted(over_after_ms: u64) -> Nodes {
 #[test]
 fn clock_compacts_to_one_interval_per_node_after_many_restarts() {
     let nodes = restarted(0);
-    assert_eq!([0, 1, 2].map(|at| stretches(&nodes, at)), [3; 3]);
+    assert_eq!([0, 1, 2].map(|at| interval_count(&nodes, at)), [3; 3]);
     assert!((1..3).all(|at| nodes.contents(at) == nodes.contents(0)) && !nodes.contents(0).cells.is_empty());
 }
 
 #[test]
 fn old_incarnations_keep_separate_intervals_until_the_sealing_delay_passes() {
     let nodes = restarted(24 * 60 * 60 * 1_000);
-    assert_eq!(stretches(&nodes, 0), 15);
+    assert_eq!(interval_count(&nodes, 0), 15);
     assert!(nodes.contents(0).clock.stretches().all(|(_, last)| last.actor.incarnation > Incarnation(0)));
     assert_eq!(partition().number(), 3);
 }
 
-/// Nobody could say of the last run that it was over: what was lost of it stood as a gap in every clock, for ever.
+/// No node could retire the last incarnation, so its lost writes left a permanent gap in every clock.
 #[test]
 fn lost_writes_of_a_replaced_node_leave_no_clock_gap_after_sealing() {
-    let stretches_after = |over_after_ms| {
+    let intervals_after = |over_after_ms| {
         let mut nodes = Nodes::new(4, Settings { over_after_ms, ..Settings::default() });
         write(&mut nodes, 0, "everybody has this");
         nodes.up(&[0]);
         write(&mut nodes, 0, "nobody else has this");
         nodes.up(&[0, 1, 2, 3]);
-        // Without time to leave it to another, which knows more.
+        // No time to forward it to a more current owner.
         let last = request("k", Operation::Write(Write::Set(b"its last".to_vec())));
         let last = Request { timeout_ms: Some(0), ..last };
         let sent = nodes.handle(0, Event::Client(RequestId(9), last));
-        nodes.up_unseen(&[1, 2, 3]);
+        nodes.up_undetected(&[1, 2, 3]);
         nodes.deliver(0, sent);
-        assert_eq!([1, 2].map(|at| stretches(&nodes, at)), [2; 2], "there is a gap");
+        assert_eq!([1, 2].map(|at| interval_count(&nodes, at)), [2; 2], "there is a gap");
         nodes.replace(0, 3);
-        nodes.filled(&[1, 2]);
+        nodes.set_bootstrapped(&[1, 2]);
         nodes.up(&[1, 2, 3]);
         nodes.pass_time(100);
-        nodes.filled(&[1, 2, 3]);
+        nodes.set_bootstrapped(&[1, 2, 3]);
         nodes.up(&[1, 2, 3]);
         nodes.pass_time(100);
         assert!((1..3).all(|at| nodes.contents(at) == nodes.contents(3)) && !nodes.contents(3).cells.is_empty());
-        stretches(&nodes, 3)
+        interval_count(&nodes, 3)
     };
-    assert_eq!(stretches_after(0), 1);
-    assert_eq!(stretches_after(60_000), 2, "a copy of its disk may live on");
+    assert_eq!(intervals_after(0), 1);
+    assert_eq!(intervals_after(60_000), 2, "a copy of its disk may live on");
 }
 
-/// By then nobody logs anything of the earlier runs: it has to be told all there is.
+/// By then no log covers the earlier incarnations, so it needs a full stream.
 #[test]
 fn wiped_node_is_bootstrapped_after_old_incarnations_were_sealed() {
     let mut nodes = restarted(0);
@@ -83,23 +83,23 @@ fn wiped_node_is_bootstrapped_after_old_incarnations_were_sealed() {
     assert!(nodes.contents(2) == nodes.contents(0) && !nodes.contents(2).cells.is_empty());
 }
 
-/// A removal of increments by several earlier runs waits until all of those are over. What was said of one was forgotten
-/// while the other was asked about, and the other way round, for ever.
+/// A reset of increments from several incarnations waits until all are retired. The reports on one were forgotten while
+/// those on the other were collected, and vice versa, for ever.
 #[test]
 fn reset_of_a_counter_from_two_incarnations_is_purged_despite_a_lost_close_message() {
     let mut nodes = Nodes::new(3, Settings { over_after_ms: u64::MAX, ..Settings::default() });
     for _ in 0..2 {
-        nodes.ask(0, request("n", Operation::Write(Write::IncrementBy(CellId::value(), 1.into()))));
+        nodes.send(0, request("n", Operation::Write(Write::IncrementBy(CellId::value(), 1.into()))));
         nodes.pass_time(40);
         nodes.restart(0);
     }
-    nodes.ask(0, request("n", Operation::Write(Write::RemoveKey)));
+    nodes.send(0, request("n", Operation::Write(Write::RemoveKey)));
     let mut lost = BTreeSet::new();
     for (_, at) in (0..300).flat_map(|tick| (0..3).map(move |at| (tick, at))) {
         nodes.sleep(TICK_MS / 3);
         let mut sent = nodes.handle(at, Event::Tick);
         sent.retain(|(to, message)| match message {
-            Message::Close(_, run) if run.incarnation == Incarnation(1) => !lost.insert((at, *to)),
+            Message::Close(_, actor) if actor.incarnation == Incarnation(1) => !lost.insert((at, *to)),
             _ => true,
         });
         nodes.deliver(at, sent);

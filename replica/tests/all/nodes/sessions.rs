@@ -1,4 +1,4 @@
-//! Sessions: nobody is answered with less than it has seen, wherever it asks.
+//! Sessions: a client never reads older data than it has seen, at any node.
 
 use replica::{
     Answer, CellId, CellKind, Context, Event, Failure, Operation, Quorum, Read, Request, RequestId, Settings, Write,
@@ -17,8 +17,8 @@ fn write(session: &Context, value: &str) -> Request {
     Request { quorum: Quorum::of(1), session: Some(Box::new(session.clone())), ..write }
 }
 
-/// What is live, and what its reader has seen.
-fn found(answer: &Answer) -> (Vec<u8>, Context) {
+/// The live value, and the session's context.
+fn value_and_session(answer: &Answer) -> (Vec<u8>, Context) {
     let Answer::Found(found) = answer else { panic!("{answer:?} is no finding") };
     let live = found
         .cell(&CellId::value())
@@ -26,25 +26,24 @@ fn found(answer: &Answer) -> (Vec<u8>, Context) {
     (live, *found.seen.clone().expect("a session is told what it has seen"))
 }
 
-/// The node that took a session's write is gone; the one that coordinates in its place has not heard of it, a third
-/// has.
+/// The node that took a session's write is down. The next coordinator is missing that write, but a third node has it.
 #[test]
 fn coordinator_behind_a_session_fetches_the_missing_writes_before_answering() {
     let mut three = Nodes::new(3, Settings::default());
-    three.ask(0, write(&Context::new(), "old"));
-    three.up_unseen(&[0, 2]);
-    let [(_, Answer::Written(written))] = &three.ask(0, write(&Context::new(), "new"))[..] else { panic!("written") };
+    three.send(0, write(&Context::new(), "old"));
+    three.up_undetected(&[0, 2]);
+    let [(_, Answer::Written(written))] = &three.send(0, write(&Context::new(), "new"))[..] else { panic!("written") };
     let session = *written.seen.clone().expect("a session is told what it has seen");
     three.up(&[1, 2]);
 
-    let [(_, without)] = &three.ask(1, read(&Context::new()))[..] else { panic!("one answer") };
-    let has_heard = found(without).0 == b"new";
-    let [(_, with)] = &three.ask(1, read(&session))[..] else { panic!("one answer") };
-    assert_eq!(found(with).0, b"new");
-    assert!(found(with).1.covers(&session));
-    assert!(!has_heard, "else nothing was tried");
+    let [(_, without)] = &three.send(1, read(&Context::new()))[..] else { panic!("one answer") };
+    let was_current = value_and_session(without).0 == b"new";
+    let [(_, with)] = &three.send(1, read(&session))[..] else { panic!("one answer") };
+    assert_eq!(value_and_session(with).0, b"new");
+    assert!(value_and_session(with).1.covers(&session));
+    assert!(!was_current, "else nothing was tried");
 
-    let [(_, Answer::Written(over))] = &three.ask(1, write(&session, "newest"))[..] else { panic!("written") };
+    let [(_, Answer::Written(over))] = &three.send(1, write(&session, "newest"))[..] else { panic!("written") };
     assert!(over.seen.as_ref().is_some_and(|seen| seen.covers(&session)));
     three.up(&[0, 1, 2]);
     three.pass_time(20);
@@ -56,56 +55,56 @@ fn coordinator_behind_a_session_fetches_the_missing_writes_before_answering() {
 #[test]
 fn session_read_waits_then_fails_as_behind_if_no_reachable_node_has_the_write() {
     let mut three = Nodes::new(3, Settings::default());
-    three.up_unseen(&[0]);
-    let [(_, Answer::Written(written))] = &three.ask(0, write(&Context::new(), "new"))[..] else { panic!("written") };
+    three.up_undetected(&[0]);
+    let [(_, Answer::Written(written))] = &three.send(0, write(&Context::new(), "new"))[..] else { panic!("written") };
     let session = *written.seen.clone().expect("a session is told what it has seen");
     three.up(&[1, 2]);
-    assert!(three.ask(1, read(&session)).is_empty(), "it waits");
-    let answers = three.answers_of(|three| three.pass_time(40));
+    assert!(three.send(1, read(&session)).is_empty(), "it waits");
+    let answers = three.answers_to(|three| three.pass_time(40));
     assert!(matches!(answers[..], [(_, Answer::Failed(Failure::Behind { missing: 1 }))]), "{answers:?}");
 
-    assert!(three.ask(1, read(&session)).is_empty());
-    let answers = three.answers_of(|three| three.up(&[0, 1, 2]));
-    let answers = if answers.is_empty() { three.answers_of(|three| three.pass_time(10)) } else { answers };
+    assert!(three.send(1, read(&session)).is_empty());
+    let answers = three.answers_to(|three| three.up(&[0, 1, 2]));
+    let answers = if answers.is_empty() { three.answers_to(|three| three.pass_time(10)) } else { answers };
     let [(_, answer)] = &answers[..] else { panic!("it is there again: {answers:?}") };
-    assert_eq!(found(answer).0, b"new");
+    assert_eq!(value_and_session(answer).0, b"new");
 }
 
 /// Read repair puts a cell ahead of the clock. A session that reads it must not get the old value from the next node.
 #[test]
 fn session_covers_a_value_that_arrived_by_read_repair() {
     let mut three = Nodes::new(3, Settings::default());
-    three.ask(0, write(&Context::new(), "old"));
-    three.up_unseen(&[0]);
-    three.ask(0, write(&Context::new(), "new"));
-    three.up_unseen(&[0, 1, 2]);
+    three.send(0, write(&Context::new(), "old"));
+    three.up_undetected(&[0]);
+    three.send(0, write(&Context::new(), "new"));
+    three.up_undetected(&[0, 1, 2]);
     let all = Request { session: None, quorum: Quorum::default(), ..read(&Context::new()) };
-    three.ask(0, all);
+    three.send(0, all);
     three.up(&[1, 2]);
-    let [(_, at_one)] = &three.ask(1, read(&Context::new()))[..] else { panic!("one answer") };
-    let (live, session) = found(at_one);
+    let [(_, at_one)] = &three.send(1, read(&Context::new()))[..] else { panic!("one answer") };
+    let (live, session) = value_and_session(at_one);
     assert_eq!(live, b"new", "the read has brought it here");
-    // The node that knows it is silent, and coordinates no more.
+    // The repaired node is down, and no longer coordinates.
     three.up(&[2]);
-    assert!(three.ask(2, read(&session)).is_empty(), "nothing older is shown");
-    let answers = three.answers_of(|three| three.pass_time(40));
+    assert!(three.send(2, read(&session)).is_empty(), "nothing older is shown");
+    let answers = three.answers_to(|three| three.pass_time(40));
     assert!(matches!(answers[..], [(_, Answer::Failed(Failure::Behind { missing: 1 }))]), "{answers:?}");
 }
 
-/// A removal leaves no dot that lives: what was read as gone must stay gone.
+/// A removal leaves no live dot, but a key read as deleted must stay so.
 #[test]
 fn session_that_saw_a_delete_does_not_read_the_old_value_at_another_node() {
     let mut three = Nodes::new(3, Settings::default());
-    three.ask(0, write(&Context::new(), "old"));
-    three.up_unseen(&[0, 2]);
+    three.send(0, write(&Context::new(), "old"));
+    three.up_undetected(&[0, 2]);
     let remove = request("k", Operation::Write(Write::RemoveKey));
-    three.ask(0, Request { quorum: Quorum::of(1), ..remove });
-    let [(_, gone)] = &three.ask(0, read(&Context::new()))[..] else { panic!("one answer") };
-    let (live, session) = found(gone);
+    three.send(0, Request { quorum: Quorum::of(1), ..remove });
+    let [(_, gone)] = &three.send(0, read(&Context::new()))[..] else { panic!("one answer") };
+    let (live, session) = value_and_session(gone);
     assert!(live.is_empty());
     three.up(&[1, 2]);
-    let [(_, still)] = &three.ask(1, read(&session))[..] else { panic!("one answer") };
-    assert!(found(still).0.is_empty());
+    let [(_, still)] = &three.send(1, read(&session))[..] else { panic!("one answer") };
+    assert!(value_and_session(still).0.is_empty());
 }
 
 /// Read repair must remember what it replaces. Otherwise a third node brings the old value back as a sibling of its
@@ -115,22 +114,22 @@ fn value_replaced_by_read_repair_does_not_return_as_a_sibling() {
     for read in [Read::Cells(vec![CellId::value()]), Read::All] {
         let mut three = Nodes::new(3, Settings::default());
         three.up(&[1, 2]);
-        three.ask(1, write(&Context::new(), "old"));
+        three.send(1, write(&Context::new(), "old"));
         three.up(&[1]);
-        three.ask(1, write(&Context::new(), "new"));
+        three.send(1, write(&Context::new(), "new"));
         three.up(&[0, 1]);
-        // The link breaks as soon as the answer is there, before any clock is told.
+        // The link breaks right after the reply, before any clock is sent.
         let both = Request { quorum: Quorum::of(2), ..request("k", Operation::Read(read)) };
         let (reader, other) = (three.id(0), three.id(1));
-        let asked = three.handle(0, Event::Client(RequestId(100), both.clone()));
-        let question = asked.into_iter().find(|(to, _)| *to == other).expect("the other is asked").1;
-        let told = three.handle(1, Event::Peer(reader, question));
-        let answers = three.answers_of(|three| {
-            told.into_iter().for_each(|(_, answer)| drop(three.handle(0, Event::Peer(other, answer))));
+        let sent = three.handle(0, Event::Client(RequestId(100), both.clone()));
+        let fetch = sent.into_iter().find(|(to, _)| *to == other).expect("the other is asked").1;
+        let replies = three.handle(1, Event::Peer(reader, fetch));
+        let answers = three.answers_to(|three| {
+            replies.into_iter().for_each(|(_, answer)| drop(three.handle(0, Event::Peer(other, answer))));
         });
         assert_eq!(siblings(&answers), [b"new"]);
         three.up(&[0, 2]);
-        assert_eq!(siblings(&three.ask(0, both)), [b"new"]);
+        assert_eq!(siblings(&three.send(0, both)), [b"new"]);
     }
 }
 

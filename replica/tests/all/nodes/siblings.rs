@@ -5,10 +5,10 @@ use replica::{Answer, ByteString, CellId, Operation, Quorum, Read, Request, Sett
 use crate::nodes::support::{Nodes, request};
 
 /// How many siblings each node has of the key.
-fn siblings(nodes: &mut Nodes) -> Vec<usize> {
+fn sibling_counts(nodes: &mut Nodes) -> Vec<usize> {
     let quorum = Quorum { nodes: Some(1), ..Quorum::default() };
     let read = || Request { quorum, ..request("k", Operation::Read(Read::Cells(vec![CellId::value()]))) };
-    let of_one = |at| match &nodes.ask(at, read())[..] {
+    let of_one = |at| match &nodes.send(at, read())[..] {
         [(_, Answer::Found(found))] => found.cell(&CellId::value()).map_or(0, |cell| cell.live.len()),
         other => panic!("one answer: {other:?}"),
     };
@@ -22,8 +22,8 @@ fn twenty_thousand_siblings_of_one_write_replicate_and_one_set_replaces_them() {
     let mut nodes = Nodes::new(3, Settings::default());
     let values = (0..20_000).map(|n| ByteString::from(n.to_string())).collect();
     let write = Write::PutObserved(CellId::value(), values, Box::default());
-    nodes.ask(0, request("k", Operation::Write(write)));
-    assert_eq!(siblings(&mut nodes), [20_000; 3]);
-    nodes.ask(1, request("k", Operation::Write(Write::Set("one".into()))));
-    assert_eq!(siblings(&mut nodes), [1; 3]);
+    nodes.send(0, request("k", Operation::Write(write)));
+    assert_eq!(sibling_counts(&mut nodes), [20_000; 3]);
+    nodes.send(1, request("k", Operation::Write(Write::Set("one".into()))));
+    assert_eq!(sibling_counts(&mut nodes), [1; 3]);
 }

@@ -1,4 +1,4 @@
-//! Sloppy quorums: who stands in, what that is worth, and how it ends. Cores driven by hand through the public
+//! Sloppy quorums: how stand-ins are chosen, counted and retired. Cores are driven manually through the public
 //! interface.
 
 use super::support::{Nodes, partition, request};
@@ -11,7 +11,7 @@ use replica::{
 const ALL: [usize; 5] = [0, 1, 2, 3, 4];
 
 /// Five nodes, the three owners of the partition first.
-fn five() -> Nodes {
+fn five_nodes() -> Nodes {
     Nodes::new(5, Settings::default())
 }
 
@@ -24,7 +24,7 @@ fn read_value() -> Operation {
     Operation::Read(Read::Cells(vec![CellId::value()]))
 }
 
-fn shown(nodes: &Nodes, at: usize, key: &str) -> Option<String> {
+fn value_at(nodes: &Nodes, at: usize, key: &str) -> Option<String> {
     let contents = nodes.contents(at);
     let state = contents.cells.get(&(key.as_bytes().to_vec(), CellId::value()))?;
     reading::winner(&state.live).map(|value| String::from_utf8_lossy(&value).into_owned())
@@ -32,17 +32,17 @@ fn shown(nodes: &Nodes, at: usize, key: &str) -> Option<String> {
 
 #[test]
 fn write_with_no_reachable_owner_is_kept_by_stand_ins_and_handed_off_later() {
-    let mut nodes = five();
+    let mut nodes = five_nodes();
     nodes.up(&[3, 4]);
     let write = request("cart", Operation::Write(Write::Set(b"milk".to_vec())));
-    let answers = nodes.ask(3, write);
+    let answers = nodes.send(3, write);
     let Answer::Written(written) = answer(&answers) else { panic!("{answers:?}") };
     assert_eq!((written.receipt.nodes(Part::StandIn).count(), written.receipt.nodes(Part::Owner).count()), (2, 0));
     assert_eq!(written.receipt.on_disk(), 2);
     nodes.up(&ALL);
     nodes.pass_time(40);
     for owner in 0..3 {
-        assert_eq!(shown(&nodes, owner, "cart").as_deref(), Some("milk"), "owner {owner}");
+        assert_eq!(value_at(&nodes, owner, "cart").as_deref(), Some("milk"), "owner {owner}");
     }
     for stand_in in [3, 4] {
         assert_eq!(nodes.contents(stand_in), replica::Contents::default(), "{stand_in} has done its work");
@@ -52,15 +52,15 @@ fn write_with_no_reachable_owner_is_kept_by_stand_ins_and_handed_off_later() {
 /// Old events of partitions in which a node only stood in must not count as missing elsewhere.
 #[test]
 fn stand_in_does_not_report_older_writes_of_the_partition_as_missing() {
-    let mut nodes = five();
+    let mut nodes = five_nodes();
     let write = |value: &str| request("cart", Operation::Write(Write::Set(value.into())));
-    nodes.ask(0, write("milk"));
+    nodes.send(0, write("milk"));
     nodes.pass_time(20);
     nodes.up(&[1, 2, 3, 4]);
-    nodes.ask(3, write("bread"));
+    nodes.send(3, write("bread"));
     nodes.pass_time(20);
     let stands_in = [3, 4].into_iter().find(|at| nodes.contents(*at) != replica::Contents::default());
-    let answers = nodes.ask(stands_in.expect("one of them does"), request("cart", Operation::Entropy));
+    let answers = nodes.send(stands_in.expect("one of them does"), request("cart", Operation::Entropy));
     let Answer::Entropy(peers) = answer(&answers) else { panic!("{answers:?}") };
     assert!(peers.iter().all(|peer| peer.missing_here == 0), "{peers:?}");
 }
@@ -68,61 +68,61 @@ fn stand_in_does_not_report_older_writes_of_the_partition_as_missing() {
 /// A node that reaches no owner and holds nothing of a key must not reply 0 to `DEL`.
 #[test]
 fn delete_at_a_stand_in_without_the_key_fails_with_no_quorum() {
-    let mut nodes = five();
-    nodes.ask(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
+    let mut nodes = five_nodes();
+    nodes.send(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
     nodes.pass_time(20);
     nodes.up(&[3, 4]);
     let remove = || request("cart", Operation::Write(Write::RemoveKey));
-    let answers = nodes.ask(3, remove());
+    let answers = nodes.send(3, remove());
     assert!(
         matches!(answer(&answers), Answer::Failed(Failure::NoQuorum { may_take_effect: false, .. })),
         "{answers:?}"
     );
-    // What it has itself it can remove.
-    nodes.ask(3, request("cart", Operation::Write(Write::Set(b"bread".to_vec()))));
-    let answers = nodes.ask(3, remove());
+    // It can remove a value it holds.
+    nodes.send(3, request("cart", Operation::Write(Write::Set(b"bread".to_vec()))));
+    let answers = nodes.send(3, remove());
     assert!(matches!(answer(&answers), Answer::Written(_)), "{answers:?}");
     nodes.up(&ALL);
     nodes.pass_time(40);
-    assert_eq!(shown(&nodes, 0, "cart").as_deref(), Some("milk"));
+    assert_eq!(value_at(&nodes, 0, "cart").as_deref(), Some("milk"));
 }
 
 /// Writes must go on while the source of a bootstrap is down.
 #[test]
 fn bootstrapping_owners_stand_in_while_the_only_serving_owner_is_down() {
     let mut nodes = Nodes::new(3, Settings::default());
-    nodes.ask(0, request("old", Operation::Write(Write::Set(b"milk".to_vec()))));
-    nodes.filled(&[0]);
+    nodes.send(0, request("old", Operation::Write(Write::Set(b"milk".to_vec()))));
+    nodes.set_bootstrapped(&[0]);
     nodes.up(&[1, 2]);
-    let answers = nodes.ask(1, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
+    let answers = nodes.send(1, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
     let Answer::Written(written) = answer(&answers) else { panic!("{answers:?}") };
     assert_eq!(written.receipt.nodes(Part::StandIn).count(), 1, "{written:?}");
     for at in [1, 2] {
-        let answers = nodes.ask(at, request("cart", read_value()));
+        let answers = nodes.send(at, request("cart", read_value()));
         let Answer::Found(found) = answer(&answers) else { panic!("{at}: {answers:?}") };
         assert_eq!(found.cell(&CellId::value()).map_or(0, |state| state.live.len()), 1, "node {at}");
-        // What it has not says nothing.
-        let answers = nodes.ask(at, request("unheard", read_value()));
+        // A missing key is no answer.
+        let answers = nodes.send(at, request("unheard", read_value()));
         assert!(matches!(answer(&answers), Answer::Failed(Failure::NoQuorum { .. })), "{answers:?}");
     }
     let strict = Quorum { kind: QuorumKind::Strict, ..Quorum::default() };
     let set = request("cart", Operation::Write(Write::Set(b"bread".to_vec())));
-    let answers = nodes.ask(1, replica::Request { quorum: strict, ..set });
+    let answers = nodes.send(1, replica::Request { quorum: strict, ..set });
     assert!(matches!(answer(&answers), Answer::Failed(Failure::NoQuorum { .. })), "{answers:?}");
     nodes.up(&[0, 1, 2]);
     nodes.pass_time(40);
-    assert_eq!(shown(&nodes, 0, "cart").as_deref(), Some("milk"));
+    assert_eq!(value_at(&nodes, 0, "cart").as_deref(), Some("milk"));
 }
 
 /// A stand-in that declined while the dead owner counted as alive must be asked again, or the write times out.
 #[test]
 fn pending_write_counts_a_bootstrapping_owner_as_stand_in_once_an_owner_is_marked_down() {
     let mut nodes = Nodes::new(3, Settings::default());
-    nodes.filled(&[0, 1]);
+    nodes.set_bootstrapped(&[0, 1]);
     nodes.up(&[0, 1, 2]);
-    nodes.up_unseen(&[0, 2]);
-    assert!(nodes.ask(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec())))).is_empty());
-    let answers = nodes.answers_of(|nodes| nodes.up(&[0, 2]));
+    nodes.up_undetected(&[0, 2]);
+    assert!(nodes.send(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec())))).is_empty());
+    let answers = nodes.answers_to(|nodes| nodes.up(&[0, 2]));
     let Answer::Written(written) = answer(&answers) else { panic!("{answers:?}") };
     assert_eq!(written.receipt.nodes(Part::StandIn).count(), 1, "{written:?}");
 }
@@ -131,17 +131,17 @@ fn pending_write_counts_a_bootstrapping_owner_as_stand_in_once_an_owner_is_marke
 #[test]
 fn bootstrapping_owner_does_not_complete_a_read_quorum_while_another_owner_is_up() {
     let mut nodes = Nodes::new(4, Settings::default());
-    nodes.ask(0, request("cart", Operation::Write(Write::Set(b"old".to_vec()))));
+    nodes.send(0, request("cart", Operation::Write(Write::Set(b"old".to_vec()))));
     nodes.pass_time(20);
-    // The first is to own it again, and until it is filled the fourth does.
-    nodes.filled(&[1, 2, 3]);
+    // The first owns it again; the fourth serves while it bootstraps.
+    nodes.set_bootstrapped(&[1, 2, 3]);
     nodes.up(&[0, 1, 2, 3]);
     nodes.pass_time(40);
     nodes.up(&[2, 3]);
-    nodes.ask(2, request("cart", Operation::Write(Write::Set(b"new".to_vec()))));
+    nodes.send(2, request("cart", Operation::Write(Write::Set(b"new".to_vec()))));
     nodes.up(&[0, 1, 2]);
-    assert_eq!([0, 1, 2].map(|at| shown(&nodes, at, "cart").unwrap_or_default()), ["old", "old", "new"]);
-    let answers = nodes.answers_of(|nodes| {
+    assert_eq!([0, 1, 2].map(|at| value_at(&nodes, at, "cart").unwrap_or_default()), ["old", "old", "new"]);
+    let answers = nodes.answers_to(|nodes| {
         let mut sent = nodes.handle(1, Event::Client(RequestId(99), request("cart", read_value())));
         sent.sort_by_key(|(to, _)| *to != nodes.id(0));
         nodes.deliver(1, sent);
@@ -151,52 +151,52 @@ fn bootstrapping_owner_does_not_complete_a_read_quorum_while_another_owner_is_up
     assert_eq!(reading::winner(live).as_deref(), Some(&b"new"[..]));
 }
 
-/// The guard of hinted handoff: as long as one owner lacks something, whoever stood in for it keeps it.
+/// The guard of hinted handoff: a stand-in keeps a write as long as any owner is missing it.
 #[test]
 fn stand_in_keeps_its_copy_until_every_owner_has_it() {
-    let mut nodes = five();
+    let mut nodes = five_nodes();
     nodes.up(&[3, 4]);
-    nodes.ask(3, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
+    nodes.send(3, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
     nodes.up(&[0, 1, 3, 4]);
     nodes.pass_time(40);
-    assert_eq!(shown(&nodes, 0, "cart").as_deref(), Some("milk"));
-    assert_eq!(shown(&nodes, 3, "cart").as_deref(), Some("milk"), "the third owner has not got it");
+    assert_eq!(value_at(&nodes, 0, "cart").as_deref(), Some("milk"));
+    assert_eq!(value_at(&nodes, 3, "cart").as_deref(), Some("milk"), "the third owner has not got it");
     nodes.up(&[2, 3]);
     nodes.pass_time(40);
-    assert_eq!(shown(&nodes, 2, "cart").as_deref(), Some("milk"));
+    assert_eq!(value_at(&nodes, 2, "cart").as_deref(), Some("milk"));
 }
 
 #[test]
 fn missing_key_on_a_stand_in_does_not_count_as_a_read_answer() {
-    let mut nodes = five();
-    nodes.ask(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
+    let mut nodes = five_nodes();
+    nodes.send(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
     nodes.up(&[3, 4]);
-    let answers = nodes.ask(3, request("cart", read_value()));
+    let answers = nodes.send(3, request("cart", read_value()));
     assert!(matches!(answer(&answers), Answer::Failed(Failure::NoQuorum { .. })), "{answers:?}");
-    // What it has does.
-    nodes.ask(3, request("cart", Operation::Write(Write::Set(b"bread".to_vec()))));
-    let answers = nodes.ask(4, request("cart", read_value()));
+    // A value counts.
+    nodes.send(3, request("cart", Operation::Write(Write::Set(b"bread".to_vec()))));
+    let answers = nodes.send(4, request("cart", read_value()));
     let Answer::Found(found) = answer(&answers) else { panic!("{answers:?}") };
     assert_eq!(found.receipt.nodes(Part::StandIn).count(), found.receipt.holders.len());
     // One owner is enough to say that there is nothing.
     nodes.up(&[0, 3, 4]);
-    let answers = nodes.ask(0, request("absent", read_value()));
+    let answers = nodes.send(0, request("absent", read_value()));
     let Answer::Found(found) = answer(&answers) else { panic!("{answers:?}") };
     assert_eq!(found.receipt.nodes(Part::Owner).count(), 1);
 }
 
-/// A removal that only those who stand in have heard of is no answer, but what it removed is not shown either.
+/// A removal held only by a stand-in does not count as an answer, but still hides the removed value.
 #[test]
 fn delete_held_only_by_a_stand_in_hides_the_value_from_reads() {
-    let mut nodes = five();
+    let mut nodes = five_nodes();
     nodes.up(&[0, 1, 3, 4]);
-    nodes.ask(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
-    let stood_in = if shown(&nodes, 3, "cart").is_some() { 3 } else { 4 };
+    nodes.send(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
+    let stood_in = if value_at(&nodes, 3, "cart").is_some() { 3 } else { 4 };
     nodes.up(&[stood_in]);
-    let answers = nodes.ask(stood_in, request("cart", Operation::Write(Write::RemoveKey)));
+    let answers = nodes.send(stood_in, request("cart", Operation::Write(Write::RemoveKey)));
     assert!(matches!(answer(&answers), Answer::Written(written) if written.changed == 1), "{answers:?}");
     nodes.up(&[0, stood_in]);
-    let answers = nodes.ask(0, request("cart", read_value()));
+    let answers = nodes.send(0, request("cart", read_value()));
     let Answer::Found(found) = answer(&answers) else { panic!("{answers:?}") };
     let live = found.cell(&CellId::value()).map_or(0, |state| state.live.len());
     assert_eq!((live, found.receipt.holders.len()), (0, 1), "{found:?}");
@@ -204,22 +204,22 @@ fn delete_held_only_by_a_stand_in_hides_the_value_from_reads() {
 
 #[test]
 fn strict_and_owner_quorums_do_not_count_stand_ins() {
-    let mut nodes = five();
+    let mut nodes = five_nodes();
     nodes.up(&[0, 3, 4]);
     let set = || Operation::Write(Write::Set(b"v".to_vec()));
     let with = |quorum| replica::Request { quorum, ..request("k", set()) };
     let strict = Quorum { kind: QuorumKind::Strict, ..Quorum::default() };
     for quorum in [strict, Quorum::strict(2), Quorum { owners: Some(2), ..Quorum::default() }] {
-        let answers = nodes.ask(0, with(quorum));
+        let answers = nodes.send(0, with(quorum));
         let Answer::Failed(Failure::NoQuorum { needed, answered, silent, may_take_effect }) = answer(&answers) else {
             panic!("{answers:?}")
         };
         assert_eq!((*needed, answered.len(), silent.len(), *may_take_effect), (2, 1, 2, false));
     }
-    let answers = nodes.ask(0, with(Quorum { nodes: Some(3), owners: Some(1), ..Quorum::default() }));
+    let answers = nodes.send(0, with(Quorum { nodes: Some(3), owners: Some(1), ..Quorum::default() }));
     let Answer::Written(written) = answer(&answers) else { panic!("{answers:?}") };
     assert_eq!((written.receipt.nodes(Part::Owner).count(), written.receipt.nodes(Part::StandIn).count()), (1, 2));
-    let answers = nodes.ask(0, with(Quorum::of(4)));
+    let answers = nodes.send(0, with(Quorum::of(4)));
     assert_eq!(*answer(&answers), Answer::Failed(Failure::TooManyOwners { owners: 3 }));
 }
 
@@ -227,19 +227,19 @@ fn strict_and_owner_quorums_do_not_count_stand_ins() {
 fn volatile_nodes_never_report_a_write_as_on_disk() {
     let mut nodes = Nodes::new(3, Settings { durability: replica::Durability::Volatile, ..Settings::default() });
     let set = |quorum| replica::Request { quorum, ..request("k", Operation::Write(Write::Set(b"v".to_vec()))) };
-    let answers = nodes.ask(0, set(Quorum::of(3)));
+    let answers = nodes.send(0, set(Quorum::of(3)));
     let Answer::Written(written) = answer(&answers) else { panic!("{answers:?}") };
     assert_eq!((written.receipt.holders.len(), written.receipt.on_disk()), (3, 0));
-    // The others say so only when they are asked: a write that could have been on two disks may take effect.
+    // Peers reveal this only in their replies, so a write that could have had two disks may take effect.
     for (on_disk, could_be) in [(1, true), (2, true), (3, false)] {
-        let answers = nodes.ask(0, set(Quorum { on_disk: Some(on_disk), ..Quorum::default() }));
+        let answers = nodes.send(0, set(Quorum { on_disk: Some(on_disk), ..Quorum::default() }));
         let Answer::Failed(Failure::NoQuorum { may_take_effect, .. }) = answer(&answers) else {
             panic!("{on_disk}: {answers:?}")
         };
         assert_eq!(*may_take_effect, could_be, "{on_disk}");
     }
     for (operation, has_it) in [(Operation::Explain, true), (Operation::ExplainStored, false)] {
-        let answers = nodes.ask(0, request("k", operation));
+        let answers = nodes.send(0, request("k", operation));
         let Answer::Explained(reports) = answer(&answers) else { panic!("{answers:?}") };
         assert_eq!(reports.len(), 3);
         for (_, _, report) in reports {
@@ -255,11 +255,11 @@ fn write_with_an_on_disk_quorum_waits_for_that_many_flushes() {
     let mut nodes = Nodes::new(3, settings);
     nodes.hold_flushes();
     let set = || Operation::Write(Write::Set(b"v".to_vec()));
-    let answers = nodes.ask(0, request("k", set()));
+    let answers = nodes.send(0, request("k", set()));
     let Answer::Written(written) = answer(&answers) else { panic!("{answers:?}") };
     assert!(written.receipt.holders.iter().all(|holder| holder.medium == AckLevel::Memory));
     let quorum = Quorum { on_disk: Some(2), ..Quorum::default() };
-    assert_eq!(nodes.ask(0, replica::Request { quorum, ..request("k", set()) }), []);
+    assert_eq!(nodes.send(0, replica::Request { quorum, ..request("k", set()) }), []);
     assert_eq!(nodes.flush(0), [], "one disk is not two");
     let answers = nodes.flush(1);
     let Answer::Written(written) = answer(&answers) else { panic!("{answers:?}") };
@@ -271,20 +271,20 @@ fn stand_in_refuses_writes_beyond_its_byte_limit_until_handoff() {
     let mut nodes = Nodes::new(5, Settings { stand_in_bytes: 1_500, ..Settings::default() });
     let set = |key: &str| request(key, Operation::Write(Write::Set(vec![b'v'; 600])));
     nodes.up(&[3]);
-    assert!(matches!(answer(&nodes.ask(3, set("a"))), Answer::Written(_)));
-    assert!(matches!(answer(&nodes.ask(3, set("b"))), Answer::Written(_)));
-    assert_eq!(*answer(&nodes.ask(3, set("c"))), Answer::Failed(Failure::StandInFull { limit_bytes: 1_500 }));
+    assert!(matches!(answer(&nodes.send(3, set("a"))), Answer::Written(_)));
+    assert!(matches!(answer(&nodes.send(3, set("b"))), Answer::Written(_)));
+    assert_eq!(*answer(&nodes.send(3, set("c"))), Answer::Failed(Failure::StandInFull { limit_bytes: 1_500 }));
     nodes.up(&[0, 3]);
     let quorum = Quorum::of(2);
-    let answers = nodes.ask(0, replica::Request { quorum, ..set("d") });
+    let answers = nodes.send(0, replica::Request { quorum, ..set("d") });
     let Answer::Written(written) = answer(&answers) else { panic!("{answers:?}") };
     assert_eq!(written.receipt.nodes(Part::StandIn).count(), 0, "it has refused; one owner is all there is");
-    // What it kept is handed over, and it can stand in again.
+    // After handoff it can stand in again.
     nodes.up(&ALL);
     nodes.pass_time(40);
-    assert_eq!(shown(&nodes, 2, "b").map(|value| value.len()), Some(600));
+    assert_eq!(value_at(&nodes, 2, "b").map(|value| value.len()), Some(600));
     nodes.up(&[3]);
-    assert!(matches!(answer(&nodes.ask(3, set("e"))), Answer::Written(_)));
+    assert!(matches!(answer(&nodes.send(3, set("e"))), Answer::Written(_)));
 }
 
 /// If the first stand-in is full, the write goes to one that has room.
@@ -293,13 +293,13 @@ fn write_goes_to_the_next_stand_in_when_the_first_is_full() {
     let mut nodes = Nodes::new(5, Settings { stand_in_bytes: 1_500, ..Settings::default() });
     let set = |key: &str| request(key, Operation::Write(Write::Set(vec![b'v'; 600])));
     nodes.up(&[4]);
-    ["a", "b"].into_iter().for_each(|key| drop(nodes.ask(4, set(key))));
+    ["a", "b"].into_iter().for_each(|key| drop(nodes.send(4, set(key))));
     nodes.up(&[3, 4]);
     for (at, key) in [(3, "c"), (4, "d")] {
-        assert!(matches!(answer(&nodes.ask(at, set(key))), Answer::Written(_)), "asked at {at}");
-        assert_eq!([3, 4].map(|at| shown(&nodes, at, key).is_some()), [true, false]);
+        assert!(matches!(answer(&nodes.send(at, set(key))), Answer::Written(_)), "asked at {at}");
+        assert_eq!([3, 4].map(|at| value_at(&nodes, at, key).is_some()), [true, false]);
     }
-    assert_eq!(*answer(&nodes.ask(4, set("e"))), Answer::Failed(Failure::StandInFull { limit_bytes: 1_500 }));
+    assert_eq!(*answer(&nodes.send(4, set("e"))), Answer::Failed(Failure::StandInFull { limit_bytes: 1_500 }));
 }
 
 #[test]
@@ -310,14 +310,14 @@ fn full_stand_in_accepts_writes_again_after_handoff_or_a_raised_limit() {
         nodes.pass_time(40);
         nodes.up(&[3, 4]);
     };
-    let may_keep_more = |nodes: &mut Nodes| nodes.set(4, Settings::default());
+    let may_keep_more = |nodes: &mut Nodes| nodes.set_settings(4, Settings::default());
     for makes_room in [hands_over, may_keep_more] {
         let mut nodes = Nodes::new(5, Settings { stand_in_bytes: 1_500, ..Settings::default() });
         nodes.up(&[3, 4]);
-        nodes.ask(4, set("a"));
-        assert!(matches!(answer(&nodes.ask(4, set("b"))), Answer::Failed(Failure::StandInFull { .. })));
+        nodes.send(4, set("a"));
+        assert!(matches!(answer(&nodes.send(4, set("b"))), Answer::Failed(Failure::StandInFull { .. })));
         makes_room(&mut nodes);
-        let answers = nodes.ask(4, set("b"));
+        let answers = nodes.send(4, set("b"));
         let Answer::Written(written) = answer(&answers) else { panic!("{answers:?}") };
         assert!(written.own.context.dots().all(|dot| dot.actor.node == nodes.id(4)), "{written:?}");
     }
@@ -329,54 +329,57 @@ fn delete_follows_a_write_that_overflowed_to_the_next_stand_in() {
     let mut nodes = Nodes::new(5, Settings { stand_in_bytes: 1_500, ..Settings::default() });
     let set = |key: &str, bytes: usize| request(key, Operation::Write(Write::Set(vec![b'v'; bytes])));
     nodes.up(&[4]);
-    nodes.ask(4, set("other", 1_000));
+    nodes.send(4, set("other", 1_000));
     nodes.up(&[3, 4]);
     for write in [set("k", 1), set("k", 600), request("k", Operation::Write(Write::RemoveKey))] {
-        assert!(matches!(answer(&nodes.ask(4, write)), Answer::Written(_)));
+        assert!(matches!(answer(&nodes.send(4, write)), Answer::Written(_)));
     }
     nodes.up(&ALL);
     nodes.pass_time(40);
-    assert_eq!(shown(&nodes, 0, "k"), None);
+    assert_eq!(value_at(&nodes, 0, "k"), None);
 }
 
-/// An increment that a stand-in adds to a run which a removal has seen must not bring back what was removed, however
-/// long ago the owners have settled the removal among themselves.
+/// A stand-in's increment to a tally that a removal has seen must not revive the removed amount, however long ago the
+/// owners settled the removal.
 #[test]
 fn increment_at_a_stand_in_does_not_revive_the_deleted_count() {
-    let mut nodes = five();
+    let mut nodes = five_nodes();
     let increment = |by| request("n", Operation::Write(Write::Increment(CellId::value(), by)));
     nodes.up(&[3]);
-    nodes.ask(3, increment(5));
+    nodes.send(3, increment(5));
     // Two owners learn of it; the third is away, so that the stand-in stays.
     nodes.up(&[0, 1, 3]);
     nodes.pass_time(40);
     nodes.up(&[0, 1, 2]);
     nodes.pass_time(40);
-    nodes.ask(0, request("n", Operation::Write(Write::RemoveKey)));
+    nodes.send(0, request("n", Operation::Write(Write::RemoveKey)));
     nodes.pass_time(200);
     nodes.up(&[3]);
-    nodes.ask(3, increment(1));
+    nodes.send(3, increment(1));
     nodes.up(&ALL);
     nodes.pass_time(100);
     for owner in 0..3 {
-        assert_eq!(shown(&nodes, owner, "n").as_deref(), Some("1"), "owner {owner}: only the unseen increment is left");
+        assert_eq!(
+            value_at(&nodes, owner, "n").as_deref(),
+            Some("1"),
+            "owner {owner}: only the unseen increment is left"
+        );
     }
     // And once it has retired, nothing is left of the removal either.
-    nodes.ask(0, request("n", Operation::Write(Write::RemoveKey)));
+    nodes.send(0, request("n", Operation::Write(Write::RemoveKey)));
     nodes.pass_time(200);
     for owner in 0..3 {
         assert!(nodes.contents(owner).cells.is_empty(), "owner {owner}: {:?}", nodes.contents(owner).cells);
     }
 }
 
-/// An owner's last increment reached nobody but a node that stood in, and was lost with the owner's page cache. The
-/// others settled a removal of what went before and forgot how much that was; when the increment was handed over, it
-/// brought back the whole run.
+/// An owner's last increment reached only a stand-in, and was lost with the owner's page cache. The others settled a
+/// removal of the earlier increments and forgot their total. Handoff of the increment then revived the whole tally.
 #[test]
 fn handoff_of_an_increment_from_an_old_incarnation_does_not_revive_the_deleted_count() {
-    let mut nodes = five();
+    let mut nodes = five_nodes();
     let key = b"n".to_vec();
-    nodes.ask(0, request("n", Operation::Write(Write::Increment(CellId::value(), 5))));
+    nodes.send(0, request("n", Operation::Write(Write::Increment(CellId::value(), 5))));
     let author = Actor { node: nodes.id(0), incarnation: Incarnation(1) };
     let tally = Content::Tally(Tally { run: 1, total: 6.into(), reset: Mark::default() });
     let last = Change {
@@ -389,23 +392,27 @@ fn handoff_of_an_increment_from_an_old_incarnation_does_not_revive_the_deleted_c
     nodes.handle(3, Event::Peer(author.node, delta()));
     nodes.up(&[0, 1, 2, 4]);
     nodes.restart(0);
-    nodes.ask(1, request("n", Operation::Write(Write::RemoveKey)));
+    nodes.send(1, request("n", Operation::Write(Write::RemoveKey)));
     nodes.pass_time(300);
     nodes.up(&ALL);
-    // Late news from the run that has ended is not taken from it, nor by anybody who knows of the new one.
+    // A late delta from the old incarnation is rejected by every node that knows of the new one.
     assert_eq!(nodes.handle(2, Event::Peer(author.node, delta())), []);
     nodes.pass_time(100);
     for owner in 0..3 {
-        assert_eq!(shown(&nodes, owner, "n").as_deref(), Some("1"), "owner {owner}: only the unseen increment is left");
+        assert_eq!(
+            value_at(&nodes, owner, "n").as_deref(),
+            Some("1"),
+            "owner {owner}: only the unseen increment is left"
+        );
     }
-    nodes.ask(0, request("n", Operation::Write(Write::RemoveKey)));
+    nodes.send(0, request("n", Operation::Write(Write::RemoveKey)));
     nodes.pass_time(300);
     for owner in 0..3 {
         assert!(nodes.contents(owner).cells.is_empty(), "owner {owner}: {:?}", nodes.contents(owner).cells);
     }
 }
 
-/// One round is a second: each owner tells the others its clock.
+/// One round is a second: each owner sends out its clock.
 #[test]
 fn deleted_key_leaves_no_cells_two_anti_entropy_rounds_after_the_last_owner_returns() {
     let cell = CellId { kind: replica::CellKind::Member, name: b"m".to_vec() };
@@ -416,10 +423,10 @@ fn deleted_key_leaves_no_cells_two_anti_entropy_rounds_after_the_last_owner_retu
     ];
     for (write, kind) in kinds {
         let mut nodes = Nodes::new(3, Settings::default());
-        nodes.ask(0, request("k", Operation::Write(write)));
+        nodes.send(0, request("k", Operation::Write(write)));
         nodes.pass_time(40);
         nodes.up(&[0, 1]);
-        nodes.ask(0, request("k", Operation::Write(Write::RemoveKey)));
+        nodes.send(0, request("k", Operation::Write(Write::RemoveKey)));
         nodes.pass_time(100);
         nodes.up(&[0, 1, 2]);
         let left = |nodes: &Nodes| (0..3).map(|owner| nodes.contents(owner).cells.len()).sum::<usize>();
@@ -436,15 +443,15 @@ fn deleted_key_leaves_no_cells_two_anti_entropy_rounds_after_the_last_owner_retu
     }
 }
 
-/// What a stand-in had minted is forgotten with the partition when it retires; the numbers are not, or one dot would
-/// name two writes.
+/// A retiring stand-in drops its writes with the partition, but keeps its dot counter, or one dot would name two
+/// writes.
 #[test]
 fn stand_in_does_not_reuse_dots_after_dropping_its_copy() {
-    let mut nodes = five();
+    let mut nodes = five_nodes();
     let mut minted = Vec::new();
     for key in ["first", "second"] {
         nodes.up(&[3]);
-        let answers = nodes.ask(3, request(key, Operation::Write(Write::Set(key.as_bytes().to_vec()))));
+        let answers = nodes.send(3, request(key, Operation::Write(Write::Set(key.as_bytes().to_vec()))));
         let Answer::Written(written) = answer(&answers) else { panic!("{answers:?}") };
         minted.extend(written.own.context.dots());
         nodes.up(&ALL);
@@ -454,45 +461,45 @@ fn stand_in_does_not_reuse_dots_after_dropping_its_copy() {
     assert_eq!(minted.len(), 2);
     assert_ne!(minted[0], minted[1]);
     for key in ["first", "second"] {
-        assert_eq!(shown(&nodes, 2, key).as_deref(), Some(key));
+        assert_eq!(value_at(&nodes, 2, key).as_deref(), Some(key));
     }
 }
 
-/// Others forget and retire by the clock a node tells: it must not tell what a crash could take back.
+/// Peers trim and retire by a node's reported clock, so it must not cover writes a crash could lose.
 #[test]
 fn clock_is_sent_to_peers_only_after_its_writes_are_on_disk() {
     let mut nodes = Nodes::new(3, Settings { durability: replica::Durability::Applied, ..Settings::default() });
     nodes.hold_flushes();
-    let answers = nodes.ask(0, request("k", Operation::Write(Write::Set(b"v".to_vec()))));
+    let answers = nodes.send(0, request("k", Operation::Write(Write::Set(b"v".to_vec()))));
     let Answer::Written(written) = answer(&answers) else { panic!("{answers:?}") };
     let own = written.own.context.clone();
-    let tells = |sent: &[(replica::NodeId, Message)]| {
+    let sends_clock = |sent: &[(replica::NodeId, Message)]| {
         sent.iter().any(|(_, message)| matches!(message, Message::Clock(_, _, clock) if clock.covers(&own)))
     };
     for _ in 0..30 {
-        assert!(!tells(&nodes.handle(0, Event::Tick)), "told before it was on disk");
+        assert!(!sends_clock(&nodes.handle(0, Event::Tick)), "told before it was on disk");
     }
-    let upto = nodes.written(0);
-    assert!(tells(&nodes.handle(0, Event::Flushed(upto))), "and told once it is");
+    let upto = nodes.last_batch(0);
+    assert!(sends_clock(&nodes.handle(0, Event::Flushed(upto))), "and told once it is");
 }
 
 /// A neighbour that is asked to stand in, but can reach an owner, must forward the request instead of refusing it.
 #[test]
 fn stand_in_that_can_reach_an_owner_forwards_the_request_to_it() {
-    let mut nodes = five();
-    nodes.sees(3, &[3, 4]);
-    let answers = nodes.ask(3, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
+    let mut nodes = five_nodes();
+    nodes.set_view(3, &[3, 4]);
+    let answers = nodes.send(3, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
     let Answer::Written(written) = answer(&answers) else { panic!("{answers:?}") };
     assert_eq!((written.receipt.nodes(Part::Owner).count(), written.receipt.nodes(Part::StandIn).count()), (2, 0));
-    assert_eq!([0, 3, 4].map(|at| shown(&nodes, at, "cart").is_some()), [true, false, false]);
-    let answers = nodes.ask(3, request("cart", read_value()));
+    assert_eq!([0, 3, 4].map(|at| value_at(&nodes, at, "cart").is_some()), [true, false, false]);
+    let answers = nodes.send(3, request("cart", read_value()));
     let Answer::Found(found) = answer(&answers) else { panic!("{answers:?}") };
     assert!(found.cell(&CellId::value()).is_some());
 }
 
 #[test]
 fn stand_in_refuses_to_forward_a_request_back_to_its_sender_or_after_its_timeout() {
-    let mut nodes = five();
+    let mut nodes = five_nodes();
     for (from, timeout_ms) in [(nodes.id(0), None), (nodes.id(4), Some(0))] {
         let remove = replica::Request { timeout_ms, ..request("k", Operation::Write(Write::RemoveKey)) };
         let refused = Message::Forwarded(Ticket(7), partition(), Answer::Failed(Failure::NotAnOwner));
@@ -500,24 +507,23 @@ fn stand_in_refuses_to_forward_a_request_back_to_its_sender_or_after_its_timeout
     }
 }
 
-/// The node a read was passed on to was taken for dead before it had answered: the read failed, though two other owners
-/// were there.
+/// A read's coordinator was marked dead before it answered, and the read failed, although two other owners were up.
 #[test]
 fn forwarded_read_is_retried_at_another_owner_when_the_coordinator_is_marked_down() {
     let mut nodes = Nodes::new(4, Settings::default());
-    nodes.ask(0, request("k", Operation::Write(Write::Set(b"v".to_vec()))));
+    nodes.send(0, request("k", Operation::Write(Write::Set(b"v".to_vec()))));
     let read = request("k", Operation::Read(Read::Cells(vec![CellId::value()])));
-    // The fourth node is no owner and asks the first, which is gone without anybody knowing.
-    nodes.up_unseen(&[1, 2, 3]);
-    assert!(nodes.ask(3, read).is_empty());
-    let answers = nodes.answers_of(|nodes| nodes.up(&[1, 2, 3]));
+    // The fourth node is no owner and forwards to the first, which is down but undetected.
+    nodes.up_undetected(&[1, 2, 3]);
+    assert!(nodes.send(3, read).is_empty());
+    let answers = nodes.answers_to(|nodes| nodes.up(&[1, 2, 3]));
     let Answer::Found(found) = &answers[0].1 else { panic!("{answers:?}") };
     assert!(found.cell(&CellId::value()).is_some());
 }
 
 #[test]
 fn stand_in_refuses_a_forwarded_key_count() {
-    let mut nodes = five();
+    let mut nodes = five_nodes();
     nodes.up(&[3, 4]);
     let count = Message::Forward(Ticket(1), request("", Operation::Count));
     let refused = Message::Forwarded(Ticket(1), partition(), Answer::Failed(Failure::NotAnOwner));

@@ -1,4 +1,4 @@
-//! Nodes driven by hand: messages are delivered in order among those that are up, until nobody has anything to say.
+//! Manually driven nodes. Messages are delivered in order among the nodes that are up, until none are left.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -21,71 +21,71 @@ struct Node {
     id: NodeId,
     core: Core,
     store: MemoryStore,
-    written: BatchSeq,
-    flushed: BatchSeq,
+    last_written: BatchSeq,
+    last_flushed: BatchSeq,
 }
 
 pub(crate) struct Nodes {
     nodes: Vec<Node>,
     up: Vec<usize>,
-    filled: Vec<usize>,
-    /// Who has taken whose place.
-    replaced: BTreeMap<NodeId, NodeId>,
+    bootstrapped: Vec<usize>,
+    /// New node to replaced node.
+    replaces: BTreeMap<NodeId, NodeId>,
     zones: BTreeMap<NodeId, String>,
     settings: Settings,
-    /// What reads hold at all of them.
-    pub(crate) scales: ReadBudget,
+    /// Shared by all nodes.
+    pub(crate) read_budget: ReadBudget,
     now_ms: u64,
-    /// What the clocks of nodes show beyond the time.
-    ahead_ms: BTreeMap<usize, u64>,
-    asked: u64,
+    /// Each node's wall clock offset.
+    clock_skew_ms: BTreeMap<usize, u64>,
+    last_request_id: u64,
     holds_flushes: bool,
-    runs: BTreeMap<NodeId, Incarnation>,
+    incarnations: BTreeMap<NodeId, Incarnation>,
     answers: Vec<(RequestId, Answer)>,
     alarms: Vec<String>,
-    sent: usize,
+    sent_count: usize,
     pub(crate) removed_prefixes: usize,
 }
 
 impl Nodes {
-    /// So many nodes, in the order of their rank for the partition: the owners first.
+    /// Creates `count` nodes, ordered by rank for the partition: owners first.
     pub(crate) fn new(count: u128, settings: Settings) -> Self {
         Self::with_procedures(count, settings, Arc::new(NoProcedures))
     }
 
-    /// The same, with an application's own commands.
+    /// As `new`, with an application's procedures.
     pub(crate) fn with_procedures(count: u128, settings: Settings, procedures: Arc<dyn Procedures>) -> Self {
         let all: Vec<NodeId> = (1..=count).map(|n| NodeId(uuid::Uuid::from_u128(n << 64 | 7))).collect();
-        let mut order = picture(all[0], &all, &all, &all, (&BTreeMap::new(), &BTreeMap::new()))
+        let mut order = view_of(all[0], &all, &all, &all, (&BTreeMap::new(), &BTreeMap::new()))
             .replicas(partition())
             .serving
             .clone();
         order.extend(all.iter().filter(|node| !order.contains(node)).copied().collect::<Vec<_>>());
-        let scales = ReadBudget::default();
+        let read_budget = ReadBudget::default();
         let node = |id: &NodeId| {
             let (store, actor) = (MemoryStore::new(), Actor { node: *id, incarnation: Incarnation(1) });
             let core = Core::new(actor, settings, [partition()].into_iter(), &store).expect("an empty store reads");
-            let core = core.with_procedures(Arc::clone(&procedures)).with_scales(scales.clone());
-            Node { id: *id, core, store, written: BatchSeq(0), flushed: BatchSeq(0) }
+            let core = core.with_procedures(Arc::clone(&procedures)).with_scales(read_budget.clone());
+            Node { id: *id, core, store, last_written: BatchSeq(0), last_flushed: BatchSeq(0) }
         };
         let nodes = order.iter().map(node).collect();
         let up = (0..order.len()).collect::<Vec<_>>();
         let mut nodes = Self {
             nodes,
             up: Vec::new(),
-            filled: (0..3.min(order.len())).collect(),
-            replaced: BTreeMap::new(),
+            bootstrapped: (0..3.min(order.len())).collect(),
+            replaces: BTreeMap::new(),
             zones: BTreeMap::new(),
             settings,
-            scales,
+            read_budget,
             now_ms: 0,
-            ahead_ms: BTreeMap::new(),
-            asked: 0,
+            clock_skew_ms: BTreeMap::new(),
+            last_request_id: 0,
             holds_flushes: false,
-            runs: BTreeMap::new(),
+            incarnations: BTreeMap::new(),
             answers: Vec::new(),
             alarms: Vec::new(),
-            sent: 0,
+            sent_count: 0,
             removed_prefixes: 0,
         };
         nodes.up(&up);
@@ -97,10 +97,10 @@ impl Nodes {
         self.nodes[at].id
     }
 
-    /// Only these are up, and hear each other; they know it.
+    /// Only these nodes are up, and their views show it.
     pub(crate) fn up(&mut self, up: &[usize]) {
         self.up = up.to_vec();
-        up.iter().for_each(|at| self.sees(*at, up));
+        up.iter().for_each(|at| self.set_view(*at, up));
     }
 
     /// Puts the nodes in zones, one letter each.
@@ -114,66 +114,72 @@ impl Nodes {
         self.nodes[at].core.zone_lag(self.now_ms)
     }
 
-    /// One node goes by other settings.
-    pub(crate) fn set(&mut self, at: usize, settings: Settings) {
+    /// Changes one node's settings.
+    pub(crate) fn set_settings(&mut self, at: usize, settings: Settings) {
         self.nodes[at].core.set(settings);
     }
 
-    /// One node takes only these for up.
-    pub(crate) fn sees(&mut self, at: usize, up: &[usize]) {
+    /// Sets one node's live peers.
+    pub(crate) fn set_view(&mut self, at: usize, up: &[usize]) {
         let (all, alive) = (self.ids(&(0..self.nodes.len()).collect::<Vec<_>>()), self.ids(up));
-        let view = picture(self.nodes[at].id, &all, &self.ids(&self.filled), &alive, (&self.runs, &self.replaced));
-        self.handle_quietly(at, Event::View(Arc::new(view.with_zones(self.zones.clone()))));
+        let view = view_of(
+            self.nodes[at].id,
+            &all,
+            &self.ids(&self.bootstrapped),
+            &alive,
+            (&self.incarnations, &self.replaces),
+        );
+        self.process(at, Event::View(Arc::new(view.with_zones(self.zones.clone()))));
     }
 
-    /// Only these hold the partition: the other owners are being filled, from the next [`Nodes::up`] on.
-    pub(crate) fn filled(&mut self, filled: &[usize]) {
-        self.filled = filled.to_vec();
+    /// Only these hold the partition; other owners are bootstrapping, from the next [`Nodes::up`] on.
+    pub(crate) fn set_bootstrapped(&mut self, filled: &[usize]) {
+        self.bootstrapped = filled.to_vec();
     }
 
-    /// One has taken the place of another, from the next [`Nodes::up`] on.
-    pub(crate) fn replace(&mut self, before: usize, by: usize) {
-        self.replaced.insert(self.nodes[by].id, self.nodes[before].id);
+    /// `new` replaces `old`, from the next [`Nodes::up`] on.
+    pub(crate) fn replace(&mut self, old: usize, new: usize) {
+        self.replaces.insert(self.nodes[new].id, self.nodes[old].id);
     }
 
-    /// Only these are up, and nobody knows yet.
-    pub(crate) fn up_unseen(&mut self, up: &[usize]) {
+    /// Only these are up; no view changes.
+    pub(crate) fn up_undetected(&mut self, up: &[usize]) {
         self.up = up.to_vec();
     }
 
-    /// What clients are told while this happens.
-    pub(crate) fn answers_of(&mut self, what: impl FnOnce(&mut Self)) -> Vec<(RequestId, Answer)> {
+    /// The answers to clients during `work`.
+    pub(crate) fn answers_to(&mut self, work: impl FnOnce(&mut Self)) -> Vec<(RequestId, Answer)> {
         self.answers.clear();
-        what(self);
+        work(self);
         std::mem::take(&mut self.answers)
     }
 
-    /// A node has started again, and everybody who is up knows.
+    /// Restarts a node and updates the views of live nodes.
     pub(crate) fn restart(&mut self, at: usize) {
-        let last = self.runs.get(&self.nodes[at].id).map_or(1, |run| run.0);
+        let last = self.incarnations.get(&self.nodes[at].id).map_or(1, |it| it.0);
         self.restart_as(at, Incarnation(last + 1));
     }
 
-    pub(crate) fn restart_as(&mut self, at: usize, run: Incarnation) {
-        self.runs.insert(self.nodes[at].id, run);
-        let sent = self.handle(at, Event::Reincarnate(run));
+    pub(crate) fn restart_as(&mut self, at: usize, incarnation: Incarnation) {
+        self.incarnations.insert(self.nodes[at].id, incarnation);
+        let sent = self.handle(at, Event::Reincarnate(incarnation));
         self.deliver(at, sent);
         self.up(&self.up.clone());
     }
 
-    /// A node starts again with an empty disk, and nobody has noticed yet that it holds nothing.
+    /// Restarts a node with an empty disk. Views still list it as holding the partition.
     pub(crate) fn wipe(&mut self, at: usize) {
-        let run = self.runs.entry(self.nodes[at].id).or_insert(Incarnation(1));
-        run.0 += 1;
-        let (actor, node) = (Actor { node: self.nodes[at].id, incarnation: *run }, &mut self.nodes[at]);
-        (node.store, node.written, node.flushed) = (MemoryStore::new(), BatchSeq(0), BatchSeq(0));
+        let incarnation = self.incarnations.entry(self.nodes[at].id).or_insert(Incarnation(1));
+        incarnation.0 += 1;
+        let (actor, node) = (Actor { node: self.nodes[at].id, incarnation: *incarnation }, &mut self.nodes[at]);
+        (node.store, node.last_written, node.last_flushed) = (MemoryStore::new(), BatchSeq(0), BatchSeq(0));
         node.core =
             Core::new(actor, self.settings, [partition()].into_iter(), &node.store).expect("an empty store reads");
         self.up(&self.up.clone());
     }
 
-    fn ids(&self, of: &[usize]) -> Vec<NodeId> {
-        of.iter().map(|at| self.nodes[*at].id).collect()
+    fn ids(&self, indexes: &[usize]) -> Vec<NodeId> {
+        indexes.iter().map(|at| self.nodes[*at].id).collect()
     }
 
     /// From now on batches are flushed by [`Nodes::flush`] only.
@@ -181,30 +187,30 @@ impl Nodes {
         self.holds_flushes = true;
     }
 
-    /// Everything a node has written is on its disk.
+    /// Flushes all of a node's written batches.
     pub(crate) fn flush(&mut self, at: usize) -> Vec<(RequestId, Answer)> {
         self.answers.clear();
-        self.nodes[at].flushed = self.nodes[at].written;
-        let sent = self.handle(at, Event::Flushed(self.nodes[at].written));
+        self.nodes[at].last_flushed = self.nodes[at].last_written;
+        let sent = self.handle(at, Event::Flushed(self.nodes[at].last_written));
         self.deliver(at, sent);
         std::mem::take(&mut self.answers)
     }
 
     /// The last batch a node has written.
-    pub(crate) fn written(&self, at: usize) -> BatchSeq {
-        self.nodes[at].written
+    pub(crate) fn last_batch(&self, at: usize) -> BatchSeq {
+        self.nodes[at].last_written
     }
 
-    /// What comes of a client's request, once nobody has anything to say any more.
-    pub(crate) fn ask(&mut self, at: usize, request: Request) -> Vec<(RequestId, Answer)> {
+    /// Sends a client request, delivers all messages, and returns the answers.
+    pub(crate) fn send(&mut self, at: usize, request: Request) -> Vec<(RequestId, Answer)> {
         self.answers.clear();
-        self.asked += 1;
-        let sent = self.handle(at, Event::Client(RequestId(self.asked), request));
+        self.last_request_id += 1;
+        let sent = self.handle(at, Event::Client(RequestId(self.last_request_id), request));
         self.deliver(at, sent);
         std::mem::take(&mut self.answers)
     }
 
-    /// What a node answers to a read by itself and at once, if it does.
+    /// A node's immediate local answer to a read, if any.
     pub(crate) fn read_alone(&self, at: usize, request: &Request) -> Option<Answer> {
         let (now, node) = (self.now(at), &self.nodes[at]);
         node.core.read_alone(now, request, &node.store)
@@ -224,37 +230,37 @@ impl Nodes {
         }
     }
 
-    /// Sets the clock of a node's machine so far ahead.
-    pub(crate) fn set_clock(&mut self, at: usize, ahead_ms: u64) {
-        self.ahead_ms.insert(at, ahead_ms);
+    /// Sets a node's wall clock ahead by this much.
+    pub(crate) fn set_clock_skew(&mut self, at: usize, ahead_ms: u64) {
+        self.clock_skew_ms.insert(at, ahead_ms);
     }
 
     pub(crate) fn now(&self, at: usize) -> Now {
-        let ahead_ms = self.ahead_ms.get(&at).copied().unwrap_or(0);
+        let ahead_ms = self.clock_skew_ms.get(&at).copied().unwrap_or(0);
         Now { mono_ms: self.now_ms, wall_ms: 1_767_225_600_000 + self.now_ms + ahead_ms }
     }
 
-    /// Time passes in which nobody does anything.
+    /// Advances time without ticking any node.
     pub(crate) fn sleep(&mut self, ms: u64) {
         self.now_ms += ms;
     }
 
-    /// What operators were told of.
+    /// The alarms raised so far.
     pub(crate) fn alarms(&self) -> Vec<String> {
         self.alarms.clone()
     }
 
     /// How many messages were sent.
-    pub(crate) fn sent(&self) -> usize {
-        self.sent
+    pub(crate) fn sent_count(&self) -> usize {
+        self.sent_count
     }
 
-    pub(crate) fn handle_quietly(&mut self, at: usize, event: Event) {
+    pub(crate) fn process(&mut self, at: usize, event: Event) {
         let sent = self.handle(at, event);
         self.deliver(at, sent);
     }
 
-    /// Changes, or takes away, the records of a table that name the key, as no event would; says how many.
+    /// Overwrites or deletes a table's records for the key, bypassing `Core`. Returns their count.
     pub(crate) fn tamper(&mut self, at: usize, table: u8, key: &[u8], to: Option<&[u8]>) -> usize {
         let (mut paths, node) = (Vec::new(), &mut self.nodes[at]);
         let found = node.store.scan(&[table], &[table], &mut |path, _| {
@@ -266,11 +272,11 @@ impl Nodes {
         found.expect("it reads");
         let edits: BTreeMap<_, _> = paths.into_iter().map(|path| (path, to.map(<[u8]>::to_vec))).collect();
         let count = edits.len();
-        node.store.apply(&replica::Batch { seq: node.written, edits });
+        node.store.apply(&replica::Batch { seq: node.last_written, edits });
         count
     }
 
-    /// How many reads have asked others than were needed, since it was last asked.
+    /// Returns and resets the node's counts of reads and hedged reads.
     pub(crate) fn take_hedges(&mut self, at: usize) -> HedgeCount {
         self.nodes[at].core.take_hedges()
     }
@@ -281,7 +287,7 @@ impl Nodes {
     }
 
     /// How many events a node has in its log.
-    pub(crate) fn logged(&self, at: usize) -> usize {
+    pub(crate) fn log_len(&self, at: usize) -> usize {
         let mut events = 0;
         let counted = self.nodes[at].store.scan(b"L", b"L", &mut |_, _| {
             events += 1;
@@ -300,7 +306,7 @@ impl Nodes {
             });
             scanned.expect("it reads");
             node.store = MemoryStore::with_prefix_removal();
-            node.store.apply(&replica::Batch { seq: node.written, edits });
+            node.store.apply(&replica::Batch { seq: node.last_written, edits });
         }
         self
     }
@@ -315,35 +321,35 @@ impl Nodes {
     pub(crate) fn finish_job(&mut self, at: usize, result: JobResult) -> bool {
         let (now, node, mut out) = (self.now(at), &mut self.nodes[at], Vec::new());
         let outcome = node.core.finish_job(now, result, &node.store, &mut out);
-        let sent = self.act(at, out);
+        let sent = self.perform(at, out);
         self.deliver(at, sent);
-        outcome.waiting.into_iter().for_each(|event| self.handle_quietly(at, event));
+        outcome.waiting.into_iter().for_each(|event| self.process(at, event));
         outcome.is_committed
     }
 
-    /// What a node sends upon an event.
+    /// Returns the messages it sends.
     pub(crate) fn handle(&mut self, at: usize, event: Event) -> Vec<(NodeId, Message)> {
         let (now, node, mut out) = (self.now(at), &mut self.nodes[at], Vec::new());
         node.core.handle(now, event, &node.store, &mut out);
-        self.act(at, out)
+        self.perform(at, out)
     }
 
-    fn act(&mut self, at: usize, actions: Vec<Action>) -> Vec<(NodeId, Message)> {
+    fn perform(&mut self, at: usize, actions: Vec<Action>) -> Vec<(NodeId, Message)> {
         let (mut flushed, mut sent) = (Vec::new(), Vec::new());
         for action in actions {
             match action {
                 Action::Write(batch) => {
                     self.removed_prefixes += batch.edits.keys().filter_map(|key| removed_prefix(key)).count();
                     self.nodes[at].store.apply(&batch);
-                    self.nodes[at].written = batch.seq;
+                    self.nodes[at].last_written = batch.seq;
                     flushed.extend((!self.holds_flushes).then_some(batch.seq));
                 }
                 Action::Send(to, message) => {
-                    self.sent += 1;
+                    self.sent_count += 1;
                     sent.push((to, message));
                 }
                 Action::Answer(id, answer) => self.answers.push((id, answer)),
-                Action::Alarm(what) => self.alarms.push(what),
+                Action::Alarm(text) => self.alarms.push(text),
                 _ => {}
             }
         }
@@ -351,7 +357,7 @@ impl Nodes {
         sent
     }
 
-    /// Delivers what a node has sent, and all that comes of it.
+    /// Delivers a node's messages and all that they cause.
     pub(crate) fn deliver(&mut self, from: usize, sent: Vec<(NodeId, Message)>) {
         let from = self.nodes[from].id;
         let mut queue: VecDeque<_> = sent.into_iter().map(|(to, message)| (from, to, message)).collect();
@@ -364,20 +370,20 @@ impl Nodes {
     }
 }
 
-/// The picture of a cluster of which some nodes hold the partition, and some answer.
-fn picture(
+/// A view in which some nodes hold the partition and some are alive.
+fn view_of(
     me: NodeId,
     all: &[NodeId],
-    filled: &[NodeId],
+    bootstrapped: &[NodeId],
     alive: &[NodeId],
-    (runs, replaced): (&BTreeMap<NodeId, Incarnation>, &BTreeMap<NodeId, NodeId>),
+    (incarnations, replaced): (&BTreeMap<NodeId, Incarnation>, &BTreeMap<NodeId, NodeId>),
 ) -> View {
     let address = ([127, 0, 0, 1], 1).into();
     let member = |id: &NodeId| {
-        let holds = if filled.contains(id) { PartitionSet::all() } else { PartitionSet::none() };
-        let run = runs.get(id).copied().unwrap_or(Incarnation(1));
+        let holds = if bootstrapped.contains(id) { PartitionSet::all() } else { PartitionSet::none() };
+        let current = incarnations.get(id).copied().unwrap_or(Incarnation(1));
         let replaces = replaced.get(id).copied().into_iter().collect();
-        (*id, Member { replaces, ..Member::starting("n".to_owned(), address, address, run, holds) })
+        (*id, Member { replaces, ..Member::starting("n".to_owned(), address, address, current, holds) })
     };
     let nodes: BTreeMap<NodeId, Member> = all.iter().map(member).collect();
     View::new(me, Members::new(3, nodes), alive.iter().copied().collect::<BTreeSet<_>>())

@@ -8,7 +8,7 @@ use replica::{
 
 use crate::nodes::support::{Nodes, partition, request};
 
-/// Adds up what keys hold, by the first letter of their names.
+/// Sums the values of keys, grouped by their first letter.
 #[derive(Debug)]
 struct Sums;
 
@@ -32,10 +32,10 @@ impl Procedures for Sums {
     }
 }
 
-fn swept(nodes: &mut Nodes, at: usize, job: &str) -> Result<Vec<(String, String)>, Failure> {
+fn map_reduce(nodes: &mut Nodes, at: usize, job: &str) -> Result<Vec<(String, String)>, Failure> {
     let mut sweep = Sweep::new(job.as_bytes(), [partition()]);
     while let Some((id, request)) = sweep.next_request() {
-        for (_, answer) in nodes.ask(at, request) {
+        for (_, answer) in nodes.send(at, request) {
             sweep.answered(id, answer, &Sums)?;
         }
     }
@@ -47,26 +47,26 @@ fn swept(nodes: &mut Nodes, at: usize, job: &str) -> Result<Vec<(String, String)
 #[test]
 fn paged_map_reduce_gives_the_same_result_at_every_node() {
     let mut nodes = Nodes::with_procedures(4, Settings::default(), Arc::new(Sums));
-    assert_eq!(swept(&mut nodes, 0, "sums"), Ok(Vec::new()));
+    assert_eq!(map_reduce(&mut nodes, 0, "sums"), Ok(Vec::new()));
     for n in 0..700_i64 {
         let key = format!("{}{n}", ["a", "b"][n as usize % 2]);
-        nodes.ask(0, request(&key, Operation::Write(Write::Increment(CellId::value(), n))));
+        nodes.send(0, request(&key, Operation::Write(Write::Increment(CellId::value(), n))));
     }
-    nodes.ask(0, request("a0", Operation::Write(Write::RemoveKey)));
+    nodes.send(0, request("a0", Operation::Write(Write::RemoveKey)));
     let sum = |odd: i64| (0..700).filter(|n| n % 2 == odd).sum::<i64>().to_string();
     let expected = vec![("a".to_owned(), sum(0)), ("b".to_owned(), sum(1))];
     for at in 0..4 {
-        assert_eq!(swept(&mut nodes, at, "sums"), Ok(expected.clone()), "node {at}");
+        assert_eq!(map_reduce(&mut nodes, at, "sums"), Ok(expected.clone()), "node {at}");
     }
 }
 
 #[test]
 fn map_function_that_writes_is_refused_and_changes_nothing() {
     let mut nodes = Nodes::with_procedures(3, Settings::default(), Arc::new(Sums));
-    nodes.ask(0, request("a", Operation::Write(Write::Increment(CellId::value(), 1))));
+    nodes.send(0, request("a", Operation::Write(Write::Increment(CellId::value(), 1))));
     let before = nodes.contents(0);
-    assert_eq!(swept(&mut nodes, 0, "writes"), Err(Failure::LooksOnly));
+    assert_eq!(map_reduce(&mut nodes, 0, "writes"), Err(Failure::LooksOnly));
     assert!(nodes.contents(0) == before);
-    nodes.handle_quietly(0, Event::Tick);
-    assert_eq!(swept(&mut nodes, 0, "sums"), Ok(vec![("a".to_owned(), "1".to_owned())]));
+    nodes.process(0, Event::Tick);
+    assert_eq!(map_reduce(&mut nodes, 0, "sums"), Ok(vec![("a".to_owned(), "1".to_owned())]));
 }

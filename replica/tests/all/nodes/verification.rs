@@ -1,4 +1,4 @@
-//! What becomes of records that vanish or change behind the store's back.
+//! Repair of records that vanish or change behind the store's back.
 
 use super::support::{Nodes, partition, request};
 use crdt::reading;
@@ -8,11 +8,11 @@ use replica::{
 };
 use std::sync::Arc;
 
-/// Whatever is called is written, and then refused.
+/// Every call writes, and then fails.
 #[derive(Debug)]
-struct HalfWay;
+struct FailsAfterWriting;
 
-impl Procedures for HalfWay {
+impl Procedures for FailsAfterWriting {
     fn call(&self, call: &[u8], keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
         keys.write(b"cart", &Write::Set(call.to_vec()))?;
         keys.write(b"other", &Write::Set(call.to_vec()))?;
@@ -20,56 +20,56 @@ impl Procedures for HalfWay {
     }
 }
 
-fn three() -> Nodes {
+fn three_nodes() -> Nodes {
     let settings = Settings { verify_every_ms: 500, ..Settings::default() };
-    let mut nodes = Nodes::with_procedures(3, settings, Arc::new(HalfWay));
+    let mut nodes = Nodes::with_procedures(3, settings, Arc::new(FailsAfterWriting));
     for write in [
         ("cart", Write::Set(b"milk".to_vec())),
         ("tags", Write::Add(vec!["x".into(), "y".into()])),
         ("hits", Write::Increment(CellId::value(), 5)),
     ] {
-        nodes.ask(0, request(write.0, Operation::Write(write.1)));
+        nodes.send(0, request(write.0, Operation::Write(write.1)));
     }
-    nodes.ask(1, request("hits", Operation::Write(Write::Increment(CellId::value(), 2))));
+    nodes.send(1, request("hits", Operation::Write(Write::Increment(CellId::value(), 2))));
     for n in 0..200 {
-        nodes.ask(n % 3, request(&format!("k{n}"), Operation::Write(Write::Set(b"v".to_vec()))));
+        nodes.send(n % 3, request(&format!("k{n}"), Operation::Write(Write::Set(b"v".to_vec()))));
     }
     nodes.pass_time(60);
     assert_eq!(nodes.alarms(), Vec::<String>::new());
     nodes
 }
 
-fn shown(nodes: &Nodes, at: usize, key: &str) -> Option<String> {
+fn value_at(nodes: &Nodes, at: usize, key: &str) -> Option<String> {
     let contents = nodes.contents(at);
     let state = contents.cells.get(&(key.as_bytes().to_vec(), CellId::value()))?;
     reading::winner(&state.live).map(|value| String::from_utf8_lossy(&value).into_owned())
 }
 
-fn assert_equal(nodes: &Nodes) {
+fn assert_converged(nodes: &Nodes) {
     for at in 1..3 {
         assert!(nodes.contents(at) == nodes.contents(0), "node {at} differs: {:?}", nodes.alarms());
     }
 }
 
-/// Takes a key's record away at each node in turn: what a store does that drops damage silently.
+/// Deletes a key's record at each node in turn, like a store that silently drops damage.
 #[test]
 fn key_lost_on_one_replica_is_rewritten_and_kept_by_all_owners() {
     for at in 0..3 {
         for key in ["cart", "hits"] {
-            let mut nodes = three();
+            let mut nodes = three_nodes();
             assert_eq!(nodes.tamper(at, b'K', key.as_bytes(), None), 1);
-            nodes.handle_quietly(at, Event::Scrub);
+            nodes.process(at, Event::Scrub);
             nodes.pass_time(200);
             for owner in 0..3 {
                 let expected = if key == "cart" { "milk" } else { "7" };
                 assert_eq!(
-                    shown(&nodes, owner, key).as_deref(),
+                    value_at(&nodes, owner, key).as_deref(),
                     Some(expected),
                     "{key} at {owner}, lost at {at}: {:?}",
                     nodes.alarms()
                 );
             }
-            assert_equal(&nodes);
+            assert_converged(&nodes);
             let alarms = nodes.alarms();
             assert!(alarms.iter().any(|alarm| alarm.contains("no longer match their checksums")), "{alarms:?}");
             assert!(alarms.iter().any(|alarm| alarm.contains("were rewritten")), "{alarms:?}");
@@ -80,33 +80,33 @@ fn key_lost_on_one_replica_is_rewritten_and_kept_by_all_owners() {
 /// A call that fails after it has written must keep the checksums, or nothing is compared until the next scrub.
 #[test]
 fn lost_key_is_still_repaired_after_a_procedure_call_was_rolled_back() {
-    let mut nodes = three();
+    let mut nodes = three_nodes();
     for at in 0..3 {
-        let refused = nodes.ask(at, request("cart", Operation::Write(Write::Call("half".into()))));
+        let refused = nodes.send(at, request("cart", Operation::Write(Write::Call("half".into()))));
         assert!(matches!(refused[0].1, Answer::Failed(Failure::NotCurrent)), "{refused:?}");
     }
     assert_eq!(nodes.tamper(2, b'K', b"cart", None), 1);
-    nodes.handle_quietly(2, Event::Scrub);
+    nodes.process(2, Event::Scrub);
     nodes.pass_time(200);
-    assert_eq!([0, 1, 2].map(|at| shown(&nodes, at, "cart")), [0; 3].map(|_| Some("milk".to_owned())));
-    assert_equal(&nodes);
+    assert_eq!([0, 1, 2].map(|at| value_at(&nodes, at, "cart")), [0; 3].map(|_| Some("milk".to_owned())));
+    assert_converged(&nodes);
 }
 
 #[test]
 fn set_members_lost_on_one_replica_are_restored_and_can_be_removed() {
     for at in 0..3 {
-        let mut nodes = three();
+        let mut nodes = three_nodes();
         assert_eq!(nodes.tamper(at, b'C', b"tags", None), 2);
-        nodes.handle_quietly(at, Event::Scrub);
+        nodes.process(at, Event::Scrub);
         nodes.pass_time(200);
-        assert_equal(&nodes);
+        assert_converged(&nodes);
         for name in ["x", "y"] {
             let cell = nodes.contents(at).cells.get(&(b"tags".to_vec(), CellId::member(name))).cloned();
             assert!(cell.is_some_and(|cell| !cell.live.is_empty()), "{name} at {at}");
         }
         // And it can be removed for good.
         let remove = Write::Remove(CellKind::Member, vec![ByteString::from("x"), ByteString::from("y")]);
-        nodes.ask(0, request("tags", Operation::Write(remove)));
+        nodes.send(0, request("tags", Operation::Write(remove)));
         nodes.pass_time(100);
         assert!(!nodes.contents(at).cells.keys().any(|(key, _)| key == b"tags"));
     }
@@ -114,12 +114,12 @@ fn set_members_lost_on_one_replica_are_restored_and_can_be_removed() {
 
 #[test]
 fn undecodable_record_raises_an_alarm_and_is_restored_from_other_owners() {
-    let mut nodes = three();
+    let mut nodes = three_nodes();
     assert_eq!(nodes.tamper(1, b'K', b"cart", Some(&[3, 0xff, 0xff])), 1);
-    nodes.handle_quietly(1, Event::Scrub);
+    nodes.process(1, Event::Scrub);
     nodes.pass_time(200);
-    assert_equal(&nodes);
-    assert_eq!(shown(&nodes, 1, "cart").as_deref(), Some("milk"));
+    assert_converged(&nodes);
+    assert_eq!(value_at(&nodes, 1, "cart").as_deref(), Some("milk"));
     let alarms = nodes.alarms();
     assert!(alarms.iter().any(|alarm| alarm.contains("the record of key \"cart\" is unreadable")), "{alarms:?}");
 }
@@ -128,18 +128,18 @@ fn undecodable_record_raises_an_alarm_and_is_restored_from_other_owners() {
 #[test]
 fn reads_before_a_damaged_record_is_repaired_do_not_spread_the_damage() {
     for at in 0..3 {
-        let mut nodes = three();
+        let mut nodes = three_nodes();
         assert_eq!(nodes.tamper(at, b'K', b"cart", Some(&[3, 0xff, 0xff])), 1);
         assert_eq!(nodes.tamper(at, b'C', b"tags", Some(&[3, 0xff, 0xff])), 2);
-        nodes.handle_quietly(at, Event::Scrub);
+        nodes.process(at, Event::Scrub);
         nodes.pass_time(2);
-        for asked in 0..3 {
-            nodes.ask(asked, request("cart", Operation::Read(Read::Cells(vec![CellId::value()]))));
-            nodes.ask(asked, request("tags", Operation::Read(Read::All)));
+        for entry in 0..3 {
+            nodes.send(entry, request("cart", Operation::Read(Read::Cells(vec![CellId::value()]))));
+            nodes.send(entry, request("tags", Operation::Read(Read::All)));
         }
         nodes.pass_time(300);
-        assert_equal(&nodes);
-        assert_eq!(shown(&nodes, at, "cart").as_deref(), Some("milk"), "damaged at {at}: {:?}", nodes.alarms());
+        assert_converged(&nodes);
+        assert_eq!(value_at(&nodes, at, "cart").as_deref(), Some("milk"), "damaged at {at}: {:?}", nodes.alarms());
         let tags =
             nodes.contents(at).cells.into_iter().filter(|((key, _), cell)| key == b"tags" && !cell.live.is_empty());
         assert_eq!(tags.count(), 2, "damaged at {at}: {:?}", nodes.alarms());
@@ -150,18 +150,18 @@ fn reads_before_a_damaged_record_is_repaired_do_not_spread_the_damage() {
 #[test]
 fn write_over_a_damaged_key_record_keeps_track_of_its_cells() {
     for at in 0..3 {
-        let mut nodes = three();
+        let mut nodes = three_nodes();
         assert_eq!(nodes.tamper(at, b'K', b"tags", Some(replica::DAMAGED)), 1);
-        nodes.ask((at + 1) % 3, request("tags", Operation::Write(Write::Add(vec!["z".into()]))));
+        nodes.send((at + 1) % 3, request("tags", Operation::Write(Write::Add(vec!["z".into()]))));
         let members = |nodes: &Nodes| {
             let cells = nodes.contents(at).cells;
             cells.iter().filter(|((key, _), cell)| key == b"tags" && !cell.live.is_empty()).count()
         };
         assert_eq!(members(&nodes), 3, "damaged at {at}");
-        nodes.ask((at + 2) % 3, request("tags", Operation::Write(Write::RemoveKey)));
+        nodes.send((at + 2) % 3, request("tags", Operation::Write(Write::RemoveKey)));
         nodes.pass_time(200);
         assert_eq!(members(&nodes), 0, "damaged at {at}");
-        assert_equal(&nodes);
+        assert_converged(&nodes);
     }
 }
 
@@ -169,67 +169,67 @@ fn write_over_a_damaged_key_record_keeps_track_of_its_cells() {
 #[test]
 fn damaged_counter_is_repaired_while_its_reset_awaits_cleanup() {
     for at in 0..3 {
-        let mut nodes = three();
+        let mut nodes = three_nodes();
         let increment = |by| request("hits", Operation::Write(Write::Increment(CellId::value(), by)));
         nodes.up(&[1, 2]);
-        nodes.ask(1, increment(1));
+        nodes.send(1, increment(1));
         nodes.up(&[0, 1, 2]);
         nodes.pass_time(100);
-        // What is removed on one side is counted on at the other: how far it was is remembered for that.
+        // The counter is removed on one side and incremented on the other, so its reset is kept.
         nodes.up(&[0]);
-        nodes.ask(0, request("hits", Operation::Write(Write::RemoveKey)));
+        nodes.send(0, request("hits", Operation::Write(Write::RemoveKey)));
         nodes.up(&[1, 2]);
-        nodes.ask(1, increment(4));
+        nodes.send(1, increment(4));
         nodes.up(&[0, 1, 2]);
         nodes.pass_time(100);
-        assert_eq!(shown(&nodes, at, "hits").as_deref(), Some("4"));
+        assert_eq!(value_at(&nodes, at, "hits").as_deref(), Some("4"));
         assert_eq!(nodes.tamper(at, b'K', b"hits", Some(replica::DAMAGED)), 1);
-        nodes.handle_quietly(at, Event::Scrub);
+        nodes.process(at, Event::Scrub);
         nodes.pass_time(2_000);
-        assert_eq!(shown(&nodes, at, "hits").as_deref(), Some("4"), "damaged at {at}: {:?}", nodes.alarms());
-        assert_equal(&nodes);
+        assert_eq!(value_at(&nodes, at, "hits").as_deref(), Some("4"), "damaged at {at}: {:?}", nodes.alarms());
+        assert_converged(&nodes);
     }
 }
 
-/// Who has everything that a replica has knows what was in its damaged records: nothing needs to be written anew.
+/// A replica whose clock covers the damaged one's has those records' contents, so no rewrite is needed.
 #[test]
 fn damaged_record_is_copied_from_a_replica_that_is_ahead_without_a_rewrite() {
-    let mut nodes = three();
+    let mut nodes = three_nodes();
     nodes.up(&[0, 1]);
-    nodes.ask(0, request("hits", Operation::Write(Write::Increment(CellId::value(), 3))));
-    nodes.ask(1, request("tags", Operation::Write(Write::Put(CellKind::Field, vec![("f".into(), "v".into())]))));
+    nodes.send(0, request("hits", Operation::Write(Write::Increment(CellId::value(), 3))));
+    nodes.send(1, request("tags", Operation::Write(Write::Put(CellKind::Field, vec![("f".into(), "v".into())]))));
     assert_eq!(nodes.tamper(2, b'K', b"hits", Some(replica::DAMAGED)), 1);
     nodes.up(&[0, 1, 2]);
     nodes.pass_time(200);
-    assert_equal(&nodes);
-    assert_eq!(shown(&nodes, 2, "hits").as_deref(), Some("10"));
+    assert_converged(&nodes);
+    assert_eq!(value_at(&nodes, 2, "hits").as_deref(), Some("10"));
     let alarms = nodes.alarms();
     assert!(!alarms.iter().any(|alarm| alarm.contains("were rewritten")), "{alarms:?}");
 }
 
-/// Replicas that agree say so once, and then nothing any more.
+/// Replicas that agree compare once, and then stay silent.
 #[test]
 fn verified_idle_replicas_send_no_more_messages() {
-    let mut nodes = three();
+    let mut nodes = three_nodes();
     nodes.pass_time(100);
-    let before = nodes.sent();
+    let before = nodes.sent_count();
     nodes.pass_time(100);
-    assert_eq!(nodes.sent(), before);
+    assert_eq!(nodes.sent_count(), before);
     assert_eq!(partition(), replica::PartitionId::of_slot(48));
 }
 
-/// Without a removal that nobody knows, what one replica has not because it was removed there is not taken for lost:
-/// the clock of the removal tells them apart.
+/// A value that one replica is missing because it was removed there is not treated as lost: the removal's dot in the
+/// clock distinguishes the two.
 #[test]
 fn key_deleted_while_an_owner_was_down_is_not_mistaken_for_data_loss() {
-    let mut nodes = three();
+    let mut nodes = three_nodes();
     nodes.up(&[0, 1]);
-    nodes.ask(0, request("cart", Operation::Write(Write::RemoveKey)));
+    nodes.send(0, request("cart", Operation::Write(Write::RemoveKey)));
     nodes.pass_time(100);
     nodes.up(&[0, 1, 2]);
     nodes.pass_time(200);
     assert_eq!(nodes.alarms(), Vec::<String>::new());
-    assert_eq!((0..3).find_map(|at| shown(&nodes, at, "cart")), None);
+    assert_eq!((0..3).find_map(|at| value_at(&nodes, at, "cart")), None);
 }
 
 /// A transfer whose source is lost must end if the node has caught up by other means. Otherwise it forwards reads and
@@ -237,37 +237,37 @@ fn key_deleted_while_an_owner_was_down_is_not_mistaken_for_data_loss() {
 #[test]
 fn replica_serves_reads_again_after_abandoning_an_unneeded_stream() {
     let mut three = Nodes::new(3, Settings::default());
-    three.ask(0, request("k", Operation::Write(Write::Set(b"v".to_vec()))));
+    three.send(0, request("k", Operation::Write(Write::Set(b"v".to_vec()))));
     three.pass_time(20);
     let reads_alone = |three: &mut Nodes| {
         let read = request("k", Operation::Read(Read::Cells(vec![CellId::value()])));
-        let before = three.sent();
-        let answers = three.ask(0, Request { quorum: Quorum::of(1), ..read });
+        let before = three.sent_count();
+        let answers = three.send(0, Request { quorum: Quorum::of(1), ..read });
         assert!(matches!(&answers[..], [(_, Answer::Found(found))] if found.kind.is_some()), "{answers:?}");
-        three.sent() == before
+        three.sent_count() == before
     };
     assert!(reads_alone(&mut three));
-    three.up_unseen(&[0]);
+    three.up_undetected(&[0]);
     let source = three.id(1);
-    three.handle_quietly(0, Event::Peer(source, Message::MustStream(partition())));
+    three.process(0, Event::Peer(source, Message::MustStream(partition())));
     three.pass_time(80);
-    three.up_unseen(&[0, 1, 2]);
+    three.up_undetected(&[0, 1, 2]);
     three.pass_time(20);
     assert!(reads_alone(&mut three));
 }
 
-fn weight(nodes: &mut Nodes, at: usize) -> Option<u64> {
-    let answers = nodes.ask(at, request("", Operation::Weigh));
+fn stored_bytes(nodes: &mut Nodes, at: usize) -> Option<u64> {
+    let answers = nodes.send(at, request("", Operation::Weigh));
     let [(_, Answer::Weighed(bytes))] = &answers[..] else { panic!("{answers:?}") };
     *bytes
 }
 
-/// What a partition takes is kept up with every write, and counted anew by every scrub: both come to the same.
+/// A partition's size is updated by every write, and recounted by every scrub. Both must agree.
 #[test]
 fn tracked_partition_size_matches_the_size_counted_by_a_scrub() {
-    let mut nodes = Nodes::with_procedures(3, Settings::default(), Arc::new(HalfWay));
+    let mut nodes = Nodes::with_procedures(3, Settings::default(), Arc::new(FailsAfterWriting));
     nodes.pass_time(20);
-    assert_eq!(weight(&mut nodes, 0), Some(0));
+    assert_eq!(stored_bytes(&mut nodes, 0), Some(0));
     let names = |n: usize| vec![format!("m{}", n % 7).as_str().into(), format!("m{}", n % 3).as_str().into()];
     let field = |n: usize| (format!("f{}", n % 5).as_str().into(), vec![b'x'; 13 * n].as_slice().into());
     for n in 0..120 {
@@ -280,43 +280,43 @@ fn tracked_partition_size_matches_the_size_counted_by_a_scrub() {
             7 => (40, Write::Increment(CellId::value(), 1 << n.min(60))),
             _ => (n % 13 + 18, Write::RemoveKey),
         };
-        nodes.ask(n % 3, request(&format!("k{key}"), Operation::Write(write)));
+        nodes.send(n % 3, request(&format!("k{key}"), Operation::Write(write)));
         if n % 20 == 0 {
             let call = Operation::Write(Write::Call(vec![b'c'; n].as_slice().into()));
-            nodes.ask(n % 3, request("cart", call));
+            nodes.send(n % 3, request("cart", call));
         }
     }
     nodes.pass_time(60);
-    let kept: Vec<_> = (0..3).map(|at| weight(&mut nodes, at)).collect();
-    assert!(kept.iter().all(|bytes| bytes.is_some_and(|bytes| bytes > 5_000)), "{kept:?}");
+    let tracked: Vec<_> = (0..3).map(|at| stored_bytes(&mut nodes, at)).collect();
+    assert!(tracked.iter().all(|bytes| bytes.is_some_and(|bytes| bytes > 5_000)), "{tracked:?}");
     for at in 0..3 {
-        nodes.handle_quietly(at, Event::Scrub);
+        nodes.process(at, Event::Scrub);
     }
     nodes.pass_time(60);
-    let counted: Vec<_> = (0..3).map(|at| weight(&mut nodes, at)).collect();
-    assert_eq!(kept, counted);
-    nodes.ask(0, request("all", Operation::Write(Write::Clear)));
+    let counted: Vec<_> = (0..3).map(|at| stored_bytes(&mut nodes, at)).collect();
+    assert_eq!(tracked, counted);
+    nodes.send(0, request("all", Operation::Write(Write::Clear)));
     nodes.pass_time(200);
-    assert_eq!((0..3).map(|at| weight(&mut nodes, at)).collect::<Vec<_>>(), [Some(0); 3]);
+    assert_eq!((0..3).map(|at| stored_bytes(&mut nodes, at)).collect::<Vec<_>>(), [Some(0); 3]);
     assert_eq!(nodes.alarms(), Vec::<String>::new());
 }
 
 /// A partition must be healed even while it is being written.
 #[test]
 fn lost_key_is_repaired_while_other_keys_are_being_written() {
-    let mut nodes = three();
+    let mut nodes = three_nodes();
     assert_eq!(nodes.tamper(1, b'K', b"cart", None), 1);
-    nodes.handle_quietly(1, Event::Scrub);
+    nodes.process(1, Event::Scrub);
     for n in 0..60 {
-        nodes.ask(n % 3, request(&format!("k{n}"), Operation::Write(Write::Set(b"w".to_vec()))));
+        nodes.send(n % 3, request(&format!("k{n}"), Operation::Write(Write::Set(b"w".to_vec()))));
         nodes.pass_time(20);
     }
-    assert_eq!(shown(&nodes, 1, "cart").as_deref(), Some("milk"), "{:?}", nodes.alarms());
+    assert_eq!(value_at(&nodes, 1, "cart").as_deref(), Some("milk"), "{:?}", nodes.alarms());
     nodes.pass_time(60);
-    assert_equal(&nodes);
+    assert_converged(&nodes);
 }
 
-fn by_one(key: &str, write: Write) -> Request {
+fn write_w1(key: &str, write: Write) -> Request {
     Request { quorum: Quorum::of(1), ..request(key, Operation::Write(write)) }
 }
 
@@ -325,26 +325,26 @@ fn by_one(key: &str, write: Write) -> Request {
 #[test]
 fn read_repaired_value_reaches_all_owners_after_its_author_loses_its_disk() {
     let mut nodes = Nodes::new(3, Settings { verify_every_ms: 500, ..Settings::default() });
-    nodes.ask(0, by_one("k", Write::Set(b"old".to_vec())));
+    nodes.send(0, write_w1("k", Write::Set(b"old".to_vec())));
     nodes.pass_time(100);
     nodes.up(&[1]);
-    nodes.ask(1, by_one("k", Write::Set(b"new".to_vec())));
+    nodes.send(1, write_w1("k", Write::Set(b"new".to_vec())));
     nodes.up(&[0, 1, 2]);
     let (reader, author) = (nodes.id(0), nodes.id(1));
     let read = Request { quorum: Quorum::of(2), ..request("k", Operation::Read(Read::All)) };
-    let asked = nodes.handle(0, Event::Client(replica::RequestId(1), read));
-    for (_, question) in asked.into_iter().filter(|(to, _)| *to == author) {
-        for (_, answer) in nodes.handle(1, Event::Peer(reader, question)) {
+    let sent = nodes.handle(0, Event::Client(replica::RequestId(1), read));
+    for (_, fetch) in sent.into_iter().filter(|(to, _)| *to == author) {
+        for (_, answer) in nodes.handle(1, Event::Peer(reader, fetch)) {
             nodes.handle(0, Event::Peer(author, answer));
         }
     }
-    assert_eq!([0, 2].map(|at| shown(&nodes, at, "k")), ["new", "old"].map(|value| Some(value.to_owned())));
+    assert_eq!([0, 2].map(|at| value_at(&nodes, at, "k")), ["new", "old"].map(|value| Some(value.to_owned())));
     nodes.wipe(1);
     nodes.pass_time(600);
-    assert_equal(&nodes);
-    assert_eq!(shown(&nodes, 2, "k").as_deref(), Some("new"));
+    assert_converged(&nodes);
+    assert_eq!(value_at(&nodes, 2, "k").as_deref(), Some("new"));
     let session = Request { session: Some(Box::default()), ..request("other", Operation::Read(Read::All)) };
-    assert!(matches!(nodes.ask(0, session)[..], [(_, Answer::Found(_))]));
+    assert!(matches!(nodes.send(0, session)[..], [(_, Answer::Found(_))]));
 }
 
 /// A residual that waits for an absent node must not be rewritten every second.
@@ -355,11 +355,11 @@ fn residual_waiting_for_an_absent_node_causes_no_repeated_disk_writes() {
     nodes.up(&[0]);
     let fields = |value: &str| {
         let fields = (0..50).map(|n| (format!("f{n}").as_str().into(), value.into())).collect();
-        by_one("h", Write::Put(CellKind::Field, fields))
+        write_w1("h", Write::Put(CellKind::Field, fields))
     };
-    nodes.ask(0, fields("a"));
-    // It is heard again, and has gone before it has told what came before.
-    nodes.up_unseen(&[0, 1, 2]);
+    nodes.send(0, fields("a"));
+    // It returns, but goes down before sending its earlier write.
+    nodes.up_undetected(&[0, 1, 2]);
     let from = nodes.id(0);
     for (to, delta) in nodes.handle(0, Event::Client(replica::RequestId(1), fields("b"))) {
         let at = [1, 2].into_iter().find(|at| nodes.id(*at) == to);
@@ -367,7 +367,7 @@ fn residual_waiting_for_an_absent_node_causes_no_repeated_disk_writes() {
     }
     nodes.up(&[1, 2]);
     nodes.pass_time(300);
-    let before = nodes.written(1);
+    let before = nodes.last_batch(1);
     nodes.pass_time(300);
-    assert_eq!(nodes.written(1), before);
+    assert_eq!(nodes.last_batch(1), before);
 }

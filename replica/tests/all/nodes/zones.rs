@@ -36,17 +36,17 @@ fn two_zones() -> Nodes {
 #[test]
 fn local_quorum_succeeds_while_the_other_zone_is_down_but_undetected() {
     let mut nodes = two_zones();
-    nodes.up_unseen(&[2, 3]);
+    nodes.up_undetected(&[2, 3]);
     for request in [set(), get()] {
-        assert_eq!(holders(&nodes.ask(3, request), Part::Owner), [nodes.id(2)]);
+        assert_eq!(holders(&nodes.send(3, request), Part::Owner), [nodes.id(2)]);
     }
-    nodes.up_unseen(&[0, 1]);
+    nodes.up_undetected(&[0, 1]);
     for request in [set(), get()] {
-        let holders = holders(&nodes.ask(1, request), Part::Owner);
+        let holders = holders(&nodes.send(1, request), Part::Owner);
         assert!(holders.len() == 2 && holders.contains(&nodes.id(0)) && holders.contains(&nodes.id(1)));
     }
     let three = Request { quorum: Quorum { nodes: Some(3), ..set().quorum }, ..set() };
-    assert!(matches!(nodes.ask(0, three)[..], [(_, Answer::Failed(Failure::TooManyOwners { owners: 2 }))]));
+    assert!(matches!(nodes.send(0, three)[..], [(_, Answer::Failed(Failure::TooManyOwners { owners: 2 }))]));
 }
 
 #[test]
@@ -57,15 +57,15 @@ fn delta_crosses_to_another_zone_once_and_is_relayed_there() {
     nodes.deliver(2, sent);
     assert_eq!((nodes.contents(1).cells.len(), nodes.contents(1)), (1, nodes.contents(2)));
     nodes.up(&[1, 2, 3]);
-    nodes.ask(2, set());
+    nodes.send(2, set());
     assert_eq!(nodes.contents(1), nodes.contents(2), "the next replica takes the place of a dead relay");
 }
 
 #[test]
 fn anti_entropy_pulls_missed_writes_across_zones_once_through_the_relay() {
     let mut nodes = two_zones();
-    nodes.up_unseen(&[2]);
-    nodes.ask(2, set());
+    nodes.up_undetected(&[2]);
+    nodes.send(2, set());
     let clocks: Vec<_> = (0..10).flat_map(|_| nodes.handle(2, Event::Tick)).collect();
     let (to_second, to_relay): (Vec<_>, Vec<_>) = clocks.into_iter().partition(|(to, _)| *to == nodes.id(1));
     let report = Event::Peer(nodes.id(2), to_second[0].1.clone());
@@ -73,9 +73,9 @@ fn anti_entropy_pulls_missed_writes_across_zones_once_through_the_relay() {
     assert!(!pulls(nodes.handle(1, report.clone())));
     assert!(pulls(nodes.handle(1, report)), "it does not wait for the relay twice");
     nodes.sleep(3_000);
-    nodes.up_unseen(&[1]);
+    nodes.up_undetected(&[1]);
     nodes.pass_time(10);
-    nodes.up_unseen(&[0, 1, 2]);
+    nodes.up_undetected(&[0, 1, 2]);
     nodes.deliver(2, to_relay);
     assert_eq!(nodes.contents(1), nodes.contents(2), "the relay tells its zone at once");
 }
@@ -84,43 +84,43 @@ fn anti_entropy_pulls_missed_writes_across_zones_once_through_the_relay() {
 fn another_zone_coordinates_without_a_local_owner_and_stand_ins_stay_in_the_zone() {
     let mut nodes = two_zones();
     nodes.up(&[0, 1, 3]);
-    assert_eq!(holders(&nodes.ask(3, set()), Part::Owner), [nodes.id(0), nodes.id(1)]);
+    assert_eq!(holders(&nodes.send(3, set()), Part::Owner), [nodes.id(0), nodes.id(1)]);
     nodes.up(&[0, 2, 3]);
-    assert_eq!(holders(&nodes.ask(0, set()), Part::StandIn), []);
+    assert_eq!(holders(&nodes.send(0, set()), Part::StandIn), []);
     let mut nodes = Nodes::new(4, Settings::default()).in_zones("wwew");
     nodes.up(&[0, 2, 3]);
-    assert_eq!(holders(&nodes.ask(0, set()), Part::StandIn), [nodes.id(3)]);
+    assert_eq!(holders(&nodes.send(0, set()), Part::StandIn), [nodes.id(3)]);
 }
 
 #[test]
 fn owner_streaming_from_another_zone_still_answers_local_reads() {
     let mut nodes = two_zones();
-    nodes.ask(2, set());
-    nodes.up_unseen(&[2]);
-    nodes.handle_quietly(2, Event::Peer(nodes.id(0), Message::MustStream(partition())));
-    assert_eq!(holders(&nodes.ask(2, get()), Part::Owner), [nodes.id(2)]);
+    nodes.send(2, set());
+    nodes.up_undetected(&[2]);
+    nodes.process(2, Event::Peer(nodes.id(0), Message::MustStream(partition())));
+    assert_eq!(holders(&nodes.send(2, get()), Part::Owner), [nodes.id(2)]);
 }
 
 #[test]
 fn session_read_sees_its_write_from_another_zone() {
     let mut nodes = two_zones();
-    nodes.up_unseen(&[2]);
-    let answers = nodes.ask(2, Request { session: Some(Box::new(Context::new())), ..set() });
+    nodes.up_undetected(&[2]);
+    let answers = nodes.send(2, Request { session: Some(Box::new(Context::new())), ..set() });
     let [(_, Answer::Written(written))] = &answers[..] else { panic!("{answers:?}") };
-    nodes.up_unseen(&[0, 1, 2]);
+    nodes.up_undetected(&[0, 1, 2]);
     let cells = |answers: Vec<(RequestId, Answer)>| match &answers[..] {
         [(_, Answer::Found(found))] => found.cells.len(),
         other => panic!("{other:?}"),
     };
-    assert_eq!(cells(nodes.ask(0, get())), 0);
-    assert_eq!(cells(nodes.ask(0, Request { session: written.seen.clone(), ..get() })), 1);
+    assert_eq!(cells(nodes.send(0, get())), 0);
+    assert_eq!(cells(nodes.send(0, Request { session: written.seen.clone(), ..get() })), 1);
 }
 
 #[test]
 fn zone_lag_grows_during_a_netsplit_and_clears_after_catch_up() {
     let mut nodes = two_zones();
     nodes.up(&[2]);
-    (0..5).for_each(|_| drop(nodes.ask(2, set())));
+    (0..5).for_each(|_| drop(nodes.send(2, set())));
     nodes.pass_time(100);
     let lag = nodes.zone_lag(2)["w"];
     assert!((9_000..=10_000).contains(&lag.ms) && (5_000..7_000).contains(&lag.bytes), "{lag:?}");

@@ -1,4 +1,4 @@
-//! The types in memory and the cells of a cluster's nodes: the same operations, the same news, the same readings.
+//! In-memory CRDTs and a cluster's cells must read the same after the same operations and deliveries.
 
 use crdt::{AwMap, AwSet, DotStore, Edit, Error, MvRegister, Num, reading};
 use replica::{Actor, ByteString, CellId, CellKind, Event, Message, Ticket, Write};
@@ -24,7 +24,7 @@ impl InMemory {
     }
 
     /// Has it seen all that the other has?
-    fn knows(&self, other: &Self) -> bool {
+    fn covers(&self, other: &Self) -> bool {
         self.number.state().context().covers(other.number.state().context())
             && self.members.state().context().covers(other.members.state().context())
             && self.fields.state().context().covers(other.fields.state().context())
@@ -34,13 +34,13 @@ impl InMemory {
 
 /// Both forms on three nodes.
 struct Nodes {
-    cells: Vec<Replica>,
+    replicas: Vec<Replica>,
     memory: Vec<InMemory>,
     wall_ms: u64,
 }
 
 impl Nodes {
-    /// Does a thing at a node in both forms; its news reaches the nodes that are `up`.
+    /// Runs an operation at a node in both forms, and delivers it to the `up` nodes.
     fn run<S: DotStore<Actor = Actor>>(
         &mut self,
         (at, up): (usize, &[usize]),
@@ -49,22 +49,22 @@ impl Nodes {
         change: impl FnOnce(&mut Edit<'_, S>) -> Result<(), Error<Actor>>,
     ) {
         self.wall_ms += 1;
-        self.cells.iter_mut().for_each(|cells| cells.wall_ms = self.wall_ms);
-        let mut asked = request(key, write);
-        asked.quorum = replica::Quorum::of(1);
-        // Whoever is asked writes, and leaves it to nobody who knows more.
-        asked.timeout_ms = Some(0);
-        let sent = self.cells[at].handle(Event::Peer(node(99), Message::Forward(Ticket(7), asked)));
-        exchange(&mut self.cells, up, at, sent);
+        self.replicas.iter_mut().for_each(|cells| cells.wall_ms = self.wall_ms);
+        let mut command = request(key, write);
+        command.quorum = replica::Quorum::of(1);
+        // The receiver coordinates, and never forwards to a newer node.
+        command.timeout_ms = Some(0);
+        let sent = self.replicas[at].handle(Event::Peer(node(99), Message::Forward(Ticket(7), command)));
+        exchange(&mut self.replicas, up, at, sent);
         let delta = object(&mut self.memory[at]).edit_at(self.wall_ms, change).expect("there is a dot");
         for to in up.iter().filter(|to| **to != at) {
             object(&mut self.memory[*to]).apply(&delta).expect("no dot twice");
         }
     }
 
-    /// Two nodes tell each other everything.
-    fn meet(&mut self, x: usize, y: usize) {
-        pass_time(&mut self.cells, &[x, y], 40);
+    /// Fully syncs two nodes.
+    fn sync(&mut self, x: usize, y: usize) {
+        pass_time(&mut self.replicas, &[x, y], 40);
         for (to, from) in [(x, y), (y, x)] {
             let [to, from] = self.memory.get_disjoint_mut([to, from]).expect("two nodes");
             to.number.merge(from.number.state()).expect("no dot twice");
@@ -75,7 +75,7 @@ impl Nodes {
     }
 
     fn compare(&self, at: usize) {
-        let (contents, memory) = (self.cells[at].contents(), &self.memory[at]);
+        let (contents, memory) = (self.replicas[at].contents(), &self.memory[at]);
         let cell = |key: &str, id: CellId| contents.cells.get(&(key.as_bytes().to_vec(), id)).map(|state| &state.live);
         let number = |key: &str, id: CellId| {
             let text = reading::winner(cell(key, id)?)?;
@@ -102,10 +102,10 @@ fn siblings(cell: &reading::Cell<Actor>) -> Vec<Vec<u8>> {
 
 const NAMES: [&str; 3] = ["x", "y", "z"];
 
-/// Numbers that look as if drawn, the same in every run.
-struct Dice(u64);
+/// A deterministic pseudo-random generator.
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, end: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         ((self.0 >> 33) as usize) % end
@@ -113,62 +113,63 @@ impl Dice {
 }
 
 /// One operation of any type, in both forms.
-fn step(nodes: &mut Nodes, dice: &mut Dice) {
-    let (at, is_told) = (dice.below(3), dice.below(2) == 0);
-    // News that overtakes other news may tell more in cells: removing a key speaks of all that its coordinator ever saw
-    // there.
-    let may_hear = |to: &usize| *to == at || (is_told && nodes.memory[*to].knows(&nodes.memory[at]));
-    let up: Vec<usize> = (0..3).filter(may_hear).collect();
-    let (name, amount) = (NAMES[dice.below(3)], dice.below(9) as i64 - 4);
-    let (whom, bytes) = ((at, up.as_slice()), |text: String| text.into_bytes());
+fn step(nodes: &mut Nodes, rng: &mut Rng) {
+    let (at, is_delivered) = (rng.below(3), rng.below(2) == 0);
+    // Out-of-order deltas may carry more in cells: a key's removal covers all that its coordinator ever saw there.
+    let may_receive = |to: &usize| *to == at || (is_delivered && nodes.memory[*to].covers(&nodes.memory[at]));
+    let up: Vec<usize> = (0..3).filter(may_receive).collect();
+    let (name, amount) = (NAMES[rng.below(3)], rng.below(9) as i64 - 4);
+    let (route, bytes) = ((at, up.as_slice()), |text: String| text.into_bytes());
     let (value, names) = (CellId::value(), || vec![ByteString::from(name)]);
-    match dice.below(12) {
-        0 => nodes.run(whom, ("number", Write::Set(bytes(amount.to_string()))), |it| &mut it.number, |n| n.set(amount)),
-        1 | 2 => nodes.run(whom, ("number", Write::Increment(value, amount)), |it| &mut it.number, |n| n.add(amount)),
-        3 => nodes.run(whom, ("number", Write::RemoveKey), |it| &mut it.number, |n| n.clear()),
-        4 => nodes.run(whom, ("members", Write::Add(names())), |it| &mut it.members, |set| set.add(name)),
+    match rng.below(12) {
+        0 => {
+            nodes.run(route, ("number", Write::Set(bytes(amount.to_string()))), |it| &mut it.number, |n| n.set(amount))
+        }
+        1 | 2 => nodes.run(route, ("number", Write::Increment(value, amount)), |it| &mut it.number, |n| n.add(amount)),
+        3 => nodes.run(route, ("number", Write::RemoveKey), |it| &mut it.number, |n| n.clear()),
+        4 => nodes.run(route, ("members", Write::Add(names())), |it| &mut it.members, |set| set.add(name)),
         5 => {
             let remove = Write::Remove(CellKind::Member, names());
-            nodes.run(whom, ("members", remove), |it| &mut it.members, |set| set.remove(name));
+            nodes.run(route, ("members", remove), |it| &mut it.members, |set| set.remove(name));
         }
         6 => {
             let put = Write::Put(CellKind::Field, vec![(name.into(), amount.to_string().into())]);
-            nodes.run(whom, ("fields", put), |it| &mut it.fields, |map| map.at(name).set(amount));
+            nodes.run(route, ("fields", put), |it| &mut it.fields, |map| map.at(name).set(amount));
         }
         7 => {
             let add = Write::Increment(CellId::field(name), amount);
-            nodes.run(whom, ("fields", add), |it| &mut it.fields, |map| map.at(name).add(amount));
+            nodes.run(route, ("fields", add), |it| &mut it.fields, |map| map.at(name).add(amount));
         }
         8 => {
             let remove = Write::Remove(CellKind::Field, names());
-            nodes.run(whom, ("fields", remove), |it| &mut it.fields, |map| map.remove(name));
+            nodes.run(route, ("fields", remove), |it| &mut it.fields, |map| map.remove(name));
         }
-        9 => nodes.run(whom, ("fields", Write::RemoveKey), |it| &mut it.fields, |map| map.clear()),
+        9 => nodes.run(route, ("fields", Write::RemoveKey), |it| &mut it.fields, |map| map.clear()),
         10 => {
             let text = bytes(format!("text {}", nodes.wall_ms));
             let set = Write::Set(text.clone());
-            nodes.run(whom, ("text", set), |it| &mut it.text, |register| register.write(text));
+            nodes.run(route, ("text", set), |it| &mut it.text, |register| register.write(text));
         }
-        _ => nodes.run(whom, ("text", Write::RemoveKey), |it| &mut it.text, |register| register.clear()),
+        _ => nodes.run(route, ("text", Write::RemoveKey), |it| &mut it.text, |register| register.clear()),
     }
 }
 
 #[test]
 fn in_memory_crdts_and_replicated_cells_agree_under_random_operations() {
     for seed in 1..=200 {
-        let mut dice = Dice(seed);
+        let mut rng = Rng(seed);
         let all = [1, 2, 3];
         let mut nodes = Nodes {
-            cells: all.iter().map(|n| Replica::new(*n, &all, &all, 1 << 20)).collect(),
+            replicas: all.iter().map(|n| Replica::new(*n, &all, &all, 1 << 20)).collect(),
             memory: (0..3).map(InMemory::new).collect(),
             wall_ms: 1,
         };
         for _ in 0..60 {
-            if dice.below(6) == 0 {
-                let x = dice.below(3);
-                nodes.meet(x, (x + 1) % 3);
+            if rng.below(6) == 0 {
+                let x = rng.below(3);
+                nodes.sync(x, (x + 1) % 3);
             } else {
-                step(&mut nodes, &mut dice);
+                step(&mut nodes, &mut rng);
             }
             (0..3).for_each(|at| nodes.compare(at));
         }

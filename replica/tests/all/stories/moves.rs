@@ -1,4 +1,4 @@
-//! Partitions that move, and move again before everybody has heard: whole nodes, with their membership, driven by hand.
+//! Partitions that move again before all nodes have seen the first move: cores with membership, driven manually.
 //!
 //! The models (`tests/tests/all/models/moves.rs` in the workspace) found these; each has the guard that is missing there.
 
@@ -28,16 +28,16 @@ struct Machine {
     store: MemoryStore,
     now_ms: u64,
     sent: Vec<(NodeId, Packet)>,
-    /// Has a request been answered to whoever passed it on?
+    /// Has a forwarded request been answered successfully?
     has_answered: bool,
 }
 
 impl Machine {
     fn new(n: u128, members: &Members) -> Self {
-        Self::started(n, members, Incarnation(1), MemoryStore::new())
+        Self::with_store(n, members, Incarnation(1), MemoryStore::new())
     }
 
-    fn started(n: u128, members: &Members, incarnation: Incarnation, store: MemoryStore) -> Self {
+    fn with_store(n: u128, members: &Members, incarnation: Incarnation, store: MemoryStore) -> Self {
         let id = node(n);
         let actor = Actor { node: id, incarnation };
         let settings = Settings { log_bytes: LOG_BYTES, ..Settings::default() };
@@ -50,14 +50,14 @@ impl Machine {
         machine
     }
 
-    fn core(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         let (now, mut out) = (Now { mono_ms: self.now_ms, wall_ms: 1 + self.now_ms }, Vec::new());
         self.core.handle(now, event, &self.store, &mut out);
         for action in out {
             match action {
                 Action::Write(batch) => {
                     self.store.apply(&batch);
-                    self.core(Event::Flushed(batch.seq));
+                    self.handle(Event::Flushed(batch.seq));
                 }
                 Action::Send(_, Message::Forwarded(_, _, Answer::Written(_) | Answer::Found(_))) => {
                     self.has_answered = true;
@@ -78,7 +78,7 @@ impl Machine {
         for action in out {
             match action {
                 ClusterAction::Send(to, gossip) => self.sent.push((to, Packet::Gossip(gossip))),
-                ClusterAction::View(view) => self.core(Event::View(view)),
+                ClusterAction::View(view) => self.handle(Event::View(view)),
                 ClusterAction::Connect(..)
                 | ClusterAction::Reincarnate(_)
                 | ClusterAction::Decided(_)
@@ -92,7 +92,7 @@ impl Machine {
         match packet {
             Packet::Core(message) => {
                 self.membership(|cluster, now, out| cluster.heard(from, now, out));
-                self.core(Event::Peer(from, *message));
+                self.handle(Event::Peer(from, *message));
             }
             Packet::Gossip(gossip) => self.membership(|cluster, now, out| cluster.receive(from, gossip, now, out)),
         }
@@ -101,7 +101,7 @@ impl Machine {
     fn tick(&mut self) {
         self.now_ms += TICK_MS;
         self.membership(|cluster, now, out| cluster.tick(now, out));
-        self.core(Event::Tick);
+        self.handle(Event::Tick);
     }
 
     fn commit(&mut self, changes: &[LayoutChange]) {
@@ -117,11 +117,11 @@ impl Machine {
     }
 
     /// Does it answer a read of another owner?
-    fn is_read(&mut self) -> bool {
+    fn answers_reads(&mut self) -> bool {
         let fetch = Message::Fetch(Ticket(3), partition(), b"k".to_vec().into(), Read::All, 0);
-        self.core(Event::Peer(node(99), fetch));
-        let said = self.sent.pop().expect("it says something");
-        !matches!(said.1, Packet::Core(it) if matches!(*it, Message::FetchedNothing(..)))
+        self.handle(Event::Peer(node(99), fetch));
+        let reply = self.sent.pop().expect("it says something");
+        !matches!(reply.1, Packet::Core(it) if matches!(*it, Message::FetchedNothing(..)))
     }
 
     fn serves(&self, node: NodeId) -> bool {
@@ -129,11 +129,11 @@ impl Machine {
     }
 }
 
-/// A cluster in which each partition has so many replicas, of which the first nodes hold everything.
-fn cluster(all: &[u128], filled: &[u128], replicas: u8) -> Vec<Machine> {
+/// A cluster with `replicas` replicas per partition, in which the nodes in `ready` hold everything.
+fn cluster(all: &[u128], ready: &[u128], replicas: u8) -> Vec<Machine> {
     let member = |n: &u128| {
         let address = |port: u16| ([127, 0, 0, 1], port + *n as u16).into();
-        let set = if filled.contains(n) { PartitionSet::all() } else { PartitionSet::none() };
+        let set = if ready.contains(n) { PartitionSet::all() } else { PartitionSet::none() };
         (node(*n), Member::starting(format!("n{n}"), address(1_000), address(2_000), Incarnation(1), set))
     };
     let founder = all.first().map(|n| node(*n).0);
@@ -141,40 +141,40 @@ fn cluster(all: &[u128], filled: &[u128], replicas: u8) -> Vec<Machine> {
     all.iter().map(|n| Machine::new(*n, &members)).collect()
 }
 
-/// Who sends what to whom.
-struct UnderWay<'a> {
+/// A packet in transit.
+struct InFlight<'a> {
     machines: &'a [Machine],
     from: usize,
     to: usize,
     packet: &'a Packet,
 }
 
-impl UnderWay<'_> {
+impl InFlight<'_> {
     fn is_core(&self) -> bool {
         matches!(self.packet, Packet::Core(_))
     }
 
-    fn is_list(&self) -> bool {
+    fn is_member_list(&self) -> bool {
         matches!(self.packet, Packet::Gossip(Gossip::List(_)))
     }
 }
 
-/// Hands over what was sent, and what comes of it, but for what is lost.
-fn exchange(machines: &mut [Machine], is_lost: &impl Fn(&UnderWay<'_>) -> bool) {
+/// Delivers packets and all that they cause, except the lost ones.
+fn exchange(machines: &mut [Machine], is_lost: &impl Fn(&InFlight<'_>) -> bool) {
     while let Some(from) = machines.iter().position(|machine| !machine.sent.is_empty()) {
         let (to, packet) = machines[from].sent.remove(0);
         let (id, to) = (machines[from].id, machines.iter().position(|machine| machine.id == to));
-        if let Some(to) = to.filter(|to| !is_lost(&UnderWay { machines, from, to: *to, packet: &packet })) {
+        if let Some(to) = to.filter(|to| !is_lost(&InFlight { machines, from, to: *to, packet: &packet })) {
             machines[to].receive(id, packet);
         }
     }
 }
 
-fn nothing_is_lost(_: &UnderWay<'_>) -> bool {
+fn no_loss(_: &InFlight<'_>) -> bool {
     false
 }
 
-fn pass_time(machines: &mut [Machine], ticks: usize, is_lost: &impl Fn(&UnderWay<'_>) -> bool) {
+fn pass_time(machines: &mut [Machine], ticks: usize, is_lost: &impl Fn(&InFlight<'_>) -> bool) {
     for _ in 0..ticks {
         for at in 0..machines.len() {
             machines[at].tick();
@@ -188,17 +188,17 @@ fn write(machines: &mut [Machine], at: usize, value: &str, owners: u8) {
 }
 
 fn write_to(machines: &mut [Machine], at: usize, value: &str, quorum: Quorum) {
-    let mut asked = request("k", Write::Set(value.as_bytes().to_vec()));
-    asked.quorum = quorum;
-    machines[at].core(Event::Peer(node(99), Message::Forward(Ticket(7), asked)));
+    let mut set = request("k", Write::Set(value.as_bytes().to_vec()));
+    set.quorum = quorum;
+    machines[at].handle(Event::Peer(node(99), Message::Forward(Ticket(7), set)));
 }
 
-fn bears(n: u128) -> LayoutChange {
+fn join(n: u128) -> LayoutChange {
     LayoutChange::Role(node(n), Role::default())
 }
 
-/// The first id from `from` on that ranks behind all these for the partition, where nobody has decided anything.
-fn ranking_after(before: &[u128], from: u128) -> u128 {
+/// The first id from `from` on that ranks after all of `before` for the partition, with no layout committed.
+fn id_ranked_after(before: &[u128], from: u128) -> u128 {
     let is_behind = |n: &u128| {
         let all: Vec<u128> = before.iter().copied().chain([*n]).collect();
         !cluster(&all, &all, before.len() as u8)[0].serves(node(*n))
@@ -206,122 +206,122 @@ fn ranking_after(before: &[u128], from: u128) -> u128 {
     (from..from + 100).find(is_behind).expect("one in two does")
 }
 
-/// A node owned the partition when there was nothing in it, and was told so. Long after, it is to own it again, and
-/// counts at once: by those words it has everything.
+/// A node owned the partition while it was empty, and got reports saying so. Owning it again much later, it counted at
+/// once: by those reports it was up to date.
 #[test]
 fn bootstrap_ignores_clock_reports_from_an_earlier_layout() {
-    let second = ranking_after(&[1], 10);
+    let second = id_ranked_after(&[1], 10);
     let mut machines = cluster(&[second, 1], &[second], 1);
-    pass_time(&mut machines, 40, &nothing_is_lost);
+    pass_time(&mut machines, 40, &no_loss);
     assert!(machines[0].serves(node(1)), "the one that ranks first is filled");
     machines[0].commit(&[LayoutChange::Leave(node(1))]);
-    pass_time(&mut machines, 40, &nothing_is_lost);
+    pass_time(&mut machines, 40, &no_loss);
     write(&mut machines, 0, "v", 1);
-    pass_time(&mut machines, 100, &nothing_is_lost);
+    pass_time(&mut machines, 100, &no_loss);
     assert!(machines[0].serves(node(second)) && machines[0].has_answered);
-    machines[0].commit(&[LayoutChange::Leave(node(second)), bears(1)]);
+    machines[0].commit(&[LayoutChange::Leave(node(second)), join(1)]);
     pass_time(&mut machines, 4, &|it| it.is_core());
     assert!(!machines[1].serves(node(1)), "it serves, and has heard nothing of what is there now");
-    pass_time(&mut machines, 40, &nothing_is_lost);
+    pass_time(&mut machines, 40, &no_loss);
     assert!(machines[1].serves(node(1)));
 }
 
-/// The second node has been filled, and the first let go of what it had: by the second one's word from when it was
-/// being filled. Before that one heard of it, an operator there gave everything back to the first: by its last word the
-/// first still had it, and so the second let go as well.
+/// The second node bootstrapped, and the first dropped its copy on the report that the second sent meanwhile. Before
+/// the second learnt of that, its operator moved everything back. By the first's last report it still had the data, so
+/// the second dropped its copy too.
 #[test]
 fn old_owner_does_not_drop_its_copy_on_a_clock_report_from_an_earlier_layout() {
     let mut machines = cluster(&[1, 2], &[1], 1);
-    pass_time(&mut machines, 20, &nothing_is_lost);
+    pass_time(&mut machines, 20, &no_loss);
     machines[0].commit(&[LayoutChange::Leave(node(2))]);
-    pass_time(&mut machines, 20, &nothing_is_lost);
+    pass_time(&mut machines, 20, &no_loss);
     write(&mut machines, 0, "v", 1);
-    pass_time(&mut machines, 20, &nothing_is_lost);
+    pass_time(&mut machines, 20, &no_loss);
     assert!(machines[0].serves(node(1)) && !machines[0].contents().cells.is_empty());
 
-    machines[0].commit(&[LayoutChange::Leave(node(1)), bears(2)]);
-    let first_is_silent = |it: &UnderWay<'_>| it.from == 0 && !it.machines[0].serves(node(1));
+    machines[0].commit(&[LayoutChange::Leave(node(1)), join(2)]);
+    let first_is_silent = |it: &InFlight<'_>| it.from == 0 && !it.machines[0].serves(node(1));
     pass_time(&mut machines, 20, &first_is_silent);
     assert!(machines[1].serves(node(2)) && !machines[1].contents().cells.is_empty(), "it was handed over");
 
-    machines[1].commit(&[bears(1), LayoutChange::Leave(node(2))]);
+    machines[1].commit(&[join(1), LayoutChange::Leave(node(2))]);
     pass_time(&mut machines, 1, &first_is_silent);
-    pass_time(&mut machines, 100, &nothing_is_lost);
+    pass_time(&mut machines, 100, &no_loss);
     let holders = machines.iter().filter(|machine| !machine.contents().cells.is_empty()).count();
     assert!(holders > 0, "what was acknowledged is held by nobody");
 }
 
-/// An owner was away while another took its place, and while a write was acknowledged by that one and a third. When the
-/// layout that gives the place back reaches it, it has never heard that it had lost it, and was read at once.
+/// While an owner was down it was replaced, and the new owner and a third acknowledged a write. It then received only
+/// the layout that restored it, never knew that it had lost ownership, and answered reads at once.
 #[test]
 fn owner_that_missed_being_replaced_and_restored_answers_reads_only_after_catching_up() {
     let mut machines = cluster(&[1, 2, 3, 4], &[1, 2, 3], 3);
-    pass_time(&mut machines, 20, &nothing_is_lost);
+    pass_time(&mut machines, 20, &no_loss);
     machines[0].commit(&[LayoutChange::Leave(node(4))]);
-    pass_time(&mut machines, 20, &nothing_is_lost);
-    let third_is_away = |it: &UnderWay<'_>| it.from == 2 || it.to == 2;
-    machines[0].commit(&[LayoutChange::Leave(node(3)), bears(4)]);
+    pass_time(&mut machines, 20, &no_loss);
+    let third_is_away = |it: &InFlight<'_>| it.from == 2 || it.to == 2;
+    machines[0].commit(&[LayoutChange::Leave(node(3)), join(4)]);
     pass_time(&mut machines, 60, &third_is_away);
     assert!(machines[0].serves(node(4)) && !machines[0].serves(node(3)));
 
     write_to(&mut machines, 0, "v", Quorum::of(2));
     exchange(&mut machines, &|it| third_is_away(it) || (it.is_core() && (it.from == 1 || it.to == 1)));
     assert!(machines[0].has_answered && !machines[3].contents().cells.is_empty());
-    machines[0].commit(&[bears(3), LayoutChange::Leave(node(4))]);
+    machines[0].commit(&[join(3), LayoutChange::Leave(node(4))]);
     pass_time(&mut machines, 4, &|it| it.is_core());
     assert!(machines[0].serves(node(3)) && machines[2].contents().cells.is_empty());
-    assert!(!machines[2].is_read(), "it lacks what was acknowledged");
-    pass_time(&mut machines, 20, &nothing_is_lost);
-    assert!(machines[2].is_read() && !machines[2].contents().cells.is_empty());
+    assert!(!machines[2].answers_reads(), "it lacks what was acknowledged");
+    pass_time(&mut machines, 20, &no_loss);
+    assert!(machines[2].answers_reads() && !machines[2].contents().cells.is_empty());
 }
 
-/// Layouts followed each other within a moment, and owners heard only of the last. They said that they had to be
-/// filled, as they might have lost the partition in between, and the one that had heard of both was left: a quorum by
-/// itself, which lacked what the others had acknowledged.
+/// Layouts were committed in quick succession, and two owners received only the last. They began to bootstrap, as they
+/// might have lost the partition in between. The owner that saw both was left as a quorum by itself, without writes
+/// that the others had acknowledged.
 #[test]
 fn owners_that_skipped_a_layout_keep_serving() {
-    let (mut machines, fourth) = three_and_one("old");
+    let (mut machines, fourth) = three_owners_and_spare("old");
     write(&mut machines, 0, "v", 2);
     exchange(&mut machines, &|it| it.is_core() && (it.from == 2 || it.to == 2));
     assert!(machines[0].has_answered && machines[2].contents() != machines[0].contents());
-    machines[2].commit(&[bears(fourth), LayoutChange::Leave(node(1))]);
-    machines[2].commit(&[bears(1), LayoutChange::Leave(node(fourth))]);
+    machines[2].commit(&[join(fourth), LayoutChange::Leave(node(1))]);
+    machines[2].commit(&[join(1), LayoutChange::Leave(node(fourth))]);
     machines[2].sent.retain(|(_, packet)| !matches!(packet, Packet::Gossip(Gossip::List(_))));
     pass_time(&mut machines, 4, &|it| it.is_core());
     assert!((1..=3).all(|n| machines[2].serves(node(n))));
 }
 
-/// Two nodes own the partition by a layout that has been replaced, and have not heard of that. A strict write by one
-/// that has heard of the last layout only was acknowledged without them, and they went on answering strict reads.
+/// Two nodes own the partition under a replaced layout, and do not know that. A node that had seen only the last layout
+/// acknowledged a strict write without them, and they went on answering strict reads.
 #[test]
 fn strict_write_waits_for_possible_owners_of_a_skipped_layout() {
     let all = [1, 2, 3, 4, 5];
     let mut machines = cluster(&all, &all[..3], 3);
-    pass_time(&mut machines, 20, &nothing_is_lost);
+    pass_time(&mut machines, 20, &no_loss);
     machines[0].commit(&[LayoutChange::Leave(node(4)), LayoutChange::Leave(node(5))]);
-    pass_time(&mut machines, 20, &nothing_is_lost);
-    machines[2].commit(&[LayoutChange::Leave(node(1)), LayoutChange::Leave(node(2)), bears(4), bears(5)]);
-    // The first is away, and that they are filled the two new ones tell only each other.
-    let tell_each_other = |it: &UnderWay<'_>| it.from == 0 || it.to == 0 || (it.is_list() && it.from > 2 && it.to < 3);
-    pass_time(&mut machines, 60, &tell_each_other);
+    pass_time(&mut machines, 20, &no_loss);
+    machines[2].commit(&[LayoutChange::Leave(node(1)), LayoutChange::Leave(node(2)), join(4), join(5)]);
+    // The first is down, and the new owners announce readiness only to each other.
+    let is_lost = |it: &InFlight<'_>| it.from == 0 || it.to == 0 || (it.is_member_list() && it.from > 2 && it.to < 3);
+    pass_time(&mut machines, 60, &is_lost);
     assert!(machines[3].serves(node(4)) && machines[3].serves(node(5)) && !machines[2].serves(node(5)));
-    machines[2].commit(&[LayoutChange::Leave(node(4)), LayoutChange::Leave(node(5)), bears(1), bears(2)]);
-    let hear_nothing = |it: &UnderWay<'_>| it.from > 2 || it.to > 2;
-    exchange(&mut machines, &|it| hear_nothing(it) || it.to == 0);
-    pass_time(&mut machines, 10, &hear_nothing);
-    // It starts again, and has to remember whom it waits for.
+    machines[2].commit(&[LayoutChange::Leave(node(4)), LayoutChange::Leave(node(5)), join(1), join(2)]);
+    let netsplit = |it: &InFlight<'_>| it.from > 2 || it.to > 2;
+    exchange(&mut machines, &|it| netsplit(it) || it.to == 0);
+    pass_time(&mut machines, 10, &netsplit);
+    // It restarts, and must remember the previous owners.
     let (members, store) = (machines[0].cluster.view().members.clone(), machines[0].store.clone());
-    machines[0] = Machine::started(1, &members, Incarnation(2), store);
-    pass_time(&mut machines, 80, &hear_nothing);
-    // The others count them, too; and a word by other layouts is none.
-    machines[0].core(Event::Peer(node(2), Message::MayOwn(partition(), 0, Vec::new())));
+    machines[0] = Machine::with_store(1, &members, Incarnation(2), store);
+    pass_time(&mut machines, 80, &netsplit);
+    // Peers list them too; a list from other layouts is ignored.
+    machines[0].handle(Event::Peer(node(2), Message::MayOwn(partition(), 0, Vec::new())));
     write(&mut machines, 0, "v", 2);
-    pass_time(&mut machines, 2, &hear_nothing);
+    pass_time(&mut machines, 2, &netsplit);
     assert!((1..=3).all(|n| machines[0].serves(node(n))) && machines[3].serves(node(5)));
     assert!(!machines[0].has_answered, "the other two would answer a strict read without it");
-    pass_time(&mut machines, 40, &nothing_is_lost);
+    pass_time(&mut machines, 40, &no_loss);
     write(&mut machines, 0, "w", 2);
-    pass_time(&mut machines, 4, &nothing_is_lost);
+    pass_time(&mut machines, 4, &no_loss);
     assert!(machines[0].has_answered, "all have said what they are");
 }
 
@@ -332,24 +332,24 @@ fn dead_node_that_never_owned_the_partition_does_not_block_strict_writes() {
     for owners in [1, 3] {
         let all = [1, 2, 3, 4, 5];
         let mut machines = cluster(&all, &all[..owners], owners as u8);
-        pass_time(&mut machines, 20, &nothing_is_lost);
+        pass_time(&mut machines, 20, &no_loss);
         let leave: Vec<_> = all[owners..].iter().map(|n| LayoutChange::Leave(node(*n))).collect();
         machines[0].commit(&leave);
-        pass_time(&mut machines, 60, &nothing_is_lost);
+        pass_time(&mut machines, 60, &no_loss);
         drop(machines.pop());
         for _ in 0..2 {
             machines[3].commit(&[]);
             exchange(&mut machines, &|it| it.to < owners);
         }
-        pass_time(&mut machines, 120, &nothing_is_lost);
+        pass_time(&mut machines, 120, &no_loss);
         write(&mut machines, 0, "v", owners as u8);
-        pass_time(&mut machines, 2, &nothing_is_lost);
+        pass_time(&mut machines, 2, &no_loss);
         assert!(machines[0].has_answered, "of {owners}");
     }
 }
 
-/// The only owner by the first layout. Two others were to be owners before it, have not heard of it, and are silent.
-fn one_who_waits_for_two() -> Vec<Machine> {
+/// The sole owner under the first layout. Two previous owners have not seen that layout, and are silent.
+fn owner_with_two_silent_previous_owners() -> Vec<Machine> {
     let mut machines = cluster(&[1, 2, 3], &[1], 3);
     machines.truncate(1);
     machines[0].commit(&[LayoutChange::Leave(node(2)), LayoutChange::Leave(node(3)), LayoutChange::Replicas(1)]);
@@ -357,10 +357,10 @@ fn one_who_waits_for_two() -> Vec<Machine> {
 }
 
 fn is_strict_write_acknowledged(machines: &mut [Machine]) -> bool {
-    pass_time(machines, 120, &nothing_is_lost);
+    pass_time(machines, 120, &no_loss);
     assert!(machines[0].serves(node(1)) && machines[0].cluster.view().alive.len() == machines.len());
     write(machines, 0, "v", 1);
-    pass_time(machines, 2, &nothing_is_lost);
+    pass_time(machines, 2, &no_loss);
     machines[0].has_answered
 }
 
@@ -368,7 +368,7 @@ fn is_strict_write_acknowledged(machines: &mut [Machine]) -> bool {
 /// acknowledged writes.
 #[test]
 fn strict_write_still_waits_for_previous_owners_unknown_to_a_newly_joined_node() {
-    let mut machines = one_who_waits_for_two();
+    let mut machines = owner_with_two_silent_previous_owners();
     let own = cluster(&[4], &[], 3)[0].cluster.view().members.clone();
     machines.push(Machine::new(4, &Members { cluster: ClusterId::default(), ..own }));
     machines[1].membership(|cluster, now, out| cluster.linked(node(1), now, out));
@@ -380,16 +380,16 @@ fn strict_write_still_waits_for_previous_owners_unknown_to_a_newly_joined_node()
 fn strict_write_does_not_wait_for_removed_owners() {
     let mut machines = cluster(&[1, 2, 3], &[1, 2, 3], 3);
     machines.truncate(1);
-    pass_time(&mut machines, 120, &nothing_is_lost);
+    pass_time(&mut machines, 120, &no_loss);
     machines[0].commit(&[LayoutChange::Remove(node(2)), LayoutChange::Remove(node(3))]);
     assert!(is_strict_write_acknowledged(&mut machines));
 }
 
-/// The member list and the formers are not written in one batch.
+/// The member list and previous owners are separate batches.
 #[test]
 fn strict_write_waits_for_all_members_after_a_restart_without_stored_previous_owners() {
-    let members = one_who_waits_for_two()[0].cluster.view().members.clone();
-    let mut machines = [Machine::started(1, &members, Incarnation(2), MemoryStore::new())];
+    let members = owner_with_two_silent_previous_owners()[0].cluster.view().members.clone();
+    let mut machines = [Machine::with_store(1, &members, Incarnation(2), MemoryStore::new())];
     assert!(!is_strict_write_acknowledged(&mut machines));
 }
 
@@ -398,31 +398,31 @@ fn strict_write_does_not_wait_again_after_restart_for_a_confirmed_previous_owner
     let mut machines = cluster(&[1, 2], &[1], 1);
     for _ in 0..2 {
         machines[0].commit(&[LayoutChange::Leave(node(2))]);
-        pass_time(&mut machines, 40, &nothing_is_lost);
+        pass_time(&mut machines, 40, &no_loss);
     }
     let (members, store) = (machines[0].cluster.view().members.clone(), machines[0].store.clone());
-    assert!(is_strict_write_acknowledged(&mut [Machine::started(1, &members, Incarnation(2), store)]));
+    assert!(is_strict_write_acknowledged(&mut [Machine::with_store(1, &members, Incarnation(2), store)]));
 }
 
-/// A former owner that had not let go yet comes to serve in the place of one that is being filled, before the one that
-/// served last, which alone has what was acknowledged since.
+/// A previous owner that still had its copy served in place of a bootstrapping one, ahead of the latest serving owner,
+/// which alone had the writes acknowledged since.
 #[test]
 fn stale_previous_owner_does_not_serve_in_place_of_a_bootstrapping_owner() {
-    let (second, third) = (ranking_after(&[1], 10), ranking_after(&[1], 50));
+    let (second, third) = (id_ranked_after(&[1], 10), id_ranked_after(&[1], 50));
     let mut machines = cluster(&[1, second, third], &[1], 1);
-    pass_time(&mut machines, 20, &nothing_is_lost);
+    pass_time(&mut machines, 20, &no_loss);
     machines[0].commit(&[LayoutChange::Leave(node(second)), LayoutChange::Leave(node(third))]);
-    pass_time(&mut machines, 20, &nothing_is_lost);
+    pass_time(&mut machines, 20, &no_loss);
     write(&mut machines, 0, "old", 1);
-    machines[0].commit(&[LayoutChange::Leave(node(1)), bears(second)]);
-    let keeps_its_clock =
-        |it: &UnderWay<'_>| it.from == 1 && matches!(it.packet, Packet::Core(it) if matches!(**it, Message::Clock(..)));
-    pass_time(&mut machines, 40, &keeps_its_clock);
+    machines[0].commit(&[LayoutChange::Leave(node(1)), join(second)]);
+    let drops_clocks =
+        |it: &InFlight<'_>| it.from == 1 && matches!(it.packet, Packet::Core(it) if matches!(**it, Message::Clock(..)));
+    pass_time(&mut machines, 40, &drops_clocks);
     assert!(machines[0].serves(node(second)) && !machines[0].contents().cells.is_empty());
 
     write(&mut machines, 1, "new", 1);
     exchange(&mut machines, &|it| it.is_core());
-    machines[1].commit(&[LayoutChange::Leave(node(second)), bears(third)]);
+    machines[1].commit(&[LayoutChange::Leave(node(second)), join(third)]);
     pass_time(&mut machines, 4, &|it| it.is_core());
     let newest = machines[1].contents().cells;
     for machine in machines.iter().filter(|machine| machines[0].serves(machine.id)) {
@@ -430,20 +430,20 @@ fn stale_previous_owner_does_not_serve_in_place_of_a_bootstrapping_owner() {
     }
 }
 
-/// A node that is being filled was told the clocks of two owners; a write was acknowledged by these two; then it was
-/// told the third one's clock, and counted. With that third one it was a quorum that had never heard of the write.
+/// A bootstrapping node got the clocks of two owners, which then acknowledged a write. It then got the third owner's
+/// clock, and began to serve. Together with the third it was a quorum without that write.
 #[test]
 fn write_acknowledged_during_a_move_is_in_every_quorum_after_the_move() {
-    let fourth = ranking_after(&[1, 2, 3], 10);
+    let fourth = id_ranked_after(&[1, 2, 3], 10);
     let mut machines = cluster(&[1, 2, 3, fourth], &[1, 2, 3], 3);
-    pass_time(&mut machines, 20, &nothing_is_lost);
+    pass_time(&mut machines, 20, &no_loss);
     machines[0].commit(&[LayoutChange::Leave(node(fourth))]);
-    pass_time(&mut machines, 20, &nothing_is_lost);
-    machines[0].commit(&[LayoutChange::Leave(node(3)), bears(fourth)]);
+    pass_time(&mut machines, 20, &no_loss);
+    machines[0].commit(&[LayoutChange::Leave(node(3)), join(fourth)]);
     pass_time(&mut machines, 20, &|it| it.is_core() && it.from == 1);
     assert!(!machines[0].serves(node(fourth)), "it waits for the second owner's word");
     write(&mut machines, 0, "v", 2);
-    let between = |it: &UnderWay<'_>, pairs: &[(usize, usize)]| {
+    let between = |it: &InFlight<'_>, pairs: &[(usize, usize)]| {
         it.is_core() && !pairs.contains(&(it.from, it.to)) && !pairs.contains(&(it.to, it.from))
     };
     exchange(&mut machines, &|it| between(it, &[(0, 2)]));
@@ -457,62 +457,63 @@ fn write_acknowledged_during_a_move_is_in_every_quorum_after_the_move() {
     assert!(lacking < 2, "two of three that serve lack what was acknowledged");
 }
 
-/// The one owner of a partition was away while two layouts followed each other, and had to ask when it was back what
-/// was written meanwhile. Nobody else owned or held anything, so nobody told it so, and it asked nobody: what it had
-/// was out of reach for ever.
+/// A partition's sole owner was down during two layout changes, and on its return had to check for missed writes. No
+/// other node owned or held anything, so none reported to it, and it contacted none: its data stayed unavailable for
+/// ever.
 #[test]
 fn sole_owner_that_skipped_a_layout_answers_reads_again_after_exchanging_clocks() {
     let mut machines = cluster(&[1, 2, 3], &[1], 1);
-    pass_time(&mut machines, 20, &nothing_is_lost);
+    pass_time(&mut machines, 20, &no_loss);
     machines[0].commit(&[LayoutChange::Leave(node(2)), LayoutChange::Leave(node(3))]);
-    pass_time(&mut machines, 20, &nothing_is_lost);
+    pass_time(&mut machines, 20, &no_loss);
     write(&mut machines, 0, "v", 1);
-    pass_time(&mut machines, 20, &nothing_is_lost);
-    let is_away = |it: &UnderWay<'_>| it.from == 0 || it.to == 0;
-    machines[1].commit(&[LayoutChange::Leave(node(1)), bears(2)]);
+    pass_time(&mut machines, 20, &no_loss);
+    let is_away = |it: &InFlight<'_>| it.from == 0 || it.to == 0;
+    machines[1].commit(&[LayoutChange::Leave(node(1)), join(2)]);
     pass_time(&mut machines, 20, &is_away);
-    machines[1].commit(&[bears(1), LayoutChange::Leave(node(2))]);
+    machines[1].commit(&[join(1), LayoutChange::Leave(node(2))]);
     pass_time(&mut machines, 20, &is_away);
     pass_time(&mut machines, 4, &|it| it.is_core());
     assert!(machines[1].serves(node(1)));
-    pass_time(&mut machines, 60, &nothing_is_lost);
-    assert!(machines[0].is_read() && !machines[0].contents().cells.is_empty());
+    pass_time(&mut machines, 60, &no_loss);
+    assert!(machines[0].answers_reads() && !machines[0].contents().cells.is_empty());
 }
 
-/// Three owners that have this, and a fourth node that bears nothing and ranks behind them.
-fn three_and_one(value: &str) -> (Vec<Machine>, u128) {
-    let fourth = ranking_after(&[1, 2, 3], 10);
+/// Three owners with this value, and a fourth node without capacity, ranked last.
+fn three_owners_and_spare(value: &str) -> (Vec<Machine>, u128) {
+    let fourth = id_ranked_after(&[1, 2, 3], 10);
     let mut machines = cluster(&[1, 2, 3, fourth], &[1, 2, 3], 3);
-    pass_time(&mut machines, 20, &nothing_is_lost);
+    pass_time(&mut machines, 20, &no_loss);
     machines[0].commit(&[LayoutChange::Leave(node(fourth))]);
     write(&mut machines, 0, value, 3);
-    pass_time(&mut machines, 20, &nothing_is_lost);
+    pass_time(&mut machines, 20, &no_loss);
     (machines, fourth)
 }
 
-/// The fourth takes the place of the third, and has been filled. The second has not heard of that, nor has the third:
-/// by their picture they are two of three.
-fn two_have_not_heard() -> Vec<Machine> {
-    let (mut machines, fourth) = three_and_one("old");
-    machines[0].commit(&[LayoutChange::Leave(node(3)), bears(fourth)]);
-    let is_news = |it: &UnderWay<'_>| {
+/// The fourth has replaced the third and bootstrapped. The second and third have not seen that: in their views they are
+/// two of three owners.
+fn move_with_two_stale_views() -> Vec<Machine> {
+    let (mut machines, fourth) = three_owners_and_spare("old");
+    machines[0].commit(&[LayoutChange::Leave(node(3)), join(fourth)]);
+    let is_lost = |it: &InFlight<'_>| {
         let of_the_fourth = it.machines[it.from].serves(node(fourth));
-        // The third does not let go before it has the second one's word.
-        (of_the_fourth && (1..3).contains(&it.to) && it.is_list()) || (it.is_core() && (it.from, it.to) == (1, 2))
+        // The third keeps its copy until it has the second one's report.
+        (of_the_fourth && (1..3).contains(&it.to) && it.is_member_list())
+            || (it.is_core() && (it.from, it.to) == (1, 2))
     };
-    pass_time(&mut machines, 20, &is_news);
-    let hears = [0, 1, 2, 3].map(|at: usize| machines[at].serves(node(fourth)));
-    assert_eq!(hears, [true, false, false, true]);
+    pass_time(&mut machines, 20, &is_lost);
+    let sees_move = [0, 1, 2, 3].map(|at: usize| machines[at].serves(node(fourth)));
+    assert_eq!(sees_move, [true, false, false, true]);
     machines.iter_mut().for_each(|machine| machine.has_answered = false);
     machines
 }
 
-/// What two owners of the new picture had taken was missed by two of the old one, until they had heard that it was old.
+/// A write held by two owners of the new view was missed by two of the old view, until they got the new one.
 #[test]
 fn strict_write_after_a_move_waits_while_a_quorum_of_old_owners_has_a_stale_view() {
-    let mut machines = two_have_not_heard();
+    let mut machines = move_with_two_stale_views();
     write(&mut machines, 0, "v", 2);
-    exchange(&mut machines, &|it| it.is_list() || (it.is_core() && (it.from == 1 || it.to == 1)));
+    exchange(&mut machines, &|it| it.is_member_list() || (it.is_core() && (it.from == 1 || it.to == 1)));
     let cells = |at: usize| machines[at].contents().cells;
     assert!(cells(3) == cells(0) && cells(2) != cells(0));
     assert!(!machines[0].has_answered, "the second and the third take themselves for two of three");
@@ -520,43 +521,43 @@ fn strict_write_after_a_move_waits_while_a_quorum_of_old_owners_has_a_stale_view
     assert!(machines[0].has_answered, "the third has said that it is none");
 }
 
-/// One that knows that it is no owner any more was counted as one by those who did not.
+/// Nodes with a stale view counted a node that knew it was no longer an owner.
 #[test]
 fn previous_owner_does_not_count_in_the_strict_read_of_a_stale_coordinator() {
-    let mut machines = two_have_not_heard();
-    pass_time(&mut machines, 4, &|it| it.is_core() || (it.to == 1 && it.is_list()));
+    let mut machines = move_with_two_stale_views();
+    pass_time(&mut machines, 4, &|it| it.is_core() || (it.to == 1 && it.is_member_list()));
     assert!(!machines[2].serves(node(3)) && machines[1].serves(node(3)));
-    let mut asked = request("k", Write::RemoveKey);
-    asked.operation = Operation::Read(Read::All);
-    asked.quorum = Quorum::strict(2);
-    machines[1].core(Event::Peer(node(99), Message::Forward(Ticket(7), asked.clone())));
-    let only_these_two = |it: &UnderWay<'_>| it.is_list() || (it.is_core() && it.from + it.to != 3);
+    let mut read = request("k", Write::RemoveKey);
+    read.operation = Operation::Read(Read::All);
+    read.quorum = Quorum::strict(2);
+    machines[1].handle(Event::Peer(node(99), Message::Forward(Ticket(7), read.clone())));
+    let only_these_two = |it: &InFlight<'_>| it.is_member_list() || (it.is_core() && it.from + it.to != 3);
     pass_time(&mut machines, 4, &only_these_two);
     assert!(!machines[1].has_answered, "one of three by its picture, and one that is none");
-    machines[1].core(Event::Peer(node(99), Message::Forward(Ticket(8), asked)));
+    machines[1].handle(Event::Peer(node(99), Message::Forward(Ticket(8), read)));
     exchange(&mut machines, &|it| !it.is_core());
     assert!(machines[1].has_answered, "the first is an owner by any picture");
 }
 
-/// While an owner was away every write was remembered for it, without end.
+/// While an owner was down, the log kept for it grew without bound.
 #[test]
 fn log_stays_bounded_while_an_owner_is_down_and_the_owner_catches_up_by_stream() {
-    log_while_away(&[2]);
+    check_log_limit(&[2]);
 }
 
-/// Two that had told the same clock were never given up: what both had was cut off the log, and was not in it.
+/// Two owners with equal clocks were never given up on: the events both had were already trimmed from the log.
 #[test]
 fn log_stays_bounded_while_two_owners_with_equal_clocks_are_down() {
-    log_while_away(&[1, 2]);
+    check_log_limit(&[1, 2]);
 }
 
-fn log_while_away(away: &[usize]) {
+fn check_log_limit(away: &[usize]) {
     let mut machines = cluster(&[1, 2, 3], &[1, 2, 3], 3);
-    pass_time(&mut machines, 20, &nothing_is_lost);
+    pass_time(&mut machines, 20, &no_loss);
     write(&mut machines, 0, "first", 3);
-    pass_time(&mut machines, 60, &nothing_is_lost);
-    let are_away = |it: &UnderWay<'_>| away.contains(&it.from) || away.contains(&it.to);
-    let logged = |machine: &Machine| {
+    pass_time(&mut machines, 60, &no_loss);
+    let are_away = |it: &InFlight<'_>| away.contains(&it.from) || away.contains(&it.to);
+    let log_bytes = |machine: &Machine| {
         let mut bytes = 0;
         let all = machine.store.scan(b"L", b"L", &mut |path, place| {
             bytes += (path.len() + place.len()) as u64;
@@ -568,12 +569,12 @@ fn log_while_away(away: &[usize]) {
     for n in 0..400 {
         write_to(&mut machines, 0, &n.to_string(), Quorum::of(1));
         pass_time(&mut machines, 1, &are_away);
-        most = most.max(logged(&machines[0]));
+        most = most.max(log_bytes(&machines[0]));
     }
     let alive = |machine: &Machine| machine.cluster.view().alive.len();
     assert_eq!(alive(&machines[0]), 3 - away.len());
     assert!(most > LOG_BYTES && most < 2 * LOG_BYTES, "{most} bytes");
-    assert!(logged(&machines[0]) <= LOG_BYTES);
+    assert!(log_bytes(&machines[0]) <= LOG_BYTES);
     let streams = Cell::new(0);
     pass_time(&mut machines, 60, &|it| {
         let is_stream = matches!(it.packet, Packet::Core(it) if matches!(**it, Message::Streamed(..)));
@@ -583,68 +584,66 @@ fn log_while_away(away: &[usize]) {
     assert!(streams.get() > 0, "it is streamed the partition");
     assert!(away.iter().all(|at| machines[*at].contents() == machines[0].contents()));
     write(&mut machines, 0, "last", 3);
-    pass_time(&mut machines, 60, &nothing_is_lost);
-    assert!(machines.iter().all(|machine| logged(machine) == 0));
+    pass_time(&mut machines, 60, &no_loss);
+    assert!(machines.iter().all(|machine| log_bytes(machine) == 0));
 }
 
-/// An only owner asked nobody before it acknowledged a write: the one before it had not heard yet that it was none, and
-/// was read.
+/// A sole owner acknowledged writes by itself, while the previous owner had not seen the move and still answered reads.
 #[test]
 fn strict_write_at_a_sole_owner_waits_until_the_previous_owner_stops_serving() {
     let mut machines = cluster(&[1, 2], &[1], 1);
-    pass_time(&mut machines, 20, &nothing_is_lost);
+    pass_time(&mut machines, 20, &no_loss);
     machines[0].commit(&[LayoutChange::Leave(node(2))]);
-    pass_time(&mut machines, 20, &nothing_is_lost);
-    machines[0].commit(&[LayoutChange::Leave(node(1)), bears(2)]);
-    pass_time(&mut machines, 20, &|it| it.is_list() && it.from == 1);
+    pass_time(&mut machines, 20, &no_loss);
+    machines[0].commit(&[LayoutChange::Leave(node(1)), join(2)]);
+    pass_time(&mut machines, 20, &|it| it.is_member_list() && it.from == 1);
     assert!(machines[0].serves(node(1)) && machines[1].serves(node(2)));
     write(&mut machines, 1, "v", 1);
-    pass_time(&mut machines, 4, &|it| it.is_list());
+    pass_time(&mut machines, 4, &|it| it.is_member_list());
     assert!(!machines[1].has_answered, "the first would be read still");
-    pass_time(&mut machines, 12, &nothing_is_lost);
+    pass_time(&mut machines, 12, &no_loss);
     assert!(machines[1].has_answered && !machines[0].serves(node(1)));
 }
 
-/// The fourth takes the place of the first, which does not count any more, and the second is filled anew. What the
-/// first has it has beside those that serve: it let go when these few had it, and then fewer lost disks lose a write
-/// than had acknowledged it.
+/// The fourth replaces the first, which no longer counts, and the second bootstraps again. The first dropped its extra
+/// copy once the few serving owners had the data. A write could then be lost with fewer disks than had acknowledged it.
 #[test]
 fn old_owner_keeps_its_copy_while_any_replica_is_bootstrapping() {
-    let (mut machines, fourth) = three_and_one("v");
-    let second_is_silent = |it: &UnderWay<'_>| it.is_core() && (it.from == 1 || it.to == 1);
-    machines[0].commit(&[LayoutChange::Leave(node(1)), bears(fourth)]);
+    let (mut machines, fourth) = three_owners_and_spare("v");
+    let second_is_silent = |it: &InFlight<'_>| it.is_core() && (it.from == 1 || it.to == 1);
+    machines[0].commit(&[LayoutChange::Leave(node(1)), join(fourth)]);
     for machine in &mut machines[..2] {
         machine.membership(|c, now, out| c.set_filled(&[partition()], Presence::Out, now, out));
     }
     pass_time(&mut machines, 60, &second_is_silent);
     assert!(machines[0].serves(node(fourth)) && !machines[0].serves(node(1)) && !machines[0].serves(node(2)));
     assert!(!machines[0].contents().cells.is_empty(), "two of three have it, and it is asked for no more");
-    pass_time(&mut machines, 60, &nothing_is_lost);
+    pass_time(&mut machines, 60, &no_loss);
     assert!(machines[0].serves(node(2)) && machines[0].contents().cells.is_empty(), "all three have it");
 }
 
-/// The first waited for the third one's word only. Meanwhile the second started again with an empty disk: what it had
-/// said before was true no more.
+/// The first waited only for the third one's report. Meanwhile the second restarted with an empty disk, which
+/// invalidated its earlier report.
 #[test]
 fn old_owner_does_not_drop_its_copy_on_a_clock_report_from_before_a_peer_restart() {
-    let (mut machines, fourth) = three_and_one("v");
-    machines[0].commit(&[LayoutChange::Leave(node(1)), bears(fourth)]);
-    let third_keeps_it_from_the_first = |it: &UnderWay<'_>| it.is_core() && (it.from, it.to) == (2, 0);
-    pass_time(&mut machines, 60, &third_keeps_it_from_the_first);
+    let (mut machines, fourth) = three_owners_and_spare("v");
+    machines[0].commit(&[LayoutChange::Leave(node(1)), join(fourth)]);
+    let third_to_first = |it: &InFlight<'_>| it.is_core() && (it.from, it.to) == (2, 0);
+    pass_time(&mut machines, 60, &third_to_first);
     assert!(machines[0].serves(node(fourth)) && !machines[0].contents().cells.is_empty(), "it waits for one word");
 
     let members = machines[1].cluster.view().members.clone();
-    machines[1] = Machine::started(2, &members, Incarnation(2), MemoryStore::new());
-    let second_says_nothing_of_it = |it: &UnderWay<'_>| it.is_core() && (it.from == 1 || it.to == 1);
-    pass_time(&mut machines, 20, &second_says_nothing_of_it);
+    machines[1] = Machine::with_store(2, &members, Incarnation(2), MemoryStore::new());
+    let second_is_silent = |it: &InFlight<'_>| it.is_core() && (it.from == 1 || it.to == 1);
+    pass_time(&mut machines, 20, &second_is_silent);
     assert!(machines[0].serves(node(2)), "nobody knows yet that it has lost everything");
     assert!(!machines[0].contents().cells.is_empty(), "it lets go by what the second had said");
-    pass_time(&mut machines, 100, &nothing_is_lost);
+    pass_time(&mut machines, 100, &no_loss);
     assert!(machines[0].contents().cells.is_empty() && machines[0].serves(node(2)), "it has been filled again");
 }
 
-/// Whoever joined took itself for the only node as long as it had reached nobody, and for one that has all there is. It
-/// came to the others as an owner like them, and had nothing.
+/// Until it reached a peer, a joining node considered itself the only node, with all the data. It then joined as a
+/// serving owner, although it was empty.
 #[test]
 fn joining_node_does_not_serve_until_it_reaches_the_cluster_and_bootstraps() {
     let both = cluster(&[1, 2], &[1], 2)[0].cluster.view().members.clone();
@@ -653,13 +652,13 @@ fn joining_node_does_not_serve_until_it_reaches_the_cluster_and_bootstraps() {
         Machine::new(n, &Members { cluster, ..Members::new(2, own) })
     };
     let mut machines = vec![alone(1, ClusterId(Some(node(1).0))), alone(2, ClusterId::default())];
-    pass_time(&mut machines, 40, &nothing_is_lost);
+    pass_time(&mut machines, 40, &no_loss);
     write(&mut machines, 0, "v", 1);
     assert!(!machines[1].serves(node(2)), "it has nothing, and knows of nobody who has");
     machines[1].membership(|cluster, now, out| cluster.linked(node(1), now, out));
     exchange(&mut machines, &|it| it.is_core());
     assert!(machines[0].serves(node(1)) && !machines[0].serves(node(2)), "it has yet to be filled");
-    pass_time(&mut machines, 40, &nothing_is_lost);
+    pass_time(&mut machines, 40, &no_loss);
     assert!(machines[0].serves(node(2)) && !machines[1].contents().cells.is_empty());
 }
 
@@ -668,19 +667,19 @@ fn joining_node_does_not_serve_until_it_reaches_the_cluster_and_bootstraps() {
 #[test]
 fn returning_owner_bootstraps_from_live_replicas_while_another_owner_is_dead() {
     let mut machines = cluster(&[1, 2, 3, 4], &[1, 2, 3], 3);
-    pass_time(&mut machines, 20, &nothing_is_lost);
+    pass_time(&mut machines, 20, &no_loss);
     machines[0].commit(&[LayoutChange::Leave(node(4))]);
-    pass_time(&mut machines, 40, &nothing_is_lost);
-    let second_is_dead = |it: &UnderWay<'_>| it.from == 1 || it.to == 1;
+    pass_time(&mut machines, 40, &no_loss);
+    let second_is_dead = |it: &InFlight<'_>| it.from == 1 || it.to == 1;
     pass_time(&mut machines, 40, &second_is_dead);
-    machines[0].commit(&[LayoutChange::Leave(node(3)), bears(4)]);
+    machines[0].commit(&[LayoutChange::Leave(node(3)), join(4)]);
     pass_time(&mut machines, 60, &second_is_dead);
     assert!(machines[0].serves(node(4)));
     write(&mut machines, 0, "v", 2);
     pass_time(&mut machines, 4, &second_is_dead);
 
-    machines[0].commit(&[LayoutChange::Leave(node(1)), bears(3)]);
-    machines[0].commit(&[LayoutChange::Leave(node(4)), bears(1)]);
+    machines[0].commit(&[LayoutChange::Leave(node(1)), join(3)]);
+    machines[0].commit(&[LayoutChange::Leave(node(4)), join(1)]);
     pass_time(&mut machines, 100, &second_is_dead);
     assert!(machines[0].serves(node(1)) && machines[0].serves(node(3)));
     assert!(!machines[2].contents().cells.is_empty());

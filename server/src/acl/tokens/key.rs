@@ -10,7 +10,7 @@ use x509_cert::der::Decode as _;
 use x509_cert::der::asn1::AnyRef;
 
 /// The shortest shared secret: the size of an HS256 signature.
-const SECRET_BYTES: usize = 32;
+const MIN_SECRET_BYTES: usize = 32;
 
 /// A key with its one algorithm.
 #[derive(Clone)]
@@ -18,7 +18,7 @@ pub(super) struct Key {
     /// Its `kid`.
     pub(super) id: Option<String>,
     pub(super) algorithm: Algorithm,
-    decoding: DecodingKey,
+    decoding_key: DecodingKey,
     /// The key's own numbers, which stay the same when its other members change.
     material: Vec<u8>,
 }
@@ -32,7 +32,7 @@ impl PartialEq for Key {
 impl Key {
     pub(super) fn of_secret(secret: &[u8]) -> Result<Self, String> {
         let decoding = DecodingKey::from_secret(secret).map_err(|why| why.to_string())?;
-        Ok(Self { id: None, algorithm: Algorithm::HS256, decoding, material: secret.to_vec() })
+        Ok(Self { id: None, algorithm: Algorithm::HS256, decoding_key: decoding, material: secret.to_vec() })
     }
 
     /// Reads a JWK set, or one JWK. Keys for encryption, and those of unknown types or algorithms, are skipped.
@@ -68,7 +68,7 @@ impl Key {
         let material = ["k", "n", "e", "x", "y"].map(|name| jwk[name].as_str().unwrap_or_default()).join(" ");
         let fits = decoding.family().algorithms().contains(&algorithm);
         let id = jwk["kid"].as_str().map(str::to_owned);
-        fits.then(|| Self { id, algorithm, decoding, material: material.into_bytes() })
+        fits.then(|| Self { id, algorithm, decoding_key: decoding, material: material.into_bytes() })
     }
 
     /// Returns whether it is the public half of a key pair.
@@ -82,7 +82,7 @@ impl Key {
         validation.required_spec_claims.clear();
         validation.validate_exp = false;
         validation.validate_aud = false;
-        jsonwebtoken::decode(token, &self.decoding, &validation).ok().map(|decoded| decoded.claims)
+        jsonwebtoken::decode(token, &self.decoding_key, &validation).ok().map(|decoded| decoded.claims)
     }
 }
 
@@ -116,8 +116,8 @@ pub(super) fn check_secret(secret: &[u8]) -> Result<(), String> {
         Err("it is a public key, with which anyone could sign as with a secret: give it as a JWK set".to_owned())
     } else if is_address(&unquoted) {
         Err("it looks like an address, which is no secret: write the URL of a JWK set as https://HOST/PATH".to_owned())
-    } else if secret.len() < SECRET_BYTES {
-        Err(format!("a secret must have at least {SECRET_BYTES} bytes"))
+    } else if secret.len() < MIN_SECRET_BYTES {
+        Err(format!("a secret must have at least {MIN_SECRET_BYTES} bytes"))
     } else {
         Ok(())
     }

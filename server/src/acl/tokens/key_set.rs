@@ -16,9 +16,9 @@ use crate::error::Error;
 use crate::os::files::read_text;
 
 /// The time limit of a fetch. A token with an unknown key waits this long for one.
-const FETCH_TIME: Duration = Duration::from_secs(5);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The largest JWK set that is fetched.
-const FETCHED_BYTES: u64 = 1024 * 1024;
+const MAX_FETCH_BYTES: u64 = 1024 * 1024;
 
 pub(super) fn invalid_source(path: &Path, why: impl std::fmt::Display) -> Error {
     Error::Setting(path.display().to_string(), why.to_string())
@@ -69,7 +69,7 @@ fn parse_url(text: &[u8]) -> Result<Uri, String> {
     }
 }
 
-/// Fetches a JWK set, and returns its public keys. A secret that anyone can fetch is none.
+/// Fetches a JWK set, and returns its public keys. A published secret is not safe.
 fn fetch(url: &Uri) -> Result<Vec<Key>, String> {
     let authorities = rustls_native_certs::load_native_certs().certs;
     let roots = authorities.iter().map(|der| Certificate::from_der(der).to_owned());
@@ -77,11 +77,11 @@ fn fetch(url: &Uri) -> Result<Vec<Key>, String> {
         .root_certs(RootCerts::from(roots))
         .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let is_secure = url.scheme_str() == Some("https");
-    let mut config = ureq::Agent::config_builder().timeout_global(Some(FETCH_TIME)).tls_config(tls.build());
+    let mut config = ureq::Agent::config_builder().timeout_global(Some(FETCH_TIMEOUT)).tls_config(tls.build());
     // Without TLS, a request must not leave this machine.
     config = if is_secure { config.https_only(true) } else { config.max_redirects(0).proxy(None) };
     let mut response = config.build().new_agent().get(url).call().map_err(|why| why.to_string())?;
-    let json = response.body_mut().with_config().limit(FETCHED_BYTES).read_to_vec().map_err(|why| why.to_string())?;
+    let json = response.body_mut().with_config().limit(MAX_FETCH_BYTES).read_to_vec().map_err(|why| why.to_string())?;
     Ok(Key::all_in(&json)?.into_iter().filter(Key::is_public).collect())
 }
 
@@ -120,7 +120,7 @@ impl State {
 pub(crate) struct KeySet {
     state: watch::Sender<State>,
     /// Notified when the keys should be fetched ahead of time.
-    pub(crate) is_stale: Notify,
+    pub(crate) refresh_requested: Notify,
 }
 
 impl KeySet {
@@ -146,7 +146,7 @@ impl KeySet {
         if url.is_none() || url != self.state.borrow().url {
             self.state.send_replace(State { keys, url, is_unreachable: false });
         }
-        self.is_stale.notify_one();
+        self.refresh_requested.notify_one();
         Ok(())
     }
 
@@ -180,14 +180,14 @@ impl KeySet {
         if verified.is_ok() || !self.has_url() {
             return verified;
         }
-        self.is_stale.notify_one();
+        self.refresh_requested.notify_one();
         // The token is refused if no fetch ends in time.
-        let _ = tokio::time::timeout(FETCH_TIME, states.changed()).await;
+        let _ = tokio::time::timeout(FETCH_TIMEOUT, states.changed()).await;
         states.borrow().verify(&header, token)
     }
 
     /// Returns once a key is no longer in the set.
-    pub(super) async fn removed(&self, key: &Key) {
+    pub(super) async fn wait_until_removed(&self, key: &Key) {
         // The sender is part of this value, so the wait cannot fail.
         let _ = self.state.subscribe().wait_for(|state| !state.keys.contains(key)).await;
     }

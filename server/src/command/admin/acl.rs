@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use rustls::crypto::ring;
 
-use crate::acl::{CATEGORIES, Catalog, User, Wanted};
+use crate::acl::{CATEGORIES, Catalog, Required, User};
 use crate::clients::pubsub::Topic;
 use crate::command::authorize;
 use crate::command::spec::subcommands;
-use crate::command::spec::subcommands::begin_sub;
+use crate::command::spec::subcommands::record_subcommand;
 use crate::command::spec::{Command, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -18,7 +18,7 @@ use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
 /// The default number of entries that `ACL LOG` returns.
-const LOG_ENTRIES: i64 = 10;
+const DEFAULT_LOG_ENTRIES: i64 = 10;
 /// The maximum and the default number of bits for `ACL GENPASS`.
 const PASSWORD_BITS: (i64, i64) = (4_096, 256);
 
@@ -33,18 +33,18 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
 ).subcommands(subcommands::ACL)];
 
 fn acl(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let sub = arguments.word(1);
-    begin_sub(arguments, session);
+    let sub = arguments.keyword(1);
+    record_subcommand(arguments, session);
     let reply = match (sub.as_str(), arguments.len()) {
         ("SETUSER", 3..) => set_user(arguments, session, node),
-        ("GETUSER", 3) => node.acl.user(&arguments.text(2)).map_or(Reply::Null, |user| shown(&user)),
+        ("GETUSER", 3) => node.acl.user(&arguments.text(2)).map_or(Reply::Null, |user| describe_user(&user)),
         ("DELUSER", 3..) => delete_users(arguments, session, node),
         ("LIST", 2) => Reply::array(node.acl.users().iter().map(|user| user.describe())),
         ("USERS", 2) => Reply::array(node.acl.users().iter().map(|user| user.name().to_owned())),
         ("WHOAMI", 2) => Reply::copied(session.user.name().as_bytes()),
         ("CAT", 2) => Reply::array(CATEGORIES.iter().map(|name| (*name).to_owned())),
         ("CAT", 3) => category(arguments),
-        ("GENPASS", 2 | 3) => generate(arguments),
+        ("GENPASS", 2 | 3) => generate_password(arguments),
         ("LOG", 2 | 3) => log(arguments, node),
         ("DRYRUN", 4..) => dry_run(arguments, node),
         ("SAVE", 2) => node.acl.save().map_or_else(|why| Reply::error(format!("ERR {why}")), |()| Reply::ok()),
@@ -79,24 +79,24 @@ fn set_user(arguments: &Arguments<'_>, session: &mut Session, node: &Node) -> Re
 
 /// Disconnects the user's clients that subscribe to a channel that is now forbidden.
 fn end_forbidden_subscriptions(user: &User, session: &mut Session, node: &Node) {
-    if user.may_do_all() {
+    if user.is_unrestricted() {
         return;
     }
     let clients: Vec<_> = node.clients.all().into_iter().filter(|client| client.belongs_to(user.name())).collect();
     let ids: HashSet<u64> = clients.iter().map(|client| client.id).collect();
-    let (rights, mut ends) = (user.rights(), HashSet::new());
-    for (id, topic, name) in node.pubsub.followed_by(&ids) {
+    let (rights, mut to_disconnect) = (user.rights(), HashSet::new());
+    for (id, topic, name) in node.pubsub.subscriptions_of(&ids) {
         let wanted =
-            Wanted { channels: vec![&name], channels_are_patterns: topic == Topic::Pattern, ..Wanted::default() };
-        if rights.permit(&wanted).is_err() {
-            ends.insert(id);
+            Required { channels: vec![&name], channels_are_patterns: topic == Topic::Pattern, ..Required::default() };
+        if rights.check(&wanted).is_err() {
+            to_disconnect.insert(id);
         }
     }
-    end(clients.iter().filter(|client| ends.contains(&client.id)), session);
+    disconnect(clients.iter().filter(|client| to_disconnect.contains(&client.id)), session);
 }
 
 /// Closes connections. The caller's own closes after its reply.
-fn end<'c>(clients: impl Iterator<Item = &'c Arc<crate::clients::Client>>, session: &mut Session) {
+fn disconnect<'c>(clients: impl Iterator<Item = &'c Arc<crate::clients::Client>>, session: &mut Session) {
     for client in clients {
         if client.id == session.id {
             session.closing = true;
@@ -108,7 +108,7 @@ fn end<'c>(clients: impl Iterator<Item = &'c Arc<crate::clients::Client>>, sessi
 
 fn disconnect_users(users: &[String], session: &mut Session, node: &Node) {
     let clients = node.clients.all();
-    end(clients.iter().filter(|client| users.iter().any(|user| client.belongs_to(user))), session);
+    disconnect(clients.iter().filter(|client| users.iter().any(|user| client.belongs_to(user))), session);
 }
 
 fn delete_users(arguments: &Arguments<'_>, session: &mut Session, node: &Node) -> Reply {
@@ -135,17 +135,17 @@ pub(crate) fn reload(node: &Node) -> Result<(), String> {
 
 fn load_for(session: &mut Session, node: &Node, may_open: bool) -> Result<(), String> {
     // Connections of the default user stay, as in Redis.
-    let named: Vec<String> = node.acl.load(may_open)?.into_iter().filter(|name| name != "default").collect();
-    disconnect_users(&named, session, node);
+    let changed: Vec<String> = node.acl.load(may_open)?.into_iter().filter(|name| name != "default").collect();
+    disconnect_users(&changed, session, node);
     Ok(())
 }
 
-fn shown(user: &User) -> Reply {
+fn describe_user(user: &User) -> Reply {
     let (definition, text) = (user.definition(), |text: &str| Reply::copied(text.as_bytes()));
-    let of = |parts: [(&'static str, Vec<u8>); 3]| parts.map(|(name, value)| (text(name), Reply::bulk(value)));
+    let to_pairs = |parts: [(&'static str, Vec<u8>); 3]| parts.map(|(name, value)| (text(name), Reply::bulk(value)));
     let mut selectors = definition.selectors();
-    let root = selectors.next().map(of).into_iter().flatten();
-    let others = selectors.map(|parts| Reply::map(of(parts))).collect();
+    let root = selectors.next().map(to_pairs).into_iter().flatten();
+    let others = selectors.map(|parts| Reply::map(to_pairs(parts))).collect();
     let flags = Reply::Set(definition.flags().into_iter().map(text).collect());
     let passwords = Reply::array(definition.passwords().iter().cloned());
     let pairs = [(text("flags"), flags), (text("passwords"), passwords)].into_iter().chain(root);
@@ -161,12 +161,12 @@ fn category(arguments: &Arguments<'_>) -> Reply {
 }
 
 /// Bits from the system's source of randomness, as hexadecimal digits.
-fn generate(arguments: &Arguments<'_>) -> Reply {
-    let (most, usual) = PASSWORD_BITS;
-    let bits = if arguments.len() == 3 { parse_integer(arguments.get(2)) } else { Some(usual) };
-    let Some(bits) = bits.filter(|bits| (1..=most).contains(bits)) else {
+fn generate_password(arguments: &Arguments<'_>) -> Reply {
+    let (max, default) = PASSWORD_BITS;
+    let bits = if arguments.len() == 3 { parse_integer(arguments.get(2)) } else { Some(default) };
+    let Some(bits) = bits.filter(|bits| (1..=max).contains(bits)) else {
         return Reply::error(format!(
-            "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to {most}"
+            "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to {max}"
         ));
     };
     let digits = (bits as usize).div_ceil(4);
@@ -184,7 +184,7 @@ fn log(arguments: &Arguments<'_>, node: &Node) -> Reply {
         node.acl.log.clear();
         return Reply::ok();
     }
-    let count = if arguments.len() == 3 { parse_integer(arguments.get(2)) } else { Some(LOG_ENTRIES) };
+    let count = if arguments.len() == 3 { parse_integer(arguments.get(2)) } else { Some(DEFAULT_LOG_ENTRIES) };
     match count {
         Some(count) => Reply::Array(node.acl.log.latest(usize::try_from(count).unwrap_or(0))),
         None => Reply::not_an_integer(),
@@ -196,16 +196,16 @@ fn dry_run(arguments: &Arguments<'_>, node: &Node) -> Reply {
     let Some(user) = node.acl.user(&name) else {
         return Reply::error(format!("ERR User '{name}' not found"));
     };
-    let asked = arguments.after(3);
+    let inner = arguments.after(3);
     let Some(command) =
-        crate::command::spec::registry::find(asked.get(0)).filter(|command| authorize::is_whole(command, &asked))
+        crate::command::spec::registry::find(inner.get(0)).filter(|command| authorize::is_known_sub(command, &inner))
     else {
-        return Reply::error(format!("ERR Command '{}' not found", asked.text(0)));
+        return Reply::error(format!("ERR Command '{}' not found", inner.text(0)));
     };
-    if let Some(name) = authorize::name_if_wrong_arity(command, &asked) {
+    if let Some(name) = authorize::name_if_wrong_arity(command, &inner) {
         return Reply::wrong_number_of_arguments(&name);
     }
-    match authorize::may(&user, command, &asked) {
+    match authorize::check_quietly(&user, command, &inner) {
         Ok(()) => Reply::ok(),
         Err(denied) => Reply::bulk(denied.to_dry_run()),
     }

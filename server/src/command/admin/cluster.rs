@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use replica::{Member, NodeId, Operation, PartitionId, View};
 
-use crate::command::requests::of_partition;
+use crate::command::requests::partition_request;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, NO_KEYS, READ_FAST, on_connection};
@@ -60,19 +60,19 @@ pub(crate) static COMMANDS: &[Command] = &[
 ///
 /// The other owners are not reported. Clients give each node one role: they would treat a node that coordinates some
 /// slots and replicates others as a replica, and send it no scripts.
-struct Stretch {
+struct SlotRange {
     first: u16,
     last: u16,
     coordinator: NodeId,
 }
 
 /// Names the coordinators of this node's zone if any of the client's requests may be local. They forward the others.
-fn stretches(node: &Node, session: &Session, view: &View) -> Vec<Stretch> {
+fn slot_ranges(node: &Node, session: &Session, view: &View) -> Vec<SlotRange> {
     let of_buckets = || node.buckets.all().iter().filter_map(|bucket| bucket.quorums.locality).max();
     let locality =
         session.quorums.locality.unwrap_or_else(|| node.config.locality().max(of_buckets().unwrap_or_default()));
     let per_partition = replica::SLOTS / replica::PARTITIONS;
-    let mut stretches: Vec<Stretch> = Vec::new();
+    let mut ranges: Vec<SlotRange> = Vec::new();
     for partition in PartitionId::all() {
         // Clients compute slots from key names, even if the cluster has one slot.
         let holder = if node.slots.are_one() { node.slots.partition_of(b"") } else { partition };
@@ -81,12 +81,12 @@ fn stretches(node: &Node, session: &Session, view: &View) -> Vec<Stretch> {
         let Some(coordinator) = view.coordinator_for(holder, locality).or(owners.first().copied()) else { continue };
         let first = partition.number() * per_partition;
         let last = first + per_partition - 1;
-        match stretches.last_mut() {
+        match ranges.last_mut() {
             Some(before) if before.coordinator == coordinator && before.last + 1 == first => before.last = last,
-            _ => stretches.push(Stretch { first, last, coordinator }),
+            _ => ranges.push(SlotRange { first, last, coordinator }),
         }
     }
-    stretches
+    ranges
 }
 
 /// Forty hexadecimal digits, as clients expect.
@@ -102,12 +102,12 @@ fn host(member: &Member) -> String {
 
 fn cluster(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let view = node.view();
-    let sub = arguments.word(1);
+    let sub = arguments.keyword(1);
     let slot_of = |at: usize| parse_integer(arguments.get(at)).and_then(|slot| u16::try_from(slot).ok());
     let reply = match (sub.as_str(), arguments.len()) {
-        ("SLOTS", 2) => slots(&stretches(node, session, &view), &view),
-        ("SHARDS", 2) => shards(&stretches(node, session, &view), &view),
-        ("NODES", 2) => Reply::Verbatim(nodes(node, &stretches(node, session, &view), &view)),
+        ("SLOTS", 2) => slots(&slot_ranges(node, session, &view), &view),
+        ("SHARDS", 2) => shards(&slot_ranges(node, session, &view), &view),
+        ("NODES", 2) => Reply::Verbatim(nodes(node, &slot_ranges(node, session, &view), &view)),
         ("INFO", 2) => Reply::Verbatim(info(node, &view)),
         ("REPLICAS" | "SLAVES" | "COUNT-FAILURE-REPORTS", 3) => {
             let is_known = view.members.current().any(|(id, _)| arguments.get(2) == id_of(*id).as_bytes());
@@ -121,7 +121,7 @@ fn cluster(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
         ("MYID", 2) => Reply::bulk(id_of(node.id)),
         ("KEYSLOT", 3) => Reply::Integer(redis_protocol::redis_keyslot(arguments.get(2)).into()),
         ("COUNTKEYSINSLOT", 3) | ("GETKEYSINSLOT", 4) => match slot_of(2).filter(|slot| *slot < replica::SLOTS) {
-            Some(slot) => return keys_in(slot, arguments, session, node),
+            Some(slot) => return keys_in_slot(slot, arguments, session, node),
             None => Reply::error("ERR Invalid slot"),
         },
         ("RESET" | "MEET" | "ADDSLOTS" | "DELSLOTS" | "SETSLOT" | "FORGET" | "REPLICATE" | "FAILOVER", _) => {
@@ -148,9 +148,9 @@ fn cluster(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
     reply.into()
 }
 
-fn slots(stretches: &[Stretch], view: &View) -> Reply {
-    let described = stretches.iter().map(|stretch| {
-        let (id, member) = (stretch.coordinator, view.members.nodes.get(&stretch.coordinator));
+fn slots(ranges: &[SlotRange], view: &View) -> Reply {
+    let described = ranges.iter().map(|range| {
+        let (id, member) = (range.coordinator, view.members.nodes.get(&range.coordinator));
         let node = member.map(|member| {
             Reply::Array(vec![
                 Reply::bulk(host(member)),
@@ -159,17 +159,17 @@ fn slots(stretches: &[Stretch], view: &View) -> Reply {
                 Reply::Array(Vec::new()),
             ])
         });
-        let bounds = [Reply::Integer(stretch.first.into()), Reply::Integer(stretch.last.into())];
+        let bounds = [Reply::Integer(range.first.into()), Reply::Integer(range.last.into())];
         Reply::Array(bounds.into_iter().chain(node).collect())
     });
     Reply::Array(described.collect())
 }
 
 /// Reports one shard per node, with all the slots that it coordinates.
-fn shards(stretches: &[Stretch], view: &View) -> Reply {
+fn shards(ranges: &[SlotRange], view: &View) -> Reply {
     let described = view.members.current().map(|(id, member)| {
-        let own = stretches.iter().filter(|stretch| stretch.coordinator == *id);
-        let slots = own.flat_map(|stretch| [Reply::Integer(stretch.first.into()), Reply::Integer(stretch.last.into())]);
+        let own = ranges.iter().filter(|range| range.coordinator == *id);
+        let slots = own.flat_map(|range| [Reply::Integer(range.first.into()), Reply::Integer(range.last.into())]);
         let health = if view.alive.contains(id) { "online" } else { "failed" };
         let node = Reply::map(
             [
@@ -191,7 +191,7 @@ fn shards(stretches: &[Stretch], view: &View) -> Reply {
     Reply::Array(described.collect())
 }
 
-fn nodes(node: &Node, stretches: &[Stretch], view: &View) -> String {
+fn nodes(node: &Node, ranges: &[SlotRange], view: &View) -> String {
     let mut text = String::new();
     for (id, member) in view.members.current() {
         let myself = if *id == node.id { "myself," } else { "" };
@@ -206,8 +206,8 @@ fn nodes(node: &Node, stretches: &[Stretch], view: &View) -> String {
             member.peer_address.port(),
             member.incarnation.0
         );
-        for stretch in stretches.iter().filter(|stretch| stretch.coordinator == *id) {
-            let _ = write!(text, " {}-{}", stretch.first, stretch.last);
+        for range in ranges.iter().filter(|stretch| stretch.coordinator == *id) {
+            let _ = write!(text, " {}-{}", range.first, range.last);
         }
         text.push('\n');
     }
@@ -231,17 +231,17 @@ fn info(node: &Node, view: &View) -> String {
 }
 
 /// Lists or counts the keys of one slot, by filtering those of its partition.
-fn keys_in(slot: u16, arguments: &Arguments<'_>, session: &Session, node: &Node) -> Step {
-    let most = match arguments.len() {
+fn keys_in_slot(slot: u16, arguments: &Arguments<'_>, session: &Session, node: &Node) -> Step {
+    let limit = match arguments.len() {
         3 => None,
-        _ => match parse_integer(arguments.get(3)).and_then(|most| usize::try_from(most).ok()) {
-            Some(most) => Some(most),
+        _ => match parse_integer(arguments.get(3)).and_then(|limit| usize::try_from(limit).ok()) {
+            Some(limit) => Some(limit),
             None => return Reply::error("ERR Invalid number of keys").into(),
         },
     };
     let all = Operation::Scan { from: replica::KeyHash(0), count_keys: u32::MAX, conflicts_only: false };
     let partition = if node.slots.are_one() { node.slots.partition_of(b"") } else { PartitionId::of_slot(slot) };
-    let scan = replica::Request { partition, ..of_partition(session, node, all) };
+    let scan = replica::Request { partition, ..partition_request(session, node, all) };
     let database = session.database;
     Step::ask_one(scan, move |answer, node| match answer {
         replica::Answer::Page(keys, ..) => {
@@ -249,9 +249,9 @@ fn keys_in(slot: u16, arguments: &Arguments<'_>, session: &Session, node: &Node)
             let own = own
                 .map(|(_, key)| key.to_vec())
                 .filter(|key| redis_protocol::redis_keyslot(node.slots.bucket_of(key).unwrap_or(key)) == slot);
-            match most {
+            match limit {
                 None => Reply::count(own.count()).into(),
-                Some(most) => Reply::array(own.take(most)).into(),
+                Some(limit) => Reply::array(own.take(limit)).into(),
             }
         }
         other => refusal(&other, node).into(),

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::acl::Occasion;
+use crate::acl::LogContext;
 use crate::clients::ClientType;
 use crate::clients::pause::Paused;
 use crate::command::admin::tracking;
 use crate::command::authorize;
 use crate::command::spec::subcommands;
-use crate::command::spec::subcommands::begin_sub;
+use crate::command::spec::subcommands::record_subcommand;
 use crate::command::spec::{ANYWHERE, Command, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -19,7 +19,7 @@ use crate::request::step::Step;
 use crate::resp::{Protocol, Reply, parse_integer};
 
 const GROUP: &str = "connection";
-const CLIENT_NAME_BYTES: usize = 1_024;
+const MAX_CLIENT_NAME_BYTES: usize = 1_024;
 const ANYTIME: &[&str] = &["fast", "noscript", "no-auth", "no-queue", "pubsub-mode"];
 
 pub(crate) static COMMANDS: &[Command] = &[
@@ -112,7 +112,7 @@ fn hello(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
     if protocol == Protocol::Resp2 && matches!(session.mode, Mode::Push | Mode::Attr) {
         session.mode = Mode::Off;
     }
-    session.describe();
+    session.publish_state();
     Reply::map([
         (Reply::copied(b"server"), Reply::copied(b"redis")),
         (Reply::copied(b"version"), Reply::copied(crate::command::spec::REDIS_VERSION.as_bytes())),
@@ -144,8 +144,8 @@ fn quit(_: &Arguments<'_>, session: &mut Session, _: &Arc<Node>) -> Step {
 
 fn authenticate(user: &[u8], password: &[u8], session: &mut Session, node: &Node) -> Result<(), Reply> {
     let Some(user) = node.acl.authenticate(user, password) else {
-        let (command, who) = (session.client.command(), String::from_utf8_lossy(user));
-        authorize::note(node, session, "auth", Occasion::TopLevel, command, &who);
+        let (command, username) = (session.client.command(), String::from_utf8_lossy(user));
+        authorize::log(node, session, "auth", LogContext::TopLevel, command, &username);
         return Err(Reply::error("WRONGPASS invalid username-password pair or user is disabled."));
     };
     session.become_user(user);
@@ -159,7 +159,7 @@ fn auth(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
         3 => (arguments.get(1), arguments.get(2)),
         _ => return Reply::syntax_error().into(),
     };
-    if arguments.len() == 2 && node.acl.default_user().definition().takes_any_password() {
+    if arguments.len() == 2 && node.acl.default_user().definition().is_nopass() {
         return Reply::error(
             "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
         )
@@ -171,14 +171,14 @@ fn auth(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
 fn reset(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     node.pubsub.forget(session.id);
     node.monitors.forget(session.id);
-    tracking::end(session, node);
+    tracking::disable(session, node);
     session.reset(node);
     Reply::status("RESET").into()
 }
 
 fn client(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let sub = arguments.word(1);
-    begin_sub(arguments, session);
+    let sub = arguments.keyword(1);
+    record_subcommand(arguments, session);
     let one_of = |words: &[&str]| words.iter().any(|word| arguments.is(2, word));
     let reply = match (sub.as_str(), arguments.len()) {
         ("ID", 2) => Reply::Integer(session.id as i64),
@@ -201,7 +201,7 @@ fn client(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
             Reply::ok()
         }
         ("NO-TOUCH", 3) if one_of(&["ON", "OFF"]) => {
-            session.touches = arguments.is(2, "OFF");
+            session.touches_keys = arguments.is(2, "OFF");
             Reply::ok()
         }
         ("REPLY", 3) => set_reply_mode(arguments, session),
@@ -263,16 +263,16 @@ fn client_type(arguments: &Arguments<'_>, at: usize) -> Result<ClientType, Reply
 /// clients closed.
 fn kill(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Reply {
     let (mut id, mut kind, mut address, mut local, mut user, mut skips_me) = (None, None, None, None, None, true);
-    let is_old = arguments.len() == 3;
-    if is_old {
+    let is_old_syntax = arguments.len() == 3;
+    if is_old_syntax {
         (address, skips_me) = (Some(arguments.text(2)), false);
     }
-    let mut at = if is_old { arguments.len() } else { 2 };
+    let mut at = if is_old_syntax { arguments.len() } else { 2 };
     while at < arguments.len() {
         if at + 1 >= arguments.len() {
             return Reply::syntax_error();
         }
-        match arguments.word(at).as_str() {
+        match arguments.keyword(at).as_str() {
             "ID" => {
                 match parse_integer(arguments.get(at + 1)).and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0) {
                     Some(wanted) => id = Some(wanted),
@@ -296,7 +296,7 @@ fn kill(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Reply {
         at += 2;
     }
     let clients = node.clients.all();
-    let goes = clients.iter().filter(|client| {
+    let matching = clients.iter().filter(|client| {
         id.is_none_or(|id| client.id == id)
             && kind.is_none_or(|kind| client.is_of(kind))
             && address.as_ref().is_none_or(|address| client.address == *address)
@@ -304,8 +304,8 @@ fn kill(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Reply {
             && user.as_ref().is_none_or(|user| client.belongs_to(user.name()))
             && !(skips_me && client.id == session.id)
     });
-    let count = goes.map(|client| client.kill.notify_one()).count();
-    match (is_old, count) {
+    let count = matching.map(|client| client.kill.notify_one()).count();
+    match (is_old_syntax, count) {
         (true, 0) => Reply::error("ERR No such client"),
         (true, _) => Reply::ok(),
         (false, count) => Reply::count(count),
@@ -322,8 +322,8 @@ fn unblock(arguments: &Arguments<'_>, node: &Node) -> Reply {
     };
     match arguments.integer(2) {
         Ok(id) => {
-            let is_let_go = u64::try_from(id).is_ok_and(|id| node.waiting_clients.let_go(id, with_error));
-            Reply::Integer(is_let_go.into())
+            let was_blocked = u64::try_from(id).is_ok_and(|id| node.waiting_clients.let_go(id, with_error));
+            Reply::Integer(was_blocked.into())
         }
         Err(_) => Reply::not_an_integer(),
     }
@@ -331,7 +331,7 @@ fn unblock(arguments: &Arguments<'_>, node: &Node) -> Reply {
 
 /// `REPLY ON | OFF | SKIP`: sets the reply mode. Only `ON` is itself answered.
 fn set_reply_mode(arguments: &Arguments<'_>, session: &mut Session) -> Reply {
-    session.replies = match (arguments.word(2).as_str(), session.replies) {
+    session.replies = match (arguments.keyword(2).as_str(), session.replies) {
         ("ON", _) => Replies::On,
         ("OFF", _) | ("SKIP", Replies::Off) => Replies::Off,
         ("SKIP", _) => Replies::SkipNext,
@@ -342,7 +342,7 @@ fn set_reply_mode(arguments: &Arguments<'_>, session: &mut Session) -> Reply {
 
 /// `PAUSE ms [WRITE | ALL]`
 fn pause(arguments: &Arguments<'_>, node: &Node) -> Result<Reply, Reply> {
-    let what = match arguments.word(3).as_str() {
+    let scope = match arguments.keyword(3).as_str() {
         "" | "ALL" => Paused::Everything,
         "WRITE" => Paused::Writes,
         _ => return Err(Reply::error("ERR CLIENT PAUSE mode must be WRITE or ALL")),
@@ -350,13 +350,13 @@ fn pause(arguments: &Arguments<'_>, node: &Node) -> Result<Reply, Reply> {
     let ms = parse_integer(arguments.get(2));
     let ms = ms.ok_or_else(|| Reply::error("ERR timeout is not an integer or out of range"))?;
     let ms = u64::try_from(ms).map_err(|_| Reply::error("ERR timeout is negative"))?;
-    node.pause.begin(Duration::from_millis(ms), what);
+    node.pause.begin(Duration::from_millis(ms), scope);
     Ok(Reply::ok())
 }
 
 fn set_library(arguments: &Arguments<'_>, session: &Session) -> Reply {
-    let (option, what) = (arguments.text(2).to_ascii_lowercase(), arguments.get(3));
-    if what.len() > CLIENT_NAME_BYTES || what.iter().any(|byte| !(b'!'..=b'~').contains(byte)) {
+    let (option, value) = (arguments.text(2).to_ascii_lowercase(), arguments.get(3));
+    if value.len() > MAX_CLIENT_NAME_BYTES || value.iter().any(|byte| !(b'!'..=b'~').contains(byte)) {
         return Reply::error(format!("ERR {option} cannot contain spaces, newlines or special characters."));
     }
     session.client.set_library(usize::from(option == "lib-ver"), &arguments.text(3));
@@ -364,8 +364,8 @@ fn set_library(arguments: &Arguments<'_>, session: &Session) -> Reply {
 }
 
 fn set_name(name: &[u8], session: &Session) -> Result<(), Reply> {
-    if name.len() > CLIENT_NAME_BYTES {
-        return Err(Reply::error(format!("ERR a client name is limited to {CLIENT_NAME_BYTES} bytes")));
+    if name.len() > MAX_CLIENT_NAME_BYTES {
+        return Err(Reply::error(format!("ERR a client name is limited to {MAX_CLIENT_NAME_BYTES} bytes")));
     }
     if name.iter().any(|byte| !(b'!'..=b'~').contains(byte)) {
         return Err(Reply::error("ERR Client names cannot contain spaces, newlines or special characters."));

@@ -11,12 +11,12 @@ use crate::clients::pubsub::Topic;
 use crate::command::admin::reflection::name_of;
 use crate::command::admin::settings::durability;
 use crate::command::data::keys::census;
-use crate::command::requests::everywhere_nearby;
+use crate::command::requests::per_partition_r1;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::all;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, REDIS_VERSION, on_connection};
 use crate::node::Node;
-use crate::os::memory::memory;
+use crate::os::memory::resident_bytes;
 use crate::peer::Versions;
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
@@ -39,9 +39,9 @@ fn info(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
     let wanted: Vec<String> =
         arguments.skip(1).map(|name| String::from_utf8_lossy(name).to_ascii_lowercase()).collect();
     // Counting keys asks every partition, so do it only on request.
-    let counts = is_wanted("Keyspace", &wanted);
-    let asked = if counts { everywhere_nearby(session, node, &census(true, node)) } else { Vec::new() };
-    Step::ask_all(asked, move |answers, node| Reply::Verbatim(describe(node, &databases(&answers), &wanted)))
+    let needs_census = is_wanted("Keyspace", &wanted);
+    let requests = if needs_census { per_partition_r1(session, node, &census(true, node)) } else { Vec::new() };
+    Step::ask_all(requests, move |answers, node| Reply::Verbatim(describe(node, &databases(&answers), &wanted)))
 }
 
 /// Adds up the censuses of the partitions. A script in a cluster reaches only one, and gets no counts.
@@ -57,15 +57,15 @@ fn databases(answers: &[Answer]) -> BTreeMap<Namespace, KeyCount> {
 }
 
 fn is_wanted(section: &str, wanted: &[String]) -> bool {
-    let is_it = |name: &String| name.eq_ignore_ascii_case(section);
+    let is_section = |name: &String| name.eq_ignore_ascii_case(section);
     let is_default = section != "Commandstats" && (wanted.is_empty() || wanted.iter().any(|name| name == "default"));
-    is_default || wanted.iter().any(|name| matches!(name.as_str(), "all" | "everything") || is_it(name))
+    is_default || wanted.iter().any(|name| matches!(name.as_str(), "all" | "everything") || is_section(name))
 }
 
 fn describe(node: &Node, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[String]) -> String {
     let view = node.view();
     let serving = PartitionId::all().filter(|p| view.replicas(*p).serving.contains(&node.id)).count();
-    let filling = PartitionId::all().filter(|p| view.replicas(*p).filling.contains(&node.id)).count();
+    let bootstrapping = PartitionId::all().filter(|p| view.replicas(*p).filling.contains(&node.id)).count();
     let alive: Vec<String> = view.alive.iter().map(|other| view.name(*other)).collect();
     let (now_s, uptime_s) = (crate::os::clock::wall_ms() / 1_000, node.started.elapsed().as_secs());
     let mut text = String::new();
@@ -107,20 +107,20 @@ fn describe(node: &Node, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[St
         ],
     );
     let (used, max_memory) = (node.memory.used_bytes(), node.config.max_memory.get());
-    let ((resident, peak), (hits, misses), (taken, given)) = (memory(), node.stats.reads(), node.stats.bytes());
+    let ((resident, peak), (hits, misses), (read, sent)) = (resident_bytes(), node.stats.reads(), node.stats.bytes());
     let errors = node.stats.errors();
     section(
         "Memory",
         &[
             ("used_memory", used.to_string()),
-            ("used_memory_human", in_words(used)),
+            ("used_memory_human", human_size(used)),
             ("used_memory_rss", resident.to_string()),
-            ("used_memory_rss_human", in_words(resident)),
+            ("used_memory_rss_human", human_size(resident)),
             ("used_memory_peak", peak.to_string()),
-            ("used_memory_peak_human", in_words(peak)),
+            ("used_memory_peak_human", human_size(peak)),
             ("used_memory_dataset", node.memory.dataset_bytes().to_string()),
             ("maxmemory", max_memory.to_string()),
-            ("maxmemory_human", in_words(max_memory)),
+            ("maxmemory_human", human_size(max_memory)),
             ("maxmemory_policy", node.config.eviction().name()),
             ("used_disk", node.memory.stored_bytes().to_string()),
             ("maxdisk", node.config.max_disk.get().to_string()),
@@ -150,8 +150,8 @@ fn describe(node: &Node, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[St
             ("total_connections_received", (node.next_client.load(Ordering::Relaxed) - 1).to_string()),
             ("total_commands_processed", node.stats.commands().to_string()),
             ("instantaneous_ops_per_sec", node.stats.commands_per_second().to_string()),
-            ("total_net_input_bytes", taken.to_string()),
-            ("total_net_output_bytes", given.to_string()),
+            ("total_net_input_bytes", read.to_string()),
+            ("total_net_output_bytes", sent.to_string()),
             ("total_error_replies", errors.values().sum::<u64>().to_string()),
             ("rejected_connections", node.stats.refused_clients().to_string()),
             ("expired_keys", node.stats.ended_keys().to_string()),
@@ -171,7 +171,7 @@ fn describe(node: &Node, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[St
         let line = move |(sub, number)| {
             node.stats.calls.describe(number).map(|it| (format!("cmdstat_{}", name_of(command, sub)), it))
         };
-        command.numbered().filter_map(line)
+        command.stats_indexes().filter_map(line)
     });
     section("Commandstats", &borrowed(&calls.collect::<Vec<_>>()));
     let errors = errors.iter().map(|(code, count)| (format!("errorstat_{code}"), format!("count={count}")));
@@ -198,7 +198,7 @@ fn describe(node: &Node, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[St
             ("alive", alive.join(",")),
             ("partitions", PARTITIONS.to_string()),
             ("partitions_serving", serving.to_string()),
-            ("partitions_filling", filling.to_string()),
+            ("partitions_filling", bootstrapping.to_string()),
             ("workers", node.workers().to_string()),
             ("cluster", view.members.cluster.to_string()),
             ("peer_protocol", Versions::OURS.newest.to_string()),
@@ -223,7 +223,7 @@ fn borrowed(lines: &[(String, String)]) -> Vec<(&str, String)> {
 }
 
 /// Formats a size as Redis does: `1.50M`.
-fn in_words(bytes: u64) -> String {
+fn human_size(bytes: u64) -> String {
     let units = [(1 << 30, "G"), (1 << 20, "M"), (1 << 10, "K")];
     match units.into_iter().find(|(size, _)| bytes >= *size) {
         Some((size, unit)) => format!("{:.2}{unit}", bytes as f64 / size as f64),

@@ -25,7 +25,7 @@ fn monitor(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
         return Step::Replies(Vec::new());
     }
     session.monitors = true;
-    session.describe();
+    session.publish_state();
     node.monitors.enter(&session.subscriber, &session.client);
     Step::Replies(vec![Reply::ok()])
 }

@@ -12,7 +12,7 @@ use crate::glob;
 use crate::keyspace::merge_report;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::session::{Session, kept_bytes};
+use crate::request::session::{Session, table_entry_bytes};
 use crate::request::step::Step;
 use crate::resp::Reply;
 
@@ -108,7 +108,7 @@ pub(crate) static COMMANDS: &[Command] = &[
 ];
 
 fn pubsub(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    let sub = arguments.word(1);
+    let sub = arguments.keyword(1);
     let channels = node.pubsub.channels(if sub.starts_with("SHARD") { Topic::Shard } else { Topic::Channel });
     let reply = match (sub.as_str(), arguments.len()) {
         ("CHANNELS" | "SHARDCHANNELS", 2 | 3) => {
@@ -130,31 +130,31 @@ fn pubsub(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step 
 }
 
 fn subscribe(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    join(arguments, session, node, Topic::Channel)
+    subscribe_to(arguments, session, node, Topic::Channel)
 }
 
 fn psubscribe(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    join(arguments, session, node, Topic::Pattern)
+    subscribe_to(arguments, session, node, Topic::Pattern)
 }
 
 fn ssubscribe(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    join(arguments, session, node, Topic::Shard)
+    subscribe_to(arguments, session, node, Topic::Shard)
 }
 
 fn unsubscribe(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    leave(arguments, session, node, Topic::Channel)
+    unsubscribe_from(arguments, session, node, Topic::Channel)
 }
 
 fn punsubscribe(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    leave(arguments, session, node, Topic::Pattern)
+    unsubscribe_from(arguments, session, node, Topic::Pattern)
 }
 
 fn sunsubscribe(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    leave(arguments, session, node, Topic::Shard)
+    unsubscribe_from(arguments, session, node, Topic::Shard)
 }
 
-fn join(arguments: &Arguments<'_>, session: &mut Session, node: &Node, topic: Topic) -> Step {
-    let word = match topic {
+fn subscribe_to(arguments: &Arguments<'_>, session: &mut Session, node: &Node, topic: Topic) -> Step {
+    let kind = match topic {
         Topic::Channel => "subscribe",
         Topic::Pattern => "psubscribe",
         Topic::Shard => "ssubscribe",
@@ -164,18 +164,18 @@ fn join(arguments: &Arguments<'_>, session: &mut Session, node: &Node, topic: To
     }
     let replies = arguments.skip(1).map(|name| {
         if session.follows.entry(topic).or_default().insert(name.to_vec()) {
-            session.follows_bytes += kept_bytes(name);
+            session.follows_bytes += table_entry_bytes(name);
             node.pubsub.subscribe(topic, name, &session.subscriber);
         }
-        note(word, topic, Reply::copied(name), session)
+        confirmation(kind, topic, Reply::copied(name), session)
     });
     let replies = replies.collect();
-    session.describe();
+    session.publish_state();
     Step::Replies(replies)
 }
 
-fn leave(arguments: &Arguments<'_>, session: &mut Session, node: &Node, topic: Topic) -> Step {
-    let word = match topic {
+fn unsubscribe_from(arguments: &Arguments<'_>, session: &mut Session, node: &Node, topic: Topic) -> Step {
+    let kind = match topic {
         Topic::Channel => "unsubscribe",
         Topic::Pattern => "punsubscribe",
         Topic::Shard => "sunsubscribe",
@@ -185,38 +185,38 @@ fn leave(arguments: &Arguments<'_>, session: &mut Session, node: &Node, topic: T
         _ => arguments.skip(1).map(<[u8]>::to_vec).collect(),
     };
     if names.is_empty() {
-        return Step::Replies(vec![note(word, topic, Reply::Null, session)]);
+        return Step::Replies(vec![confirmation(kind, topic, Reply::Null, session)]);
     }
     let replies = names.into_iter().map(|name| {
         node.pubsub.unsubscribe(topic, &name, session.id);
         if session.follows.get_mut(&topic).is_some_and(|names| names.remove(&name)) {
-            session.follows_bytes -= kept_bytes(&name);
+            session.follows_bytes -= table_entry_bytes(&name);
         }
-        note(word, topic, Reply::bulk(name), session)
+        confirmation(kind, topic, Reply::bulk(name), session)
     });
     let replies = replies.collect();
-    session.describe();
+    session.publish_state();
     Step::Replies(replies)
 }
 
-/// Channels and patterns are counted together, channels of slots by themselves.
-fn note(word: &'static str, topic: Topic, name: Reply, session: &Session) -> Reply {
+/// Channels and patterns are counted together, and shard channels separately.
+fn confirmation(kind: &'static str, topic: Topic, name: Reply, session: &Session) -> Reply {
     let count = match topic {
         Topic::Shard => session.following(Topic::Shard),
         _ => session.following(Topic::Channel) + session.following(Topic::Pattern),
     };
-    Reply::Push(vec![Reply::copied(word.as_bytes()), name, Reply::count(count)])
+    Reply::Push(vec![Reply::copied(kind.as_bytes()), name, Reply::count(count)])
 }
 
 fn publish(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    tell(arguments, node, Topic::Channel)
+    publish_to(arguments, node, Topic::Channel)
 }
 
 fn spublish(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    tell(arguments, node, Topic::Shard)
+    publish_to(arguments, node, Topic::Shard)
 }
 
-fn tell(arguments: &Arguments<'_>, node: &Arc<Node>, topic: Topic) -> Step {
+fn publish_to(arguments: &Arguments<'_>, node: &Arc<Node>, topic: Topic) -> Step {
     let (channel, payload) = (arguments.get(1), arguments.get(2));
     if channel.starts_with(merge_report::CHANNEL) {
         return Reply::error("ERR this channel is reserved for the nodes' merge reports: publish to another channel")

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::command::spec::categories::{self, find_either};
+use crate::command::spec::categories::{self, find_qualified};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{all, find};
 use crate::command::spec::subcommands::{self, Subcommand};
@@ -29,22 +29,22 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
 .subcommands(subcommands::COMMAND)];
 
 fn command(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    let named = || arguments.skip(2).map(find_either);
+    let named = || arguments.skip(2).map(find_qualified);
     let sub = arguments.text(1).to_ascii_uppercase();
     let reply = match sub.as_str() {
-        "" => Reply::Array(shown().map(|command| entry(command, None)).collect()),
-        "COUNT" => Reply::count(shown().count()),
-        "LIST" => match listed(arguments) {
+        "" => Reply::Array(visible().map(|command| entry(command, None)).collect()),
+        "COUNT" => Reply::count(visible().count()),
+        "LIST" => match list_names(arguments) {
             Ok(names) => Reply::array(names),
             Err(refused) => refused,
         },
-        "INFO" if arguments.len() == 2 => Reply::Array(shown().map(|command| entry(command, None)).collect()),
+        "INFO" if arguments.len() == 2 => Reply::Array(visible().map(|command| entry(command, None)).collect()),
         "INFO" => {
             let known = |(command, sub): (&Command, _)| entry(command, sub);
             let entries = named().map(|named| named.map_or(Reply::Null, known));
             Budget::of(node).collect(entries, Reply::size_bytes).map_or_else(|refused| refused, Reply::Array)
         }
-        "DOCS" if arguments.len() == 2 => Reply::Map(shown().map(|command| documentation(command, None)).collect()),
+        "DOCS" if arguments.len() == 2 => Reply::Map(visible().map(|command| documentation(command, None)).collect()),
         "DOCS" => {
             let entries = named().flatten().map(|(command, sub)| documentation(command, sub));
             Budget::of(node).collect(entries, |(_, docs)| docs.size_bytes()).map_or_else(|refused| refused, Reply::Map)
@@ -56,43 +56,43 @@ fn command(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step
 }
 
 /// `COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]`
-fn listed(arguments: &Arguments<'_>) -> Result<Vec<String>, Reply> {
+fn list_names(arguments: &Arguments<'_>) -> Result<Vec<String>, Reply> {
     let is_wanted: Box<dyn Fn(&Command) -> bool> = match arguments.len() {
         2 => Box::new(|_| true),
         5 if arguments.is(2, "FILTERBY") => {
-            let (by, what) = (arguments.word(3), arguments.text(4).to_ascii_lowercase());
+            let (by, value) = (arguments.keyword(3), arguments.text(4).to_ascii_lowercase());
             match by.as_str() {
                 // There are no modules.
                 "MODULE" => Box::new(|_| false),
                 "ACLCAT" => Box::new(move |command| {
-                    categories::shown(command, None).into_iter().any(|of| of.trim_start_matches('@') == what)
+                    categories::listed(command, None).into_iter().any(|of| of.trim_start_matches('@') == value)
                 }),
                 "PATTERN" => Box::new(move |command| {
-                    glob::matches(what.as_bytes(), command.name.to_ascii_lowercase().as_bytes())
+                    glob::matches(value.as_bytes(), command.name.to_ascii_lowercase().as_bytes())
                 }),
                 _ => return Err(Reply::syntax_error()),
             }
         }
         _ => return Err(Reply::syntax_error()),
     };
-    Ok(shown().filter(|command| is_wanted(command)).map(|command| command.name.to_ascii_lowercase()).collect())
+    Ok(visible().filter(|command| is_wanted(command)).map(|command| command.name.to_ascii_lowercase()).collect())
 }
 
 /// Iterates over the commands that are not internal.
-fn shown() -> impl Iterator<Item = &'static Command> {
+fn visible() -> impl Iterator<Item = &'static Command> {
     all().filter(|command| !command.has(Flags::HIDDEN))
 }
 
 /// Internal flags, which `COMMAND` does not report.
-const OWN_FLAGS: &[&str] = &["pubsub-mode", "no-queue", "no-auth", "hidden", IN_TURN, ANYWHERE, ALL];
+const INTERNAL_FLAGS: &[&str] = &["pubsub-mode", "no-queue", "no-auth", "hidden", IN_TURN, ANYWHERE, ALL];
 
 /// The flag that tells clients to find the keys with `COMMAND GETKEYS`.
 const MOVABLE: &str = "movablekeys";
 
 /// `command` or `command|subcommand`.
 pub(super) fn name_of(command: &Command, sub: Option<&Subcommand>) -> String {
-    let behind = sub.map_or_else(String::new, |sub| format!("|{}", sub.name));
-    format!("{}{behind}", command.name).to_ascii_lowercase()
+    let suffix = sub.map_or_else(String::new, |sub| format!("|{}", sub.name));
+    format!("{}{suffix}", command.name).to_ascii_lowercase()
 }
 
 fn entry(command: &Command, sub: Option<&Subcommand>) -> Reply {
@@ -100,10 +100,10 @@ fn entry(command: &Command, sub: Option<&Subcommand>) -> Reply {
     let (arity, flags, keys) = sub.map_or(own, |sub| (sub.arity, sub.flags, sub.keys));
     let (first, last, step) = keys.fixed();
     // Without this flag, cluster clients look for the first key at a fixed position.
-    let moves = (sub.is_none() && !flags.contains(&MOVABLE) && command.has_movable_keys()).then_some(&MOVABLE);
-    let flags = flags.iter().filter(|flag| !OWN_FLAGS.contains(flag)).chain(moves);
-    let within = if sub.is_none() { command.subcommands } else { &[] };
-    let categories = categories::shown(command, sub).into_iter().map(|name| Reply::Simple(name.into()));
+    let movable = (sub.is_none() && !flags.contains(&MOVABLE) && command.has_movable_keys()).then_some(&MOVABLE);
+    let flags = flags.iter().filter(|flag| !INTERNAL_FLAGS.contains(flag)).chain(movable);
+    let children = if sub.is_none() { command.subcommands } else { &[] };
+    let categories = categories::listed(command, sub).into_iter().map(|name| Reply::Simple(name.into()));
     Reply::Array(vec![
         Reply::bulk(name_of(command, sub)),
         Reply::Integer(arity),
@@ -114,7 +114,7 @@ fn entry(command: &Command, sub: Option<&Subcommand>) -> Reply {
         Reply::Set(categories.collect()),
         Reply::Array(Vec::new()),
         key_specs::describe(command, sub),
-        Reply::Array(within.iter().map(|sub| entry(command, Some(sub))).collect()),
+        Reply::Array(children.iter().map(|sub| entry(command, Some(sub))).collect()),
     ])
 }
 
@@ -125,8 +125,8 @@ fn documentation(command: &Command, sub: Option<&Subcommand>) -> (Reply, Reply) 
         .map(|(key, value)| (Reply::copied(key.as_bytes()), Reply::copied(value.as_bytes())))
         .collect();
     if sub.is_none() && !command.subcommands.is_empty() {
-        let within = command.subcommands.iter().map(|sub| documentation(command, Some(sub)));
-        pairs.push((Reply::copied(b"subcommands"), Reply::Map(within.collect())));
+        let children = command.subcommands.iter().map(|sub| documentation(command, Some(sub)));
+        pairs.push((Reply::copied(b"subcommands"), Reply::Map(children.collect())));
     }
     (Reply::bulk(name_of(command, sub)), Reply::Map(pairs))
 }
@@ -135,7 +135,7 @@ fn keys_of(arguments: &Arguments<'_>, with_flags: bool) -> Reply {
     let Some(command) = find(arguments.get(0)) else {
         return Reply::error("ERR Invalid command specified");
     };
-    if !command.takes(arguments.len()) {
+    if !command.accepts_count(arguments.len()) {
         return Reply::error("ERR Invalid number of arguments specified for command");
     }
     match command.keys_in(arguments) {

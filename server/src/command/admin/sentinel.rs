@@ -41,12 +41,12 @@ fn sentinel(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
         .current()
         .filter(|(id, it)| **id != node.id && view.alive.contains(id) && !it.client_address.ip().is_unspecified());
     let others: Vec<Reply> =
-        others.map(|(id, it)| described(&id_of(*id), it.client_address, &id_of(*id), "sentinel", [])).collect();
+        others.map(|(id, it)| describe(&id_of(*id), it.client_address, &id_of(*id), "sentinel", [])).collect();
     let master = |name: &str| {
         let counts = [("num-slaves", 0), ("num-other-sentinels", others.len()), ("quorum", 1)];
-        described(name, own, &id_of(node.id), "master", counts)
+        describe(name, own, &id_of(node.id), "master", counts)
     };
-    let reply = match arguments.word(1).as_str() {
+    let reply = match arguments.keyword(1).as_str() {
         "GET-MASTER-ADDR-BY-NAME" => Reply::array([own.ip().to_string(), own.port().to_string()]),
         "MASTERS" => Reply::Array(node.options.sentinel_master.split(',').map(|name| master(name.trim())).collect()),
         "MASTER" => master(&arguments.text(2)),
@@ -61,7 +61,7 @@ fn sentinel(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
     reply.into()
 }
 
-fn described<const N: usize>(
+fn describe<const N: usize>(
     name: &str,
     address: SocketAddr,
     id: &str,

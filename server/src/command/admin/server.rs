@@ -111,7 +111,7 @@ fn slowlog(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step
         (3, Some(count)) => usize::try_from(count).ok(),
         _ => None,
     };
-    let reply = match (arguments.word(1).as_str(), count) {
+    let reply = match (arguments.keyword(1).as_str(), count) {
         ("GET", Some(count)) => Reply::Array(node.slow_log.latest(count)),
         ("GET", None) => Reply::error("ERR count should be greater than or equal to -1"),
         ("LEN" | "RESET", _) if arguments.len() > 2 => {
@@ -128,7 +128,7 @@ fn slowlog(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step
 }
 
 fn latency(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    let reply = match arguments.word(1).as_str() {
+    let reply = match arguments.keyword(1).as_str() {
         "HISTOGRAM" => histograms(arguments, node),
         "LATEST" | "HISTORY" => Reply::Array(Vec::new()),
         "RESET" => Reply::Integer(0),
@@ -145,18 +145,18 @@ fn histograms(arguments: &Arguments<'_>, node: &Node) -> Reply {
     let integer = |number: u64| Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX));
     let all = node.latencies.histograms().into_iter().filter(|(family, ..)| is_wanted(family));
     Reply::Map(
-        all.map(|(family, calls, within)| {
-            let within = within.into_iter().map(|(micros, count)| (integer(micros), integer(count))).collect();
-            let of =
-                [(Reply::copied(b"calls"), integer(calls)), (Reply::copied(b"histogram_usec"), Reply::Map(within))];
-            (Reply::copied(family.as_bytes()), Reply::map(of))
+        all.map(|(family, calls, buckets)| {
+            let buckets = buckets.into_iter().map(|(micros, count)| (integer(micros), integer(count))).collect();
+            let fields =
+                [(Reply::copied(b"calls"), integer(calls)), (Reply::copied(b"histogram_usec"), Reply::Map(buckets))];
+            (Reply::copied(family.as_bytes()), Reply::map(fields))
         })
         .collect(),
     )
 }
 
 fn module(arguments: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
-    match (arguments.word(1).as_str(), arguments.len()) {
+    match (arguments.keyword(1).as_str(), arguments.len()) {
         ("LIST", 2) => Reply::Array(Vec::new()).into(),
         ("LOAD" | "LOADEX" | "UNLOAD", _) => Reply::error("ERR this server has no modules").into(),
         _ => Reply::error(format!("ERR unknown subcommand '{}'. Try MODULE HELP.", arguments.text(1))).into(),
@@ -165,13 +165,13 @@ fn module(arguments: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
 
 /// Saves no snapshot: acknowledged writes are already as durable as the durability mode promises.
 fn shutdown(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    let words: Vec<String> = (1..arguments.len()).map(|at| arguments.word(at)).collect();
-    let says = |word: &str| words.iter().any(|said| said == word);
+    let words: Vec<String> = (1..arguments.len()).map(|at| arguments.keyword(at)).collect();
+    let has = |word: &str| words.iter().any(|given| given == word);
     let are_known = words.iter().all(|word| ["NOSAVE", "SAVE", "NOW", "FORCE", "ABORT"].contains(&word.as_str()));
-    if !are_known || (says("SAVE") && says("NOSAVE")) || (says("ABORT") && words.len() > 1) {
+    if !are_known || (has("SAVE") && has("NOSAVE")) || (has("ABORT") && words.len() > 1) {
         return Reply::syntax_error().into();
     }
-    if says("ABORT") {
+    if has("ABORT") {
         return Reply::error("ERR No shutdown in progress.").into();
     }
     node.stop.notify_one();

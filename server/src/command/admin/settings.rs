@@ -96,8 +96,8 @@ fn config_get(arguments: &Arguments<'_>, node: &Node) -> Reply {
     let (fixed, ignored) = (node.options.in_force.iter().filter(|setting| !setting.is_secret), node.config.ignored());
     values.extend(fixed.map(|setting| (&*setting.name, setting.value.clone().unwrap_or_default())));
     values.extend(ignored.iter().map(|(name, value)| (name.as_str(), value.clone())));
-    let mut named = BTreeSet::new();
-    values.retain(|(name, _)| named.insert(*name));
+    let mut seen = BTreeSet::new();
+    values.retain(|(name, _)| seen.insert(*name));
     let wanted =
         |name: &str| arguments.skip(2).any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()));
     Reply::map(
@@ -183,8 +183,8 @@ fn config_set(arguments: &Arguments<'_>, node: &Node) -> Reply {
             Change::Ignored(name, value) => node.config.ignore([(name, value)]),
         }
     }
-    node.fit_use_table();
-    node.memory.is_stuck.store(false, Ordering::Relaxed);
-    node.memory.is_needed.notify_one();
+    node.resize_access_table();
+    node.memory.is_eviction_stuck.store(false, Ordering::Relaxed);
+    node.memory.eviction_needed.notify_one();
     Reply::ok()
 }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use replica::PartitionId;
 
-use crate::clients::tracking::{Own, PREFIXES};
+use crate::clients::tracking::{MAX_PREFIXES, OwnWrites};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::find;
 use crate::command::spec::{Command, KeySpec};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::session::{Choice, Session, Which};
+use crate::request::session::{Choice, Session, TrackingMode};
 use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
@@ -32,43 +32,43 @@ fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Re
     if node.clients.find(session.id).is_none() {
         return Err(Reply::error("ERR CLIENT TRACKING needs a connection of its own to receive invalidation messages"));
     }
-    let (mut redirect, mut prefixes, mut own) = (0, Vec::new(), Own::Told);
+    let (mut redirect, mut prefixes, mut own) = (0, Vec::new(), OwnWrites::Notified);
     let (mut broadcast, mut opt_in, mut opt_out, mut at) = (false, false, false, 3);
     while at < arguments.len() {
-        let follows = at + 1 < arguments.len();
-        match arguments.word(at).as_str() {
-            "REDIRECT" if follows => {
+        let has_value = at + 1 < arguments.len();
+        match arguments.keyword(at).as_str() {
+            "REDIRECT" if has_value => {
                 let id = parse_integer(arguments.get(at + 1)).ok_or_else(Reply::not_an_integer)?;
                 let known = u64::try_from(id).ok().and_then(|id| node.clients.find(id));
                 let missing = || Reply::error("ERR The client ID you want redirect to does not exist");
                 redirect = known.ok_or_else(missing)?.id;
                 at += 1;
             }
-            "PREFIX" if follows => {
+            "PREFIX" if has_value => {
                 prefixes.push(arguments.get(at + 1).to_vec());
                 at += 1;
             }
             "BCAST" => broadcast = true,
             "OPTIN" => opt_in = true,
             "OPTOUT" => opt_out = true,
-            "NOLOOP" => own = Own::Untold,
+            "NOLOOP" => own = OwnWrites::NoLoop,
             _ => return Err(Reply::syntax_error()),
         }
         at += 1;
     }
-    match arguments.word(2).as_str() {
+    match arguments.keyword(2).as_str() {
         "ON" => {}
         "OFF" => {
-            end(session, node);
+            disable(session, node);
             return Ok(());
         }
         _ => return Err(Reply::syntax_error()),
     }
-    let which = match (broadcast, opt_in, opt_out) {
-        (false, false, false) => Which::Read,
-        (false, true, false) => Which::OptIn,
-        (false, false, true) => Which::OptOut,
-        (true, false, false) => Which::Broadcast,
+    let mode = match (broadcast, opt_in, opt_out) {
+        (false, false, false) => TrackingMode::Read,
+        (false, true, false) => TrackingMode::OptIn,
+        (false, false, true) => TrackingMode::OptOut,
+        (true, false, false) => TrackingMode::Broadcast,
         (false, true, true) => return Err(Reply::error("ERR You can't specify both OPTIN mode and OPTOUT mode")),
         (true, ..) => return Err(Reply::error("ERR OPTIN and OPTOUT are not compatible with BCAST")),
     };
@@ -76,12 +76,12 @@ fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Re
         return Err(Reply::error("ERR PREFIX option requires BCAST mode to be enabled"));
     }
     if let Some(before) = &session.tracking {
-        let is_broadcast = |which| which == Which::Broadcast;
-        if is_broadcast(before.which) != is_broadcast(which) {
+        let is_broadcast = |which| which == TrackingMode::Broadcast;
+        if is_broadcast(before.mode) != is_broadcast(mode) {
             return Err(Reply::error(SWITCH_BROADCAST));
         }
-        let is_other = |which| matches!(which, Which::OptIn | Which::OptOut) && before.which != which;
-        if is_other(which) && matches!(before.which, Which::OptIn | Which::OptOut) {
+        let is_other = |which| matches!(which, TrackingMode::OptIn | TrackingMode::OptOut) && before.mode != which;
+        if is_other(mode) && matches!(before.mode, TrackingMode::OptIn | TrackingMode::OptOut) {
             return Err(Reply::error(SWITCH_OPT));
         }
         check_overlap(&prefixes, &before.prefixes, "an existing")?;
@@ -92,25 +92,25 @@ fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Re
     if broadcast {
         check_owns_all(node)?;
         prefixes.extend(session.tracking.iter().flat_map(|before| before.prefixes.iter().cloned()));
-        if prefixes.len() > PREFIXES {
-            return Err(Reply::error(format!("ERR a client can track at most {PREFIXES} prefixes")));
+        if prefixes.len() > MAX_PREFIXES {
+            return Err(Reply::error(format!("ERR a client can track at most {MAX_PREFIXES} prefixes")));
         }
     }
     let inbox = node.clients.find(redirect).unwrap_or_else(|| Arc::clone(&session.client));
-    let told = broadcast.then(|| if prefixes.is_empty() { vec![Vec::new()] } else { prefixes.clone() });
-    session.tracking = Some(Choice { which, prefixes, redirect, own, caching: false });
+    let broadcast_prefixes = broadcast.then(|| if prefixes.is_empty() { vec![Vec::new()] } else { prefixes.clone() });
+    session.tracking = Some(Choice { mode, prefixes, redirect, own, has_caching_flag: false });
     session.client.track(Some(redirect));
-    node.tracking.enter(&session.client, inbox, told, own);
+    node.tracking.enter(&session.client, inbox, broadcast_prefixes, own);
     Ok(())
 }
 
 /// Refuses overlapping prefixes, which would invalidate a key twice.
-fn check_overlap(new: &[Vec<u8>], others: &[Vec<u8>], what: &str) -> Result<(), Reply> {
+fn check_overlap(new: &[Vec<u8>], others: &[Vec<u8>], adjective: &str) -> Result<(), Reply> {
     let shown = |prefix: &[u8]| String::from_utf8_lossy(prefix).into_owned();
     for (one, other) in new.iter().flat_map(|one| others.iter().map(move |other| (one, other))) {
         if one.starts_with(other) || other.starts_with(one) {
             return Err(Reply::error(format!(
-                "ERR Prefix '{}' overlaps with {what} prefix '{}'. Prefixes for a single client must not overlap.",
+                "ERR Prefix '{}' overlaps with {adjective} prefix '{}'. Prefixes for a single client must not overlap.",
                 shown(one),
                 shown(other)
             )));
@@ -137,7 +137,7 @@ fn owns(node: &Node, partition: PartitionId) -> bool {
 }
 
 /// Turns tracking off for the connection.
-pub(crate) fn end(session: &mut Session, node: &Node) {
+pub(crate) fn disable(session: &mut Session, node: &Node) {
     if session.tracking.take().is_some() {
         session.client.track(None);
         node.tracking.leave(session.id);
@@ -146,16 +146,17 @@ pub(crate) fn end(session: &mut Session, node: &Node) {
 
 /// `CACHING YES | NO`
 pub(crate) fn caching(arguments: &Arguments<'_>, session: &mut Session) -> Reply {
-    let which = session.tracking.as_ref().map(|choice| choice.which);
-    let Some(choice) = session.tracking.as_mut().filter(|choice| matches!(choice.which, Which::OptIn | Which::OptOut))
+    let which = session.tracking.as_ref().map(|choice| choice.mode);
+    let Some(choice) =
+        session.tracking.as_mut().filter(|choice| matches!(choice.mode, TrackingMode::OptIn | TrackingMode::OptOut))
     else {
         return Reply::error(
             "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
         );
     };
-    match (arguments.word(2).as_str(), which) {
-        ("YES", Some(Which::OptIn)) | ("NO", Some(Which::OptOut)) => {
-            choice.caching = true;
+    match (arguments.keyword(2).as_str(), which) {
+        ("YES", Some(TrackingMode::OptIn)) | ("NO", Some(TrackingMode::OptOut)) => {
+            choice.has_caching_flag = true;
             Reply::ok()
         }
         ("YES", _) => Reply::error("ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode."),
@@ -168,14 +169,14 @@ pub(crate) fn info(session: &Session) -> Reply {
     let text = |text: &str| Reply::copied(text.as_bytes());
     let mut flags = vec![if session.tracking.is_some() { "on" } else { "off" }];
     if let Some(choice) = &session.tracking {
-        let (word, said) = match choice.which {
-            Which::Read => (None, None),
-            Which::OptIn => (Some("optin"), Some("caching-yes")),
-            Which::OptOut => (Some("optout"), Some("caching-no")),
-            Which::Broadcast => (Some("bcast"), None),
+        let (mode_flag, caching_flag) = match choice.mode {
+            TrackingMode::Read => (None, None),
+            TrackingMode::OptIn => (Some("optin"), Some("caching-yes")),
+            TrackingMode::OptOut => (Some("optout"), Some("caching-no")),
+            TrackingMode::Broadcast => (Some("bcast"), None),
         };
-        flags.extend(word.into_iter().chain(said.filter(|_| choice.caching)));
-        flags.extend((choice.own == Own::Untold).then_some("noloop"));
+        flags.extend(mode_flag.into_iter().chain(caching_flag.filter(|_| choice.has_caching_flag)));
+        flags.extend((choice.own == OwnWrites::NoLoop).then_some("noloop"));
     }
     let prefixes = session.tracking.iter().flat_map(|choice| choice.prefixes.iter().cloned());
     Reply::map([
@@ -203,29 +204,29 @@ pub(crate) fn around(
         _ => read_keys(command, arguments),
     };
     let Some(choice) = &mut session.tracking else { return begin(session) };
-    let takes = choice.takes_next() && !keys.is_empty();
+    let is_tracked = choice.tracks_next() && !keys.is_empty();
     // `CLIENT CACHING` carries over to the commands that `MULTI` queues, and to the one that `DOT.WITH` wraps.
-    choice.caching &= matches!(command.name, "CLIENT" | "MULTI" | "DOT.WITH");
-    let is_untold = choice.own == Own::Untold;
+    choice.has_caching_flag &= matches!(command.name, "CLIENT" | "MULTI" | "DOT.WITH");
+    let is_noloop = choice.own == OwnWrites::NoLoop;
     let begin = |session: &mut Session| {
         let (step, id, node) = (begin(session), session.id, Arc::clone(node));
         step.map_reply(move |reply| {
             // A failed write may still take effect, and the client cannot tell on which keys.
-            if is_untold && matches!(&reply, Reply::Error(why) if why.starts_with("NOQUORUM")) {
-                node.tracking.tell_of_all(id);
+            if is_noloop && matches!(&reply, Reply::Error(why) if why.starts_with("NOQUORUM")) {
+                node.tracking.invalidate_all_for(id);
             }
             reply
         })
     };
-    if !takes {
+    if !is_tracked {
         return begin(session);
     }
     let (id, limit, node) = (session.id, node.config.tracked_keys.get(), Arc::clone(node));
-    keys.iter().for_each(|key| node.tracking.remember(id, key, limit));
+    keys.iter().for_each(|key| node.tracking.track(id, key, limit));
     begin(session).at_the_end(move || {
         for key in keys {
-            if !node.tracking.remembers(id, &key) || !owns(&node, node.slots.partition_of(&key)) {
-                node.tracking.tell(id, &key);
+            if !node.tracking.is_tracked(id, &key) || !owns(&node, node.slots.partition_of(&key)) {
+                node.tracking.invalidate_for(id, &key);
             }
         }
     })
@@ -234,15 +235,15 @@ pub(crate) fn around(
 /// Returns the keys that a command reads. All keys of a script count.
 fn read_keys(command: &Command, arguments: &Arguments<'_>) -> Vec<Vec<u8>> {
     let reads = command.has(Flags::READ_ONLY) || command.keys == KeySpec::Scripted;
-    let named = if reads { command.keys.of(arguments).unwrap_or_default() } else { Vec::new() };
-    named.into_iter().map(<[u8]>::to_vec).collect()
+    let key_names = if reads { command.keys.of(arguments).unwrap_or_default() } else { Vec::new() };
+    key_names.into_iter().map(<[u8]>::to_vec).collect()
 }
 
 /// The keys that the commands of a transaction read.
 fn read_keys_of_transaction(session: &Session) -> Vec<Vec<u8>> {
     let commands = session.transaction.iter().flat_map(|transaction| &transaction.commands);
-    let read = commands.filter_map(|kept| {
-        let arguments = Arguments::kept(kept);
+    let read = commands.filter_map(|words| {
+        let arguments = Arguments::kept(words);
         let (command, arguments) = match crate::request::options::inner(&arguments) {
             Some(inner) => (find(inner.get(0))?, inner),
             None => (find(arguments.get(0))?, arguments),

@@ -38,10 +38,10 @@ pub(crate) static COMMANDS: &[Command] = &[
 ];
 
 /// The interval between polls of the owners.
-const AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The number of holders of the last write to wait for. One of them counts as Redis' master.
-struct Wanted {
+struct WaitTarget {
     operation: Operation,
     holders: usize,
     timeout_ms: u64,
@@ -56,8 +56,8 @@ fn wait(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
         return Reply::error("ERR timeout is negative").into();
     };
     let holders = usize::try_from(wanted).map_or(0, |others| others.saturating_add(1));
-    let wanted = Wanted { operation: Operation::Explain, holders, timeout_ms };
-    wanted.step(session, node, |holders| Reply::count(holders.saturating_sub(1)))
+    let target = WaitTarget { operation: Operation::Explain, holders, timeout_ms };
+    target.step(session, node, |holders| Reply::count(holders.saturating_sub(1)))
 }
 
 fn wait_for_disk(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -77,49 +77,49 @@ fn wait_for_disk(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<No
     };
     // Wait for one holder more than `others`, because the first counts as the master.
     let holders = if *others > 0 { others.unsigned_abs() as usize + 1 } else { *local as usize };
-    let wanted = Wanted { operation: Operation::ExplainStored, holders, timeout_ms: timeout_ms.unsigned_abs() };
-    wanted.step(session, node, |holders| Reply::array([holders.min(1) as i64, holders.saturating_sub(1) as i64]))
+    let target = WaitTarget { operation: Operation::ExplainStored, holders, timeout_ms: timeout_ms.unsigned_abs() };
+    target.step(session, node, |holders| Reply::array([holders.min(1) as i64, holders.saturating_sub(1) as i64]))
 }
 
-impl Wanted {
+impl WaitTarget {
     fn step(self, session: &Session, node: &Arc<Node>, reply: fn(usize) -> Reply) -> Step {
         let written = session.last_write.get();
         if written.is_empty() {
             // With no write, every reachable owner counts. For `WAITAOF`, this node counts only if it is durable.
             let view = node.view();
-            let has_none = self.operation == Operation::ExplainStored && node.options.promises_no_disk();
-            let counts = |other: &&NodeId| view.alive.contains(other) && !(has_none && **other == node.id);
+            let has_no_disk = self.operation == Operation::ExplainStored && node.options.promises_no_disk();
+            let counts = |other: &&NodeId| view.alive.contains(other) && !(has_no_disk && **other == node.id);
             let alive = |partition| view.replicas(partition).serving.iter().filter(counts).count();
             return reply(PartitionId::all().map(alive).min().unwrap_or(0)).into();
         }
         let deadline = (self.timeout_ms > 0).then(|| Instant::now() + Duration::from_millis(self.timeout_ms));
-        let ask = |(key, own): (Vec<u8>, Context)| (request(session, node, &key, self.operation.clone()), own);
-        let (asked, node): (Vec<(Request, Context)>, _) = (written.into_iter().map(ask).collect(), Arc::clone(node));
-        let (waits, wanted) = (session.has_connection(), self.holders);
+        let poll = |(key, own): (Vec<u8>, Context)| (request(session, node, &key, self.operation.clone()), own);
+        let (polls, node): (Vec<(Request, Context)>, _) = (written.into_iter().map(poll).collect(), Arc::clone(node));
+        let (can_block, wanted) = (session.has_connection(), self.holders);
         Step::Wait(Box::pin(async move {
             // Keep the highest count: an owner that has confirmed once still holds the write.
-            let mut most = 0;
+            let mut highest = 0;
             loop {
                 // An owner that has not confirmed by the timeout is not counted.
                 let left_ms = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()).as_millis());
-                let asking: Vec<_> = asked
+                let in_flight: Vec<_> = polls
                     .iter()
                     .map(|(request, own)| {
                         let default_ms = request.timeout_ms.map_or(node.config.timeout_ms.get(), u64::from);
-                        let most_ms = left_ms.map_or(default_ms, |left_ms| default_ms.min(left_ms as u64)).max(1);
-                        let timeout_ms = u32::try_from(most_ms).ok();
+                        let limit_ms = left_ms.map_or(default_ms, |left_ms| default_ms.min(left_ms as u64)).max(1);
+                        let timeout_ms = u32::try_from(limit_ms).ok();
                         (node.ask(Request { timeout_ms, ..request.clone() }), own)
                     })
                     .collect();
                 let mut holders = usize::MAX;
-                for (answer, own) in asking {
+                for (answer, own) in in_flight {
                     holders = holders.min(holders_of(answer.await, own));
                 }
-                most = most.max(holders);
-                if most >= wanted || !waits || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-                    return reply(most);
+                highest = highest.max(holders);
+                if highest >= wanted || !can_block || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                    return reply(highest);
                 }
-                sleep(AGAIN).await;
+                sleep(POLL_INTERVAL).await;
             }
         }))
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use replica::{Answer, ByteString, CellId, CellKind, Keys, Operation, Read};
 
 use crate::acl::Access;
-use crate::command::data::strings::{cut_range, range_of, replace};
+use crate::command::data::strings::{clamp_range, range_of, replace};
 use crate::command::limits::check_name;
 use crate::command::requests::{RequestOptions, call_at, read_kind, request};
 use crate::command::spec::access;
@@ -54,15 +54,15 @@ pub(crate) static COMMANDS: &[Command] = &[
 ];
 
 /// The maximum number of distinct source keys of `BITOP`.
-const BITOP_KEYS: usize = 64;
+const MAX_BITOP_KEYS: usize = 64;
 
 /// Returns the maximum length of a value in bits.
-fn bits_most(node: &Node) -> u64 {
+fn max_bits(node: &Node) -> u64 {
     node.config.max_value_bytes.get().saturating_mul(8)
 }
 
 /// The maximum length of a Redis string in bits. `GETBIT` accepts offsets up to it, even beyond the value limit here.
-const BITS_OF_REDIS: u64 = 1 << 32;
+const REDIS_MAX_BITS: u64 = 1 << 32;
 
 fn offset(arguments: &Arguments<'_>, at: usize, below: u64) -> Result<usize, Refused> {
     let invalid = || Reply::error("ERR bit offset is not an integer or out of range");
@@ -85,7 +85,7 @@ fn set_bit(value: &mut [u8], at: usize, to: bool) {
 }
 
 fn setbit(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let at = offset(arguments, 2, bits_most(node))?;
+    let at = offset(arguments, 2, max_bits(node))?;
     let to = match arguments.get(3) {
         b"0" => false,
         b"1" => true,
@@ -106,16 +106,16 @@ fn with_value(
     node: &Arc<Node>,
     reply: impl FnOnce(Option<Vec<u8>>) -> Reply + Send + 'static,
 ) -> Step {
-    let what = Read::Cells(vec![CellId::value()]);
-    read_kind(session, node, arguments.get(1), what, CellKind::Value, |found| reply(winner(&found, &CellId::value())))
+    let read = Read::Cells(vec![CellId::value()]);
+    read_kind(session, node, arguments.get(1), read, CellKind::Value, |found| reply(winner(&found, &CellId::value())))
 }
 
 fn getbit(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    match offset(arguments, 2, bits_most(node).max(BITS_OF_REDIS)) {
+    match offset(arguments, 2, max_bits(node).max(REDIS_MAX_BITS)) {
         Ok(at) => with_value(arguments, session, node, move |value| {
             Reply::Integer(bit(&value.unwrap_or_default(), at).into())
         }),
-        Err(refused) => refused.at_once(node),
+        Err(refused) => refused.into_step(node),
     }
 }
 
@@ -130,7 +130,7 @@ struct Span {
 impl Span {
     /// `start end [BYTE | BIT]`, from this argument on.
     fn parse(arguments: &Arguments<'_>, at: usize) -> Result<Self, Refused> {
-        let in_bits = match (arguments.len() - at, arguments.word(at + 2).as_str()) {
+        let in_bits = match (arguments.len() - at, arguments.keyword(at + 2).as_str()) {
             (2, _) | (3, "BYTE") => false,
             (3, "BIT") => true,
             _ => return Err(Reply::syntax_error().into()),
@@ -138,12 +138,12 @@ impl Span {
         Ok(Self { from: arguments.integer(at)?, to: arguments.integer(at + 1)?, in_bits })
     }
 
-    /// Converts the range into bit offsets, clamped to the value by `cut`.
-    fn bits(self, value: &[u8], cut: fn(usize, i64, i64) -> std::ops::Range<usize>) -> std::ops::Range<usize> {
+    /// Converts the range into bit offsets, limited to the value by `clamp`.
+    fn bits(self, value: &[u8], clamp: fn(usize, i64, i64) -> std::ops::Range<usize>) -> std::ops::Range<usize> {
         if self.in_bits {
-            return cut(value.len() * 8, self.from, self.to);
+            return clamp(value.len() * 8, self.from, self.to);
         }
-        let bytes = cut(value.len(), self.from, self.to);
+        let bytes = clamp(value.len(), self.from, self.to);
         bytes.start * 8..bytes.end * 8
     }
 }
@@ -166,7 +166,7 @@ fn bitcount(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
             let edges = (bits.start..first * 8).chain(last * 8..bits.end).filter(|at| bit(&value, *at)).count();
             Reply::count(whole as usize + edges)
         }),
-        Err(refused) => refused.at_once(node),
+        Err(refused) => refused.into_step(node),
     }
 }
 
@@ -186,14 +186,14 @@ fn bitpos(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
     match span {
         Ok(span) => with_value(arguments, session, node, move |value| {
             let Some(value) = value else { return Reply::Integer(if wanted { -1 } else { 0 }) };
-            let bits = span.bits(&value, cut_range);
+            let bits = span.bits(&value, clamp_range);
             let end = bits.end;
             let is_empty = bits.is_empty();
             // Skip whole bytes that lack the bit.
-            let barren = if wanted { 0 } else { u8::MAX };
+            let skipped_byte = if wanted { 0 } else { u8::MAX };
             let mut at = bits.start;
             while at < end {
-                if at % 8 == 0 && at + 8 <= end && value[at / 8] == barren {
+                if at % 8 == 0 && at + 8 <= end && value[at / 8] == skipped_byte {
                     at += 8;
                 } else if bit(&value, at) == wanted {
                     return Reply::count(at);
@@ -204,12 +204,12 @@ fn bitpos(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
             // Zeros follow the last byte, unless the client gave an end.
             if !wanted && !has_end && !is_empty { Reply::count(value.len() * 8) } else { Reply::Integer(-1) }
         }),
-        Err(refused) => refused.at_once(node),
+        Err(refused) => refused.into_step(node),
     }
 }
 
 fn bitop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let operation = arguments.word(1);
+    let operation = arguments.keyword(1);
     let fold: fn(u8, u8) -> u8 = match operation.as_str() {
         "AND" => |x, y| x & y,
         "OR" => |x, y| x | y,
@@ -221,17 +221,17 @@ fn bitop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
     if let Some(refused) = arguments.skip(2).find_map(|key| check_name(node, key).err()) {
         return refused.into();
     }
-    let ask = |key| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()])));
+    let read = |key| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()])));
     // Each key is read and combined once, however often it is named. In XOR an even number of times cancels out.
     let mut distinct = BTreeMap::<&[u8], bool>::new();
     for key in arguments.skip(3) {
         distinct.entry(key).and_modify(|counts| *counts ^= operation == "XOR").or_insert(true);
     }
-    if distinct.len() > BITOP_KEYS {
-        return Reply::error(format!("ERR BITOP takes up to {BITOP_KEYS} different keys")).into();
+    if distinct.len() > MAX_BITOP_KEYS {
+        return Reply::error(format!("ERR BITOP takes up to {MAX_BITOP_KEYS} different keys")).into();
     }
-    let (requests, counts): (_, Vec<bool>) = distinct.into_iter().map(|(key, counts)| (ask(key), counts)).unzip();
-    let (to, asker) = (arguments.get(2).to_vec(), RequestOptions::of(session));
+    let (requests, counts): (_, Vec<bool>) = distinct.into_iter().map(|(key, counts)| (read(key), counts)).unzip();
+    let (to, options) = (arguments.get(2).to_vec(), RequestOptions::of(session));
     Step::Ask(
         requests,
         Box::new(move |answers, node| {
@@ -249,9 +249,9 @@ fn bitop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
             let len = values.iter().map(Vec::len).max().unwrap_or(0);
             let values: Vec<&Vec<u8>> =
                 values.iter().zip(counts).filter_map(|(it, counts)| counts.then_some(it)).collect();
-            let at = |value: &Vec<u8>, place: usize| value.get(place).copied().unwrap_or(0);
-            let result = (0..len).map(|place| {
-                let mut bytes = values.iter().map(|value| at(value, place));
+            let at = |value: &Vec<u8>, index: usize| value.get(index).copied().unwrap_or(0);
+            let result = (0..len).map(|index| {
+                let mut bytes = values.iter().map(|value| at(value, index));
                 let first = bytes.next().unwrap_or(0);
                 if operation == "NOT" { fold(0, first) } else { bytes.fold(first, fold) }
             });
@@ -259,7 +259,7 @@ fn bitop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
             // An empty result removes the key.
             let contents = if len == 0 { Contents::Set(Vec::new()) } else { Contents::String(ByteString(result)) };
             let put = Call::store("set", &to, contents);
-            call_at(&to, &put, &asker, node).map_reply(move |reply| match reply {
+            call_at(&to, &put, &options, node).map_reply(move |reply| match reply {
                 Reply::Integer(_) => Reply::count(len),
                 refused => refused,
             })
@@ -295,7 +295,7 @@ impl Field {
     fn parse_all(arguments: &Arguments<'_>, node: &Node) -> Result<Vec<Self>, Refused> {
         let (mut fields, mut overflow, mut at) = (Vec::new(), Overflow::Wrap, 2);
         while at < arguments.len() {
-            let word = arguments.word(at);
+            let word = arguments.keyword(at);
             let arity = if word == "OVERFLOW" {
                 1
             } else if word == "GET" {
@@ -307,7 +307,7 @@ impl Field {
                 return Err(Reply::syntax_error().into());
             }
             if word == "OVERFLOW" {
-                overflow = match arguments.word(at + 1).as_str() {
+                overflow = match arguments.keyword(at + 1).as_str() {
                     "WRAP" => Overflow::Wrap,
                     "SAT" => Overflow::Saturate,
                     "FAIL" => Overflow::Fail,
@@ -317,14 +317,14 @@ impl Field {
                 continue;
             }
             let (signed, width) = Self::parse_kind(&arguments.text(at + 1))?;
-            let place = Self::parse_place(&arguments.text(at + 2), width, node)?;
+            let bit_offset = Self::parse_offset(&arguments.text(at + 2), width, node)?;
             let action = match word.as_str() {
                 "GET" => Action::Get,
                 "SET" => Action::Set(arguments.integer(at + 3)?, overflow),
                 "INCRBY" => Action::Add(arguments.integer(at + 3)?, overflow),
                 _ => return Err(Reply::syntax_error().into()),
             };
-            fields.push(Self { signed, width, at: place, action });
+            fields.push(Self { signed, width, at: bit_offset, action });
             at += arity + 1;
         }
         Ok(fields)
@@ -336,19 +336,19 @@ impl Field {
         let signed = text.starts_with('i');
         let width = text.strip_prefix(['i', 'u']).and_then(|width| parse_integer(width.as_bytes()));
         let width = width.and_then(|width| u32::try_from(width).ok());
-        let most = if signed { 64 } else { 63 };
-        let width = width.filter(|width| (1..=most).contains(width)).ok_or_else(|| Reply::error(invalid))?;
+        let max_width = if signed { 64 } else { 63 };
+        let width = width.filter(|width| (1..=max_width).contains(width)).ok_or_else(|| Reply::error(invalid))?;
         Ok((signed, width))
     }
 
-    fn parse_place(text: &str, width: u32, node: &Node) -> Result<usize, Refused> {
+    fn parse_offset(text: &str, width: u32, node: &Node) -> Result<usize, Refused> {
         let invalid = || Reply::error("ERR bit offset is not an integer or out of range");
         let (text, unit) = text.strip_prefix('#').map_or((text, 1), |text| (text, u64::from(width)));
-        let place = parse_integer(text.as_bytes()).and_then(|place| u64::try_from(place).ok());
-        let place = place.and_then(|place| place.checked_mul(unit));
-        let place =
-            place.filter(|place| place.saturating_add(u64::from(width)) <= bits_most(node)).ok_or_else(invalid)?;
-        usize::try_from(place).map_err(|_| invalid().into())
+        let start = parse_integer(text.as_bytes()).and_then(|place| u64::try_from(place).ok());
+        let start = start.and_then(|place| place.checked_mul(unit));
+        let start =
+            start.filter(|place| place.saturating_add(u64::from(width)) <= max_bits(node)).ok_or_else(invalid)?;
+        usize::try_from(start).map_err(|_| invalid().into())
     }
 
     fn get(self, value: &[u8]) -> i64 {
@@ -366,8 +366,8 @@ impl Field {
     }
 
     fn put(self, value: &mut [u8], number: i64) {
-        for (place, at) in (self.at..self.end()).rev().enumerate() {
-            set_bit(value, at, number >> place & 1 == 1);
+        for (shift, at) in (self.at..self.end()).rev().enumerate() {
+            set_bit(value, at, number >> shift & 1 == 1);
         }
     }
 
@@ -403,7 +403,7 @@ fn bitfield(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
     value.resize(value.len().max(bytes), 0);
     for field in fields {
         let before = field.get(&value);
-        let (to, told) = match field.action {
+        let (to, result) = match field.action {
             Action::Get => (None, Some(before)),
             Action::Set(number, overflow) => {
                 // For an unsigned field, a negative number wraps to a large one, as in Redis.
@@ -420,7 +420,7 @@ fn bitfield(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
             field.put(&mut value, to);
             changed = true;
         }
-        replies.push(told.into());
+        replies.push(result.into());
     }
     if changed {
         replace(keys, arguments.get(1), value, node)?;
@@ -437,6 +437,6 @@ fn bitfield_ro(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node
             let value = value.unwrap_or_default();
             Reply::Array(fields.iter().map(|field| Reply::Integer(field.get(&value))).collect())
         }),
-        Err(refused) => refused.at_once(node),
+        Err(refused) => refused.into_step(node),
     }
 }

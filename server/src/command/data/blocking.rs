@@ -10,7 +10,7 @@ use replica::{Answer, ByteString, CellKind, Namespace, Operation, Read, Request}
 use tokio::time::{Instant, timeout_at};
 
 use crate::command::limits::check_name;
-use crate::command::requests::{Deciding, across, call, decide, request};
+use crate::command::requests::{Conditional, call, request, send_conditional, with_cross_slot};
 use crate::command::spec::{COUNTED, COUNTED_LATER};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
@@ -22,7 +22,7 @@ use crate::request::step::Step;
 use crate::resp::Reply;
 
 /// The polling interval of a blocked command.
-pub(crate) const AGAIN: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The polling interval if this node owns all the keys, and so sees their changes.
 pub(crate) const OWNER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -30,29 +30,29 @@ pub(crate) const OWNER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 struct Attempt {
     request: Request,
     /// A read that shows whether the key has any elements.
-    look: Request,
+    probe: Request,
     /// The key to add to the reply, if the inner command does not return it.
-    told: Option<Vec<u8>>,
+    reply_key: Option<Vec<u8>>,
     /// The type to pop from.
     kind: CellKind,
     /// Whether it may pop several elements, in which case the client must be first in line.
-    takes_several: bool,
+    can_pop_many: bool,
     /// Whether it pushes the element to another key.
-    moves: bool,
-    last: LastWrite,
+    is_move: bool,
+    last_write: LastWrite,
 }
 
 impl Attempt {
     /// Returns the attempt's reply, or `None` if there was nothing to pop.
-    fn given(&self, answer: &Answer, node: &Node) -> Option<Reply> {
+    fn reply_to(&self, answer: &Answer, node: &Node) -> Option<Reply> {
         let reply = match answer {
             Answer::Written(written) => {
-                self.last.note([(Namespace::split(&self.request.key).1.to_vec(), written.own.context.clone())]);
-                call::said(&written.said.0)
+                self.last_write.note([(Namespace::split(&self.request.key).1.to_vec(), written.own.context.clone())]);
+                call::decode_reply(&written.said.0)
             }
             other => refusal(other, node),
         };
-        match (&self.told, reply) {
+        match (&self.reply_key, reply) {
             (_, Reply::Null | Reply::NullArray) => None,
             (_, Reply::Array(items)) if items.is_empty() => None,
             (Some(_), reply @ Reply::Error(_)) | (None, reply) => Some(reply),
@@ -67,30 +67,30 @@ impl Attempt {
     fn is_promising(&self, found: &Answer, has_turn: impl FnOnce(usize) -> bool) -> bool {
         let Answer::Found(found) = found else { return true };
         match found.kind {
-            Some(kind) if kind == self.kind && self.takes_several => has_turn(1),
+            Some(kind) if kind == self.kind && self.can_pop_many => has_turn(1),
             Some(kind) if kind == self.kind => has_turn(usize::try_from(found.counts.of(kind)).unwrap_or(usize::MAX)),
             other => other.is_some(),
         }
     }
 
     /// Returns whether this is a move whose source has the right type.
-    fn can_take(&self, found: &Answer) -> bool {
-        self.moves && matches!(found, Answer::Found(found) if found.kind == Some(self.kind))
+    fn has_valid_source(&self, found: &Answer) -> bool {
+        self.is_move && matches!(found, Answer::Found(found) if found.kind == Some(self.kind))
     }
 }
 
 /// `BLPOP key .. timeout` and the like: one command per key, in their order.
-pub(crate) fn first_of(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, command: &str) -> Step {
+pub(crate) fn block_on_pop(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, command: &str) -> Step {
     let last = arguments.len() - 1;
     let keys: Vec<&[u8]> = (1..last).map(|at| arguments.get(at)).collect();
     let attempt = |key: &&[u8]| Attempt {
-        request: of(&[command.as_bytes(), key], key, session, node),
-        look: look(key, session, node),
-        told: Some(key.to_vec()),
-        kind: taken_by(command.as_bytes()),
-        takes_several: false,
-        moves: false,
-        last: session.last_write.clone(),
+        request: call_for(&[command.as_bytes(), key], key, session, node),
+        probe: probe_request(key, session, node),
+        reply_key: Some(key.to_vec()),
+        kind: popped_kind(command.as_bytes()),
+        can_pop_many: false,
+        is_move: false,
+        last_write: session.last_write.clone(),
     };
     let attempts = keys.iter().map(attempt).collect();
     begin(attempts, arguments.get(last), &keys, session, node)
@@ -100,9 +100,9 @@ pub(crate) fn first_of(arguments: &Arguments<'_>, session: &Session, node: &Arc<
 type Check = fn(&Arguments<'_>) -> Result<(), Refused>;
 
 /// `LMPOP` and `ZMPOP`: pops from the first non-empty key.
-pub(crate) fn first_with(check: Check, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
+pub(crate) fn multi_pop(check: Check, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
     if let Err(refused) = check(arguments) {
-        return refused.at_once(node);
+        return refused.into_step(node);
     }
     let keys = match COUNTED.of(arguments) {
         Ok(keys) if node.slots.are_together(keys.iter().copied()) => return call(arguments, session, node),
@@ -113,27 +113,27 @@ pub(crate) fn first_with(check: Check, arguments: &Arguments<'_>, session: &Sess
         return refused.into();
     }
     let command: Vec<&[u8]> = arguments.skip(0).collect();
-    match one_by_one(&command, &keys, session, node) {
+    match attempts_per_key(&command, &keys, session, node) {
         Ok(attempts) => try_next((0..attempts.len()).rev().collect(), attempts, node, |_, _| Reply::NullArray.into()),
         Err(refused) => refused.into(),
     }
 }
 
 /// `BLMPOP` and `BZMPOP`: pops from the first non-empty key, or blocks.
-pub(crate) fn block_on_first(
+pub(crate) fn block_on_multi_pop(
     (name, check): (&[u8], Check),
     arguments: &Arguments<'_>,
     session: &Session,
     node: &Arc<Node>,
 ) -> Step {
     let command: Vec<&[u8]> = std::iter::once(name).chain(arguments.skip(2)).collect();
-    let named: Vec<ByteString> = command.iter().copied().map(ByteString::from).collect();
-    if let Err(refused) = check(&Arguments::kept(&named)) {
-        return refused.at_once(node);
+    let words: Vec<ByteString> = command.iter().copied().map(ByteString::from).collect();
+    if let Err(refused) = check(&Arguments::kept(&words)) {
+        return refused.into_step(node);
     }
     match COUNTED_LATER.of(arguments) {
         // Try each key separately, even within a slot: one key of the wrong type must not hide the others.
-        Ok(keys) => match one_by_one(&command, &keys, session, node) {
+        Ok(keys) => match attempts_per_key(&command, &keys, session, node) {
             Ok(attempts) => begin(attempts, arguments.get(1), &keys, session, node),
             Err(refused) => refused.into(),
         },
@@ -142,60 +142,60 @@ pub(crate) fn block_on_first(
 }
 
 /// Splits `name numkeys key .. rest` into one command for each key.
-fn one_by_one(command: &[&[u8]], keys: &[&[u8]], session: &Session, node: &Node) -> Result<Vec<Attempt>, Reply> {
+fn attempts_per_key(command: &[&[u8]], keys: &[&[u8]], session: &Session, node: &Node) -> Result<Vec<Attempt>, Reply> {
     let rest = command.get(2 + keys.len()..).filter(|rest| !rest.is_empty()).ok_or_else(Reply::syntax_error)?;
     let attempt = |key: &&[u8]| Attempt {
-        request: of(&[&[command[0], b"1", key], rest].concat(), key, session, node),
-        look: look(key, session, node),
-        told: None,
-        kind: taken_by(command[0]),
-        takes_several: rest.len() > 1,
-        moves: false,
-        last: session.last_write.clone(),
+        request: call_for(&[&[command[0], b"1", key], rest].concat(), key, session, node),
+        probe: probe_request(key, session, node),
+        reply_key: None,
+        kind: popped_kind(command[0]),
+        can_pop_many: rest.len() > 1,
+        is_move: false,
+        last_write: session.last_write.clone(),
     };
     Ok(keys.iter().map(attempt).collect())
 }
 
 /// `BLMOVE` and `BRPOPLPUSH`: moves an element of `source` to another key.
-pub(crate) fn until_moved(
+pub(crate) fn block_on_move(
     command: &[&[u8]],
     timeout: &[u8],
     source: &[u8],
     session: &Session,
     node: &Arc<Node>,
 ) -> Step {
-    let named: Vec<ByteString> = command.iter().copied().map(ByteString::from).collect();
-    let inner = Arguments::kept(&named);
-    let Some(found) = crate::command::spec::registry::find(inner.get(0)) else { return Reply::syntax_error().into() };
-    let (keys, asked) = (found.keys.of(&inner).unwrap_or_default(), of(command, source, session, node));
+    let words: Vec<ByteString> = command.iter().copied().map(ByteString::from).collect();
+    let inner = Arguments::kept(&words);
+    let Some(spec) = crate::command::spec::registry::find(inner.get(0)) else { return Reply::syntax_error().into() };
+    let (keys, plain) = (spec.keys.of(&inner).unwrap_or_default(), call_for(command, source, session, node));
     let request = match node.slots.are_together(keys.iter().copied()) {
-        true => asked,
-        false if node.spans_slots() => across(asked, &keys, true, node),
+        true => plain,
+        false if node.spans_slots() => with_cross_slot(plain, &keys, true, node),
         false => return Reply::cross_slot().into(),
     };
     let attempts = vec![Attempt {
         request,
-        look: look(source, session, node),
-        told: None,
+        probe: probe_request(source, session, node),
+        reply_key: None,
         kind: CellKind::Item,
-        takes_several: false,
-        moves: true,
-        last: session.last_write.clone(),
+        can_pop_many: false,
+        is_move: true,
+        last_write: session.last_write.clone(),
     }];
     begin(attempts, timeout, &[source], session, node)
 }
 
 /// Returns the kind of cell that the named command pops.
-fn taken_by(name: &[u8]) -> CellKind {
+fn popped_kind(name: &[u8]) -> CellKind {
     if matches!(name.first(), Some(b'Z' | b'z')) { CellKind::Score } else { CellKind::Item }
 }
 
-fn of(command: &[&[u8]], key: &[u8], session: &Session, node: &Node) -> Request {
+fn call_for(command: &[&[u8]], key: &[u8], session: &Session, node: &Node) -> Request {
     let call = Call::Command(command.iter().copied().map(ByteString::from).collect());
     request(session, node, key, Operation::Write(call.to_write()))
 }
 
-fn look(key: &[u8], session: &Session, node: &Node) -> Request {
+fn probe_request(key: &[u8], session: &Session, node: &Node) -> Request {
     request(session, node, key, Operation::Read(Read::Summary))
 }
 
@@ -212,27 +212,27 @@ fn begin(attempts: Vec<Attempt>, timeout: &[u8], keys: &[&[u8]], session: &Sessi
     let deadline = (seconds > 0.0).then(|| Instant::now() + Duration::from_secs_f64(seconds));
     let keys: Vec<Vec<u8>> = keys.iter().map(|key| session.database.stored(key).into_owned()).collect();
     // Commands do not block inside a transaction.
-    let (waits, seen, client) = (session.has_connection(), session.seen.clone(), session.id);
+    let (can_block, seen, client) = (session.has_connection(), session.seen.clone(), session.id);
     // Check all keys in one round.
-    let looks = attempts.iter().map(|attempt| attempt.look.clone()).collect();
-    let go_on = move |attempts: Vec<Attempt>, node: &Arc<Node>| match waits {
+    let probes = attempts.iter().map(|attempt| attempt.probe.clone()).collect();
+    let wait_or_nil = move |attempts: Vec<Attempt>, node: &Arc<Node>| match can_block {
         true => {
             let node = Arc::clone(node);
             Step::Wait(Box::pin(async move { wait(attempts, (&keys, client), deadline, &node, seen.as_ref()).await }))
         }
-        false if attempts.iter().any(|attempt| attempt.moves) => Reply::Null.into(),
+        false if attempts.iter().any(|attempt| attempt.is_move) => Reply::Null.into(),
         false => Reply::NullArray.into(),
     };
     Step::Ask(
-        looks,
+        probes,
         Box::new(move |found, node| {
-            let is_promising = |place: &usize| {
-                let attempt @ Attempt { look, kind, .. } = &attempts[*place];
-                let has_turn = |elements| !waits || node.waiting_clients.leave_one(&look.key, *kind, elements);
-                attempt.is_promising(&found[*place], has_turn)
+            let is_promising = |index: &usize| {
+                let attempt @ Attempt { probe, kind, .. } = &attempts[*index];
+                let has_turn = |elements| !can_block || node.waiting_clients.leave_one(&probe.key, *kind, elements);
+                attempt.is_promising(&found[*index], has_turn)
             };
             let promising = (0..found.len()).rev().filter(is_promising).collect();
-            try_next(promising, attempts, node, go_on)
+            try_next(promising, attempts, node, wait_or_nil)
         }),
     )
 }
@@ -244,18 +244,20 @@ fn try_next(
     node: &Node,
     otherwise: impl FnOnce(Vec<Attempt>, &Arc<Node>) -> Step + 'static,
 ) -> Step {
-    let Some(place) = promising.pop() else {
+    let Some(index) = promising.pop() else {
         return Step::Ask(Vec::new(), Box::new(move |_, node| otherwise(attempts, node)));
     };
-    let tried = &attempts[place];
-    let keys = vec![tried.look.key.clone()];
-    let asked = Deciding { asked: tried.request.clone(), keys, reads: None };
-    decide(
-        vec![asked],
+    let tried = &attempts[index];
+    let keys = vec![tried.probe.key.clone()];
+    let conditional = Conditional { request: tried.request.clone(), keys, read_quorum: None };
+    send_conditional(
+        vec![conditional],
         node,
-        Box::new(move |answers, node| match answers.first().and_then(|answer| attempts[place].given(answer, node)) {
-            Some(reply) => reply.into(),
-            None => try_next(promising, attempts, node, otherwise),
+        Box::new(move |answers, node| {
+            match answers.first().and_then(|answer| attempts[index].reply_to(answer, node)) {
+                Some(reply) => reply.into(),
+                None => try_next(promising, attempts, node, otherwise),
+            }
         }),
     )
 }
@@ -268,21 +270,21 @@ async fn wait(
     seen: Option<&Seen>,
 ) -> Reply {
     let waiting = node.waiting_clients.enter(keys, client, attempts.first().map(|attempt| attempt.kind));
-    let is_over = || deadline.is_some_and(|deadline| Instant::now() >= deadline);
+    let has_timed_out = || deadline.is_some_and(|deadline| Instant::now() >= deadline);
     loop {
-        let looks: Vec<_> = attempts.iter().map(|attempt| Seen::ask(seen, node, attempt.look.clone())).collect();
-        let mut found = Vec::with_capacity(looks.len());
-        for look in looks {
-            found.push(look.await);
+        let probes: Vec<_> = attempts.iter().map(|attempt| Seen::ask(seen, node, attempt.probe.clone())).collect();
+        let mut found = Vec::with_capacity(probes.len());
+        for probe in probes {
+            found.push(probe.await);
         }
         for (attempt, found) in attempts.iter().zip(&found) {
-            if !attempt.is_promising(found, |elements| waiting.has_turn(&attempt.look.key, elements)) {
+            if !attempt.is_promising(found, |elements| waiting.has_turn(&attempt.probe.key, elements)) {
                 continue;
             }
             let answer = Seen::ask(seen, node, attempt.request.clone()).await;
-            match attempt.given(&answer, node) {
+            match attempt.reply_to(&answer, node) {
                 // Keep waiting if the source has the wrong type, since it may change. A wrong destination is an error.
-                Some(reply) if reply == Reply::wrong_type() && !attempt.can_take(found) => {}
+                Some(reply) if reply == Reply::wrong_type() && !attempt.has_valid_source(found) => {}
                 Some(reply) => return reply,
                 None => {}
             }
@@ -290,18 +292,18 @@ async fn wait(
         if let Some(reply) = waiting.is_let_go(Reply::NullArray) {
             return reply;
         }
-        if is_over() {
+        if has_timed_out() {
             return Reply::NullArray;
         }
-        let again = Instant::now() + if sees_all(keys, node) { OWNER_POLL_INTERVAL } else { AGAIN };
-        let until = deadline.map_or(again, |deadline| deadline.min(again));
+        let next_poll_at = Instant::now() + if owns_all(keys, node) { OWNER_POLL_INTERVAL } else { POLL_INTERVAL };
+        let until = deadline.map_or(next_poll_at, |deadline| deadline.min(next_poll_at));
         // The loop tries once more, even after the timeout.
         let _ = timeout_at(until, waiting.changed()).await;
     }
 }
 
 /// Returns whether this node owns the keys with these stored names, and so sees every change to them.
-pub(crate) fn sees_all(keys: &[Vec<u8>], node: &Node) -> bool {
+pub(crate) fn owns_all(keys: &[Vec<u8>], node: &Node) -> bool {
     let view = node.view();
     keys.iter().all(|key| view.replicas(node.slots.partition_of(Namespace::split(key).1)).serving.contains(&node.id))
 }

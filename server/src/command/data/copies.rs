@@ -20,7 +20,7 @@ use crate::command::spec::{
 use crate::keyspace::dump::Dump;
 use crate::keyspace::rdb;
 use crate::node::Node;
-use crate::os::memory::memory as memory_of_process;
+use crate::os::memory::resident_bytes as memory_of_process;
 use crate::request::arguments::Arguments;
 use crate::request::background::{Background, LARGE_CELLS};
 use crate::request::call::{Call, Conditions, encode_command};
@@ -103,11 +103,11 @@ struct Transfer {
     /// The database of the destination, unless it is that of the source.
     database: Option<Namespace>,
     /// Whether the source is removed.
-    moves: bool,
+    is_move: bool,
     /// The reply on success.
-    done: fn() -> Reply,
+    done_reply: fn() -> Reply,
     /// The reply if the source does not exist.
-    missing: fn() -> Reply,
+    missing_reply: fn() -> Reply,
 }
 
 fn no_such_key() -> Reply {
@@ -117,23 +117,23 @@ fn no_such_key() -> Reply {
 const RENAME: Transfer = Transfer {
     conditions: Conditions { absent_only: false },
     database: None,
-    moves: true,
-    done: Reply::ok,
-    missing: no_such_key,
+    is_move: true,
+    done_reply: Reply::ok,
+    missing_reply: no_such_key,
 };
 const RENAMENX: Transfer = Transfer {
     conditions: Conditions { absent_only: true },
     database: None,
-    moves: true,
-    done: || Reply::Integer(1),
-    missing: no_such_key,
+    is_move: true,
+    done_reply: || Reply::Integer(1),
+    missing_reply: no_such_key,
 };
 const COPY: Transfer = Transfer {
     conditions: Conditions { absent_only: true },
     database: None,
-    moves: false,
-    done: || Reply::Integer(1),
-    missing: || Reply::Integer(0),
+    is_move: false,
+    done_reply: || Reply::Integer(1),
+    missing_reply: || Reply::Integer(0),
 };
 
 fn rename(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -145,7 +145,7 @@ fn renamenx(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
 }
 
 fn copy(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    copying(arguments, session.database, node).map_or_else(Step::Reply, |copy| transfer(arguments, session, node, copy))
+    copy_of(arguments, session.database, node).map_or_else(Step::Reply, |copy| transfer(arguments, session, node, copy))
 }
 
 fn move_key(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -167,20 +167,20 @@ fn same_key() -> Reply {
     Reply::error("ERR source and destination objects are the same")
 }
 
-fn copying(arguments: &Arguments<'_>, source: Namespace, node: &Node) -> Result<Transfer, Reply> {
-    let (mut copying, mut at) = (COPY, 3);
+fn copy_of(arguments: &Arguments<'_>, source: Namespace, node: &Node) -> Result<Transfer, Reply> {
+    let (mut copy, mut at) = (COPY, 3);
     while at < arguments.len() {
-        match arguments.word(at).as_str() {
-            "REPLACE" => copying.conditions.absent_only = false,
+        match arguments.keyword(at).as_str() {
+            "REPLACE" => copy.conditions.absent_only = false,
             "DB" if at + 1 < arguments.len() => {
                 at += 1;
-                copying.database = Some(arguments.database(at, node)?).filter(|database| *database != source);
+                copy.database = Some(arguments.database(at, node)?).filter(|database| *database != source);
             }
             _ => return Err(Reply::syntax_error()),
         }
         at += 1;
     }
-    if copying.database.is_none() && arguments.get(1) == arguments.get(2) { Err(same_key()) } else { Ok(copying) }
+    if copy.database.is_none() && arguments.get(1) == arguments.get(2) { Err(same_key()) } else { Ok(copy) }
 }
 
 /// Renames or copies a key: in one batch within a slot, and otherwise as a separate read, write and removal.
@@ -195,22 +195,22 @@ fn transfer(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, tran
     if let Err(refused) = check_name(node, from).and_then(|()| check_name(node, to)) {
         return refused.into();
     }
-    let (asker, from_key, to) = (RequestOptions::of(session), from.to_vec(), to.to_vec());
+    let (options, from_key, to) = (RequestOptions::of(session), from.to_vec(), to.to_vec());
     Step::ask_one(request(session, node, from, Operation::Read(Read::All)), move |answer, node| {
         let Answer::Found(found) = answer else { return refusal(&answer, node).into() };
         let (is_long, keys) = (found.cells.len() > LARGE_CELLS, (from_key.clone(), to.clone()));
         let writes = move || transfer.writes(found, keys);
         Background::then(is_long, node, writes, move |writes, node| {
-            let Some((put, removal)) = writes else { return (transfer.missing)().into() };
-            let mut there = asker.clone();
-            there.scope.database = transfer.database.unwrap_or(asker.scope.database);
-            call_on(&[&to], &to, put, &there, node).then(move |reply, node| match reply {
-                Reply::Integer(1) if transfer.moves => call_on(&[&from_key], &from_key, removal, &asker, node)
+            let Some((put, removal)) = writes else { return (transfer.missing_reply)().into() };
+            let mut target = options.clone();
+            target.scope.database = transfer.database.unwrap_or(options.scope.database);
+            call_on(&[&to], &to, put, &target, node).then(move |reply, node| match reply {
+                Reply::Integer(1) if transfer.is_move => call_on(&[&from_key], &from_key, removal, &options, node)
                     .map_reply(move |reply| match reply {
-                        Reply::Integer(_) => (transfer.done)(),
+                        Reply::Integer(_) => (transfer.done_reply)(),
                         refused => partly_executed(refused),
                     }),
-                Reply::Integer(1) => (transfer.done)().into(),
+                Reply::Integer(1) => (transfer.done_reply)().into(),
                 other => other.into(),
             })
         })
@@ -220,10 +220,10 @@ fn transfer(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, tran
 impl Transfer {
     /// Returns the writes that store a key under its new name and remove it under the old, if it exists.
     fn writes(self, found: Found, (from, to): (Vec<u8>, Vec<u8>)) -> Option<(Write, Write)> {
-        let event = if self.moves { "rename_to" } else { "copy_to" };
+        let event = if self.is_move { "rename_to" } else { "copy_to" };
         let put = Call::StoreAs(event.to_owned(), to.into(), Box::new(Dump::of(&found)?), self.conditions);
         // Remove only what was copied: a concurrent write to the old name survives.
-        let removed = found.cells.into_iter().filter(|_| self.moves).map(|(id, cell)| (id, Observed::of(&cell)));
+        let removed = found.cells.into_iter().filter(|_| self.is_move).map(|(id, cell)| (id, Observed::of(&cell)));
         Some((put.to_write(), Call::ForgetAs("rename_from".to_owned(), from.into(), removed.collect()).to_write()))
     }
 }
@@ -237,7 +237,7 @@ fn renamenx_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, n
 }
 
 fn copy_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let copy = copying(arguments, keys.namespace().unwrap_or_default(), node)?;
+    let copy = copy_of(arguments, keys.namespace().unwrap_or_default(), node)?;
     copy.execute((arguments.get(1), arguments.get(2)), Some("copy_to"), keys, node)
 }
 
@@ -246,7 +246,7 @@ fn move_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node:
     if database == keys.namespace() {
         return Err(same_key().into());
     }
-    Transfer { database, moves: true, ..COPY }.execute((key, key), Some("move_to"), keys, node)
+    Transfer { database, is_move: true, ..COPY }.execute((key, key), Some("move_to"), keys, node)
 }
 
 impl Transfer {
@@ -258,27 +258,27 @@ impl Transfer {
         keys: &mut Keys<'_, '_>,
         node: &Node,
     ) -> Done {
-        let Some(dump) = Dump::of(&keys.read(from, &Read::All)?) else { return Ok((self.missing)()) };
-        let there = self.database.or(keys.namespace());
-        if self.conditions.absent_only && within(there, keys, |keys| keys.read(to, &Read::Summary))?.kind.is_some() {
+        let Some(dump) = Dump::of(&keys.read(from, &Read::All)?) else { return Ok((self.missing_reply)()) };
+        let target = self.database.or(keys.namespace());
+        if self.conditions.absent_only && within(target, keys, |keys| keys.read(to, &Read::Summary))?.kind.is_some() {
             return Ok(Reply::Integer(0));
         }
         if from == to && self.database.is_none() {
-            return Ok((self.done)());
+            return Ok((self.done_reply)());
         }
         dump.check(to, node)?;
-        within(there, keys, |keys| dump.restore(to, keys))?;
-        if self.moves {
+        within(target, keys, |keys| dump.restore(to, keys))?;
+        if self.is_move {
             keys.write(from, &Write::RemoveKey)?;
         }
         if let Some(event) = event {
-            within(there, keys, |keys| keys.note(to, "new"));
-            if self.moves {
+            within(target, keys, |keys| keys.note(to, "new"));
+            if self.is_move {
                 keys.note(from, "move_from");
             }
-            within(there, keys, |keys| keys.note(to, event));
+            within(target, keys, |keys| keys.note(to, event));
         }
-        Ok((self.done)())
+        Ok((self.done_reply)())
     }
 }
 
@@ -289,18 +289,18 @@ fn dump(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
 fn restore(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let (mut replaces, mut is_absolute, mut at) = (false, false, 4);
     while at < arguments.len() {
-        match arguments.word(at).as_str() {
+        match arguments.keyword(at).as_str() {
             "REPLACE" => replaces = true,
             "ABSTTL" => is_absolute = true,
             "IDLETIME" | "FREQ" if at + 1 < arguments.len() => {
-                arguments.natural(at + 1, "ERR Invalid IDLETIME or FREQ value, must be >= 0")?;
+                arguments.non_negative(at + 1, "ERR Invalid IDLETIME or FREQ value, must be >= 0")?;
                 at += 1;
             }
             _ => return Err(Reply::syntax_error().into()),
         }
         at += 1;
     }
-    let ttl_ms = arguments.natural(2, "ERR Invalid TTL value, must be >= 0")?;
+    let ttl_ms = arguments.non_negative(2, "ERR Invalid TTL value, must be >= 0")?;
     let key = arguments.get(1);
     if !replaces && keys.read(key, &Read::Summary)?.kind.is_some() {
         return Err(Reply::error("BUSYKEY Target key name already exists.").into());
@@ -320,12 +320,12 @@ fn restore(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
 }
 
 fn object(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let sub = arguments.word(1);
+    let sub = arguments.keyword(1);
     match (sub.as_str(), arguments.len()) {
         ("ENCODING" | "REFCOUNT" | "IDLETIME" | "FREQ", 3) => {
             let (policy, used) = (
                 node.config.eviction(),
-                node.use_of(arguments.get(2)).min(node.started.elapsed().as_millis() as u64 + 255),
+                node.idle_or_frequency(arguments.get(2)).min(node.started.elapsed().as_millis() as u64 + 255),
             );
             read(session, node, arguments.get(2), Read::All, move |found| {
                 let Some(dump) = Dump::of(&found) else { return Reply::Null };

@@ -62,7 +62,7 @@ pub(crate) static COMMANDS: &[Command] = &[
 
 /// The unit and origin of an expiry time that a client gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Deadline {
+pub(crate) enum ExpiryUnit {
     /// In seconds from now.
     Seconds,
     /// In milliseconds from now.
@@ -73,14 +73,14 @@ pub(crate) enum Deadline {
     AtMilli,
 }
 
-impl Deadline {
+impl ExpiryUnit {
     /// Parses the option keyword of `SET` or `GETEX`.
-    pub(crate) fn of_word(word: &str) -> Option<Self> {
+    pub(crate) fn from_option(word: &str) -> Option<Self> {
         Some(match word {
-            "EX" => Deadline::Seconds,
-            "PX" => Deadline::Millis,
-            "EXAT" => Deadline::AtSecond,
-            "PXAT" => Deadline::AtMilli,
+            "EX" => ExpiryUnit::Seconds,
+            "PX" => ExpiryUnit::Millis,
+            "EXAT" => ExpiryUnit::AtSecond,
+            "PXAT" => ExpiryUnit::AtMilli,
             _ => return None,
         })
     }
@@ -102,29 +102,29 @@ impl Deadline {
     pub(crate) fn to_ms(self, number: i64, now_ms: u64) -> Option<i64> {
         let now_ms = i64::try_from(now_ms).ok()?;
         match self {
-            Deadline::Seconds => number.checked_mul(1_000)?.checked_add(now_ms),
-            Deadline::Millis => number.checked_add(now_ms),
-            Deadline::AtSecond => number.checked_mul(1_000),
-            Deadline::AtMilli => Some(number),
+            ExpiryUnit::Seconds => number.checked_mul(1_000)?.checked_add(now_ms),
+            ExpiryUnit::Millis => number.checked_add(now_ms),
+            ExpiryUnit::AtSecond => number.checked_mul(1_000),
+            ExpiryUnit::AtMilli => Some(number),
         }
     }
 }
 
 /// Returns a key's expiry time, in Unix milliseconds.
-pub(crate) fn deadline_of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<u64>, Refused> {
+pub(crate) fn expiry_of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<u64>, Refused> {
     let found = keys.read(key, &Read::Summary)?;
     Ok(found.kind.and(found.deadline_ms))
 }
 
 /// Sets a key's expiry time.
-pub(crate) fn put_deadline(keys: &mut Keys<'_, '_>, key: &[u8], deadline_ms: u64) -> Result<(), Refused> {
-    Ok(crate::keyspace::dump::set_deadline(keys, key, deadline_ms)?)
+pub(crate) fn put_expiry(keys: &mut Keys<'_, '_>, key: &[u8], expires_at_ms: u64) -> Result<(), Refused> {
+    Ok(crate::keyspace::dump::set_deadline(keys, key, expires_at_ms)?)
 }
 
 /// Removes a key's TTL, and returns whether it had one. It writes "never" explicitly, so that a concurrent TTL does not
 /// win, and under a volatile policy the contents again, so that a concurrent eviction does not.
-pub(crate) fn remove_deadline(keys: &mut Keys<'_, '_>, key: &[u8], node: &Node) -> Result<bool, Refused> {
-    if deadline_of(keys, key)?.is_none() {
+pub(crate) fn remove_expiry(keys: &mut Keys<'_, '_>, key: &[u8], node: &Node) -> Result<bool, Refused> {
+    if expiry_of(keys, key)?.is_none() {
         return Ok(false);
     }
     if node.others_evict_by_ttl() {
@@ -135,19 +135,19 @@ pub(crate) fn remove_deadline(keys: &mut Keys<'_, '_>, key: &[u8], node: &Node) 
 }
 
 fn expire(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    end(arguments, keys, Deadline::Seconds, "expire")
+    expire_key(arguments, keys, ExpiryUnit::Seconds, "expire")
 }
 
 fn pexpire(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    end(arguments, keys, Deadline::Millis, "pexpire")
+    expire_key(arguments, keys, ExpiryUnit::Millis, "pexpire")
 }
 
 fn expireat(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    end(arguments, keys, Deadline::AtSecond, "expireat")
+    expire_key(arguments, keys, ExpiryUnit::AtSecond, "expireat")
 }
 
 fn pexpireat(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    end(arguments, keys, Deadline::AtMilli, "pexpireat")
+    expire_key(arguments, keys, ExpiryUnit::AtMilli, "pexpireat")
 }
 
 /// The options `NX`, `XX`, `GT` and `LT`.
@@ -160,10 +160,10 @@ pub(super) struct TtlCondition {
 }
 
 impl TtlCondition {
-    pub(super) fn parse(arguments: &Arguments<'_>, places: std::ops::Range<usize>) -> Result<Self, Reply> {
+    pub(super) fn parse(arguments: &Arguments<'_>, positions: std::ops::Range<usize>) -> Result<Self, Reply> {
         let mut it = Self::default();
-        for at in places {
-            match arguments.word(at).as_str() {
+        for at in positions {
+            match arguments.keyword(at).as_str() {
                 "NX" => it.absent_only = true,
                 "XX" => it.present_only = true,
                 "GT" => it.later_only = true,
@@ -189,7 +189,7 @@ impl TtlCondition {
     }
 }
 
-fn end(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, unit: Deadline, command: &str) -> Done {
+fn expire_key(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, unit: ExpiryUnit, command: &str) -> Done {
     let number = arguments.integer(2)?;
     let condition = TtlCondition::parse(arguments, 3..arguments.len())?;
     let invalid = || Reply::error(format!("ERR invalid expire time in '{command}' command"));
@@ -199,41 +199,41 @@ fn end(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, unit: Deadline, comma
         return Ok(Reply::Integer(0));
     }
     let at_ms = u64::try_from(at_ms).unwrap_or(0);
-    if !condition.holds(deadline_of(keys, key)?, at_ms) {
+    if !condition.holds(expiry_of(keys, key)?, at_ms) {
         return Ok(Reply::Integer(0));
     }
     if at_ms <= keys.now_ms() {
         keys.write(key, &Write::RemoveKey)?;
     } else {
-        put_deadline(keys, key, at_ms)?;
+        put_expiry(keys, key, at_ms)?;
     }
     Ok(Reply::Integer(1))
 }
 
 fn persist(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    Ok(Reply::Integer(remove_deadline(keys, arguments.get(1), node)?.into()))
+    Ok(Reply::Integer(remove_expiry(keys, arguments.get(1), node)?.into()))
 }
 
 fn ttl(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    left(arguments, session, node, |at_ms, now_ms| (at_ms.saturating_sub(now_ms) + 500) / 1_000)
+    read_ttl(arguments, session, node, |at_ms, now_ms| (at_ms.saturating_sub(now_ms) + 500) / 1_000)
 }
 
 fn pttl(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    left(arguments, session, node, |at_ms, now_ms| at_ms.saturating_sub(now_ms))
+    read_ttl(arguments, session, node, |at_ms, now_ms| at_ms.saturating_sub(now_ms))
 }
 
 fn expiretime(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    left(arguments, session, node, |at_ms, _| (at_ms + 500) / 1_000)
+    read_ttl(arguments, session, node, |at_ms, _| (at_ms + 500) / 1_000)
 }
 
 fn pexpiretime(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    left(arguments, session, node, |at_ms, _| at_ms)
+    read_ttl(arguments, session, node, |at_ms, _| at_ms)
 }
 
-fn left(arguments: &Arguments<'_>, session: &Session, node: &Node, of: fn(u64, u64) -> u64) -> Step {
+fn read_ttl(arguments: &Arguments<'_>, session: &Session, node: &Node, convert: fn(u64, u64) -> u64) -> Step {
     read(session, node, arguments.get(1), Read::Summary, move |found: Found| match (found.kind, found.deadline_ms) {
         (None, _) => Reply::Integer(-2),
         (Some(_), None) => Reply::Integer(-1),
-        (Some(_), Some(at_ms)) => Reply::Integer(of(at_ms, crate::os::clock::wall_ms()) as i64),
+        (Some(_), Some(at_ms)) => Reply::Integer(convert(at_ms, crate::os::clock::wall_ms()) as i64),
     })
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use replica::{ByteString, Capabilities, CellId, CellKind, Keys, Read, Write};
 
 use crate::acl::Access;
-use crate::command::data::expiry::{Deadline, TtlCondition};
+use crate::command::data::expiry::{ExpiryUnit, TtlCondition};
 use crate::command::limits::check_member;
 use crate::command::requests::read_on_coordinator;
 use crate::command::spec::access::KeyAccess;
@@ -83,7 +83,7 @@ fn only_fields<'a>(arguments: &Arguments<'a>, node: &Node) -> Result<Vec<&'a [u8
 }
 
 /// Parses an expiry time into Unix milliseconds. Unlike a key's, it may be 0.
-fn time(unit: Deadline, arguments: &Arguments<'_>, at: usize, now_ms: u64, node: &Node) -> Result<u64, Refused> {
+fn time(unit: ExpiryUnit, arguments: &Arguments<'_>, at: usize, now_ms: u64, node: &Node) -> Result<u64, Refused> {
     let number = arguments.integer(at)?;
     let invalid = || format!("ERR invalid expire time in '{}' command", arguments.text(0).to_ascii_lowercase());
     let at_ms = unit.to_ms(number, now_ms).filter(|_| number >= 0).ok_or_else(|| Reply::error(invalid()))?;
@@ -144,7 +144,7 @@ impl<'h, 'a, 's> Hash<'h, 'a, 's> {
     }
 
     /// Builds a reply from one for each field, and records the events.
-    fn each(mut self, names: &[&[u8]], reply: impl Fn(&mut Self, &[u8], Option<Field>) -> Done) -> Done {
+    fn for_each_field(mut self, names: &[&[u8]], reply: impl Fn(&mut Self, &[u8], Option<Field>) -> Done) -> Done {
         let mut replies = Vec::with_capacity(names.len());
         for name in names {
             let field = self.field(name)?;
@@ -163,15 +163,15 @@ impl<'h, 'a, 's> Hash<'h, 'a, 's> {
 }
 
 fn hexpire(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let unit = match arguments.word(0).as_str() {
-        "HEXPIRE" => Deadline::Seconds,
-        "HPEXPIRE" => Deadline::Millis,
-        "HEXPIREAT" => Deadline::AtSecond,
-        _ => Deadline::AtMilli,
+    let unit = match arguments.keyword(0).as_str() {
+        "HEXPIRE" => ExpiryUnit::Seconds,
+        "HPEXPIRE" => ExpiryUnit::Millis,
+        "HEXPIREAT" => ExpiryUnit::AtSecond,
+        _ => ExpiryUnit::AtMilli,
     };
     let (at, names) = fields(arguments, 3, 1, node)?;
     let (condition, at_ms) = (TtlCondition::parse(arguments, 3..at)?, time(unit, arguments, 2, keys.now_ms(), node)?);
-    Hash::new(arguments, keys).each(&names, |hash, name, field| {
+    Hash::new(arguments, keys).for_each_field(&names, |hash, name, field| {
         Ok(Reply::Integer(match field {
             None => NO_FIELD,
             Some((_, current_ms)) if !condition.holds(current_ms, at_ms) => 0,
@@ -181,7 +181,7 @@ fn hexpire(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
 }
 
 fn hpersist(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    Hash::new(arguments, keys).each(&only_fields(arguments, node)?, |hash, name, field| {
+    Hash::new(arguments, keys).for_each_field(&only_fields(arguments, node)?, |hash, name, field| {
         Ok(Reply::Integer(match field {
             None => NO_FIELD,
             Some((_, None)) => NO_TTL,
@@ -191,17 +191,17 @@ fn hpersist(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
 }
 
 fn httl(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let command = arguments.word(0);
+    let command = arguments.keyword(0);
     let from_ms = if command.ends_with("TTL") { keys.now_ms() } else { 0 };
     let unit_ms = if command.starts_with("HP") { 1 } else { 1_000 };
-    Hash::new(arguments, keys).each(&only_fields(arguments, node)?, |_, _, field| {
+    Hash::new(arguments, keys).for_each_field(&only_fields(arguments, node)?, |_, _, field| {
         let shown = |at_ms: u64| ((at_ms.saturating_sub(from_ms) + unit_ms / 2) / unit_ms) as i64;
         Ok(Reply::Integer(field.map_or(NO_FIELD, |(_, at_ms)| at_ms.map_or(NO_TTL, shown))))
     })
 }
 
 fn hgetdel(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    Hash::new(arguments, keys).each(&only_fields(arguments, node)?, |hash, name, field| {
+    Hash::new(arguments, keys).for_each_field(&only_fields(arguments, node)?, |hash, name, field| {
         let Some((value, _)) = field else { return Ok(Reply::Null) };
         hash.remove(name, "hdel").map(|()| Reply::bulk(value))
     })
@@ -209,13 +209,13 @@ fn hgetdel(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
 
 fn hgetex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let (at, names) = fields(arguments, 2, 1, node)?;
-    let wanted = match (at, Deadline::of_word(&arguments.word(2))) {
+    let wanted = match (at, ExpiryUnit::from_option(&arguments.keyword(2))) {
         (2, _) => None,
         (3, _) if arguments.is(2, "PERSIST") => Some(None),
         (4, Some(unit)) => Some(Some(time(unit, arguments, 3, keys.now_ms(), node)?)),
         _ => return Err(Reply::syntax_error().into()),
     };
-    Hash::new(arguments, keys).each(&names, |hash, name, field| {
+    Hash::new(arguments, keys).for_each_field(&names, |hash, name, field| {
         let Some((value, current_ms)) = field else { return Ok(Reply::Null) };
         match wanted {
             Some(at_ms @ Some(_)) => drop(hash.expire(name, at_ms)?),
@@ -233,21 +233,21 @@ struct SetOptions {
     key_exists: Option<bool>,
     fields_exist: Option<bool>,
     keeps_ttl: bool,
-    at_ms: Option<u64>,
+    expires_at_ms: Option<u64>,
 }
 
 impl SetOptions {
     fn parse(arguments: &Arguments<'_>, end: usize, now_ms: u64, node: &Node) -> Result<Self, Refused> {
         let (mut it, mut at) = (Self::default(), 2);
         while at < end {
-            let (word, has_ttl) = (arguments.word(at), it.keeps_ttl || it.at_ms.is_some());
-            match (word.as_str(), Deadline::of_word(&word)) {
+            let (word, has_ttl) = (arguments.keyword(at), it.keeps_ttl || it.expires_at_ms.is_some());
+            match (word.as_str(), ExpiryUnit::from_option(&word)) {
                 ("NX" | "XX", _) if it.key_exists.is_none() => it.key_exists = Some(word == "XX"),
                 ("FNX" | "FXX", _) if it.fields_exist.is_none() => it.fields_exist = Some(word == "FXX"),
                 ("KEEPTTL", _) if !has_ttl => it.keeps_ttl = true,
                 (_, Some(unit)) if !has_ttl && at + 1 < end => {
                     at += 1;
-                    it.at_ms = Some(time(unit, arguments, at, now_ms, node)?);
+                    it.expires_at_ms = Some(time(unit, arguments, at, now_ms, node)?);
                 }
                 _ => return Err(Reply::syntax_error().into()),
             }
@@ -273,7 +273,7 @@ fn hsetex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
         hash.keys.write(hash.key, &Write::Put(CellKind::Field, vec![(ByteString::from(*name), value.into())]))?;
         match before.flatten().filter(|_| options.keeps_ttl) {
             Some(kept_ms) => hash.keys.expire_field(hash.key, name, Some(kept_ms))?,
-            None if options.at_ms.is_some() => drop(hash.expire(name, options.at_ms)?),
+            None if options.expires_at_ms.is_some() => drop(hash.expire(name, options.expires_at_ms)?),
             None => {}
         }
     }

@@ -55,8 +55,8 @@ pub(crate) static COMMANDS: &[Command] = &[
     )
     .with(Flags::MOVABLE_KEYS)
     .access(KeyAccess::All(Access::READ))
-    .stores(access::stored_by_radius::<6>),
-    on_connection("GEORADIUS_RO", -6, READ, ONE_KEY, GROUP, "Returns the members within a circle.", radius_only_read),
+    .destination(access::stored_by_radius::<6>),
+    on_connection("GEORADIUS_RO", -6, READ, ONE_KEY, GROUP, "Returns the members within a circle.", radius_ro),
     on_connection(
         "GEORADIUSBYMEMBER",
         -5,
@@ -68,7 +68,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     )
     .with(Flags::MOVABLE_KEYS)
     .access(KeyAccess::All(Access::READ))
-    .stores(access::stored_by_radius::<5>),
+    .destination(access::stored_by_radius::<5>),
     on_connection(
         "GEORADIUSBYMEMBER_RO",
         -5,
@@ -76,11 +76,11 @@ pub(crate) static COMMANDS: &[Command] = &[
         ONE_KEY,
         GROUP,
         "Returns the members within a circle around a member.",
-        radius_of_member_only_read,
+        radius_of_member_ro,
     ),
 ];
 
-fn place(arguments: &Arguments<'_>, at: usize) -> Result<Place, Refused> {
+fn parse_location(arguments: &Arguments<'_>, at: usize) -> Result<Place, Refused> {
     let (longitude, latitude) = (arguments.float(at)?, arguments.float(at + 1)?);
     let invalid = || Reply::error(format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"));
     Ok(Place::new(longitude, latitude).ok_or_else(invalid)?)
@@ -88,7 +88,7 @@ fn place(arguments: &Arguments<'_>, at: usize) -> Result<Place, Refused> {
 
 /// Parses a unit into its length in metres.
 fn unit(arguments: &Arguments<'_>, at: usize) -> Result<f64, Refused> {
-    Ok(match arguments.word(at).as_str() {
+    Ok(match arguments.keyword(at).as_str() {
         "M" => 1.0,
         "KM" => 1_000.0,
         "FT" => 0.304_8,
@@ -110,7 +110,7 @@ fn as_zadd(arguments: &Arguments<'_>) -> Result<Vec<ByteString>, Refused> {
     let mut words = vec![ByteString::from("ZADD")];
     words.extend((1..first).map(|at| ByteString::from(arguments.get(at))));
     for at in (first..arguments.len()).step_by(3) {
-        let score = place(arguments, at)?.score();
+        let score = parse_location(arguments, at)?.score();
         words.extend([ByteString::from(score.to_string()), ByteString::from(arguments.get(at + 2))]);
     }
     Ok(words)
@@ -119,7 +119,7 @@ fn as_zadd(arguments: &Arguments<'_>) -> Result<Vec<ByteString>, Refused> {
 fn add(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     match as_zadd(arguments) {
         Ok(words) => zadd(&Arguments::kept(&words), session, node),
-        Err(refused) => refused.at_once(node),
+        Err(refused) => refused.into_step(node),
     }
 }
 
@@ -127,12 +127,12 @@ fn add_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: 
     zadd_on_coordinator(&Arguments::kept(&as_zadd(arguments)?), keys, node)
 }
 
-/// Reads the locations of members, and builds the reply with `tell`.
-fn of_members(
+/// Reads the locations of members, and builds the reply with `to_reply`.
+fn with_locations(
     arguments: &Arguments<'_>,
     session: &Session,
     node: &Node,
-    tell: impl FnOnce(Vec<Option<Place>>) -> Reply + Send + 'static,
+    to_reply: impl FnOnce(Vec<Option<Place>>) -> Reply + Send + 'static,
     members: std::ops::Range<usize>,
 ) -> Step {
     let cells: Vec<CellId> = members.map(|at| CellId::score(arguments.get(at))).collect();
@@ -144,11 +144,11 @@ fn of_members(
     wanted.dedup();
     read_kind(session, node, arguments.get(1), Read::Cells(wanted), CellKind::Score, move |found| {
         let found = found.by_id();
-        tell(cells.iter().map(|cell| place_of(found.get(cell)?)).collect())
+        to_reply(cells.iter().map(|cell| location_of(found.get(cell)?)).collect())
     })
 }
 
-fn place_of(cell: &CellState) -> Option<Place> {
+fn location_of(cell: &CellState) -> Option<Place> {
     score_of(&cell.live).map(Place::of_score)
 }
 
@@ -159,20 +159,20 @@ fn coordinate(degrees: f64) -> Reply {
     Reply::Decimal(if text == "-0" { "0" } else { text }.to_owned())
 }
 
-fn coordinates(place: Place) -> Reply {
-    Reply::Array(vec![coordinate(place.longitude), coordinate(place.latitude)])
+fn coordinates(location: Place) -> Reply {
+    Reply::Array(vec![coordinate(location.longitude), coordinate(location.latitude)])
 }
 
 fn positions(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let tell = |places: Vec<Option<Place>>| {
-        Reply::Array(places.into_iter().map(|place| place.map_or(Reply::NullArray, coordinates)).collect())
+    let to_reply = |all: Vec<Option<Place>>| {
+        Reply::Array(all.into_iter().map(|it| it.map_or(Reply::NullArray, coordinates)).collect())
     };
-    of_members(arguments, session, node, tell, 2..arguments.len())
+    with_locations(arguments, session, node, to_reply, 2..arguments.len())
 }
 
 fn hashes(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let tell = |places: Vec<Option<Place>>| Reply::array(places.into_iter().map(|place| place.map(Place::hash)));
-    of_members(arguments, session, node, tell, 2..arguments.len())
+    let reply = |all: Vec<Option<Place>>| Reply::array(all.into_iter().map(|it| it.map(Place::hash)));
+    with_locations(arguments, session, node, reply, 2..arguments.len())
 }
 
 fn distance(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -183,13 +183,13 @@ fn distance(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
     };
     let metres = match metres {
         Ok(metres) => metres,
-        Err(refused) => return refused.at_once(node),
+        Err(refused) => return refused.into_step(node),
     };
-    let tell = move |places: Vec<Option<Place>>| match places.as_slice() {
+    let to_reply = move |locations: Vec<Option<Place>>| match locations.as_slice() {
         [Some(from), Some(to)] => length(from.distance_m(*to) / metres),
         _ => Reply::Null,
     };
-    of_members(arguments, session, node, tell, 2..4)
+    with_locations(arguments, session, node, to_reply, 2..4)
 }
 
 fn length(length: f64) -> Reply {
@@ -202,7 +202,7 @@ enum Form {
     Search,
     SearchAndStore,
     Radius,
-    RadiusOnlyRead,
+    RadiusReadOnly,
 }
 
 impl Form {
@@ -212,8 +212,8 @@ impl Form {
 }
 
 /// The centre of a search.
-enum Middle {
-    Place(Place),
+enum Centre {
+    Location(Place),
     Member(Vec<u8>),
 }
 
@@ -232,10 +232,10 @@ struct Target {
 }
 
 struct Search {
-    middle: Middle,
+    centre: Centre,
     area: Area,
     /// The length in metres of the unit for distances in the reply.
-    metres: f64,
+    unit_m: f64,
     with_coordinates: bool,
     with_distance: bool,
     with_score: bool,
@@ -246,18 +246,18 @@ struct Search {
 
 /// The centre and area of a search, if positional arguments gave them.
 #[derive(Default)]
-struct Said {
-    middle: Option<Middle>,
+struct Positional {
+    centre: Option<Centre>,
     area: Option<(Area, f64)>,
 }
 
-fn amount(arguments: &Arguments<'_>, at: usize, what: &str) -> Result<f64, Refused> {
+fn parse_length(arguments: &Arguments<'_>, at: usize, name: &str) -> Result<f64, Refused> {
     let number = parse_float(arguments.get(at));
-    Ok(number.ok_or_else(|| Reply::error(format!("ERR need numeric {what}")))?)
+    Ok(number.ok_or_else(|| Reply::error(format!("ERR need numeric {name}")))?)
 }
 
 fn circle(arguments: &Arguments<'_>, at: usize) -> Result<(Area, f64), Refused> {
-    let radius = amount(arguments, at, "radius")?;
+    let radius = parse_length(arguments, at, "radius")?;
     if radius < 0.0 {
         return Err(Reply::error("ERR radius cannot be negative").into());
     }
@@ -266,7 +266,7 @@ fn circle(arguments: &Arguments<'_>, at: usize) -> Result<(Area, f64), Refused> 
 }
 
 fn rectangle(arguments: &Arguments<'_>, at: usize) -> Result<(Area, f64), Refused> {
-    let (width, height) = (amount(arguments, at, "width")?, amount(arguments, at + 1, "height")?);
+    let (width, height) = (parse_length(arguments, at, "width")?, parse_length(arguments, at + 1, "height")?);
     if width < 0.0 || height < 0.0 {
         return Err(Reply::error("ERR height or width cannot be negative").into());
     }
@@ -275,8 +275,8 @@ fn rectangle(arguments: &Arguments<'_>, at: usize) -> Result<(Area, f64), Refuse
 }
 
 impl Search {
-    fn parse(arguments: &Arguments<'_>, form: Form, said: Said, from: usize) -> Result<Self, Refused> {
-        let Said { mut middle, mut area } = said;
+    fn parse(arguments: &Arguments<'_>, form: Form, given: Positional, from: usize) -> Result<Self, Refused> {
+        let Positional { mut centre, mut area } = given;
         let (mut with_coordinates, mut with_distance, mut with_score) = (false, false, false);
         let (mut order, mut count, mut any, mut at) = (Order::None, None, false, from);
         let mut target = (form == Form::SearchAndStore).then(|| Target {
@@ -285,22 +285,22 @@ impl Search {
             by_distance: false,
         });
         while at < arguments.len() {
-            let follow = arguments.len() - at - 1;
+            let remaining = arguments.len() - at - 1;
             let is_search = form.is_search();
-            match arguments.word(at).as_str() {
+            match arguments.keyword(at).as_str() {
                 "WITHDIST" => with_distance = true,
                 "WITHHASH" => with_score = true,
                 "WITHCOORD" => with_coordinates = true,
                 "ANY" => any = true,
                 "ASC" => order = Order::Nearest,
                 "DESC" => order = Order::Farthest,
-                "COUNT" if follow > 0 => {
+                "COUNT" if remaining > 0 => {
                     let number = arguments.integer(at + 1)?;
                     let number = usize::try_from(number).ok().filter(|number| *number > 0);
                     count = Some(number.ok_or_else(|| Reply::error("ERR COUNT must be > 0"))?);
                     at += 1;
                 }
-                word @ ("STORE" | "STOREDIST") if follow > 0 && form == Form::Radius => {
+                word @ ("STORE" | "STOREDIST") if remaining > 0 && form == Form::Radius => {
                     let (key, by_distance) = (arguments.get(at + 1).to_vec(), word == "STOREDIST");
                     target = Some(Target { key, event: "georadiusstore", by_distance });
                     at += 1;
@@ -308,19 +308,19 @@ impl Search {
                 "STOREDIST" if form == Form::SearchAndStore => {
                     target.iter_mut().for_each(|target| target.by_distance = true);
                 }
-                "FROMMEMBER" if follow > 0 && is_search && middle.is_none() => {
-                    middle = Some(Middle::Member(arguments.get(at + 1).to_vec()));
+                "FROMMEMBER" if remaining > 0 && is_search && centre.is_none() => {
+                    centre = Some(Centre::Member(arguments.get(at + 1).to_vec()));
                     at += 1;
                 }
-                "FROMLONLAT" if follow > 1 && is_search && middle.is_none() => {
-                    middle = Some(Middle::Place(place(arguments, at + 1)?));
+                "FROMLONLAT" if remaining > 1 && is_search && centre.is_none() => {
+                    centre = Some(Centre::Location(parse_location(arguments, at + 1)?));
                     at += 2;
                 }
-                "BYRADIUS" if follow > 1 && is_search && area.is_none() => {
+                "BYRADIUS" if remaining > 1 && is_search && area.is_none() => {
                     area = Some(circle(arguments, at + 1)?);
                     at += 2;
                 }
-                "BYBOX" if follow > 2 && is_search && area.is_none() => {
+                "BYBOX" if remaining > 2 && is_search && area.is_none() => {
                     area = Some(rectangle(arguments, at + 1)?);
                     at += 3;
                 }
@@ -329,14 +329,14 @@ impl Search {
             at += 1;
         }
         if target.is_some() && (with_coordinates || with_distance || with_score) {
-            let who = if form == Form::SearchAndStore { "GEOSEARCHSTORE" } else { "STORE option in GEORADIUS" };
-            let why = format!("ERR {who} is not compatible with WITHDIST, WITHHASH and WITHCOORD options");
+            let subject = if form == Form::SearchAndStore { "GEOSEARCHSTORE" } else { "STORE option in GEORADIUS" };
+            let why = format!("ERR {subject} is not compatible with WITHDIST, WITHHASH and WITHCOORD options");
             return Err(Reply::error(why).into());
         }
         let missing = |words: &str| {
             Reply::error(format!("ERR exactly one of {words} can be specified for {}", arguments.text(0)))
         };
-        let middle = middle.ok_or_else(|| missing("FROMMEMBER or FROMLONLAT"))?;
+        let centre = centre.ok_or_else(|| missing("FROMMEMBER or FROMLONLAT"))?;
         let (area, metres) = area.ok_or_else(|| missing("BYRADIUS and BYBOX"))?;
         if any && count.is_none() {
             return Err(Reply::error("ERR the ANY argument requires COUNT argument").into());
@@ -344,44 +344,44 @@ impl Search {
         if count.is_some() && order == Order::None && !any {
             order = Order::Nearest;
         }
-        Ok(Self { middle, area, metres, with_coordinates, with_distance, with_score, order, count, target })
+        Ok(Self { centre, area, unit_m: metres, with_coordinates, with_distance, with_score, order, count, target })
     }
 
     fn run(self, key: &[u8], session: &Session, node: &Arc<Node>) -> Step {
-        let named = check_name(node, key).and_then(|()| match &self.target {
+        let checked = check_name(node, key).and_then(|()| match &self.target {
             Some(target) => check_name(node, &target.key),
             None => Ok(()),
         });
-        if let Err(refused) = named {
+        if let Err(refused) = checked {
             return refused.into();
         }
-        let (asker, all) = (RequestOptions::of(session), request(session, node, key, Operation::Read(Read::All)));
+        let (options, all) = (RequestOptions::of(session), request(session, node, key, Operation::Read(Read::All)));
         Step::ask_one(all, move |answer, node| match answer {
-            Answer::Found(found) => match self.found(&found) {
-                Ok(hits) => self.finish(hits, &asker, node),
+            Answer::Found(found) => match self.hits(&found) {
+                Ok(hits) => self.finish(hits, &options, node),
                 Err(refused) => refused.into(),
             },
             other => refusal(&other, node).into(),
         })
     }
 
-    fn found(&self, found: &Found) -> Result<Vec<Hit>, Reply> {
+    fn hits(&self, found: &Found) -> Result<Vec<Hit>, Reply> {
         match found.kind {
             None => return Ok(Vec::new()),
             Some(CellKind::Score) => {}
             Some(_) => return Err(Reply::wrong_type()),
         }
-        let middle = match &self.middle {
-            Middle::Place(place) => *place,
-            Middle::Member(member) => found
+        let centre = match &self.centre {
+            Centre::Location(location) => *location,
+            Centre::Member(member) => found
                 .cell(&CellId::score(member.clone()))
-                .and_then(place_of)
+                .and_then(location_of)
                 .ok_or_else(|| Reply::error("ERR could not decode requested zset member"))?,
         };
         let hit = |(member, score): (&[u8], f64)| {
-            let place = Place::of_score(score);
-            let distance_m = self.area.distance_m(middle, place)?;
-            Some(Hit { member: member.to_vec(), score, place, distance: distance_m / self.metres })
+            let location = Place::of_score(score);
+            let distance_m = self.area.distance_m(centre, location)?;
+            Some(Hit { member: member.to_vec(), score, location, distance: distance_m / self.unit_m })
         };
         let scored = found.of(CellKind::Score).filter_map(|(name, cell)| Some((name, score_of(&cell.live)?)));
         let mut hits: Vec<Hit> = scored.filter_map(hit).collect();
@@ -394,12 +394,12 @@ impl Search {
         Ok(hits)
     }
 
-    fn finish(self, hits: Vec<Hit>, asker: &RequestOptions, node: &Arc<Node>) -> Step {
+    fn finish(self, hits: Vec<Hit>, options: &RequestOptions, node: &Arc<Node>) -> Step {
         let Some(Target { key, event, by_distance }) = &self.target else {
             return Reply::Array(hits.into_iter().map(|hit| self.show(hit)).collect()).into();
         };
         let scored = hits.into_iter().map(|hit| (hit.member, if *by_distance { hit.distance } else { hit.score }));
-        put(key, scored.collect(), event, asker, node)
+        put(key, scored.collect(), event, options, node)
     }
 
     fn show(&self, hit: Hit) -> Reply {
@@ -410,7 +410,7 @@ impl Search {
         let mut shown = vec![member];
         shown.extend(self.with_distance.then(|| length(hit.distance)));
         shown.extend(self.with_score.then_some(Reply::Integer(hit.score as i64)));
-        shown.extend(self.with_coordinates.then(|| coordinates(hit.place)));
+        shown.extend(self.with_coordinates.then(|| coordinates(hit.location)));
         Reply::Array(shown)
     }
 }
@@ -419,48 +419,48 @@ impl Search {
 struct Hit {
     member: Vec<u8>,
     score: f64,
-    place: Place,
+    location: Place,
     /// In the unit that was asked for.
     distance: f64,
 }
 
-fn start(found: Result<Search, Refused>, key: &[u8], session: &Session, node: &Arc<Node>) -> Step {
-    match found {
+fn start(parsed: Result<Search, Refused>, key: &[u8], session: &Session, node: &Arc<Node>) -> Step {
+    match parsed {
         Ok(search) => search.run(key, session, node),
-        Err(refused) => refused.at_once(node),
+        Err(refused) => refused.into_step(node),
     }
 }
 
 fn search(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    start(Search::parse(arguments, Form::Search, Said::default(), 2), arguments.get(1), session, node)
+    start(Search::parse(arguments, Form::Search, Positional::default(), 2), arguments.get(1), session, node)
 }
 
 fn search_and_store(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    start(Search::parse(arguments, Form::SearchAndStore, Said::default(), 3), arguments.get(2), session, node)
+    start(Search::parse(arguments, Form::SearchAndStore, Positional::default(), 3), arguments.get(2), session, node)
 }
 
-fn around_place(arguments: &Arguments<'_>, form: Form) -> Result<Search, Refused> {
-    let middle = Some(Middle::Place(place(arguments, 2)?));
-    Search::parse(arguments, form, Said { middle, area: Some(circle(arguments, 4)?) }, 6)
+fn around_location(arguments: &Arguments<'_>, form: Form) -> Result<Search, Refused> {
+    let centre = Some(Centre::Location(parse_location(arguments, 2)?));
+    Search::parse(arguments, form, Positional { centre, area: Some(circle(arguments, 4)?) }, 6)
 }
 
 fn around_member(arguments: &Arguments<'_>, form: Form) -> Result<Search, Refused> {
-    let middle = Some(Middle::Member(arguments.get(2).to_vec()));
-    Search::parse(arguments, form, Said { middle, area: Some(circle(arguments, 3)?) }, 5)
+    let centre = Some(Centre::Member(arguments.get(2).to_vec()));
+    Search::parse(arguments, form, Positional { centre, area: Some(circle(arguments, 3)?) }, 5)
 }
 
 fn radius(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    start(around_place(arguments, Form::Radius), arguments.get(1), session, node)
+    start(around_location(arguments, Form::Radius), arguments.get(1), session, node)
 }
 
-fn radius_only_read(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    start(around_place(arguments, Form::RadiusOnlyRead), arguments.get(1), session, node)
+fn radius_ro(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    start(around_location(arguments, Form::RadiusReadOnly), arguments.get(1), session, node)
 }
 
 fn radius_of_member(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     start(around_member(arguments, Form::Radius), arguments.get(1), session, node)
 }
 
-fn radius_of_member_only_read(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    start(around_member(arguments, Form::RadiusOnlyRead), arguments.get(1), session, node)
+fn radius_of_member_ro(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    start(around_member(arguments, Form::RadiusReadOnly), arguments.get(1), session, node)
 }

@@ -9,9 +9,9 @@ use replica::{ByteString, CellId, CellKind, Found, Keys, Read, Write, Written};
 
 use crate::acl::Access;
 use crate::command::data::scan::{Collection, scan};
-use crate::command::data::sets::{Draws, by_chance, drawn};
+use crate::command::data::sets::{Draws, draw_random, parse_draws};
 use crate::command::data::strings::add_float;
-use crate::command::limits::{check_cells, check_member, check_value, names};
+use crate::command::limits::{check_cells, check_member, check_value, checked_members};
 use crate::command::requests::{read_kind, read_on_coordinator, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
@@ -132,8 +132,8 @@ fn with_field(
         return refused.into();
     }
     let field = CellId::field(arguments.get(2));
-    let what = Read::Cells(vec![field.clone()]);
-    read_kind(session, node, arguments.get(1), what, CellKind::Field, move |found| {
+    let read = Read::Cells(vec![field.clone()]);
+    read_kind(session, node, arguments.get(1), read, CellKind::Field, move |found| {
         reply(found.cell(&field).and_then(|state| reading::winner(&state.live)))
     })
 }
@@ -151,14 +151,14 @@ fn hstrlen(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 }
 
 fn hmget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let fields: Vec<CellId> = match names(arguments, 2, node) {
+    let fields: Vec<CellId> = match checked_members(arguments, 2, node) {
         Ok(fields) => fields.into_iter().map(|field| CellId::field(field.0)).collect(),
         Err(refused) => return refused.into(),
     };
-    let mut asked = fields.clone();
-    asked.sort_unstable();
-    asked.dedup();
-    read_kind(session, node, arguments.get(1), Read::Cells(asked), CellKind::Field, move |found| {
+    let mut distinct = fields.clone();
+    distinct.sort_unstable();
+    distinct.dedup();
+    read_kind(session, node, arguments.get(1), Read::Cells(distinct), CellKind::Field, move |found| {
         // A field that is named again shares its value.
         let values = found.of(CellKind::Field).map(|(name, cell)| (name, reading::winner(&cell.live)));
         let values: HashMap<&[u8], Reply> =
@@ -168,7 +168,7 @@ fn hmget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
 }
 
 fn hdel(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let fields = match names(arguments, 2, node) {
+    let fields = match checked_members(arguments, 2, node) {
         Ok(fields) => fields,
         Err(refused) => return refused.into(),
     };
@@ -236,8 +236,8 @@ fn hrandfield(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>)
         4 if arguments.is(3, "WITHVALUES") => true,
         _ => return Err(Reply::syntax_error().into()),
     };
-    let (key, draws) = (arguments.get(1), drawn(arguments)?);
-    let chosen = by_chance(keys, key, CellKind::Field, draws, &mut fastrand::Rng::new())?;
+    let (key, draws) = (arguments.get(1), parse_draws(arguments)?);
+    let chosen = draw_random(keys, key, CellKind::Field, draws, &mut fastrand::Rng::new())?;
     let mut fields = chosen.into_iter().map(|(field, _)| field);
     Ok(match (draws, with_values) {
         (Draws::One, _) => fields.next().into(),

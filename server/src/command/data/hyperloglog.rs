@@ -75,12 +75,12 @@ pub(crate) static COMMANDS: &[Command] = &[
     .notifies(Events::Always("pfadd")),
 ];
 
-fn not_one() -> Refused {
+fn not_a_sketch() -> Refused {
     Reply::error("WRONGTYPE Key is not a valid HyperLogLog string value.").into()
 }
 
 fn parse(bytes: &[u8]) -> Result<Sketch, Refused> {
-    Sketch::parse(bytes).ok_or_else(not_one)
+    Sketch::parse(bytes).ok_or_else(not_a_sketch)
 }
 
 /// Adds one key's sketch to a union of keys.
@@ -94,7 +94,7 @@ fn unite(all: &mut Sketch, one: &Sketch) -> Result<(), Refused> {
 }
 
 /// Returns the union of all siblings, and whether there were several.
-fn joined(found: &Found) -> Result<Option<(Sketch, bool)>, Refused> {
+fn merged(found: &Found) -> Result<Option<(Sketch, bool)>, Refused> {
     let Some(cell) = found.cell(&CellId::value()) else { return Ok(None) };
     let siblings = reading::siblings(&cell.live);
     let mut all: Option<Sketch> = None;
@@ -106,15 +106,15 @@ fn joined(found: &Found) -> Result<Option<(Sketch, bool)>, Refused> {
 }
 
 fn value_of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<(Sketch, bool)>, Refused> {
-    joined(&of_kind(keys, key, CellKind::Value, &Read::Cells(vec![CellId::value()]))?)
+    merged(&of_kind(keys, key, CellKind::Value, &Read::Cells(vec![CellId::value()]))?)
 }
 
 fn pfadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let before = value_of(keys, arguments.get(1))?;
     let mut changes = before.is_none();
     let (mut hll, has_siblings) = before.unwrap_or_default();
-    for thing in arguments.skip(2) {
-        changes |= hll.add(thing);
+    for element in arguments.skip(2) {
+        changes |= hll.add(element);
     }
     if changes || has_siblings {
         keys.join(arguments.get(1), &hll.to_bytes())?;
@@ -123,7 +123,7 @@ fn pfadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> D
 }
 
 /// Reads all keys, and continues with their union.
-fn together(
+fn with_union(
     arguments: &Arguments<'_>,
     session: &Session,
     node: &Arc<Node>,
@@ -137,8 +137,8 @@ fn together(
     {
         return refusal(&no_owner(partition, node), node).into();
     }
-    let ask = |key| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()])));
-    let requests = arguments.skip(1).map(ask).collect();
+    let read = |key| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()])));
+    let requests = arguments.skip(1).map(read).collect();
     Step::Ask(
         requests,
         Box::new(move |answers, node| {
@@ -151,9 +151,9 @@ fn together(
                 if found.kind.is_some_and(|kind| kind != CellKind::Value) {
                     return Reply::wrong_type().into();
                 }
-                if let Err(refused) = joined(found).and_then(|one| one.map_or(Ok(()), |(one, _)| unite(&mut all, &one)))
+                if let Err(refused) = merged(found).and_then(|one| one.map_or(Ok(()), |(one, _)| unite(&mut all, &one)))
                 {
-                    return refused.at_once(node);
+                    return refused.into_step(node);
                 }
             }
             then(all)
@@ -162,14 +162,14 @@ fn together(
 }
 
 fn pfcount(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    together(arguments, session, node, |all| Reply::Integer(all.estimate() as i64).into())
+    with_union(arguments, session, node, |all| Reply::Integer(all.estimate() as i64).into())
 }
 
 fn pfmerge(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let (to, asker, keeper) = (arguments.get(1).to_vec(), RequestOptions::of(session), Arc::clone(node));
-    together(arguments, session, node, move |all| {
+    let (to, options, owned_node) = (arguments.get(1).to_vec(), RequestOptions::of(session), Arc::clone(node));
+    with_union(arguments, session, node, move |all| {
         let put = [b"DOT.PFJOIN".to_vec(), to.clone(), all.to_bytes()].map(replica::ByteString);
-        call_at(&to, &Call::Command(put.into()), &asker, &keeper)
+        call_at(&to, &Call::Command(put.into()), &options, &owned_node)
     })
 }
 

@@ -14,8 +14,8 @@ use serde_json::{Number, Value};
 
 use crate::command::data::json::path::{Path, Place};
 use crate::command::limits::{check_document, require_documents};
-use crate::command::requests::{call, look};
-use crate::keyspace::document::{self, Open};
+use crate::command::requests::{call, forward_read};
+use crate::keyspace::document::{self, OpenDocument};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
@@ -38,7 +38,7 @@ enum Change {
 }
 
 impl Change {
-    fn least_bytes(&self) -> usize {
+    fn min_bytes(&self) -> usize {
         match self {
             Self::Set(value) => document::measure(value).0,
             Self::Insert(_, all) => all.iter().map(|value| document::measure(value).0).sum(),
@@ -75,13 +75,13 @@ impl<'n> Plan<'n> {
     }
 
     fn add(&mut self, place: &[PathSegment], change: Change) -> Result<(), Reply> {
-        self.bytes += change.least_bytes();
+        self.bytes += change.min_bytes();
         self.changes.push((place.to_vec(), change));
         check_document(self.bytes, self.node)
     }
 
     /// Makes the edits as one. Inner and later places come first, so that no edit moves the place of the next.
-    fn execute(mut self, document: &mut Open<'_>, keys: &mut Keys<'_, '_>) -> Result<(), Refused> {
+    fn execute(mut self, document: &mut OpenDocument<'_>, keys: &mut Keys<'_, '_>) -> Result<(), Refused> {
         if self.changes.is_empty() {
             return Ok(());
         }
@@ -94,16 +94,16 @@ impl<'n> Plan<'n> {
     }
 }
 
-fn inside(place: &[PathSegment], segment: PathSegment) -> Place {
+fn child(place: &[PathSegment], segment: PathSegment) -> Place {
     place.iter().cloned().chain([segment]).collect()
 }
 
 /// Opens a document, which may not exist.
-fn open<'a>(key: &'a [u8], keys: &Keys<'_, '_>, node: &'a Node) -> Result<Open<'a>, Refused> {
-    Some(node.document(key, keys)?).filter(|it| !it.is_hidden).ok_or_else(|| Reply::wrong_type().into())
+fn open<'a>(key: &'a [u8], keys: &Keys<'_, '_>, node: &'a Node) -> Result<OpenDocument<'a>, Refused> {
+    Some(node.document(key, keys)?).filter(|it| !it.is_other_type).ok_or_else(|| Reply::wrong_type().into())
 }
 
-fn existing<'a>(key: &'a [u8], keys: &Keys<'_, '_>, node: &'a Node) -> Result<Open<'a>, Refused> {
+fn existing<'a>(key: &'a [u8], keys: &Keys<'_, '_>, node: &'a Node) -> Result<OpenDocument<'a>, Refused> {
     Some(open(key, keys, node)?).filter(|it| it.exists()).ok_or_else(|| no_such_key().into())
 }
 
@@ -144,7 +144,7 @@ fn update(
     let replies = found.iter().map(|(place, json)| plan(place, json, &mut edits)).collect::<Result<Vec<_>, _>>()?;
     edits.execute(&mut document, keys)?;
     match path.is_legacy {
-        true => replies.into_iter().flatten().next_back().ok_or_else(|| path.lacks(wanted).into()),
+        true => replies.into_iter().flatten().next_back().ok_or_else(|| path.type_mismatch(wanted).into()),
         false => Ok(Reply::Array(replies.into_iter().map(|reply| reply.unwrap_or(Reply::Null)).collect())),
     }
 }
@@ -175,7 +175,7 @@ fn is_resp3(arguments: &Arguments<'_>, len: usize) -> Result<bool, Reply> {
 fn by_protocol(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let words = for_resp3(arguments, session).unwrap_or_else(|| arguments.to_kept());
     match arguments.is(0, "JSON.TYPE") {
-        true => look(&Arguments::kept(&words), session, node),
+        true => forward_read(&Arguments::kept(&words), session, node),
         false => call(&Arguments::kept(&words), session, node),
     }
 }

@@ -9,19 +9,19 @@ use crate::resp::Reply;
 type Page = (Vec<(ByteString, CellKind)>, Option<KeyHash>);
 
 /// Returns the operation that asks a partition for a page of `DOT.KEYS`.
-pub(crate) fn ask_for_page(from: KeyHash, count: u32) -> Operation {
+pub(crate) fn page_operation(from: KeyHash, count: u32) -> Operation {
     Operation::Read(Read::Call(Call::AllKeys(from, count).encode()))
 }
 
-/// Answers [`ask_for_page`] at the coordinator.
+/// Answers [`page_operation`] at the coordinator.
 pub(crate) fn page_of_all_keys(from: KeyHash, count: u32, keys: &Keys<'_, '_>) -> Result<Reply, Failure> {
     // Writing into memory does not fail for such types.
     Ok(Reply::bulk(postcard::to_allocvec(&keys.page_with_notes(from, count)?).unwrap_or_default()))
 }
 
 /// Decodes the page in the coordinator's answer.
-pub(crate) fn page_in(found: &Found) -> Result<Page, Reply> {
-    let page = match call::said(&found.said.0) {
+pub(crate) fn decode_page(found: &Found) -> Result<Page, Reply> {
+    let page = match call::decode_reply(&found.said.0) {
         Reply::Bulk(page) => postcard::from_bytes(&page).ok(),
         _ => None,
     };

@@ -9,7 +9,7 @@ use replica::{
 use crate::acl::Access;
 use crate::command::data::key_pages;
 use crate::command::limits::check_name;
-use crate::command::requests::{everywhere, note_all, notify_misses, of_partition, read, request};
+use crate::command::requests::{notify_misses, partition_request, per_partition, read, record_last_write, request};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
@@ -21,23 +21,23 @@ use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
 use crate::request::background::{Background, LARGE_CELLS};
-use crate::request::call::{Across, Call};
+use crate::request::call::{Call, CrossSlot};
 use crate::request::error::{first_refusal, refusal};
 use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
 /// The most partitions, and roughly the most keys, that `FLUSHALL` clears in one round while other commands wait.
-const CLEARED_PARTITIONS: u64 = 32;
-const CLEARED_KEYS: u64 = 2_000;
+const FLUSH_ROUND_PARTITIONS: u64 = 32;
+const FLUSH_ROUND_KEYS: u64 = 2_000;
 /// The number of pages that `KEYS` reads at once, and the most keys per page. A page takes up to a sixteenth of the
 /// budget.
-const LISTED_PAGES: usize = 8;
-const LISTED_KEYS: u32 = 100_000;
+const PAGES_PER_ROUND: usize = 8;
+const MAX_PAGE_KEYS: u32 = 100_000;
 /// The width of a key's hash.
 const HASH_BITS: u32 = 48;
 /// The number of cursor bits for the position within a partition.
-const PLACE_BITS: u32 = HASH_BITS - KeyHash::PAGE_BITS;
+const POSITION_BITS: u32 = HASH_BITS - KeyHash::PAGE_BITS;
 
 const GROUP: &str = "generic";
 /// The flags of a command that reads all keys.
@@ -112,7 +112,7 @@ fn for_each_key(
         (session.last_write.clone(), requests.iter().map(|request| request.key.clone()).collect::<Vec<_>>());
     Step::ask_all(requests, move |answers, node| {
         notify_misses(&keys, &answers, node);
-        note_all(&last, keys, &answers);
+        record_last_write(&last, keys, &answers);
         first_refusal(&answers, node).unwrap_or_else(|| Reply::Integer(answers.iter().map(count).sum()))
     })
 }
@@ -137,8 +137,8 @@ fn kind(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
 
 fn dbsize(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let database = session.database;
-    Step::ask_all(everywhere(session, node, &census(false, node)), move |answers, node| {
-        let keys: u64 = answers.iter().map(|answer| counted_in(database, answer)).sum();
+    Step::ask_all(per_partition(session, node, &census(false, node)), move |answers, node| {
+        let keys: u64 = answers.iter().map(|answer| key_count_in(database, answer)).sum();
         first_refusal(&answers, node).unwrap_or(Reply::Integer(keys as i64))
     })
 }
@@ -148,7 +148,7 @@ pub(crate) fn census(with_ttls: bool, node: &Node) -> Operation {
     if node.peers.all_have(Capabilities::NAMESPACES) { Operation::Census { with_ttls } } else { Operation::Count }
 }
 
-fn counted_in(database: Namespace, census: &Answer) -> u64 {
+fn key_count_in(database: Namespace, census: &Answer) -> u64 {
     census.census().find(|(of, _)| *of == database).map_or(0, |(_, count)| count.keys)
 }
 
@@ -162,12 +162,12 @@ fn keys_in(database: Namespace, page: Vec<(ByteString, CellKind)>) -> impl Itera
 }
 
 fn keys_like(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let first = Operation::Scan { from: KeyHash(0), count_keys: LISTED_KEYS, conflicts_only: false };
+    let first = Operation::Scan { from: KeyHash(0), count_keys: MAX_PAGE_KEYS, conflicts_only: false };
     let listing = Listing {
         database: session.database,
         pattern: arguments.get(1).to_vec(),
-        pages: everywhere(session, node, &first),
-        found: Vec::new(),
+        pending_pages: per_partition(session, node, &first),
+        matches: Vec::new(),
         budget: Budget::of(node),
     };
     listing.step(node)
@@ -178,81 +178,81 @@ struct Listing {
     database: Namespace,
     pattern: Vec<u8>,
     /// The pages that are yet to be read.
-    pages: Vec<Request>,
+    pending_pages: Vec<Request>,
     /// The matches of each page. One growing vector would be copied on the worker.
-    found: Vec<Vec<Reply>>,
+    matches: Vec<Vec<Reply>>,
     budget: Budget,
 }
 
 impl Listing {
     fn step(mut self, node: &Arc<Node>) -> Step {
-        if self.pages.is_empty() {
-            let is_long = self.found.iter().map(Vec::len).sum::<usize>() > LARGE_CELLS;
-            return Background::reply(is_long, node, || Reply::Array(self.found.into_iter().flatten().collect()));
+        if self.pending_pages.is_empty() {
+            let is_long = self.matches.iter().map(Vec::len).sum::<usize>() > LARGE_CELLS;
+            return Background::reply(is_long, node, || Reply::Array(self.matches.into_iter().flatten().collect()));
         }
-        let asked = self.pages.split_off(self.pages.len().saturating_sub(LISTED_PAGES));
+        let pages = self.pending_pages.split_off(self.pending_pages.len().saturating_sub(PAGES_PER_ROUND));
         Step::Ask(
-            asked.clone(),
+            pages.clone(),
             Box::new(move |answers, node| {
-                let taken = asked.into_iter().zip(answers).try_for_each(|(page, answer)| self.take(page, answer, node));
+                let taken = pages.into_iter().zip(answers).try_for_each(|(page, answer)| self.add(page, answer, node));
                 taken.map_or_else(Step::Reply, |()| self.step(node))
             }),
         )
     }
 
-    fn take(&mut self, page: Request, answer: Answer, node: &Node) -> Result<(), Reply> {
+    fn add(&mut self, page: Request, answer: Answer, node: &Node) -> Result<(), Reply> {
         let Answer::Page(keys, next, _) = answer else { return Err(refusal(&answer, node)) };
         let matching = keys_in(self.database, keys).filter(|(key, _)| glob::matches(&self.pattern, key));
-        self.found.push(self.budget.collect(matching.map(|(key, _)| Reply::bulk(key)), Reply::size_bytes)?);
-        let rest = next.map(|from| Operation::Scan { from, count_keys: LISTED_KEYS, conflicts_only: false });
-        self.pages.extend(rest.map(|operation| Request { operation, ..page }));
+        self.matches.push(self.budget.collect(matching.map(|(key, _)| Reply::bulk(key)), Reply::size_bytes)?);
+        let rest = next.map(|from| Operation::Scan { from, count_keys: MAX_PAGE_KEYS, conflicts_only: false });
+        self.pending_pages.extend(rest.map(|operation| Request { operation, ..page }));
         Ok(())
     }
 }
 
 fn randomkey(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let (template, database) = (of_partition(session, node, Operation::Count), session.database);
+    let (template, database) = (partition_request(session, node, Operation::Count), session.database);
     Step::Ask(
-        everywhere(session, node, &census(false, node)),
+        per_partition(session, node, &census(false, node)),
         Box::new(move |answers, node| {
             if let Some(refused) = first_refusal(&answers, node) {
                 return refused.into();
             }
-            let counts = answers.iter().map(|answer| counted_in(database, answer));
+            let counts = answers.iter().map(|answer| key_count_in(database, answer));
             let counts = PartitionId::all().zip(counts).filter(|(_, count)| *count > 0).collect();
-            Draw { counts, template, database }.partition()
+            RandomKey { counts, template, database }.pick_partition()
         }),
     )
 }
 
 /// `RANDOMKEY` in progress.
-struct Draw {
+struct RandomKey {
     /// The partitions that have not been tried, with their numbers of keys.
     counts: Vec<(PartitionId, u64)>,
     template: Request,
     database: Namespace,
 }
 
-impl Draw {
+impl RandomKey {
     /// Picks a partition, weighted by its number of keys.
-    fn partition(mut self) -> Step {
+    fn pick_partition(mut self) -> Step {
         let mut at = fastrand::u64(..self.counts.iter().map(|(_, count)| count).sum::<u64>().max(1));
         let chosen = self.counts.iter().position(|(_, count)| at.checked_sub(*count).map(|rest| at = rest).is_none());
         let Some(chosen) = chosen else { return Reply::Null.into() };
         self.template.partition = self.counts.swap_remove(chosen).0;
-        self.key(KeyHash(fastrand::u64(..1 << HASH_BITS)), 16, false)
+        self.pick_key(KeyHash(fastrand::u64(..1 << HASH_BITS)), 16, false)
     }
 
     /// Picks a key from the next page that has any. Tries another partition if all the counted keys have expired.
-    fn key(self, from: KeyHash, count_keys: u32, has_wrapped: bool) -> Step {
+    fn pick_key(self, from: KeyHash, count_keys: u32, has_wrapped: bool) -> Step {
         let operation = Operation::Scan { from, count_keys, conflicts_only: false };
         Step::ask_one(Request { operation, ..self.template.clone() }, move |answer, node| {
             let Answer::Page(page, next, _) = answer else { return refusal(&answer, node).into() };
             match (fastrand::choice(keys_in(self.database, page).collect::<Vec<_>>()), next) {
                 (Some((key, _)), _) => Reply::bulk(key).into(),
-                (None, Some(next)) => self.key(next, LISTED_KEYS.min(count_keys * 4), has_wrapped),
-                (None, None) if has_wrapped => self.partition(),
-                (None, None) => self.key(KeyHash(0), count_keys, true),
+                (None, Some(next)) => self.pick_key(next, MAX_PAGE_KEYS.min(count_keys * 4), has_wrapped),
+                (None, None) if has_wrapped => self.pick_partition(),
+                (None, None) => self.pick_key(KeyHash(0), count_keys, true),
             }
         })
     }
@@ -273,7 +273,7 @@ fn flushdb(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
     }
     // A node of an earlier release can only clear all databases, so the others must be empty. They can have keys
     // from before that node joined.
-    let mut own = everywhere(session, node, &Operation::Census { with_ttls: false });
+    let mut own = per_partition(session, node, &Operation::Census { with_ttls: false });
     own.retain(|request| node.view().coordinator(request.partition) == Some(node.id));
     let all = flush(Write::Clear, arguments, session, node);
     Step::Ask(
@@ -287,9 +287,9 @@ fn flushdb(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 }
 
 /// Tells tracking clients of a flush when it is dropped.
-struct Flushing(Arc<Node>);
+struct FlushGuard(Arc<Node>);
 
-impl Drop for Flushing {
+impl Drop for FlushGuard {
     fn drop(&mut self) {
         self.0.tracking.end_flush();
     }
@@ -300,20 +300,20 @@ fn flush(write: Write, arguments: &Arguments<'_>, session: &Session, node: &Arc<
         return Reply::syntax_error().into();
     }
     node.tracking.begin_flush();
-    let flushing = Flushing(Arc::clone(node));
+    let guard = FlushGuard(Arc::clone(node));
     let step = match node.spans_slots() {
         true => clear_atomically(&write, session, node),
-        false => clear(everywhere(session, node, &Operation::Write(write)), 1),
+        false => clear(per_partition(session, node, &Operation::Write(write)), 1),
     };
-    step.at_the_end(|| drop(flushing))
+    step.at_the_end(|| drop(guard))
 }
 
 /// Clears all partitions of a single node in one batch, so that a crash keeps all keys or none.
 fn clear_atomically(write: &Write, session: &Session, node: &Node) -> Step {
     let database = if let Write::ClearNamespace(database) = write { Some(*database) } else { None };
     let call = Call::Flush(database).encode();
-    let across = Across { partitions: PartitionId::all().collect(), writes: true, call: &call.0 };
-    Step::ask_one(of_partition(session, node, across.to_operation()), |answer, node| match answer {
+    let across = CrossSlot { partitions: PartitionId::all().collect(), may_write: true, call: &call.0 };
+    Step::ask_one(partition_request(session, node, across.to_operation()), |answer, node| match answer {
         Answer::Written(_) => Reply::ok().into(),
         other => refusal(&other, node).into(),
     })
@@ -321,24 +321,24 @@ fn clear_atomically(write: &Write, session: &Session, node: &Node) -> Step {
 
 /// Clears a few partitions per round. If all were sent at once, the last requests would time out.
 fn clear(mut partitions: Vec<Request>, at_once: u64) -> Step {
-    let some = partitions.split_off(partitions.len().saturating_sub(at_once as usize));
+    let round = partitions.split_off(partitions.len().saturating_sub(at_once as usize));
     Step::Ask(
-        some,
+        round,
         Box::new(move |answers, node| match first_refusal(&answers, node) {
             Some(refused) => refused.into(),
             None if partitions.is_empty() => Reply::ok().into(),
             None => {
                 let removed = |answer: &Answer| if let Answer::Written(written) = answer { written.changed } else { 0 };
                 let keys = answers.iter().map(removed).fold(1, u64::saturating_add);
-                clear(partitions, (at_once * CLEARED_KEYS / keys).clamp(1, CLEARED_PARTITIONS))
+                clear(partitions, (at_once * FLUSH_ROUND_KEYS / keys).clamp(1, FLUSH_ROUND_PARTITIONS))
             }
         }),
     )
 }
 
-/// The keys that a walk lists.
+/// The keys that a scan lists.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Listed {
+pub(crate) enum KeyFilter {
     /// Those that `EXISTS` counts.
     Present,
     /// Those with siblings or several types.
@@ -348,30 +348,30 @@ pub(crate) enum Listed {
 }
 
 /// A scan over the partitions. The cursor is one decimal number that holds a partition and a position in it.
-pub(crate) struct Walk {
-    pub(crate) from: u64,
+pub(crate) struct KeyScan {
+    pub(crate) cursor: u64,
     database: Namespace,
     /// The number of partitions that can hold keys.
-    partitions: u16,
+    partition_count: u16,
     pattern: Option<Vec<u8>>,
     kind: Option<String>,
     count: u32,
-    listed: Listed,
-    found: Vec<Vec<u8>>,
+    filter: KeyFilter,
+    matches: Vec<Vec<u8>>,
 }
 
 fn scan(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    match Walk::parse(arguments, Listed::Present, session, node) {
-        Ok(walk) => walk.step(1, of_partition(session, node, Operation::Count)),
+    match KeyScan::parse(arguments, KeyFilter::Present, session, node) {
+        Ok(walk) => walk.step(1, partition_request(session, node, Operation::Count)),
         Err(refused) => refused.into(),
     }
 }
 
-impl Walk {
+impl KeyScan {
     /// From `cursor [MATCH pattern] [COUNT n] [TYPE t]`.
     pub(crate) fn parse(
         arguments: &Arguments<'_>,
-        listed: Listed,
+        filter: KeyFilter,
         session: &Session,
         node: &Node,
     ) -> Result<Self, Reply> {
@@ -380,14 +380,14 @@ impl Walk {
             from.filter(|from| partition_at(*from).is_some()).ok_or_else(|| Reply::error("ERR invalid cursor"))?;
         let partitions = node.slots.partitions();
         let mut walk = Self {
-            from,
+            cursor: from,
             database: session.database,
-            partitions,
+            partition_count: partitions,
             pattern: None,
             kind: None,
             count: 10,
-            listed,
-            found: Vec::new(),
+            filter,
+            matches: Vec::new(),
         };
         for at in (2..arguments.len()).step_by(2) {
             if at + 1 >= arguments.len() {
@@ -399,7 +399,7 @@ impl Walk {
                 let count = parse_integer(arguments.get(at + 1)).ok_or_else(Reply::not_an_integer)?;
                 let count = u64::try_from(count).ok().filter(|count| *count > 0).ok_or_else(Reply::syntax_error)?;
                 walk.count = count.min(100_000) as u32;
-            } else if arguments.is(at, "TYPE") && listed == Listed::Present {
+            } else if arguments.is(at, "TYPE") && filter == KeyFilter::Present {
                 walk.kind = Some(arguments.text(at + 1).to_ascii_lowercase());
             } else {
                 return Err(Reply::syntax_error());
@@ -411,14 +411,14 @@ impl Walk {
     /// Scans this many partitions at once, and doubles that each round until the page is full.
     pub(crate) fn step(mut self, partitions: usize, template: Request) -> Step {
         let Some(first) = self.partition() else { return self.reply(0).into() };
-        let all = PartitionId::all().take(self.partitions.into());
+        let all = PartitionId::all().take(self.partition_count.into());
         let ids: Vec<PartitionId> = all.skip(usize::from(first.number())).take(partitions).collect();
         let requests = ids.iter().map(|partition| {
-            let place = if *partition == first { self.from & ((1 << PLACE_BITS) - 1) } else { 0 };
-            let (from, count_keys) = (KeyHash(place << KeyHash::PAGE_BITS), self.count);
-            let operation = match self.listed {
-                Listed::All => key_pages::ask_for_page(from, count_keys),
-                listed => Operation::Scan { from, count_keys, conflicts_only: listed == Listed::Conflicts },
+            let start = if *partition == first { self.cursor & ((1 << POSITION_BITS) - 1) } else { 0 };
+            let (from, count_keys) = (KeyHash(start << KeyHash::PAGE_BITS), self.count);
+            let operation = match self.filter {
+                KeyFilter::All => key_pages::page_operation(from, count_keys),
+                filter => Operation::Scan { from, count_keys, conflicts_only: filter == KeyFilter::Conflicts },
             };
             Request { partition: *partition, operation, ..template.clone() }
         });
@@ -429,27 +429,27 @@ impl Walk {
                 for (partition, answer) in ids.iter().zip(answers) {
                     let (keys, next) = match answer {
                         Answer::Page(keys, next, _) => (keys, next),
-                        Answer::Found(found) => match key_pages::page_in(&found) {
+                        Answer::Found(found) => match key_pages::decode_page(&found) {
                             Ok(page) => page,
                             Err(refused) => return refused.into(),
                         },
                         other => return refusal(&other, node).into(),
                     };
-                    self.take(keys);
+                    self.add(keys);
                     if let Some(KeyHash(hash)) = next {
-                        let place = hash >> KeyHash::PAGE_BITS;
-                        return self.reply(u64::from(partition.number()) << PLACE_BITS | place).into();
+                        let position = hash >> KeyHash::PAGE_BITS;
+                        return self.reply(u64::from(partition.number()) << POSITION_BITS | position).into();
                     }
-                    self.from = (u64::from(partition.number()) + 1) << PLACE_BITS;
-                    if self.found.len() >= self.count as usize {
+                    self.cursor = (u64::from(partition.number()) + 1) << POSITION_BITS;
+                    if self.matches.len() >= self.count as usize {
                         break;
                     }
                 }
                 if self.partition().is_none() {
                     return self.reply(0).into();
                 }
-                if self.found.len() >= self.count as usize {
-                    let cursor = self.from;
+                if self.matches.len() >= self.count as usize {
+                    let cursor = self.cursor;
                     return self.reply(cursor).into();
                 }
                 self.step(partitions * 2, template)
@@ -459,24 +459,24 @@ impl Walk {
 
     /// Returns the next partition to scan, if any is left.
     fn partition(&self) -> Option<PartitionId> {
-        partition_at(self.from).filter(|partition| partition.number() < self.partitions)
+        partition_at(self.cursor).filter(|partition| partition.number() < self.partition_count)
     }
 
-    fn take(&mut self, keys: Vec<(ByteString, CellKind)>) {
+    fn add(&mut self, keys: Vec<(ByteString, CellKind)>) {
         for (key, kind) in keys_in(self.database, keys) {
             let matches = self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, &key));
             if matches && self.kind.as_ref().is_none_or(|wanted| wanted.eq_ignore_ascii_case(type_name(kind))) {
-                self.found.push(key);
+                self.matches.push(key);
             }
         }
     }
 
     fn reply(self, cursor: u64) -> Reply {
-        let keys = self.found.into_iter().map(Reply::bulk).collect();
+        let keys = self.matches.into_iter().map(Reply::bulk).collect();
         Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(keys)])
     }
 }
 
 fn partition_at(cursor: u64) -> Option<PartitionId> {
-    u16::try_from(cursor >> PLACE_BITS).ok().and_then(PartitionId::new)
+    u16::try_from(cursor >> POSITION_BITS).ok().and_then(PartitionId::new)
 }

@@ -15,59 +15,59 @@ use crate::request::values::winner;
 use crate::resp::Reply;
 
 /// The maximum size of the table that `LCS` fills.
-const TABLE_CELLS: usize = 64 * 1024 * 1024;
+const MAX_TABLE_CELLS: usize = 64 * 1024 * 1024;
 
 pub(crate) static COMMANDS: &[Command] =
     &[on_connection("LCS", -3, READ, TWO_KEYS, "string", "Returns the longest common subsequence of two values.", lcs)];
 
 /// The options that choose the reply.
 #[derive(Default)]
-struct Wanted {
-    length: bool,
-    ranges: bool,
-    range_lengths: bool,
-    shortest_range: usize,
+struct Options {
+    length_only: bool,
+    with_ranges: bool,
+    with_match_len: bool,
+    min_match_len: usize,
 }
 
-impl Wanted {
+impl Options {
     fn parse(arguments: &Arguments<'_>) -> Result<Self, Refused> {
-        let (mut wanted, mut at) = (Self::default(), 3);
+        let (mut options, mut at) = (Self::default(), 3);
         while at < arguments.len() {
-            match arguments.word(at).as_str() {
-                "LEN" => wanted.length = true,
-                "IDX" => wanted.ranges = true,
-                "WITHMATCHLEN" => wanted.range_lengths = true,
+            match arguments.keyword(at).as_str() {
+                "LEN" => options.length_only = true,
+                "IDX" => options.with_ranges = true,
+                "WITHMATCHLEN" => options.with_match_len = true,
                 "MINMATCHLEN" if at + 1 < arguments.len() => {
                     at += 1;
-                    wanted.shortest_range = usize::try_from(arguments.integer(at)?).unwrap_or(0);
+                    options.min_match_len = usize::try_from(arguments.integer(at)?).unwrap_or(0);
                 }
                 _ => return Err(Reply::syntax_error().into()),
             }
             at += 1;
         }
-        if wanted.length && wanted.ranges {
+        if options.length_only && options.with_ranges {
             return Err(Reply::error("ERR If you want both the length and indexes, please just use IDX.").into());
         }
-        Ok(wanted)
+        Ok(options)
     }
 
     fn reply(&self, x: &[u8], y: &[u8]) -> Reply {
-        if (x.len() + 1).saturating_mul(y.len() + 1) > TABLE_CELLS {
+        if (x.len() + 1).saturating_mul(y.len() + 1) > MAX_TABLE_CELLS {
             return Reply::error(format!(
-                "ERR the values are too long for LCS: the product of their lengths is over {TABLE_CELLS}"
+                "ERR the values are too long for LCS: the product of their lengths is over {MAX_TABLE_CELLS}"
             ));
         }
         let matches = matches(x, y);
-        if self.length {
+        if self.length_only {
             return Reply::count(matches.len());
         }
-        if !self.ranges {
+        if !self.with_ranges {
             return Reply::bulk(matches.iter().rev().map(|(at, _)| x[*at]).collect::<Vec<u8>>());
         }
         let runs = matches.chunk_by(|later, earlier| (earlier.0 + 1, earlier.1 + 1) == *later);
-        let ranges = runs.filter(|run| run.len() >= self.shortest_range).map(|run| {
+        let ranges = runs.filter(|run| run.len() >= self.min_match_len).map(|run| {
             let ends = [run[0].0, run[0].1].map(|last| Reply::array([last + 1 - run.len(), last].map(Reply::count)));
-            Reply::Array(ends.into_iter().chain(self.range_lengths.then(|| Reply::count(run.len()))).collect())
+            Reply::Array(ends.into_iter().chain(self.with_match_len.then(|| Reply::count(run.len()))).collect())
         });
         Reply::map(
             [("matches", Reply::Array(ranges.collect())), ("len", Reply::count(matches.len()))]
@@ -77,10 +77,10 @@ impl Wanted {
 }
 
 fn lcs(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let wanted = Wanted::parse(arguments);
-    let ask = |at| request(session, node, arguments.get(at), Operation::Read(Read::Cells(vec![CellId::value()])));
+    let options = Options::parse(arguments);
+    let read = |at| request(session, node, arguments.get(at), Operation::Read(Read::Cells(vec![CellId::value()])));
     Step::Ask(
-        [1, 2].map(ask).into(),
+        [1, 2].map(read).into(),
         Box::new(move |answers, node| {
             let [Answer::Found(x), Answer::Found(y)] = &answers[..] else {
                 return first_refusal(&answers, node).unwrap_or(Reply::Null).into();
@@ -89,7 +89,7 @@ fn lcs(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
                 return Reply::error("ERR The specified keys must contain string values").into();
             }
             let [x, y] = [x, y].map(|found| winner(found, &CellId::value()).unwrap_or_default());
-            wanted.map_or_else(|refused| refused.at_once(node), |wanted| wanted.reply(&x, &y).into())
+            options.map_or_else(|refused| refused.into_step(node), |wanted| wanted.reply(&x, &y).into())
         }),
     )
 }

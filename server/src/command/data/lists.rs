@@ -139,7 +139,7 @@ enum End {
 
 impl End {
     fn parse(arguments: &Arguments<'_>, at: usize) -> Result<Self, Refused> {
-        match arguments.word(at).as_str() {
+        match arguments.keyword(at).as_str() {
             "LEFT" => Ok(End::Left),
             "RIGHT" => Ok(End::Right),
             _ => Err(Reply::syntax_error().into()),
@@ -275,7 +275,7 @@ fn pop_some(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, end: End, comman
     match arguments.len() {
         2 => Ok(pop(keys, key, end, 1)?.pop().into()),
         3 => {
-            let count = arguments.natural(2, "ERR value is out of range, must be positive")?;
+            let count = arguments.non_negative(2, "ERR value is out of range, must be positive")?;
             if len(keys, key)? == 0 {
                 return Ok(Reply::NullArray);
             }
@@ -295,33 +295,33 @@ fn lrange(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
     let (Some(from), Some(to)) = (parse_integer(arguments.get(2)), parse_integer(arguments.get(3))) else {
         return Reply::not_an_integer().into();
     };
-    let what = Read::Slice { kind: CellKind::Item, from, to };
-    read_kind(session, node, arguments.get(1), what, CellKind::Item, |found| Reply::Array(shown(&found)))
+    let read = Read::Slice { kind: CellKind::Item, from, to };
+    read_kind(session, node, arguments.get(1), read, CellKind::Item, |found| Reply::Array(element_replies(&found)))
 }
 
-fn shown(found: &replica::Found) -> Vec<Reply> {
+fn element_replies(found: &replica::Found) -> Vec<Reply> {
     let items = found.of(CellKind::Item);
     items.map(|(_, cell)| reading::winner(&cell.live).map(std::borrow::Cow::into_owned).into()).collect()
 }
 
 fn lindex(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let Some(at) = parse_integer(arguments.get(2)) else { return Reply::not_an_integer().into() };
-    let what = Read::Slice { kind: CellKind::Item, from: at, to: at };
-    read_kind(session, node, arguments.get(1), what, CellKind::Item, move |found| {
+    let read = Read::Slice { kind: CellKind::Item, from: at, to: at };
+    read_kind(session, node, arguments.get(1), read, CellKind::Item, move |found| {
         let count = found.counts.of(CellKind::Item) as i64;
-        if (-count..count).contains(&at) { shown(&found).pop().unwrap_or(Reply::Null) } else { Reply::Null }
+        if (-count..count).contains(&at) { element_replies(&found).pop().unwrap_or(Reply::Null) } else { Reply::Null }
     })
 }
 
 fn lpos(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let (mut rank, mut count, mut most) = (1_i64, None, 0_u64);
+    let (mut rank, mut count, mut max_len) = (1_i64, None, 0_u64);
     for at in (3..arguments.len()).step_by(2) {
-        let natural = |what| arguments.natural(at + 1, &format!("ERR {what} can't be negative"));
-        match arguments.word(at).as_str() {
+        let natural = |option| arguments.non_negative(at + 1, &format!("ERR {option} can't be negative"));
+        match arguments.keyword(at).as_str() {
             _ if at + 1 == arguments.len() => Err(Reply::syntax_error().into()),
             "RANK" => arguments.integer(at + 1).map(|number| rank = number),
             "COUNT" => natural("COUNT").map(|number| count = Some(number)),
-            "MAXLEN" => natural("MAXLEN").map(|number| most = number),
+            "MAXLEN" => natural("MAXLEN").map(|number| max_len = number),
             _ => Err(Reply::syntax_error().into()),
         }?;
     }
@@ -343,7 +343,7 @@ fn lpos(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
                 true => found.push(if rank > 0 { looked_at - 1 } else { length - looked_at } as i64),
                 false => {}
             }
-            if found.len() as u64 == wanted || looked_at == most {
+            if found.len() as u64 == wanted || looked_at == max_len {
                 ControlFlow::Break(())
             } else {
                 ControlFlow::Continue(())
@@ -360,11 +360,11 @@ fn lset(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
         return Err(Reply::error("ERR no such key").into());
     }
     let at = arguments.integer(2)?;
-    let (end, place) = if at >= 0 { (End::Left, at as u64) } else { (End::Right, at.unsigned_abs() - 1) };
-    if place >= count {
+    let (end, offset) = if at >= 0 { (End::Left, at as u64) } else { (End::Right, at.unsigned_abs() - 1) };
+    if offset >= count {
         return Err(Reply::error("ERR index out of range").into());
     }
-    if let Some(name) = positions(keys, key, (end, place + 1), &mut |_| true)?.pop() {
+    if let Some(name) = positions(keys, key, (end, offset + 1), &mut |_| true)?.pop() {
         let put = Write::Put(CellKind::Item, vec![(name, ByteString::from(arguments.get(3)))]);
         keys.write(key, &put)?;
     }
@@ -373,7 +373,7 @@ fn lset(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
 
 fn linsert(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let (key, pivot, element) = (arguments.get(1), arguments.get(3), arguments.get(4));
-    let before = match arguments.word(2).as_str() {
+    let before = match arguments.keyword(2).as_str() {
         "BEFORE" => true,
         "AFTER" => false,
         _ => return Err(Reply::syntax_error().into()),
@@ -414,8 +414,8 @@ fn lrem(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
         return Ok(Reply::Integer(0));
     }
     let end = if count < 0 { End::Right } else { End::Left };
-    let most = if count == 0 { u64::MAX } else { count.unsigned_abs() };
-    let equal = positions(keys, key, (end, most), &mut |other| other == element)?;
+    let limit = if count == 0 { u64::MAX } else { count.unsigned_abs() };
+    let equal = positions(keys, key, (end, limit), &mut |other| other == element)?;
     let removed = equal.len();
     remove_at(keys, key, equal)?;
     Ok(Reply::count(removed))
@@ -440,14 +440,14 @@ fn ltrim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> D
 
 fn lmove(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let (from, to) = (End::parse(arguments, 3)?, End::parse(arguments, 4)?);
-    carry(keys, (arguments.get(1), from), (arguments.get(2), to))
+    move_element(keys, (arguments.get(1), from), (arguments.get(2), to))
 }
 
 fn rpoplpush(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    carry(keys, (arguments.get(1), End::Right), (arguments.get(2), End::Left))
+    move_element(keys, (arguments.get(1), End::Right), (arguments.get(2), End::Left))
 }
 
-fn carry(keys: &mut Keys<'_, '_>, from: (&[u8], End), to: (&[u8], End)) -> Done {
+fn move_element(keys: &mut Keys<'_, '_>, from: (&[u8], End), to: (&[u8], End)) -> Done {
     if len(keys, from.0)? == 0 {
         return Ok(Reply::Null);
     }
@@ -465,25 +465,25 @@ fn carry(keys: &mut Keys<'_, '_>, from: (&[u8], End), to: (&[u8], End)) -> Done 
 
 /// The keys of `LMPOP`, from which end it takes, and how many.
 fn lmpop_options<'a>(arguments: &Arguments<'a>) -> Result<(Vec<&'a [u8]>, End, u64), Refused> {
-    arguments.natural(1, "ERR numkeys should be greater than 0")?;
-    let named = COUNTED.of(arguments)?;
-    let mut at = 2 + named.len();
+    arguments.non_negative(1, "ERR numkeys should be greater than 0")?;
+    let sources = COUNTED.of(arguments)?;
+    let mut at = 2 + sources.len();
     let end = End::parse(arguments, at)?;
     at += 1;
     let count = match arguments.len() - at {
         0 => 1,
-        2 if arguments.is(at, "COUNT") => arguments.natural(at + 1, "ERR count should be greater than 0")?,
+        2 if arguments.is(at, "COUNT") => arguments.non_negative(at + 1, "ERR count should be greater than 0")?,
         _ => return Err(Reply::syntax_error().into()),
     };
     if count == 0 {
         return Err(Reply::error("ERR count should be greater than 0").into());
     }
-    Ok((named, end, count))
+    Ok((sources, end, count))
 }
 
 fn lmpop_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let (named, end, count) = lmpop_options(arguments)?;
-    for key in named {
+    let (sources, end, count) = lmpop_options(arguments)?;
+    for key in sources {
         let taken = pop(keys, key, end, count)?;
         if !taken.is_empty() {
             return Ok(Reply::Array(vec![Reply::copied(key), Reply::array(taken)]));
@@ -493,30 +493,30 @@ fn lmpop_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &
 }
 
 fn blpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    blocking::first_of(arguments, session, node, "LPOP")
+    blocking::block_on_pop(arguments, session, node, "LPOP")
 }
 
 fn brpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    blocking::first_of(arguments, session, node, "RPOP")
+    blocking::block_on_pop(arguments, session, node, "RPOP")
 }
 
 fn blmove(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     if let Err(refused) = End::parse(arguments, 3).and_then(|_| End::parse(arguments, 4)) {
-        return refused.at_once(node);
+        return refused.into_step(node);
     }
     let inner = [b"LMOVE".as_slice(), arguments.get(1), arguments.get(2), arguments.get(3), arguments.get(4)];
-    blocking::until_moved(&inner, arguments.get(5), arguments.get(1), session, node)
+    blocking::block_on_move(&inner, arguments.get(5), arguments.get(1), session, node)
 }
 
 fn brpoplpush(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let inner = [b"RPOPLPUSH".as_slice(), arguments.get(1), arguments.get(2)];
-    blocking::until_moved(&inner, arguments.get(3), arguments.get(1), session, node)
+    blocking::block_on_move(&inner, arguments.get(3), arguments.get(1), session, node)
 }
 
 fn lmpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    blocking::first_with(|it| lmpop_options(it).map(drop), arguments, session, node)
+    blocking::multi_pop(|it| lmpop_options(it).map(drop), arguments, session, node)
 }
 
 fn blmpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    blocking::block_on_first((b"LMPOP", |it| lmpop_options(it).map(drop)), arguments, session, node)
+    blocking::block_on_multi_pop((b"LMPOP", |it| lmpop_options(it).map(drop)), arguments, session, node)
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use replica::{ByteString, CellKind, Found, Operation, Read};
 
-use crate::command::requests::{ask_then, of_values, request};
+use crate::command::requests::{read_then, request, values_only};
 use crate::glob;
 use crate::keyspace::cursors::Foreign;
 use crate::keyspace::dump::score_of;
@@ -41,7 +41,7 @@ impl Collection {
 }
 
 /// The options that leave out the values, each with its type and command.
-const BARE: [(&str, Collection, &str); 2] =
+const NO_VALUE_OPTIONS: [(&str, Collection, &str); 2] =
     [("NOVALUES", Collection::Hash, "HSCAN"), ("NOSCORES", Collection::Sorted, "ZSCAN")];
 
 /// `key cursor [MATCH pattern] [COUNT n] [NOVALUES | NOSCORES]`
@@ -50,16 +50,16 @@ pub(crate) fn scan(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
     let Some(cursor) = cursor else { return Reply::error("ERR invalid cursor").into() };
     let (mut pattern, mut count, mut with_values, mut at) = (None, 10_u32, of != Collection::Set, 3);
     while at < arguments.len() {
-        let follows = at + 1 < arguments.len();
-        if arguments.is(at, "MATCH") && follows {
+        let has_value = at + 1 < arguments.len();
+        if arguments.is(at, "MATCH") && has_value {
             pattern = Some(arguments.get(at + 1).to_vec());
-        } else if arguments.is(at, "COUNT") && follows {
+        } else if arguments.is(at, "COUNT") && has_value {
             let Some(number) = parse_integer(arguments.get(at + 1)) else { return Reply::not_an_integer().into() };
             match u64::try_from(number) {
                 Ok(number) if number > 0 => count = number.min(1_000_000) as u32,
                 _ => return Reply::syntax_error().into(),
             }
-        } else if let Some((word, fits, command)) = BARE.iter().find(|(word, ..)| arguments.is(at, word)) {
+        } else if let Some((word, fits, command)) = NO_VALUE_OPTIONS.iter().find(|(word, ..)| arguments.is(at, word)) {
             if of != *fits {
                 return Reply::error(format!("ERR {word} option can only be used in {command}")).into();
             }
@@ -78,24 +78,24 @@ pub(crate) fn scan(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
         }
     };
     let read = move |name, count| Operation::Read(Read::After { kind: of.kind(), name, count });
-    let asked = of_values(request(session, node, arguments.get(1), read(name.map(ByteString), count)));
-    let (key, mut more, showing) = (arguments.get(1).to_vec(), asked.clone(), Showing { pattern, with_values });
-    ask_then(asked, node, move |found, node| {
+    let first = values_only(request(session, node, arguments.get(1), read(name.map(ByteString), count)));
+    let (key, mut more, style) = (arguments.get(1).to_vec(), first.clone(), PageFormat { pattern, with_values });
+    read_then(first, node, move |found, node| {
         let Some(mut page) = page_of(&found, of) else { return Reply::wrong_type().into() };
         let Some((last, _)) = page.last().filter(|_| page.len() == count as usize) else {
-            return showing.reply(page, 0).into();
+            return style.reply(page, 0).into();
         };
         let last = last.clone();
         if cursor > 0 || page.len() > SMALL_ITEMS || !is_small(&page) {
-            return showing.reply(page, node.cursors.keep(&key, &last)).into();
+            return style.reply(page, node.cursors.keep(&key, &last)).into();
         }
         more.operation = read(Some(ByteString(last.clone())), (SMALL_ITEMS + 1 - page.len()) as u32);
-        ask_then(more, node, move |found, node| match page_of(&found, of) {
+        read_then(more, node, move |found, node| match page_of(&found, of) {
             Some(rest) if page.len() + rest.len() <= SMALL_ITEMS && is_small(&rest) => {
                 page.extend(rest);
-                showing.reply(page, 0).into()
+                style.reply(page, 0).into()
             }
-            _ => showing.reply(page, node.cursors.keep(&key, &last)).into(),
+            _ => style.reply(page, node.cursors.keep(&key, &last)).into(),
         })
     })
 }
@@ -105,8 +105,8 @@ type Page = Vec<(Vec<u8>, Reply)>;
 
 /// Extracts the page, or returns `None` if the key has another type.
 fn page_of(found: &Found, of: Collection) -> Option<Page> {
-    let is_of_it = found.kind.is_none_or(|kind| kind == of.kind());
-    is_of_it.then(|| found.of(of.kind()).map(|(name, cell)| (name.to_vec(), value(cell, of))).collect())
+    let is_right_type = found.kind.is_none_or(|kind| kind == of.kind());
+    is_right_type.then(|| found.of(of.kind()).map(|(name, cell)| (name.to_vec(), value(cell, of))).collect())
 }
 
 /// Returns whether the items are short enough for Redis to keep them packed.
@@ -116,12 +116,12 @@ fn is_small(page: &Page) -> bool {
 }
 
 /// The options that filter and format a page.
-struct Showing {
+struct PageFormat {
     pattern: Option<Vec<u8>>,
     with_values: bool,
 }
 
-impl Showing {
+impl PageFormat {
     fn reply(&self, page: Page, next: u64) -> Reply {
         let matches = |name: &[u8]| self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, name));
         let mut items = Vec::new();

@@ -8,7 +8,7 @@ use replica::{Answer, ByteString, CellId, CellKind, CellState, Found, Keys, Oper
 
 use crate::acl::Access;
 use crate::command::data::scan::{Collection, scan};
-use crate::command::limits::{check_member, check_name, names};
+use crate::command::limits::{check_member, check_name, checked_members};
 use crate::command::requests::{RequestOptions, call_at, read_kind, read_on_coordinator, request, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
@@ -101,14 +101,14 @@ fn changed(written: replica::Written) -> Reply {
 }
 
 fn sadd(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    match names(arguments, 2, node) {
+    match checked_members(arguments, 2, node) {
         Ok(members) => write(session, node, arguments.get(1), Write::Add(members), changed),
         Err(refused) => refused.into(),
     }
 }
 
 fn srem(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    match names(arguments, 2, node) {
+    match checked_members(arguments, 2, node) {
         Ok(members) => write(session, node, arguments.get(1), Write::Remove(CellKind::Member, members), changed),
         Err(refused) => refused.into(),
     }
@@ -131,17 +131,17 @@ fn sismember(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>)
         return refused.into();
     }
     let member = CellId::member(arguments.get(2));
-    let what = Read::Cells(vec![member.clone()]);
-    read_kind(session, node, arguments.get(1), what, CellKind::Member, move |found| is_member(found.cell(&member)))
+    let read = Read::Cells(vec![member.clone()]);
+    read_kind(session, node, arguments.get(1), read, CellKind::Member, move |found| is_member(found.cell(&member)))
 }
 
 fn smismember(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let members: Vec<CellId> = match names(arguments, 2, node) {
+    let members: Vec<CellId> = match checked_members(arguments, 2, node) {
         Ok(members) => members.into_iter().map(|member| CellId::member(member.0)).collect(),
         Err(refused) => return refused.into(),
     };
-    let what = Read::Cells(members.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect());
-    read_kind(session, node, arguments.get(1), what, CellKind::Member, move |found| {
+    let read = Read::Cells(members.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect());
+    read_kind(session, node, arguments.get(1), read, CellKind::Member, move |found| {
         let cells = found.by_id();
         Reply::Array(members.iter().map(|member| is_member(cells.get(member).copied())).collect())
     })
@@ -157,7 +157,7 @@ fn spop(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
     let key = arguments.get(1);
     let count = match arguments.len() {
         2 => None,
-        3 => Some(arguments.natural(2, "ERR value is out of range, must be positive")?),
+        3 => Some(arguments.non_negative(2, "ERR value is out of range, must be positive")?),
         _ => return Err(Reply::syntax_error().into()),
     };
     let draws = match count {
@@ -165,8 +165,8 @@ fn spop(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
         Some(count) => Draws::Distinct(count),
     };
     // Seed from the batch, so that the choice is deterministic.
-    let mut chance = fastrand::Rng::with_seed(keys.next_dot().counter ^ keys.now_ms().rotate_left(32));
-    let found = by_chance(keys, key, CellKind::Member, draws, &mut chance)?;
+    let mut rng = fastrand::Rng::with_seed(keys.next_dot().counter ^ keys.now_ms().rotate_left(32));
+    let found = draw_random(keys, key, CellKind::Member, draws, &mut rng)?;
     let mut found: Vec<Vec<u8>> = found.into_iter().map(|(member, _)| member).collect();
     if !found.is_empty() {
         let names = found.iter().cloned().map(ByteString).collect();
@@ -182,14 +182,14 @@ fn srandmember(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>
     if arguments.len() > 3 {
         return Err(Reply::syntax_error().into());
     }
-    let draws = drawn(arguments)?;
-    let chosen = by_chance(keys, arguments.get(1), CellKind::Member, draws, &mut fastrand::Rng::new())?;
+    let draws = parse_draws(arguments)?;
+    let chosen = draw_random(keys, arguments.get(1), CellKind::Member, draws, &mut fastrand::Rng::new())?;
     let mut chosen = chosen.into_iter().map(|(member, _)| member);
     Ok(if draws == Draws::One { chosen.next().into() } else { Reply::array(chosen) })
 }
 
 /// The maximum number of random draws with repetition.
-const DRAWS_MOST: u64 = 1 << 20;
+const MAX_DRAWS: u64 = 1 << 20;
 
 /// The random sample that a client asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -203,10 +203,10 @@ pub(crate) enum Draws {
 }
 
 /// Parses the count of a random sample. A negative count allows repetition.
-pub(crate) fn drawn(arguments: &Arguments<'_>) -> Result<Draws, Reply> {
+pub(crate) fn parse_draws(arguments: &Arguments<'_>) -> Result<Draws, Reply> {
     match (arguments.len(), parse_integer(arguments.get(2))) {
         (2, _) => Ok(Draws::One),
-        (_, Some(count)) if count < 0 && count.unsigned_abs() > DRAWS_MOST => {
+        (_, Some(count)) if count < 0 && count.unsigned_abs() > MAX_DRAWS => {
             Err(Reply::error("ERR value is out of range"))
         }
         (_, Some(count)) if count < 0 => Ok(Draws::Repeated(count.unsigned_abs())),
@@ -216,43 +216,43 @@ pub(crate) fn drawn(arguments: &Arguments<'_>) -> Result<Draws, Reply> {
 }
 
 /// Draws random cells of one kind, with their scores.
-pub(crate) fn by_chance(
+pub(crate) fn draw_random(
     keys: &Keys<'_, '_>,
     key: &[u8],
     kind: CellKind,
     draws: Draws,
-    chance: &mut fastrand::Rng,
+    rng: &mut fastrand::Rng,
 ) -> Result<Vec<(Vec<u8>, f64)>, Refused> {
-    let is_there = of_kind(keys, key, kind, &Read::Summary)?.kind.is_some();
-    let there = if is_there { keys.places(key, kind)? } else { 0 };
-    if there == 0 {
+    let exists = of_kind(keys, key, kind, &Read::Summary)?.kind.is_some();
+    let len = if exists { keys.places(key, kind)? } else { 0 };
+    if len == 0 {
         return Ok(Vec::new());
     }
-    let places = match draws {
-        Draws::One => vec![chance.u64(..there)],
-        Draws::Repeated(count) => (0..count).map(|_| chance.u64(..there)).collect(),
-        Draws::Distinct(count) => distinct(count, there, chance),
+    let indexes = match draws {
+        Draws::One => vec![rng.u64(..len)],
+        Draws::Repeated(count) => (0..count).map(|_| rng.u64(..len)).collect(),
+        Draws::Distinct(count) => distinct(count, len, rng),
     };
-    Ok(keys.at_each(key, kind, &places, usize::MAX)?)
+    Ok(keys.at_each(key, kind, &indexes, usize::MAX)?)
 }
 
 /// Draws up to `count` distinct indexes below `there`.
-fn distinct(count: u64, there: u64, chance: &mut fastrand::Rng) -> Vec<u64> {
+fn distinct(count: u64, len: u64, rng: &mut fastrand::Rng) -> Vec<u64> {
     // For more than half of them, shuffling is faster than rejection sampling.
-    if count > there / 2 {
-        let mut places: Vec<u64> = (0..there).collect();
-        chance.shuffle(&mut places);
-        places.truncate(usize::try_from(count).unwrap_or(usize::MAX));
-        return places;
+    if count > len / 2 {
+        let mut indexes: Vec<u64> = (0..len).collect();
+        rng.shuffle(&mut indexes);
+        indexes.truncate(usize::try_from(count).unwrap_or(usize::MAX));
+        return indexes;
     }
-    let (mut taken, mut places) = (BTreeSet::new(), Vec::new());
-    while (places.len() as u64) < count {
-        let place = chance.u64(..there);
-        if taken.insert(place) {
-            places.push(place);
+    let (mut taken, mut indexes) = (BTreeSet::new(), Vec::new());
+    while (indexes.len() as u64) < count {
+        let index = rng.u64(..len);
+        if taken.insert(index) {
+            indexes.push(index);
         }
     }
-    places
+    indexes
 }
 
 fn smove(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
@@ -280,41 +280,41 @@ fn sscan(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
 
 /// An operation that combines sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Algebra {
+enum SetOp {
     Intersection,
     Union,
     Difference,
 }
 
-impl Algebra {
-    fn of(self, mut sets: impl Iterator<Item = BTreeSet<Vec<u8>>>) -> BTreeSet<Vec<u8>> {
+impl SetOp {
+    fn apply(self, mut sets: impl Iterator<Item = BTreeSet<Vec<u8>>>) -> BTreeSet<Vec<u8>> {
         let first = sets.next().unwrap_or_default();
-        sets.fold(first, |sum, set| match self {
-            Algebra::Intersection => sum.into_iter().filter(|member| set.contains(member)).collect(),
-            Algebra::Union => sum.into_iter().chain(set).collect(),
-            Algebra::Difference => sum.into_iter().filter(|member| !set.contains(member)).collect(),
+        sets.fold(first, |result, set| match self {
+            SetOp::Intersection => result.into_iter().filter(|member| set.contains(member)).collect(),
+            SetOp::Union => result.into_iter().chain(set).collect(),
+            SetOp::Difference => result.into_iter().filter(|member| !set.contains(member)).collect(),
         })
     }
 }
 
 /// Reads all the sets, and continues with their combination.
 fn combine(
-    named: &[&[u8]],
-    algebra: Algebra,
+    sources: &[&[u8]],
+    op: SetOp,
     session: &Session,
     node: &Arc<Node>,
     then: impl FnOnce(BTreeSet<Vec<u8>>) -> Step + 'static,
 ) -> Step {
-    if let Some(refused) = named.iter().find_map(|key| check_name(node, key).err()) {
+    if let Some(refused) = sources.iter().find_map(|key| check_name(node, key).err()) {
         return refused.into();
     }
     // Read a repeated key once, except that a set may be subtracted from itself.
     let mut seen = BTreeSet::new();
-    let named = named.iter().enumerate().filter(|(at, key)| {
-        let is_whole = *at == 0 && algebra == Algebra::Difference;
-        is_whole || seen.insert(**key)
+    let sources = sources.iter().enumerate().filter(|(at, key)| {
+        let is_minuend = *at == 0 && op == SetOp::Difference;
+        is_minuend || seen.insert(**key)
     });
-    let requests = named.map(|(_, key)| request(session, node, key, Operation::Read(Read::All))).collect();
+    let requests = sources.map(|(_, key)| request(session, node, key, Operation::Read(Read::All))).collect();
     Step::Ask(
         requests,
         Box::new(move |answers, node| {
@@ -327,26 +327,26 @@ fn combine(
             if found().any(|found| found.kind.is_some_and(|kind| kind != CellKind::Member)) {
                 return Reply::wrong_type().into();
             }
-            then(algebra.of(found().map(|found| members(found).into_iter().collect())))
+            then(op.apply(found().map(|found| members(found).into_iter().collect())))
         }),
     )
 }
 
-fn shown(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, algebra: Algebra) -> Step {
-    let named: Vec<&[u8]> = arguments.skip(1).collect();
-    combine(&named, algebra, session, node, |members| Reply::set(members).into())
+fn reply_with(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, op: SetOp) -> Step {
+    let sources: Vec<&[u8]> = arguments.skip(1).collect();
+    combine(&sources, op, session, node, |members| Reply::set(members).into())
 }
 
 fn sinter(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    shown(arguments, session, node, Algebra::Intersection)
+    reply_with(arguments, session, node, SetOp::Intersection)
 }
 
 fn sunion(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    shown(arguments, session, node, Algebra::Union)
+    reply_with(arguments, session, node, SetOp::Union)
 }
 
 fn sdiff(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    shown(arguments, session, node, Algebra::Difference)
+    reply_with(arguments, session, node, SetOp::Difference)
 }
 
 fn sintercard(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -357,16 +357,16 @@ fn sintercard(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
         Some(count) if count > 0 => {}
         _ => return Reply::error("ERR numkeys should be greater than 0").into(),
     }
-    let named = match COUNTED.of(arguments) {
-        Ok(named) => named,
+    let sources = match COUNTED.of(arguments) {
+        Ok(sources) => sources,
         Err(refused) => return refused.into(),
     };
-    let rest = 2 + named.len();
+    let rest = 2 + sources.len();
     let limit = match limit(arguments, rest) {
         Ok(limit) => limit,
         Err(refused) => return refused.into(),
     };
-    combine(&named, Algebra::Intersection, session, node, move |members| Reply::count(members.len().min(limit)).into())
+    combine(&sources, SetOp::Intersection, session, node, move |members| Reply::count(members.len().min(limit)).into())
 }
 
 /// Parses `[LIMIT n]` at position `from` into the maximum to count.
@@ -382,22 +382,22 @@ pub(crate) fn limit(arguments: &Arguments<'_>, from: usize) -> Result<usize, Rep
     }
 }
 
-fn store(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, algebra: Algebra) -> Step {
+fn store(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, op: SetOp) -> Step {
     if let Err(refused) = check_name(node, arguments.get(1)) {
         return refused.into();
     }
-    let named: Vec<&[u8]> = arguments.skip(2).collect();
-    let (to, asker) = (arguments.get(1).to_vec(), RequestOptions::of(session));
-    let keeper = Arc::clone(node);
-    let event = match algebra {
-        Algebra::Intersection => "sinterstore",
-        Algebra::Union => "sunionstore",
-        Algebra::Difference => "sdiffstore",
+    let sources: Vec<&[u8]> = arguments.skip(2).collect();
+    let (to, options) = (arguments.get(1).to_vec(), RequestOptions::of(session));
+    let owned_node = Arc::clone(node);
+    let event = match op {
+        SetOp::Intersection => "sinterstore",
+        SetOp::Union => "sunionstore",
+        SetOp::Difference => "sdiffstore",
     };
-    combine(&named, algebra, session, node, move |members| {
+    combine(&sources, op, session, node, move |members| {
         let count = members.len();
         let put = Call::store(event, &to, Contents::Set(members.into_iter().map(ByteString).collect()));
-        call_at(&to, &put, &asker, &keeper).map_reply(move |reply| match reply {
+        call_at(&to, &put, &options, &owned_node).map_reply(move |reply| match reply {
             Reply::Integer(_) => Reply::count(count),
             refused => refused,
         })
@@ -405,13 +405,13 @@ fn store(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, algebra
 }
 
 fn sinterstore(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    store(arguments, session, node, Algebra::Intersection)
+    store(arguments, session, node, SetOp::Intersection)
 }
 
 fn sunionstore(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    store(arguments, session, node, Algebra::Union)
+    store(arguments, session, node, SetOp::Union)
 }
 
 fn sdiffstore(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    store(arguments, session, node, Algebra::Difference)
+    store(arguments, session, node, SetOp::Difference)
 }

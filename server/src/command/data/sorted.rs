@@ -14,10 +14,10 @@ use replica::{ByteString, CellId, CellKind, Found, Keys, Read, Write};
 use crate::acl::Access;
 use crate::command::data::blocking;
 use crate::command::data::scan::{Collection, scan};
-use crate::command::data::sets::{Draws, by_chance, drawn};
-use crate::command::data::sorted::range::{Range, Ranged};
+use crate::command::data::sets::{Draws, draw_random, parse_draws};
+use crate::command::data::sorted::range::{Range, RangeQuery};
 use crate::command::data::strings::increment;
-use crate::command::limits::{check_cells, check_member, names};
+use crate::command::limits::{check_cells, check_member, checked_members};
 use crate::command::requests::{call, read_kind, read_on_coordinator, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
@@ -39,7 +39,7 @@ use crate::resp::Reply;
 pub(crate) use algebra::{members, put};
 
 const GROUP: &str = "sorted-set";
-const STORED: KeySpec = KeySpec::Counted { number: 2, first: true };
+const STORE_KEYS: KeySpec = KeySpec::Counted { number: 2, first: true };
 const BLOCKING: &[&str] = &["write", "blocking", IN_TURN];
 
 pub(crate) static COMMANDS: &[Command] = &[
@@ -209,7 +209,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "ZUNIONSTORE",
         -4,
         WRITE_IN_TURN,
-        STORED,
+        STORE_KEYS,
         GROUP,
         "Stores the union of sorted sets; not atomic.",
         algebra::zunionstore,
@@ -219,7 +219,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "ZINTERSTORE",
         -4,
         WRITE_IN_TURN,
-        STORED,
+        STORE_KEYS,
         GROUP,
         "Stores the intersection of sorted sets; not atomic.",
         algebra::zinterstore,
@@ -229,7 +229,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "ZDIFFSTORE",
         -4,
         WRITE_IN_TURN,
-        STORED,
+        STORE_KEYS,
         GROUP,
         "Stores the members that only the first sorted set has; not atomic.",
         algebra::zdiffstore,
@@ -252,7 +252,7 @@ fn sort(all: &mut [Scored]) {
     all.sort_by(|(x, of_x), (y, of_y)| (of_x + 0.0).total_cmp(&(of_y + 0.0)).then_with(|| x.cmp(y)));
 }
 
-fn shown(all: Vec<Scored>, with_scores: bool) -> Reply {
+fn to_reply(all: Vec<Scored>, with_scores: bool) -> Reply {
     if with_scores {
         Reply::Pairs(all.into_iter().map(|(member, score)| (member.into(), score.into())).collect())
     } else {
@@ -262,55 +262,55 @@ fn shown(all: Vec<Scored>, with_scores: bool) -> Reply {
 
 /// The options of ZADD, and where its pairs begin.
 #[derive(Default)]
-struct Adding {
+struct ZaddOptions {
     absent_only: bool,
     present_only: bool,
     greater: bool,
     less: bool,
     counts_changed: bool,
     increments: bool,
-    from: usize,
+    first_pair: usize,
 }
 
-impl Adding {
+impl ZaddOptions {
     fn parse(arguments: &Arguments<'_>) -> Result<Self, Reply> {
-        let mut adding = Self { from: 2, ..Self::default() };
+        let mut options = Self { first_pair: 2, ..Self::default() };
         loop {
-            match arguments.word(adding.from).as_str() {
-                "NX" => adding.absent_only = true,
-                "XX" => adding.present_only = true,
-                "GT" => adding.greater = true,
-                "LT" => adding.less = true,
-                "CH" => adding.counts_changed = true,
-                "INCR" => adding.increments = true,
+            match arguments.keyword(options.first_pair).as_str() {
+                "NX" => options.absent_only = true,
+                "XX" => options.present_only = true,
+                "GT" => options.greater = true,
+                "LT" => options.less = true,
+                "CH" => options.counts_changed = true,
+                "INCR" => options.increments = true,
                 _ => break,
             }
-            adding.from += 1;
+            options.first_pair += 1;
         }
-        let pairs = arguments.len() - adding.from;
+        let pairs = arguments.len() - options.first_pair;
         if pairs == 0 || pairs % 2 == 1 {
             return Err(Reply::syntax_error());
         }
-        if adding.absent_only && adding.present_only {
+        if options.absent_only && options.present_only {
             return Err(Reply::error("ERR XX and NX options at the same time are not compatible"));
         }
-        if adding.greater && adding.less || adding.absent_only && (adding.greater || adding.less) {
+        if options.greater && options.less || options.absent_only && (options.greater || options.less) {
             return Err(Reply::error("ERR GT, LT, and/or NX options at the same time are not compatible"));
         }
-        if adding.increments && pairs > 2 {
+        if options.increments && pairs > 2 {
             return Err(Reply::error("ERR INCR option supports a single increment-element pair"));
         }
-        Ok(adding)
+        Ok(options)
     }
 
     fn is_plain(&self) -> bool {
-        self.from == 2
+        self.first_pair == 2
     }
 
     /// Members and scores.
     fn pairs(&self, arguments: &Arguments<'_>, node: &Node) -> Result<Vec<(ByteString, f64)>, Refused> {
-        let places = (self.from..arguments.len()).step_by(2);
-        let pairs = places.map(|at| {
+        let positions = (self.first_pair..arguments.len()).step_by(2);
+        let pairs = positions.map(|at| {
             check_member(node, arguments.get(at + 1))?;
             Ok((ByteString::from(arguments.get(at + 1)), arguments.float(at)?))
         });
@@ -320,12 +320,12 @@ impl Adding {
 
 /// Sends a plain `ZADD` as one write. With options, it is forwarded to the coordinator.
 pub(crate) fn zadd(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let adding = match Adding::parse(arguments) {
-        Ok(adding) if adding.is_plain() => adding,
+    let options = match ZaddOptions::parse(arguments) {
+        Ok(options) if options.is_plain() => options,
         Ok(_) => return call(arguments, session, node),
         Err(refused) => return refused.into(),
     };
-    let pairs = check_cells(arguments).map_err(Refused::from).and_then(|()| adding.pairs(arguments, node));
+    let pairs = check_cells(arguments).map_err(Refused::from).and_then(|()| options.pairs(arguments, node));
     match pairs {
         Ok(pairs) => {
             let cells = pairs.into_iter().map(|(member, score)| (member, score_text(score))).collect();
@@ -333,27 +333,27 @@ pub(crate) fn zadd(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<
                 Reply::Integer(written.changed as i64)
             })
         }
-        Err(refused) => refused.at_once(node),
+        Err(refused) => refused.into_step(node),
     }
 }
 
 pub(crate) fn zadd_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (key, adding) = (arguments.get(1), Adding::parse(arguments)?);
-    let pairs = adding.pairs(arguments, node)?;
+    let (key, options) = (arguments.get(1), ZaddOptions::parse(arguments)?);
+    let pairs = options.pairs(arguments, node)?;
     of_kind(keys, key, CellKind::Score, &Read::Summary)?;
     let (mut added, mut changed, mut last) = (0, 0, None);
     for (member, score) in pairs {
         let before = score_at(keys, key, &member.0)?;
         let to = match before {
-            Some(before) if adding.increments => before + score,
+            Some(before) if options.increments => before + score,
             _ => score,
         };
         if to.is_nan() {
             return Err(Reply::error("ERR resulting score is not a number (NaN)").into());
         }
         let refuses = match before {
-            None => adding.present_only,
-            Some(before) => adding.absent_only || adding.greater && to <= before || adding.less && to >= before,
+            None => options.present_only,
+            Some(before) => options.absent_only || options.greater && to <= before || options.less && to >= before,
         };
         if refuses {
             continue;
@@ -362,17 +362,17 @@ pub(crate) fn zadd_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_,
         added += i64::from(before.is_none());
         if before != Some(to) {
             changed += 1;
-            if adding.increments {
+            if options.increments {
                 last = Some(add_score(keys, node, (key, &member.0), before, score)?);
-            } else if adding.greater || adding.less {
-                let label = if adding.greater { Label::Greatest } else { Label::Least };
+            } else if options.greater || options.less {
+                let label = if options.greater { Label::Greatest } else { Label::Least };
                 keys.put_labelled(key, &CellId::score(member.0), &score_text(to).0, label)?;
             } else {
                 keys.write(key, &Write::Put(CellKind::Score, vec![(member, score_text(to))]))?;
             }
         }
     }
-    Ok(match (adding.increments, adding.counts_changed) {
+    Ok(match (options.increments, options.counts_changed) {
         (true, _) => last.into(),
         (false, true) => Reply::Integer(changed),
         (false, false) => Reply::Integer(added),
@@ -412,7 +412,7 @@ fn zincrby(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
 }
 
 fn zrem(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    match names(arguments, 2, node) {
+    match checked_members(arguments, 2, node) {
         Ok(members) => write(session, node, arguments.get(1), Write::Remove(CellKind::Score, members), |written| {
             Reply::Integer(written.changed as i64)
         }),
@@ -426,14 +426,14 @@ fn scores(
     node: &Arc<Node>,
     reply: fn(Vec<Option<f64>>) -> Reply,
 ) -> Step {
-    let members: Vec<CellId> = match names(arguments, 2, node) {
+    let members: Vec<CellId> = match checked_members(arguments, 2, node) {
         Ok(members) => members.into_iter().map(|member| CellId::score(member.0)).collect(),
         Err(refused) => return refused.into(),
     };
-    let mut asked = members.clone();
-    asked.sort_unstable();
-    asked.dedup();
-    read_kind(session, node, arguments.get(1), Read::Cells(asked), CellKind::Score, move |found| {
+    let mut distinct = members.clone();
+    distinct.sort_unstable();
+    distinct.dedup();
+    read_kind(session, node, arguments.get(1), Read::Cells(distinct), CellKind::Score, move |found| {
         let cells = found.by_id();
         reply(members.iter().map(|member| cells.get(member).and_then(|state| score_of(&state.live))).collect())
     })
@@ -481,53 +481,53 @@ fn rank(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, reverse: bool) -> Done {
     let Some(score) = score_at(keys, key, member)? else {
         return Ok(if with_score { Reply::NullArray } else { Reply::Null });
     };
-    let Some(place) = keys.place(key, &CellId::score(member))? else {
+    let Some(index) = keys.place(key, &CellId::score(member))? else {
         return Err(Reply::error("ERR resulting score is not a number (NaN)").into());
     };
-    let place = if reverse { keys.places(key, CellKind::Score)? - 1 - place } else { place };
-    let rank = Reply::Integer(place as i64);
+    let index = if reverse { keys.places(key, CellKind::Score)? - 1 - index } else { index };
+    let rank = Reply::Integer(index as i64);
     Ok(if with_score { Reply::Array(vec![rank, score.into()]) } else { rank })
 }
 
 /// Returns the number of members, after checking the key's type.
-fn in_all(keys: &Keys<'_, '_>, key: &[u8]) -> Result<u64, Refused> {
+fn member_count(keys: &Keys<'_, '_>, key: &[u8]) -> Result<u64, Refused> {
     if of_kind(keys, key, CellKind::Score, &Read::Summary)?.kind.is_none() {
         return Ok(0);
     }
     Ok(keys.places(key, CellKind::Score)?)
 }
 
-fn ranged(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, ranged: Result<Ranged, Refused>) -> Done {
+fn range_reply(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, ranged: Result<RangeQuery, Refused>) -> Done {
     let ranged = ranged?;
-    Ok(shown(ranged.find(keys, arguments.get(1))?, ranged.with_scores))
+    Ok(to_reply(ranged.find(keys, arguments.get(1))?, ranged.with_scores))
 }
 
 fn zrange(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    ranged(arguments, keys, Ranged::parse(arguments, 2, true))
+    range_reply(arguments, keys, RangeQuery::parse(arguments, 2, true))
 }
 
 fn zrevrange(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    ranged(arguments, keys, Ranged::by_rank_back(arguments))
+    range_reply(arguments, keys, RangeQuery::by_rank_reversed(arguments))
 }
 
 fn zrangebyscore(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let range = Range::by_score(arguments.get(2), arguments.get(3));
-    ranged(arguments, keys, Ranged::of(arguments, range, false, true))
+    range_reply(arguments, keys, RangeQuery::of(arguments, range, false, true))
 }
 
 fn zrevrangebyscore(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let range = Range::by_score(arguments.get(3), arguments.get(2));
-    ranged(arguments, keys, Ranged::of(arguments, range, true, true))
+    range_reply(arguments, keys, RangeQuery::of(arguments, range, true, true))
 }
 
 fn zrangebylex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let range = Range::by_name(arguments.get(2), arguments.get(3));
-    ranged(arguments, keys, Ranged::of(arguments, range, false, false))
+    range_reply(arguments, keys, RangeQuery::of(arguments, range, false, false))
 }
 
 fn zrevrangebylex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let range = Range::by_name(arguments.get(3), arguments.get(2));
-    ranged(arguments, keys, Ranged::of(arguments, range, true, false))
+    range_reply(arguments, keys, RangeQuery::of(arguments, range, true, false))
 }
 
 fn remove(keys: &mut Keys<'_, '_>, key: &[u8], gone: &[Scored]) -> Result<(), Refused> {
@@ -539,7 +539,7 @@ fn remove(keys: &mut Keys<'_, '_>, key: &[u8], gone: &[Scored]) -> Result<(), Re
 }
 
 fn remove_range(keys: &mut Keys<'_, '_>, key: &[u8], range: Range) -> Done {
-    let gone = Ranged::all_of(range).find(keys, key)?;
+    let gone = RangeQuery::all_of(range).find(keys, key)?;
     remove(keys, key, &gone)?;
     Ok(Reply::count(gone.len()))
 }
@@ -559,10 +559,10 @@ fn zremrangebylex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<No
 
 /// Pops up to `count` members from one end.
 fn pop(keys: &mut Keys<'_, '_>, key: &[u8], highest: bool, count: u64) -> Result<Vec<Scored>, Refused> {
-    let there = in_all(keys, key)?;
-    let count = count.min(there);
-    let places = if highest { there - count..there } else { 0..count };
-    let mut taken = if count == 0 { Vec::new() } else { keys.at_places(key, CellKind::Score, places)? };
+    let len = member_count(keys, key)?;
+    let count = count.min(len);
+    let ranks = if highest { len - count..len } else { 0..count };
+    let mut taken = if count == 0 { Vec::new() } else { keys.at_places(key, CellKind::Score, ranks)? };
     if highest {
         taken.reverse();
     }
@@ -585,8 +585,8 @@ fn pop_some(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, highest: bool) -
             Ok(Reply::Array(one.into_iter().flat_map(|(member, score)| [member.into(), score.into()]).collect()))
         }
         3 => {
-            let count = arguments.natural(2, "ERR value is out of range, must be positive")?;
-            Ok(shown(pop(keys, arguments.get(1), highest, count)?, true))
+            let count = arguments.non_negative(2, "ERR value is out of range, must be positive")?;
+            Ok(to_reply(pop(keys, arguments.get(1), highest, count)?, true))
         }
         _ => Err(Reply::syntax_error().into()),
     }
@@ -594,28 +594,28 @@ fn pop_some(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, highest: bool) -
 
 /// The keys of `ZMPOP`, whether it takes the highest, and how many.
 fn zmpop_options<'a>(arguments: &Arguments<'a>) -> Result<(Vec<&'a [u8]>, bool, u64), Refused> {
-    arguments.natural(1, "ERR numkeys should be greater than 0")?;
-    let named = COUNTED.of(arguments)?;
-    let at = 2 + named.len();
-    let highest = match arguments.word(at).as_str() {
+    arguments.non_negative(1, "ERR numkeys should be greater than 0")?;
+    let sources = COUNTED.of(arguments)?;
+    let at = 2 + sources.len();
+    let highest = match arguments.keyword(at).as_str() {
         "MIN" => false,
         "MAX" => true,
         _ => return Err(Reply::syntax_error().into()),
     };
     let count = match arguments.len() - at {
         1 => 1,
-        3 if arguments.is(at + 1, "COUNT") => arguments.natural(at + 2, "ERR count should be greater than 0")?,
+        3 if arguments.is(at + 1, "COUNT") => arguments.non_negative(at + 2, "ERR count should be greater than 0")?,
         _ => return Err(Reply::syntax_error().into()),
     };
     if count == 0 {
         return Err(Reply::error("ERR count should be greater than 0").into());
     }
-    Ok((named, highest, count))
+    Ok((sources, highest, count))
 }
 
 fn zmpop_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let (named, highest, count) = zmpop_options(arguments)?;
-    for key in named {
+    let (sources, highest, count) = zmpop_options(arguments)?;
+    for key in sources {
         let taken = pop(keys, key, highest, count)?;
         if !taken.is_empty() {
             let pairs = taken.into_iter().map(|(member, score)| Reply::Array(vec![member.into(), score.into()]));
@@ -626,19 +626,19 @@ fn zmpop_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &
 }
 
 fn bzpopmin(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    blocking::first_of(arguments, session, node, "ZPOPMIN")
+    blocking::block_on_pop(arguments, session, node, "ZPOPMIN")
 }
 
 fn bzpopmax(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    blocking::first_of(arguments, session, node, "ZPOPMAX")
+    blocking::block_on_pop(arguments, session, node, "ZPOPMAX")
 }
 
 fn zmpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    blocking::first_with(|it| zmpop_options(it).map(drop), arguments, session, node)
+    blocking::multi_pop(|it| zmpop_options(it).map(drop), arguments, session, node)
 }
 
 fn bzmpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    blocking::block_on_first((b"ZMPOP", |it| zmpop_options(it).map(drop)), arguments, session, node)
+    blocking::block_on_multi_pop((b"ZMPOP", |it| zmpop_options(it).map(drop)), arguments, session, node)
 }
 
 fn zrandmember(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
@@ -647,11 +647,11 @@ fn zrandmember(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>
         4 if arguments.is(3, "WITHSCORES") => true,
         _ => return Err(Reply::syntax_error().into()),
     };
-    let draws = drawn(arguments)?;
-    let chosen = by_chance(keys, arguments.get(1), CellKind::Score, draws, &mut fastrand::Rng::new())?;
+    let draws = parse_draws(arguments)?;
+    let chosen = draw_random(keys, arguments.get(1), CellKind::Score, draws, &mut fastrand::Rng::new())?;
     Ok(match draws {
         Draws::One => chosen.into_iter().next().map(|(member, _)| member).into(),
-        _ => shown(chosen, with_scores),
+        _ => to_reply(chosen, with_scores),
     })
 }
 

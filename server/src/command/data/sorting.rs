@@ -36,7 +36,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     )
     .with(Flags::MOVABLE_KEYS)
     .access(KeyAccess::All(Access::READ))
-    .stores(access::stored_by_sort)
+    .destination(access::stored_by_sort)
     .categories(&["write", "set", "sortedset", "list", "dangerous", "slow"]),
     on_connection("SORT_RO", -2, READ_IN_TURN, ONE_KEY, "generic", "Returns a collection's elements, sorted.", sort_ro)
         .with(Flags::MOVABLE_KEYS)
@@ -45,7 +45,7 @@ pub(crate) static COMMANDS: &[Command] = &[
 ];
 
 /// The maximum number of keys that the `GET` patterns may read.
-const GETS: usize = 1_000_000;
+const MAX_GETS: usize = 1_000_000;
 
 /// A `BY` or `GET` pattern, which names a key or hash field for each element.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,13 +75,13 @@ impl Pattern {
     }
 
     /// Returns the read that the pattern needs for an element.
-    fn request(&self, element: &[u8], asker: &RequestOptions, node: &Node) -> Option<Request> {
+    fn request(&self, element: &[u8], options: &RequestOptions, node: &Node) -> Option<Request> {
         let Pattern::Key { name, field } = self else { return None };
         let star = name.iter().position(|byte| *byte == b'*')?;
         let key = [&name[..star], element, &name[star + 1..]].concat();
         check_name(node, &key).ok()?;
         let read = Read::Cells(vec![Self::cell(field.as_deref())]);
-        Some(request_with(asker.scope, node, &key, Operation::Read(read)))
+        Some(request_with(options.scope, node, &key, Operation::Read(read)))
     }
 
     /// The memory that the pattern takes for one element, before any value is read.
@@ -115,42 +115,42 @@ struct Sorting {
     gets: Vec<Pattern>,
     limit: Option<(i64, i64)>,
     descending: bool,
-    by_name: bool,
+    is_alpha: bool,
     store: Option<Vec<u8>>,
-    asker: RequestOptions,
+    options: RequestOptions,
 }
 
 impl Sorting {
-    fn parse(arguments: &Arguments<'_>, asker: RequestOptions, may_store: bool) -> Result<Self, Refused> {
+    fn parse(arguments: &Arguments<'_>, options: RequestOptions, may_store: bool) -> Result<Self, Refused> {
         let mut sorting = Self {
             by: Pattern::Element,
             gets: Vec::new(),
             limit: None,
             descending: false,
-            by_name: false,
+            is_alpha: false,
             store: None,
-            asker,
+            options,
         };
         let mut at = 2;
         while at < arguments.len() {
-            let follow = arguments.len() - at - 1;
-            match arguments.word(at).as_str() {
+            let remaining = arguments.len() - at - 1;
+            match arguments.keyword(at).as_str() {
                 "ASC" => sorting.descending = false,
                 "DESC" => sorting.descending = true,
-                "ALPHA" => sorting.by_name = true,
-                "LIMIT" if follow >= 2 => {
+                "ALPHA" => sorting.is_alpha = true,
+                "LIMIT" if remaining >= 2 => {
                     sorting.limit = Some((arguments.integer(at + 1)?, arguments.integer(at + 2)?));
                     at += 2;
                 }
-                "BY" if follow >= 1 => {
+                "BY" if remaining >= 1 => {
                     sorting.by = Pattern::parse(arguments.get(at + 1));
                     at += 1;
                 }
-                "GET" if follow >= 1 => {
+                "GET" if remaining >= 1 => {
                     sorting.gets.push(Pattern::parse(arguments.get(at + 1)));
                     at += 1;
                 }
-                "STORE" if follow >= 1 && may_store => {
+                "STORE" if remaining >= 1 && may_store => {
                     sorting.store = Some(arguments.get(at + 1).to_vec());
                     at += 1;
                 }
@@ -176,7 +176,7 @@ impl Sorting {
         let mut weighed = Vec::with_capacity(elements.len());
         for (element, weight) in elements.into_iter().zip(weights) {
             let number = match weight {
-                _ if self.by_name => 0.0,
+                _ if self.is_alpha => 0.0,
                 None => 0.0,
                 Some(text) if text.is_empty() => 0.0,
                 Some(text) => parse_float(text)
@@ -186,10 +186,10 @@ impl Sorting {
         }
         if self.by != Pattern::Nothing {
             weighed.sort_by(|(x, x_name, x_element), (y, y_name, y_element)| {
-                let order = if self.by_name { x_name.cmp(y_name) } else { x.total_cmp(y) };
+                let order = if self.is_alpha { x_name.cmp(y_name) } else { x.total_cmp(y) };
                 let order = match order {
                     // With `BY` and `ALPHA`, ties keep their order.
-                    Ordering::Equal if self.by_name && matches!(self.by, Pattern::Key { .. }) => Ordering::Equal,
+                    Ordering::Equal if self.is_alpha && matches!(self.by, Pattern::Key { .. }) => Ordering::Equal,
                     Ordering::Equal => x_element.cmp(y_element),
                     other => other,
                 };
@@ -211,7 +211,7 @@ impl Sorting {
         let count = values.len();
         let contents = Contents::List(values.into_iter().map(|value| ByteString(value.unwrap_or_default())).collect());
         let put = Call::store("sortstore", &to, contents);
-        call_at(&to, &put, &self.asker, node).map_reply(move |reply| match reply {
+        call_at(&to, &put, &self.options, node).map_reply(move |reply| match reply {
             Reply::Integer(_) => Reply::count(count),
             refused => refused,
         })
@@ -229,14 +229,14 @@ fn sort_ro(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 fn run(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, may_store: bool) -> Step {
     let sorting = match Sorting::parse(arguments, RequestOptions::of(session), may_store) {
         Ok(sorting) => sorting,
-        Err(refused) => return refused.at_once(node),
+        Err(refused) => return refused.into_step(node),
     };
     if let Err(refused) = sorting.check_rights(session) {
         return refused.into();
     }
     let key = arguments.get(1);
-    let named = check_name(node, key).and_then(|()| sorting.store.iter().try_for_each(|to| check_name(node, to)));
-    if let Err(refused) = named {
+    let checked = check_name(node, key).and_then(|()| sorting.store.iter().try_for_each(|to| check_name(node, to)));
+    if let Err(refused) = checked {
         return refused.into();
     }
     let all = request_with(session.scope(), node, key, Operation::Read(Read::All));
@@ -247,7 +247,7 @@ fn run(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, may_store
                 if sorting.by == Pattern::Nothing && sorting.descending {
                     elements.reverse();
                 }
-                weigh(elements, sorting, node)
+                sort_by_weights(elements, sorting, node)
             }
             None => Reply::wrong_type().into(),
         },
@@ -278,9 +278,10 @@ pub(crate) fn reads_other_slots(arguments: &Arguments<'_>, node: &Node) -> bool 
         let has_tag = open.is_some_and(|open| pattern[open + 1..star].iter().position(|byte| *byte == b'}') > Some(0));
         !has_tag || !node.slots.are_together([arguments.get(1), pattern])
     };
-    let named = (2..arguments.len().saturating_sub(1)).filter(|at| arguments.is(*at, "BY") || arguments.is(*at, "GET"));
+    let indexes =
+        (2..arguments.len().saturating_sub(1)).filter(|at| arguments.is(*at, "BY") || arguments.is(*at, "GET"));
     let is_sort = arguments.is(0, "SORT") || arguments.is(0, "SORT_RO");
-    is_sort && !node.slots.are_one() && named.map(|at| arguments.get(at + 1)).any(is_elsewhere)
+    is_sort && !node.slots.are_one() && indexes.map(|at| arguments.get(at + 1)).any(is_elsewhere)
 }
 
 /// Checks that applying each pattern to each element fits the command's memory budget.
@@ -290,11 +291,11 @@ fn check_patterns(patterns: &[Pattern], elements: &[Vec<u8>], node: &Node) -> Re
 }
 
 /// Reads the `BY` keys, sorts the elements, then reads the `GET` keys.
-fn weigh(elements: Vec<Vec<u8>>, sorting: Sorting, node: &Arc<Node>) -> Step {
+fn sort_by_weights(elements: Vec<Vec<u8>>, sorting: Sorting, node: &Arc<Node>) -> Step {
     if let Err(refused) = check_patterns(std::slice::from_ref(&sorting.by), &elements, node) {
         return refused.into();
     }
-    let requests = elements.iter().filter_map(|element| sorting.by.request(element, &sorting.asker, node)).collect();
+    let requests = elements.iter().filter_map(|element| sorting.by.request(element, &sorting.options, node)).collect();
     Step::Ask(
         requests,
         Box::new(move |answers, node| {
@@ -305,33 +306,33 @@ fn weigh(elements: Vec<Vec<u8>>, sorting: Sorting, node: &Arc<Node>) -> Step {
             let weights: Vec<_> = elements
                 .iter()
                 .map(|element| {
-                    let asked = sorting.by.request(element, &sorting.asker, node).is_some();
-                    sorting.by.value(element, if asked { answers.next() } else { None })
+                    let was_read = sorting.by.request(element, &sorting.options, node).is_some();
+                    sorting.by.value(element, if was_read { answers.next() } else { None })
                 })
                 .collect();
             match sorting.order(elements, &weights) {
-                Ok(ordered) => show(ordered, sorting, node),
+                Ok(ordered) => read_gets(ordered, sorting, node),
                 Err(refused) => refused.into(),
             }
         }),
     )
 }
 
-fn show(ordered: Vec<Vec<u8>>, sorting: Sorting, node: &Arc<Node>) -> Step {
+fn read_gets(ordered: Vec<Vec<u8>>, sorting: Sorting, node: &Arc<Node>) -> Step {
     if sorting.gets.is_empty() {
         return sorting.finish(ordered.into_iter().map(Some).collect(), node);
     }
-    if ordered.len().saturating_mul(sorting.gets.len()) > GETS {
-        return Reply::error(format!("ERR SORT reads up to {GETS} other keys: use LIMIT")).into();
+    if ordered.len().saturating_mul(sorting.gets.len()) > MAX_GETS {
+        return Reply::error(format!("ERR SORT reads up to {MAX_GETS} other keys: use LIMIT")).into();
     }
     if let Err(refused) = check_patterns(&sorting.gets, &ordered, node) {
         return refused.into();
     }
     let wanted = |element: &Vec<u8>| -> Vec<Option<Request>> {
-        sorting.gets.iter().map(|get| get.request(element, &sorting.asker, node)).collect()
+        sorting.gets.iter().map(|get| get.request(element, &sorting.options, node)).collect()
     };
     let wanted: Vec<Vec<Option<Request>>> = ordered.iter().map(wanted).collect();
-    let asked: Vec<Vec<bool>> = wanted.iter().map(|of_one| of_one.iter().map(Option::is_some).collect()).collect();
+    let was_read: Vec<Vec<bool>> = wanted.iter().map(|of_one| of_one.iter().map(Option::is_some).collect()).collect();
     let requests = wanted.into_iter().flatten().flatten().collect();
     Step::Ask(
         requests,
@@ -340,9 +341,9 @@ fn show(ordered: Vec<Vec<u8>>, sorting: Sorting, node: &Arc<Node>) -> Step {
                 return refused.into();
             }
             let (mut answers, mut values) = (answers.iter(), Vec::new());
-            for (element, asked) in ordered.iter().zip(asked) {
-                for (get, asked) in sorting.gets.iter().zip(asked) {
-                    values.push(get.value(element, if asked { answers.next() } else { None }));
+            for (element, was_read) in ordered.iter().zip(was_read) {
+                for (get, was_read) in sorting.gets.iter().zip(was_read) {
+                    values.push(get.value(element, if was_read { answers.next() } else { None }));
                 }
             }
             sorting.finish(values, node)

@@ -17,7 +17,7 @@ use replica::{Answer, CellKind, CellState, Context, Found, Keys, Operation, Read
 use tokio::time::{Instant, timeout_at};
 
 use crate::acl::Access;
-use crate::command::data::blocking::{AGAIN, OWNER_POLL_INTERVAL, sees_all};
+use crate::command::data::blocking::{OWNER_POLL_INTERVAL, POLL_INTERVAL, owns_all};
 use crate::command::data::streams::writes::{xadd, xdel, xsetid, xtrim};
 use crate::command::limits::check_name;
 use crate::command::requests::{read_kind, request, request_with};
@@ -92,12 +92,12 @@ fn invalid_id() -> Reply {
 }
 
 /// Returns the entries in a cell: one, unless both sides of a netsplit were given the same explicit id.
-fn shown(id: EntryId, cell: &CellState) -> std::vec::IntoIter<Reply> {
-    shown_but(id, cell, &Context::new())
+fn entry_replies(id: EntryId, cell: &CellState) -> std::vec::IntoIter<Reply> {
+    unseen_entries(id, cell, &Context::new())
 }
 
 /// Returns the entries in a cell that `seen` does not cover.
-fn shown_but(id: EntryId, cell: &CellState, seen: &Context) -> std::vec::IntoIter<Reply> {
+fn unseen_entries(id: EntryId, cell: &CellState, seen: &Context) -> std::vec::IntoIter<Reply> {
     let siblings: Vec<Reply> = reading::siblings(&cell.live)
         .into_iter()
         .filter(|sibling| !seen.contains(sibling.dot))
@@ -155,31 +155,31 @@ fn xlen(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
 }
 
 /// Entries between two ids, both included, one page after the other.
-struct Ranging {
+struct RangeRead {
     key: Vec<u8>,
     scope: Scope,
     from: EntryId,
     upto: EntryId,
-    is_back: bool,
+    reverse: bool,
     /// The number of entries still wanted.
-    wanted: u64,
-    shown: Vec<Reply>,
+    remaining: u64,
+    replies: Vec<Reply>,
 }
 
-impl Ranging {
-    fn ask(mut self, node: &Arc<Node>) -> Step {
-        if self.wanted == 0 || self.from > self.upto {
-            return Reply::Array(self.shown).into();
+impl RangeRead {
+    fn next_page(mut self, node: &Arc<Node>) -> Step {
+        if self.remaining == 0 || self.from > self.upto {
+            return Reply::Array(self.replies).into();
         }
-        let count = u32::try_from(self.wanted).unwrap_or(u32::MAX).min(PAGE_ENTRIES);
+        let count = u32::try_from(self.remaining).unwrap_or(u32::MAX).min(PAGE_ENTRIES);
         let name = |id: Option<EntryId>| id.map(EntryId::name);
-        let read = if self.is_back {
+        let read = if self.reverse {
             Read::Before { kind: CellKind::Entry, name: name(self.upto.next()).or(Some(state::NAME.into())), count }
         } else {
             Read::After { kind: CellKind::Entry, name: name(self.from.previous()), count }
         };
-        let asked = request_with(self.scope, node, &self.key, Operation::Read(read));
-        Step::ask_one(asked, move |answer, node| {
+        let page_request = request_with(self.scope, node, &self.key, Operation::Read(read));
+        Step::ask_one(page_request, move |answer, node| {
             let found = match answer {
                 Answer::Found(found) if found.kind.is_none_or(|kind| kind == CellKind::Entry) => found,
                 Answer::Found(_) => return Reply::wrong_type().into(),
@@ -187,57 +187,57 @@ impl Ranging {
             };
             let mut page: Vec<_> = entries(&found).collect();
             let is_last = page.len() < count as usize;
-            if self.is_back {
+            if self.reverse {
                 page.reverse();
             }
             for (id, cell) in &page {
-                if self.wanted == 0 || !(self.from..=self.upto).contains(id) {
-                    self.wanted = 0;
+                if self.remaining == 0 || !(self.from..=self.upto).contains(id) {
+                    self.remaining = 0;
                     break;
                 }
-                if self.is_back {
-                    self.shown.extend(shown(*id, cell).rev());
+                if self.reverse {
+                    self.replies.extend(entry_replies(*id, cell).rev());
                 } else {
-                    self.shown.extend(shown(*id, cell));
+                    self.replies.extend(entry_replies(*id, cell));
                 }
-                self.wanted -= 1;
+                self.remaining -= 1;
             }
             let reached = page.last().map(|(id, _)| *id).filter(|_| !is_last);
-            match reached.and_then(|id| if self.is_back { id.previous() } else { id.next() }) {
-                Some(beyond) if self.is_back => self.upto = beyond,
+            match reached.and_then(|id| if self.reverse { id.previous() } else { id.next() }) {
+                Some(beyond) if self.reverse => self.upto = beyond,
                 Some(beyond) => self.from = beyond,
-                None => return Reply::Array(self.shown).into(),
+                None => return Reply::Array(self.replies).into(),
             }
-            self.ask(node)
+            self.next_page(node)
         })
     }
 }
 
 fn xrange(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    range(arguments, session, node, false).unwrap_or_else(|refused| refused.at_once(node))
+    range(arguments, session, node, false).unwrap_or_else(|refused| refused.into_step(node))
 }
 
 fn xrevrange(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    range(arguments, session, node, true).unwrap_or_else(|refused| refused.at_once(node))
+    range(arguments, session, node, true).unwrap_or_else(|refused| refused.into_step(node))
 }
 
-fn range(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, is_back: bool) -> Result<Step, Refused> {
-    let (from, upto) = if is_back { (3, 2) } else { (2, 3) };
+fn range(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, reverse: bool) -> Result<Step, Refused> {
+    let (from, upto) = if reverse { (3, 2) } else { (2, 3) };
     let (from, upto) = (bound(arguments.get(from), 0)?, bound(arguments.get(upto), u64::MAX)?);
-    let wanted = match arguments.len() {
+    let remaining = match arguments.len() {
         4 => u64::MAX,
         6 if arguments.is(4, "COUNT") => u64::try_from(arguments.integer(5)?).unwrap_or(0),
         _ => return Err(Reply::syntax_error().into()),
     };
     let key = arguments.get(1).to_vec();
     check_name(node, &key)?;
-    if wanted == 0 || from > upto {
+    if remaining == 0 || from > upto {
         return Ok(read_kind(session, node, &key, Read::Summary, CellKind::Entry, move |found| match found.kind {
-            Some(_) if wanted == 0 => Reply::NullArray,
+            Some(_) if remaining == 0 => Reply::NullArray,
             _ => Reply::Array(Vec::new()),
         }));
     }
-    Ok(Ranging { key, scope: session.scope(), from, upto, is_back, wanted, shown: Vec::new() }.ask(node))
+    Ok(RangeRead { key, scope: session.scope(), from, upto, reverse, remaining, replies: Vec::new() }.next_page(node))
 }
 
 /// Parses `-`, `+`, an id, or an exclusive `(id`. An id without a sequence number gets `seq`: the lowest for a start,
@@ -266,22 +266,22 @@ enum Position {
 }
 
 /// A stream with its position.
-type From = (Vec<u8>, Position);
+type StreamFrom = (Vec<u8>, Position);
 
 /// The arguments of an `XREAD`.
-struct Reading {
-    streams: Vec<From>,
+struct Xread {
+    streams: Vec<StreamFrom>,
     count: u32,
     scope: Scope,
 }
 
-impl Awaited for Reading {
+impl BlockingRead for Xread {
     fn keys(&self) -> Vec<Vec<u8>> {
         self.streams.iter().map(|(key, _)| self.scope.database.stored(key).into_owned()).collect()
     }
 
     fn requests(&self, node: &Node) -> Vec<Request> {
-        let request = |(key, id): &From| {
+        let request = |(key, id): &StreamFrom| {
             let read = match id {
                 Position::After(id) => Read::After { kind: CellKind::Entry, name: Some(id.name()), count: self.count },
                 Position::End | Position::LastEntry => state::last_cells(),
@@ -308,7 +308,7 @@ impl Awaited for Reading {
             if !matches!(id, Position::After(_)) {
                 *id = Position::After(Stream::of(found).state.last);
             }
-            let entries: Vec<Reply> = wanted.into_iter().flat_map(|(id, cell)| shown(id, cell)).collect();
+            let entries: Vec<Reply> = wanted.into_iter().flat_map(|(id, cell)| entry_replies(id, cell)).collect();
             if !entries.is_empty() {
                 read.push((Reply::copied(key), Reply::Array(entries)));
             }
@@ -318,7 +318,7 @@ impl Awaited for Reading {
 }
 
 /// Reads that may wait for entries.
-trait Awaited: Sized + 'static {
+trait BlockingRead: Sized + 'static {
     /// Returns the stored names of the streams.
     fn keys(&self) -> Vec<Vec<u8>>;
 
@@ -330,32 +330,32 @@ trait Awaited: Sized + 'static {
 }
 
 fn xread(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    match reading(arguments, session, node) {
+    match parse_xread(arguments, session, node) {
         Ok((reading, block_ms)) => begin(reading, block_ms, session, node),
-        Err(refused) => refused.at_once(node),
+        Err(refused) => refused.into_step(node),
     }
 }
 
 /// Reads entries, and blocks if there are none and `BLOCK` was given.
-fn begin(reading: impl Awaited, block_ms: Option<u64>, session: &Session, node: &Arc<Node>) -> Step {
+fn begin(reading: impl BlockingRead, block_ms: Option<u64>, session: &Session, node: &Arc<Node>) -> Step {
     begin_for((session.id, session.seen.clone()), reading, block_ms, node)
 }
 
 /// Like [`begin`], given a client id and session clock. Client 0 has no connection, and never blocks.
 fn begin_for(
     (client, seen): (u64, Option<Seen>),
-    mut reading: impl Awaited,
+    mut reading: impl BlockingRead,
     block_ms: Option<u64>,
     node: &Arc<Node>,
 ) -> Step {
     let deadline = block_ms.filter(|ms| *ms > 0).map(|ms| Instant::now() + Duration::from_millis(ms));
-    let waits = block_ms.is_some() && client > 0;
+    let can_block = block_ms.is_some() && client > 0;
     Step::Ask(
         reading.requests(node),
         Box::new(move |answers, node| match reading.take(&answers, node) {
             Err(refused) => refused.into(),
             Ok(read) if !read.is_empty() => Reply::Keyed(read).into(),
-            Ok(_) if waits => {
+            Ok(_) if can_block => {
                 let node = Arc::clone(node);
                 Step::Wait(Box::pin(async move { wait(reading, deadline, (client, seen.as_ref()), &node).await }))
             }
@@ -371,10 +371,10 @@ fn block_ms(text: &[u8]) -> Result<u64, Refused> {
 }
 
 /// A stream and an id, as they were given.
-type Named<'a> = (&'a [u8], &'a [u8]);
+type KeyAndId<'a> = (&'a [u8], &'a [u8]);
 
 /// Parses `key .. id ..` after `STREAMS`.
-fn streams_after<'a>(arguments: &Arguments<'a>, at: usize) -> Result<Vec<Named<'a>>, Refused> {
+fn streams_after<'a>(arguments: &Arguments<'a>, at: usize) -> Result<Vec<KeyAndId<'a>>, Refused> {
     let rest = arguments.len().saturating_sub(at + 1);
     if rest == 0 {
         return Err(Reply::syntax_error().into());
@@ -390,7 +390,7 @@ fn streams_after<'a>(arguments: &Arguments<'a>, at: usize) -> Result<Vec<Named<'
     Ok((first..first + count).map(|at| (arguments.get(at), arguments.get(at + count))).collect())
 }
 
-fn reading(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<(Reading, Option<u64>), Refused> {
+fn parse_xread(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<(Xread, Option<u64>), Refused> {
     let (mut at, mut count, mut block) = (1, u32::MAX, None);
     while at < arguments.len() && !arguments.is(at, "STREAMS") {
         if at + 1 >= arguments.len() {
@@ -424,11 +424,11 @@ fn reading(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<
         };
         streams.push((key.to_vec(), id));
     }
-    Ok((Reading { streams, count, scope: session.scope() }, block))
+    Ok((Xread { streams, count, scope: session.scope() }, block))
 }
 
 async fn wait(
-    mut reading: impl Awaited,
+    mut reading: impl BlockingRead,
     deadline: Option<Instant>,
     (client, seen): (u64, Option<&Seen>),
     node: &Arc<Node>,
@@ -436,9 +436,9 @@ async fn wait(
     let keys = reading.keys();
     let waiting = node.waiting_clients.enter(&keys, client, None);
     loop {
-        let asked: Vec<_> = reading.requests(node).into_iter().map(|request| Seen::ask(seen, node, request)).collect();
-        let mut answers = Vec::with_capacity(asked.len());
-        for answer in asked {
+        let polls: Vec<_> = reading.requests(node).into_iter().map(|request| Seen::ask(seen, node, request)).collect();
+        let mut answers = Vec::with_capacity(polls.len());
+        for answer in polls {
             answers.push(answer.await);
         }
         match reading.take(&answers, node) {
@@ -452,9 +452,9 @@ async fn wait(
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             return Reply::NullArray;
         }
-        let again = Instant::now() + if sees_all(&keys, node) { OWNER_POLL_INTERVAL } else { AGAIN };
+        let poll_at = Instant::now() + if owns_all(&keys, node) { OWNER_POLL_INTERVAL } else { POLL_INTERVAL };
         // The loop reads once more, even after the timeout.
-        let _ = timeout_at(deadline.map_or(again, |deadline| deadline.min(again)), waiting.changed()).await;
+        let _ = timeout_at(deadline.map_or(poll_at, |deadline| deadline.min(poll_at)), waiting.changed()).await;
     }
 }
 
@@ -468,24 +468,24 @@ fn dot_xread(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>)
     if !session.has_connection() {
         return Reply::error("ERR DOT.XREAD cannot be used in a script or a transaction").into();
     }
-    let mark = format!(".{:08x}", crc32fast::hash(key));
-    if let Err(why) = go_on(&cursor, arguments.get(2), mark.as_bytes()) {
+    let suffix = format!(".{:08x}", crc32fast::hash(key));
+    if let Err(why) = resume(&cursor, arguments.get(2), suffix.as_bytes()) {
         return Reply::error(format!("BADCONTEXT {why}")).into();
     }
-    let mut asked = request(session, node, key, Operation::Read(Read::All));
-    cursor.demand(&mut asked);
-    let (before, partition) = (asked.session.clone().unwrap_or_default(), asked.partition);
-    Step::ask_one(asked, move |answer, node| {
+    let mut read = request(session, node, key, Operation::Read(Read::All));
+    cursor.demand(&mut read);
+    let (before, partition) = (read.session.clone().unwrap_or_default(), read.partition);
+    Step::ask_one(read, move |answer, node| {
         cursor.learn(partition, &answer);
         let found = match &answer {
             Answer::Found(found) if found.kind.is_none_or(|kind| kind == CellKind::Entry) => found,
             Answer::Found(_) => return Reply::wrong_type().into(),
             other => return refusal(other, node).into(),
         };
-        let entries = entries(found).flat_map(|(id, cell)| shown_but(id, cell, &before)).collect();
+        let entries = entries(found).flat_map(|(id, cell)| unseen_entries(id, cell, &before)).collect();
         match cursor.to_text() {
             Ok(text) => Reply::map([
-                (Reply::copied(b"cursor"), Reply::bulk(text + &mark)),
+                (Reply::copied(b"cursor"), Reply::bulk(text + &suffix)),
                 (Reply::copied(b"entries"), Reply::Array(entries)),
             ])
             .into(),
@@ -495,8 +495,8 @@ fn dot_xread(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>)
 }
 
 /// Checks that a cursor belongs to this key, and loads its session token.
-fn go_on(cursor: &Seen, text: &[u8], mark: &[u8]) -> Result<(), String> {
-    match text.strip_suffix(mark) {
+fn resume(cursor: &Seen, text: &[u8], suffix: &[u8]) -> Result<(), String> {
+    match text.strip_suffix(suffix) {
         _ if text == b"-" => Ok(()),
         Some(text) => cursor.join_text(text),
         None => Err("the cursor does not belong to this stream".to_owned()),

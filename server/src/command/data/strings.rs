@@ -8,9 +8,9 @@ use crdt::{Decimal, reading};
 use replica::{Answer, ByteString, Capabilities, CellId, CellKind, Keys, Operation, Read, Write};
 
 use crate::acl::Access;
-use crate::command::data::expiry::{Deadline, deadline_of, put_deadline};
+use crate::command::data::expiry::{ExpiryUnit, expiry_of, put_expiry};
 use crate::command::limits::{check_name, check_value};
-use crate::command::requests::{call, note_all, notify_misses, read_kind, request, shown, write};
+use crate::command::requests::{call, notify_misses, read_kind, record_last_write, request, winner_reply, write};
 use crate::command::spec::access;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
@@ -147,13 +147,13 @@ pub(crate) static COMMANDS: &[Command] = &[
 ];
 
 fn get(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let what = Read::Cells(vec![CellId::value()]);
-    read_kind(session, node, arguments.get(1), what, CellKind::Value, |found| shown(&found, &CellId::value()))
+    let read = Read::Cells(vec![CellId::value()]);
+    read_kind(session, node, arguments.get(1), read, CellKind::Value, |found| winner_reply(&found, &CellId::value()))
 }
 
 fn strlen(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let what = Read::Cells(vec![CellId::value()]);
-    read_kind(session, node, arguments.get(1), what, CellKind::Value, |found| {
+    let read = Read::Cells(vec![CellId::value()]);
+    read_kind(session, node, arguments.get(1), read, CellKind::Value, |found| {
         let cell = found.cell(&CellId::value());
         Reply::count(cell.and_then(|state| reading::winner(&state.live)).map_or(0, |value| value.len()))
     })
@@ -178,37 +178,37 @@ fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
 struct SetOptions {
     absent_only: bool,
     present_only: bool,
-    tells: bool,
-    keeps_deadline: bool,
+    returns_old: bool,
+    keeps_ttl: bool,
     /// The position of the value that `IFEQ` expects.
-    expects: Option<usize>,
+    ifeq_arg: Option<usize>,
     /// The kind of expiry time, and the position of its argument.
-    expires: Option<(Deadline, usize)>,
+    expiry_arg: Option<(ExpiryUnit, usize)>,
 }
 
 impl SetOptions {
     fn parse(arguments: &Arguments<'_>, mut at: usize) -> Result<Self, Reply> {
         let mut options = Self::default();
         while at < arguments.len() {
-            let word = arguments.word(at);
+            let word = arguments.keyword(at);
             match word.as_str() {
-                "NX" if !options.present_only && options.expects.is_none() => options.absent_only = true,
-                "XX" if !options.absent_only && options.expects.is_none() => options.present_only = true,
+                "NX" if !options.present_only && options.ifeq_arg.is_none() => options.absent_only = true,
+                "XX" if !options.absent_only && options.ifeq_arg.is_none() => options.present_only = true,
                 "IFEQ"
                     if !options.absent_only
                         && !options.present_only
-                        && options.expects.is_none()
+                        && options.ifeq_arg.is_none()
                         && at + 1 < arguments.len() =>
                 {
                     at += 1;
-                    options.expects = Some(at);
+                    options.ifeq_arg = Some(at);
                 }
-                "GET" => options.tells = true,
-                "KEEPTTL" if options.expires.is_none() => options.keeps_deadline = true,
+                "GET" => options.returns_old = true,
+                "KEEPTTL" if options.expiry_arg.is_none() => options.keeps_ttl = true,
                 _ => {
-                    let deadline = Deadline::of_word(&word).filter(|_| options.expires.is_none());
-                    let deadline = deadline.filter(|_| !options.keeps_deadline && at + 1 < arguments.len());
-                    options.expires = Some((deadline.ok_or_else(Reply::syntax_error)?, at + 1));
+                    let unit = ExpiryUnit::from_option(&word).filter(|_| options.expiry_arg.is_none());
+                    let unit = unit.filter(|_| !options.keeps_ttl && at + 1 < arguments.len());
+                    options.expiry_arg = Some((unit.ok_or_else(Reply::syntax_error)?, at + 1));
                     at += 1;
                 }
             }
@@ -217,8 +217,8 @@ impl SetOptions {
         Ok(options)
     }
 
-    fn deadline_ms(&self, arguments: &Arguments<'_>, now_ms: u64, command: &str) -> Result<Option<u64>, Refused> {
-        self.expires.map(|(deadline, at)| deadline.parse(arguments, at, now_ms, command)).transpose()
+    fn expiry_ms(&self, arguments: &Arguments<'_>, now_ms: u64, command: &str) -> Result<Option<u64>, Refused> {
+        self.expiry_arg.map(|(unit, at)| unit.parse(arguments, at, now_ms, command)).transpose()
     }
 
     /// Returns whether `NX` or `XX` rules out a write to this key.
@@ -230,14 +230,14 @@ impl SetOptions {
         &self,
         keys: &mut Keys<'_, '_>,
         (key, value): (&[u8], &[u8]),
-        deadline_ms: Option<u64>,
+        expiry_ms: Option<u64>,
     ) -> Result<(), Refused> {
-        let kept_ms = if self.keeps_deadline { deadline_of(keys, key)? } else { None };
-        match deadline_ms.or(kept_ms) {
-            Some(deadline_ms) if deadline_ms <= keys.now_ms() => Ok(keys.write(key, &Write::RemoveKey).map(drop)?),
-            deadline_ms => {
+        let kept_ms = if self.keeps_ttl { expiry_of(keys, key)? } else { None };
+        match expiry_ms.or(kept_ms) {
+            Some(at_ms) if at_ms <= keys.now_ms() => Ok(keys.write(key, &Write::RemoveKey).map(drop)?),
+            expiry_ms => {
                 keys.write(key, &Write::Set(value.to_vec()))?;
-                deadline_ms.map_or(Ok(()), |deadline_ms| put_deadline(keys, key, deadline_ms))
+                expiry_ms.map_or(Ok(()), |deadline_ms| put_expiry(keys, key, deadline_ms))
             }
         }
     }
@@ -247,14 +247,14 @@ impl SetOptions {
 pub(crate) fn set_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let (key, value) = (arguments.get(1), arguments.get(2));
     let options = SetOptions::parse(arguments, 3)?;
-    let deadline_ms = options.deadline_ms(arguments, keys.now_ms(), "set")?;
-    let before = if options.tells || options.expects.is_some() { string(keys, key)? } else { None };
+    let expiry_ms = options.expiry_ms(arguments, keys.now_ms(), "set")?;
+    let before = if options.returns_old || options.ifeq_arg.is_some() { string(keys, key)? } else { None };
     let is_refused =
-        options.refuses(keys, key)? || options.expects.is_some_and(|at| before.as_deref() != Some(arguments.get(at)));
+        options.refuses(keys, key)? || options.ifeq_arg.is_some_and(|at| before.as_deref() != Some(arguments.get(at)));
     if !is_refused {
-        options.set(keys, (key, value), deadline_ms)?;
+        options.set(keys, (key, value), expiry_ms)?;
     }
-    Ok(match (options.tells, is_refused) {
+    Ok(match (options.returns_old, is_refused) {
         (true, _) => before.into(),
         (false, true) => Reply::Null,
         (false, false) => Reply::ok(),
@@ -262,19 +262,19 @@ pub(crate) fn set_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, 
 }
 
 fn msetex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let named = COUNTED_PAIRS.of(arguments)?;
-    let options = SetOptions::parse(arguments, 2 + 2 * named.len())?;
-    if options.tells || options.expects.is_some() {
+    let key_names = COUNTED_PAIRS.of(arguments)?;
+    let options = SetOptions::parse(arguments, 2 + 2 * key_names.len())?;
+    if options.returns_old || options.ifeq_arg.is_some() {
         return Err(Reply::syntax_error().into());
     }
-    let deadline_ms = options.deadline_ms(arguments, keys.now_ms(), "msetex")?;
-    for key in &named {
+    let expiry_ms = options.expiry_ms(arguments, keys.now_ms(), "msetex")?;
+    for key in &key_names {
         if options.refuses(keys, key)? {
             return Ok(Reply::Integer(0));
         }
     }
-    for pair in named.into_iter().zip(arguments.skip(3).step_by(2)) {
-        options.set(keys, pair, deadline_ms)?;
+    for pair in key_names.into_iter().zip(arguments.skip(3).step_by(2)) {
+        options.set(keys, pair, expiry_ms)?;
     }
     Ok(Reply::Integer(1))
 }
@@ -296,17 +296,17 @@ fn setnx(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> D
 }
 
 fn setex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    set_for(arguments, keys, Deadline::Seconds, "setex")
+    set_with_ttl(arguments, keys, ExpiryUnit::Seconds, "setex")
 }
 
 fn psetex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    set_for(arguments, keys, Deadline::Millis, "psetex")
+    set_with_ttl(arguments, keys, ExpiryUnit::Millis, "psetex")
 }
 
-fn set_for(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, unit: Deadline, command: &str) -> Done {
-    let deadline_ms = unit.parse(arguments, 2, keys.now_ms(), command)?;
+fn set_with_ttl(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, unit: ExpiryUnit, command: &str) -> Done {
+    let expiry_ms = unit.parse(arguments, 2, keys.now_ms(), command)?;
     keys.write(arguments.get(1), &Write::Set(arguments.get(3).to_vec()))?;
-    put_deadline(keys, arguments.get(1), deadline_ms)?;
+    put_expiry(keys, arguments.get(1), expiry_ms)?;
     Ok(Reply::ok())
 }
 
@@ -326,22 +326,22 @@ fn getdel(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> 
 
 fn getex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let key = arguments.get(1);
-    let word = arguments.word(2);
-    let deadline = match (word.as_str(), arguments.len()) {
+    let word = arguments.keyword(2);
+    let expiry = match (word.as_str(), arguments.len()) {
         ("", 2) => None,
         ("PERSIST", 3) => Some(None),
         (_, 4) => {
-            let deadline = Deadline::of_word(&word).ok_or_else(Reply::syntax_error)?;
-            Some(Some(deadline.parse(arguments, 3, keys.now_ms(), "getex")?))
+            let unit = ExpiryUnit::from_option(&word).ok_or_else(Reply::syntax_error)?;
+            Some(Some(unit.parse(arguments, 3, keys.now_ms(), "getex")?))
         }
         _ => return Err(Reply::syntax_error().into()),
     };
     let value = string(keys, key)?;
-    match deadline {
+    match expiry {
         Some(to_ms) if value.is_some() => match to_ms {
             Some(at_ms) if at_ms <= keys.now_ms() => drop(keys.write(key, &Write::RemoveKey)?),
-            Some(at_ms) => put_deadline(keys, key, at_ms)?,
-            None => drop(crate::command::data::expiry::remove_deadline(keys, key, node)?),
+            Some(at_ms) => put_expiry(keys, key, at_ms)?,
+            None => drop(crate::command::data::expiry::remove_expiry(keys, key, node)?),
         },
         _ => {}
     }
@@ -353,25 +353,25 @@ fn mget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
         return refused.into();
     }
     // A key that is named again and again is read once.
-    let (mut requests, mut asked) = (Vec::with_capacity(arguments.len() - 1), HashMap::new());
-    let place_of = |key| {
-        *asked.entry(key).or_insert_with(|| {
+    let (mut requests, mut distinct) = (Vec::with_capacity(arguments.len() - 1), HashMap::new());
+    let index_of = |key| {
+        *distinct.entry(key).or_insert_with(|| {
             requests.push(request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()]))));
             requests.len() - 1
         })
     };
-    let places: Vec<usize> = arguments.skip(1).map(place_of).collect();
+    let indexes: Vec<usize> = arguments.skip(1).map(index_of).collect();
     let keys: Vec<Vec<u8>> =
         arguments.skip(1).filter_map(|key| node.notifications.if_missed(&session.database.stored(key))).collect();
     Step::ask_all(requests, move |answers, node| {
-        notify_misses(&keys, places.iter().map(|place| &answers[*place]), node);
+        notify_misses(&keys, indexes.iter().map(|index| &answers[*index]), node);
         first_refusal(&answers, node).unwrap_or_else(|| {
             let value = |answer: Answer| match answer {
-                Answer::Found(found) if found.kind == Some(CellKind::Value) => shown(&found, &CellId::value()),
+                Answer::Found(found) if found.kind == Some(CellKind::Value) => winner_reply(&found, &CellId::value()),
                 _ => Reply::Null,
             };
             let values: Vec<Reply> = answers.into_iter().map(value).collect();
-            Reply::Array(places.iter().map(|place| values[*place].clone()).collect())
+            Reply::Array(indexes.iter().map(|index| values[*index].clone()).collect())
         })
     })
 }
@@ -390,7 +390,7 @@ fn mset(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
     }
     let (last, keys) = (session.last_write.clone(), requests.iter().map(|request| request.key.clone()).collect());
     Step::ask_all(requests, move |answers, node| {
-        note_all(&last, keys, &answers);
+        record_last_write(&last, keys, &answers);
         first_refusal(&answers, node).unwrap_or_else(Reply::ok)
     })
 }
@@ -428,8 +428,8 @@ fn getrange(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
     let (Some(from), Some(to)) = (parse_integer(arguments.get(2)), parse_integer(arguments.get(3))) else {
         return Reply::not_an_integer().into();
     };
-    let what = Read::Cells(vec![CellId::value()]);
-    read_kind(session, node, arguments.get(1), what, CellKind::Value, move |found| {
+    let read = Read::Cells(vec![CellId::value()]);
+    read_kind(session, node, arguments.get(1), read, CellKind::Value, move |found| {
         let value = found.cell(&CellId::value()).and_then(|state| reading::winner(&state.live)).unwrap_or_default();
         Reply::copied(&value[range_of(value.len(), from, to)])
     })
@@ -438,14 +438,14 @@ fn getrange(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
 /// Converts inclusive string offsets into a range. Negative ones count from the end, and are clamped to the start.
 pub(crate) fn range_of(len: usize, from: i64, to: i64) -> std::ops::Range<usize> {
     // A reversed negative range is empty, even if clamping would make its ends equal.
-    if from < 0 && to < 0 && from > to { 0..0 } else { cut_range(len, from, to) }
+    if from < 0 && to < 0 && from > to { 0..0 } else { clamp_range(len, from, to) }
 }
 
 /// Like [`range_of`], but for `BITPOS`, which reads the first byte if both offsets lie before the start.
-pub(crate) fn cut_range(len: usize, from: i64, to: i64) -> std::ops::Range<usize> {
+pub(crate) fn clamp_range(len: usize, from: i64, to: i64) -> std::ops::Range<usize> {
     let len = len as i64;
-    let place = |at: i64| if at < 0 { at.saturating_add(len) } else { at };
-    let (from, to) = (place(from).max(0), place(to).max(0).min(len - 1));
+    let absolute = |at: i64| if at < 0 { at.saturating_add(len) } else { at };
+    let (from, to) = (absolute(from).max(0), absolute(to).max(0).min(len - 1));
     if len == 0 || from > to { 0..0 } else { from as usize..to as usize + 1 }
 }
 
@@ -505,12 +505,12 @@ pub(crate) fn add_float(
     (key, cell): (&[u8], CellId),
     before: Option<Vec<u8>>,
     by: &[u8],
-    otherwise: &str,
+    error_text: &str,
 ) -> Result<Vec<u8>, Refused> {
     let added = parse_float(by).ok_or_else(Reply::not_a_float)?;
     let before = before.unwrap_or_else(|| b"0".to_vec());
-    let now = parse_float(&before).ok_or_else(|| Reply::error(format!("ERR {otherwise}")))?;
-    if !(now + added).is_finite() {
+    let current = parse_float(&before).ok_or_else(|| Reply::error(format!("ERR {error_text}")))?;
+    if !(current + added).is_finite() {
         return Err(Reply::error("ERR increment would produce NaN or Infinity").into());
     }
     // Redis also accepts forms that a merge cannot parse, such as hexadecimal.
@@ -519,7 +519,7 @@ pub(crate) fn add_float(
     };
     let by = plain(by, added);
     if !increment(keys, node, (key, &cell), &before, &by)? {
-        let sum = ByteString(number::sum(&[&plain(&before, now), &by]));
+        let sum = ByteString(number::sum(&[&plain(&before, current), &by]));
         let found = keys.read(key, &Read::Cells(vec![cell.clone()]))?;
         let field_ms = found.cell(&cell).and_then(|state| state.field_deadline_ms(keys.now_ms()));
         keys.write(key, &Write::Put(cell.kind, vec![(ByteString(cell.name.clone()), sum)]))?;

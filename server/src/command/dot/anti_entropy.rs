@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use replica::{Answer, NodeId, Operation};
 
-use crate::command::requests::everywhere;
+use crate::command::requests::per_partition;
 use crate::command::spec::{Command, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -39,38 +39,38 @@ pub(crate) const BEHIND_EVENTS: u64 = 10_000;
 
 /// The events that a peer and this node lack from each other, summed over all partitions.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Lack {
+pub(crate) struct Lag {
     /// Events that the peer lacks, according to its last report.
-    pub(crate) there: u64,
+    pub(crate) missing_there: u64,
     /// Events that the peer has and this node lacks.
-    pub(crate) here: u64,
-    partitions: u64,
+    pub(crate) missing_here: u64,
+    differing: u64,
 }
 
 /// Sums the answers of all partitions for each peer.
-pub(crate) fn lacks(answers: &[Answer]) -> BTreeMap<NodeId, Lack> {
-    let mut sums: BTreeMap<NodeId, Lack> = BTreeMap::new();
+pub(crate) fn lags(answers: &[Answer]) -> BTreeMap<NodeId, Lag> {
+    let mut sums: BTreeMap<NodeId, Lag> = BTreeMap::new();
     for answer in answers {
         let Answer::Entropy(peers) = answer else { continue };
         for peer in peers {
-            let lack = sums.entry(peer.node).or_default();
-            lack.there = lack.there.saturating_add(peer.missing_there);
-            lack.here = lack.here.saturating_add(peer.missing_here);
-            lack.partitions += u64::from(peer.missing_there > 0 || peer.missing_here > 0);
+            let lag = sums.entry(peer.node).or_default();
+            lag.missing_there = lag.missing_there.saturating_add(peer.missing_there);
+            lag.missing_here = lag.missing_here.saturating_add(peer.missing_here);
+            lag.differing += u64::from(peer.missing_there > 0 || peer.missing_here > 0);
         }
     }
     sums
 }
 
 fn entropy(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    Step::ask_all(everywhere(session, node, &Operation::Entropy), |answers, node| {
+    Step::ask_all(per_partition(session, node, &Operation::Entropy), |answers, node| {
         let view = node.view();
-        let described = lacks(&answers).into_iter().map(|(other, Lack { there, here, partitions })| {
+        let described = lags(&answers).into_iter().map(|(other, Lag { missing_there, missing_here, differing })| {
             Reply::map([
                 (Reply::copied(b"node"), Reply::bulk(view.name(other))),
-                (Reply::copied(b"missing-there"), Reply::Integer(there as i64)),
-                (Reply::copied(b"missing-here"), Reply::Integer(here as i64)),
-                (Reply::copied(b"partitions-differing"), Reply::Integer(partitions as i64)),
+                (Reply::copied(b"missing-there"), Reply::Integer(missing_there as i64)),
+                (Reply::copied(b"missing-here"), Reply::Integer(missing_here as i64)),
+                (Reply::copied(b"partitions-differing"), Reply::Integer(differing as i64)),
             ])
         });
         Reply::Array(described.collect())
@@ -78,7 +78,7 @@ fn entropy(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
 }
 
 fn scrub(_: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    node.scrubs.begin();
-    node.tell_all(&replica::Event::Scrub);
+    node.scrubs.start();
+    node.send_to_workers(&replica::Event::Scrub);
     Reply::ok().into()
 }

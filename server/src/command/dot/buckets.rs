@@ -13,7 +13,7 @@ use crate::keyspace::quorums::Quorums;
 use crate::keyspace::slots::BucketSlot;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::options::{With, with_options};
+use crate::request::options::{WithOptions, with_options};
 use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::Reply;
@@ -32,7 +32,7 @@ const USAGE: &str = "ERR DOT.BUCKET SET prefix [ONESLOT] [R n] [W n] [PR n] [PW 
                      GET key | LIST | DEL prefix";
 
 fn run(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    let reply = match (arguments.word(1).as_str(), arguments.len()) {
+    let reply = match (arguments.keyword(1).as_str(), arguments.len()) {
         ("SET", 4..) => return set(arguments, node).unwrap_or_else(Step::Reply),
         ("GET", 3) => Ok(node.buckets.of(arguments.get(2)).map_or(Reply::Null, |bucket| describe(&bucket, node))),
         ("LIST", 2) => {
@@ -45,13 +45,9 @@ fn run(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
                 .map_reply(|it| if it.is_error() { it } else { Reply::Integer(1) });
         }
         ("DEL", 3) => {
-            let is_there = node.buckets.all().iter().any(|bucket| bucket.prefix == arguments.get(2));
+            let exists = node.buckets.all().iter().any(|bucket| bucket.prefix == arguments.get(2));
             // Do not gossip the removal of a bucket that does not exist.
-            if is_there {
-                decide(arguments.get(2), None, node).map(|_| Reply::Integer(1))
-            } else {
-                Ok(Reply::Integer(0))
-            }
+            if exists { store(arguments.get(2), None, node).map(|_| Reply::Integer(1)) } else { Ok(Reply::Integer(0)) }
         }
         _ => Err(Reply::error(USAGE)),
     };
@@ -63,7 +59,7 @@ fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Step, Reply> {
     let is_option = |at: &usize| *at == 2 || !arguments.is(*at, "ONESLOT");
     let options: Vec<ByteString> = (2..arguments.len()).filter(is_option).map(|at| arguments.get(at).into()).collect();
     let (is_one_slot, options) = (options.len() + 2 < arguments.len(), Arguments::kept(&options));
-    let With { quorums, receipt, inner } = with_options(&options)?;
+    let WithOptions { quorums, wants_receipt: receipt, inner_index: inner } = with_options(&options)?;
     if receipt || inner < options.len() {
         return Err(Reply::error(USAGE));
     }
@@ -83,7 +79,7 @@ fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Step, Reply> {
             "ERR the limit of {MAX_BUCKETS} buckets is reached: DOT.BUCKET DEL removes one"
         )));
     }
-    Ok(if is_one_slot { with_slot(prefix, Some(quorums), node) } else { decide(prefix, Some(&quorums), node)?.into() })
+    Ok(if is_one_slot { with_slot(prefix, Some(quorums), node) } else { store(prefix, Some(&quorums), node)?.into() })
 }
 
 /// Sets a one-slot bucket, or removes one. It is completed even if the client disconnects.
@@ -91,7 +87,7 @@ fn with_slot(prefix: &[u8], quorums: Option<Quorums>, node: &Arc<Node>) -> Step 
     let (prefix, node) = (prefix.to_vec(), Arc::clone(node));
     let change = async move {
         slot_buckets::set(&prefix, quorums.is_some(), &node).await?;
-        decide(&prefix, quorums.as_ref(), &node)
+        store(&prefix, quorums.as_ref(), &node)
     };
     Step::Wait(Box::pin(async {
         let changed = tokio::task::spawn_local(change).await;
@@ -100,12 +96,12 @@ fn with_slot(prefix: &[u8], quorums: Option<Quorums>, node: &Arc<Node>) -> Step 
 }
 
 /// Sets or removes a bucket. On return the change is on this node's disk, and on its way to every reachable node.
-fn decide(prefix: &[u8], quorums: Option<&Quorums>, node: &Arc<Node>) -> Result<Reply, Reply> {
-    decide_named((&name_of(prefix), prefix), quorums.map(encode).as_deref(), node).map(|()| Reply::ok())
+fn store(prefix: &[u8], quorums: Option<&Quorums>, node: &Arc<Node>) -> Result<Reply, Reply> {
+    store_metadata((&name_of(prefix), prefix), quorums.map(encode).as_deref(), node).map(|()| Reply::ok())
 }
 
 /// Sets or removes the entry of a prefix in the cluster metadata.
-pub(super) fn decide_named(
+pub(super) fn store_metadata(
     (name, prefix): (&[u8], &[u8]),
     value: Option<&[u8]>,
     node: &Arc<Node>,
@@ -116,7 +112,7 @@ pub(super) fn decide_named(
         Undecided::Name(_) => Reply::error(format!("ERR a prefix of {} bytes is too long: at most 249", prefix.len())),
         Undecided::Value(_) | Undecided::TooMany | Undecided::TooMuch => Reply::error(format!("ERR {why}")),
     })?;
-    node.keep_decisions();
+    node.save_decisions();
     Ok(())
 }
 
@@ -136,7 +132,7 @@ fn describe(bucket: &Bucket, node: &Node) -> Reply {
     settings.extend(kind.map(|kind| (text(kind), Reply::Integer(1))));
     settings.extend(write_back.then(|| (text("MONOTONIC"), Reply::Integer(1))));
     settings.extend(locality.map(|it| (text("LOCALITY"), text(zones::name_of(it)))));
-    settings.extend(node.slots.bucket(&bucket.prefix).is_one.then(|| (text("ONESLOT"), Reply::Integer(1))));
+    settings.extend(node.slots.bucket(&bucket.prefix).is_one_slot.then(|| (text("ONESLOT"), Reply::Integer(1))));
     Reply::map([
         (text("prefix"), Reply::copied(&bucket.prefix)),
         (text("settings"), Reply::Map(settings)),

@@ -9,14 +9,14 @@ use replica::{Answer, ByteString, CellId, CellKind, CellState, Found, Keys, Obse
 use tokio::time::{Instant, timeout_at};
 
 use crate::acl::Access;
-use crate::command::data::blocking::AGAIN;
-use crate::command::data::expiry::Deadline;
+use crate::command::data::blocking::POLL_INTERVAL;
+use crate::command::data::expiry::ExpiryUnit;
 use crate::command::data::json;
-use crate::command::data::keys::{Listed, Walk};
+use crate::command::data::keys::{KeyFilter, KeyScan};
 use crate::command::dot::{explain, modes};
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_member, check_name, check_value};
-use crate::command::requests::of_partition;
-use crate::command::requests::{ask_then, call, read, request};
+use crate::command::requests::partition_request;
+use crate::command::requests::{call, read, read_then, request};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
@@ -34,9 +34,9 @@ use crate::resp::{Reply, parse_integer};
 /// The approximate wire size of a cell's removal, without its key and name.
 const REMOVAL_BYTES: usize = 64;
 /// The maximum number of siblings that one command writes.
-const VALUES_AT_ONCE: usize = 4_096;
+const MAX_VALUES: usize = 4_096;
 /// The maximum number of context intervals that those siblings carry in total.
-const RUNS_AT_ONCE: usize = 1 << 20;
+const MAX_INTERVALS: usize = 1 << 20;
 
 pub(crate) static COMMANDS: &[Command] = &[
     on_connection(
@@ -113,36 +113,36 @@ struct Options {
     also: Vec<ByteString>,
     if_current: bool,
     if_present: bool,
-    lifetime: Option<Lifetime>,
+    ttl: Option<TtlOption>,
 }
 
 /// The TTL option of a command.
 #[derive(Clone, Copy)]
-enum Lifetime {
+enum TtlOption {
     /// Expire at the time given by the argument at this position.
-    Ends(Deadline, usize),
+    Expire(ExpiryUnit, usize),
     /// `KEEPTTL`.
-    Stays,
+    Keep,
 }
 
 impl Options {
     /// Returns the cell, or a syntax error if any other option was given.
     fn only_cell(self) -> Result<CellId, Reply> {
-        let is_plain = self.also.is_empty() && !self.if_current && !self.if_present && self.lifetime.is_none();
+        let is_plain = self.also.is_empty() && !self.if_current && !self.if_present && self.ttl.is_none();
         if is_plain { Ok(self.cell) } else { Err(Reply::syntax_error()) }
     }
 }
 
 fn options(arguments: &Arguments<'_>, from: usize, node: &Node) -> Result<Options, Reply> {
     let mut options =
-        Options { cell: CellId::value(), also: Vec::new(), if_current: false, if_present: false, lifetime: None };
+        Options { cell: CellId::value(), also: Vec::new(), if_current: false, if_present: false, ttl: None };
     let mut at = from;
     while at < arguments.len() {
-        let follows = arguments.len() - at - 1;
-        if arguments.is(at, "FIELD") && follows > 0 {
+        let remaining = arguments.len() - at - 1;
+        if arguments.is(at, "FIELD") && remaining > 0 {
             options.cell = CellId::field(arguments.get(at + 1));
             at += 2;
-        } else if arguments.is(at, "MEMBER") && follows > 0 {
+        } else if arguments.is(at, "MEMBER") && remaining > 0 {
             options.cell = CellId::member(arguments.get(at + 1));
             at += 2;
         } else if arguments.is(at, "IFCURRENT") {
@@ -151,22 +151,22 @@ fn options(arguments: &Arguments<'_>, from: usize, node: &Node) -> Result<Option
         } else if arguments.is(at, "XX") {
             options.if_present = true;
             at += 1;
-        } else if arguments.is(at, "ALSO") && follows > 0 {
+        } else if arguments.is(at, "ALSO") && remaining > 0 {
             let count = parse_integer(arguments.get(at + 1)).and_then(|count| usize::try_from(count).ok());
-            let count = count.filter(|count| *count < follows).ok_or_else(Reply::syntax_error)?;
-            if count >= VALUES_AT_ONCE {
-                return Err(Reply::error(format!("ERR DOT.SET takes up to {VALUES_AT_ONCE} values at once")));
+            let count = count.filter(|count| *count < remaining).ok_or_else(Reply::syntax_error)?;
+            if count >= MAX_VALUES {
+                return Err(Reply::error(format!("ERR DOT.SET takes up to {MAX_VALUES} values at once")));
             }
             options.also = (at + 2..at + 2 + count).map(|at| ByteString::from(arguments.get(at))).collect();
             at += 2 + count;
-        } else if options.lifetime.is_some() {
+        } else if options.ttl.is_some() {
             return Err(Reply::syntax_error());
         } else if arguments.is(at, "KEEPTTL") {
-            options.lifetime = Some(Lifetime::Stays);
+            options.ttl = Some(TtlOption::Keep);
             at += 1;
         } else {
-            let deadline = Deadline::of_word(&arguments.word(at)).filter(|_| follows > 0);
-            options.lifetime = Some(Lifetime::Ends(deadline.ok_or_else(Reply::syntax_error)?, at + 1));
+            let unit = ExpiryUnit::from_option(&arguments.keyword(at)).filter(|_| remaining > 0);
+            options.ttl = Some(TtlOption::Expire(unit.ok_or_else(Reply::syntax_error)?, at + 1));
             at += 2;
         }
     }
@@ -177,17 +177,17 @@ fn options(arguments: &Arguments<'_>, from: usize, node: &Node) -> Result<Option
 
 fn get(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     if arguments.len() == 4 && arguments.is(2, "PATH") {
-        return json::reads::ask_siblings(arguments.get(1), Some(arguments.get(3)), session.scope(), node);
+        return json::reads::read_siblings(arguments.get(1), Some(arguments.get(3)), session.scope(), node);
     }
     let cell = match options(arguments, 2, node).and_then(Options::only_cell) {
         Ok(cell) => cell,
         Err(refused) => return refused.into(),
     };
     let (key, scope) = (arguments.get(1).to_vec(), session.scope());
-    let asked = request(session, node, &key, Operation::Read(Read::Cells(either_member(&cell))));
-    ask_then(asked, node, move |found, node| match (found.kind, cell.kind) {
-        (Some(CellKind::Document), CellKind::Value) => json::reads::ask_siblings(&key, None, scope, node),
-        _ => seen(&found, &key, &shown_member(cell, &found), node).into(),
+    let get_request = request(session, node, &key, Operation::Read(Read::Cells(either_member(&cell))));
+    read_then(get_request, node, move |found, node| match (found.kind, cell.kind) {
+        (Some(CellKind::Document), CellKind::Value) => json::reads::read_siblings(&key, None, scope, node),
+        _ => siblings_reply(&found, &key, &cell_for_type(cell, &found), node).into(),
     })
 }
 
@@ -198,7 +198,7 @@ fn either_member(cell: &CellId) -> Vec<CellId> {
 }
 
 /// Picks the set's or the sorted set's cell, according to the key's type.
-fn shown_member(cell: CellId, found: &Found) -> CellId {
+fn cell_for_type(cell: CellId, found: &Found) -> CellId {
     match (cell.kind, found.kind) {
         (CellKind::Member, Some(CellKind::Score)) => CellId::score(cell.name),
         _ => cell,
@@ -206,16 +206,16 @@ fn shown_member(cell: CellId, found: &Found) -> CellId {
 }
 
 /// Returns a cell's context and siblings, and the key's types if it has several.
-pub(crate) fn seen(found: &Found, key: &[u8], cell: &CellId, node: &Node) -> Reply {
+pub(crate) fn siblings_reply(found: &Found, key: &[u8], cell: &CellId, node: &Node) -> Reply {
     let is_other_type = cell.kind == CellKind::Value && found.kind.is_some_and(|kind| kind != CellKind::Value);
-    let mut seen = match found.cell(cell) {
+    let mut reply = match found.cell(cell) {
         _ if is_other_type => Reply::wrong_type(),
         Some(state) => answer(node.seals.seal(&Observed::of(state), key, cell), siblings(&state.live, cell, node)),
         None => answer(Reply::Null, Vec::new()),
     };
     if found.kinds_present > 1 {
         let types: Vec<&str> = found.kinds().map(type_name).collect();
-        match &mut seen {
+        match &mut reply {
             Reply::Map(pairs) => {
                 pairs.push((Reply::copied(b"types"), Reply::array(types.into_iter().map(str::to_owned))))
             }
@@ -223,7 +223,7 @@ pub(crate) fn seen(found: &Found, key: &[u8], cell: &CellId, node: &Node) -> Rep
             _ => {}
         }
     }
-    seen
+    reply
 }
 
 fn answer(context: Reply, siblings: Vec<Reply>) -> Reply {
@@ -249,37 +249,37 @@ fn siblings(live: &replica::Cell, cell: &CellId, node: &Node) -> Vec<Reply> {
 }
 
 fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    match Setting::parse(arguments, node) {
+    match DotSet::parse(arguments, node) {
         // The value and its TTL must be one batch on the coordinator.
-        Ok(Setting { expires: Some(_), .. }) => call(arguments, session, node),
+        Ok(DotSet { expires: Some(_), .. }) => call(arguments, session, node),
         // A conditional write may have to read from other owners first.
-        Ok(Setting { write: Write::PutIfCurrent(..), .. } | Setting { if_present: true, .. }) => {
+        Ok(DotSet { write: Write::PutIfCurrent(..), .. } | DotSet { if_present: true, .. }) => {
             call(arguments, session, node)
         }
-        Ok(Setting { cell, write, .. }) => write_cell(arguments.get(1), cell, write, session, node),
+        Ok(DotSet { cell, write, .. }) => write_cell(arguments.get(1), cell, write, session, node),
         Err(refused) => refused.into(),
     }
 }
 
 /// The write that a `DOT.SET` asks for.
-struct Setting {
+struct DotSet {
     cell: CellId,
     write: Write,
-    expires: Option<(Deadline, usize)>,
+    expires: Option<(ExpiryUnit, usize)>,
     /// `XX`: write only if the cell has a value.
     if_present: bool,
 }
 
-impl Setting {
+impl DotSet {
     fn parse(arguments: &Arguments<'_>, node: &Node) -> Result<Self, Reply> {
         check_value(node, arguments.get(3))?;
-        let Options { cell, also, if_current, if_present, lifetime } = options(arguments, 4, node)?;
+        let Options { cell, also, if_current, if_present, ttl } = options(arguments, 4, node)?;
         if cell.kind == CellKind::Member {
             return Err(Reply::error("ERR a member has no value: SADD adds it, DOT.DEL with MEMBER removes it"));
         }
-        let expires = match lifetime {
-            Some(Lifetime::Ends(deadline, at)) => Some((deadline, at)),
-            Some(Lifetime::Stays) | None => None,
+        let expires = match ttl {
+            Some(TtlOption::Expire(unit, at)) => Some((unit, at)),
+            Some(TtlOption::Keep) | None => None,
         };
         if expires.is_some() && cell.kind == CellKind::Field {
             return Err(Reply::error("ERR a field cannot have a TTL: use EXPIRE on its hash"));
@@ -287,7 +287,7 @@ impl Setting {
         let observed = Box::new(node.seals.unseal(arguments.get(2), arguments.get(1), &cell)?);
         let values: Vec<ByteString> = std::iter::once(ByteString::from(arguments.get(3))).chain(also).collect();
         // Each value keeps a copy of the context until every owner has it.
-        if values.len().saturating_mul(observed.context.stretches().count()) > RUNS_AT_ONCE {
+        if values.len().saturating_mul(observed.context.stretches().count()) > MAX_INTERVALS {
             return Err(Reply::error("ERR too many values for a context of this size: write a single value first"));
         }
         let write = match if_current {
@@ -300,17 +300,17 @@ impl Setting {
 
 fn set_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let key = arguments.get(1);
-    let Setting { cell, write, expires, if_present } = Setting::parse(arguments, node)?;
-    let ends_ms = match expires {
-        Some((deadline, at)) => Some(deadline.parse(arguments, at, keys.now_ms(), "dot.set")?),
+    let DotSet { cell, write, expires, if_present } = DotSet::parse(arguments, node)?;
+    let expiry_ms = match expires {
+        Some((unit, at)) => Some(unit.parse(arguments, at, keys.now_ms(), "dot.set")?),
         None => None,
     };
     if if_present && of_kind(keys, key, cell.kind, &Read::Cells(vec![cell.clone()]))?.of(cell.kind).next().is_none() {
         return Ok(Reply::Null);
     }
     let written = keys.write(key, &write)?;
-    if let Some(ends_ms) = ends_ms {
-        expire_written(key, &written, ends_ms, keys)?;
+    if let Some(expiry_ms) = expiry_ms {
+        expire_written(key, &written, expiry_ms, keys)?;
         keys.note(key, "expire");
     }
     Ok(Reply::Array(vec![node.seals.seal(&written.own, key, &cell), Reply::Integer(written.siblings as i64)]))
@@ -330,20 +330,20 @@ fn expire_written(
 
 /// Replaces all siblings that the coordinator sees with one value. Meant for interactive use.
 fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (key, how) = (arguments.get(1), arguments.word(2));
+    let (key, how) = (arguments.get(1), arguments.keyword(2));
     match (how.as_str(), arguments.len()) {
         ("TYPE", 4) => return keep_type(key, &arguments.text(3), keys),
         ("TYPE", _) => return Err(Reply::syntax_error().into()),
         _ => {}
     }
-    let takes = if how == "PICK" || how == "VALUE" { 1 } else { 0 };
-    let cell = match arguments.len() - (3 + takes).min(arguments.len()) {
+    let operands = if how == "PICK" || how == "VALUE" { 1 } else { 0 };
+    let cell = match arguments.len() - (3 + operands).min(arguments.len()) {
         0 if keys.read(key, &Read::Summary)?.kind == Some(CellKind::Document) => {
             return Err(Reply::error("ERR a document is resolved by path: add PATH p, as DOT.GET lists them").into());
         }
         0 => CellId::value(),
-        2 if arguments.is(3 + takes, "PATH") => return json::writes::resolve(arguments, keys, node),
-        2 if arguments.is(3 + takes, "FIELD") => CellId::field(arguments.get(4 + takes)),
+        2 if arguments.is(3 + operands, "PATH") => return json::writes::resolve(arguments, keys, node),
+        2 if arguments.is(3 + operands, "FIELD") => CellId::field(arguments.get(4 + operands)),
         _ => return Err(Reply::syntax_error().into()),
     };
     check_member(node, &cell.name)?;
@@ -371,8 +371,8 @@ fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
         "MIN" => siblings.iter().min(),
         "MAX" => siblings.iter().max(),
         "PICK" => {
-            let place = usize::try_from(arguments.integer(3)?).ok().and_then(|place| place.checked_sub(1));
-            let chosen = place.and_then(|place| siblings.get(place));
+            let index = usize::try_from(arguments.integer(3)?).ok().and_then(|place| place.checked_sub(1));
+            let chosen = index.and_then(|place| siblings.get(place));
             let why =
                 || Reply::error(format!("ERR PICK takes a number from 1 to {}, as DOT.GET lists them", siblings.len()));
             Some(chosen.ok_or_else(why)?)
@@ -443,7 +443,7 @@ fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
         Ok(cell) => cell,
         Err(refused) => return refused.into(),
     };
-    let (key, waits) = (arguments.get(1).to_vec(), session.has_connection());
+    let (key, can_block) = (arguments.get(1).to_vec(), session.has_connection());
     let observed = match check_name(node, &key).and_then(|()| unseal_member(arguments, cell.clone(), node)) {
         Ok((_, observed)) => observed,
         Err(refused) => return refused.into(),
@@ -453,32 +453,32 @@ fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
         return Reply::error("ERR DOT.POLL takes a timeout of 0 (no limit) to 86400000 milliseconds").into();
     };
     let deadline = (ms > 0).then(|| Instant::now() + Duration::from_millis(ms as u64));
-    let asked = request(session, node, &key, Operation::Read(Read::Cells(either_member(&cell))));
-    let (node, has_seen, client) = (Arc::clone(node), session.seen.clone(), session.id);
+    let probe = request(session, node, &key, Operation::Read(Read::Cells(either_member(&cell))));
+    let (node, session_clock, client) = (Arc::clone(node), session.seen.clone(), session.id);
     Step::Wait(Box::pin(async move {
-        let waiting = node.waiting_clients.enter(std::slice::from_ref(&asked.key), client, None);
+        let waiting = node.waiting_clients.enter(std::slice::from_ref(&probe.key), client, None);
         loop {
-            let found = match Seen::ask(has_seen.as_ref(), &node, asked.clone()).await {
+            let found = match Seen::ask(session_clock.as_ref(), &node, probe.clone()).await {
                 Answer::Found(found) => found,
                 other => return refusal(&other, &node),
             };
-            let is_news = |state: &CellState| state.live.dots().any(|dot| !observed.context.contains(dot));
-            let shown = shown_member(cell.clone(), &found);
-            if found.cell(&shown).is_some_and(is_news) {
-                return seen(&found, &key, &shown, &node);
+            let has_new_dot = |state: &CellState| state.live.dots().any(|dot| !observed.context.contains(dot));
+            let target = cell_for_type(cell.clone(), &found);
+            if found.cell(&target).is_some_and(has_new_dot) {
+                return siblings_reply(&found, &key, &target, &node);
             }
-            if !observed.context.is_empty() && found.cell(&shown).is_none_or(|state| state.live.is_empty()) {
+            if !observed.context.is_empty() && found.cell(&target).is_none_or(|state| state.live.is_empty()) {
                 return answer(Reply::Null, Vec::new());
             }
             if let Some(reply) = waiting.is_let_go(Reply::Null) {
                 return reply;
             }
-            if !waits || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+            if !can_block || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                 return Reply::Null;
             }
-            let again = Instant::now() + AGAIN;
+            let poll_at = Instant::now() + POLL_INTERVAL;
             // The loop reads once more, even after the timeout.
-            let _ = timeout_at(deadline.map_or(again, |deadline| deadline.min(again)), waiting.changed()).await;
+            let _ = timeout_at(deadline.map_or(poll_at, |deadline| deadline.min(poll_at)), waiting.changed()).await;
         }
     }))
 }
@@ -524,8 +524,8 @@ fn write_cell(key: &[u8], cell: CellId, write: Write, session: &Session, node: &
 }
 
 fn conflicts(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    match Walk::parse(arguments, Listed::Conflicts, session, node) {
-        Ok(walk) => walk.step(1, of_partition(session, node, Operation::Count)),
+    match KeyScan::parse(arguments, KeyFilter::Conflicts, session, node) {
+        Ok(walk) => walk.step(1, partition_request(session, node, Operation::Count)),
         Err(refused) => refused.into(),
     }
 }

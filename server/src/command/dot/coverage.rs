@@ -84,7 +84,7 @@ fn sweep(job: Job, session: &Session, node: &Arc<Node>, finish: impl FnOnce(&Swe
     let (node, timeout_ms, coverage) = (Arc::clone(node), session.quorums.timeout_ms, session.coverage.clone());
     let database = session.database;
     Step::Wait(Box::pin(async move {
-        let swept = node.execute(&job, database, |_| {});
+        let swept = node.run_job(&job, database, |_| {});
         let swept = match timeout_ms {
             None => swept.await,
             Some(ms) => match timeout(Duration::from_millis(ms.into()), swept).await {

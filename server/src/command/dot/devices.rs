@@ -11,7 +11,7 @@ use crate::command::requests::read_on_coordinator;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::{Command, ONE_KEY, READ, WRITE, on_coordinator};
-use crate::keyspace::document::{Open, has_ended};
+use crate::keyspace::document::{OpenDocument, is_deleted};
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -63,15 +63,15 @@ pub fn device_session(key: &[u8], is_push: bool, node: &Node) -> Session {
 }
 
 /// Returns the answer to a device whose document is not the one that the key holds.
-fn refusal(request: &Request<'_>, document: &Open<'_>, keys: &Keys<'_, '_>, node: &Node) -> Option<Vec<u8>> {
+fn refusal(request: &Request<'_>, document: &OpenDocument<'_>, keys: &Keys<'_, '_>, node: &Node) -> Option<Vec<u8>> {
     let absent: Vec<&Vec<u8>> = request.lives().difference(&document.lives).collect();
-    if absent.iter().any(|life| has_ended(life, keys, &node.view())) {
+    if absent.iter().any(|life| is_deleted(life, keys, &node.view())) {
         Some(Request::deleted())
     } else if !absent.is_empty() {
         Some(ProblemKind::Unavailable.because("the document has not reached its coordinator yet").to_answer())
     } else {
         document
-            .is_hidden
+            .is_other_type
             .then(|| ProblemKind::WrongType.because("the key holds another type than a document").to_answer())
     }
 }

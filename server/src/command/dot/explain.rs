@@ -96,14 +96,14 @@ fn cell_name(id: &CellId) -> Vec<u8> {
 /// one, in every incarnation.
 fn ranges(context: &Context, view: &View) -> String {
     // Counter 0 is no event: it only marks that all earlier incarnations are covered.
-    let stretches = context.stretches().filter(|(first, last)| last.counter > 0 || first != last);
-    let stretches = stretches.map(|(first, last)| {
-        let (node, run) = (view.name(last.actor.node), last.actor.incarnation.0);
+    let intervals = context.stretches().filter(|(first, last)| last.counter > 0 || first != last);
+    let intervals = intervals.map(|(first, last)| {
+        let (node, incarnation) = (view.name(last.actor.node), last.actor.incarnation.0);
         match first.counter.max(1) {
-            _ if first.actor != last.actor => format!("{node}..{run}:{}", last.counter),
-            only if only == last.counter => format!("{node}.{run}:{only}"),
-            first => format!("{node}.{run}:{first}-{}", last.counter),
+            _ if first.actor != last.actor => format!("{node}..{incarnation}:{}", last.counter),
+            only if only == last.counter => format!("{node}.{incarnation}:{only}"),
+            first => format!("{node}.{incarnation}:{first}-{}", last.counter),
         }
     });
-    stretches.collect::<Vec<_>>().join(" ")
+    intervals.collect::<Vec<_>>().join(" ")
 }

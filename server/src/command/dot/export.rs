@@ -10,9 +10,9 @@ use crdt::reading;
 use crdt::rules::Ttls;
 use replica::{ByteString, Capabilities, CellId, CellKind, Found, Keys, Operation, Position, Read, Start};
 
-use crate::command::data::keys::{Listed, Walk};
+use crate::command::data::keys::{KeyFilter, KeyScan};
 use crate::command::limits::{check_member, require_documents};
-use crate::command::requests::of_partition;
+use crate::command::requests::partition_request;
 use crate::command::requests::read_on_coordinator;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, READ, WRITE, on_connection, on_coordinator};
 use crate::keyspace::document;
@@ -100,15 +100,15 @@ pub(crate) fn keys(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<
         return Reply::error("ERR a node of this cluster runs an earlier release without DOT.KEYS: upgrade it first")
             .into();
     }
-    match Walk::parse(arguments, Listed::All, session, node) {
-        Ok(walk) => walk.step(1, of_partition(session, node, Operation::Count)),
+    match KeyScan::parse(arguments, KeyFilter::All, session, node) {
+        Ok(walk) => walk.step(1, partition_request(session, node, Operation::Count)),
         Err(refused) => refused.into(),
     }
 }
 
 /// Replies with `more` (1 if cells may follow), `expires` (Unix time in ms, or nil) and `cells`: type, name, and the
-/// values with the winner last. If the parts of a key expire at different times, `expires` is nil and [`own_ttls`] is a
-/// cell.
+/// values with the winner last. If the parts of a key expire at different times, `expires` is nil and [`sibling_ttls`]
+/// is a cell.
 fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let after = match arguments.len() {
         2 => None,
@@ -118,9 +118,9 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     let key = arguments.get(1);
     let found = keys.read(key, &Read::Cells(vec![CellId::value()]))?;
     let (mut cells, mut bytes, mut is_full, mut failed) = (Vec::new(), 0, false, None);
-    let (ttls, rank) = (own_ttls(&found), |kind| KINDS.iter().position(|(other, _)| *other == kind));
-    let is_due = found.counts.of(CellKind::Document) > 0;
-    let whole = is_due.then(|| node.document(key, keys)).transpose()?.map(|it| it.export());
+    let (ttls, rank) = (sibling_ttls(&found), |kind| KINDS.iter().position(|(other, _)| *other == kind));
+    let has_document = found.counts.of(CellKind::Document) > 0;
+    let exported = has_document.then(|| node.document(key, keys)).transpose()?.map(|it| it.export());
     for (kind, kind_name) in KINDS {
         let start = match after {
             Some((last, name)) if last == kind => Start::After(name),
@@ -133,18 +133,18 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
             }
             let values: Vec<Vec<u8>> = match group::marks_in(name, cell).filter(|_| kind == CellKind::Note) {
                 Some(marks) => {
-                    let late = marks.late(key, keys, &node.searches).map_err(|why| failed = Some(why));
-                    vec![marks.for_copy(late.unwrap_or_default()).0]
+                    let late = marks.late_entries(key, keys, &node.searches).map_err(|why| failed = Some(why));
+                    vec![marks.note_for_copy(late.unwrap_or_default()).0]
                 }
                 None if kind == CellKind::Entry && name == state::NAME => {
                     match keys.read(key, &state::last_cells()).map(|found| Stream::of(&found)) {
-                        Ok(stream) if stream.state.follows_from(stream.top) => return ControlFlow::Continue(()),
+                        Ok(stream) if stream.state.is_implied_by(stream.top_id) => return ControlFlow::Continue(()),
                         read => vec![
                             read.map(|it| it.state.encode().0).map_err(|why| failed = Some(why)).unwrap_or_default(),
                         ],
                     }
                 }
-                None if kind == CellKind::Document => whole.iter().cloned().collect(),
+                None if kind == CellKind::Document => exported.iter().cloned().collect(),
                 None if kind == CellKind::Deadline => ttls.clone().unwrap_or_default(),
                 None => reading::siblings(&cell.live).into_iter().rev().map(|it| it.value.into_owned()).collect(),
             };
@@ -161,7 +161,7 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
         };
         match kind {
             CellKind::Value | CellKind::Deadline | CellKind::Document if start != Start::First => {}
-            CellKind::Document if is_due => drop(add(b"", &replica::CellState::default())),
+            CellKind::Document if has_document => drop(add(b"", &replica::CellState::default())),
             CellKind::Deadline if ttls.is_none() => {}
             CellKind::Value | CellKind::Deadline => drop(found.of(kind).try_for_each(|(name, cell)| add(name, cell))),
             CellKind::Note if has_notes(key, keys)? => keys.walk_charged(key, kind, start, &mut add)?,
@@ -183,7 +183,7 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
 
 /// Returns the expiry times of a string's values, the winner last, and then that of the rest of the key; 0 for none.
 /// Returns `None` if they are all equal.
-fn own_ttls(found: &Found) -> Option<Vec<Vec<u8>>> {
+fn sibling_ttls(found: &Found) -> Option<Vec<Vec<u8>>> {
     let (ttls, string) = (Ttls::of(&found.cell(&CellId::deadline())?.live), &found.cell(&CellId::value())?.live);
     let of = |it: reading::Sibling<'_, _>| ttls.sibling_ms(string, it.dot);
     let mut times: Vec<Option<u64>> = reading::siblings(string).into_iter().rev().map(of).collect();
@@ -200,7 +200,7 @@ fn latest_field_ms(cell: &replica::CellState) -> Option<u64> {
         .try_fold(0, |latest, it| Some(ttls.sibling_ms(&cell.live, it.dot)?.max(latest)))
 }
 
-/// Sets the expiry times that [`own_ttls`] gave.
+/// Sets the expiry times that [`sibling_ttls`] gave.
 fn import_ttls(key: &[u8], times: &[ByteString], keys: &mut Keys<'_, '_>) -> Done {
     let found = keys.read(key, &Read::Cells(vec![CellId::value()]))?;
     let siblings = found.cell(&CellId::value()).map_or(Vec::new(), |cell| reading::siblings(&cell.live));
@@ -227,7 +227,7 @@ fn import(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     let (key, kind, name) = (arguments.get(1), kind_at(arguments, 2)?, arguments.get(3));
     if arguments.is(2, FIELD_TTL) {
         node.require(Capabilities::FIELD_TTLS, "has no TTLs of fields")?;
-        keys.expire_field(key, name, Some(arguments.natural(4, INVALID_CELL)?))?;
+        keys.expire_field(key, name, Some(arguments.non_negative(4, INVALID_CELL)?))?;
         return Ok(Reply::ok());
     }
     if kind == CellKind::Entry && name == state::NAME {

@@ -31,22 +31,22 @@ fn fault(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
         .into();
     }
     let sub = arguments.text(1).to_ascii_uppercase();
-    let number = |most: i64| parse_integer(arguments.get(2)).filter(|n| (0..=most).contains(n));
+    let number = |max: i64| parse_integer(arguments.get(2)).filter(|n| (0..=max).contains(n));
     let mut faults = node.peers.faults();
     match (sub.as_str(), arguments.len()) {
         ("LIST", 2) => return list(&faults, node).into(),
         ("HEAL", 2) => faults = Faults::default(),
         ("CUT", 3..) => {
             let view = node.view();
-            let mut cut = std::collections::BTreeSet::new();
+            let mut isolated = std::collections::BTreeSet::new();
             for name in arguments.skip(2) {
                 let name = String::from_utf8_lossy(name);
                 match view.members.by_name(&name) {
-                    Some(other) => cut.insert(other),
+                    Some(other) => isolated.insert(other),
                     None => return unknown_node(&name, &view).into(),
                 };
             }
-            faults.cut = cut;
+            faults.cut = isolated;
         }
         ("DELAY", 3) => match number(60_000) {
             Some(ms) => faults.delay_ms = ms as u32,
@@ -67,9 +67,9 @@ fn fault(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
 
 fn list(faults: &Faults, node: &Node) -> Reply {
     let view = node.view();
-    let cut = faults.cut.iter().map(|other| Reply::bulk(view.name(*other))).collect();
+    let isolated = faults.cut.iter().map(|other| Reply::bulk(view.name(*other))).collect();
     Reply::map([
-        (Reply::copied(b"cut"), Reply::Array(cut)),
+        (Reply::copied(b"cut"), Reply::Array(isolated)),
         (Reply::copied(b"delay-ms"), Reply::Integer(faults.delay_ms.into())),
         (Reply::copied(b"drop-percent"), Reply::Integer(faults.drop_percent.into())),
     ])

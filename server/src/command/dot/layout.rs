@@ -91,13 +91,13 @@ fn stage(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> {
     } else {
         let view = node.view();
         let name = arguments.text(2);
-        let of = view.members.by_name(&name);
-        let of = of.ok_or_else(|| unknown_node(&name, &view))?;
+        let id = view.members.by_name(&name);
+        let id = id.ok_or_else(|| unknown_node(&name, &view))?;
         match (arguments.len(), arguments.is(3, "LEAVE"), arguments.is(3, "REMOVE")) {
-            (4, true, _) => LayoutChange::Leave(of),
-            (4, _, true) => LayoutChange::Remove(of),
+            (4, true, _) => LayoutChange::Leave(id),
+            (4, _, true) => LayoutChange::Remove(id),
             _ => {
-                let mut role = node.cluster(|cluster| role_of(of, cluster.staged(), &view));
+                let mut role = node.cluster(|cluster| role_of(id, cluster.staged(), &view));
                 for at in (3..arguments.len()).step_by(2) {
                     let value = arguments.text(at + 1);
                     if arguments.is(at, "ZONE") && at + 1 < arguments.len() {
@@ -112,7 +112,7 @@ fn stage(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> {
                         return Err(Reply::error(USAGE));
                     }
                 }
-                LayoutChange::Role(of, role)
+                LayoutChange::Role(id, role)
             }
         }
     };
@@ -127,7 +127,7 @@ fn commit(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> {
     let mut outcome = Ok(());
     node.with_cluster(|cluster, now, out| outcome = cluster.commit(id, now, out));
     outcome.map_err(|why| refused(&why, node))?;
-    node.keep_members();
+    node.save_members();
     tracing::info!("an operator committed layout plan {id:x}");
     Ok(Reply::ok())
 }
@@ -188,11 +188,11 @@ fn show(node: &Node) -> Reply {
         ("replicas", Reply::Integer(members.replicas().into())),
         ("layouts", Reply::Array(described.collect())),
         ("nodes", Reply::Array(nodes.collect())),
-        ("staged", Reply::Array(staged.iter().map(|change| text(wish(change, &view))).collect())),
+        ("staged", Reply::Array(staged.iter().map(|change| text(describe_change(change, &view))).collect())),
     ])
 }
 
-fn wish(change: &LayoutChange, view: &View) -> String {
+fn describe_change(change: &LayoutChange, view: &View) -> String {
     match change {
         LayoutChange::Role(node, Role { zone, capacity }) => {
             format!("{} ZONE {zone} CAPACITY {capacity}", view.name(*node))
@@ -212,34 +212,34 @@ fn plan(session: &Session, node: &Arc<Node>) -> Step {
     };
     let moving: BTreeSet<PartitionId> = proposal.plan.moves.iter().map(|it| it.partition).collect();
     if moving.is_empty() {
-        return planned(&proposal, &view, &Weights::new()).into();
+        return describe_plan(&proposal, &view, &Sizes::new()).into();
     }
-    let weigh = request(session, node, b"", Operation::Weigh);
+    let template = request(session, node, b"", Operation::Weigh);
     let requests = moving
         .iter()
-        .map(|it| Request { partition: *it, timeout_ms: Some(SIZE_TIMEOUT_MS), ..weigh.clone() })
+        .map(|it| Request { partition: *it, timeout_ms: Some(SIZE_TIMEOUT_MS), ..template.clone() })
         .collect();
     Step::ask_all(requests, move |answers, _| {
-        let weights = moving.into_iter().zip(answers).filter_map(|(partition, answer)| match answer {
+        let sizes = moving.into_iter().zip(answers).filter_map(|(partition, answer)| match answer {
             Answer::Weighed(Some(bytes)) => Some((partition, bytes)),
             _ => None,
         });
-        planned(&proposal, &view, &weights.collect())
+        describe_plan(&proposal, &view, &sizes.collect())
     })
 }
 
 /// The known sizes of partitions, in bytes.
-type Weights = BTreeMap<PartitionId, u64>;
+type Sizes = BTreeMap<PartitionId, u64>;
 
 /// Returns the total size of the moves, or nil if any size is unknown.
-fn weigh<'m>(moves: impl Iterator<Item = &'m Move>, weights: &Weights) -> Reply {
-    let bytes = moves.map(|it| weights.get(&it.partition)).try_fold(0, |all, bytes| Some(all + bytes?));
+fn total_bytes<'m>(moves: impl Iterator<Item = &'m Move>, sizes: &Sizes) -> Reply {
+    let bytes = moves.map(|it| sizes.get(&it.partition)).try_fold(0, |all, bytes| Some(all + bytes?));
     bytes.map_or(Reply::Null, |bytes: u64| Reply::Integer(i64::try_from(bytes).unwrap_or(i64::MAX)))
 }
 
-fn planned(proposal: &Proposal, view: &View, weights: &Weights) -> Reply {
+fn describe_plan(proposal: &Proposal, view: &View, sizes: &Sizes) -> Reply {
     let plan = &proposal.plan;
-    let bytes = |of: &dyn Fn(&Move) -> bool| weigh(plan.moves.iter().filter(|it| of(it)), weights);
+    let bytes = |of: &dyn Fn(&Move) -> bool| total_bytes(plan.moves.iter().filter(|it| of(it)), sizes);
     let count = |of: &dyn Fn(&Move) -> bool| Reply::count(plan.moves.iter().filter(|it| of(it)).count());
     let every = proposal.load_before.keys().chain(plan.load.keys()).collect::<BTreeSet<_>>();
     let nodes = every.into_iter().map(|id| {
@@ -262,8 +262,8 @@ fn planned(proposal: &Proposal, view: &View, weights: &Weights) -> Reply {
     let silent = plan.load.keys().filter(|id| !view.alive.contains(id)).filter_map(|id| {
         let received = plan.moves.iter().filter(|it| it.to == *id).count();
         let name = view.name(*id);
-        let what = format!("{received} replicas at {name}, which does not answer: start it, or stage {name} REMOVE");
-        (received > 0).then_some(what)
+        let line = format!("{received} replicas at {name}, which does not answer: start it, or stage {name} REMOVE");
+        (received > 0).then_some(line)
     });
     let violations = plan.violations.iter().cloned().chain(silent).map(text);
     named([

@@ -21,7 +21,7 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
 .subcommands(subcommands::DOT_LOSS)];
 
 fn loss(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    match arguments.word(1).as_str() {
+    match arguments.keyword(1).as_str() {
         "LIST" => Reply::Array(node.losses.all().into_iter().map(Reply::bulk).collect()),
         "ACK" => match node.losses.acknowledge() {
             Ok(count) => {

@@ -47,7 +47,7 @@ pub(crate) fn strings_read(command: &Command, arguments: &Arguments<'_>, session
         return Vec::new();
     }
     let read_by = |command: &Command, arguments: &Arguments<'_>| {
-        let is_told = match command.name {
+        let is_read = match command.name {
             _ if command.has(Flags::READS_STRING) => true,
             "SET" => (3..arguments.len()).any(|at| arguments.is(at, "GET") || arguments.is(at, "IFEQ")),
             // A script may read any of its keys.
@@ -55,15 +55,15 @@ pub(crate) fn strings_read(command: &Command, arguments: &Arguments<'_>, session
             _ => command.has(Flags::READ_ONLY) && ["string", "bitmap"].contains(&command.group),
         };
         // The command itself reports bad arguments.
-        let keys = if is_told { command.keys.of(arguments).unwrap_or_default() } else { Vec::new() };
+        let keys = if is_read { command.keys.of(arguments).unwrap_or_default() } else { Vec::new() };
         keys.into_iter().map(<[u8]>::to_vec).collect::<Vec<_>>()
     };
-    let gathered = session.transaction.iter().filter(|_| command.name == "EXEC").flat_map(|it| &it.commands);
-    let within = gathered.flat_map(|kept| {
-        let arguments = Arguments::kept(kept);
+    let queued = session.transaction.iter().filter(|_| command.name == "EXEC").flat_map(|it| &it.commands);
+    let of_queued = queued.flat_map(|words| {
+        let arguments = Arguments::kept(words);
         find(arguments.get(0)).map_or(Vec::new(), |command| read_by(command, &arguments))
     });
-    read_by(command, arguments).into_iter().chain(within).collect()
+    read_by(command, arguments).into_iter().chain(of_queued).collect()
 }
 
 /// Wraps a command's step in the reads that the connection's mode needs. `read` comes from [`strings_read`].
@@ -78,15 +78,15 @@ pub(crate) fn around(
     if session.mode == Mode::Off {
         return step;
     }
-    let look = |key: &[u8]| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()])));
+    let probe_for = |key: &[u8]| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()])));
     match session.mode {
         Mode::Strict if !read.is_empty() => {
-            let looks = read.iter().map(|key| look(key)).collect();
+            let probes = read.iter().map(|key| probe_for(key)).collect();
             Step::Ask(
-                looks,
+                probes,
                 Box::new(move |answers, node| {
                     for (key, answer) in read.iter().zip(&answers) {
-                        match seen(answer, key, node) {
+                        match context_of(answer, key, node) {
                             Ok((token, siblings @ 2..)) => return siblings_error(&token, siblings).into(),
                             Ok(_) => {}
                             Err(()) => return refusal(answer, node).into(),
@@ -98,23 +98,23 @@ pub(crate) fn around(
         }
         Mode::Push | Mode::Attr if is_on_one_string(command, arguments) => {
             let (mode, key) = (session.mode, arguments.get(1).to_vec());
-            let look = look(&key);
+            let probe = probe_for(&key);
             // A context must not cover anything that the client has not seen, because a write with it would replace
             // that. So a read gets the context from before it, and a write gets only its own events.
             if command.has(Flags::READ_ONLY) || (command.name == "GETEX" && arguments.len() == 2) {
-                return Step::ask_one(look, move |answer, node| {
-                    let facts = seen(&answer, &key, node);
-                    step.then(move |reply, _| beside(reply, mode, key, facts))
+                return Step::ask_one(probe, move |answer, node| {
+                    let facts = context_of(&answer, &key, node);
+                    step.then(move |reply, _| with_context(reply, mode, key, facts))
                 });
             }
             let last = session.last_write.clone();
             step.then(move |reply, _| {
-                Step::ask_one(look, move |mut answer, node| {
+                Step::ask_one(probe, move |mut answer, node| {
                     let own = last.get().into_iter().find(|(written, _)| *written == key).map(|(_, own)| own);
-                    let siblings = seen(&answer, &key, node).map(|(_, siblings)| siblings);
+                    let siblings = context_of(&answer, &key, node).map(|(_, siblings)| siblings);
                     keep_only(&mut answer, &own.unwrap_or_default());
-                    let facts = seen(&answer, &key, node).and_then(|(token, _)| Ok((token, siblings?)));
-                    beside(reply, mode, key, facts)
+                    let facts = context_of(&answer, &key, node).and_then(|(token, _)| Ok((token, siblings?)));
+                    with_context(reply, mode, key, facts)
                 })
             })
         }
@@ -128,7 +128,7 @@ fn is_on_one_string(command: &Command, arguments: &Arguments<'_>) -> bool {
 }
 
 /// Adds the context and sibling count to a reply. If they could not be read, the reply is sent alone.
-fn beside(reply: Reply, mode: Mode, key: Vec<u8>, facts: Result<(Reply, usize), ()>) -> Step {
+fn with_context(reply: Reply, mode: Mode, key: Vec<u8>, facts: Result<(Reply, usize), ()>) -> Step {
     let Ok((token, siblings)) = facts else { return reply.into() };
     let facts = [Reply::bulk(key), token, Reply::count(siblings)];
     let name = Reply::copied(b"causal");
@@ -156,7 +156,7 @@ fn keep_only(answer: &mut Answer, own: &Context) {
 }
 
 /// Returns a string's sealed context and its number of siblings.
-pub(crate) fn seen(answer: &Answer, key: &[u8], node: &Node) -> Result<(Reply, usize), ()> {
+pub(crate) fn context_of(answer: &Answer, key: &[u8], node: &Node) -> Result<(Reply, usize), ()> {
     let Answer::Found(found) = answer else { return Err(()) };
     let Some(state) = found.cell(&CellId::value()) else { return Ok((Reply::Null, 0)) };
     let context = state.live.dots().copied().collect();

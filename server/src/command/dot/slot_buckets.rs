@@ -9,7 +9,7 @@ use std::time::Duration;
 use replica::{Answer, Capabilities, Operation, PartitionId, Request};
 use tokio::time::{Instant, sleep};
 
-use crate::command::dot::buckets::decide_named;
+use crate::command::dot::buckets::store_metadata;
 use crate::keyspace::slots::BucketSlot;
 use crate::node::Node;
 use crate::node::budget::Budget;
@@ -17,15 +17,15 @@ use crate::request::call::{self, Call};
 use crate::request::error::refusal;
 use crate::resp::Reply;
 
-/// The time that the coordinators get to hear of a change, and the pause before they are asked again.
+/// The time that the coordinators get to receive a change, and the pause before they are asked again.
 const GOSSIP_TIME: Duration = Duration::from_secs(10);
-const AGAIN: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Sets whether the keys with a prefix are in one slot. If this node stops meanwhile, the bucket stays closed until the
 /// command is repeated.
 pub(super) async fn set(prefix: &[u8], is_one: bool, node: &Arc<Node>) -> Result<(), Reply> {
     let before = node.slots.bucket(prefix);
-    if before == (BucketSlot { is_one, is_closed: false }) {
+    if before == (BucketSlot { is_one_slot: is_one, is_closed: false }) {
         return Ok(());
     }
     let view = node.view();
@@ -37,18 +37,18 @@ pub(super) async fn set(prefix: &[u8], is_one: bool, node: &Arc<Node>) -> Result
     }
     node.require(Capabilities::SLOT_BUCKETS, "has no ONESLOT")?;
     let closed = BucketSlot { is_closed: true, ..before };
-    decide(prefix, closed, node)?;
-    let vacant = confirm(prefix, closed, node).await;
-    let after = BucketSlot { is_one: if vacant.is_ok() { is_one } else { before.is_one }, is_closed: false };
-    decide(prefix, after, node)?;
-    // A coordinator that has not heard yet refuses writes, so a failure here does no harm.
+    store_state(prefix, closed, node)?;
+    let outcome = confirm(prefix, closed, node).await;
+    let after = BucketSlot { is_one_slot: if outcome.is_ok() { is_one } else { before.is_one_slot }, is_closed: false };
+    store_state(prefix, after, node)?;
+    // A coordinator that has not received the change refuses writes, so a failure here does no harm.
     let _ = confirm(prefix, after, node).await;
-    vacant
+    outcome
 }
 
-fn decide(prefix: &[u8], bucket: BucketSlot, node: &Arc<Node>) -> Result<(), Reply> {
+fn store_state(prefix: &[u8], bucket: BucketSlot, node: &Arc<Node>) -> Result<(), Reply> {
     let bits = [bucket.bits()];
-    decide_named((&BucketSlot::name(prefix), prefix), Some(&bits[..]).filter(|_| bits != [0]), node)
+    store_metadata((&BucketSlot::name(prefix), prefix), Some(&bits[..]).filter(|_| bits != [0]), node)
 }
 
 /// Waits until every coordinator knows this state of the bucket. If it is closed, none may have a key of it.
@@ -61,7 +61,7 @@ async fn confirm(prefix: &[u8], bucket: BucketSlot, node: &Node) -> Result<(), R
         let mut behind = Vec::new();
         for (partition, answer) in partitions.into_iter().zip(answers) {
             let Answer::Written(written) = answer else { return Err(refusal(&answer, node)) };
-            match call::said(&written.said.0) {
+            match call::decode_reply(&written.said.0) {
                 refused @ Reply::Error(_) => return Err(refused),
                 Reply::Integer(1) => {}
                 _ => behind.push(partition),
@@ -74,6 +74,6 @@ async fn confirm(prefix: &[u8], bucket: BucketSlot, node: &Node) -> Result<(), R
             return Err(Reply::error("TRYAGAIN not every node has heard of the bucket in time; nothing was changed"));
         }
         partitions = behind;
-        sleep(AGAIN).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }

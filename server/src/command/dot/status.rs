@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 
 use replica::{Answer, NodeId, Operation, PARTITIONS, PartitionId, View};
 
-use crate::command::dot::anti_entropy::{BEHIND_EVENTS, Lack, lacks};
-use crate::command::requests::{everywhere, everywhere_nearby};
+use crate::command::dot::anti_entropy::{BEHIND_EVENTS, Lag, lags};
+use crate::command::requests::{per_partition, per_partition_r1};
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::config::zones;
 use crate::node::Node;
@@ -41,54 +41,54 @@ fn number(number: u64) -> Reply {
 
 /// Replies even if peers are unreachable. Key counts that depend on them are then nil.
 fn status(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let mut requests = everywhere(session, node, &Operation::Entropy);
+    let mut requests = per_partition(session, node, &Operation::Entropy);
     let partitions = requests.len();
-    requests.extend(everywhere_nearby(session, node, &Operation::Count));
+    requests.extend(per_partition_r1(session, node, &Operation::Count));
     Step::ask_all(requests, move |answers, node| {
         let (entropy, counts) = answers.split_at(partitions);
         let count = |answer: &Answer| if let Answer::Count(count, _) = answer { Some(*count) } else { None };
-        describe(node, &counts.iter().map(count).collect::<Vec<_>>(), &lacks(entropy))
+        describe(node, &counts.iter().map(count).collect::<Vec<_>>(), &lags(entropy))
     })
 }
 
 /// Sums the key counts of partitions, or returns nil if any is missing.
-fn keys_in(counts: impl Iterator<Item = Option<u64>>) -> Reply {
+fn total_keys(counts: impl Iterator<Item = Option<u64>>) -> Reply {
     counts.sum::<Option<u64>>().map_or(Reply::Null, number)
 }
 
 /// Formats a count with its singular or plural phrase.
-fn some(count: usize, one: &str, several: &str) -> String {
+fn plural(count: usize, one: &str, several: &str) -> String {
     if count == 1 { one.to_owned() } else { format!("{count} {several}") }
 }
 
 /// Counts of this node's partitions by state, and of all partitions without a reachable majority.
 struct Partitions {
     serving: usize,
-    filling: usize,
-    giving_away: usize,
+    bootstrapping: usize,
+    handing_off: usize,
     without_majority: usize,
 }
 
 impl Partitions {
     fn of(node: NodeId, view: &View) -> Self {
-        let mut all = Self { serving: 0, filling: 0, giving_away: 0, without_majority: 0 };
+        let mut all = Self { serving: 0, bootstrapping: 0, handing_off: 0, without_majority: 0 };
         for replicas in PartitionId::all().map(|partition| view.replicas(partition)) {
             let alive = replicas.serving.iter().filter(|owner| view.alive.contains(owner)).count();
             all.serving += usize::from(replicas.serving.contains(&node));
-            all.filling += usize::from(replicas.filling.contains(&node));
-            all.giving_away += usize::from(replicas.former.contains(&node));
+            all.bootstrapping += usize::from(replicas.filling.contains(&node));
+            all.handing_off += usize::from(replicas.former.contains(&node));
             all.without_majority += usize::from(alive < usize::from(replicas.majority()));
         }
         all
     }
 }
 
-fn describe(node: &Node, counts: &[Option<u64>], lacks: &BTreeMap<NodeId, Lack>) -> Reply {
+fn describe(node: &Node, counts: &[Option<u64>], lags: &BTreeMap<NodeId, Lag>) -> Reply {
     let view = node.view();
     let own = Partitions::of(node.id, &view);
     let silent = view.members.current().filter(|(id, _)| !view.alive.contains(id)).count();
-    let others = lacks.iter().filter(|(id, lack)| lack.there >= BEHIND_EVENTS && view.alive.contains(id)).count();
-    let behind = others + usize::from(lacks.values().any(|lack| lack.here >= BEHIND_EVENTS));
+    let others = lags.iter().filter(|(id, lag)| lag.missing_there >= BEHIND_EVENTS && view.alive.contains(id)).count();
+    let behind = others + usize::from(lags.values().any(|lag| lag.missing_here >= BEHIND_EVENTS));
     named([
         ("node", text(view.name(node.id))),
         ("health", text(health(node, &own, (silent, behind)))),
@@ -98,18 +98,18 @@ fn describe(node: &Node, counts: &[Option<u64>], lacks: &BTreeMap<NodeId, Lack>)
         ("clients", Reply::count(node.clients.count())),
         ("commands", number(node.stats.commands())),
         ("merges", number(node.merges.load(Ordering::Relaxed))),
-        ("keys", keys_in(counts.iter().copied())),
+        ("keys", total_keys(counts.iter().copied())),
         ("layout", layout(&view)),
         (
             "partitions",
             named([
                 ("serving", Reply::count(own.serving)),
-                ("filling", Reply::count(own.filling)),
-                ("giving-away", Reply::count(own.giving_away)),
+                ("filling", Reply::count(own.bootstrapping)),
+                ("giving-away", Reply::count(own.handing_off)),
                 ("without-majority", Reply::count(own.without_majority)),
             ]),
         ),
-        ("members", members(&view, counts, lacks)),
+        ("members", members(&view, counts, lags)),
         ("disk", disk(node)),
         ("scrub", scrub(node)),
         ("tasks", tasks(node)),
@@ -139,21 +139,27 @@ fn health(node: &Node, own: &Partitions, (silent, behind): (usize, usize)) -> St
             "bad: the disk backlog is over its limit (backlog-bytes), and writes are refused".to_owned()
         }
         () if own.without_majority > 0 => {
-            let silent = some(silent, "one member does not answer", "members do not answer");
+            let silent = plural(silent, "one member does not answer", "members do not answer");
             format!(
                 "fair: {silent}: this zone serves its local requests, and those that need a majority of all owners fail"
             )
         }
         () if silent > 0 => {
-            let silent = some(silent, "one member does not answer", "members do not answer");
+            let silent = plural(silent, "one member does not answer", "members do not answer");
             format!("fair: {silent}, but a majority of every partition's owners does")
         }
-        () if own.filling > 0 => {
-            format!("fair: {}", some(own.filling, "one partition is bootstrapping", "partitions are bootstrapping"))
+        () if own.bootstrapping > 0 => {
+            format!(
+                "fair: {}",
+                plural(own.bootstrapping, "one partition is bootstrapping", "partitions are bootstrapping")
+            )
         }
         () if behind > 0 => {
-            let behind =
-                some(behind, "one member is catching up on missed writes", "members are catching up on missed writes");
+            let behind = plural(
+                behind,
+                "one member is catching up on missed writes",
+                "members are catching up on missed writes",
+            );
             format!("fair: {behind}")
         }
         () => "good".to_owned(),
@@ -162,7 +168,7 @@ fn health(node: &Node, own: &Partitions, (silent, behind): (usize, usize)) -> St
 
 /// Describes the progress of the scrub.
 fn scrub(node: &Node) -> Reply {
-    let read = node.scrubs.partitions_read();
+    let read = node.scrubs.partitions_scrubbed();
     named([
         ("under-way", Reply::Integer(read.is_some().into())),
         ("partitions-read", number(read.unwrap_or(PARTITIONS.into()))),
@@ -177,7 +183,7 @@ fn tasks(node: &Node) -> Reply {
             ("task", text(name)),
             ("state", text(if task.is_running { "running" } else { "waiting" })),
             ("rounds", number(task.rounds)),
-            ("idle-ms", task.finished.map_or(Reply::Null, |at| number(at.elapsed().as_millis() as u64))),
+            ("idle-ms", task.finished_at.map_or(Reply::Null, |at| number(at.elapsed().as_millis() as u64))),
             ("error", task.error.map_or(Reply::Null, text)),
         ])
     });
@@ -211,18 +217,18 @@ fn layout(view: &View) -> Reply {
     ])
 }
 
-fn members(view: &View, counts: &[Option<u64>], lacks: &BTreeMap<NodeId, Lack>) -> Reply {
+fn members(view: &View, counts: &[Option<u64>], lags: &BTreeMap<NodeId, Lag>) -> Reply {
     let described = view.members.current().map(|(id, member)| {
-        let lack = lacks.get(id).copied().unwrap_or_default();
+        let lag = lags.get(id).copied().unwrap_or_default();
         let owned = PartitionId::all().zip(counts).filter(|(it, _)| view.replicas(*it).serving.contains(id));
         named([
             ("node", text(view.name(*id))),
             ("alive", Reply::Integer(view.alive.contains(id).into())),
             ("client-address", text(member.client_address.to_string())),
             ("serving", Reply::count(Partitions::of(*id, view).serving)),
-            ("keys", keys_in(owned.map(|(_, count)| *count))),
-            ("missing-there", number(lack.there)),
-            ("missing-here", number(lack.here)),
+            ("keys", total_keys(owned.map(|(_, count)| *count))),
+            ("missing-there", number(lag.missing_there)),
+            ("missing-here", number(lag.missing_here)),
         ])
     });
     Reply::Array(described.collect())

@@ -8,7 +8,7 @@ use crate::command::spec::registry::reentry;
 use crate::command::spec::{Command, IN_TURN, KeySpec, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::options::{With, with_options};
+use crate::request::options::{WithOptions, with_options};
 use crate::request::session::{Continuation, Coverage, Session};
 use crate::request::step::Step;
 use crate::resp::Reply;
@@ -35,7 +35,7 @@ pub(crate) static COMMANDS: &[Command] = &[
 ];
 
 pub(crate) fn with(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let With { quorums, receipt, inner } = match with_options(arguments) {
+    let WithOptions { quorums, wants_receipt: receipt, inner_index: inner } = match with_options(arguments) {
         Ok(with) => with,
         Err(refused) => return refused.into(),
     };
@@ -58,7 +58,7 @@ pub(crate) fn with(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<
     match coverage {
         Some(coverage) => {
             session.continuation = session.continuation.take().map(before_receipts);
-            Receipts { of_keys: Vec::new(), coverage, node: Arc::clone(node) }.beside(step)
+            Receipts { per_key: Vec::new(), coverage, node: Arc::clone(node) }.wrap(step)
         }
         None => step,
     }
@@ -97,7 +97,7 @@ fn keep_session(arguments: &Arguments<'_>, session: &mut Session, _: &Arc<Node>)
 
 /// The receipts of one command's requests so far.
 struct Receipts {
-    of_keys: Vec<Receipt>,
+    per_key: Vec<Receipt>,
     coverage: Coverage,
     node: Arc<Node>,
 }
@@ -105,41 +105,41 @@ struct Receipts {
 impl Receipts {
     /// Wraps a step so that its reply includes a receipt for each request. Requests that a blocking command makes while
     /// it waits are left out.
-    fn beside(mut self, step: Step) -> Step {
+    fn wrap(mut self, step: Step) -> Step {
         match step {
             Step::Ask(requests, finish) => {
-                let only_looks = requests.iter().all(|asked| matches!(asked.operation, Operation::Read(Read::Summary)));
-                let noting = move |answers: Vec<Answer>, node: &Arc<Node>| {
-                    let before = self.of_keys.len();
-                    answers.iter().for_each(|answer| self.note(answer));
+                let are_pre_reads = requests.iter().all(|it| matches!(it.operation, Operation::Read(Read::Summary)));
+                let recording = move |answers: Vec<Answer>, node: &Arc<Node>| {
+                    let before = self.per_key.len();
+                    answers.iter().for_each(|answer| self.record(answer));
                     let next = finish(answers, node);
                     // Drop the receipts of reads that only prepared a conditional write.
-                    if only_looks && matches!(next, Step::Ask(..)) {
-                        self.of_keys.truncate(before);
+                    if are_pre_reads && matches!(next, Step::Ask(..)) {
+                        self.per_key.truncate(before);
                     }
-                    self.beside(next)
+                    self.wrap(next)
                 };
-                Step::Ask(requests, Box::new(noting))
+                Step::Ask(requests, Box::new(recording))
             }
-            last => last.map_reply(|reply| self.behind(reply)),
+            last => last.map_reply(|reply| self.attach_to(reply)),
         }
     }
 
-    fn note(&mut self, answer: &Answer) {
+    fn record(&mut self, answer: &Answer) {
         match answer {
-            Answer::Written(written) => self.of_keys.push(written.receipt.clone()),
-            Answer::Found(found) => self.of_keys.push(found.receipt.clone()),
+            Answer::Written(written) => self.per_key.push(written.receipt.clone()),
+            Answer::Found(found) => self.per_key.push(found.receipt.clone()),
             other => other.covered_by().into_iter().for_each(|receipt| self.coverage.borrow_mut().add(receipt)),
         }
     }
 
     /// Pairs the reply with the receipts. An error is returned alone, because clients would take an array for success.
-    fn behind(self, reply: Reply) -> Reply {
+    fn attach_to(self, reply: Reply) -> Reply {
         if matches!(reply, Reply::Error(_)) {
             return reply;
         }
         let (view, coverage) = (self.node.view(), Some(self.coverage.take()).filter(|it| !it.holders.is_empty()));
-        let receipts = self.of_keys.iter().chain(&coverage).map(|receipt| describe_receipt(receipt, &view));
+        let receipts = self.per_key.iter().chain(&coverage).map(|receipt| describe_receipt(receipt, &view));
         Reply::Array(vec![reply, Reply::Array(receipts.collect())])
     }
 }

@@ -7,37 +7,37 @@ use std::time::Duration;
 use crate::node::Node;
 
 /// The most keys of other slots that one script reports.
-const REPORTED_KEYS: usize = 32;
+const MAX_REPORTED_KEYS: usize = 32;
 
 #[derive(Default)]
-pub(super) struct Called {
+pub(super) struct CallStats {
     /// The number and total time of the calls, by command and by whether they failed.
     calls: BTreeMap<(u16, bool), (u32, Duration)>,
     /// The keys that the script could not use together in a cluster.
-    spread: BTreeSet<Vec<u8>>,
+    cross_slot_keys: BTreeSet<Vec<u8>>,
 }
 
-impl Called {
-    pub(super) fn note(&mut self, command: u16, took: Duration, has_failed: bool) {
+impl CallStats {
+    pub(super) fn record(&mut self, command: u16, took: Duration, has_failed: bool) {
         let (count, time) = self.calls.entry((command, has_failed)).or_default();
         (*count, *time) = (*count + 1, *time + took);
     }
 
     /// Records those of a command's keys that are not in the slot of the script's first.
-    pub(super) fn note_keys(&mut self, first: Option<&[u8]>, used: &[&[u8]], node: &Node) {
+    pub(super) fn record_keys(&mut self, first: Option<&[u8]>, used: &[&[u8]], node: &Node) {
         for key in used.iter().filter(|key| !node.slots.are_together([first.unwrap_or_default(), key])) {
-            if self.spread.len() < REPORTED_KEYS {
-                self.spread.extend(first.into_iter().chain([*key]).map(<[u8]>::to_vec));
+            if self.cross_slot_keys.len() < MAX_REPORTED_KEYS {
+                self.cross_slot_keys.extend(first.into_iter().chain([*key]).map(<[u8]>::to_vec));
             }
         }
     }
 
     pub(super) fn report(self, node: &Arc<Node>) {
         for ((command, has_failed), (count, time)) in self.calls {
-            (0..count).for_each(|_| node.stats.calls.note(Some(command), time / count, has_failed));
+            (0..count).for_each(|_| node.stats.calls.record(Some(command), time / count, has_failed));
         }
-        if !self.spread.is_empty() {
-            node.note_cross_slot(&self.spread.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        if !self.cross_slot_keys.is_empty() {
+            node.note_cross_slot(&self.cross_slot_keys.iter().map(Vec::as_slice).collect::<Vec<_>>());
         }
     }
 }

@@ -91,7 +91,7 @@ fn unknown(_: &Arguments<'_>, _: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
 }
 
 fn function(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    let sub = arguments.word(1);
+    let sub = arguments.keyword(1);
     let reply = match (sub.as_str(), arguments.len()) {
         ("LOAD", 3) => load(arguments.get(2), false, node),
         ("LOAD", 4) if arguments.is(2, "REPLACE") => load(arguments.get(3), true, node),
@@ -155,28 +155,28 @@ fn load(code: &[u8], replaces: bool, node: &Arc<Node>) -> Result<Reply, Reply> {
         return Err(Reply::error(format!("ERR Function {} already exists", taken.name)));
     }
     let library = Library { name, functions, code: code.into() };
-    decide(&library.name, Some(&library.encode()), node)?;
+    store_library(&library.name, Some(&library.encode()), node)?;
     Ok(Reply::bulk(library.name))
 }
 
 /// Sets or removes a library. On return the change is on this node's disk, and on its way to every reachable node.
-fn decide(library: &str, value: Option<&[u8]>, node: &Arc<Node>) -> Result<(), Reply> {
+fn store_library(library: &str, value: Option<&[u8]>, node: &Arc<Node>) -> Result<(), Reply> {
     let mut outcome = Ok(());
     node.with_cluster(|cluster, _, out| outcome = cluster.decide(&name_of(library), value, out));
     outcome.map_err(|why| Reply::error(format!("ERR cannot store the library: {why}")))?;
-    node.keep_decisions();
+    node.save_decisions();
     Ok(())
 }
 
 fn delete(name: &str, node: &Arc<Node>) -> Result<Reply, Reply> {
     match node.functions.all().iter().any(|library| library.name == name) {
-        true => decide(name, None, node).map(|()| Reply::ok()),
+        true => store_library(name, None, node).map(|()| Reply::ok()),
         false => Err(Reply::error("ERR Library not found")),
     }
 }
 
 fn flush(node: &Arc<Node>) -> Result<Reply, Reply> {
-    node.functions.all().iter().try_for_each(|library| decide(&library.name, None, node))?;
+    node.functions.all().iter().try_for_each(|library| store_library(&library.name, None, node))?;
     Ok(Reply::ok())
 }
 
@@ -211,12 +211,12 @@ fn describe(library: &Library, with_code: bool) -> Reply {
         ])
     };
     let code = with_code.then(|| (text("library_code"), Reply::copied(&library.code.0)));
-    let said = [
+    let fields = [
         (text("library_name"), text(&library.name)),
         (text("engine"), text("LUA")),
         (text("functions"), Reply::Array(library.functions.iter().map(function).collect())),
     ];
-    Reply::Map(said.into_iter().chain(code).collect())
+    Reply::Map(fields.into_iter().chain(code).collect())
 }
 
 fn stats(node: &Node) -> Reply {

@@ -13,14 +13,14 @@ use crate::acl::User;
 use crate::command::authorize::{self, check_in_script};
 use crate::command::limits::check_value;
 use crate::command::monitoring;
-use crate::command::scripting::called::Called;
+use crate::command::scripting::called::CallStats;
 use crate::command::scripting::limits::{self, MEMORY_BYTES, Stop};
 use crate::command::scripting::patterns::{self, Capture, Stopped};
 use crate::command::scripting::shebang::{self, FLAGS, header};
 use crate::command::scripting::values::{Budget, from_lua, located, to_lua};
 use crate::command::scripting::{json, libraries};
 use crate::command::spec::flags::Flags;
-use crate::command::spec::registry::{find, known, reentry};
+use crate::command::spec::registry::{find, reentry, resolve};
 use crate::command::spec::{NO_KEYS, REDIS_VERSION, REDIS_VERSION_NUMBER};
 use crate::keyspace::functions::Function;
 use crate::keyspace::scripts::sha1_hex;
@@ -32,9 +32,9 @@ use crate::resp::{DoubleText, Protocol, Reply};
 /// The stack limit of Lua's own `unpack`, as in Redis.
 const STACK_SLOTS: i64 = 8_000;
 /// The maximum number of arguments to a function written in Rust. Each takes a stack slot.
-const ARGUMENTS: i64 = 6_000;
+const MAX_ARGUMENTS: i64 = 6_000;
 /// The maximum number of functions in a library. Each takes a stack slot.
-const FUNCTIONS: usize = 1_000;
+const MAX_FUNCTIONS: usize = 1_000;
 /// Lua code that sets up every interpreter.
 const PRELUDE: &str = include_str!("prelude.lua");
 
@@ -50,8 +50,14 @@ thread_local! {
 pub(super) fn check_source(source: &[u8]) -> Result<(), Reply> {
     shebang::check(source)?;
     let compiled = interpreter().and_then(|lua| compile(&lua, source, "@user_script").map(drop));
-    let script =
-        Script { source, asker: None, reach: Reach::Keys, function: None, limit: Duration::ZERO, allows_oom: false };
+    let script = Script {
+        source,
+        caller: None,
+        allowed: Allowed::Keyed,
+        function: None,
+        limit: Duration::ZERO,
+        allows_oom: false,
+    };
     compiled.map_err(|why| Reply::error(error_text(&why, &script)))
 }
 
@@ -60,9 +66,9 @@ pub(crate) struct Script<'a> {
     /// The Lua source.
     pub(crate) source: &'a [u8],
     /// The user whose permissions apply, if restricted.
-    pub(crate) asker: Option<&'a Arc<User>>,
+    pub(crate) caller: Option<&'a Arc<User>>,
     /// The commands that it may call.
-    pub(crate) reach: Reach,
+    pub(crate) allowed: Allowed,
     /// The function to call, if the source is a library.
     pub(crate) function: Option<&'a str>,
     /// The time limit.
@@ -73,13 +79,13 @@ pub(crate) struct Script<'a> {
 
 /// The commands that a script may call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum Allowed {
     /// Commands with keys.
-    Keys,
+    Keyed,
     /// Keyless commands too, such as `PUBLISH`.
-    Anything,
+    All,
     /// Commands that neither write nor publish.
-    Reading,
+    ReadOnly,
 }
 
 /// Runs a script on this thread, against the local keys if it is given any.
@@ -99,24 +105,24 @@ pub(crate) fn execute_script(
         Err(why) => return Ok(Reply::error(format!("ERR cannot create a Lua interpreter: {why}"))),
     };
     let mut failed = None;
-    let said = run(&lua, script, words, keys, node, &mut failed);
+    let result = run(&lua, script, words, keys, node, &mut failed);
     if let Some(failure) = failed {
         return Err(failure);
     }
-    let is_out_of_memory = said.as_ref().is_err_and(is_memory_error);
+    let is_out_of_memory = result.as_ref().is_err_and(is_memory_error);
     if let Some(why) = limits::stopped(&lua).or(is_out_of_memory.then_some(Stop::Memory)) {
-        let why = format!("{}; it was stopped, and nothing was changed;", plain(&limits::stop(&lua, why)));
+        let why = format!("{}; it was stopped, and nothing was changed;", caught_message(&limits::stop(&lua, why)));
         return Err(Failure::Application(error_text(&mlua::Error::runtime(why), script).into()));
     }
-    match said {
+    match result {
         // After a failure the interpreter may be full or inconsistent, so the next script gets a new one.
         Err(why) => Ok(Reply::error(error_text(&why, script))),
-        Ok(said) => {
+        Ok(reply) => {
             if lua.used_memory() > MEMORY_BYTES / 8 {
                 drop(lua.gc_collect());
             }
             LUA.with(|slot| slot.replace(Some(lua)));
-            Ok(said)
+            Ok(reply)
         }
     }
 }
@@ -170,14 +176,14 @@ fn interpreter() -> mlua::Result<Lua> {
     let out_of_memory = lua.create_function(|lua, ()| Err::<(), _>(limits::stop(lua, Stop::Memory)))?;
     let text_of = lua.create_function(|lua, why: Value| match why {
         Value::Error(why) if is_memory_error(&why) => Err(limits::stop(lua, Stop::Memory)),
-        Value::Error(why) => Ok(plain(&why)),
+        Value::Error(why) => Ok(caught_message(&why)),
         _ => Ok("an error value that is not a string".to_owned()),
     })?;
-    let given = (check, seek, expand, flatten, rep, text_of, out_of_memory, ARGUMENTS);
-    let (call, run, few, listed): (mlua::Function, mlua::Function, mlua::Function, mlua::Function) =
+    let given = (check, seek, expand, flatten, rep, text_of, out_of_memory, MAX_ARGUMENTS);
+    let (call, run, limit_args, listed): (mlua::Function, mlua::Function, mlua::Function, mlua::Function) =
         lua.load(PRELUDE).set_name("=(server)").call(given)?;
-    libraries::add(&lua, &few)?;
-    lua.set_named_registry_value("few", few)?;
+    libraries::add(&lua, &limit_args)?;
+    lua.set_named_registry_value("few", limit_args)?;
     lua.set_named_registry_value("listed", listed)?;
     lua.set_named_registry_value("call", call)?;
     lua.set_named_registry_value("run", run)?;
@@ -225,42 +231,42 @@ fn seek(
 
 fn run(
     lua: &Lua,
-    Script { source, asker, reach, function, limit, allows_oom }: &Script<'_>,
-    (named, others): (&[&[u8]], &[&[u8]]),
+    Script { source, caller, allowed, function, limit, allows_oom }: &Script<'_>,
+    (key_names, argv): (&[&[u8]], &[&[u8]]),
     keys: Option<&mut Keys<'_, '_>>,
     node: &Arc<Node>,
     failed: &mut Option<Failure>,
 ) -> mlua::Result<Reply> {
     limits::begin(lua, *limit)?;
-    let environment = environment(lua, named, others)?;
+    let environment = environment(lua, key_names, argv)?;
     limits::check(lua)?;
     let redis: Table = environment.raw_get("redis")?;
     let script = match function {
-        Some(name) => bound(lua, source, &environment, name)?,
+        Some(name) => bind_function(lua, source, &environment, name)?,
         None => compile(lua, source, "@user_script")?,
     };
     script.set_environment(environment)?;
     let events_before = keys.as_ref().map(|keys| keys.events());
-    let (keys, failed, called) = (RefCell::new(keys), RefCell::new(failed), RefCell::new(Called::default()));
+    let (keys, failed, called) = (RefCell::new(keys), RefCell::new(failed), RefCell::new(CallStats::default()));
     let execute_one = |(list, count): (Table, usize)| -> mlua::Result<Reply> {
         let list = arguments(lua, &list, count)?;
         if list.is_empty() {
             return Err(mlua::Error::runtime("Please specify at least one argument for this redis lib call"));
         }
-        let arguments = Arguments::kept(&list).on_behalf_of(*asker);
+        let arguments = Arguments::kept(&list).on_behalf_of(*caller);
         let Some(command) = find(arguments.get(0)) else {
             return Ok(Reply::error("ERR Unknown Redis command called from script"));
         };
-        if !command.takes(arguments.len()) {
+        if !command.accepts_count(arguments.len()) {
             return Ok(Reply::error("ERR Wrong number of args calling Redis command from script"));
         }
         if command.has(Flags::NO_SCRIPT) {
             return Ok(Reply::error("ERR This Redis command is not allowed from script"));
         }
-        if *reach == Reach::Keys && command.keys == NO_KEYS {
+        if *allowed == Allowed::Keyed && command.keys == NO_KEYS {
             return Ok(Reply::error("ERR a map or reduce script cannot call commands that have no key"));
         }
-        if *reach == Reach::Reading && command.writes_or_publishes() {
+        if *allowed == Allowed::ReadOnly && command.writes_or_publishes() {
             return Ok(Reply::error("ERR Write commands are not allowed from read-only scripts."));
         }
         if let Some(refused) = arguments.skip(1).find_map(|argument| check_value(node, argument).err()) {
@@ -270,8 +276,8 @@ fn run(
         let Some(keys) = keys.as_deref_mut() else {
             return Err(mlua::Error::runtime("a reduce script cannot call commands"));
         };
-        monitoring::show_scripts(&arguments, keys.namespace().unwrap_or_default(), node);
-        if let Some(Err(refused)) = asker.map(|asker| check_in_script(&arguments, asker, node)) {
+        monitoring::show_from_script(&arguments, keys.namespace().unwrap_or_default(), node);
+        if let Some(Err(refused)) = caller.map(|asker| check_in_script(&arguments, asker, node)) {
             return Ok(refused);
         }
         let is_denied =
@@ -279,20 +285,20 @@ fn run(
         if let Some(refused) = node.out_of_memory().filter(is_denied) {
             return Ok(refused);
         }
-        let (began, used) = (Instant::now(), command.keys_in(&arguments).unwrap_or_default());
-        if node.tracks_use() && !command.has(Flags::NO_TOUCH) {
+        let (started, used) = (Instant::now(), command.keys_in(&arguments).unwrap_or_default());
+        if node.tracks_access() && !command.has(Flags::NO_TOUCH) {
             node.touch(used.iter().copied());
         }
         if keys.has_all_partitions() {
-            called.borrow_mut().note_keys(named.first().copied(), &used, node);
+            called.borrow_mut().record_keys(key_names.first().copied(), &used, node);
         }
         // The reply moves into the interpreter, whose own limit counts it from then on.
         let held_bytes = keys.charged_bytes();
         let reply = (reentry().execute)(&arguments, keys, node);
         let reply = reply.and_then(|reply| Ok(keys.set_charged_bytes(held_bytes).map(|()| reply)?));
-        called.borrow_mut().note(
-            command.counted_as(&arguments),
-            began.elapsed(),
+        called.borrow_mut().record(
+            command.stats_index_for(&arguments),
+            started.elapsed(),
             reply.as_ref().is_ok_and(Reply::is_error),
         );
         reply.map_err(|failure| {
@@ -309,11 +315,11 @@ fn run(
         find(arguments.get(0))
             .ok_or_else(|| mlua::Error::runtime("Invalid command passed to redis.acl_check_cmd()"))?;
         let command =
-            known(&arguments).map_err(|_| mlua::Error::runtime("Wrong number of args for redis.acl_check_cmd()"))?;
-        Ok(asker.is_none_or(|asker| authorize::may(asker, command, &arguments).is_ok()))
+            resolve(&arguments).map_err(|_| mlua::Error::runtime("Wrong number of args for redis.acl_check_cmd()"))?;
+        Ok(caller.is_none_or(|asker| authorize::check_quietly(asker, command, &arguments).is_ok()))
     };
     let reply = lua.scope(|scope| {
-        let tell = scope.create_function(|lua, list: (Table, usize)| {
+        let pcall = scope.create_function(|lua, list: (Table, usize)| {
             limits::check(lua)?;
             let reply = execute_one(list).unwrap_or_else(|why| Reply::error(format!("ERR {}", message(&why))));
             let reply = to_lua(lua, &reply)?;
@@ -321,23 +327,23 @@ fn run(
         })?;
         let call: mlua::Function = lua.named_registry_value("call")?;
         let listed: mlua::Function = lua.named_registry_value("listed")?;
-        let tell: mlua::Function = listed.call(tell)?;
-        redis.raw_set("call", call.call::<mlua::Function>(tell.clone())?)?;
-        redis.raw_set("pcall", tell)?;
+        let pcall: mlua::Function = listed.call(pcall)?;
+        redis.raw_set("call", call.call::<mlua::Function>(pcall.clone())?)?;
+        redis.raw_set("pcall", pcall)?;
         redis.raw_set("acl_check_cmd", listed.call::<mlua::Function>(scope.create_function(may_call)?)?)?;
         let run: mlua::Function = lua.named_registry_value("run")?;
         match run.call::<(Value, Option<mlua::String>, Option<String>)>(script)? {
-            (_, Some(why), place) => Err(mlua::Error::external(Raised(why.to_string_lossy(), place))),
+            (_, Some(why), location) => Err(mlua::Error::external(Raised(why.to_string_lossy(), location))),
             (value, ..) => from_lua(lua, &value, &mut Budget::default()),
         }
     });
-    let (called, of) = (called.take(), Arc::clone(node));
-    on_commit(node, move |_| called.report(&of));
+    let (called, owned_node) = (called.take(), Arc::clone(node));
+    on_commit(node, move |_| called.report(&owned_node));
     reply
 }
 
 /// Wraps a library's function as a script without arguments.
-fn bound(lua: &Lua, source: &[u8], environment: &Table, name: &str) -> mlua::Result<mlua::Function> {
+fn bind_function(lua: &Lua, source: &[u8], environment: &Table, name: &str) -> mlua::Result<mlua::Function> {
     let given = ["KEYS", "ARGV"].map(|list| environment.raw_get::<Value>(list));
     let [keys, others] = given;
     ["KEYS", "ARGV"].into_iter().try_for_each(|list| environment.raw_set(list, Value::Nil))?;
@@ -354,19 +360,19 @@ fn register(lua: &Lua, source: &[u8], environment: &Table) -> mlua::Result<Regis
     let registered = Rc::new(RefCell::new(Registered::new()));
     let known = Rc::clone(&registered);
     let take = move |_: &Lua, given: Variadic<Value>| {
-        let (function, callback) = described(&given).map_err(mlua::Error::runtime)?;
+        let (function, callback) = parse_registration(&given).map_err(mlua::Error::runtime)?;
         let mut known = known.borrow_mut();
         if known.iter().any(|(other, _)| other.name == function.name) {
             return Err(mlua::Error::runtime("Function already exists in the library"));
         }
-        if known.len() >= FUNCTIONS {
-            return Err(mlua::Error::runtime(format!("a library can have at most {FUNCTIONS} functions")));
+        if known.len() >= MAX_FUNCTIONS {
+            return Err(mlua::Error::runtime(format!("a library can have at most {MAX_FUNCTIONS} functions")));
         }
         known.push((function, callback));
         Ok(())
     };
-    let few: mlua::Function = lua.named_registry_value("few")?;
-    redis.raw_set("register_function", few.call::<mlua::Function>(lua.create_function(take)?)?)?;
+    let limit_args: mlua::Function = lua.named_registry_value("few")?;
+    redis.raw_set("register_function", limit_args.call::<mlua::Function>(lua.create_function(take)?)?)?;
     let library = compile(lua, source, "@user_function")?;
     library.set_environment(environment.clone())?;
     library.call::<()>(())?;
@@ -378,7 +384,7 @@ fn register(lua: &Lua, source: &[u8], environment: &Table) -> mlua::Result<Regis
 type Registered = Vec<(Function, mlua::Function)>;
 
 /// `register_function(name, callback)`, or a table with `function_name`, `callback`, `description` and `flags`.
-fn described(given: &[Value]) -> Result<(Function, mlua::Function), String> {
+fn parse_registration(given: &[Value]) -> Result<(Function, mlua::Function), String> {
     let (name, callback, description, flags) = match given {
         [Value::Table(table)] => {
             let named = |name: &str| table.raw_get::<Value>(name).map_err(|why| why.to_string());
@@ -447,7 +453,7 @@ pub(super) fn functions_of(source: &[u8], limit: Duration) -> Result<Vec<Functio
         Err(mlua::Error::SyntaxError { message, .. }) => {
             Err(Reply::error(format!("ERR Error compiling function: {}", message.lines().next().unwrap_or_default())))
         }
-        Err(why) => Err(Reply::error(format!("ERR Error registering functions: ERR {}", plain(&why)))),
+        Err(why) => Err(Reply::error(format!("ERR Error registering functions: ERR {}", caught_message(&why)))),
     }
 }
 
@@ -459,18 +465,18 @@ fn compile(lua: &Lua, source: &[u8], name: &str) -> mlua::Result<mlua::Function>
 }
 
 /// Builds a script's own environment: `KEYS`, `ARGV`, `redis` and copies of the safe globals.
-fn environment(lua: &Lua, named: &[&[u8]], others: &[&[u8]]) -> mlua::Result<Table> {
+fn environment(lua: &Lua, key_names: &[&[u8]], argv: &[&[u8]]) -> mlua::Result<Table> {
     let (environment, redis, guard) = (lua.create_table()?, lua.create_table()?, lua.create_table()?);
     // Insert one by one: each value that Rust holds takes a stack slot.
     let list = |words: &[&[u8]]| -> mlua::Result<Table> {
         let table = lua.create_table_with_capacity(words.len(), 0)?;
-        for (place, word) in words.iter().enumerate() {
-            table.raw_set(place + 1, lua.create_string(word)?)?;
+        for (index, word) in words.iter().enumerate() {
+            table.raw_set(index + 1, lua.create_string(word)?)?;
         }
         Ok(table)
     };
-    environment.raw_set("KEYS", list(named)?)?;
-    environment.raw_set("ARGV", list(others)?)?;
+    environment.raw_set("KEYS", list(key_names)?)?;
+    environment.raw_set("ARGV", list(argv)?)?;
     // A single word is a message without an error code.
     let refusal = |lua: &Lua, text: mlua::String| {
         let (table, text) = (lua.create_table()?, text.as_bytes());
@@ -506,7 +512,7 @@ fn environment(lua: &Lua, named: &[&[u8]], others: &[&[u8]]) -> mlua::Result<Tab
     }
     redis.raw_set("replicate_commands", lua.create_function(|_, ()| Ok(true))?)?;
     lua.set_app_data(Protocol::Resp2);
-    let speak = |lua: &Lua, versions: (Option<Value>, Option<Value>)| match &versions {
+    let set_resp = |lua: &Lua, versions: (Option<Value>, Option<Value>)| match &versions {
         (Some(version), None) => {
             let chosen = match version {
                 Value::Integer(version) => Protocol::from_version(*version),
@@ -519,7 +525,7 @@ fn environment(lua: &Lua, named: &[&[u8]], others: &[&[u8]]) -> mlua::Result<Tab
         }
         _ => Err(mlua::Error::runtime("redis.setresp() requires one argument.")),
     };
-    redis.raw_set("setresp", lua.create_function(speak)?)?;
+    redis.raw_set("setresp", lua.create_function(set_resp)?)?;
     for (level, name) in ["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"].into_iter().enumerate() {
         redis.raw_set(name, level)?;
     }
@@ -575,13 +581,13 @@ fn message(why: &mlua::Error) -> String {
 }
 
 /// Returns an error's message as a script that catches it sees it.
-fn plain(why: &mlua::Error) -> String {
+fn caught_message(why: &mlua::Error) -> String {
     let text = message(why);
     text.strip_prefix("runtime error: ").unwrap_or(&text).to_owned()
 }
 
-/// An error that a script raised. It starts with an error code: the script's own, if it raised a table. The place of a
-/// failed command follows.
+/// An error that a script raised. It starts with an error code: the script's own, if it raised a table. The location
+/// of a failed command follows.
 #[derive(Debug)]
 struct Raised(String, Option<String>);
 
@@ -599,10 +605,10 @@ fn error_text(why: &mlua::Error, Script { source, function, .. }: &Script<'_>) -
         return format!("ERR Error compiling script (new function): {}", message.lines().next().unwrap_or_default());
     }
     let raised = if let mlua::Error::ExternalError(why) = why { why.downcast_ref::<Raised>() } else { None };
-    let text = raised.map_or_else(|| format!("ERR {}", plain(why)), |Raised(text, _)| text.clone());
+    let text = raised.map_or_else(|| format!("ERR {}", caught_message(why)), |Raised(text, _)| text.clone());
     let (kind, name) = function.map_or_else(|| ("script", sha1_hex(source)), |name| ("function", name.to_owned()));
-    let place = raised.and_then(|Raised(_, place)| place.as_ref()).unwrap_or(&text);
-    let line = place.split_once(&format!("user_{kind}:")).and_then(|(_, rest)| rest.split(':').next());
+    let location = raised.and_then(|Raised(_, place)| place.as_ref()).unwrap_or(&text);
+    let line = location.split_once(&format!("user_{kind}:")).and_then(|(_, rest)| rest.split(':').next());
     let line = line.filter(|line| line.bytes().all(|byte| byte.is_ascii_digit())).unwrap_or("1");
     format!("{text} script: {name}, on @user_{kind}:{line}.")
 }

@@ -7,7 +7,7 @@ use mlua::{Function, Lua, Table, Value};
 use super::values::{Budget, located};
 
 /// The greatest nesting of tables, whatever a script sets.
-const DEPTH: i64 = 1_000;
+const MAX_DEPTH: i64 = 1_000;
 
 /// The settings of the library. Each script starts with the defaults.
 #[derive(Clone, Copy)]
@@ -28,8 +28,8 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             sparse_array: [0, 2, 10],
-            encode_depth: [DEPTH],
-            decode_depth: [DEPTH],
+            encode_depth: [MAX_DEPTH],
+            decode_depth: [MAX_DEPTH],
             precision: [14],
             keeps_buffer: [1],
             encodes_invalid: [0],
@@ -40,35 +40,35 @@ impl Default for Settings {
 
 /// The values that an argument of a setting takes.
 #[derive(Clone, Copy)]
-enum Takes {
+enum Param {
     /// A boolean, or one of the first so many of [`WORDS`].
     Word(usize),
     Between(i64, i64),
 }
 
 const WORDS: [&str; 3] = ["off", "on", "null"];
-const MOST: i64 = i32::MAX as i64;
+const INT_MAX: i64 = i32::MAX as i64;
 
 /// The function that reads and changes a setting, its arguments, and its values.
-type Setting = (&'static str, &'static [Takes], fn(&mut Settings) -> &mut [i64]);
+type Setting = (&'static str, &'static [Param], fn(&mut Settings) -> &mut [i64]);
 
 const SETTINGS: [Setting; 7] = [
-    ("encode_sparse_array", &[Takes::Word(2), Takes::Between(0, MOST), Takes::Between(0, MOST)], |it| {
+    ("encode_sparse_array", &[Param::Word(2), Param::Between(0, INT_MAX), Param::Between(0, INT_MAX)], |it| {
         &mut it.sparse_array
     }),
-    ("encode_max_depth", &[Takes::Between(1, MOST)], |it| &mut it.encode_depth),
-    ("decode_max_depth", &[Takes::Between(1, MOST)], |it| &mut it.decode_depth),
-    ("encode_number_precision", &[Takes::Between(1, 14)], |it| &mut it.precision),
-    ("encode_keep_buffer", &[Takes::Word(2)], |it| &mut it.keeps_buffer),
-    ("encode_invalid_numbers", &[Takes::Word(3)], |it| &mut it.encodes_invalid),
-    ("decode_invalid_numbers", &[Takes::Word(2)], |it| &mut it.decodes_invalid),
+    ("encode_max_depth", &[Param::Between(1, INT_MAX)], |it| &mut it.encode_depth),
+    ("decode_max_depth", &[Param::Between(1, INT_MAX)], |it| &mut it.decode_depth),
+    ("encode_number_precision", &[Param::Between(1, 14)], |it| &mut it.precision),
+    ("encode_keep_buffer", &[Param::Word(2)], |it| &mut it.keeps_buffer),
+    ("encode_invalid_numbers", &[Param::Word(3)], |it| &mut it.encodes_invalid),
+    ("decode_invalid_numbers", &[Param::Word(2)], |it| &mut it.decodes_invalid),
 ];
 
-impl Takes {
+impl Param {
     fn parse(self, lua: &Lua, given: Value) -> mlua::Result<Result<i64, String>> {
         Ok(match (self, given) {
-            (Takes::Word(_), Value::Boolean(is_on)) => Ok(is_on.into()),
-            (Takes::Word(count), given) => {
+            (Param::Word(_), Value::Boolean(is_on)) => Ok(is_on.into()),
+            (Param::Word(count), given) => {
                 let word = given.to_string()?;
                 WORDS[..count]
                     .iter()
@@ -76,19 +76,19 @@ impl Takes {
                     .map(|at| at as i64)
                     .ok_or(format!("invalid option '{word}'"))
             }
-            (Takes::Between(least, most), given) => {
+            (Param::Between(min, max), given) => {
                 let number =
-                    lua.coerce_number(given)?.map(|number| number as i64).filter(|it| (least..=most).contains(it));
-                number.ok_or(format!("expected integer between {least} and {most}"))
+                    lua.coerce_number(given)?.map(|number| number as i64).filter(|it| (min..=max).contains(it));
+                number.ok_or(format!("expected integer between {min} and {max}"))
             }
         })
     }
 
     fn show(self, lua: &Lua, value: i64) -> mlua::Result<Value> {
         match (self, value) {
-            (Takes::Word(_), 0 | 1) => Ok(Value::Boolean(value == 1)),
-            (Takes::Word(_), _) => lua.create_string(WORDS[2]).map(Value::String),
-            (Takes::Between(..), _) => Ok(Value::Number(value as f64)),
+            (Param::Word(_), 0 | 1) => Ok(Value::Boolean(value == 1)),
+            (Param::Word(_), _) => lua.create_string(WORDS[2]).map(Value::String),
+            (Param::Between(..), _) => Ok(Value::Number(value as f64)),
         }
     }
 }
@@ -115,17 +115,17 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
         })?,
     )?;
     json.set("null", Value::NULL)?;
-    for (name, takes, values) in SETTINGS {
+    for (name, params, values) in SETTINGS {
         let set = move |lua: &Lua, given: (Value, Value, Value)| {
             let (mut settings, mut shown) = (settings(lua), mlua::MultiValue::new());
-            for (at, ((takes, value), given)) in
-                takes.iter().zip(values(&mut settings)).zip(<[Value; 3]>::from(given)).enumerate()
+            for (at, ((param, value), given)) in
+                params.iter().zip(values(&mut settings)).zip(<[Value; 3]>::from(given)).enumerate()
             {
                 if !given.is_nil() {
                     let refused = |why| mlua::Error::runtime(format!("bad argument #{} to '{name}' ({why})", at + 1));
-                    *value = takes.parse(lua, given)?.map_err(refused)?;
+                    *value = param.parse(lua, given)?.map_err(refused)?;
                 }
-                shown.push_back(takes.show(lua, *value)?);
+                shown.push_back(param.show(lua, *value)?);
             }
             lua.set_app_data(settings);
             Ok(shown)
@@ -153,7 +153,7 @@ impl Encoder<'_> {
     fn value(&mut self, value: &Value, depth: i64) -> mlua::Result<()> {
         let Value::Table(table) = value else { return self.scalar(value) };
         self.budget.take(self.lua, 16)?;
-        if depth > self.settings.encode_depth[0].min(DEPTH) {
+        if depth > self.settings.encode_depth[0].min(MAX_DEPTH) {
             return refused(format_args!(", excessive nesting ({depth})"));
         }
         let Some(length) = self.length(table)? else { return self.object(table, depth) };
@@ -212,15 +212,15 @@ impl Encoder<'_> {
         let (mut items, mut last) = (0, 0);
         for pair in table.pairs::<Value, Value>() {
             self.budget.take(self.lua, 0)?;
-            let place = match pair?.0 {
-                Value::Integer(place) => place as f64,
-                Value::Number(place) => place,
+            let index = match pair?.0 {
+                Value::Integer(index) => index as f64,
+                Value::Number(index) => index,
                 _ => return Ok(None),
             };
-            if place < 1.0 || place.fract() != 0.0 {
+            if index < 1.0 || index.fract() != 0.0 {
                 return Ok(None);
             }
-            (items, last) = (items + 1, last.max(place as i64));
+            (items, last) = (items + 1, last.max(index as i64));
         }
         let [converts, ratio, safe] = self.settings.sparse_array;
         match ratio > 0 && last > safe.max(items * ratio) {

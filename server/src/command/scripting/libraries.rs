@@ -4,39 +4,39 @@ use mlua::{Function, Lua, Table, Value, Variadic};
 use rmp::decode::{self, RmpRead as _};
 use rmp::{Marker, encode};
 
-use crate::command::scripting::limits::UNPACKED;
+use crate::command::scripting::limits::MAX_RESULTS;
 use crate::command::scripting::values::Budget;
 use crate::command::scripting::{json, structs};
 
 /// The nesting limit of `cmsgpack.pack`. Deeper tables become nil, as in Redis.
-const PACKED_DEPTH: usize = 16;
+const MAX_PACK_DEPTH: usize = 16;
 
-/// Adds the libraries to the globals. `few` wraps a function to limit its number of arguments.
-pub(super) fn add(lua: &Lua, few: &Function) -> mlua::Result<()> {
+/// Adds the libraries to the globals. `limit_args` wraps a function to limit its number of arguments.
+pub(super) fn add(lua: &Lua, limit_args: &Function) -> mlua::Result<()> {
     let globals = lua.globals();
     globals.set("cjson", json::library(lua)?)?;
-    globals.set("cmsgpack", message_pack(lua, few)?)?;
-    globals.set("struct", structs::library(lua, few)?)?;
-    globals.set("bit", bits(lua, few)?)
+    globals.set("cmsgpack", message_pack(lua, limit_args)?)?;
+    globals.set("struct", structs::library(lua, limit_args)?)?;
+    globals.set("bit", bits(lua, limit_args)?)
 }
 
 /// Builds `cmsgpack`: `pack(value, ..)` returns one string, and `unpack(text)` returns all values in it.
-fn message_pack(lua: &Lua, few: &Function) -> mlua::Result<Table> {
+fn message_pack(lua: &Lua, limit_args: &Function) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     let pack_all = lua.create_function(|lua, values: Variadic<Value>| {
         let (mut out, mut budget) = (Vec::new(), Budget::default());
         values.iter().try_for_each(|value| pack(lua, value, &mut out, &mut budget))?;
         lua.create_string(out)
     })?;
-    library.set("pack", few.call::<Function>(pack_all)?)?;
+    library.set("pack", limit_args.call::<Function>(pack_all)?)?;
     library.set(
         "unpack",
         lua.create_function(|lua, text: mlua::String| {
             let (text, mut budget, mut values) = (text.as_bytes(), Budget::default(), Variadic::new());
             let mut rest = &text[..];
             while !rest.is_empty() {
-                if values.len() as i64 >= UNPACKED {
-                    return Err(mlua::Error::runtime(format!("too many values to unpack: the limit is {UNPACKED}")));
+                if values.len() as i64 >= MAX_RESULTS {
+                    return Err(mlua::Error::runtime(format!("too many values to unpack: the limit is {MAX_RESULTS}")));
                 }
                 values.push(unpack(lua, &mut rest, &mut budget)?);
             }
@@ -64,7 +64,7 @@ fn pack(lua: &Lua, value: &Value, out: &mut Vec<u8>, budget: &mut Budget) -> mlu
             out.extend_from_slice(&text.as_bytes());
             Ok(())
         }
-        Value::Table(table) if budget.depth < PACKED_DEPTH => {
+        Value::Table(table) if budget.depth < MAX_PACK_DEPTH => {
             // Count in a separate pass instead of collecting: each value that Rust holds takes a stack slot.
             let (mut pairs, length) = (0, table.raw_len());
             for pair in table.pairs::<Value, Value>() {
@@ -159,7 +159,7 @@ enum Length {
 }
 
 /// The library of LuaJIT: numbers are taken modulo 2^32, and results are signed.
-fn bits(lua: &Lua, few: &Function) -> mlua::Result<Table> {
+fn bits(lua: &Lua, limit_args: &Function) -> mlua::Result<Table> {
     fn word(number: f64) -> u32 {
         // Rounded to even, as that library does.
         number.round_ties_even().rem_euclid(4_294_967_296.0) as u32
@@ -173,7 +173,7 @@ fn bits(lua: &Lua, few: &Function) -> mlua::Result<Table> {
     bit.set("bnot", one(|word| !word)?)?;
     bit.set("bswap", one(u32::swap_bytes)?)?;
     let all = |of: fn(u32, u32) -> u32| -> mlua::Result<Function> {
-        few.call(lua.create_function(move |_, (first, others): (f64, Variadic<f64>)| {
+        limit_args.call(lua.create_function(move |_, (first, others): (f64, Variadic<f64>)| {
             Ok(signed(others.iter().fold(word(first), |all, other| of(all, word(*other)))))
         })?)
     };

@@ -8,15 +8,15 @@ use mlua::{HookTriggers, Lua, VmState};
 /// The memory limit of a script. Library functions that build a result outside the interpreter check it too.
 pub(super) const MEMORY_BYTES: usize = 64 * 1024 * 1024;
 /// The clock is checked after at most this many instructions.
-const STEPS: usize = 250;
+const MAX_CHECK_STEPS: usize = 250;
 /// One instruction can copy or compare all of the script's memory. The clock is checked before the instructions since
 /// the last check can have touched more than this.
 const TOUCHED_BYTES: usize = 128 * 1024 * 1024;
 
 /// The state of the running script.
 struct Limits {
-    began: Instant,
-    time: Duration,
+    started: Instant,
+    timeout: Duration,
     /// The number of instructions between checks of the clock.
     steps: Cell<usize>,
     /// The limit that the script has hit, if any. It cannot catch that error and continue.
@@ -33,8 +33,8 @@ pub(super) enum Stop {
 }
 
 /// Starts the clock for a script.
-pub(super) fn begin(lua: &Lua, time: Duration) -> mlua::Result<()> {
-    lua.set_app_data(Limits { began: Instant::now(), time, steps: Cell::new(0), stop: Cell::new(None) });
+pub(super) fn begin(lua: &Lua, timeout: Duration) -> mlua::Result<()> {
+    lua.set_app_data(Limits { started: Instant::now(), timeout, steps: Cell::new(0), stop: Cell::new(None) });
     check(lua)
 }
 
@@ -51,7 +51,7 @@ pub(super) fn stop(lua: &Lua, why: Stop) -> mlua::Error {
     mlua::Error::runtime(match why {
         Stop::Time => format!(
             "the script took longer than {} ms (CONFIG SET lua-time-limit; a map has 100 ms for each key)",
-            limits.time.as_millis()
+            limits.timeout.as_millis()
         ),
         Stop::Memory => format!("not enough memory: a script may use {MEMORY_BYTES} bytes"),
         Stop::Call => "a command of the script failed the whole call".to_owned(),
@@ -61,10 +61,10 @@ pub(super) fn stop(lua: &Lua, why: Stop) -> mlua::Error {
 /// Fails if the script is out of time or was stopped, and adapts the interval of these checks to its memory.
 pub(super) fn check(lua: &Lua) -> mlua::Result<()> {
     let Some(limits) = lua.app_data_ref::<Limits>() else { return Ok(()) };
-    if limits.stop.get().is_some() || limits.began.elapsed() > limits.time {
+    if limits.stop.get().is_some() || limits.started.elapsed() > limits.timeout {
         return Err(stop(lua, Stop::Time));
     }
-    let steps = (TOUCHED_BYTES / lua.used_memory().next_power_of_two()).clamp(8, STEPS);
+    let steps = (TOUCHED_BYTES / lua.used_memory().next_power_of_two()).clamp(8, MAX_CHECK_STEPS);
     if limits.steps.replace(steps) != steps {
         let every = HookTriggers::new().every_nth_instruction(steps as u32);
         lua.set_global_hook(every, |lua, _| check(lua).map(|()| VmState::Continue))?;
@@ -78,4 +78,4 @@ pub(super) fn check_size(lua: &Lua, bytes: usize) -> mlua::Result<()> {
 }
 
 /// The maximum number of results of a function written in Rust. Each takes a stack slot.
-pub(super) const UNPACKED: i64 = 4_096;
+pub(super) const MAX_RESULTS: i64 = 4_096;

@@ -5,11 +5,11 @@
 use std::ops::Range;
 
 /// The maximum number of captures in a pattern.
-const CAPTURES: usize = 32;
+const MAX_CAPTURES: usize = 32;
 /// The recursion limit of the matcher. Each level takes a stack frame.
-const DEPTH: u32 = 200;
+const MAX_DEPTH: u32 = 200;
 /// The number of bytes compared between checks of the clock.
-const STEPS: usize = 100_000;
+const CHECK_BYTES: usize = 100_000;
 
 /// The result of a parenthesized part of a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ fn up_to_zero(pattern: &[u8]) -> &[u8] {
     pattern.split(|byte| *byte == 0).next().unwrap_or_default()
 }
 
-/// Finds the first match at or after `from`. With `has_anchors`, a leading `^` matches only at `from`. `is_over`
+/// Finds the first match at or after `from`. With `has_anchors`, a leading `^` matches only at `from`. `timed_out`
 /// returns whether time is up.
 ///
 /// # Errors
@@ -52,24 +52,24 @@ pub(super) fn search(
     pattern: &[u8],
     from: usize,
     has_anchors: bool,
-    is_over: &dyn Fn() -> bool,
+    timed_out: &dyn Fn() -> bool,
 ) -> Result<Option<Match>, Stopped> {
     let pattern = up_to_zero(pattern);
     let anchored = pattern.strip_prefix(b"^").filter(|_| has_anchors);
-    let only_there = anchored.is_some();
+    let is_anchored = anchored.is_some();
     let pattern = anchored.unwrap_or(pattern);
-    let mut matcher = Matcher { text, pattern, open: Vec::new(), depth: 0, left: STEPS, is_over };
+    let mut matcher = Matcher { text, pattern, captures: Vec::new(), depth: 0, until_check: CHECK_BYTES, timed_out };
     for start in from..=text.len() {
-        matcher.open.clear();
+        matcher.captures.clear();
         if let Some(end) = matcher.matches(start, 0)? {
-            let captures = matcher.open.iter().map(|(from, len)| match len {
+            let captures = matcher.captures.iter().map(|(from, len)| match len {
                 Len::Of(len) => Ok(Capture::Text(*from..from + len)),
                 Len::Position => Ok(Capture::Position(*from)),
                 Len::Unfinished => Err(Stopped::Pattern("unfinished capture")),
             });
             return Ok(Some((start..end, captures.collect::<Result<_, _>>()?)));
         }
-        if only_there {
+        if is_anchored {
             break;
         }
     }
@@ -113,27 +113,27 @@ struct Matcher<'m> {
     text: &'m [u8],
     pattern: &'m [u8],
     /// The captures so far, with their start offsets.
-    open: Vec<(usize, Len)>,
+    captures: Vec<(usize, Len)>,
     depth: u32,
     /// The number of bytes left to compare before the next check of the clock.
-    left: usize,
-    is_over: &'m dyn Fn() -> bool,
+    until_check: usize,
+    timed_out: &'m dyn Fn() -> bool,
 }
 
 impl Matcher<'_> {
     /// Accounts for compared bytes, and checks the clock when it is due.
     fn spend(&mut self, bytes: usize) -> Result<(), Stopped> {
-        if let Some(left) = self.left.checked_sub(bytes) {
-            self.left = left;
+        if let Some(left) = self.until_check.checked_sub(bytes) {
+            self.until_check = left;
             return Ok(());
         }
-        self.left = STEPS;
-        if (self.is_over)() { Err(Stopped::Time) } else { Ok(()) }
+        self.until_check = CHECK_BYTES;
+        if (self.timed_out)() { Err(Stopped::Time) } else { Ok(()) }
     }
 
     /// Matches the pattern from `p` against the text from `s`, and returns the end of the match.
     fn matches(&mut self, s: usize, p: usize) -> Result<Option<usize>, Stopped> {
-        if self.depth == DEPTH {
+        if self.depth == MAX_DEPTH {
             return Err(Stopped::Pattern("pattern too complex"));
         }
         self.depth += 1;
@@ -168,24 +168,24 @@ impl Matcher<'_> {
                     }
                     p = end;
                 }
-                (Some(b'%'), Some(digit)) if digit.is_ascii_digit() => match self.again(s, *digit)? {
+                (Some(b'%'), Some(digit)) if digit.is_ascii_digit() => match self.back_reference(s, *digit)? {
                     Some(end) => (s, p) = (end, p + 2),
                     None => return Ok(None),
                 },
                 _ => {
                     let end = self.class_end(p)?;
-                    let is_one = self.is_one(s, p..end)?;
+                    let is_match = self.matches_class(s, p..end)?;
                     match self.pattern.get(end) {
                         Some(b'?') => {
-                            if is_one && let Some(found) = self.matches(s + 1, end + 1)? {
+                            if is_match && let Some(found) = self.matches(s + 1, end + 1)? {
                                 return Ok(Some(found));
                             }
                             p = end + 1;
                         }
-                        Some(b'*') => return self.most(s, p..end),
-                        Some(b'+') => return if is_one { self.most(s + 1, p..end) } else { Ok(None) },
-                        Some(b'-') => return self.fewest(s, p..end),
-                        _ if !is_one => return Ok(None),
+                        Some(b'*') => return self.greedy(s, p..end),
+                        Some(b'+') => return if is_match { self.greedy(s + 1, p..end) } else { Ok(None) },
+                        Some(b'-') => return self.lazy(s, p..end),
+                        _ if !is_match => return Ok(None),
                         _ => (s, p) = (s + 1, end),
                     }
                 }
@@ -215,7 +215,7 @@ impl Matcher<'_> {
         }
     }
 
-    fn is_one(&mut self, s: usize, class: Range<usize>) -> Result<bool, Stopped> {
+    fn matches_class(&mut self, s: usize, class: Range<usize>) -> Result<bool, Stopped> {
         self.spend(class.len())?;
         let Some(byte) = self.text.get(s) else { return Ok(false) };
         Ok(match &self.pattern[class] {
@@ -228,9 +228,9 @@ impl Matcher<'_> {
     }
 
     /// Matches greedily, and backtracks until the rest matches.
-    fn most(&mut self, s: usize, class: Range<usize>) -> Result<Option<usize>, Stopped> {
+    fn greedy(&mut self, s: usize, class: Range<usize>) -> Result<Option<usize>, Stopped> {
         let mut end = s;
-        while self.is_one(end, class.clone())? {
+        while self.matches_class(end, class.clone())? {
             end += 1;
         }
         loop {
@@ -245,12 +245,12 @@ impl Matcher<'_> {
     }
 
     /// Matches as few repetitions as possible.
-    fn fewest(&mut self, mut s: usize, class: Range<usize>) -> Result<Option<usize>, Stopped> {
+    fn lazy(&mut self, mut s: usize, class: Range<usize>) -> Result<Option<usize>, Stopped> {
         loop {
             if let Some(found) = self.matches(s, class.end + 1)? {
                 return Ok(Some(found));
             }
-            if !self.is_one(s, class.clone())? {
+            if !self.matches_class(s, class.clone())? {
                 return Ok(None);
             }
             s += 1;
@@ -258,31 +258,31 @@ impl Matcher<'_> {
     }
 
     fn capture(&mut self, s: usize, p: usize, len: Len) -> Result<Option<usize>, Stopped> {
-        if self.open.len() == CAPTURES {
+        if self.captures.len() == MAX_CAPTURES {
             return Err(Stopped::Pattern("too many captures"));
         }
-        self.open.push((s, len));
+        self.captures.push((s, len));
         let found = self.matches(s, p)?;
         if found.is_none() {
-            self.open.pop();
+            self.captures.pop();
         }
         Ok(found)
     }
 
     fn close(&mut self, s: usize, p: usize) -> Result<Option<usize>, Stopped> {
-        let last = self.open.iter().rposition(|(_, len)| *len == Len::Unfinished);
+        let last = self.captures.iter().rposition(|(_, len)| *len == Len::Unfinished);
         let last = last.ok_or(Stopped::Pattern("invalid pattern capture"))?;
-        self.open[last].1 = Len::Of(s - self.open[last].0);
+        self.captures[last].1 = Len::Of(s - self.captures[last].0);
         let found = self.matches(s, p)?;
         if found.is_none() {
-            self.open[last].1 = Len::Unfinished;
+            self.captures[last].1 = Len::Unfinished;
         }
         Ok(found)
     }
 
     /// Matches a back-reference such as `%1`.
-    fn again(&mut self, s: usize, digit: u8) -> Result<Option<usize>, Stopped> {
-        let captured = usize::from(digit).checked_sub(usize::from(b'1')).and_then(|at| self.open.get(at));
+    fn back_reference(&mut self, s: usize, digit: u8) -> Result<Option<usize>, Stopped> {
+        let captured = usize::from(digit).checked_sub(usize::from(b'1')).and_then(|at| self.captures.get(at));
         let (from, len) = match captured {
             Some((from, Len::Of(len))) => (*from, *len),
             // A reference to a position capture never matches.
@@ -319,7 +319,7 @@ impl Matcher<'_> {
 
 /// Returns whether a byte is in a class such as `%a`. Upper case negates the class.
 fn is_of_class(byte: u8, class: u8) -> bool {
-    let is_so = match class.to_ascii_lowercase() {
+    let is_member = match class.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),
         b'c' => byte.is_ascii_control(),
         b'd' => byte.is_ascii_digit(),
@@ -333,25 +333,25 @@ fn is_of_class(byte: u8, class: u8) -> bool {
         b'z' => byte == 0,
         _ => return class == byte,
     };
-    is_so != class.is_ascii_uppercase()
+    is_member != class.is_ascii_uppercase()
 }
 
 /// Returns whether a byte is in a bracketed set.
 fn is_in_set(byte: u8, set: &[u8]) -> bool {
     let set = set.get(1..set.len().saturating_sub(1)).unwrap_or_default();
-    let (mut rest, is_meant) = set.strip_prefix(b"^").map_or((set, true), |rest| (rest, false));
+    let (mut rest, on_match) = set.strip_prefix(b"^").map_or((set, true), |rest| (rest, false));
     while let [first, others @ ..] = rest {
-        let (is_it, after) = match (first, others) {
+        let (is_match, after) = match (first, others) {
             (b'%', [class, others @ ..]) => (is_of_class(byte, *class), others),
             (_, [b'-', last, others @ ..]) => ((*first..=*last).contains(&byte), others),
             _ => (*first == byte, others),
         };
-        if is_it {
-            return is_meant;
+        if is_match {
+            return on_match;
         }
         rest = after;
     }
-    !is_meant
+    !on_match
 }
 
 #[cfg(test)]
@@ -403,11 +403,11 @@ mod tests {
         ] {
             assert_eq!(search(pattern), Err(Stopped::Pattern(why)), "{pattern}");
         }
-        let looked = Cell::new(0);
-        let is_over = || looked.replace(looked.get() + 1) == 5;
+        let checks = Cell::new(0);
+        let timed_out = || checks.replace(checks.get() + 1) == 5;
         let text = vec![b'a'; 1_000_000];
-        assert_eq!(super::search(&text, b"a-b", 0, false, &is_over), Err(Stopped::Time));
-        assert_eq!(looked.get(), 6);
+        assert_eq!(super::search(&text, b"a-b", 0, false, &timed_out), Err(Stopped::Time));
+        assert_eq!(checks.get(), 6);
     }
 
     quickcheck::quickcheck! {
@@ -415,8 +415,8 @@ mod tests {
             // Draw from the special characters, so that most inputs are real patterns.
             let pattern: Vec<u8> = pattern.iter().map(|byte| b"ab%[]^$()-+*?.01bfwA"[usize::from(*byte) % 20]).collect();
             let left = Cell::new(100);
-            let is_over = || left.replace(left.get() - 1) <= 1;
-            let found = search(&text, &pattern, 0, true, &is_over);
+            let timed_out = || left.replace(left.get() - 1) <= 1;
+            let found = search(&text, &pattern, 0, true, &timed_out);
             found.ok().flatten().is_none_or(|(range, _)| range.start <= range.end && range.end <= text.len())
         }
     }

@@ -12,15 +12,15 @@
 
 use mlua::{Function, Lua, Table, Value, Variadic};
 
-use crate::command::scripting::limits::UNPACKED;
+use crate::command::scripting::limits::MAX_RESULTS;
 use crate::command::scripting::values::Budget;
 
 /// The maximum size of an integer.
-const INTEGER_BYTES: usize = 32;
+const MAX_INT_BYTES: usize = 32;
 /// The alignment of a bare `!`.
-const MOST_ALIGNED: usize = 8;
+const DEFAULT_ALIGN: usize = 8;
 
-fn wrong(why: impl Into<String>) -> mlua::Error {
+fn error(why: impl Into<String>) -> mlua::Error {
     mlua::Error::runtime(why.into())
 }
 
@@ -37,7 +37,7 @@ enum Field {
     Text,
     /// A string of this length; 0 means that the length comes from the data.
     Bytes(usize),
-    Skipped,
+    Padding,
 }
 
 impl Field {
@@ -47,7 +47,7 @@ impl Field {
             Field::Integer { bytes, .. } | Field::Bytes(bytes) => bytes,
             Field::Float => 4,
             Field::Double => 8,
-            Field::Skipped => 1,
+            Field::Padding => 1,
             Field::Text => 0,
         }
     }
@@ -73,7 +73,7 @@ impl<'f> Format<'f> {
         let value = |number: &[u8]| std::str::from_utf8(number).ok().and_then(|text| text.parse().ok());
         match digits {
             0 => Ok(None),
-            _ => value(number).map(Some).ok_or_else(|| wrong("integral size overflow")),
+            _ => value(number).map(Some).ok_or_else(|| error("integral size overflow")),
         }
     }
 
@@ -89,9 +89,9 @@ impl<'f> Format<'f> {
                     continue;
                 }
                 b'!' => {
-                    self.align = self.number()?.unwrap_or(MOST_ALIGNED);
+                    self.align = self.number()?.unwrap_or(DEFAULT_ALIGN);
                     if !self.align.is_power_of_two() {
-                        return Err(wrong("alignment is not a power of 2"));
+                        return Err(error("alignment is not a power of 2"));
                     }
                     continue;
                 }
@@ -99,8 +99,8 @@ impl<'f> Format<'f> {
                 b'h' | b'H' => of(2),
                 b'l' | b'L' | b'T' => of(8),
                 b'i' | b'I' => match self.number()?.unwrap_or(4) {
-                    bytes if bytes > INTEGER_BYTES => {
-                        return Err(wrong(format!("integral size {bytes} is larger than limit of {INTEGER_BYTES}")));
+                    bytes if bytes > MAX_INT_BYTES => {
+                        return Err(error(format!("integral size {bytes} is larger than limit of {MAX_INT_BYTES}")));
                     }
                     bytes => of(bytes),
                 },
@@ -108,8 +108,8 @@ impl<'f> Format<'f> {
                 b'd' => Field::Double,
                 b's' => Field::Text,
                 b'c' => Field::Bytes(self.number()?.unwrap_or(1)),
-                b'x' => Field::Skipped,
-                other => return Err(wrong(format!("invalid format option '{}'", other.escape_ascii()))),
+                b'x' => Field::Padding,
+                other => return Err(error(format!("invalid format option '{}'", other.escape_ascii()))),
             };
             let multiple = match field {
                 Field::Bytes(_) | Field::Text => 1,
@@ -124,12 +124,12 @@ impl<'f> Format<'f> {
 
 /// Builds the library: `pack(format, value, ..)`, `size(format)`, and `unpack(format, text [, from])`, which also
 /// returns the next position.
-pub(super) fn library(lua: &Lua, few: &Function) -> mlua::Result<Table> {
+pub(super) fn library(lua: &Lua, limit_args: &Function) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     let pack_all = lua.create_function(|lua, (format, values): (mlua::String, Variadic<Value>)| {
         lua.create_string(pack(lua, &format.as_bytes(), &values)?)
     })?;
-    library.set("pack", few.call::<Function>(pack_all)?)?;
+    library.set("pack", limit_args.call::<Function>(pack_all)?)?;
     let unpack_all = |lua: &Lua, (format, text, from): (mlua::String, mlua::String, Option<f64>)| {
         unpack(lua, &format.as_bytes(), &text.as_bytes(), from.unwrap_or(1.0))
     };
@@ -140,11 +140,11 @@ pub(super) fn library(lua: &Lua, few: &Function) -> mlua::Result<Table> {
 
 fn size(format: &[u8]) -> mlua::Result<f64> {
     let (mut format, mut at) = (Format::new(format), 0_usize);
-    while let Some((field, before)) = format.next(at)? {
+    while let Some((field, padding)) = format.next(at)? {
         if matches!(field, Field::Text | Field::Bytes(0)) {
-            return Err(wrong("variable-size format in a size"));
+            return Err(error("variable-size format in a size"));
         }
-        at = at.saturating_add(before).saturating_add(field.bytes());
+        at = at.saturating_add(padding).saturating_add(field.bytes());
     }
     Ok(at as f64)
 }
@@ -152,23 +152,23 @@ fn size(format: &[u8]) -> mlua::Result<f64> {
 fn pack(lua: &Lua, format: &[u8], values: &[Value]) -> mlua::Result<Vec<u8>> {
     let (mut format, mut out, mut budget) = (Format::new(format), Vec::new(), Budget::default());
     let mut values = values.iter();
-    while let Some((field, before)) = format.next(out.len())? {
+    while let Some((field, padding)) = format.next(out.len())? {
         // A text is charged by its real length below.
-        budget.take(lua, field.bytes().min(INTEGER_BYTES))?;
-        out.resize(out.len() + before, 0);
-        if field == Field::Skipped {
+        budget.take(lua, field.bytes().min(MAX_INT_BYTES))?;
+        out.resize(out.len() + padding, 0);
+        if field == Field::Padding {
             out.push(0);
             continue;
         }
-        let value = values.next().ok_or_else(|| wrong("too few values for the format"))?;
-        let number = || lua.coerce_number(value.clone())?.ok_or_else(|| wrong("expected a number"));
-        let text = || lua.coerce_string(value.clone())?.ok_or_else(|| wrong("expected a string"));
+        let value = values.next().ok_or_else(|| error("too few values for the format"))?;
+        let number = || lua.coerce_number(value.clone())?.ok_or_else(|| error("expected a number"));
+        let text = || lua.coerce_string(value.clone())?.ok_or_else(|| error("expected a string"));
         let start = out.len();
         match field {
             Field::Integer { bytes, .. } => {
                 let number = number()?;
                 let word = if number < 0.0 { number as i64 as u64 } else { number as u64 };
-                out.extend((0..bytes).map(|place| if place < 8 { (word >> (8 * place)) as u8 } else { 0 }));
+                out.extend((0..bytes).map(|at| if at < 8 { (word >> (8 * at)) as u8 } else { 0 }));
             }
             Field::Float => out.extend((number()? as f32).to_le_bytes()),
             Field::Double => out.extend(number()?.to_le_bytes()),
@@ -177,13 +177,13 @@ fn pack(lua: &Lua, format: &[u8], values: &[Value]) -> mlua::Result<Vec<u8>> {
                 let text = text.as_bytes();
                 let wanted = if field.bytes() == 0 { text.len() } else { field.bytes() };
                 budget.take(lua, text.len())?;
-                out.extend(text.get(..wanted).ok_or_else(|| wrong("string too short"))?);
+                out.extend(text.get(..wanted).ok_or_else(|| error("string too short"))?);
                 if field == Field::Text {
                     out.push(0);
                 }
                 continue;
             }
-            Field::Skipped => {}
+            Field::Padding => {}
         }
         if format.big_endian {
             out[start..].reverse();
@@ -194,30 +194,30 @@ fn pack(lua: &Lua, format: &[u8], values: &[Value]) -> mlua::Result<Vec<u8>> {
 
 fn unpack(lua: &Lua, format: &[u8], text: &[u8], from: f64) -> mlua::Result<Variadic<Value>> {
     if from < 1.0 || from.is_nan() {
-        return Err(wrong("offset must be 1 or greater"));
+        return Err(error("offset must be 1 or greater"));
     }
     let (mut format, mut at, mut values) = (Format::new(format), from as usize - 1, Variadic::new());
-    let short = || wrong("data string too short");
-    while let Some((field, before)) = format.next(at)? {
-        at = at.saturating_add(before);
-        if values.len() as i64 >= UNPACKED {
-            return Err(wrong(format!("too many values to unpack: the limit is {UNPACKED}")));
+    let short = || error("data string too short");
+    while let Some((field, padding)) = format.next(at)? {
+        at = at.saturating_add(padding);
+        if values.len() as i64 >= MAX_RESULTS {
+            return Err(error(format!("too many values to unpack: the limit is {MAX_RESULTS}")));
         }
         let rest = text.get(at..).ok_or_else(short)?;
         let bytes = match field {
-            Field::Text => rest.iter().position(|byte| *byte == 0).ok_or_else(|| wrong("unfinished string in data"))?,
+            Field::Text => rest.iter().position(|byte| *byte == 0).ok_or_else(|| error("unfinished string in data"))?,
             Field::Bytes(0) => match values.pop() {
                 Some(Value::Number(bytes)) if bytes >= 0.0 => bytes as usize,
-                _ => return Err(wrong("format 'c0' needs a previous size")),
+                _ => return Err(error("format 'c0' needs a previous size")),
             },
             other => other.bytes(),
         };
         let found = rest.get(..bytes).ok_or_else(short)?;
         at += bytes + usize::from(field == Field::Text);
-        let in_order = |place: usize| if format.big_endian { bytes - 1 - place } else { place };
-        let word = || (0..bytes.min(8)).fold(0, |word, place| word | u64::from(found[in_order(place)]) << (8 * place));
+        let in_order = |nth: usize| if format.big_endian { bytes - 1 - nth } else { nth };
+        let word = || (0..bytes.min(8)).fold(0, |word, nth| word | u64::from(found[in_order(nth)]) << (8 * nth));
         values.push(match field {
-            Field::Skipped => continue,
+            Field::Padding => continue,
             Field::Text | Field::Bytes(_) => Value::String(lua.create_string(found)?),
             Field::Float => Value::Number(f32::from_bits(word() as u32).into()),
             Field::Double => Value::Number(f64::from_bits(word())),

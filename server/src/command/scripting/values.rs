@@ -6,7 +6,7 @@ use super::limits::{self, Stop};
 use crate::resp::{DoubleText, Protocol, Reply};
 
 /// The maximum number of values that a script may return or encode.
-const RETURNED_VALUES: usize = 1_000_000;
+const MAX_VALUES: usize = 1_000_000;
 
 /// Returns whether the script has selected RESP3 with `redis.setresp`.
 fn speaks_resp3(lua: &Lua) -> bool {
@@ -37,8 +37,8 @@ fn to_lua_resp3(lua: &Lua, reply: &Reply) -> mlua::Result<Option<Value>> {
         }
         Reply::Pairs(pairs) => {
             let within = lua.create_table()?;
-            for (place, (one, other)) in pairs.iter().enumerate() {
-                within.raw_set(place + 1, to_lua(&Reply::Array(vec![one.clone(), other.clone()]))?)?;
+            for (index, (one, other)) in pairs.iter().enumerate() {
+                within.raw_set(index + 1, to_lua(&Reply::Array(vec![one.clone(), other.clone()]))?)?;
             }
             Ok(Some(Value::Table(within)))
         }
@@ -64,8 +64,8 @@ fn to_lua_of(protocol: Protocol, lua: &Lua, reply: &Reply) -> mlua::Result<Value
     };
     let list = |items: &mut dyn Iterator<Item = &Reply>| -> mlua::Result<Value> {
         let table = lua.create_table()?;
-        for (place, item) in items.enumerate() {
-            table.raw_set(place + 1, to_lua_of(protocol, lua, item)?)?;
+        for (index, item) in items.enumerate() {
+            table.raw_set(index + 1, to_lua_of(protocol, lua, item)?)?;
         }
         Ok(Value::Table(table))
     };
@@ -91,7 +91,7 @@ fn to_lua_of(protocol: Protocol, lua: &Lua, reply: &Reply) -> mlua::Result<Value
 }
 
 /// The nesting limit of a value that a script returns or encodes.
-const DEPTH: usize = 64;
+const MAX_DEPTH: usize = 64;
 
 /// The depth, count and size of the values converted so far.
 #[derive(Default)]
@@ -104,10 +104,10 @@ pub(super) struct Budget {
 impl Budget {
     pub(super) fn take(&mut self, lua: &Lua, bytes: usize) -> mlua::Result<()> {
         (self.values, self.bytes) = (self.values + 1, self.bytes.saturating_add(bytes));
-        if self.depth > DEPTH {
-            return Err(mlua::Error::runtime(format!("the script's value is nested more than {DEPTH} deep")));
+        if self.depth > MAX_DEPTH {
+            return Err(mlua::Error::runtime(format!("the script's value is nested more than {MAX_DEPTH} deep")));
         }
-        if self.values > RETURNED_VALUES {
+        if self.values > MAX_VALUES {
             return Err(limits::stop(lua, Stop::Memory));
         }
         limits::check_size(lua, self.bytes)?;
@@ -181,10 +181,10 @@ pub(super) fn from_lua(lua: &Lua, value: &Value, budget: &mut Budget) -> mlua::R
     })
 }
 
-/// Starts the error of a library function with the place of its call in the user's script, as Lua's own errors start.
+/// Prefixes a library function's error with the location of its call in the user's script, as Lua's own errors do.
 pub(super) fn located(lua: &Lua, why: mlua::Error) -> mlua::Error {
-    let place = lua.inspect_stack(1, |caller| Some((caller.source().short_src?.into_owned(), caller.current_line()?)));
-    match (place.flatten().filter(|(source, _)| source.starts_with("user_")), why) {
+    let site = lua.inspect_stack(1, |caller| Some((caller.source().short_src?.into_owned(), caller.current_line()?)));
+    match (site.flatten().filter(|(source, _)| source.starts_with("user_")), why) {
         (Some((source, line)), mlua::Error::RuntimeError(why)) => {
             mlua::Error::runtime(format!("{source}:{line}: {why}"))
         }

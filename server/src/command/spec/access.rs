@@ -17,14 +17,14 @@ pub(crate) fn keys<'a>(
     if command.group == "pubsub" || command.name == "DOT.WITH" {
         return Vec::new();
     }
-    let places = match sub {
+    let key_spec = match sub {
         Some(sub) if sub.keys == NO_KEYS => return Vec::new(),
         Some(sub) => sub.keys,
         None => command.keys,
     };
     let (first, others) = accesses(command, arguments);
-    let named = places.of(arguments).unwrap_or_default().into_iter();
-    let mut keys: Vec<_> = named.enumerate().map(|(at, key)| (key, if at == 0 { first } else { others })).collect();
+    let key_names = key_spec.of(arguments).unwrap_or_default().into_iter();
+    let mut keys: Vec<_> = key_names.enumerate().map(|(at, key)| (key, if at == 0 { first } else { others })).collect();
     keys.extend((command.destination)(arguments).map(|key| (key, Access::WRITE)));
     keys
 }
@@ -71,10 +71,10 @@ pub(crate) fn of_bitfield(arguments: &Arguments<'_>) -> Access {
 fn only_gets(arguments: &Arguments<'_>) -> bool {
     let mut at = 2;
     while at < arguments.len() {
-        let follow = arguments.len() - at - 1;
+        let remaining = arguments.len() - at - 1;
         at += match () {
-            () if arguments.is(at, "GET") && follow >= 2 => 3,
-            () if arguments.is(at, "OVERFLOW") && follow >= 1 => 2,
+            () if arguments.is(at, "GET") && remaining >= 2 => 3,
+            () if arguments.is(at, "OVERFLOW") && remaining >= 1 => 2,
             () => return false,
         };
     }

@@ -9,7 +9,7 @@ use crate::request::call::{self, Call};
 
 impl Call {
     /// Returns whether the call is idempotent, and so safe to retry.
-    pub(crate) fn may_be_repeated(&self) -> bool {
+    pub(crate) fn is_idempotent(&self) -> bool {
         match self {
             Call::Command(words) => is_plain(words, Flags::IDEMPOTENT) || is_plain(words, Flags::SETS_TTL),
             Call::Transaction { watched, commands } => {
@@ -20,20 +20,22 @@ impl Call {
     }
 
     /// Returns whether the call is a blind write, which does not depend on current values.
-    fn only_adds(&self) -> bool {
+    fn is_blind(&self) -> bool {
         match self {
-            Call::Command(words) => all_add(std::slice::from_ref(words)),
-            Call::Transaction { watched, commands } => watched.is_empty() && all_add(commands),
-            Call::OnBehalfOf { call, .. } => only_adds(&Write::Call(call.clone())),
+            Call::Command(words) => are_all_blind(std::slice::from_ref(words)),
+            Call::Transaction { watched, commands } => watched.is_empty() && are_all_blind(commands),
+            Call::OnBehalfOf { call, .. } => is_blind(&Write::Call(call.clone())),
             _ => false,
         }
     }
 }
 
 /// Returns whether a write is blind: correct whatever the key holds.
-pub(crate) fn only_adds(write: &Write) -> bool {
+pub(crate) fn is_blind(write: &Write) -> bool {
     match write {
-        Write::Call(call) => postcard::from_bytes(call::open(&call.0).1).is_ok_and(|call: Call| call.only_adds()),
+        Write::Call(call) => {
+            postcard::from_bytes(call::strip_envelopes(&call.0).1).is_ok_and(|call: Call| call.is_blind())
+        }
         _ => true,
     }
 }
@@ -48,7 +50,7 @@ pub(crate) fn adds_data(operation: &Operation) -> bool {
             Set(_) | Put(..) | PutObserved(..) | PutIfCurrent(..) | Add(_) | Increment(..) | IncrementBy(..)
         );
     };
-    let call = match postcard::from_bytes(call::open(&call.0).1) {
+    let call = match postcard::from_bytes(call::strip_envelopes(&call.0).1) {
         Ok(Call::OnBehalfOf { call, .. }) => postcard::from_bytes(&call.0),
         call => call,
     };
@@ -68,12 +70,12 @@ pub(crate) fn any_adds_data(commands: &[Vec<ByteString>]) -> bool {
 
 /// Returns whether all commands of a transaction are blind writes. A TTL counts if an earlier command wrote its key,
 /// and `XADD` counts if the node picks the id.
-pub(crate) fn all_add(commands: &[Vec<ByteString>]) -> bool {
+pub(crate) fn are_all_blind(commands: &[Vec<ByteString>]) -> bool {
     let is_written = |before: &[Vec<ByteString>], key| before.iter().any(|words| words.get(1) == key);
     commands.iter().enumerate().all(|(at, words)| {
-        let is_numbered = !words.first().is_some_and(|name| name.0.eq_ignore_ascii_case(b"XADD"))
+        let has_auto_id = !words.first().is_some_and(|name| name.0.eq_ignore_ascii_case(b"XADD"))
             || words.iter().any(|word| word.0 == b"*");
-        (is_plain(words, Flags::BLIND_WRITE) && is_numbered)
+        (is_plain(words, Flags::BLIND_WRITE) && has_auto_id)
             || (is_plain(words, Flags::SETS_TTL) && is_written(&commands[..at], words.get(1)))
     })
 }
@@ -95,14 +97,14 @@ mod tests {
     #[test]
     fn writes_are_blind_only_if_they_ignore_the_current_value() {
         let words = |text: &str| text.split(' ').map(ByteString::from).collect::<Vec<_>>();
-        let adds = |text: &str| only_adds(&Call::Command(words(text)).to_write());
+        let adds = |text: &str| is_blind(&Call::Command(words(text)).to_write());
         let all = ["SET k v EX 9", "INCR k", "RPUSH l a", "XADD s * f v", "XADD s MAXLEN 9 * f v", "zadd z 1 m"];
         assert!(all.into_iter().all(adds));
         let others = ["SET k v NX", "SET k v GET", "APPEND k v", "GETSET k v", "LPOP l", "EXPIRE k 9", "PERSIST k"];
         assert!(!others.into_iter().any(adds));
         let others = ["XADD s 5-1 f v", "XADD s NOMKSTREAM * f v", "ZADD z INCR 1 m", "EVAL x 1 k", "LPUSHX l a"];
         assert!(!others.into_iter().any(adds));
-        let together = |texts: &[&str]| all_add(&texts.iter().map(|text| words(text)).collect::<Vec<_>>());
+        let together = |texts: &[&str]| are_all_blind(&texts.iter().map(|text| words(text)).collect::<Vec<_>>());
         assert!(together(&["SET k v", "EXPIRE k 9", "SADD s m"]));
         assert!(!together(&["EXPIRE k 9", "SET k v"]) && !together(&["SET k v", "EXPIRE j 9"]));
         assert!(!together(&["SET k v", "GET k"]));
@@ -111,10 +113,10 @@ mod tests {
     #[test]
     fn only_unconditional_overwrites_without_watch_are_idempotent() {
         let words = |text: &str| text.split(' ').map(ByteString::from).collect::<Vec<_>>();
-        let alone = |text: &str| Call::Command(words(text)).may_be_repeated();
+        let alone = |text: &str| Call::Command(words(text)).is_idempotent();
         let together = |texts: &[&str]| {
             let commands = texts.iter().map(|text| words(text)).collect();
-            Call::Transaction { watched: Vec::new(), commands }.may_be_repeated()
+            Call::Transaction { watched: Vec::new(), commands }.is_idempotent()
         };
         assert!(["SET k v EX 9", "setex k 9 v", "EXPIRE k 9", "PERSIST k", "ZADD z 1 m"].into_iter().all(alone));
         let others = [
@@ -131,6 +133,6 @@ mod tests {
         assert!(together(&["SET k v", "SADD s m"]));
         assert!(!together(&["SET k v", "INCR n"]) && !together(&["EXPIRE s 9", "SADD s m"]));
         let watched = vec![(ByteString::from("k"), 7)];
-        assert!(!Call::Transaction { watched, commands: vec![words("SET k v")] }.may_be_repeated());
+        assert!(!Call::Transaction { watched, commands: vec![words("SET k v")] }.is_idempotent());
     }
 }

@@ -11,7 +11,7 @@ use crate::request::arguments::Arguments;
 use crate::resp::Reply;
 
 /// Keyspace events in their order, each with its key.
-type Notices<'k> = Vec<(&'static str, &'k [u8])>;
+type KeyEvents<'k> = Vec<(&'static str, &'k [u8])>;
 
 /// The events of a command that succeeded, besides `new` and `del`. A single event is on its first key.
 #[derive(Clone, Copy)]
@@ -24,7 +24,7 @@ pub(crate) enum Events {
     IfWritten(&'static str),
     /// Only if its reply is an integer above 0.
     IfPositive(&'static str),
-    Custom(for<'k> fn(&Outcome<'_, 'k>) -> Notices<'k>),
+    Custom(for<'k> fn(&Outcome<'_, 'k>) -> KeyEvents<'k>),
 }
 
 /// A key's type and number of cells, which show whether a command created, resized or removed it.
@@ -83,7 +83,7 @@ pub(crate) fn removal(kind: CellKind) -> Option<&'static str> {
 
 impl<'k> Outcome<'_, 'k> {
     /// Records the command's events.
-    pub(crate) fn note(&self, command: &Command, keys: &mut Keys<'_, '_>) {
+    pub(crate) fn record(&self, command: &Command, keys: &mut Keys<'_, '_>) {
         if self.reply.is_error() {
             return;
         }
@@ -114,17 +114,17 @@ impl<'k> Outcome<'_, 'k> {
     }
 
     /// The events whose condition holds, each on the key that is the argument at its index.
-    fn on<const N: usize>(&self, events: [(bool, &'static str, usize); N]) -> Notices<'k> {
+    fn on<const N: usize>(&self, events: [(bool, &'static str, usize); N]) -> KeyEvents<'k> {
         events.into_iter().filter(|it| it.0).map(|(_, event, at)| (event, self.arguments.get(at))).collect()
     }
 
-    fn on_first<const N: usize>(&self, events: [(bool, &'static str); N]) -> Notices<'k> {
+    fn on_first<const N: usize>(&self, events: [(bool, &'static str); N]) -> KeyEvents<'k> {
         self.on(events.map(|(holds, event)| (holds, event, 1)))
     }
 
     /// Whether the key that is the argument at this index has changed in this way.
-    fn key_is(&self, at: usize, so: impl FnOnce(&Changed<'_>) -> bool) -> bool {
-        self.keys.iter().find(|changed| changed.key == self.arguments.get(at)).is_some_and(so)
+    fn key_is(&self, at: usize, holds: impl FnOnce(&Changed<'_>) -> bool) -> bool {
+        self.keys.iter().find(|changed| changed.key == self.arguments.get(at)).is_some_and(holds)
     }
 
     fn existed(&self, at: usize) -> bool {
@@ -139,95 +139,95 @@ impl<'k> Outcome<'_, 'k> {
         matches!(self.reply, Reply::Integer(count) if *count > 0)
     }
 
-    fn has_word(&self, from: usize, words: &[&str]) -> bool {
+    fn has_option(&self, from: usize, words: &[&str]) -> bool {
         (from..self.arguments.len()).any(|at| words.iter().any(|word| self.arguments.is(at, word)))
     }
 
     /// This event on every key that has lost an element.
-    fn on_shrunk(&self, event: &'static str) -> Notices<'k> {
+    fn on_shrunk(&self, event: &'static str) -> KeyEvents<'k> {
         self.keys.iter().filter(|it| it.after.cells < it.before.cells).map(|it| (event, it.key)).collect()
     }
 }
 
 const TTL_OPTIONS: &[&str] = &["EX", "PX", "EXAT", "PXAT"];
 
-pub(crate) fn set<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+pub(crate) fn set<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     let is_set = it.wrote && it.first_exists();
-    it.on_first([(is_set, "set"), (is_set && it.has_word(3, TTL_OPTIONS), "expire")])
+    it.on_first([(is_set, "set"), (is_set && it.has_option(3, TTL_OPTIONS), "expire")])
 }
 
-pub(crate) fn getex<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
-    let expires = it.first_exists() && it.has_word(2, TTL_OPTIONS);
-    it.on_first([(it.wrote && it.has_word(2, &["PERSIST"]), "persist"), (it.wrote && expires, "expire")])
+pub(crate) fn getex<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
+    let expires = it.first_exists() && it.has_option(2, TTL_OPTIONS);
+    it.on_first([(it.wrote && it.has_option(2, &["PERSIST"]), "persist"), (it.wrote && expires, "expire")])
 }
 
-pub(crate) fn setex<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+pub(crate) fn setex<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     it.on_first([(true, "set"), (true, "expire")])
 }
 
-pub(crate) fn mset<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+pub(crate) fn mset<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     (1..it.arguments.len()).step_by(2).filter(|_| it.wrote).map(|at| ("set", it.arguments.get(at))).collect()
 }
 
-pub(crate) fn json_mset<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+pub(crate) fn json_mset<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     (1..it.arguments.len()).step_by(3).filter(|_| it.wrote).map(|at| ("json.set", it.arguments.get(at))).collect()
 }
 
-pub(crate) fn msetex<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+pub(crate) fn msetex<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     let keys = COUNTED_PAIRS.of(it.arguments).unwrap_or_default();
-    let expires = it.has_word(2 + 2 * keys.len(), TTL_OPTIONS);
+    let expires = it.has_option(2 + 2 * keys.len(), TTL_OPTIONS);
     let set = keys.into_iter().filter(|_| it.wrote && it.key_is(2, |first| first.after.kind.is_some()));
     set.flat_map(|key| [("set", key), ("expire", key)].into_iter().take(1 + usize::from(expires))).collect()
 }
 
-pub(crate) fn expire<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+pub(crate) fn expire<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     it.on_first([(it.is_positive() && it.first_exists(), "expire")])
 }
 
 // A key that `RENAME` or `RESTORE` replaces counts as new.
-pub(crate) fn rename<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+pub(crate) fn rename<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     it.on([(it.wrote && it.existed(2), "new", 2), (it.wrote, "rename_from", 1), (it.wrote, "rename_to", 2)])
 }
 
-pub(crate) fn restore<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+pub(crate) fn restore<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     it.on_first([(it.existed(1), "new"), (it.first_exists(), "restore")])
 }
 
-pub(crate) fn ltrim<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+pub(crate) fn ltrim<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     it.on_first([(it.existed(1), "ltrim")])
 }
 
-pub(crate) fn lmpop<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
-    it.on_shrunk(if it.has_word(3, &["LEFT"]) { "lpop" } else { "rpop" })
+pub(crate) fn lmpop<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
+    it.on_shrunk(if it.has_option(3, &["LEFT"]) { "lpop" } else { "rpop" })
 }
 
-pub(crate) fn zmpop<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
-    it.on_shrunk(if it.has_word(3, &["MIN"]) { "zpopmin" } else { "zpopmax" })
+pub(crate) fn zmpop<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
+    it.on_shrunk(if it.has_option(3, &["MIN"]) { "zpopmin" } else { "zpopmax" })
 }
 
-pub(crate) fn rpoplpush<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+pub(crate) fn rpoplpush<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     it.on([(it.wrote, "lpush", 2), (it.wrote, "rpop", 1)])
 }
 
-pub(crate) fn lmove<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+pub(crate) fn lmove<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     let end = |at, left, right| if it.arguments.is(at, "LEFT") { left } else { right };
     it.on([(it.wrote, end(4, "lpush", "rpush"), 2), (it.wrote, end(3, "lpop", "rpop"), 1)])
 }
 
-pub(crate) fn smove<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+pub(crate) fn smove<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     it.on([(it.wrote, "srem", 1), (it.wrote && it.key_is(2, |to| to.after.cells > to.before.cells), "sadd", 2)])
 }
 
-pub(crate) fn zadd<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
-    it.on_first([(it.wrote, if it.has_word(2, &["INCR"]) { "zincr" } else { "zadd" })])
+pub(crate) fn zadd<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
+    it.on_first([(it.wrote, if it.has_option(2, &["INCR"]) { "zincr" } else { "zadd" })])
 }
 
-pub(crate) fn xadd<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+pub(crate) fn xadd<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     it.on_first([(it.wrote, "xadd"), (it.wrote && it.key_is(1, |key| key.after.cells <= key.before.cells), "xtrim")])
 }
 
-pub(crate) fn xgroup<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
-    let event = match it.arguments.word(1).as_str() {
+pub(crate) fn xgroup<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
+    let event = match it.arguments.keyword(1).as_str() {
         "CREATE" => "xgroup-create",
         "CREATECONSUMER" => "xgroup-createconsumer",
         "DELCONSUMER" => "xgroup-delconsumer",
@@ -237,16 +237,16 @@ pub(crate) fn xgroup<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
     it.on([(it.wrote, event, 2)])
 }
 
-pub(crate) fn dot_del<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+pub(crate) fn dot_del<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     let event = it.keys.first().and_then(|key| removal(key.before.kind?));
     event.map_or_else(Vec::new, |event| it.on_shrunk(event))
 }
 
-pub(crate) fn dot_resolve<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+pub(crate) fn dot_resolve<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     if it.arguments.is(2, "TYPE") { it.on_first([(it.is_positive(), "resolved")]) } else { dot_set(it) }
 }
 
-pub(crate) fn dot_set<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+pub(crate) fn dot_set<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     let event = match it.keys.first().and_then(|key| key.after.kind) {
         Some(CellKind::Field) => "hset",
         Some(CellKind::Document) => "json.set",

@@ -59,7 +59,7 @@ impl Flags {
     pub(crate) const IDEMPOTENT: Self = Self(1 << 13);
     /// It sets a TTL: idempotent alone, but not in a transaction, which may create the key after it.
     pub(crate) const SETS_TTL: Self = Self(1 << 14);
-    /// It adds to a key or replaces it, and is right whatever the key holds, so a stand-in may accept it.
+    /// It adds to a key or replaces it, regardless of the current value, so a stand-in may accept it.
     pub(crate) const BLIND_WRITE: Self = Self(1 << 15);
     /// It writes a string, and also reads the winning sibling.
     pub(crate) const READS_STRING: Self = Self(1 << 16);

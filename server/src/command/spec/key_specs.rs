@@ -2,7 +2,7 @@
 
 use crate::acl::Access;
 use crate::command::spec::flags::Flags;
-use crate::command::spec::subcommands::{Subcommand, asked_for};
+use crate::command::spec::subcommands::{Subcommand, find_sub};
 use crate::command::spec::{Command, KeySpec, access};
 use crate::request::arguments::Arguments;
 use crate::resp::Reply;
@@ -71,7 +71,7 @@ fn set(flags: &'static str) -> Reply {
 
 /// Returns the flags of the key at this position among the keys of a command.
 pub(crate) fn flags_at(command: &Command, arguments: &Arguments<'_>, at: usize) -> Reply {
-    let (first, others) = flags(command, asked_for(command, arguments), Some(arguments));
+    let (first, others) = flags(command, find_sub(command, arguments), Some(arguments));
     set(if at == 0 { first } else { others })
 }
 

@@ -56,7 +56,7 @@ pub(crate) fn fill(commands: Vec<&'static Command>, reentry: Reentry) {
     let numbered = |command: &Command| -> &'static Command {
         let number = next;
         next += 1 + command.subcommands.len() as u16;
-        Box::leak(Box::new(Command { number, ..*command }))
+        Box::leak(Box::new(Command { stats_index: number, ..*command }))
     };
     let commands: Vec<_> = commands.into_iter().map(numbered).collect();
     let by_name = commands.iter().filter_map(|it| Some((name_of(it.name.as_bytes())?, *it))).collect();
@@ -90,9 +90,9 @@ pub(crate) fn inner_of(arguments: &Arguments<'_>) -> Option<&'static Command> {
 }
 
 /// Finds the command, and checks its subcommand and number of arguments.
-pub(crate) fn known(arguments: &Arguments<'_>) -> Result<&'static Command, Reply> {
+pub(crate) fn resolve(arguments: &Arguments<'_>) -> Result<&'static Command, Reply> {
     let command = find(arguments.get(0)).ok_or_else(|| unknown(arguments))?;
-    if !command.takes(arguments.len()) {
+    if !command.accepts_count(arguments.len()) {
         return Err(Reply::wrong_number_of_arguments(&command.name.to_ascii_lowercase()));
     }
     // `DOT.*` commands reply with their own usage text.

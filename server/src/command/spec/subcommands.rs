@@ -1,7 +1,7 @@
 //! The subcommands that ACL rules can name and `COMMAND INFO` lists.
 
 use crate::command::spec::registry::find;
-use crate::command::spec::{Command, KeySpec, NO_KEYS, SECOND, takes};
+use crate::command::spec::{Command, KeySpec, NO_KEYS, SECOND, matches_arity};
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
 use crate::resp::Reply;
@@ -193,7 +193,7 @@ pub(crate) const DOT_FAULT: &[Subcommand] = &[
 ];
 
 /// Finds the subcommand that the arguments name.
-pub(crate) fn asked_for(command: &Command, arguments: &Arguments<'_>) -> Option<&'static Subcommand> {
+pub(crate) fn find_sub(command: &Command, arguments: &Arguments<'_>) -> Option<&'static Subcommand> {
     command.subcommands.iter().find(|sub| arguments.is(1, sub.name))
 }
 
@@ -205,8 +205,8 @@ pub(crate) fn check(command: &Command, arguments: &Arguments<'_>) -> Result<(), 
     if command.subcommands.is_empty() || arguments.len() < 2 {
         return Ok(());
     }
-    match asked_for(command, arguments) {
-        Some(sub) if takes(sub.arity, arguments.len()) => Ok(()),
+    match find_sub(command, arguments) {
+        Some(sub) if matches_arity(sub.arity, arguments.len()) => Ok(()),
         Some(sub) => {
             Err(Reply::wrong_number_of_arguments(&format!("{}|{}", command.name, sub.name).to_ascii_lowercase()))
         }
@@ -217,8 +217,8 @@ pub(crate) fn check(command: &Command, arguments: &Arguments<'_>) -> Result<(), 
 }
 
 /// Records the current subcommand for `CLIENT LIST`, if it is a known one.
-pub(crate) fn begin_sub(arguments: &Arguments<'_>, session: &Session) {
-    let sub = find(arguments.get(0)).and_then(|command| asked_for(command, arguments));
+pub(crate) fn record_subcommand(arguments: &Arguments<'_>, session: &Session) {
+    let sub = find(arguments.get(0)).and_then(|command| find_sub(command, arguments));
     session.client.begin_sub(sub.map_or("", |sub| sub.name));
 }
 
@@ -244,7 +244,7 @@ mod tests {
             [("LIST", "cmd=NULL|list "), ("x\nid=1 addr=10.0.0.1:1", "cmd=NULL "), ("ID", "cmd=NULL|id ")]
         {
             let words = ["CLIENT", sub].map(|word| ByteString::from(word.as_bytes()));
-            begin_sub(&Arguments::kept(&words), &session);
+            record_subcommand(&Arguments::kept(&words), &session);
             let line = session.client.line();
             assert!(line.contains(&shown.to_ascii_lowercase()) && !line.contains('\n'), "{line}");
         }

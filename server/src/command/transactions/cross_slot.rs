@@ -11,10 +11,10 @@ use std::sync::Arc;
 use replica::{Answer, ByteString, Namespace, Operation, PartitionId, Request};
 
 use crate::command::limits::check_name;
-use crate::command::requests::{Deciding, decide, note_all, reads_first, request};
+use crate::command::requests::{Conditional, pre_read_quorum, record_last_write, request, send_conditional};
 use crate::command::spec::registry::find;
 use crate::command::spec::registry::reentry;
-use crate::command::transactions::{selected, uses_other_slots};
+use crate::command::transactions::{selected_database, uses_other_slots};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::call::{self, Call};
@@ -24,18 +24,18 @@ use crate::request::step::Step;
 use crate::resp::Reply;
 
 /// The maximum number of commands whose own keys span partitions. They run one after the other.
-const CROSS_SLOT_COMMANDS: usize = 1_024;
+const MAX_SPANNING: usize = 1_024;
 
 /// Commands that run concurrently, with their positions in the transaction.
 enum Stage {
     /// One batch for each partition, with the positions of its replies.
-    Batches(Vec<(Deciding, Places)>),
+    Batches(Vec<(Conditional, Positions)>),
     /// One command whose keys span partitions.
-    Apart(usize, Step),
+    Spanning(usize, Step),
 }
 
 /// The position of each command of a batch in the transaction; `None` for a `SELECT` that the batch has added.
-type Places = Vec<Option<usize>>;
+type Positions = Vec<Option<usize>>;
 
 /// Commands on keys of one partition.
 #[derive(Default)]
@@ -44,7 +44,7 @@ struct Batch {
     keys: Vec<Vec<u8>>,
     /// The database at its end, unless it is the connection's.
     database: Option<Namespace>,
-    places: Places,
+    positions: Positions,
     commands: Vec<Vec<ByteString>>,
 }
 
@@ -53,10 +53,10 @@ struct Batch {
 /// # Errors
 /// A reply that refuses the whole transaction; nothing was changed.
 pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: &Arc<Node>) -> Result<Step, Reply> {
-    let (count, mut apart, mut database) = (commands.len(), 0, session.database);
+    let (count, mut spanning, mut database) = (commands.len(), 0, session.database);
     let (mut stages, mut batches) = (VecDeque::new(), BTreeMap::<PartitionId, Batch>::new());
-    for (place, kept) in commands.into_iter().enumerate() {
-        let arguments = Arguments::kept(&kept);
+    for (index, words) in commands.into_iter().enumerate() {
+        let arguments = Arguments::kept(&words);
         let command = find(arguments.get(0));
         // The command itself reports bad arguments, when its batch runs.
         let keys = command.and_then(|command| command.keys_in(&arguments).ok()).unwrap_or_default();
@@ -66,10 +66,10 @@ pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: 
             keys.iter().any(|key| Some(node.slots.partition_of(key)) != at)
                 || uses_other_slots(command, &arguments, node)
         }) {
-            apart += 1;
-            if apart > CROSS_SLOT_COMMANDS {
+            spanning += 1;
+            if spanning > MAX_SPANNING {
                 return Err(Reply::error(format!(
-                    "ERR a transaction takes up to {CROSS_SLOT_COMMANDS} commands whose own keys are in several slots"
+                    "ERR a transaction takes up to {MAX_SPANNING} commands whose own keys are in several slots"
                 )));
             }
             // Commands do not block inside a transaction.
@@ -84,73 +84,72 @@ pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: 
                 _ => {}
             }
             stages.push_back(Stage::of(std::mem::take(&mut batches), session, node));
-            stages.push_back(Stage::Apart(place, step));
+            stages.push_back(Stage::Spanning(index, step));
             continue;
         }
         // A keyless command joins any batch.
         let at = at.or_else(|| batches.keys().next().copied()).unwrap_or_else(|| node.slots.partition_of(b""));
         let batch = batches.entry(at).or_default();
         if batch.database.unwrap_or(session.database) != database {
-            batch.places.push(None);
+            batch.positions.push(None);
             batch.commands.push(vec!["SELECT".into(), database.to_string().into()]);
         }
-        database = selected(&arguments, node).unwrap_or(database);
+        database = selected_database(&arguments, node).unwrap_or(database);
         batch.database = Some(database);
         batch.keys.extend(keys.into_iter().map(|key| database.stored(key).into_owned()));
-        batch.places.push(Some(place));
-        batch.commands.push(kept);
+        batch.positions.push(Some(index));
+        batch.commands.push(words);
     }
     stages.push_back(Stage::of(batches, session, node));
-    Ok(go_on(stages, vec![Reply::Null; count], session.last_write.clone(), node))
+    Ok(run_stages(stages, vec![Reply::Null; count], session.last_write.clone(), node))
 }
 
 impl Stage {
     fn of(batches: BTreeMap<PartitionId, Batch>, session: &Session, node: &Node) -> Self {
-        let asked = batches.into_iter().map(|(partition, Batch { keys, places, commands, .. })| {
+        let calls = batches.into_iter().map(|(partition, Batch { keys, positions, commands, .. })| {
             let call = Call::Transaction { watched: Vec::new(), commands }.on_behalf_of(&session.user);
             let key = keys.first().map_or(&b""[..], |name| Namespace::split(name).1);
-            let asked = request(session, node, key, Operation::Write(call.to_write()));
-            let reads = reads_first(session.quorums, node, key);
-            (Deciding { asked: Request { partition, ..asked }, keys, reads }, places)
+            let plain = request(session, node, key, Operation::Write(call.to_write()));
+            let read_quorum = pre_read_quorum(session.quorums, node, key);
+            (Conditional { request: Request { partition, ..plain }, keys, read_quorum }, positions)
         });
-        let mut batches: Vec<(Deciding, Places)> = asked.collect();
+        let mut batches: Vec<(Conditional, Positions)> = calls.collect();
         // Keep receipts in the order of the commands.
-        batches.sort_by_key(|(_, places)| places.iter().flatten().next().copied());
+        batches.sort_by_key(|(_, positions)| positions.iter().flatten().next().copied());
         Stage::Batches(batches)
     }
 }
 
-fn go_on(mut stages: VecDeque<Stage>, mut replies: Vec<Reply>, last: LastWrite, node: &Node) -> Step {
+fn run_stages(mut stages: VecDeque<Stage>, mut replies: Vec<Reply>, last: LastWrite, node: &Node) -> Step {
     match stages.pop_front() {
         None => Reply::Array(replies).into(),
-        Some(Stage::Apart(place, step)) => step.then(move |reply, node| {
-            replies[place] = reply;
-            go_on(stages, replies, last, node)
+        Some(Stage::Spanning(index, step)) => step.then(move |reply, node| {
+            replies[index] = reply;
+            run_stages(stages, replies, last, node)
         }),
         Some(Stage::Batches(batches)) => {
-            let (requests, places): (Vec<_>, Vec<Places>) = batches.into_iter().unzip();
-            let keys = requests.iter().map(|deciding| deciding.asked.key.clone()).collect();
-            decide(
+            let (requests, positions): (Vec<_>, Vec<Positions>) = batches.into_iter().unzip();
+            let keys = requests.iter().map(|it| it.request.key.clone()).collect();
+            send_conditional(
                 requests,
                 node,
                 Box::new(move |answers, node| {
-                    note_all(&last, keys, &answers);
-                    for (places, answer) in places.iter().zip(answers) {
-                        let said = match answer {
-                            Answer::Written(written) => call::said(&written.said.0),
+                    record_last_write(&last, keys, &answers);
+                    for (positions, answer) in positions.iter().zip(answers) {
+                        let result = match answer {
+                            Answer::Written(written) => call::decode_reply(&written.said.0),
                             other => refusal(&other, node),
                         };
-                        match said {
-                            Reply::Array(said) if said.len() == places.len() => {
-                                let placed =
-                                    places.iter().zip(said).filter_map(|(place, reply)| Some(((*place)?, reply)));
-                                placed.for_each(|(place, reply)| replies[place] = reply);
+                        match result {
+                            Reply::Array(all) if all.len() == positions.len() => {
+                                let placed = positions.iter().zip(all).filter_map(|(at, reply)| Some(((*at)?, reply)));
+                                placed.for_each(|(at, reply)| replies[at] = reply);
                             }
                             // The whole batch failed.
-                            other => places.iter().flatten().for_each(|place| replies[*place] = other.clone()),
+                            other => positions.iter().flatten().for_each(|at| replies[*at] = other.clone()),
                         }
                     }
-                    go_on(stages, replies, last, node)
+                    run_stages(stages, replies, last, node)
                 }),
             )
         }

@@ -23,17 +23,17 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 
 use crate::acl::tokens::Grant;
 use crate::command::limits::check_name;
-use crate::http::sync::document::{Device, Handle, Served};
+use crate::http::sync::document::{Device, Handle, OpenDocument};
 use crate::node::drain::Stage;
 use crate::node::{Node, wall_ms};
 
 /// The most documents that one connection may have open.
-const DOCUMENTS: usize = 1_000;
+const MAX_DOCUMENTS: usize = 1_000;
 /// The most requests that one connection has in flight.
-const REQUESTS: usize = 8;
+const MAX_REQUESTS: usize = 8;
 const HEARTBEAT_TIME: Duration = Duration::from_secs(10);
 /// The time after which a device that has not even answered a ping is disconnected.
-const SILENT_TIME: Duration = Duration::from_secs(120);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The time that a device gets to read a close frame.
 const CLOSING_TIME: Duration = Duration::from_secs(2);
 /// The size of a frame. The socket's buffer stays as large as the largest that it has sent.
@@ -41,7 +41,7 @@ const FRAME_BYTES: usize = 8 * 1024;
 /// The size for which a message counts once more against the rate.
 const RATE_BYTES: usize = 16 * 1024;
 /// The least limit on a message, which leaves room for a version or digest.
-const LEAST_MESSAGE_BYTES: usize = 1024 * 1024;
+const MIN_MESSAGE_LIMIT: usize = 1024 * 1024;
 
 // The codes of close frames.
 const GOING_AWAY: u16 = 1001;
@@ -51,10 +51,10 @@ const UNAUTHORIZED: u16 = 4001;
 
 type Socket = WebSocketStream<TokioIo<Upgraded>>;
 /// The code and reason with which to close, unless the connection is gone.
-type End = Option<(u16, String)>;
+type CloseReason = Option<(u16, String)>;
 
 pub(super) async fn serve(stream: Upgraded, grant: Result<Grant, String>, node: Arc<Node>) {
-    let limit_bytes = (node.config.max_document_bytes.get() as usize + size_of::<Handle>()).max(LEAST_MESSAGE_BYTES);
+    let limit_bytes = (node.config.max_document_bytes.get() as usize + size_of::<Handle>()).max(MIN_MESSAGE_LIMIT);
     let config = WebSocketConfig::default().read_buffer_size(2_048).write_buffer_size(0);
     let config = config.max_message_size(Some(limit_bytes)).max_frame_size(Some(limit_bytes));
     let (mut sink, mut source) =
@@ -63,13 +63,13 @@ pub(super) async fn serve(stream: Upgraded, grant: Result<Grant, String>, node: 
         Err(why) => Some((UNAUTHORIZED, why)),
         Ok(grant) => {
             let valid_for = Duration::from_millis(grant.expires_ms.saturating_sub(wall_ms()));
-            let ((outbox, outgoing), draining) = (channel(REQUESTS), node.drain.reached(Stage::Draining));
-            let device = Rc::new(Device { node, grant, outbox, turns: Semaphore::new(REQUESTS) });
+            let ((outbox, outgoing), draining) = (channel(MAX_REQUESTS), node.drain.reached(Stage::Draining));
+            let device = Rc::new(Device { node, grant, outbox, request_permits: Semaphore::new(MAX_REQUESTS) });
             tokio::select! {
                 end = read(&mut source, &device, limit_bytes) => end,
                 _ = write(&mut sink, outgoing) => None,
                 () = sleep(valid_for) => Some((UNAUTHORIZED, "the token has expired".to_owned())),
-                () = device.node.tokens.revoked(&device.grant) => {
+                () = device.node.tokens.wait_until_revoked(&device.grant) => {
                     Some((UNAUTHORIZED, "the token's key has been removed".to_owned()))
                 }
                 () = draining => Some((GOING_AWAY, "the node is shutting down".to_owned())),
@@ -103,12 +103,12 @@ async fn write(sink: &mut SplitSink<Socket, Message>, mut outgoing: Receiver<Byt
     }
 }
 
-async fn read(source: &mut SplitStream<Socket>, device: &Rc<Device>, limit_bytes: usize) -> End {
-    let (mut documents, room) = (HashMap::<Handle, Served>::new(), Arc::new(Semaphore::new(limit_bytes)));
+async fn read(source: &mut SplitStream<Socket>, device: &Rc<Device>, limit_bytes: usize) -> CloseReason {
+    let (mut documents, memory) = (HashMap::<Handle, OpenDocument>::new(), Arc::new(Semaphore::new(limit_bytes)));
     // The time at which the device will have paid for its messages. It may be one second in debt.
     let mut paid_at = Instant::now();
     loop {
-        let message = match timeout(SILENT_TIME, source.next()).await.ok()?? {
+        let message = match timeout(SILENCE_TIMEOUT, source.next()).await.ok()?? {
             Ok(message) => message,
             Err(Error::Capacity(_)) => {
                 return Some((TOO_LARGE, format!("a message is limited to {limit_bytes} bytes")));
@@ -128,8 +128,8 @@ async fn read(source: &mut SplitStream<Socket>, device: &Rc<Device>, limit_bytes
             match Opening::of(&message).and_then(|opening| open(opening, handle, &mut documents, device)) {
                 Ok(None) => {}
                 Ok(Some(served)) => {
-                    let held = Arc::clone(&room).acquire_many_owned(message.len() as u32).await.ok()?;
-                    served.deliver(message, held).await;
+                    let permit = Arc::clone(&memory).acquire_many_owned(message.len() as u32).await.ok()?;
+                    served.deliver(message, permit).await;
                 }
                 Err(problem) => device.send(handle, &problem.to_message()).await,
             }
@@ -144,9 +144,9 @@ async fn read(source: &mut SplitStream<Socket>, device: &Rc<Device>, limit_bytes
 fn open<'d>(
     opening: Option<Opening>,
     handle: Handle,
-    documents: &'d mut HashMap<Handle, Served>,
+    documents: &'d mut HashMap<Handle, OpenDocument>,
     device: &Rc<Device>,
-) -> Result<Option<&'d Served>, Problem> {
+) -> Result<Option<&'d OpenDocument>, Problem> {
     let Some(opening) = opening else {
         return documents
             .get(&handle)
@@ -161,10 +161,10 @@ fn open<'d>(
         if check_name(&device.node, &key).is_err() {
             return Err(ProblemKind::TooLarge.because("the key is longer than max-key-bytes"));
         }
-        if documents.len() >= DOCUMENTS {
-            return Err(ProblemKind::TooLarge.because(format!("a connection can have {DOCUMENTS} documents open")));
+        if documents.len() >= MAX_DOCUMENTS {
+            return Err(ProblemKind::TooLarge.because(format!("a connection can have {MAX_DOCUMENTS} documents open")));
         }
-        documents.insert(handle, Served::start(Rc::clone(device), handle, key, subscription));
+        documents.insert(handle, OpenDocument::start(Rc::clone(device), handle, key, subscription));
     }
     Ok(None)
 }

@@ -16,7 +16,7 @@ use crate::command::dispatch;
 use crate::command::dot::devices::device_session;
 use crate::node::Node;
 use crate::node::budget::Budget;
-use crate::node::rooms::Seat;
+use crate::node::rooms::RoomMembership;
 use crate::request::arguments::Arguments;
 use crate::request::step::Step;
 use crate::resp::Reply;
@@ -32,7 +32,7 @@ pub(super) struct Device {
     pub(super) grant: Grant,
     pub(super) outbox: Sender<Bytes>,
     /// Bounds the requests in flight, and so the answers that wait to be sent.
-    pub(super) turns: Semaphore,
+    pub(super) request_permits: Semaphore,
 }
 
 impl Device {
@@ -44,15 +44,15 @@ impl Device {
     /// Executes `DOT.PULL` or `DOT.PUSH`, and returns the answer.
     async fn execute(&self, command: &str, key: &[u8], request: Vec<u8>) -> Vec<u8> {
         let (node, began) = (&self.node, Instant::now());
-        let (words, mut session) =
+        let (argv, mut session) =
             ([command.into(), key.into(), ByteString(request)], device_session(key, command == "DOT.PUSH", node));
-        let (mut step, mut budget) = (dispatch::run(&Arguments::kept(&words), &mut session, node), Budget::of(node));
+        let (mut step, mut budget) = (dispatch::run(&Arguments::kept(&argv), &mut session, node), Budget::of(node));
         while let Step::Ask(requests, finish) = step {
             let answers;
             (answers, budget) = budget.ask_all(None, node, requests).await;
             step = finish(answers, node);
         }
-        node.stats.calls.note(session.counted_as, began.elapsed(), !matches!(step, Step::Reply(Reply::Bulk(_))));
+        node.stats.calls.record(session.stats_index, began.elapsed(), !matches!(step, Step::Reply(Reply::Bulk(_))));
         match step {
             Step::Reply(Reply::Bulk(answer)) => answer.into(),
             Step::Reply(Reply::Error(why)) => ProblemKind::Unavailable.because(why).to_answer(),
@@ -62,27 +62,27 @@ impl Device {
 }
 
 /// An open document. Its task ends on drop.
-pub(super) struct Served {
+pub(super) struct OpenDocument {
     inbox: Sender<Received>,
     task: JoinHandle<()>,
 }
 
-impl Served {
+impl OpenDocument {
     pub(super) fn start(device: Rc<Device>, handle: Handle, key: Vec<u8>, subscription: Subscription) -> Self {
-        let ((inbox, incoming), seat) = (channel(4), Seat::take(&device.node, &key, &device.grant.user));
+        let ((inbox, incoming), room) = (channel(4), RoomMembership::enter(&device.node, &key, &device.grant.user));
         Self {
             inbox,
-            task: tokio::task::spawn_local(Document { device, handle, key, subscription, seat }.serve(incoming)),
+            task: tokio::task::spawn_local(Document { device, handle, key, subscription, room }.serve(incoming)),
         }
     }
 
-    pub(super) async fn deliver(&self, message: Bytes, held: OwnedSemaphorePermit) {
+    pub(super) async fn deliver(&self, message: Bytes, permit: OwnedSemaphorePermit) {
         // The task runs until this is dropped.
-        let _ = self.inbox.send((message, held)).await;
+        let _ = self.inbox.send((message, permit)).await;
     }
 }
 
-impl Drop for Served {
+impl Drop for OpenDocument {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -93,23 +93,23 @@ struct Document {
     handle: Handle,
     key: Vec<u8>,
     subscription: Subscription,
-    seat: Seat,
+    room: RoomMembership,
 }
 
 impl Document {
     async fn serve(mut self, mut incoming: Receiver<Received>) {
         let mut must_pull = true;
         loop {
-            if self.seat.take_staleness() || must_pull {
+            if self.room.take_staleness() || must_pull {
                 let pull = self.subscription.pull();
-                self.ask("DOT.PULL", pull).await;
+                self.request("DOT.PULL", pull).await;
             }
-            for other in self.seat.take_presences() {
+            for other in self.room.take_presences() {
                 self.device.send(self.handle, &Subscription::presence(other.id, &other.user, &other.state.0)).await;
             }
             must_pull = tokio::select! {
-                Some((message, _held)) = incoming.recv() => self.receive(&message).await,
-                () = self.seat.woken() => false,
+                Some((message, _permit)) = incoming.recv() => self.receive(&message).await,
+                () = self.room.changed() => false,
             };
         }
     }
@@ -121,11 +121,11 @@ impl Document {
                 ProblemKind::Forbidden.because("the token does not allow writing this key")
             }
             Ok(Task::Push(push)) => {
-                self.ask("DOT.PUSH", push).await;
+                self.request("DOT.PUSH", push).await;
                 return true;
             }
             Ok(Task::Presence(state)) => {
-                self.seat.set_presence(state);
+                self.room.set_presence(state);
                 return false;
             }
             Ok(task) => return task == Task::Pull,
@@ -135,8 +135,8 @@ impl Document {
         false
     }
 
-    async fn ask(&mut self, command: &str, request: Vec<u8>) {
-        let _turn = self.device.turns.acquire().await;
+    async fn request(&mut self, command: &str, request: Vec<u8>) {
+        let _permit = self.device.request_permits.acquire().await;
         // The box keeps the task of an idle document small.
         let answer = Box::pin(self.device.execute(command, &self.key, request)).await;
         for message in self.subscription.answered(&answer) {

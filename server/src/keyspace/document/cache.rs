@@ -11,15 +11,15 @@ use replica::{CellKind, Failure, Keys, Read, View};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::Config;
-use crate::keyspace::document::{Document, failure, has_ended};
+use crate::keyspace::document::{Document, failure, is_deleted};
 
-/// The estimated memory of a decoded document: so much for each stored byte, and so much besides.
+/// The estimated memory of a decoded document: a factor per stored byte, plus a constant.
 const MEMORY_PER_BYTE: usize = 32;
 const EMPTY_BYTES: usize = 1_024;
 /// The number of keys for which the node remembers its actor. It edits any other as a new one, which adds 40 bytes.
-const AUTHORS: usize = 100_000;
+const MAX_AUTHORS: usize = 100_000;
 /// A digest that no key with cells has.
-const STALE: u64 = 0;
+const STALE_DIGEST: u64 = 0;
 
 #[derive(Debug)]
 struct Cached {
@@ -52,24 +52,24 @@ impl Documents {
         keys: &Keys<'_, '_>,
         view: &View,
         config: &'a Config,
-    ) -> Result<Open<'a>, Failure> {
+    ) -> Result<OpenDocument<'a>, Failure> {
         let name = keys.namespace().map_or(key.into(), |database| database.stored(key)).into_owned();
         let cached = self.with(|all| all.documents.pop(&name).inspect(|(.., bytes)| all.bytes -= bytes));
-        let (mut document, known, _) = cached.unwrap_or_default();
+        let (mut document, cached_digest, _) = cached.unwrap_or_default();
         let (summary, digest) = (keys.read(key, &Read::Summary)?, keys.digest(key)?);
-        let is_hidden = summary.kind.is_some_and(|kind| kind != CellKind::Document);
-        if is_hidden && summary.counts.of(CellKind::Document) == 0 {
+        let is_other_type = summary.kind.is_some_and(|kind| kind != CellKind::Document);
+        if is_other_type && summary.counts.of(CellKind::Document) == 0 {
             document = Document::default();
-        } else if digest == STALE || digest != known {
-            document.load(&keys.read(key, &Read::All)?, |life| has_ended(life, keys, view))?;
+        } else if digest == STALE_DIGEST || digest != cached_digest {
+            document.load(&keys.read(key, &Read::All)?, |life| is_deleted(life, keys, view))?;
         }
-        Ok(Open { all: self, config, key, name, document, digest, is_hidden })
+        Ok(OpenDocument { cache: self, config, key, name, document, digest, is_other_type })
     }
 }
 
 /// A document that is out of the cache for one command.
-pub(crate) struct Open<'a> {
-    all: &'a Documents,
+pub(crate) struct OpenDocument<'a> {
+    cache: &'a Documents,
     config: &'a Config,
     key: &'a [u8],
     name: Vec<u8>,
@@ -77,10 +77,10 @@ pub(crate) struct Open<'a> {
     /// The digest of the key while it holds exactly this document.
     digest: u64,
     /// Whether the key shows another type.
-    pub(crate) is_hidden: bool,
+    pub(crate) is_other_type: bool,
 }
 
-impl Deref for Open<'_> {
+impl Deref for OpenDocument<'_> {
     type Target = Document;
 
     fn deref(&self) -> &Document {
@@ -88,7 +88,7 @@ impl Deref for Open<'_> {
     }
 }
 
-impl Open<'_> {
+impl OpenDocument<'_> {
     /// Edits the document as this node, and creates it unless it exists. An edit that only removes has no limit.
     pub(crate) fn edit(
         &mut self,
@@ -97,12 +97,12 @@ impl Open<'_> {
         change: impl FnOnce(&mut Edit<'_, Json>) -> Result<(), EditError>,
     ) -> Result<(), Failure> {
         let id = xxh3_64(&self.name);
-        let mut author = self.all.with(|all| all.authors.pop(&id)).unwrap_or_default();
+        let mut author = self.cache.with(|cache| cache.authors.pop(&id)).unwrap_or_default();
         let part = self.document.hub.edit(&mut author, keys.now_ms(), change);
-        self.all.with(|all| {
-            all.authors.put(id, author);
-            if all.authors.len() > AUTHORS {
-                all.authors.pop_lru();
+        self.cache.with(|cache| {
+            cache.authors.put(id, author);
+            if cache.authors.len() > MAX_AUTHORS {
+                cache.authors.pop_lru();
             }
         });
         let limit_bytes = if only_removes { u64::MAX } else { self.config.max_document_bytes.get() };
@@ -114,7 +114,7 @@ impl Open<'_> {
         if request.lives().is_empty() && !request.creates() {
             return Ok(ProblemKind::Invalid.because("a device must create a document before it uploads").to_answer());
         }
-        self.digest = STALE;
+        self.digest = STALE_DIGEST;
         let answer = match self.document.hub.push(request) {
             Ok((part, answer)) => self.store(part, self.config.max_document_bytes.get(), keys)?.map(|()| answer),
             Err(problem) => Err(problem),
@@ -124,17 +124,17 @@ impl Open<'_> {
 
     /// Merges an [export](Document::export). Devices that know its lives go on syncing. Fails with `None` if it is damaged.
     pub(crate) fn import(&mut self, bytes: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Option<Failure>> {
-        self.digest = STALE;
+        self.digest = STALE_DIGEST;
         let lives = self.document.hub.import(bytes).map_err(|_| None)?;
         if !self.exists() {
-            self.document.anchor(self.key, keys)?;
+            self.document.write_anchor(self.key, keys)?;
         }
         self.document.lives.extend(lives);
         Ok(self.store(Part::Snapshot, u64::MAX, keys)?.map_err(failure)?)
     }
 
     fn store(&mut self, part: Part, limit_bytes: u64, keys: &mut Keys<'_, '_>) -> Result<Result<(), Problem>, Failure> {
-        self.digest = STALE;
+        self.digest = STALE_DIGEST;
         let stored = self.document.store(self.key, part, limit_bytes, keys)?;
         if stored.is_ok() {
             self.digest = keys.digest(self.key)?;
@@ -143,7 +143,7 @@ impl Open<'_> {
     }
 }
 
-impl Drop for Open<'_> {
+impl Drop for OpenDocument<'_> {
     fn drop(&mut self) {
         let (name, document) = (std::mem::take(&mut self.name), std::mem::take(&mut self.document));
         if !document.exists() {
@@ -152,11 +152,11 @@ impl Drop for Open<'_> {
         let bytes = EMPTY_BYTES + name.len() + document.bytes() * MEMORY_PER_BYTE + document.hub.history_bytes();
         // Large documents take long to free, so that happens outside the lock.
         let mut evicted = Vec::new();
-        self.all.with(|all| {
-            all.bytes += bytes;
-            evicted.extend(all.documents.put(name, (document, self.digest, bytes)).inspect(|it| all.bytes -= it.2));
-            while all.documents.len() > 1 && all.bytes as u64 > self.config.document_cache_bytes.get() {
-                evicted.extend(all.documents.pop_lru().map(|(_, it)| it).inspect(|it| all.bytes -= it.2));
+        self.cache.with(|cache| {
+            cache.bytes += bytes;
+            evicted.extend(cache.documents.put(name, (document, self.digest, bytes)).inspect(|it| cache.bytes -= it.2));
+            while cache.documents.len() > 1 && cache.bytes as u64 > self.config.document_cache_bytes.get() {
+                evicted.extend(cache.documents.pop_lru().map(|(_, it)| it).inspect(|it| cache.bytes -= it.2));
             }
         });
     }

@@ -13,7 +13,7 @@ const ITEM_BYTES: u64 = 32;
 
 pub(super) const TRUNCATED: Unreadable = Unreadable::Damaged("it is truncated");
 
-/// A reader with the checksum of what it has read, and a limit on the memory of what is decoded.
+/// A reader with a running checksum, and a limit on the memory of decoded values.
 pub(super) struct Input<R> {
     reader: R,
     digest: Digest<'static, u64>,
@@ -50,11 +50,11 @@ impl<R: Read> Input<R> {
     }
 
     /// Reads eight bytes, little-endian.
-    pub(super) fn fixed(&mut self) -> Parsed<u64> {
+    pub(super) fn u64_le(&mut self) -> Parsed<u64> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// Reads this many bytes. Memory is taken only for those that are there.
+    /// Reads this many bytes. It allocates only for bytes that arrive.
     pub(super) fn bytes(&mut self, length: u64) -> Parsed<Vec<u8>> {
         let mut bytes = Vec::with_capacity(length.min(1 << 16) as usize);
         (&mut self.reader).take(length).read_to_end(&mut bytes).map_err(Unreadable::Io)?;

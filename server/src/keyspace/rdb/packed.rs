@@ -28,7 +28,7 @@ fn text(rest: &mut &[u8], length: usize) -> Option<Vec<u8>> {
     rest.split_off(..length).map(<[u8]>::to_vec)
 }
 
-fn four(rest: &mut &[u8]) -> Option<[u8; 4]> {
+fn four_bytes(rest: &mut &[u8]) -> Option<[u8; 4]> {
     rest.split_off(..4)?.try_into().ok()
 }
 
@@ -52,7 +52,7 @@ pub(super) fn ziplist(input: &mut Input<impl Read>) -> Parsed<Vec<ByteString>> {
     items(input, 10, |rest| {
         // An item starts with the length of the one before.
         if *rest.split_off_first()? == 0xfe {
-            four(rest)?;
+            four_bytes(rest)?;
         }
         match *rest.split_off_first()? {
             first @ ..0x40 => text(rest, first.into()),
@@ -60,7 +60,7 @@ pub(super) fn ziplist(input: &mut Input<impl Read>) -> Parsed<Vec<ByteString>> {
                 let length = u16::from_be_bytes([first & 0x3f, *rest.split_off_first()?]);
                 text(rest, length.into())
             }
-            0x80 => four(rest).and_then(|length| text(rest, u32::from_be_bytes(length) as usize)),
+            0x80 => four_bytes(rest).and_then(|length| text(rest, u32::from_be_bytes(length) as usize)),
             0xfe => signed(rest, 1),
             0xc0 => signed(rest, 2),
             0xf0 => signed(rest, 3),
@@ -85,7 +85,7 @@ pub(super) fn listpack(input: &mut Input<impl Read>) -> Parsed<Vec<ByteString>> 
                 let length = u16::from_be_bytes([first & 0x0f, *rest.split_off_first()?]);
                 text(rest, length.into())?
             }
-            0xf0 => four(rest).and_then(|length| text(rest, u32::from_le_bytes(length) as usize))?,
+            0xf0 => four_bytes(rest).and_then(|length| text(rest, u32::from_le_bytes(length) as usize))?,
             first @ 0xf1..=0xf4 => signed(rest, [2, 3, 4, 8][usize::from(first - 0xf1)])?,
             _ => return None,
         };
@@ -100,7 +100,7 @@ pub(super) fn listpack(input: &mut Input<impl Read>) -> Parsed<Vec<ByteString>> 
 pub(super) fn intset(input: &mut Input<impl Read>) -> Parsed<Vec<ByteString>> {
     let string = input.string()?;
     let mut rest = &string[..];
-    let [width, count] = [four(&mut rest), four(&mut rest)].map(|number| number.map(u32::from_le_bytes));
+    let [width, count] = [four_bytes(&mut rest), four_bytes(&mut rest)].map(|number| number.map(u32::from_le_bytes));
     let (Some(width @ (2 | 4 | 8)), Some(count)) = (width, count) else { return Err(INVALID) };
     (0..count).map(|_| input.charge(0).and(signed(&mut rest, width as usize).map(ByteString).ok_or(INVALID))).collect()
 }

@@ -57,10 +57,12 @@ pub(super) fn read<R: Read>(kind: u8, input: &mut Input<R>) -> Parsed<Contents> 
         })?;
         input.skip_lengths(2)?;
     }
-    let says_more = !state.follows_from(top);
+    let needs_state = !state.is_implied_by(top);
     let entries = entries.into_iter().map(|(id, fields)| (id.name(), fields));
     let notes = notes.into_cells().into_iter().map(|(name, value)| (beside_entries(&name.0), value));
-    Ok(Contents::Stream(entries.chain(says_more.then(|| (state::NAME.into(), state.encode()))).chain(notes).collect()))
+    Ok(Contents::Stream(
+        entries.chain(needs_state.then(|| (state::NAME.into(), state.encode()))).chain(notes).collect(),
+    ))
 }
 
 /// Reads the entries of one node. Their ids are relative to the node's, and most share its field names.
@@ -97,19 +99,19 @@ fn node(input: &mut Input<impl Read>) -> Parsed<Vec<(EntryId, ByteString)>> {
 fn group<R: Read>(kind: u8, input: &mut Input<R>, notes: &mut Notes) -> Parsed<()> {
     let (name, last) = (input.string()?, id(input)?);
     let read = if kind >= COUNTERS { Some(input.length()?).filter(|read| *read != u64::MAX) } else { None };
-    notes.marks(&name, Marks::foreign(last, read));
+    notes.marks(&name, Marks::note_for_import(last, read));
     // An entry that no consumer holds goes to one with an empty name.
     let delivery = |input: &mut Input<R>| {
         input.charge(name.len() as u64)?;
         Ok((
             raw_id(input)?,
-            Delivery { at_ms: input.fixed()?, times: input.length()?, consumer: ByteString::default() },
+            Delivery { at_ms: input.u64_le()?, times: input.length()?, consumer: ByteString::default() },
         ))
     };
     let mut pending: BTreeMap<EntryId, Delivery> = input.repeated(delivery)?.into_iter().collect();
     input.repeated(|input| {
-        let (consumer, seen_ms) = (input.string()?, input.fixed()?);
-        let active_ms = Some(if kind >= ACTIVE_TIMES { input.fixed()? } else { seen_ms }).filter(|ms| *ms != u64::MAX);
+        let (consumer, seen_ms) = (input.string()?, input.u64_le()?);
+        let active_ms = Some(if kind >= ACTIVE_TIMES { input.u64_le()? } else { seen_ms }).filter(|ms| *ms != u64::MAX);
         notes.activity(&name, &consumer, Activity { seen_ms, active_ms });
         input.charge(name.len() as u64)?;
         input.repeated(|input| {

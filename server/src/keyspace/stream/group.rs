@@ -70,11 +70,11 @@ pub fn note_beside_entries(name: &[u8]) -> Option<&[u8]> {
 
 /// Returns whether this is a valid note name.
 pub(crate) fn is_note(name: &[u8]) -> bool {
-    matches!(name.first(), Some(b'G' | b'g' | b'c' | b'p')) && name.len() <= NAME_BYTES
+    matches!(name.first(), Some(b'G' | b'g' | b'c' | b'p')) && name.len() <= MAX_NOTE_NAME_BYTES
 }
 
 /// The maximum length of a note name: a group name, a consumer name and their prefix.
-const NAME_BYTES: usize = 2 * MAX_NAME_BYTES as usize + 32;
+const MAX_NOTE_NAME_BYTES: usize = 2 * MAX_NAME_BYTES as usize + 32;
 
 /// Returns the highest id delivered to any group. A new entry must come after it, even if the stream is empty now. O(1)
 /// if the stream never had a group.
@@ -82,7 +82,7 @@ const NAME_BYTES: usize = 2 * MAX_NAME_BYTES as usize + 32;
 /// # Errors
 /// [`StoreError`] if a record cannot be read.
 pub fn last_given(key: &[u8], keys: &Keys<'_, '_>) -> Result<Option<EntryId>, StoreError> {
-    let any = CellId { kind: CellKind::Note, name: ANY.to_vec() };
+    let any = CellId { kind: CellKind::Note, name: HAS_GROUPS.to_vec() };
     let has_any = keys.read(key, &Read::Cells(vec![any.clone()]))?.cell(&any).is_some_and(|cell| !cell.live.is_empty());
     if !has_any {
         return Ok(None);
@@ -91,9 +91,9 @@ pub fn last_given(key: &[u8], keys: &Keys<'_, '_>) -> Result<Option<EntryId>, St
     Ok(last.filter(|last| *last > EntryId::MIN))
 }
 
-const ANY: &[u8] = b"G";
+const HAS_GROUPS: &[u8] = b"G";
 
-fn within(table: u8, group: &[u8], rest: &[u8]) -> Vec<u8> {
+fn note_name(table: u8, group: &[u8], rest: &[u8]) -> Vec<u8> {
     [&[table][..], &(group.len() as u32).to_be_bytes(), group, rest].concat()
 }
 
@@ -106,9 +106,9 @@ pub(crate) fn marks_in(name: &[u8], cell: &CellState) -> Option<Marks> {
     name.starts_with(b"g").then(|| Marks::of(cell))?
 }
 
-/// The value with which a note of a copied stream is written, once the entries are there.
+/// Returns the value of a note for a copied stream, after its entries are written.
 pub(crate) fn copied_note(name: &[u8], value: &ByteString, keys: &Keys<'_, '_>) -> ByteString {
-    name.starts_with(b"g").then(|| Marks::adopted(&value.0, keys)).flatten().unwrap_or_else(|| value.clone())
+    name.starts_with(b"g").then(|| Marks::rebind_copy(&value.0, keys)).flatten().unwrap_or_else(|| value.clone())
 }
 
 /// Returns the greatest sibling, which is the latest.
@@ -124,53 +124,53 @@ fn note<T: Serialize>(name: Vec<u8>, value: &T) -> (ByteString, ByteString) {
 /// Pending changes to a group's notes: one write for the updates and one for the removals.
 #[derive(Debug, Default)]
 pub struct Notes {
-    put: Vec<(ByteString, ByteString)>,
+    puts: Vec<(ByteString, ByteString)>,
     removed: Vec<ByteString>,
 }
 
 impl Notes {
     /// Records a group's last delivered id.
     pub fn progress(&mut self, group: &[u8], last: EntryId) {
-        self.put.push(note(progress_name(group), &Progress { last }));
+        self.puts.push(note(progress_name(group), &Progress { last }));
     }
 
     /// Notes which entries a group has read, as [`Marks`] encodes it.
     pub(crate) fn marks(&mut self, group: &[u8], note: ByteString) {
-        self.put.push((ByteString(progress_name(group)), note));
+        self.puts.push((ByteString(progress_name(group)), note));
     }
 
     /// Records that the stream has groups, so that one lookup can check for them.
     pub fn has_groups(&mut self) {
-        self.put.push((ByteString::from(ANY), ByteString::default()));
+        self.puts.push((ByteString::from(HAS_GROUPS), ByteString::default()));
     }
 
     /// Records a consumer and the time of its last delivery.
     pub fn consumer(&mut self, group: &[u8], name: &[u8], now_ms: u64) {
-        self.put.push(note(within(b'c', group, name), &Consumer { seen_ms: now_ms }));
+        self.puts.push(note(note_name(b'c', group, name), &Consumer { seen_ms: now_ms }));
     }
 
     pub(crate) fn activity(&mut self, group: &[u8], name: &[u8], activity: Activity) {
-        self.put.push(note(within(b'c', group, name), &activity));
+        self.puts.push(note(note_name(b'c', group, name), &activity));
     }
 
     /// Records a pending entry.
     pub fn delivery(&mut self, group: &[u8], id: EntryId, delivery: &Delivery) {
-        self.put.push(note(within(b'p', group, &id.name().0), delivery));
+        self.puts.push(note(note_name(b'p', group, &id.name().0), delivery));
     }
 
     /// Removes a pending entry.
     pub fn settled(&mut self, group: &[u8], id: EntryId) {
-        self.removed.push(ByteString(within(b'p', group, &id.name().0)));
+        self.removed.push(ByteString(note_name(b'p', group, &id.name().0)));
     }
 
     /// Removes a consumer.
     pub fn no_consumer(&mut self, group: &[u8], name: &[u8]) {
-        self.removed.push(ByteString(within(b'c', group, name)));
+        self.removed.push(ByteString(note_name(b'c', group, name)));
     }
 
     /// The names and values of the notes to be written.
     pub(crate) fn into_cells(self) -> Vec<(ByteString, ByteString)> {
-        self.put
+        self.puts
     }
 
     /// Writes the changes and returns the number of existing notes that were removed.
@@ -178,8 +178,8 @@ impl Notes {
     /// # Errors
     /// The failure of a write.
     pub fn write(self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<u64, replica::Failure> {
-        if !self.put.is_empty() {
-            keys.write(key, &Write::Put(CellKind::Note, self.put))?;
+        if !self.puts.is_empty() {
+            keys.write(key, &Write::Put(CellKind::Note, self.puts))?;
         }
         match self.removed.is_empty() {
             true => Ok(0),
@@ -206,7 +206,7 @@ impl Group<'_> {
         self.get(progress_name(self.name), keys)
     }
 
-    /// Which entries it has read; nothing if there is no such group.
+    /// Returns which entries it has read, if the group exists.
     pub(crate) fn marks(&self, keys: &Keys<'_, '_>) -> Result<Option<Marks>, StoreError> {
         let id = CellId { kind: CellKind::Note, name: progress_name(self.name) };
         Ok(keys.read(self.key, &Read::Cells(vec![id.clone()]))?.cell(&id).and_then(Marks::of))
@@ -217,12 +217,12 @@ impl Group<'_> {
     /// # Errors
     /// As [`Group::progress`].
     pub fn consumer(&self, name: &[u8], keys: &Keys<'_, '_>) -> Result<Option<Consumer>, StoreError> {
-        self.get(within(b'c', self.name, name), keys)
+        self.get(note_name(b'c', self.name, name), keys)
     }
 
     /// Returns the times of one of the group's consumers.
     pub(crate) fn activity(&self, name: &[u8], keys: &Keys<'_, '_>) -> Result<Option<Activity>, StoreError> {
-        let id = CellId { kind: CellKind::Note, name: within(b'c', self.name, name) };
+        let id = CellId { kind: CellKind::Note, name: note_name(b'c', self.name, name) };
         Ok(keys.read(self.key, &Read::Cells(vec![id.clone()]))?.cell(&id).and_then(Activity::of))
     }
 
@@ -231,7 +231,7 @@ impl Group<'_> {
     /// # Errors
     /// As [`Group::progress`].
     pub fn delivery(&self, id: EntryId, keys: &Keys<'_, '_>) -> Result<Option<Delivery>, StoreError> {
-        self.get(within(b'p', self.name, &id.name().0), keys)
+        self.get(note_name(b'p', self.name, &id.name().0), keys)
     }
 
     fn get<T: DeserializeOwned + Ord>(&self, name: Vec<u8>, keys: &Keys<'_, '_>) -> Result<Option<T>, StoreError> {
@@ -263,7 +263,7 @@ impl Group<'_> {
 
     pub(crate) fn activities(&self, keys: &Keys<'_, '_>) -> Result<Vec<(Vec<u8>, Activity)>, StoreError> {
         let mut consumers = Vec::new();
-        let prefix = within(b'c', self.name, b"");
+        let prefix = note_name(b'c', self.name, b"");
         walk(self.key, &prefix, &prefix, keys, &mut |name, cell| {
             consumers.extend(Activity::of(cell).map(|consumer| (name.to_vec(), consumer)));
             ControlFlow::Continue(())
@@ -281,7 +281,7 @@ impl Group<'_> {
         keys: &Keys<'_, '_>,
         visit: &mut dyn FnMut(EntryId, Delivery) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
-        let (prefix, from) = (within(b'p', self.name, b""), within(b'p', self.name, &from.name().0));
+        let (prefix, from) = (note_name(b'p', self.name, b""), note_name(b'p', self.name, &from.name().0));
         walk(self.key, &prefix, &from, keys, &mut |name, cell| match (EntryId::from_name(name), latest(cell)) {
             (Some(id), Some(delivery)) => visit(id, delivery),
             _ => ControlFlow::Continue(()),

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::keyspace::stream::EntryId;
 
 /// The maximum number of remembered searches for late entries.
-const SEARCHES: usize = 10_000;
+const MAX_SEARCHES: usize = 10_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Mark {
@@ -51,7 +51,7 @@ impl Mark {
 
 /// Searches that found no late entry, so that a consumer that polls does not repeat them.
 #[derive(Debug, Default)]
-pub(crate) struct Searches(RandomState, Mutex<HashMap<u64, Mark>>);
+pub(crate) struct SearchCache(RandomState, Mutex<HashMap<u64, Mark>>);
 
 /// The `entries-read` of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,12 +64,12 @@ pub(crate) enum EntriesRead {
 
 /// The marks of one group.
 pub(crate) struct Marks {
-    /// The highest id that it was given.
+    /// The highest id delivered to it.
     pub(crate) last: EntryId,
-    pub(crate) read: EntriesRead,
+    pub(crate) entries_read: EntriesRead,
     marks: Vec<Mark>,
     /// The dots of its note.
-    version: Vec<Dot>,
+    dots: Vec<Dot>,
 }
 
 fn note(last: EntryId, marks: &[Mark], read: EntriesRead) -> ByteString {
@@ -82,7 +82,7 @@ fn marks_in(note: &[u8]) -> Vec<Mark> {
     postcard::from_bytes(rest).unwrap_or_else(|_| vec![Mark { last, seen: None, unread: Vec::new() }])
 }
 
-fn read_in(note: &[u8]) -> EntriesRead {
+fn entries_read_in(note: &[u8]) -> EntriesRead {
     postcard::from_bytes::<(Progress, Vec<Mark>, _)>(note).map_or(EntriesRead::Derived, |(.., read)| read)
 }
 
@@ -91,18 +91,18 @@ impl Marks {
     pub(crate) fn of(cell: &CellState) -> Option<Self> {
         let siblings = reading::siblings(&cell.live);
         let marks: Vec<Mark> = siblings.iter().flat_map(|sibling| marks_in(&sibling.value)).collect();
-        let read = if let [only] = &siblings[..] { read_in(&only.value) } else { EntriesRead::Derived };
+        let read = if let [only] = &siblings[..] { entries_read_in(&only.value) } else { EntriesRead::Derived };
         let last = marks.iter().map(|mark: &Mark| mark.last).max()?;
-        Some(Self { last, read, marks, version: cell.live.dots().copied().collect() })
+        Some(Self { last, entries_read: read, marks, dots: cell.live.dots().copied().collect() })
     }
 
-    /// The note of a group that skips what is seen up to an id.
-    pub(crate) fn skipping(last: EntryId, read: EntriesRead, keys: &Keys<'_, '_>) -> ByteString {
+    /// The note of a group that skips known entries up to an id.
+    pub(crate) fn note_skipping_to(last: EntryId, read: EntriesRead, keys: &Keys<'_, '_>) -> ByteString {
         note(last, &[Mark::now(last, keys)], read)
     }
 
     /// The note of a group of another server, which has read everything up to an id.
-    pub(crate) fn foreign(last: EntryId, read: Option<u64>) -> ByteString {
+    pub(crate) fn note_for_import(last: EntryId, read: Option<u64>) -> ByteString {
         note(last, &[Mark { last, seen: None, unread: Vec::new() }], EntriesRead::Counted(read))
     }
 
@@ -111,14 +111,14 @@ impl Marks {
     }
 
     /// The note for a copy of the stream, given its unread entries up to the last id, in their order.
-    pub(crate) fn for_copy(&self, late: Vec<EntryId>) -> ByteString {
-        note(self.last, &[Mark { last: self.last, seen: None, unread: late }], self.read)
+    pub(crate) fn note_for_copy(&self, late: Vec<EntryId>) -> ByteString {
+        note(self.last, &[Mark { last: self.last, seen: None, unread: late }], self.entries_read)
     }
 
     /// Ties the note of a copy to the entries that were just written, so that it covers no concurrent ones.
-    pub(crate) fn adopted(copied: &[u8], keys: &Keys<'_, '_>) -> Option<ByteString> {
+    pub(crate) fn rebind_copy(copied: &[u8], keys: &Keys<'_, '_>) -> Option<ByteString> {
         let Mark { last, unread, .. } = marks_in(copied).into_iter().max_by_key(|mark| mark.last)?;
-        Some(note(last, &[Mark { unread, ..Mark::now(last, keys) }], read_in(copied)))
+        Some(note(last, &[Mark { unread, ..Mark::now(last, keys) }], entries_read_in(copied)))
     }
 
     /// Visits the unread entries in their order. O(visited) as long as only one node writes, else O(entries) once.
@@ -126,11 +126,11 @@ impl Marks {
         &self,
         key: &[u8],
         keys: &Keys<'_, '_>,
-        Searches(hasher, searches): &Searches,
+        SearchCache(hasher, searches): &SearchCache,
         visit: &mut dyn FnMut(EntryId, &CellState) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
         let (name, lock) =
-            (hasher.hash_one((key, &self.version)), || searches.lock().unwrap_or_else(PoisonError::into_inner));
+            (hasher.hash_one((key, &self.dots)), || searches.lock().unwrap_or_else(PoisonError::into_inner));
         let complete =
             |marks: &[Mark]| marks.iter().filter(|mark| mark.is_complete(keys.clock())).map(|mark| mark.last).max();
         let mut from = complete(&self.marks).unwrap_or(EntryId::MIN);
@@ -147,7 +147,7 @@ impl Marks {
         })?;
         if from < self.last && !has_late && !keys.may_only_look() {
             let mut searches = lock();
-            if searches.len() >= SEARCHES {
+            if searches.len() >= MAX_SEARCHES {
                 searches.clear();
             }
             searches.insert(name, Mark::now(self.last, keys));
@@ -156,11 +156,11 @@ impl Marks {
     }
 
     /// The unread entries up to the last id.
-    pub(crate) fn late(
+    pub(crate) fn late_entries(
         &self,
         key: &[u8],
         keys: &Keys<'_, '_>,
-        searches: &Searches,
+        searches: &SearchCache,
     ) -> Result<Vec<EntryId>, StoreError> {
         let mut late = Vec::new();
         self.walk_unread(key, keys, searches, &mut |id, _| {
@@ -171,7 +171,7 @@ impl Marks {
     }
 
     /// The note after all unread entries up to an id were delivered, which had these dots.
-    pub(crate) fn advanced(self, to: EntryId, delivered: &Context, keys: &Keys<'_, '_>) -> ByteString {
+    pub(crate) fn note_after_delivery(self, to: EntryId, delivered: &Context, keys: &Keys<'_, '_>) -> ByteString {
         let mut mark = Mark::now(to, keys);
         // A read repair brings entries before the clock has them.
         if let Some((_, seen)) = &mut mark.seen {
@@ -185,7 +185,7 @@ impl Marks {
         let last = self.last.max(new.last);
         self.marks.retain(|mark| mark.last > new.last);
         self.marks.push(new);
-        note(last, &self.marks, self.read)
+        note(last, &self.marks, self.entries_read)
     }
 }
 

@@ -47,8 +47,8 @@ impl State {
         })
     }
 
-    /// Returns whether it says no more than the entries do, given the id of the last of them.
-    pub(crate) fn follows_from(self, top: Option<EntryId>) -> bool {
+    /// Returns whether the entries imply this state, given the id of the last of them.
+    pub(crate) fn is_implied_by(self, top: Option<EntryId>) -> bool {
         top.is_some_and(|last| self.last <= last && Self { last: EntryId::MIN, ..self } == Self::NONE)
     }
 
@@ -68,7 +68,7 @@ pub(crate) struct Stream {
     pub(crate) exists: bool,
     pub(crate) length: u64,
     /// The id of its last entry.
-    pub(crate) top: Option<EntryId>,
+    pub(crate) top_id: Option<EntryId>,
     /// Its state, whose last id is at least that.
     pub(crate) state: State,
 }
@@ -77,13 +77,13 @@ impl Stream {
     /// Takes the result of a read that ends with the stream's last cell, such as [`last_cells`].
     pub(crate) fn of(found: &Found) -> Self {
         let cell = found.of(CellKind::Entry).find(|(name, _)| *name == NAME).map(|(_, cell)| cell);
-        let top = found.of(CellKind::Entry).filter_map(|(name, _)| EntryId::from_name(name)).last();
+        let top_id = found.of(CellKind::Entry).filter_map(|(name, _)| EntryId::from_name(name)).last();
         let state = cell.map_or(State::NONE, State::of);
         Self {
             exists: found.kind.is_some(),
             length: found.counts.of(CellKind::Entry).saturating_sub(cell.is_some().into()),
-            top,
-            state: State { last: top.map_or(state.last, |top| top.max(state.last)), ..state },
+            top_id,
+            state: State { last: top_id.map_or(state.last, |top| top.max(state.last)), ..state },
         }
     }
 

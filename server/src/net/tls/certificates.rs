@@ -12,10 +12,10 @@ use x509_cert::certificate::{CertificateInner, Raw};
 use x509_cert::der::Decode as _;
 
 use crate::error::Error;
-use crate::net::tls::{PeerTls, TlsOptions, chain, for_clients};
+use crate::net::tls::{PeerTls, TlsOptions, chain, client_acceptor};
 
 /// A daily warning starts this long before a certificate expires.
-const SOON: Duration = Duration::from_secs(30 * DAY.as_secs());
+const WARNING_PERIOD: Duration = Duration::from_secs(30 * DAY.as_secs());
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The expiry date that means "never" (9999-12-31).
 const NEVER: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(253_402_300_799));
@@ -26,27 +26,27 @@ type Stamp = Option<(i64, i64, u64)>;
 /// The TLS configuration currently loaded from the files that the flags name.
 pub struct Certificates {
     options: TlsOptions,
-    now: RwLock<Now>,
+    loaded: RwLock<Loaded>,
 }
 
-struct Now {
+struct Loaded {
     stamps: Vec<Stamp>,
     clients: Option<TlsAcceptor>,
     nodes: Option<PeerTls>,
-    run_out: Vec<RunsOut>,
+    expiries: Vec<CertificateExpiry>,
     /// Why the files with these stamps could not be loaded.
     error: Option<String>,
 }
 
 /// The expiry of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct RunsOut {
+pub(crate) struct CertificateExpiry {
     /// Its audience: `clients` or `nodes`.
-    pub(crate) shown_to: &'static str,
+    pub(crate) audience: &'static str,
     /// Its file.
     pub(crate) path: PathBuf,
     /// The earliest expiry time in its chain.
-    pub(crate) at: SystemTime,
+    pub(crate) expires_at: SystemTime,
 }
 
 impl Certificates {
@@ -55,31 +55,31 @@ impl Certificates {
     /// # Errors
     /// [`Error::Tls`] if a file cannot be read or is invalid.
     pub fn new(options: &TlsOptions) -> Result<Self, Error> {
-        Ok(Self { options: options.clone(), now: RwLock::new(Now::read(options)?) })
+        Ok(Self { options: options.clone(), loaded: RwLock::new(Loaded::read(options)?) })
     }
 
     /// Returns the acceptor for TLS and HTTPS clients, if configured.
     pub(crate) fn for_clients(&self) -> Option<TlsAcceptor> {
-        self.now(|now| now.clients.clone())
+        self.with_loaded(|loaded| loaded.clients.clone())
     }
 
     /// Returns the TLS configuration between nodes, if configured.
     pub(crate) fn for_nodes(&self) -> Option<PeerTls> {
-        self.now(|now| now.nodes.clone())
+        self.with_loaded(|loaded| loaded.nodes.clone())
     }
 
     /// Returns the expiry of each certificate in use.
-    pub(crate) fn run_out(&self) -> Vec<RunsOut> {
-        self.now(|now| now.run_out.clone())
+    pub(crate) fn expiries(&self) -> Vec<CertificateExpiry> {
+        self.with_loaded(|loaded| loaded.expiries.clone())
     }
 
     /// Whether TLS is configured at all.
     pub(crate) fn has_files(&self) -> bool {
-        self.now(|now| !now.stamps.is_empty())
+        self.with_loaded(|loaded| !loaded.stamps.is_empty())
     }
 
-    fn now<R>(&self, look: impl FnOnce(&Now) -> R) -> R {
-        look(&self.now.read().unwrap_or_else(PoisonError::into_inner))
+    fn with_loaded<R>(&self, read: impl FnOnce(&Loaded) -> R) -> R {
+        read(&self.loaded.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Reloads the files if one has changed, and returns whether it did.
@@ -87,22 +87,22 @@ impl Certificates {
     /// # Errors
     /// As [`Certificates::new`]. The old certificates stay until a file changes again, because a new certificate may
     /// arrive before its key.
-    pub(crate) fn renew(&self) -> Result<bool, Error> {
+    pub(crate) fn reload_if_changed(&self) -> Result<bool, Error> {
         let stamps = stamps(&self.options);
-        if self.now(|now| now.stamps == stamps) {
+        if self.with_loaded(|loaded| loaded.stamps == stamps) {
             return Ok(false);
         }
         let reloaded = self.reload();
         if let Err(why) = &reloaded {
-            let mut now = self.now.write().unwrap_or_else(PoisonError::into_inner);
-            (now.stamps, now.error) = (stamps, Some(why.to_string()));
+            let mut loaded = self.loaded.write().unwrap_or_else(PoisonError::into_inner);
+            (loaded.stamps, loaded.error) = (stamps, Some(why.to_string()));
         }
         reloaded
     }
 
-    /// Returns the error of the last [`Certificates::renew`], unless the files have been loaded since.
+    /// Returns the error of the last [`Certificates::reload_if_changed`], until a load succeeds.
     pub(crate) fn error(&self) -> Option<String> {
-        self.now(|now| now.error.clone())
+        self.with_loaded(|loaded| loaded.error.clone())
     }
 
     /// Reads the files again, and says whether there are any.
@@ -110,31 +110,31 @@ impl Certificates {
     /// # Errors
     /// As [`Certificates::new`]; the certificates stay as they were.
     pub(crate) fn reload(&self) -> Result<bool, Error> {
-        let fresh = Now::read(&self.options)?;
+        let fresh = Loaded::read(&self.options)?;
         let has_files = !fresh.stamps.is_empty();
-        *self.now.write().unwrap_or_else(PoisonError::into_inner) = fresh;
+        *self.loaded.write().unwrap_or_else(PoisonError::into_inner) = fresh;
         Ok(has_files)
     }
 }
 
-impl Now {
+impl Loaded {
     fn read(options: &TlsOptions) -> Result<Self, Error> {
         // A file that is replaced meanwhile is read again.
         let stamps = stamps(options);
-        let (clients, nodes) = (for_clients(options)?, PeerTls::new(options)?);
-        let shown =
+        let (clients, nodes) = (client_acceptor(options)?, PeerTls::new(options)?);
+        let configured =
             [("clients", &options.tls_cert, None), ("nodes", &options.peer_tls_cert, options.peer_tls_ca.as_ref())];
-        let mut run_out = Vec::new();
-        for (shown_to, path, ca) in shown {
+        let mut expiries = Vec::new();
+        for (audience, path, ca) in configured {
             let Some(path) = path else { continue };
             let own = chain(path)?.iter().filter_map(expiry_of).min();
             // Of several CAs for nodes, the last to expire counts: the others remain only during a rotation.
             let authorities = ca.map(|ca| chain(ca)).transpose()?.unwrap_or_default();
-            let vouched = authorities.iter().map(|ca| expiry_of(ca).unwrap_or(NEVER)).max().filter(|at| *at < NEVER);
-            let at = own.into_iter().chain(vouched).min().map(|at| UNIX_EPOCH + Duration::from_secs(at.as_secs()));
-            run_out.extend(at.map(|at| RunsOut { shown_to, path: path.clone(), at }));
+            let ca_expiry = authorities.iter().map(|ca| expiry_of(ca).unwrap_or(NEVER)).max().filter(|at| *at < NEVER);
+            let at = own.into_iter().chain(ca_expiry).min().map(|at| UNIX_EPOCH + Duration::from_secs(at.as_secs()));
+            expiries.extend(at.map(|at| CertificateExpiry { audience, path: path.clone(), expires_at: at }));
         }
-        Ok(Self { stamps, clients, nodes, run_out, error: None })
+        Ok(Self { stamps, clients, nodes, expiries, error: None })
     }
 }
 
@@ -152,14 +152,16 @@ fn expiry_of(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
 }
 
 /// Returns the warning for a certificate that expires soon.
-pub(crate) fn warning(RunsOut { shown_to, path, at }: &RunsOut) -> Option<String> {
+pub(crate) fn expiry_warning(
+    CertificateExpiry { audience: shown_to, path, expires_at: at }: &CertificateExpiry,
+) -> Option<String> {
     let left = at.duration_since(SystemTime::now()).unwrap_or_default();
     let when = match left.as_secs() / DAY.as_secs() {
         _ if left.is_zero() => "has expired".to_owned(),
         0 => "expires within a day".to_owned(),
         days => format!("expires in {days} days"),
     };
-    (left < SOON).then(|| {
+    (left < WARNING_PERIOD).then(|| {
         let path = path.display();
         format!("the certificate for {shown_to} ({path}) {when}: replace it, or the CA's; the node reloads the file without a restart")
     })
@@ -198,10 +200,10 @@ mod tests {
         let of_year = |year| date_time_ymd(year, 1, 1).unix_timestamp() as u64;
         let (issuer, ca) = authority(2040);
         let (_, older) = authority(2030);
-        for (year, vouched, expected) in [
+        for (year, ca_pem, expected) in [
             (2035, ca.clone(), of_year(2035)),
             (2045, ca.clone(), of_year(2040)),
-            // While they are changed there are two.
+            // Two CAs during a rotation.
             (2035, format!("{older}{ca}"), of_year(2035)),
         ] {
             let (key, mut own) = (KeyPair::generate().expect("a key"), CertificateParams::default());
@@ -210,15 +212,17 @@ mod tests {
             let options = TlsOptions {
                 peer_tls_cert: Some(write(directory.path(), "node.pem", &own)),
                 peer_tls_key: Some(write(directory.path(), "node.key", &key.serialize_pem())),
-                peer_tls_ca: Some(write(directory.path(), "ca.pem", &vouched)),
+                peer_tls_ca: Some(write(directory.path(), "ca.pem", &ca_pem)),
                 ..TlsOptions::default()
             };
             let certificates = Certificates::new(&options).expect("they are sound");
-            let [RunsOut { shown_to: "nodes", at, .. }] = certificates.run_out()[..] else { panic!("one is shown") };
+            let [CertificateExpiry { audience: "nodes", expires_at: at, .. }] = certificates.expiries()[..] else {
+                panic!("one is shown")
+            };
             assert_eq!(since_1970(at), expected);
 
             write(directory.path(), "node.pem", "half a file");
-            assert!(certificates.renew().is_err() && certificates.error().is_some());
+            assert!(certificates.reload_if_changed().is_err() && certificates.error().is_some());
             write(directory.path(), "node.pem", &own);
             assert!(certificates.reload().is_ok() && certificates.error().is_none(), "SIGHUP clears the error");
         }
@@ -226,15 +230,15 @@ mod tests {
 
     #[test]
     fn expiry_warning_starts_30_days_ahead() {
-        let expiry_of = |days: u64| RunsOut {
-            shown_to: "nodes",
+        let expiry_of = |days: u64| CertificateExpiry {
+            audience: "nodes",
             path: PathBuf::from("node.pem"),
-            at: SystemTime::now() + Duration::from_secs(days * DAY.as_secs() + 60),
+            expires_at: SystemTime::now() + Duration::from_secs(days * DAY.as_secs() + 60),
         };
-        assert_eq!(warning(&expiry_of(30)), None);
-        assert!(warning(&expiry_of(29)).is_some_and(|said| said.contains("(node.pem) expires in 29 days: ")));
-        assert!(warning(&expiry_of(0)).is_some_and(|said| said.contains("expires within a day")));
-        let past = RunsOut { at: UNIX_EPOCH, ..expiry_of(0) };
-        assert!(warning(&past).is_some_and(|said| said.contains("has expired")));
+        assert_eq!(expiry_warning(&expiry_of(30)), None);
+        assert!(expiry_warning(&expiry_of(29)).is_some_and(|text| text.contains("(node.pem) expires in 29 days: ")));
+        assert!(expiry_warning(&expiry_of(0)).is_some_and(|text| text.contains("expires within a day")));
+        let past = CertificateExpiry { expires_at: UNIX_EPOCH, ..expiry_of(0) };
+        assert!(expiry_warning(&past).is_some_and(|text| text.contains("has expired")));
     }
 }

@@ -12,38 +12,39 @@ const BULK_STAGED_BYTES: usize = 1024 * 1024;
 
 /// Low-priority messages in arrival order, processed when the worker is idle or a turn ends.
 #[derive(Default)]
-pub(super) struct Bulk {
+pub(super) struct BulkQueue {
     /// Messages that bootstrap or repair local replicas.
-    fills: VecDeque<FromPeer>,
+    repairs: VecDeque<FromPeer>,
     /// Requests for large amounts of data.
-    asks: VecDeque<FromPeer>,
-    /// Whether the disk has made progress since the last fill.
-    pub(super) is_disk_on: bool,
-    /// Whether the last message was a fill.
-    has_filled: bool,
+    requests: VecDeque<FromPeer>,
+    /// Whether the disk has progressed since the last repair.
+    pub(super) has_disk_progress: bool,
+    /// Whether a repair was taken last.
+    last_was_repair: bool,
 }
 
-impl Bulk {
-    pub(super) fn push(&mut self, sent: FromPeer) {
-        if sent.messages.iter().any(Message::is_bulk) { &mut self.fills } else { &mut self.asks }.push_back(sent);
+impl BulkQueue {
+    pub(super) fn push(&mut self, frame: FromPeer) {
+        if frame.messages.iter().any(Message::is_bulk) { &mut self.repairs } else { &mut self.requests }
+            .push_back(frame);
     }
 
-    fn may_fill(&self, staged_bytes: usize) -> bool {
-        !self.fills.is_empty() && (self.is_disk_on || staged_bytes <= BULK_STAGED_BYTES)
+    fn can_repair(&self, staged_bytes: usize) -> bool {
+        !self.repairs.is_empty() && (self.has_disk_progress || staged_bytes <= BULK_STAGED_BYTES)
     }
 
     pub(super) fn has_any(&self, staged_bytes: usize) -> bool {
-        !self.asks.is_empty() || self.may_fill(staged_bytes)
+        !self.requests.is_empty() || self.can_repair(staged_bytes)
     }
 
     /// Alternates between the two queues, as far as the disk allows.
     pub(super) fn next(&mut self, staged_bytes: usize) -> Option<FromPeer> {
-        let may_fill = self.may_fill(staged_bytes);
-        self.has_filled = may_fill && (!self.has_filled || self.asks.is_empty());
-        if !self.has_filled {
-            return self.asks.pop_front();
+        let can_repair = self.can_repair(staged_bytes);
+        self.last_was_repair = can_repair && (!self.last_was_repair || self.requests.is_empty());
+        if !self.last_was_repair {
+            return self.requests.pop_front();
         }
-        self.is_disk_on = false;
-        self.fills.pop_front()
+        self.has_disk_progress = false;
+        self.repairs.pop_front()
     }
 }

@@ -29,7 +29,7 @@ type Serve<F> = fn(Accepted, WorkerRef, Arc<Node>) -> F;
 const TURN_TIME: Duration = Duration::from_millis(5);
 
 /// The time per turn for low-priority messages. The last message may overrun.
-const TURN_OF_BULK: Duration = Duration::from_millis(1);
+const BULK_TURN_TIME: Duration = Duration::from_millis(1);
 
 const TICKS_PER_SECOND: u64 = 1_000 / TICK_MS;
 
@@ -47,9 +47,9 @@ pub(crate) async fn run<F: Future<Output = ()> + 'static>(
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let mut turn = Vec::with_capacity(TURN_MESSAGES);
     // When the connections last ran.
-    let mut since = Instant::now();
+    let mut yielded_at = Instant::now();
     loop {
-        let waits = inbox.is_empty();
+        let is_idle = inbox.is_empty();
         let is_tick = tokio::select! {
             taken = inbox.recv_many(&mut turn, TURN_MESSAGES) => {
                 if taken == 0 {
@@ -65,20 +65,20 @@ pub(crate) async fn run<F: Future<Output = ()> + 'static>(
             // Let the connections run first.
             () = tokio::task::yield_now(), if worker.has_bulk() => false,
         };
-        if waits {
-            since = Instant::now();
+        if is_idle {
+            yielded_at = Instant::now();
         }
         if is_tick {
             worker.tick();
         }
         for message in turn.drain(..) {
             worker.receive(message, serve);
-            worker.give_way(&mut since).await;
+            worker.yield_if_due(&mut yielded_at).await;
         }
-        worker.take_bulk(&inbox);
+        worker.process_bulk(&inbox);
         worker.end_turn();
         // If the inbox is never empty, nothing above has yielded.
-        worker.give_way(&mut since).await;
+        worker.yield_if_due(&mut yielded_at).await;
     }
 }
 
@@ -86,11 +86,13 @@ impl WorkerRef {
     fn receive<F: Future<Output = ()> + 'static>(&self, message: ToWorker, serve: Serve<F>) {
         match message {
             ToWorker::Event(event) => self.0.borrow_mut().handle(event),
-            ToWorker::Peer(sent) if sent.messages.iter().all(Message::can_wait) => self.0.borrow_mut().bulk.push(sent),
-            ToWorker::Peer(sent) => self.0.borrow_mut().hear(sent),
+            ToWorker::Peer(frame) if frame.messages.iter().all(Message::can_wait) => {
+                self.0.borrow_mut().bulk.push(frame)
+            }
+            ToWorker::Peer(frame) => self.0.borrow_mut().handle_frame(frame),
             ToWorker::Disk(progress) => {
                 let worker = &mut *self.0.borrow_mut();
-                worker.bulk.is_disk_on = true;
+                worker.bulk.has_disk_progress = true;
                 let (Progress::Readable(seq) | Progress::Flushed(seq)) = progress;
                 let mut shard = worker.shards.lock(worker.index);
                 shard.disk.readable(seq);
@@ -101,31 +103,31 @@ impl WorkerRef {
                 }
             }
             ToWorker::Ask { request, worker, id, client } => {
-                self.0.borrow_mut().ask(request, Waiter::Worker(worker, id), client);
+                self.0.borrow_mut().start_or_defer(request, Waiter::Worker(worker, id), client);
             }
             ToWorker::AskFromOutside { request, waits } => {
-                self.0.borrow_mut().ask(request, Waiter::Outside(waits, None), None);
+                self.0.borrow_mut().start_or_defer(request, Waiter::External(waits, None), None);
             }
             ToWorker::AskWithin { request, waits, budget } => {
-                self.0.borrow_mut().ask(request, Waiter::Outside(waits, Some(budget)), None);
+                self.0.borrow_mut().start_or_defer(request, Waiter::External(waits, Some(budget)), None);
             }
             ToWorker::Answered { id, answer, weight } => {
                 let worker = &mut *self.0.borrow_mut();
                 worker.answer(id, answer);
-                let was_full = worker.node.scales.bytes() >= HELD_BYTES;
+                let was_full = worker.node.read_budget.bytes() >= HELD_BYTES;
                 drop(weight);
                 if was_full {
-                    // What was put off may begin.
-                    worker.node.tell_all(&Event::Due);
+                    // Resume deferred requests.
+                    worker.node.send_to_workers(&Event::Due);
                 }
             }
-            ToWorker::Accept(stream, tls, seat) => {
-                self.accept(TcpStream::from_std(stream).map(|stream| Accepted::Tcp(stream, tls)), seat, serve);
+            ToWorker::Accept(stream, tls, permit) => {
+                self.accept(TcpStream::from_std(stream).map(|stream| Accepted::Tcp(stream, tls)), permit, serve);
             }
-            ToWorker::AcceptUnix(stream, seat) => {
-                self.accept(UnixStream::from_std(stream).map(Accepted::Unix), seat, serve)
+            ToWorker::AcceptUnix(stream, permit) => {
+                self.accept(UnixStream::from_std(stream).map(Accepted::Unix), permit, serve)
             }
-            // The task that asked ends only with the process.
+            // The requester lives as long as the process.
             ToWorker::Evict(keys, done) => drop(done.send(self.0.borrow_mut().evict(keys))),
             ToWorker::Release(partitions) => self.0.borrow_mut().release(partitions),
             ToWorker::HandOver(done) => {
@@ -146,13 +148,13 @@ impl WorkerRef {
     fn accept<F: Future<Output = ()> + 'static>(
         &self,
         client: std::io::Result<Accepted>,
-        seat: ConnectionPermit,
+        permit: ConnectionPermit,
         serve: Serve<F>,
     ) {
         let (worker, node) = (self.clone(), Arc::clone(&self.0.borrow().node));
         match client {
             Ok(client) => drop(tokio::task::spawn_local(async move {
-                let _seat = seat;
+                let _permit = permit;
                 serve(client, worker, node).await;
             })),
             Err(why) => tracing::warn!("a connection could not be served: {why}"),
@@ -160,11 +162,11 @@ impl WorkerRef {
     }
 
     /// Processes low-priority messages: at least one, and more while the inbox is empty.
-    fn take_bulk(&self, inbox: &UnboundedReceiver<ToWorker>) {
-        let until = Instant::now() + TURN_OF_BULK;
+    fn process_bulk(&self, inbox: &UnboundedReceiver<ToWorker>) {
+        let until = Instant::now() + BULK_TURN_TIME;
         let worker = &mut *self.0.borrow_mut();
-        while let Some(sent) = worker.next_bulk() {
-            worker.hear(sent);
+        while let Some(frame) = worker.next_bulk() {
+            worker.handle_frame(frame);
             if !inbox.is_empty() || Instant::now() > until {
                 break;
             }
@@ -172,11 +174,11 @@ impl WorkerRef {
     }
 
     /// Yields to the connections if they have not run for `TURN_TIME`.
-    async fn give_way(&self, since: &mut Instant) {
-        if since.elapsed() > TURN_TIME {
+    async fn yield_if_due(&self, yielded_at: &mut Instant) {
+        if yielded_at.elapsed() > TURN_TIME {
             self.end_turn();
             tokio::task::yield_now().await;
-            *since = Instant::now();
+            *yielded_at = Instant::now();
         }
     }
 
@@ -187,22 +189,22 @@ impl WorkerRef {
 
     fn tick(&self) {
         let worker = &mut *self.0.borrow_mut();
-        worker.wall = (Instant::now(), clock::wall());
+        worker.wall_clock = (Instant::now(), clock::wall());
         worker.ticks += 1;
         if worker.ticks.is_multiple_of(TICKS_PER_SECOND) {
             if worker.index == 0 {
-                worker.node.stats.note_second();
+                worker.node.stats.update_rate();
                 worker.node.clients.close_idle(worker.node.config.idle_s.get());
-                while worker.node.clients.keep_within(worker.node.config.clients_bytes.get()) {
-                    worker.node.stats.evict_client();
+                while worker.node.clients.evict_if_over(worker.node.config.clients_bytes.get()) {
+                    worker.node.stats.count_evicted_client();
                 }
             }
             let core = &mut worker.shards.lock(worker.index).core;
-            worker.node.live_bytes.note(worker.index, core.live_bytes());
+            worker.node.live_bytes.set(worker.index, core.live_bytes());
             worker.node.memory.note_coordinated_keys(worker.index, core.coordinated_keys());
             let config = &worker.node.config;
             let limit = Duration::from_millis(config.stream_latency_ms.get());
-            worker.throttle.follow(
+            worker.throttle.adjust(
                 &worker.node.latencies,
                 core.take_streamed(),
                 limit,
@@ -220,13 +222,13 @@ impl WorkerRef {
         let core = &mut worker.shards.lock(worker.index).core;
         worker.node.memory.note(worker.index, core.usage());
         worker.node.memory.note_keys(worker.index, core.live_keys());
-        worker.node.losses.note_sole_writes(worker.index, core.sole_writes());
-        worker.node.stats.end_keys(core.take_ended_keys());
-        worker.node.stats.hedge(core.take_hedges());
-        let standing = core.take_standing();
-        worker.node.peers.note_standing(std::mem::replace(&mut worker.standing_bytes, standing.bytes), standing);
+        worker.node.losses.set_sole_writes(worker.index, core.sole_writes());
+        worker.node.stats.count_expired_keys(core.take_ended_keys());
+        worker.node.stats.count_hedges(core.take_hedges());
+        let hint_stats = core.take_standing();
+        worker.node.peers.note_hint_stats(std::mem::replace(&mut worker.stand_in_bytes, hint_stats.bytes), hint_stats);
         worker.node.zone_lags.note(worker.index, core.zone_lag(now_ms));
-        worker.node.scrubs.note(worker.index, core.scrubs());
+        worker.node.scrubs.set_position(worker.index, core.scrubs());
     }
 }
 
@@ -244,14 +246,14 @@ impl Worker {
             }
             let mut shard = self.shards.lock(self.index);
             let Shard { core, disk } = &mut *shard;
-            let which = self.node.config.eviction().evictable();
-            let outcome = core.evict_from(which, now, (partition, &key), disk, &mut self.actions);
+            let evictable = self.node.config.eviction().evictable();
+            let outcome = core.evict_from(evictable, now, (partition, &key), disk, &mut self.actions);
             self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.actions, &mut self.jobs, None);
             drop(shard);
-            self.act();
+            self.perform_actions();
             evicted += usize::from(outcome != Evicted::Nothing);
             if outcome == Evicted::Key {
-                self.node.stats.evict_key();
+                self.node.stats.count_evicted_key();
                 self.node.notifications.tell("evicted", &key, &self.node);
             }
         }

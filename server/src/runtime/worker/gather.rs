@@ -14,7 +14,7 @@ use crate::command::rounds;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::background::{Background, LARGE_CELLS};
-use crate::request::call::Across;
+use crate::request::call::CrossSlot;
 use crate::request::session_clock::Seen;
 use crate::request::step::{Finish, Step};
 use crate::resp::{Protocol, Reply};
@@ -30,11 +30,11 @@ fn is_large(reply: &Reply) -> bool {
     }
 }
 
-fn walks(operation: &Operation) -> bool {
+fn is_scan(operation: &Operation) -> bool {
     matches!(operation, Operation::Scan { .. })
 }
 
-fn clears(operation: &Operation) -> bool {
+fn is_clear(operation: &Operation) -> bool {
     matches!(operation, Operation::Write(write) if write.clears())
 }
 
@@ -53,7 +53,7 @@ pub struct InFlight {
     /// Its group, for the latency histograms.
     pub family: Family,
     /// Its number in the command statistics.
-    pub(crate) counted_as: Option<u16>,
+    pub(crate) stats_index: Option<u16>,
     /// The command's name and first argument, as far as the slow log shows them.
     pub what: SmallVec<[u8; 48]>,
     /// The client that sent it.
@@ -68,7 +68,7 @@ pub struct InFlight {
 
 impl InFlight {
     fn end(&self, replies: &[Reply], node: &Node) {
-        self.note(replies, node);
+        self.record_stats(replies, node);
         let is_heard = self.is_heard && !self.client.has_left();
         self.outbox.fill(self.slot, self.protocol, if is_heard { replies } else { &[] });
     }
@@ -86,7 +86,7 @@ impl InFlight {
         };
         match tokio::task::spawn_blocking(encode).await {
             Ok(Ok(bytes)) if self.is_heard && !self.client.has_left() => {
-                self.note(&[], &node);
+                self.record_stats(&[], &node);
                 self.outbox.fill_with(self.slot, |out| if out.is_empty() { *out = bytes } else { out.extend(bytes) });
             }
             Ok(Ok(_)) => self.end(&[], &node),
@@ -96,7 +96,7 @@ impl InFlight {
     }
 
     /// Notes how long it took, and whether it failed.
-    fn note(&self, replies: &[Reply], node: &Node) {
+    fn record_stats(&self, replies: &[Reply], node: &Node) {
         let now = Instant::now();
         self.outbox.ended_at.set(Some(now));
         let took = now.saturating_duration_since(self.at);
@@ -106,9 +106,9 @@ impl InFlight {
             node.slow_log.note(took, &words, &self.client.address, self.client.name());
         }
         if let [Reply::Error(text)] = replies {
-            node.stats.error(text);
+            node.stats.count_error(text);
         }
-        node.stats.calls.note(self.counted_as, took, matches!(replies, [Reply::Error(_)]));
+        node.stats.calls.record(self.stats_index, took, matches!(replies, [Reply::Error(_)]));
     }
 }
 
@@ -116,12 +116,12 @@ impl InFlight {
 pub struct Gather {
     /// The client id.
     pub client: u64,
-    begun: Cell<Option<InFlight>>,
+    in_flight: Cell<Option<InFlight>>,
     /// The session's causal clock, and the partition of each answer.
     seen: Option<(Seen, Vec<PartitionId>)>,
     node: Arc<Node>,
     answers: RefCell<Vec<Option<Answer>>>,
-    missing: Cell<usize>,
+    unanswered: Cell<usize>,
     finish: Cell<Option<Finish>>,
     pub(crate) budget: Budget,
 }
@@ -144,108 +144,112 @@ async fn run_in_windows(mut step: Step, mut budget: Budget, seen: Option<Seen>, 
 
 impl Gather {
     /// Executes a command's first step. The reply goes to its slot in the outbox.
-    pub fn start(step: Step, begun: InFlight, node: &Arc<Node>, worker: &WorkerRef) {
-        Self::go_on(step, begun, Budget::of(node), node, worker);
+    pub fn start(step: Step, in_flight: InFlight, node: &Arc<Node>, worker: &WorkerRef) {
+        Self::run_step(step, in_flight, Budget::of(node), node, worker);
     }
 
     /// Executes a step of a command with what is left of its budget.
-    fn go_on(step: Step, begun: InFlight, budget: Budget, node: &Arc<Node>, worker: &WorkerRef) {
+    fn run_step(step: Step, in_flight: InFlight, budget: Budget, node: &Arc<Node>, worker: &WorkerRef) {
         match step {
             // An invalidation must follow its reply, so with tracking the reply cannot wait.
             Step::Reply(reply) if is_large(&reply) && node.tracking.count() == 0 => {
-                tokio::task::spawn_local(begun.end_in_background(reply, budget, Arc::clone(node)));
+                tokio::task::spawn_local(in_flight.end_in_background(reply, budget, Arc::clone(node)));
             }
-            Step::Reply(reply) => begun.end(&[budget.finish(reply)], node),
+            Step::Reply(reply) => in_flight.end(&[budget.finish(reply)], node),
             // Subscription confirmations are sent even if replies are off.
             Step::Replies(replies) => {
-                let is_told = replies.iter().all(|reply| matches!(reply, Reply::Push(_)));
-                InFlight { is_heard: begun.is_heard || is_told, ..begun }.end(&replies, node);
+                let is_push = replies.iter().all(|reply| matches!(reply, Reply::Push(_)));
+                InFlight { is_heard: in_flight.is_heard || is_push, ..in_flight }.end(&replies, node);
             }
             // Time spent blocked does not count as latency.
             Step::Wait(future) => {
-                let (is_heard, node, client) = (begun.is_heard, Arc::clone(node), Arc::clone(&begun.client));
-                let counted_as = begun.counted_as;
+                let (is_heard, node, client) = (in_flight.is_heard, Arc::clone(node), Arc::clone(&in_flight.client));
+                let stats_index = in_flight.stats_index;
                 let reply = async move {
-                    let waits = client.begin_to_wait();
+                    let blocked = client.mark_blocked();
                     let reply = future.await;
-                    drop(waits);
+                    drop(blocked);
                     if let Reply::Error(text) = &reply {
-                        node.stats.error(text);
+                        node.stats.count_error(text);
                     }
-                    node.stats.calls.note(counted_as, Duration::ZERO, reply.is_error());
+                    node.stats.calls.record(stats_index, Duration::ZERO, reply.is_error());
                     is_heard.then_some(reply)
                 };
-                begun.outbox.wait(begun.slot, begun.protocol, reply);
+                in_flight.outbox.wait(in_flight.slot, in_flight.protocol, reply);
             }
             Step::Ask(requests, finish) if requests.is_empty() => {
                 let Some(background) = Background::take() else {
-                    return Self::go_on(finish(Vec::new(), node), begun, budget, node, worker);
+                    return Self::run_step(finish(Vec::new(), node), in_flight, budget, node, worker);
                 };
                 let (node, worker) = (Arc::clone(node), worker.clone());
                 tokio::task::spawn_local(async move {
                     // If it has not run, the next step runs it.
                     let _ = tokio::task::spawn_blocking(move || background.run()).await;
-                    Self::go_on(finish(Vec::new(), &node), begun, budget, &node, &worker);
+                    Self::run_step(finish(Vec::new(), &node), in_flight, budget, &node, &worker);
                     worker.end_turn();
                 });
             }
             // Later commands on the connection wait for it. It runs to its end even if the client disconnects.
             Step::Ask(requests, finish) if requests.len() > rounds::window(&requests) => {
-                let (outbox, slot, protocol) = (Rc::clone(&begun.outbox), begun.slot, begun.protocol);
+                let (outbox, slot, protocol) = (Rc::clone(&in_flight.outbox), in_flight.slot, in_flight.protocol);
                 let node = Arc::clone(node);
-                let all = tokio::task::spawn_local(async move {
-                    let reply = run_in_windows(Step::Ask(requests, finish), budget, begun.seen.clone(), &node).await;
-                    begun.note(std::slice::from_ref(&reply), &node);
-                    begun.is_heard.then_some(reply)
+                let task = tokio::task::spawn_local(async move {
+                    let reply =
+                        run_in_windows(Step::Ask(requests, finish), budget, in_flight.seen.clone(), &node).await;
+                    in_flight.record_stats(std::slice::from_ref(&reply), &node);
+                    in_flight.is_heard.then_some(reply)
                 });
-                outbox.wait(slot, protocol, async move { all.await.ok().flatten() });
+                outbox.wait(slot, protocol, async move { task.await.ok().flatten() });
             }
             Step::Ask(mut requests, finish) => {
-                if let Some(seen) = &begun.seen {
+                if let Some(seen) = &in_flight.seen {
                     requests.iter_mut().for_each(|request| seen.demand(request));
                 }
                 // Fast path for most reads on a single node: the answer is available at once.
                 if let [request] = requests.as_slice()
-                    && let Some(answer) = worker.read_now(request, begun.now, begun.outbox.under_way() == 1)
+                    && let Some(answer) = worker.read_now(request, in_flight.now, in_flight.outbox.in_flight() == 1)
                 {
                     let next = finish(vec![budget.admit(answer)], node);
-                    return Self::go_on(next, begun, budget, node, worker);
+                    return Self::run_step(next, in_flight, budget, node, worker);
                 }
                 let may_repair =
                     |request: &&Request| !node.is_standalone() && matches!(request.operation, Operation::Read(_));
                 requests
                     .iter()
                     .filter(may_repair)
-                    .for_each(|read| begun.outbox.note_read(Namespace::split(&read.key).1));
-                let is_at_once = |request: &Request| {
-                    !walks(&request.operation) && !clears(&request.operation) && worker.may_start_now(request)
+                    .for_each(|read| in_flight.outbox.note_read(Namespace::split(&read.key).1));
+                let can_start_now = |request: &Request| {
+                    !is_scan(&request.operation) && !is_clear(&request.operation) && worker.may_start_now(request)
                 };
-                let partitions = begun.seen.is_some().then(|| requests.iter().map(|it| it.partition).collect());
+                let partitions = in_flight.seen.is_some().then(|| requests.iter().map(|it| it.partition).collect());
                 // Most commands are one request, which often needs no other node: it then needs no gathering.
                 if requests.len() == 1
                     && partitions.is_none()
                     && budget.refusal().is_none()
-                    && let Some(request) = requests.pop_if(|request| is_at_once(request))
+                    && let Some(request) = requests.pop_if(|request| can_start_now(request))
                 {
-                    return match worker.start_now(request, begun.client.id, begun.now) {
+                    return match worker.start_now(request, in_flight.client.id, in_flight.now) {
                         Ok(answer) => {
-                            begun.turn.crowd().note(Duration::ZERO);
+                            in_flight.turn.crowd().note(Duration::ZERO);
                             let next = finish(vec![budget.admit(answer)], node);
-                            Self::go_on(next, begun, budget.next_round(), node, worker);
+                            Self::run_step(next, in_flight, budget.next_round(), node, worker);
                         }
                         Err(id) => {
                             // Later commands must not overtake a cross-slot call that has yet to be executed.
-                            begun.outbox.in_turn.set(begun.outbox.in_turn.get() || worker.has_crossings());
-                            worker.await_answer(id, Self::new((1, None), finish, begun, budget, node));
+                            in_flight
+                                .outbox
+                                .runs_alone
+                                .set(in_flight.outbox.runs_alone.get() || worker.has_cross_slot_calls());
+                            worker.await_answer(id, Self::new((1, None), finish, in_flight, budget, node));
                         }
                     };
                 }
-                let is_across = requests.iter().any(|request| Across::is(&request.operation));
-                begun.outbox.in_turn.set(begun.outbox.in_turn.get() || is_across);
-                begun.outbox.is_scattered.set(true);
-                let gather = Self::new((requests.len(), partitions), finish, begun, budget, node);
-                for (place, request) in requests.into_iter().enumerate() {
-                    worker.ask(request, &gather, place);
+                let is_cross_slot = requests.iter().any(|request| CrossSlot::matches(&request.operation));
+                in_flight.outbox.runs_alone.set(in_flight.outbox.runs_alone.get() || is_cross_slot);
+                in_flight.outbox.has_unrouted.set(true);
+                let gather = Self::new((requests.len(), partitions), finish, in_flight, budget, node);
+                for (index, request) in requests.into_iter().enumerate() {
+                    worker.ask(request, &gather, index);
                 }
             }
         }
@@ -254,50 +258,50 @@ impl Gather {
     fn new(
         (requests, partitions): (usize, Option<Vec<PartitionId>>),
         finish: Finish,
-        begun: InFlight,
+        in_flight: InFlight,
         budget: Budget,
         node: &Arc<Node>,
     ) -> Rc<Self> {
         Rc::new(Self {
-            client: begun.client.id,
-            seen: begun.seen.clone().zip(partitions),
-            begun: Cell::new(Some(begun)),
+            client: in_flight.client.id,
+            seen: in_flight.seen.clone().zip(partitions),
+            in_flight: Cell::new(Some(in_flight)),
             node: Arc::clone(node),
             answers: RefCell::new((0..requests).map(|_| None).collect()),
-            missing: Cell::new(requests),
+            unanswered: Cell::new(requests),
             finish: Cell::new(Some(finish)),
             budget,
         })
     }
 
     /// Stores one answer, and continues the command once all have arrived.
-    pub fn accept(self: Rc<Self>, place: usize, answer: Answer, worker: &WorkerRef) {
+    pub fn accept(self: Rc<Self>, index: usize, answer: Answer, worker: &WorkerRef) {
         if let Some((seen, partitions)) = &self.seen {
-            seen.learn(partitions[place], &answer);
+            seen.learn(partitions[index], &answer);
         }
-        let before = self.answers.borrow_mut().get_mut(place).and_then(|slot| slot.replace(answer));
+        let before = self.answers.borrow_mut().get_mut(index).and_then(|slot| slot.replace(answer));
         debug_assert!(before.is_none(), "each request is answered once");
-        self.missing.set(self.missing.get() - 1);
-        if self.missing.get() == 0
-            && let (Some(finish), Some(mut begun)) = (self.finish.take(), self.begun.take())
+        self.unanswered.set(self.unanswered.get() - 1);
+        if self.unanswered.get() == 0
+            && let (Some(finish), Some(mut in_flight)) = (self.finish.take(), self.in_flight.take())
         {
-            begun.now = Instant::now();
-            begun.turn.crowd().note(begun.now.duration_since(begun.at));
+            in_flight.now = Instant::now();
+            in_flight.turn.crowd().note(in_flight.now.duration_since(in_flight.at));
             let answers = self.answers.take().into_iter().flatten().collect();
             let (next, budget) = (finish(answers, &self.node), self.budget.next_round());
-            let walks = next.asks_only(walks);
-            if walks && begun.client.has_left() {
+            let scans = next.asks_only(is_scan);
+            if scans && in_flight.client.has_left() {
                 // No client would read the result.
-            } else if walks || next.asks_only(clears) {
+            } else if scans || next.asks_only(is_clear) {
                 // A single node answers each round at once, so yield: other clients would wait for the last round.
                 let (node, worker) = (Arc::clone(&self.node), worker.clone());
                 tokio::task::spawn_local(async move {
                     tokio::task::yield_now().await;
-                    Self::go_on(next, begun, budget, &node, &worker);
+                    Self::run_step(next, in_flight, budget, &node, &worker);
                     worker.end_turn();
                 });
             } else {
-                Self::go_on(next, begun, budget, &self.node, worker);
+                Self::run_step(next, in_flight, budget, &self.node, worker);
             }
         }
     }

@@ -12,10 +12,10 @@ use crate::runtime::worker::{AbortOnPanic, Worker, WorkerRef};
 use crate::storage::disk::view::Prepared;
 
 /// A job with more edits also encodes and hashes them, which would take the worker over 10 ms.
-pub(super) const PREPARED_FROM_EDITS: usize = 32_768;
+pub(super) const MIN_PREPARED_EDITS: usize = 32_768;
 
 /// Limits the jobs of all workers that run at once: each may use the memory of a whole command.
-pub(super) static RUNNING: Semaphore = Semaphore::const_new(2);
+pub(super) static JOB_PERMITS: Semaphore = Semaphore::const_new(2);
 
 impl WorkerRef {
     pub(super) fn with_shard<T>(&self, work: impl FnOnce(&mut Shard) -> T) -> T {
@@ -28,16 +28,16 @@ impl WorkerRef {
         while let Some((job, writer)) = self.0.borrow_mut().jobs.pop() {
             let this = self.clone();
             tokio::task::spawn_local(async move {
-                let _running = RUNNING.acquire().await;
+                let _permit = JOB_PERMITS.acquire().await;
                 let store = this.with_shard(|shard| shard.disk.snapshot(job.partition()));
-                let ran = tokio::task::spawn_blocking(move || {
+                let task = tokio::task::spawn_blocking(move || {
                     let _abort_on_panic = AbortOnPanic;
                     let (result, effects) = deferring_effects(|| job.run(&store));
-                    let prepared = (result.edits().len() >= PREPARED_FROM_EDITS).then(|| Prepared::of(result.edits()));
+                    let prepared = (result.edits().len() >= MIN_PREPARED_EDITS).then(|| Prepared::of(result.edits()));
                     (result, prepared, effects)
                 });
                 // It fails only when the runtime shuts down.
-                if let Ok((result, prepared, effects)) = ran.await {
+                if let Ok((result, prepared, effects)) = task.await {
                     this.0.borrow_mut().finish_job(result, prepared, effects, writer);
                     this.end_turn();
                 }

@@ -10,15 +10,15 @@ use crate::storage::disk::view::CACHE_BYTES;
 const JOB_RECORDS: u64 = 16_384;
 
 /// With less, a worker would spend its time on checkpoints.
-const LEAST_CACHE_BYTES: usize = 1024 * 1024;
+const MIN_CACHE_BYTES: usize = 1024 * 1024;
 
 /// The pace of the first scrub if the keys have a limit: until it ends, their size is not known.
-const MEASURING_BYTES_PER_S: u64 = 128 * 1024 * 1024;
+const FIRST_SCRUB_BYTES_PER_S: u64 = 128 * 1024 * 1024;
 
 /// Returns one worker's memory for hot records. Under `maxmemory` the default is at most that limit, and an eighth of it
 /// if the engine has all records in memory too.
 pub(super) fn cache_bytes(node: &Node) -> usize {
-    let share = |bytes: u64| (bytes as usize / node.workers()).max(LEAST_CACHE_BYTES);
+    let share = |bytes: u64| (bytes as usize / node.workers()).max(MIN_CACHE_BYTES);
     match (node.config.cache_bytes.get(), node.config.max_memory.get()) {
         (0, 0) => CACHE_BYTES,
         (0, limit) => share(if node.options.is_in_memory() { limit / 8 } else { limit }).min(CACHE_BYTES),
@@ -35,7 +35,7 @@ pub(super) fn settings(node: &Node) -> Settings {
     let stand_in_bytes = node.config.stand_in_bytes.get() / node.workers() as u64;
     let log_bytes = node.config.log_max_bytes.get() / node.workers() as u64;
     let timeout_ms = node.config.timeout_ms.get();
-    let repeats_writes = repeats(node.config.retry_writes.get(), node.config.conditional_quorum.get() > 0);
+    let repeats_writes = retry_policy(node.config.retry_writes.get(), node.config.conditional_quorum.get() > 0);
     let request_bytes = budget::limit(node);
     Settings {
         durability,
@@ -48,7 +48,7 @@ pub(super) fn settings(node: &Node) -> Settings {
         labels_ttls: node.peers.all_have(replica::Capabilities::LABELS),
         job_records: Some(JOB_RECORDS),
         scrub_bytes_per_s: match node.has_data_limit() && node.live_bytes.total().is_none() {
-            true => MEASURING_BYTES_PER_S,
+            true => FIRST_SCRUB_BYTES_PER_S,
             false => Settings::default().scrub_bytes_per_s,
         },
         ..Settings::default()
@@ -57,10 +57,10 @@ pub(super) fn settings(node: &Node) -> Settings {
 
 /// Maps `retry-writes` to a policy. A removal that executes twice could free a lock that another client took in
 /// between.
-fn repeats(retry_writes: u64, guards_locks: bool) -> RetryPolicy {
+fn retry_policy(retry_writes: u64, has_conditional_quorum: bool) -> RetryPolicy {
     match retry_writes {
-        1 if !guards_locks => RetryPolicy::IfEnded,
-        2 if !guards_locks => RetryPolicy::IfGone,
+        1 if !has_conditional_quorum => RetryPolicy::IfEnded,
+        2 if !has_conditional_quorum => RetryPolicy::IfGone,
         _ => RetryPolicy::Never,
     }
 }
@@ -72,9 +72,9 @@ mod tests {
     #[test]
     fn conditional_quorum_disables_write_retries() {
         assert_eq!(
-            [0, 1, 2].map(|setting| repeats(setting, false)),
+            [0, 1, 2].map(|setting| retry_policy(setting, false)),
             [RetryPolicy::Never, RetryPolicy::IfEnded, RetryPolicy::IfGone]
         );
-        assert_eq!([0, 1, 2].map(|setting| repeats(setting, true)), [RetryPolicy::Never; 3]);
+        assert_eq!([0, 1, 2].map(|setting| retry_policy(setting, true)), [RetryPolicy::Never; 3]);
     }
 }

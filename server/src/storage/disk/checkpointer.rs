@@ -6,21 +6,21 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::time::{Duration, Instant};
 
-use crate::storage::disk::{Frozen, stop};
+use crate::storage::disk::{Frozen, exit_on_failure};
 use crate::storage::engine::log::Pin;
 use crate::storage::engine::log::format::Frame;
-use crate::storage::engine::logged::{LOG_BYTES, Logged};
+use crate::storage::engine::logged::{Logged, MAX_LOG_BYTES};
 use crate::storage::engine::{Edits, EngineError, Sync};
 
 /// While generations of this size wait for their checkpoints, the log takes no more. That slows the writers down.
-const QUEUED_BYTES: usize = 128 * 1024 * 1024;
+const MAX_QUEUED_BYTES: usize = 128 * 1024 * 1024;
 
-/// A log of this size is checkpointed once nothing was written for `QUIET_TIME`, which shortens the next start.
-const QUIET_LOG_BYTES: u64 = 4 * 1024 * 1024;
-const QUIET_TIME: Duration = Duration::from_secs(10);
+/// A log of this size is checkpointed once nothing was written for `IDLE_TIME`, which shortens the next start.
+const IDLE_LOG_BYTES: u64 = 4 * 1024 * 1024;
+const IDLE_TIME: Duration = Duration::from_secs(10);
 
-/// The time that workers have to follow a request. They look at least once per tick.
-const REQUEST_TIME: Duration = Duration::from_millis(500);
+/// The time for workers to act on a request. They check at least once per tick.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The disk thread's handle to the log and the checkpoint thread.
 pub(super) struct Checkpointer {
@@ -43,16 +43,16 @@ impl Checkpointer {
         let (engine, queued) = (Arc::clone(&records), Arc::clone(&queued_bytes));
         std::thread::Builder::new().name("checkpoint".to_owned()).spawn(move || {
             for (frozen, pin) in generations {
-                let began = Instant::now();
-                engine.checkpoint(&frozen.generation, pin).unwrap_or_else(|why| stop(&why));
-                engine.count_checkpoint(began.elapsed());
-                frozen.is_stored.store(true, Ordering::Release);
+                let started_at = Instant::now();
+                engine.checkpoint(&frozen.generation, pin).unwrap_or_else(|why| exit_on_failure(&why));
+                engine.count_checkpoint(started_at.elapsed());
+                frozen.is_checkpointed.store(true, Ordering::Release);
                 queued.fetch_sub(frozen.generation.bytes() + 1, Ordering::Relaxed);
             }
         })?;
         let (pins, now) = (BTreeMap::new(), Instant::now());
         let mut this = Self { records, pins, queue, queued_bytes, requests, requested_at: now, written_at: now };
-        if this.records.log_bytes() > QUIET_LOG_BYTES {
+        if this.records.log_bytes() > IDLE_LOG_BYTES {
             // The replayed changes are in memory until then.
             this.request();
         }
@@ -64,19 +64,19 @@ impl Checkpointer {
         &mut self,
         workers: impl Iterator<Item = usize>,
         frames: Vec<Frame>,
-        own: &mut Edits<'_>,
+        node_edits: &mut Edits<'_>,
         sync: Sync,
     ) -> Result<(), EngineError> {
         for worker in workers {
             self.pins.entry(worker).or_insert_with(|| self.records.pin());
             self.written_at = Instant::now();
         }
-        self.records.append(frames, own, sync)
+        self.records.append(frames, node_edits, sync)
     }
 
     /// Queues the checkpoint of a worker's generation, all of whose frames are logged.
     pub(super) fn checkpoint(&mut self, worker: usize, frozen: Arc<Frozen>) {
-        while self.queued_bytes.load(Ordering::Relaxed) > QUEUED_BYTES {
+        while self.queued_bytes.load(Ordering::Relaxed) > MAX_QUEUED_BYTES {
             std::thread::sleep(Duration::from_millis(1));
         }
         let pin = self.pins.remove(&worker);
@@ -90,10 +90,10 @@ impl Checkpointer {
     }
 
     /// Asks for checkpoints if the log is long, and none is under way.
-    pub(super) fn bound_log(&mut self) {
-        let limit = if self.written_at.elapsed() > QUIET_TIME { QUIET_LOG_BYTES } else { LOG_BYTES };
+    pub(super) fn limit_log_size(&mut self) {
+        let limit = if self.written_at.elapsed() > IDLE_TIME { IDLE_LOG_BYTES } else { MAX_LOG_BYTES };
         if self.queued_bytes.load(Ordering::Relaxed) == 0
-            && self.requested_at.elapsed() > REQUEST_TIME
+            && self.requested_at.elapsed() > REQUEST_INTERVAL
             && self.records.log_bytes() > limit
         {
             self.request();

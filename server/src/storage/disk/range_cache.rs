@@ -44,12 +44,12 @@ impl Default for Limits {
 /// Records by key. A value that is too large to cache is `None`.
 type Records = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-fn weight(key: &[u8], value: Option<&Vec<u8>>) -> usize {
+fn entry_bytes(key: &[u8], value: Option<&Vec<u8>>) -> usize {
     ENTRY_BYTES + key.len() + value.map_or(0, Vec::len)
 }
 
 /// Returns the smallest key after this one.
-fn after(key: &[u8]) -> Vec<u8> {
+fn successor(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
@@ -61,7 +61,7 @@ struct Range {
     records: Records,
     record_bytes: usize,
     /// The number of the last scan that read it.
-    scanned: u64,
+    last_scan: u64,
 }
 
 impl Range {
@@ -72,12 +72,12 @@ impl Range {
 
     fn put(&mut self, key: &[u8], value: &[u8], limits: &Limits) {
         let value = (value.len() <= limits.value_bytes).then(|| value.to_vec());
-        self.record_bytes += weight(key, value.as_ref());
-        self.record_bytes -= self.records.insert(key.to_vec(), value).map_or(0, |old| weight(key, old.as_ref()));
+        self.record_bytes += entry_bytes(key, value.as_ref());
+        self.record_bytes -= self.records.insert(key.to_vec(), value).map_or(0, |old| entry_bytes(key, old.as_ref()));
     }
 
     fn remove(&mut self, key: &[u8]) {
-        self.record_bytes -= self.records.remove(key).map_or(0, |old| weight(key, old.as_ref()));
+        self.record_bytes -= self.records.remove(key).map_or(0, |old| entry_bytes(key, old.as_ref()));
     }
 
     /// Joins the range that starts where this one ends, in time proportional to the smaller of the two.
@@ -86,29 +86,29 @@ impl Range {
             std::mem::swap(&mut self.records, &mut next.records);
         }
         self.records.extend(next.records);
-        let (record_bytes, scanned) = (self.record_bytes + next.record_bytes, self.scanned.max(next.scanned));
-        Self { end: next.end, record_bytes, scanned, ..self }
+        let (record_bytes, last_scan) = (self.record_bytes + next.record_bytes, self.last_scan.max(next.last_scan));
+        Self { end: next.end, record_bytes, last_scan, ..self }
     }
 
     /// Drops all but about `end_bytes` at each end. The range must hold more than twice that.
-    fn ends(mut self, end_bytes: usize) -> [Self; 2] {
-        let mut head = Self { start: self.start, scanned: self.scanned, ..Self::default() };
-        let mut tail = Self { end: self.end, scanned: self.scanned, ..Self::default() };
+    fn into_ends(mut self, end_bytes: usize) -> [Self; 2] {
+        let mut head = Self { start: self.start, last_scan: self.last_scan, ..Self::default() };
+        let mut tail = Self { end: self.end, last_scan: self.last_scan, ..Self::default() };
         while let Some((key, value)) = self.records.pop_first() {
-            if head.record_bytes + weight(&key, value.as_ref()) > end_bytes {
+            if head.record_bytes + entry_bytes(&key, value.as_ref()) > end_bytes {
                 head.end.clone_from(&key);
                 self.records.insert(key, value);
                 break;
             }
-            head.record_bytes += weight(&key, value.as_ref());
+            head.record_bytes += entry_bytes(&key, value.as_ref());
             head.records.insert(key, value);
         }
         while let Some((key, value)) = self.records.pop_last() {
-            if tail.record_bytes + weight(&key, value.as_ref()) > end_bytes {
-                tail.start = after(&key);
+            if tail.record_bytes + entry_bytes(&key, value.as_ref()) > end_bytes {
+                tail.start = successor(&key);
                 break;
             }
-            tail.record_bytes += weight(&key, value.as_ref());
+            tail.record_bytes += entry_bytes(&key, value.as_ref());
             tail.records.insert(key, value);
         }
         [head, tail]
@@ -122,7 +122,7 @@ impl Range {
             let next = if scan.direction == Direction::Ascending { records.next() } else { records.next_back() };
             match next {
                 Some((key, Some(value))) => flow = (scan.visit)(key, value),
-                Some((key, None)) => (scan.source)(key, &after(key), &mut |key, value| {
+                Some((key, None)) => (scan.source)(key, &successor(key), &mut |key, value| {
                     flow = (scan.visit)(key, value);
                     ControlFlow::Break(())
                 })?,
@@ -139,7 +139,7 @@ struct Scan<'a, 'v> {
     source: &'a Source<'a>,
     visit: &'a mut Visit<'v>,
     /// How much more it may add to the cache.
-    room_bytes: usize,
+    budget_bytes: usize,
 }
 
 /// Complete ranges of a store. No two overlap or touch.
@@ -148,7 +148,7 @@ pub(super) struct RangeCache {
     /// The ranges by their start.
     ranges: BTreeMap<Vec<u8>, Range>,
     bytes: usize,
-    scans: u64,
+    scan_count: u64,
     limits: Limits,
 }
 
@@ -165,19 +165,19 @@ impl RangeCache {
         self.bytes += range.record_bytes;
         if range.record_bytes > self.limits.range_bytes {
             let start = range.start.clone();
-            self.take(&start).into_iter().for_each(|range| self.keep(range));
+            self.take(&start).into_iter().for_each(|range| self.insert(range));
         }
         self.evict();
     }
 
     /// Sets the limit on the memory of all ranges.
-    pub(super) fn limit(&mut self, bytes: usize) {
+    pub(super) fn set_limit(&mut self, bytes: usize) {
         self.limits.bytes = bytes;
         self.evict();
     }
 
     /// Drops the ranges that may have keys with this prefix.
-    pub(super) fn forget(&mut self, prefix: &[u8]) {
+    pub(super) fn invalidate(&mut self, prefix: &[u8]) {
         let end = prefix_end(prefix);
         let before = self.ranges.range::<[u8], _>((Unbounded, end.as_deref().map_or(Unbounded, Excluded))).rev();
         let overlapping = before.take_while(|(_, range)| range.end.as_slice() > prefix);
@@ -197,8 +197,8 @@ impl RangeCache {
         source: &Source<'_>,
         visit: &mut Visit<'_>,
     ) -> Result<(), StoreError> {
-        self.scans += 1;
-        let mut scan = Scan { direction, source, visit, room_bytes: self.limits.scan_bytes };
+        self.scan_count += 1;
+        let mut scan = Scan { direction, source, visit, budget_bytes: self.limits.scan_bytes };
         let (mut from, mut end) = (from.to_vec(), end.to_vec());
         while from < end {
             // The nearest range in the direction of the scan that overlaps what is left of it.
@@ -216,10 +216,10 @@ impl RangeCache {
             let (low, high) = (low.clone(), high.clone());
             let flow = match cached.and_then(|start| self.ranges.get_mut(&start)) {
                 Some(range) => {
-                    range.scanned = self.scans;
+                    range.last_scan = self.scan_count;
                     range.visit(&mut scan, &low, &high)?
                 }
-                None => self.read(&mut scan, &low, &high)?,
+                None => self.read_gap(&mut scan, &low, &high)?,
             };
             match direction {
                 _ if flow.is_break() => break,
@@ -232,9 +232,10 @@ impl RangeCache {
 
     /// Scans a gap between ranges in the store, and caches as much of it as was read and fits. It reads a little beyond
     /// where the visitor stops, so that a queue needs no seek for each pop.
-    fn read(&mut self, scan: &mut Scan<'_, '_>, from: &[u8], end: &[u8]) -> Result<ControlFlow<()>, StoreError> {
-        let mut read = Range { start: from.to_vec(), end: end.to_vec(), scanned: self.scans, ..Range::default() };
-        let is_cached = scan.room_bytes > 0;
+    fn read_gap(&mut self, scan: &mut Scan<'_, '_>, from: &[u8], end: &[u8]) -> Result<ControlFlow<()>, StoreError> {
+        let mut read =
+            Range { start: from.to_vec(), end: end.to_vec(), last_scan: self.scan_count, ..Range::default() };
+        let is_cached = scan.budget_bytes > 0;
         let (mut flow, mut is_caching, mut ahead_bytes) = (ControlFlow::Continue(()), is_cached, 0);
         let scanned = (scan.source)(from, end, &mut |key, value| {
             if flow.is_continue() {
@@ -243,10 +244,10 @@ impl RangeCache {
             if is_caching {
                 read.put(key, value, &self.limits);
                 ahead_bytes += if flow.is_break() { ENTRY_BYTES + key.len() + value.len() } else { 0 };
-                is_caching = ahead_bytes < self.limits.end_bytes && read.record_bytes < scan.room_bytes;
+                is_caching = ahead_bytes < self.limits.end_bytes && read.record_bytes < scan.budget_bytes;
                 match scan.direction {
                     _ if is_caching => {}
-                    Direction::Ascending => read.end = after(key),
+                    Direction::Ascending => read.end = successor(key),
                     Direction::Descending => read.start = key.to_vec(),
                 }
             }
@@ -254,10 +255,10 @@ impl RangeCache {
         });
         match scanned {
             Ok(()) if is_cached => {
-                scan.room_bytes = scan.room_bytes.saturating_sub(read.record_bytes);
+                scan.budget_bytes = scan.budget_bytes.saturating_sub(read.record_bytes);
                 self.add(read);
             }
-            // An error beyond what the visitor wanted is none of this scan's.
+            // Ignore an error that was hit only while reading ahead.
             Err(error) if flow.is_continue() => return Err(error),
             _ => {}
         }
@@ -273,14 +274,14 @@ impl RangeCache {
         if let Some(previous) = previous.map(|previous| previous.start.clone()).and_then(|start| self.take(&start)) {
             range = previous.join(range);
         }
-        self.keep(range);
+        self.insert(range);
         self.evict();
     }
 
     /// Stores a range, or its ends if it is over the limit.
-    fn keep(&mut self, range: Range) {
+    fn insert(&mut self, range: Range) {
         if range.record_bytes > self.limits.range_bytes {
-            range.ends(self.limits.end_bytes).into_iter().for_each(|end| self.keep(end));
+            range.into_ends(self.limits.end_bytes).into_iter().for_each(|end| self.insert(end));
         } else if range.start < range.end {
             self.bytes += range.bytes();
             self.ranges.insert(range.start.clone(), range);
@@ -296,16 +297,16 @@ impl RangeCache {
         if self.bytes <= self.limits.bytes {
             return;
         }
-        let mut ages: Vec<(u64, usize)> = self.ranges.values().map(|range| (range.scanned, range.bytes())).collect();
+        let mut ages: Vec<(u64, usize)> = self.ranges.values().map(|range| (range.last_scan, range.bytes())).collect();
         ages.sort_unstable();
         let mut dropped_upto = 0;
-        for (scanned, bytes) in ages {
-            if self.bytes <= self.limits.bytes / 4 * 3 && scanned > dropped_upto {
+        for (last_scan, bytes) in ages {
+            if self.bytes <= self.limits.bytes / 4 * 3 && last_scan > dropped_upto {
                 break;
             }
-            (dropped_upto, self.bytes) = (scanned, self.bytes - bytes);
+            (dropped_upto, self.bytes) = (last_scan, self.bytes - bytes);
         }
-        self.ranges.retain(|_, range| range.scanned > dropped_upto);
+        self.ranges.retain(|_, range| range.last_scan > dropped_upto);
     }
 
     fn containing(&self, key: &[u8]) -> Option<&Range> {
@@ -352,14 +353,14 @@ mod tests {
         }
 
         /// Returns the first `count` records, through the cache or from the store alone.
-        fn scan(&mut self, range: (&[u8], &[u8]), direction: Direction, count: usize, how: How) -> Option<Found> {
+        fn scan(&mut self, range: (&[u8], &[u8]), direction: Direction, count: usize, mode: ScanMode) -> Option<Found> {
             let source = |from: &[u8], end: &[u8], visit: &mut Visit<'_>| {
                 let mut records = self.store.range::<[u8], _>((Included(from), Excluded(end)));
                 self.seeks.set(self.seeks.get() + 1);
                 let ascends = direction == Direction::Ascending;
                 while let Some((key, value)) = if ascends { records.next() } else { records.next_back() } {
                     self.steps.set(self.steps.get() + 1);
-                    if how == How::Failing && self.steps.get().is_multiple_of(3) {
+                    if mode == ScanMode::Failing && self.steps.get().is_multiple_of(3) {
                         return Err(StoreError("unreadable".to_owned()));
                     }
                     if value.as_ref().is_some_and(|value| visit(key, value).is_break()) {
@@ -373,8 +374,8 @@ mod tests {
                 found.push((key.to_vec(), value.to_vec()));
                 if found.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             };
-            match how {
-                How::Uncached => source(range.0, range.1, &mut visit).ok()?,
+            match mode {
+                ScanMode::Uncached => source(range.0, range.1, &mut visit).ok()?,
                 _ => self.cache.scan(range, direction, &source, &mut visit).ok()?,
             }
             Some(found)
@@ -386,7 +387,7 @@ mod tests {
             for range in &ranges {
                 let stored = self.store.range(range.start.clone()..range.end.clone()).filter(|it| it.1.is_some());
                 assert!(stored.map(|(key, _)| key).eq(range.records.keys()), "a range is not complete");
-                let bytes: usize = range.records.iter().map(|(key, value)| weight(key, value.as_ref())).sum();
+                let bytes: usize = range.records.iter().map(|(key, value)| entry_bytes(key, value.as_ref())).sum();
                 assert!(bytes == range.record_bytes && bytes <= SMALL.range_bytes);
             }
             assert_eq!(self.cache.bytes, ranges.iter().map(|range| range.bytes()).sum::<usize>());
@@ -395,7 +396,7 @@ mod tests {
     }
 
     #[derive(Clone, Copy, PartialEq)]
-    enum How {
+    enum ScanMode {
         Cached,
         Uncached,
         /// Through the cache, with every third step in the store failing.
@@ -418,10 +419,13 @@ mod tests {
                         let range = (&(&one).min(&other)[..], &(&one).max(&other)[..]);
                         let direction = if random.bool() { Direction::Ascending } else { Direction::Descending };
                         let count = [1, 3, usize::MAX][random.usize(0..3)];
-                        let how = if kind == 9 { How::Failing } else { How::Cached };
-                        let found = cached.scan(range, direction, count, how);
-                        let expected = cached.scan(range, direction, count, How::Uncached);
-                        assert!(found == expected || (how == How::Failing && found.is_none()), "seed {seed}, {step}");
+                        let mode = if kind == 9 { ScanMode::Failing } else { ScanMode::Cached };
+                        let found = cached.scan(range, direction, count, mode);
+                        let expected = cached.scan(range, direction, count, ScanMode::Uncached);
+                        assert!(
+                            found == expected || (mode == ScanMode::Failing && found.is_none()),
+                            "seed {seed}, {step}"
+                        );
                     }
                 }
                 cached.check();
@@ -438,10 +442,10 @@ mod tests {
         {
             let mut cached = Cached::small();
             for job in 0..3_000_u32 {
-                let place = if direction == Direction::Ascending { job } else { u32::MAX - job };
-                cached.edit(&[&[1], &place.to_be_bytes()[..]].concat(), Some(b"job"));
+                let position = if direction == Direction::Ascending { job } else { u32::MAX - job };
+                cached.edit(&[&[1], &position.to_be_bytes()[..]].concat(), Some(b"job"));
                 if job >= backlog {
-                    let first = cached.scan((&[1], &[2]), direction, 1, How::Cached).unwrap();
+                    let first = cached.scan((&[1], &[2]), direction, 1, ScanMode::Cached).unwrap();
                     cached.edit(&first[0].0, None);
                 }
             }
@@ -455,7 +459,7 @@ mod tests {
         for (count, is_found) in [(2, true), (3, false)] {
             let mut cached = Cached::small();
             (0..5).for_each(|key| cached.edit(&[key], Some(b"")));
-            assert_eq!(cached.scan((&[0], &[9]), Direction::Ascending, count, How::Failing).is_some(), is_found);
+            assert_eq!(cached.scan((&[0], &[9]), Direction::Ascending, count, ScanMode::Failing).is_some(), is_found);
         }
     }
 
@@ -464,8 +468,8 @@ mod tests {
         let mut cached = Cached::small();
         (0..=u8::MAX).for_each(|job| cached.edit(&[0, job], None));
         for other in 1..=100 {
-            cached.scan((&[0], &[0, 255, 0]), Direction::Ascending, 1, How::Cached);
-            cached.scan((&[other], &[other, 1]), Direction::Ascending, 1, How::Cached);
+            cached.scan((&[0], &[0, 255, 0]), Direction::Ascending, 1, ScanMode::Cached);
+            cached.scan((&[other], &[other, 1]), Direction::Ascending, 1, ScanMode::Cached);
         }
         assert_eq!(cached.steps.get(), 256);
         assert!(cached.cache.ranges.len() < 50);

@@ -8,8 +8,8 @@ use crate::storage::engine::{Engine, EngineError, scan_span};
 use crate::storage::generation::{self, Direction, Generation, Span};
 
 /// The numbers of cells of a key, and of keys of a partition, from which they are removed by prefix. That costs a purge.
-const PREFIX_FROM_CELLS: u64 = 1_024;
-const PREFIX_FROM_KEYS: u64 = 32;
+const MIN_PREFIX_CELLS: u64 = 1_024;
+const MIN_PREFIX_KEYS: u64 = 32;
 
 /// The kinds of prefix removal that are allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,8 +23,8 @@ pub(crate) enum PrefixRemovals {
 impl PrefixRemovals {
     pub(super) fn allow(self, prefix: &[u8], records: u64) -> bool {
         match prefix {
-            [_, _, _] => self == Self::All && records >= PREFIX_FROM_KEYS,
-            _ => self != Self::None && records >= PREFIX_FROM_CELLS,
+            [_, _, _] => self == Self::All && records >= MIN_PREFIX_KEYS,
+            _ => self != Self::None && records >= MIN_PREFIX_CELLS,
         }
     }
 }

@@ -23,32 +23,32 @@ use crate::storage::generation::{Direction, Generation, Origin, Span};
 /// The default memory budget of one worker.
 pub(crate) const CACHE_BYTES: usize = 96 * 1024 * 1024;
 
-/// The range cache gets one part in this many of the budget, and the current generation one in `GENERATION_PART`.
-const RANGES_PART: usize = 8;
-const GENERATION_PART: usize = 3;
+/// The range cache gets the budget divided by this, and the current generation by `GENERATION_DIVISOR`.
+const RANGES_DIVISOR: usize = 8;
+const GENERATION_DIVISOR: usize = 3;
 
 /// The most frozen generations that are kept after their checkpoint. A miss tries each.
-const MOST_GENERATIONS: usize = 4;
+const MAX_GENERATIONS: usize = 4;
 
 /// Larger records are in memory only while they wait for a checkpoint.
-const CACHED_RECORD_BYTES: usize = 4 * 1024;
+const MAX_CACHED_BYTES: usize = 4 * 1024;
 
 /// A generation that has removed a prefix is frozen after this time, so that its checkpoint purges the records.
 const PURGE_DELAY: Duration = Duration::from_secs(5);
 
 /// The most records that the removal of a prefix may visit. With more, it starts a new generation.
-const SWEPT_RECORDS: usize = 16_384;
+const MAX_SWEPT_RECORDS: usize = 16_384;
 
 /// The limit on one worker's pieces in flight; later edits join the next piece. Two keep the disk busy.
-const PIECES_UNDER_WAY: usize = 2;
+const MAX_IN_FLIGHT: usize = 2;
 
 /// The records of keys and cells are looked up one by one; the others are scanned, or read once.
-fn is_cached(key: &[u8]) -> bool {
+fn is_cacheable(key: &[u8]) -> bool {
     matches!(key.first(), Some(b'K' | b'C'))
 }
 
 /// Returns whether a prefix selects cells of one key: it is longer than `C` and a partition number.
-fn is_of_one_key(prefix: &[u8]) -> bool {
+fn is_single_key_prefix(prefix: &[u8]) -> bool {
     prefix.len() > 3 && prefix[0] == b'C'
 }
 
@@ -68,19 +68,19 @@ fn apply(key: &[u8], value: Option<&[u8]>, frame: &mut Frame, generation: &mut G
 #[must_use = "the pieces of a worker are submitted, all and in their order"]
 pub struct Piece {
     jobs: Vec<Job>,
-    to: Sender<Job>,
+    sender: Sender<Job>,
 }
 
 impl Piece {
     /// Submits it to the disk thread.
     pub fn submit(self) {
         // The writer exits only with the process.
-        self.jobs.into_iter().for_each(|job| drop(self.to.send(job)));
+        self.jobs.into_iter().for_each(|job| drop(self.sender.send(job)));
     }
 
     /// Takes all staged edits of several workers. The batches that each has staged last are written atomically.
-    pub(crate) fn joint<'v>(views: impl Iterator<Item = &'v mut DiskView>) -> Option<Self> {
-        let (mut jobs, mut joint, mut after, mut to) = (Vec::new(), Vec::new(), Vec::new(), None);
+    pub(crate) fn atomic<'v>(views: impl Iterator<Item = &'v mut DiskView>) -> Option<Self> {
+        let (mut jobs, mut joint, mut after, mut sender) = (Vec::new(), Vec::new(), Vec::new(), None);
         for view in views {
             view.end_frame();
             let is_last = |job: &Job| matches!(job, Job::Batch { seq, .. } if *seq == view.staged_seq);
@@ -93,11 +93,11 @@ impl Piece {
             });
             jobs.append(&mut own);
             after.extend(rest);
-            to = Some(view.disk.jobs.clone());
+            sender = Some(view.disk.jobs.clone());
         }
-        jobs.push(Job::Joint(joint));
+        jobs.push(Job::AtomicBatches(joint));
         jobs.append(&mut after);
-        Some(Self { jobs, to: to? })
+        Some(Self { jobs, sender: sender? })
     }
 }
 
@@ -121,18 +121,18 @@ pub struct DiskView {
     /// The jobs for the next piece.
     jobs: Vec<Job>,
     /// The frames that are not in the log yet, with their sizes.
-    under_way: VecDeque<(BatchSeq, usize)>,
-    under_way_bytes: usize,
+    in_flight: VecDeque<(BatchSeq, usize)>,
+    in_flight_bytes: usize,
     current: RefCell<Generation>,
     /// The newest first.
     frozen: VecDeque<Arc<Frozen>>,
     /// When the current generation first removed a prefix.
-    removed_at: Option<Instant>,
-    /// The disk thread's last request for a checkpoint that was followed.
-    followed: u64,
+    prefix_removed_at: Option<Instant>,
+    /// The number of the last checkpoint request that was handled.
+    last_request: u64,
     budget_bytes: usize,
     /// The kinds of prefix removal that batches may use.
-    pub(crate) removals: PrefixRemovals,
+    pub(crate) prefix_removals: PrefixRemovals,
     ranges: RefCell<RangeCache>,
 }
 
@@ -141,11 +141,11 @@ impl DiskView {
     pub fn stage(&mut self, batch: Batch) {
         let removed = || batch.edits.keys().map_while(|key| removed_prefix(key));
         if removed().next().is_some() {
-            if removed().any(|prefix| self.current.get_mut().records_near(prefix) > SWEPT_RECORDS) {
+            if removed().any(|prefix| self.current.get_mut().shard_len(prefix) > MAX_SWEPT_RECORDS) {
                 self.freeze();
             }
-            removed().for_each(|prefix| self.ranges.get_mut().forget(prefix));
-            self.removed_at.get_or_insert_with(Instant::now);
+            removed().for_each(|prefix| self.ranges.get_mut().invalidate(prefix));
+            self.prefix_removed_at.get_or_insert_with(Instant::now);
         }
         self.staged_seq = batch.seq;
         for (key, value) in batch.edits {
@@ -173,14 +173,14 @@ impl DiskView {
     /// Sets the budget for hot records and ranges. Edits that wait for a checkpoint may exceed it.
     pub(crate) fn limit_memory(&mut self, bytes: usize) {
         self.budget_bytes = bytes;
-        self.ranges.get_mut().limit(bytes / RANGES_PART);
+        self.ranges.get_mut().set_limit(bytes / RANGES_DIVISOR);
     }
 
     /// Returns the records of a partition for another thread.
     pub(crate) fn snapshot(&self, partition: PartitionId) -> Snapshot {
         let current = self.current.borrow();
         let stack = self.stack(&current).map(|generation| generation.of_partition(partition.number())).collect();
-        Snapshot { stack, removals: self.removals, engine: Arc::clone(&self.disk.records) }
+        Snapshot { stack, removals: self.prefix_removals, engine: Arc::clone(&self.disk.records) }
     }
 
     /// Returns the bytes that are staged and not yet submitted.
@@ -190,42 +190,42 @@ impl DiskView {
 
     /// Returns the bytes that are staged or in flight.
     pub fn backlog_bytes(&self) -> usize {
-        self.frame.bytes() + self.under_way_bytes
+        self.frame.bytes() + self.in_flight_bytes
     }
 
     /// Takes all staged edits for the disk, unless enough is in flight. A second piece goes only once it is as large as
     /// the first, because each small piece would cost a sync.
     pub fn next_piece(&mut self) -> Option<Piece> {
         self.keep_within_budget();
-        if self.under_way.len() < PIECES_UNDER_WAY && self.frame.bytes() >= self.under_way_bytes {
+        if self.in_flight.len() < MAX_IN_FLIGHT && self.frame.bytes() >= self.in_flight_bytes {
             self.end_frame();
         }
-        self.piece()
+        self.take_piece()
     }
 
     /// Takes all staged edits, however much is in flight.
     pub fn rest(&mut self) -> Option<Piece> {
         self.end_frame();
-        self.piece()
+        self.take_piece()
     }
 
     /// Records that the disk thread has written the batches up to this one.
     pub fn readable(&mut self, upto: BatchSeq) {
-        while let Some((_, bytes)) = self.under_way.pop_front_if(|(seq, _)| *seq <= upto) {
-            self.under_way_bytes -= bytes;
+        while let Some((_, bytes)) = self.in_flight.pop_front_if(|(seq, _)| *seq <= upto) {
+            self.in_flight_bytes -= bytes;
         }
     }
 
-    fn piece(&mut self) -> Option<Piece> {
-        (!self.jobs.is_empty()).then(|| Piece { jobs: std::mem::take(&mut self.jobs), to: self.disk.jobs.clone() })
+    fn take_piece(&mut self) -> Option<Piece> {
+        (!self.jobs.is_empty()).then(|| Piece { jobs: std::mem::take(&mut self.jobs), sender: self.disk.jobs.clone() })
     }
 
     fn end_frame(&mut self) {
         let bytes = self.frame.bytes();
         if bytes > 0 {
             let frame = std::mem::replace(&mut self.frame, Frame::with_capacity(bytes.min(1 << 20)));
-            self.under_way.push_back((self.staged_seq, bytes));
-            self.under_way_bytes += bytes;
+            self.in_flight.push_back((self.staged_seq, bytes));
+            self.in_flight_bytes += bytes;
             self.jobs.push(Job::Batch { worker: self.worker, seq: self.staged_seq, frame });
         }
     }
@@ -233,35 +233,35 @@ impl DiskView {
     /// Starts a new generation, and queues the checkpoint of the current one behind its frames.
     fn freeze(&mut self) {
         self.end_frame();
-        self.removed_at = None;
+        self.prefix_removed_at = None;
         let generation = self.current.take();
         let is_edited = generation.is_edited();
-        let frozen = Arc::new(Frozen { generation, is_stored: AtomicBool::new(!is_edited) });
+        let frozen = Arc::new(Frozen { generation, is_checkpointed: AtomicBool::new(!is_edited) });
         self.jobs.extend(is_edited.then(|| Job::Checkpoint { worker: self.worker, frozen: Arc::clone(&frozen) }));
         self.frozen.push_front(frozen);
     }
 
     fn keep_within_budget(&mut self) {
         let requested = self.disk.checkpoint_requests.as_ref().map_or(0, |it| it.load(Ordering::Relaxed));
-        let is_requested = std::mem::replace(&mut self.followed, requested) != requested;
+        let is_requested = std::mem::replace(&mut self.last_request, requested) != requested;
         let current = self.current.get_mut();
-        if current.bytes() >= self.budget_bytes / GENERATION_PART
+        if current.bytes() >= self.budget_bytes / GENERATION_DIVISOR
             || (is_requested && current.is_edited())
-            || self.removed_at.is_some_and(|at| at.elapsed() > PURGE_DELAY)
+            || self.prefix_removed_at.is_some_and(|at| at.elapsed() > PURGE_DELAY)
         {
             self.freeze();
         }
-        while self.is_over(self.current.borrow().bytes(), MOST_GENERATIONS)
-            && let Some(oldest) = self.frozen.pop_back_if(|oldest| oldest.is_stored.load(Ordering::Acquire))
+        while self.is_over_budget(self.current.borrow().bytes(), MAX_GENERATIONS)
+            && let Some(oldest) = self.frozen.pop_back_if(|oldest| oldest.is_checkpointed.load(Ordering::Acquire))
         {
             free_in_background(oldest);
         }
     }
 
-    /// Returns whether there are more frozen generations than `most`, or no room for `more_bytes` beside them.
-    fn is_over(&self, more_bytes: usize, most: usize) -> bool {
+    /// Returns whether there are over `max_count` frozen generations, or no room for `more_bytes` beside them.
+    fn is_over_budget(&self, more_bytes: usize, max_count: usize) -> bool {
         let bytes: usize = self.frozen.iter().map(|frozen| frozen.generation.bytes()).sum();
-        self.frozen.len() > most || bytes + more_bytes > self.budget_bytes - self.budget_bytes / RANGES_PART
+        self.frozen.len() > max_count || bytes + more_bytes > self.budget_bytes - self.budget_bytes / RANGES_DIVISOR
     }
 
     fn stack<'v>(&'v self, current: &'v Generation) -> impl Iterator<Item = &'v Generation> {
@@ -270,10 +270,10 @@ impl DiskView {
 
     /// Copies a record into the current generation, unless this read is inside a scan.
     fn cache(&self, key: &[u8], value: Option<&[u8]>) {
-        if is_cached(key)
-            && key.len() + value.map_or(0, <[u8]>::len) <= CACHED_RECORD_BYTES
+        if is_cacheable(key)
+            && key.len() + value.map_or(0, <[u8]>::len) <= MAX_CACHED_BYTES
             && let Ok(mut current) = self.current.try_borrow_mut()
-            && current.bytes() < self.budget_bytes / GENERATION_PART
+            && current.bytes() < self.budget_bytes / GENERATION_DIVISOR
         {
             current.cache((key, value));
         }
@@ -289,7 +289,9 @@ impl DiskView {
             return Ok(());
         };
         // Keep a record that is in use out of the next eviction.
-        if age + 1 == self.frozen.len() && self.is_over(self.budget_bytes / GENERATION_PART, MOST_GENERATIONS - 1) {
+        if age + 1 == self.frozen.len()
+            && self.is_over_budget(self.budget_bytes / GENERATION_DIVISOR, MAX_GENERATIONS - 1)
+        {
             self.cache(key, known);
         }
         read(known);
@@ -298,8 +300,9 @@ impl DiskView {
 
     fn scan_stack(&self, span: Span<'_>, direction: Direction, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         let current = self.current.borrow();
-        // The engine has what the stored generations have, without most of their tombstones. They are stored in order.
-        let stored = self.frozen.iter().rev().take_while(|frozen| frozen.is_stored.load(Ordering::Acquire)).count();
+        // Checkpoints run in order, so the engine has those generations' edits, without most of their tombstones.
+        let stored =
+            self.frozen.iter().rev().take_while(|frozen| frozen.is_checkpointed.load(Ordering::Acquire)).count();
         let stack: Vec<&Generation> = self.stack(&current).take(1 + self.frozen.len() - stored).collect();
         stack::scan(&stack, self.disk.records.as_ref(), span, direction, visit)
     }
@@ -313,7 +316,7 @@ impl DiskView {
         visit: &mut Visit<'_>,
     ) -> Result<(), StoreError> {
         // The cache is in use if this scan is inside another.
-        match (end.filter(|end| is_of_one_key(prefix) && end.starts_with(b"C")), self.ranges.try_borrow_mut()) {
+        match (end.filter(|end| is_single_key_prefix(prefix) && end.starts_with(b"C")), self.ranges.try_borrow_mut()) {
             (Some(end), Ok(mut ranges)) => ranges.scan(
                 (from, end),
                 direction,
@@ -327,7 +330,7 @@ impl DiskView {
 
 impl Store for DiskView {
     fn removes_prefix(&self, prefix: &[u8], records: u64) -> bool {
-        self.removals.allow(prefix, records)
+        self.prefix_removals.allow(prefix, records)
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
@@ -356,7 +359,7 @@ impl Store for DiskView {
 
 impl Disk {
     /// Creates a read-only view, without a writer thread.
-    pub(crate) fn reading(records: Arc<dyn Engine>) -> DiskView {
+    pub(crate) fn read_only(records: Arc<dyn Engine>) -> DiskView {
         Self { records, jobs: channel().0, checkpoint_requests: None, log: None, syncs: Arc::default() }.view(0)
     }
 
@@ -369,14 +372,14 @@ impl Disk {
             frame: Frame::default(),
             staged_seq: BatchSeq::default(),
             jobs: Vec::new(),
-            under_way: VecDeque::new(),
-            under_way_bytes: 0,
+            in_flight: VecDeque::new(),
+            in_flight_bytes: 0,
             current: RefCell::default(),
             frozen: VecDeque::new(),
-            removed_at: None,
-            followed: 0,
+            prefix_removed_at: None,
+            last_request: 0,
             budget_bytes: CACHE_BYTES,
-            removals: PrefixRemovals::None,
+            prefix_removals: PrefixRemovals::None,
             ranges: RefCell::default(),
         }
     }

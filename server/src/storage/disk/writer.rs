@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use replica::BatchSeq;
 
 use crate::storage::disk::checkpointer::Checkpointer;
-use crate::storage::disk::{Durability, Job, OnProgress, Progress, stop};
+use crate::storage::disk::{Durability, Job, OnProgress, Progress, exit_on_failure};
 use crate::storage::engine::checkpoint::purge;
 use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::{Engine, EngineError, Sync};
@@ -17,16 +17,16 @@ use crate::storage::generation::{Generation, Origin};
 use crate::telemetry::latency::Histogram;
 
 /// How often `--durability interval` syncs.
-const INTERVAL: Duration = Duration::from_secs(1);
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The size at which a batch stops taking more jobs.
 const BATCH_BYTES: usize = 32 * 1024 * 1024;
 
 /// The minimum time between batches when no reply waits for the disk, so that edits accumulate.
-const PACE: Duration = Duration::from_millis(2);
+const MIN_BATCH_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The size of one write of a purge without a log. The in-memory engine blocks its readers meanwhile.
-const PURGED_BYTES: usize = 256 * 1024;
+const PURGE_CHUNK_BYTES: usize = 256 * 1024;
 
 /// The disk thread.
 pub(super) struct Writer {
@@ -56,41 +56,41 @@ impl Writer {
     pub(super) fn run(mut self, queue: &Receiver<Job>) {
         let mut last_sync = Instant::now();
         loop {
-            match queue.recv_timeout(INTERVAL.saturating_sub(last_sync.elapsed())) {
+            match queue.recv_timeout(SYNC_INTERVAL.saturating_sub(last_sync.elapsed())) {
                 Ok(job) => {
-                    let began = Instant::now();
+                    let started_at = Instant::now();
                     self.write(job, queue);
                     if self.durability != Durability::Always {
-                        std::thread::sleep(PACE.saturating_sub(began.elapsed()));
+                        std::thread::sleep(MIN_BATCH_INTERVAL.saturating_sub(started_at.elapsed()));
                     }
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
-            if last_sync.elapsed() >= INTERVAL {
+            if last_sync.elapsed() >= SYNC_INTERVAL {
                 last_sync = Instant::now();
                 self.sync();
             }
-            self.checkpointer.iter_mut().for_each(Checkpointer::bound_log);
+            self.checkpointer.iter_mut().for_each(Checkpointer::limit_log_size);
         }
     }
 
     /// Writes a job and those queued behind it as one batch. A checkpoint ends the batch.
     fn write(&mut self, first: Job, queue: &Receiver<Job>) {
         let (mut frames, mut own, mut waiting, mut bytes) = (Vec::new(), BTreeMap::new(), Vec::new(), 0);
-        let (mut reached, mut checkpoint) = (BTreeMap::<usize, BatchSeq>::new(), None);
+        let (mut last_seqs, mut checkpoint) = (BTreeMap::<usize, BatchSeq>::new(), None);
         let mut next = Some(first);
         while let Some(job) = next {
             match job {
                 Job::Batch { worker, seq, frame } => {
                     bytes += frame.bytes();
-                    reached.insert(worker, seq);
+                    last_seqs.insert(worker, seq);
                     frames.push(frame);
                 }
-                Job::Joint(batches) => {
+                Job::AtomicBatches(batches) => {
                     for (worker, seq, frame) in batches {
                         bytes += frame.bytes();
-                        reached.insert(worker, seq);
+                        last_seqs.insert(worker, seq);
                         frames.push(frame);
                     }
                 }
@@ -105,39 +105,39 @@ impl Writer {
         let is_synced = self.durability == Durability::Always || !waiting.is_empty();
         if !frames.is_empty() || !own.is_empty() {
             let (began, sync) = (Instant::now(), if is_synced { Sync::Disk } else { Sync::Later });
-            self.commit(&reached, frames, &own, sync).unwrap_or_else(|why| stop(&why));
+            self.commit(&last_seqs, frames, &own, sync).unwrap_or_else(|why| exit_on_failure(&why));
             if is_synced {
                 self.syncs.note(began.elapsed());
             }
         }
         self.has_unsynced_records |= !is_synced && !own.is_empty();
-        reached.into_iter().for_each(|(worker, seq)| self.report(worker, seq));
+        last_seqs.into_iter().for_each(|(worker, seq)| self.report(worker, seq));
         for done in waiting {
             // The caller may be gone.
             let _ = done.send(());
         }
         match (checkpoint, &mut self.checkpointer) {
             (Some((worker, frozen)), Some(checkpointer)) => checkpointer.checkpoint(worker, frozen),
-            (Some((_, frozen)), None) => frozen.is_stored.store(true, Ordering::Release),
+            (Some((_, frozen)), None) => frozen.is_checkpointed.store(true, Ordering::Release),
             (None, _) => {}
         }
     }
 
     fn commit(
         &mut self,
-        reached: &BTreeMap<usize, BatchSeq>,
+        last_seqs: &BTreeMap<usize, BatchSeq>,
         frames: Vec<Frame>,
         own: &BTreeMap<Vec<u8>, Vec<u8>>,
         sync: Sync,
     ) -> Result<(), EngineError> {
         let mut own = own.iter().map(|(key, value)| (key.as_slice(), Some(value.as_slice())));
         if let Some(checkpointer) = &mut self.checkpointer {
-            return checkpointer.append(reached.keys().copied(), frames, &mut own, sync);
+            return checkpointer.append(last_seqs.keys().copied(), frames, &mut own, sync);
         }
         let mut changes = Generation::default();
         frames.iter().for_each(|frame| frame.apply(&mut changes));
         own.for_each(|edit| changes.put(edit, Origin::Edited));
-        purge(&changes, self.records.as_ref(), PURGED_BYTES)?;
+        purge(&changes, self.records.as_ref(), PURGE_CHUNK_BYTES)?;
         self.records.write(&mut changes.edits(), sync)
     }
 
@@ -158,9 +158,9 @@ impl Writer {
         if self.unsynced.is_empty() && !has_records {
             return;
         }
-        let began = Instant::now();
-        self.records.sync().unwrap_or_else(|why| stop(&why));
-        self.syncs.note(began.elapsed());
+        let started_at = Instant::now();
+        self.records.sync().unwrap_or_else(|why| exit_on_failure(&why));
+        self.syncs.note(started_at.elapsed());
         for (worker, seq) in std::mem::take(&mut self.unsynced) {
             (self.on_progress)(worker, Progress::Flushed(seq));
         }
@@ -180,33 +180,33 @@ mod tests {
     use crate::storage::engine::log::format::Change;
     use crate::storage::engine::{Edits as EngineEdits, KeyRange, VisitRecord};
 
-    type Asked = (Bound<Vec<u8>>, Bound<Vec<u8>>);
+    type ScannedRange = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
-    /// Notes what it is asked for.
+    /// Records its scans and syncs.
     #[derive(Default)]
-    struct Watched {
-        asked: Mutex<Vec<Asked>>,
+    struct SpyEngine {
+        scans: Mutex<Vec<ScannedRange>>,
         syncs: Mutex<usize>,
     }
 
-    impl Watched {
-        fn note(&self, (from, upto): KeyRange<'_>) {
-            self.asked.lock().unwrap().push((from.map(<[u8]>::to_vec), upto.map(<[u8]>::to_vec)));
+    impl SpyEngine {
+        fn record_scan(&self, (from, upto): KeyRange<'_>) {
+            self.scans.lock().unwrap().push((from.map(<[u8]>::to_vec), upto.map(<[u8]>::to_vec)));
         }
     }
 
-    impl Engine for Watched {
+    impl Engine for SpyEngine {
         fn get(&self, _: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
             Ok(None)
         }
 
         fn scan(&self, range: KeyRange<'_>, _: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-            self.note(range);
+            self.record_scan(range);
             Ok(())
         }
 
         fn scan_back(&self, range: KeyRange<'_>, _: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-            self.note(range);
+            self.record_scan(range);
             Ok(())
         }
 
@@ -231,8 +231,8 @@ mod tests {
     /// Beyond the prefix there may be any number of tombstones.
     #[test]
     fn engine_scans_stay_within_the_prefix() {
-        let watched = Arc::new(Watched::default());
-        let view = Disk::reading(Arc::clone(&watched) as Arc<dyn Engine>);
+        let spy = Arc::new(SpyEngine::default());
+        let view = Disk::read_only(Arc::clone(&spy) as Arc<dyn Engine>);
         let mut visit = |_: &[u8], _: &[u8]| std::ops::ControlFlow::Continue(());
         view.scan(b"ab", b"", &mut visit).unwrap();
         view.scan(b"ab", b"abc", &mut visit).unwrap();
@@ -242,13 +242,13 @@ mod tests {
         view.scan_back(b"ab", Some(b"aa"), &mut visit).unwrap();
         let range = |from: &str, upto: &str| (Bound::Included(from.into()), Bound::Excluded(upto.into()));
         let expected = [range("ab", "ac"), range("abc", "ac"), range("ab", "ac"), range("ab", "abc")];
-        assert_eq!(*watched.asked.lock().unwrap(), expected);
+        assert_eq!(*spy.scans.lock().unwrap(), expected);
     }
 
     #[test]
     fn repeated_cell_scan_uses_the_range_cache_and_uncached_scan_bypasses_it() {
-        let watched = Arc::new(Watched::default());
-        let mut view = Disk::reading(Arc::clone(&watched) as Arc<dyn Engine>);
+        let spy = Arc::new(SpyEngine::default());
+        let mut view = Disk::read_only(Arc::clone(&spy) as Arc<dyn Engine>);
         let mut found = Vec::new();
         let mut visit = |key: &[u8], _: &[u8]| {
             found.push(key.to_vec());
@@ -257,23 +257,23 @@ mod tests {
         view.scan(b"Cppkey", b"", &mut visit).unwrap();
         view.stage(replica::Batch { seq: BatchSeq(1), edits: [(b"Cppkey1".to_vec(), Some(Vec::new()))].into() });
         view.scan_back(b"Cppkey", None, &mut visit).unwrap();
-        assert_eq!(watched.asked.lock().unwrap().len(), 1);
+        assert_eq!(spy.scans.lock().unwrap().len(), 1);
         view.scan_uncached(b"Cppkey", &mut visit).unwrap();
-        assert_eq!(watched.asked.lock().unwrap().len(), 2);
+        assert_eq!(spy.scans.lock().unwrap().len(), 2);
         assert_eq!(found, [b"Cppkey1"; 2]);
     }
 
     /// Otherwise a node without data could lose its member list in a power loss, and start a cluster of its own.
     #[test]
     fn node_metadata_record_is_synced_once_without_client_writes() {
-        let watched = Arc::new(Watched::default());
+        let spy = Arc::new(SpyEngine::default());
         let (jobs, queue) = channel();
-        let mut writer = writer(Arc::clone(&watched) as Arc<dyn Engine>, Durability::Interval);
+        let mut writer = writer(Arc::clone(&spy) as Arc<dyn Engine>, Durability::Interval);
         drop(jobs);
         writer.write(Job::Record { key: b"Nmembers".to_vec(), value: b"a, b".to_vec(), done: None }, &queue);
         writer.sync();
         writer.sync();
-        assert_eq!(*watched.syncs.lock().unwrap(), 1, "once, and not again while there is nothing new");
+        assert_eq!(*spy.syncs.lock().unwrap(), 1, "once, and not again while there is nothing new");
     }
 
     #[test]

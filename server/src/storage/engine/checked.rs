@@ -4,45 +4,45 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::storage::engine::batch_number::{NOTE, Note};
-use crate::storage::engine::high_water::HighWater;
+use crate::storage::engine::batch_number::{BATCH_KEY, BatchInfo};
+use crate::storage::engine::high_water::Ledger;
 use crate::storage::engine::{
-    EVERYTHING, Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, envelope, is_full,
+    EVERYTHING, Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, envelope, probe_disk_full,
 };
 
 pub(super) struct Checked {
     raw: Box<dyn Engine>,
-    ledger: Arc<HighWater>,
+    ledger: Arc<Ledger>,
     folder: PathBuf,
-    /// The note for the next write, locked while that is written.
-    note: Mutex<Note>,
+    /// The info for the next write, locked while that is written.
+    next_info: Mutex<BatchInfo>,
 }
 
 impl Checked {
     /// Puts an engine behind checks.
     ///
     /// # Errors
-    /// [`EngineError::Damaged`] if its note is unreadable, or that of another store.
-    pub(super) fn open(raw: Box<dyn Engine>, ledger: Arc<HighWater>, folder: &Path) -> Result<Self, EngineError> {
-        let store = ledger.entry().store;
-        let note = Note::read(raw.as_ref())?.unwrap_or(Note { store, ..Note::default() });
-        if note.store != store {
+    /// [`EngineError::Damaged`] if its info is unreadable, or that of another store.
+    pub(super) fn open(raw: Box<dyn Engine>, ledger: Arc<Ledger>, folder: &Path) -> Result<Self, EngineError> {
+        let store_id = ledger.entry().store_id;
+        let info = BatchInfo::read(raw.as_ref())?.unwrap_or(BatchInfo { store_id, ..BatchInfo::default() });
+        if info.store_id != store_id {
             return Err(EngineError::Damaged("the ledger belongs to other records".to_owned()));
         }
-        Ok(Self { raw, ledger, folder: folder.to_owned(), note: Mutex::new(note) })
+        Ok(Self { raw, ledger, folder: folder.to_owned(), next_info: Mutex::new(info) })
     }
 
-    fn next_note(&self) -> MutexGuard<'_, Note> {
-        self.note.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_info(&self) -> MutexGuard<'_, BatchInfo> {
+        self.next_info.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn note(&self) -> Note {
-        *self.next_note()
+    pub(super) fn batch_info(&self) -> BatchInfo {
+        *self.lock_info()
     }
 
     /// Declares that with the next write the engine holds every batch up to this one.
-    pub(super) fn cover(&self, number: u64) {
-        self.next_note().number = number;
+    pub(super) fn set_checkpointed(&self, number: u64) {
+        self.lock_info().number = number;
     }
 
     /// Reads every record, both by scan and by lookup, because only lookups read an engine's filters. Call it only
@@ -57,23 +57,23 @@ impl Checked {
             if read.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         read?;
-        Ok(self.ledger.change(|entry| entry.is_suspect = false)?)
+        Ok(self.ledger.update(|entry| entry.is_suspect = false)?)
     }
 
     /// If the error is damage, marks the store so that the next open reads everything.
-    pub(super) fn noted(&self, error: EngineError) -> EngineError {
+    pub(super) fn flag_damage(&self, error: EngineError) -> EngineError {
         if matches!(error, EngineError::Damaged(_)) && !self.ledger.entry().is_suspect {
             tracing::error!("{error}; neighbouring records may be damaged too: restart the node to repair them");
             // If the mark cannot be written, the damage will be found again.
-            let _ = self.ledger.change(|entry| entry.is_suspect = true);
+            let _ = self.ledger.update(|entry| entry.is_suspect = true);
         }
         error
     }
 
     /// Reports a full disk as such, which engines do not always do.
-    pub(super) fn explained(&self, error: EngineError) -> EngineError {
+    pub(super) fn classify_error(&self, error: EngineError) -> EngineError {
         let error = match error {
-            EngineError::Failed(why) => is_full(&self.folder).unwrap_or(EngineError::Failed(why)),
+            EngineError::Failed(why) => probe_disk_full(&self.folder).unwrap_or(EngineError::Failed(why)),
             other => other,
         };
         match error {
@@ -82,8 +82,8 @@ impl Checked {
         }
     }
 
-    fn damaged(&self, key: &[u8]) -> EngineError {
-        self.noted(EngineError::Damaged(format!("the record {} does not match its checksum", key.escape_ascii())))
+    fn checksum_error(&self, key: &[u8]) -> EngineError {
+        self.flag_damage(EngineError::Damaged(format!("the record {} does not match its checksum", key.escape_ascii())))
     }
 
     fn visit(
@@ -93,22 +93,22 @@ impl Checked {
     ) -> Result<(), EngineError> {
         let mut damaged = None;
         let scanned = scan(&mut |key, record| match envelope::unseal(key, record) {
-            Some(_) if key == NOTE => ControlFlow::Continue(()),
+            Some(_) if key == BATCH_KEY => ControlFlow::Continue(()),
             Some(value) => visit(key, value),
             None => {
-                damaged = Some(self.damaged(key));
+                damaged = Some(self.checksum_error(key));
                 ControlFlow::Break(())
             }
         });
-        scanned.map_err(|error| self.noted(error))?;
+        scanned.map_err(|error| self.flag_damage(error))?;
         damaged.map_or(Ok(()), Err)
     }
 }
 
 impl Engine for Checked {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
-        let Some(mut record) = self.raw.get(key).map_err(|error| self.noted(error))? else { return Ok(None) };
-        let len = envelope::unseal(key, &record).ok_or_else(|| self.damaged(key))?.len();
+        let Some(mut record) = self.raw.get(key).map_err(|error| self.flag_damage(error))? else { return Ok(None) };
+        let len = envelope::unseal(key, &record).ok_or_else(|| self.checksum_error(key))?.len();
         record.truncate(len);
         Ok(Some(record))
     }
@@ -122,17 +122,17 @@ impl Engine for Checked {
     }
 
     fn write(&self, edits: &mut Edits<'_>, sync: Sync) -> Result<(), EngineError> {
-        let next = self.next_note();
+        let next = self.lock_info();
         let mut batch = Batch::default();
-        edits.filter(|(key, _)| *key != NOTE).for_each(|(key, edit)| batch.push(key, edit));
-        let note = Note { place: self.raw.next_place(), synced: self.ledger.entry().synced, ..*next }.encode();
-        batch.push(NOTE, Some(&note));
+        edits.filter(|(key, _)| *key != BATCH_KEY).for_each(|(key, edit)| batch.push(key, edit));
+        let info = BatchInfo { min_seqno: self.raw.next_place(), synced: self.ledger.entry().synced, ..*next }.encode();
+        batch.push(BATCH_KEY, Some(&info));
         batch.edits.sort_by_key(|(key, _)| *key);
-        self.raw.write(&mut batch.edits(), sync).map_err(|error| self.noted(self.explained(error)))
+        self.raw.write(&mut batch.edits(), sync).map_err(|error| self.flag_damage(self.classify_error(error)))
     }
 
     fn sync(&self) -> Result<(), EngineError> {
-        self.raw.sync().map_err(|error| self.explained(error))
+        self.raw.sync().map_err(|error| self.classify_error(error))
     }
 
     fn wants_syncs(&self) -> bool {
@@ -140,7 +140,7 @@ impl Engine for Checked {
     }
 
     fn scrub(&self, pace: &mut Pace<'_>) -> Result<(), EngineError> {
-        self.raw.scrub(pace).map_err(|error| self.noted(error))
+        self.raw.scrub(pace).map_err(|error| self.flag_damage(error))
     }
 
     fn table_bytes(&self) -> Option<u64> {
@@ -148,7 +148,7 @@ impl Engine for Checked {
     }
 
     fn compact(&self) -> Result<(), EngineError> {
-        self.raw.compact().map_err(|error| self.noted(self.explained(error)))
+        self.raw.compact().map_err(|error| self.flag_damage(self.classify_error(error)))
     }
 
     fn has_met_damage(&self) -> bool {

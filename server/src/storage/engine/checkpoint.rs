@@ -20,7 +20,7 @@ const EDIT_BYTES: usize = 64;
 pub(crate) fn purge(generation: &Generation, engine: &dyn Engine, chunk_bytes: usize) -> Result<(), EngineError> {
     let remove = |keys: &[Vec<u8>]| engine.write(&mut keys.iter().map(|key| (key.as_slice(), None)), Sync::Later);
     let (mut keys, mut bytes) = (Vec::new(), 0);
-    for prefix in generation.removed() {
+    for prefix in generation.removed_prefixes() {
         let (mut from, end) = (Included(prefix.clone()), prefix_end(prefix));
         loop {
             let range = (from.as_ref().map(Vec::as_slice), end.as_deref().map_or(Unbounded, Excluded));

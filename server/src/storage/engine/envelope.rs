@@ -22,8 +22,8 @@ pub(super) fn seal(key: &[u8], value: &[u8], out: &mut Vec<u8>) {
 
 /// Returns the value of a stored record, or `None` if its checksum does not match.
 pub(super) fn unseal<'r>(key: &[u8], record: &'r [u8]) -> Option<&'r [u8]> {
-    let (value, kept) = record.split_last_chunk()?;
-    (*kept == checksum(key, value)).then_some(value)
+    let (value, stored) = record.split_last_chunk()?;
+    (*stored == checksum(key, value)).then_some(value)
 }
 
 #[cfg(test)]

@@ -23,28 +23,30 @@ use crate::storage::engine::fjall::groups::{GROUPS, is_group};
 use crate::storage::engine::fjall::journal::{Journals, journals_in};
 use crate::storage::engine::fjall::manifest::Manifest;
 use crate::storage::engine::high_water::Entry;
-use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Sync, VisitRecord, gone, is_system_error};
+use crate::storage::engine::{
+    Edits, Engine, EngineError, KeyRange, Sync, VisitRecord, is_system_error, missing_records,
+};
 use crate::storage::generation::Generation;
 
 /// With this many uncompacted writes, the next waits for a compaction. A lookup may have to try each of them.
-const MOST_RUNS: usize = 16;
+const MAX_L0_RUNS: usize = 16;
 /// The size of the tables that a full compaction writes.
 const TABLE_BYTES: u64 = 64_000_000;
 
-/// The size from which a value is large. The file `LARGE` records that one was written.
+/// The size from which a value is large. The file `LARGE_MARKER` shows that one exists.
 const LARGE_BYTES: usize = 512 * 1024;
-const LARGE: &str = "large";
-/// The block cache size: this, or `LARGE_SHARE_BYTES` per shard if there are large values. A block larger than a shard
+const LARGE_MARKER: &str = "large";
+/// The block cache size: this, or `LARGE_SHARD_BYTES` per shard if there are large values. A block larger than a shard
 /// is never cached, and every lookup of an absent record reads the block where it would be. Beside a 4 MB value, each
 /// such lookup would read 4 MB. So the tree is reopened after the first large value.
 const CACHE_BYTES: u64 = 32 * 1024 * 1024;
-const LARGE_SHARE_BYTES: u64 = 34 * 1024 * 1024;
+const LARGE_SHARD_BYTES: u64 = 34 * 1024 * 1024;
 
 /// Returns the cache size. fjall's cache has four shards per processor, and at most 256.
 fn cache_bytes(has_large: bool) -> u64 {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    let shares = (processors * 4).next_power_of_two().min(256) as u64;
-    if has_large { shares * LARGE_SHARE_BYTES } else { CACHE_BYTES }
+    let shards = (processors * 4).next_power_of_two().min(256) as u64;
+    if has_large { shards * LARGE_SHARD_BYTES } else { CACHE_BYTES }
 }
 
 pub(super) struct Fjall {
@@ -53,7 +55,7 @@ pub(super) struct Fjall {
     folder: PathBuf,
     has_large: AtomicBool,
     /// Whether the tree is yet to be reopened for large values.
-    must_reopen: AtomicBool,
+    needs_reopen: AtomicBool,
     /// Held during a full compaction. Reopening would wait for that, and all readers with it.
     compacting: Mutex<()>,
 }
@@ -70,14 +72,14 @@ impl Tree {
             File::create(path.join("0.jnl"))?;
         }
         let builder = Database::builder(path).worker_threads(1).cache_size(cache_bytes(has_large));
-        let database = builder.open().map_err(opening)?;
-        let records = database.keyspace("records", KeyspaceCreateOptions::default).map_err(opening)?;
+        let database = builder.open().map_err(open_error)?;
+        let records = database.keyspace("records", KeyspaceCreateOptions::default).map_err(open_error)?;
         Ok(Self { database, records })
     }
 
     /// Writes sorted edits as a table, and returns whether they had a large value.
     fn ingest(&self, edits: &mut Edits<'_>) -> fjall::Result<bool> {
-        while self.records.tree.l0_run_count() >= MOST_RUNS {
+        while self.records.tree.l0_run_count() >= MAX_L0_RUNS {
             // It does nothing while fjall's own thread compacts the same tables.
             self.records.tree.compact(Arc::new(Leveled::default()), self.database.seqno())?;
             std::thread::sleep(Duration::from_millis(1));
@@ -105,10 +107,10 @@ pub(super) type OnDamage<'a> = dyn FnMut(EngineError) -> Result<(), EngineError>
 
 impl Fjall {
     pub(super) fn open(path: &Path) -> Result<Self, EngineError> {
-        let has_large = path.join(LARGE).exists();
+        let has_large = path.join(LARGE_MARKER).exists();
         let (tree, has_large) = (RwLock::new(Some(Tree::open(path, has_large)?)), AtomicBool::new(has_large));
-        let (must_reopen, compacting) = (AtomicBool::new(false), Mutex::new(()));
-        Ok(Self { tree, folder: path.to_owned(), has_large, must_reopen, compacting })
+        let (needs_reopen, compacting) = (AtomicBool::new(false), Mutex::new(()));
+        Ok(Self { tree, folder: path.to_owned(), has_large, needs_reopen, compacting })
     }
 
     fn on_tree<T>(&self, work: impl FnOnce(&Tree) -> Result<T, EngineError>) -> Result<T, EngineError> {
@@ -121,7 +123,7 @@ impl Fjall {
     /// Opens the tree anew, with room for large values in its cache.
     fn reopen(&self) -> Result<(), EngineError> {
         let mut tree = self.tree.write().unwrap_or_else(PoisonError::into_inner);
-        // The old one has to be gone first.
+        // Close the old tree first.
         drop(tree.take());
         *tree = Some(Tree::open(&self.folder, true)?);
         Ok(())
@@ -136,7 +138,7 @@ impl Fjall {
         self.on_tree(|tree| {
             let read = |item: fjall::Guard| item.into_inner().map(|(key, group)| (key.to_vec(), group.to_vec()));
             let items = || tree.records.prefix(GROUPS).map(read);
-            found.extend(items().map_while(|item| item.map_err(|why| damage = Some(failed(why))).ok()));
+            found.extend(items().map_while(|item| item.map_err(|why| damage = Some(engine_error(why))).ok()));
             if damage.is_some() {
                 found.extend(items().rev().map_while(Result::ok));
             }
@@ -153,20 +155,20 @@ impl Fjall {
 }
 
 /// Classifies a failure to open as damage, unless it is the system's.
-fn opening(error: fjall::Error) -> EngineError {
+fn open_error(error: fjall::Error) -> EngineError {
     let is_system_error = match &error {
         fjall::Error::Io(why) | fjall::Error::Storage(fjall::LsmError::Io(why)) => is_system_error(why),
         fjall::Error::Locked => true,
         _ => false,
     };
-    match failed(error) {
+    match engine_error(error) {
         error if is_system_error => error,
         EngineError::Failed(why) => EngineError::Damaged(why),
         other => other,
     }
 }
 
-fn failed(error: fjall::Error) -> EngineError {
+fn engine_error(error: fjall::Error) -> EngineError {
     match error {
         fjall::Error::Io(why) | fjall::Error::Storage(fjall::LsmError::Io(why)) => EngineError::from(why),
         fjall::Error::Poisoned => EngineError::Failed("an earlier write of fjall failed".to_owned()),
@@ -183,7 +185,7 @@ fn failed(error: fjall::Error) -> EngineError {
 pub(super) fn check(path: &Path, entry: &Entry) -> Result<(), EngineError> {
     if !path.join("version").exists() {
         // No record was ever written.
-        return if entry.written == 0 { Ok(()) } else { Err(gone()) };
+        return if entry.written == 0 { Ok(()) } else { Err(missing_records()) };
     }
     for keyspace in std::fs::read_dir(path.join("keyspaces"))? {
         Manifest::of(&keyspace?.path()).check(entry)?;
@@ -192,12 +194,12 @@ pub(super) fn check(path: &Path, entry: &Entry) -> Result<(), EngineError> {
         return journals_in(path)?.into_iter().try_for_each(|(_, journal)| Ok(std::fs::remove_file(journal)?));
     }
     let journals = Journals::examine(path, entry)?;
-    journals.damage(entry).map_or_else(|| journals.cut_torn(), |why| Err(EngineError::Damaged(why)))
+    journals.damage(entry).map_or_else(|| journals.truncate_torn(), |why| Err(EngineError::Damaged(why)))
 }
 
 fn visit_all(items: impl Iterator<Item = fjall::Guard>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
     for item in items {
-        let (key, value) = item.into_inner().map_err(failed)?;
+        let (key, value) = item.into_inner().map_err(engine_error)?;
         if !is_group(&key) && visit(&key, &value).is_break() {
             break;
         }
@@ -207,7 +209,7 @@ fn visit_all(items: impl Iterator<Item = fjall::Guard>, visit: &mut VisitRecord<
 
 impl Engine for Fjall {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
-        let found = self.on_tree(|tree| tree.records.get(key).map_err(failed))?;
+        let found = self.on_tree(|tree| tree.records.get(key).map_err(engine_error))?;
         Ok(found.map(|value| value.to_vec()))
     }
 
@@ -221,15 +223,15 @@ impl Engine for Fjall {
 
     /// The edits must be in key order. They are always synced.
     fn write(&self, edits: &mut Edits<'_>, _: Sync) -> Result<(), EngineError> {
-        let has_large = self.on_tree(|tree| tree.ingest(edits).map_err(failed))?;
+        let has_large = self.on_tree(|tree| tree.ingest(edits).map_err(engine_error))?;
         if has_large && !self.has_large.swap(true, Ordering::Relaxed) {
-            File::create(self.folder.join(LARGE))?;
-            self.must_reopen.store(true, Ordering::Relaxed);
+            File::create(self.folder.join(LARGE_MARKER))?;
+            self.needs_reopen.store(true, Ordering::Relaxed);
         }
-        if self.must_reopen.load(Ordering::Relaxed)
+        if self.needs_reopen.load(Ordering::Relaxed)
             && let Ok(_no_compaction) = self.compacting.try_lock()
         {
-            self.must_reopen.store(false, Ordering::Relaxed);
+            self.needs_reopen.store(false, Ordering::Relaxed);
             self.reopen()?;
         }
         Ok(())
@@ -245,14 +247,15 @@ impl Engine for Fjall {
 
     fn table_bytes(&self) -> Option<u64> {
         // Otherwise the last background compaction's input would stay until the next write.
-        self.on_tree(|tree| tree.delete_replaced_tables().map(|()| tree.records.disk_space()).map_err(failed)).ok()
+        self.on_tree(|tree| tree.delete_replaced_tables().map(|()| tree.records.disk_space()).map_err(engine_error))
+            .ok()
     }
 
     fn compact(&self) -> Result<(), EngineError> {
         let _compacting = self.compacting.lock().unwrap_or_else(PoisonError::into_inner);
         self.on_tree(|tree| {
             let compacted = tree.records.tree.major_compact(TABLE_BYTES, tree.database.seqno());
-            compacted.map_err(Into::into).and_then(|()| tree.delete_replaced_tables()).map_err(failed)
+            compacted.map_err(Into::into).and_then(|()| tree.delete_replaced_tables()).map_err(engine_error)
         })
     }
 
@@ -269,33 +272,33 @@ mod tests {
         engine.write(&mut std::iter::once((key, Some(value))), Sync::Disk).unwrap();
     }
 
-    /// The first large value has the tree opened anew, between two writes.
+    /// The first large value reopens the tree between two writes.
     #[test]
     fn records_survive_the_reopen_after_the_first_large_value() {
         let folder = tempfile::tempdir().unwrap();
         let values = [vec![1; 10], vec![2; LARGE_BYTES + 1], vec![3; 10], vec![4; LARGE_BYTES + 1]];
-        let is_there = |engine: &Fjall| {
+        let assert_readable = |engine: &Fjall| {
             assert!(values.iter().zip(b'K'..).all(|(value, key)| engine.get(&[key]).unwrap().as_ref() == Some(value)));
         };
         let engine = Fjall::open(folder.path()).unwrap();
         values.iter().zip(b'K'..).for_each(|(value, key)| put(&engine, &[key], value));
-        is_there(&engine);
+        assert_readable(&engine);
         drop(engine);
-        is_there(&Fjall::open(folder.path()).unwrap());
+        assert_readable(&Fjall::open(folder.path()).unwrap());
     }
 
     #[test]
     fn the_first_large_value_does_not_wait_for_a_compaction() {
         let folder = tempfile::tempdir().unwrap();
         let engine = Fjall::open(folder.path()).unwrap();
-        let must_reopen_after = |value: &[u8]| {
+        let needs_reopen_after = |value: &[u8]| {
             put(&engine, b"K", value);
-            engine.must_reopen.load(Ordering::Relaxed)
+            engine.needs_reopen.load(Ordering::Relaxed)
         };
         let compaction = engine.compacting.lock().unwrap();
-        assert!(must_reopen_after(&vec![0; LARGE_BYTES + 1]));
+        assert!(needs_reopen_after(&vec![0; LARGE_BYTES + 1]));
         drop(compaction);
-        assert!(!must_reopen_after(b"small"));
+        assert!(!needs_reopen_after(b"small"));
     }
 
     #[test]

@@ -3,11 +3,11 @@
 //!
 //! ```text
 //! two slots, at 0 and 4096, written in turn:
-//! "dtlg" version:1 suspect:1 store:8 turn:8 written:8 synced:8 place:8 boot:16 crc32:4      big-endian
+//! "dtlg" version:1 suspect:1 store_id:8 turn:8 written:8 synced:8 min_seqno:8 boot_id:16 crc32:4  big-endian
 //! ```
 //! It is written after each batch, so it is never ahead of the records. It is one batch behind if the process was
 //! killed in between, and up to a second behind after a power loss, because it is synced once a second. Unsynced
-//! batches must be present until the machine reboots (`boot` is the kernel's boot id); after that, only synced ones.
+//! batches must be present until the machine reboots (`boot_id` is the kernel's); after that, only synced ones.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use crate::error::Error;
 use crate::storage::engine::Engine;
-use crate::storage::engine::batch_number::NOTE;
+use crate::storage::engine::batch_number::BATCH_KEY;
 
 const MAGIC: &[u8; 4] = b"dtlg";
 /// The version of a store with a log. Earlier releases refuse it, instead of ignoring the log.
@@ -28,15 +28,15 @@ const VERSION_WITHOUT_LOG: u8 = 2;
 const SLOT_BYTES: u64 = 4096;
 const ENTRY_BYTES: usize = 4 + 2 + 5 * 8 + 16 + 4;
 /// The read size when searching the records.
-const PIECE_BYTES: u64 = 1024 * 1024;
+const CHUNK_BYTES: u64 = 1024 * 1024;
 /// The sync period of the file.
-const INTERVAL: Duration = Duration::from_secs(1);
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The contents of the file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Entry {
     /// The id of its store.
-    pub(super) store: u64,
+    pub(super) store_id: u64,
     /// The last batch that was written.
     pub(super) written: u64,
     /// The last batch that was synced.
@@ -44,31 +44,31 @@ pub(super) struct Entry {
     /// Whether batches go to the log. If not, the store must be migrated.
     pub(super) has_log: bool,
     /// Without a log: a lower bound for the next batch's sequence number in fjall's journal.
-    pub(super) place: u64,
+    pub(super) min_seqno: u64,
     /// Whether a damaged record was found.
     pub(super) is_suspect: bool,
     /// The kernel's boot id when it was written.
-    pub(super) boot: [u8; 16],
+    pub(super) boot_id: [u8; 16],
 }
 
 impl Entry {
     /// Returns the last batch that must be present, if every write was passed to the operating system.
-    pub(super) fn owed(&self) -> u64 {
-        if self.boot != [0; 16] && self.boot == boot() { self.written } else { self.synced }
+    pub(super) fn last_required(&self) -> u64 {
+        if self.boot_id != [0; 16] && self.boot_id == boot_id() { self.written } else { self.synced }
     }
 
     /// Returns the last batch that must be present in a store with this engine.
-    pub(super) fn owed_by(&self, raw: &dyn Engine) -> u64 {
-        if raw.wants_syncs() && !self.has_log { self.synced } else { self.owed() }
+    pub(super) fn last_required_for(&self, raw: &dyn Engine) -> u64 {
+        if raw.wants_syncs() && !self.has_log { self.synced } else { self.last_required() }
     }
 
     fn encode(&self, turn: u64) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         out.extend([if self.has_log { VERSION } else { VERSION_WITHOUT_LOG }, u8::from(self.is_suspect)]);
-        for number in [self.store, turn, self.written, self.synced, self.place] {
+        for number in [self.store_id, turn, self.written, self.synced, self.min_seqno] {
             out.extend(number.to_be_bytes());
         }
-        out.extend(self.boot);
+        out.extend(self.boot_id);
         out.extend(crc32fast::hash(&out).to_be_bytes());
         out
     }
@@ -82,14 +82,22 @@ impl Entry {
         if !head.starts_with(MAGIC) || !(1..=VERSION).contains(&head[4]) {
             return Err(Unreadable::OtherVersion);
         }
-        let (numbers, boot) = rest.split_last_chunk::<16>().ok_or(Unreadable::Damaged)?;
+        let (numbers, boot_id) = rest.split_last_chunk::<16>().ok_or(Unreadable::Damaged)?;
         let (numbers, _) = numbers.as_chunks::<8>();
-        let [store, turn, written, synced, place] = numbers else { return Err(Unreadable::Damaged) };
-        let [store, turn, written, synced, place] =
-            [store, turn, written, synced, place].map(|bytes| u64::from_be_bytes(*bytes));
+        let [store_id, turn, written, synced, min_seqno] = numbers else { return Err(Unreadable::Damaged) };
+        let [store_id, turn, written, synced, min_seqno] =
+            [store_id, turn, written, synced, min_seqno].map(|bytes| u64::from_be_bytes(*bytes));
         Ok((
             turn,
-            Self { store, written, synced, place, has_log: head[4] == VERSION, is_suspect: head[5] != 0, boot: *boot },
+            Self {
+                store_id,
+                written,
+                synced,
+                min_seqno,
+                has_log: head[4] == VERSION,
+                is_suspect: head[5] != 0,
+                boot_id: *boot_id,
+            },
         ))
     }
 }
@@ -101,13 +109,13 @@ enum Unreadable {
 }
 
 /// Returns the kernel's boot id, or zeros if there is none. Then only synced batches are required.
-fn boot() -> [u8; 16] {
+fn boot_id() -> [u8; 16] {
     let name = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     uuid::Uuid::parse_str(name.trim()).map_or([0; 16], uuid::Uuid::into_bytes)
 }
 
 /// The file.
-pub(super) struct HighWater {
+pub(super) struct Ledger {
     file: File,
     state: Mutex<State>,
 }
@@ -118,19 +126,19 @@ struct State {
     synced_at: Instant,
 }
 
-impl HighWater {
+impl Ledger {
     /// Creates the file for a new store.
     ///
     /// # Errors
     /// [`Error::Directory`] if it cannot be made.
     pub(super) fn create(records: &Path) -> Result<Self, Error> {
-        let made = || -> io::Result<Self> {
+        let create = || -> io::Result<Self> {
             std::fs::create_dir_all(records)?;
             // Rename it only when complete: a store without this file is refused.
             let (path, draft) = (records.join("ledger"), records.join("ledger.new"));
             let file = File::options().create(true).truncate(true).read(true).write(true).open(&draft)?;
-            let store = uuid::Uuid::new_v4().as_u64_pair().0;
-            let entry = Entry { store, has_log: true, boot: boot(), ..Entry::default() };
+            let store_id = uuid::Uuid::new_v4().as_u64_pair().0;
+            let entry = Entry { store_id, has_log: true, boot_id: boot_id(), ..Entry::default() };
             for turn in [0, 1] {
                 let mut slot = entry.encode(turn);
                 slot.resize(SLOT_BYTES as usize, 0);
@@ -141,7 +149,7 @@ impl HighWater {
             File::open(records)?.sync_all()?;
             Ok(Self { file, state: Mutex::new(State { turn: 1, entry, synced_at: Instant::now() }) })
         };
-        made().map_err(|why| Error::Directory(records.to_owned(), why))
+        create().map_err(|why| Error::Directory(records.to_owned(), why))
     }
 
     /// Opens the file of an existing store.
@@ -155,10 +163,10 @@ impl HighWater {
             Err(why) if matches!(why.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
                 // An earlier release's interrupted creation, or an empty folder that cannot be replaced: a mount or a
                 // link.
-                if only_drafts(records) {
+                if has_only_drafts(records) {
                     return Self::create(records);
                 }
-                return Err(if has_notes(records) {
+                return Err(if has_batches(records) {
                     Error::DamagedData { path: records.to_owned(), why: "its ledger is gone".to_owned() }
                 } else {
                     Error::OtherVersion(records.to_owned())
@@ -173,12 +181,12 @@ impl HighWater {
                 Err(_) => Err(Unreadable::Damaged),
             }
         });
-        let is_of_another = slots.iter().all(|slot| matches!(slot, Err(Unreadable::OtherVersion)));
+        let is_other_release = slots.iter().all(|slot| matches!(slot, Err(Unreadable::OtherVersion)));
         match slots.into_iter().filter_map(Result::ok).max_by_key(|(turn, _)| *turn) {
             Some((turn, entry)) => {
                 Ok(Self { file, state: Mutex::new(State { turn, entry, synced_at: Instant::now() }) })
             }
-            None if is_of_another => Err(Error::OtherVersion(records.to_owned())),
+            None if is_other_release => Err(Error::OtherVersion(records.to_owned())),
             None => Err(Error::DamagedData { path: records.to_owned(), why: "its ledger cannot be read".to_owned() }),
         }
     }
@@ -192,12 +200,12 @@ impl HighWater {
     ///
     /// # Errors
     /// If it cannot be written.
-    pub(super) fn change(&self, how: impl FnOnce(&mut Entry)) -> io::Result<()> {
+    pub(super) fn update(&self, edit: impl FnOnce(&mut Entry)) -> io::Result<()> {
         let state = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        how(&mut state.entry);
+        edit(&mut state.entry);
         state.turn += 1;
         self.file.write_all_at(&state.entry.encode(state.turn), state.turn % 2 * SLOT_BYTES)?;
-        if state.synced_at.elapsed() >= INTERVAL {
+        if state.synced_at.elapsed() >= SYNC_INTERVAL {
             self.file.sync_data()?;
             state.synced_at = Instant::now();
         }
@@ -208,39 +216,40 @@ impl HighWater {
     ///
     /// # Errors
     /// If it cannot be written.
-    pub(super) fn begin(&self, last: u64) -> io::Result<()> {
-        let entry = Entry { written: last, synced: last, has_log: true, place: 0, boot: boot(), ..self.entry() };
-        (0..2).try_for_each(|_| self.change(|kept| *kept = entry).and_then(|()| self.file.sync_data()))
+    pub(super) fn mark_synced(&self, last: u64) -> io::Result<()> {
+        let entry =
+            Entry { written: last, synced: last, has_log: true, min_seqno: 0, boot_id: boot_id(), ..self.entry() };
+        (0..2).try_for_each(|_| self.update(|current| *current = entry).and_then(|()| self.file.sync_data()))
     }
 }
 
 /// Returns whether the folder holds only the remains of an interrupted creation.
-fn only_drafts(records: &Path) -> bool {
+fn has_only_drafts(records: &Path) -> bool {
     let is_draft = |entry: io::Result<std::fs::DirEntry>| entry.is_ok_and(|entry| entry.file_name() == "ledger.new");
     std::fs::read_dir(records).is_ok_and(|mut entries| entries.all(is_draft))
 }
 
 /// Returns whether the records have a log or batch numbers, in which case the file once existed.
-fn has_notes(records: &Path) -> bool {
-    let has_one = |path: PathBuf| {
+fn has_batches(records: &Path) -> bool {
+    let find_batch_key = |path: PathBuf| {
         let (mut file, mut bytes) = (File::open(path).ok()?, Vec::new());
         // Overlap the reads, to find a match that spans two.
-        while file.by_ref().take(PIECE_BYTES).read_to_end(&mut bytes).ok()? > 0 {
-            if bytes.windows(NOTE.len()).any(|window| window == NOTE) {
+        while file.by_ref().take(CHUNK_BYTES).read_to_end(&mut bytes).ok()? > 0 {
+            if bytes.windows(BATCH_KEY.len()).any(|window| window == BATCH_KEY) {
                 return Some(());
             }
-            bytes.drain(..bytes.len().saturating_sub(NOTE.len()));
+            bytes.drain(..bytes.len().saturating_sub(BATCH_KEY.len()));
         }
         None
     };
     let is_log = |path: &Path| path.extension().is_some_and(|ending| ending == "log");
     let paths = std::fs::read_dir(records).into_iter().flatten().flatten().map(|entry| entry.path());
-    paths.into_iter().any(|path| is_log(&path) || has_one(path).is_some())
+    paths.into_iter().any(|path| is_log(&path) || find_batch_key(path).is_some())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Entry, HighWater};
+    use super::{Entry, Ledger};
     use crate::storage::engine::{EngineKind, Sync, open};
 
     /// A missing ledger is damage, not a sign of another release.
@@ -253,7 +262,7 @@ mod tests {
             drop(engine);
             let records = folder.path().join(name);
             std::fs::remove_file(records.join("ledger")).unwrap();
-            assert!(HighWater::open(&records).err().unwrap().to_string().contains("its ledger is gone"));
+            assert!(Ledger::open(&records).err().unwrap().to_string().contains("its ledger is gone"));
         }
     }
 
@@ -261,25 +270,25 @@ mod tests {
     fn ledger_survives_one_corrupt_slot_but_not_two() {
         let folder = tempfile::tempdir().unwrap();
         let records = folder.path().join("records");
-        let ledger = HighWater::create(&records).unwrap();
+        let ledger = Ledger::create(&records).unwrap();
         for written in 1..=5 {
-            ledger.change(|entry| *entry = Entry { written, ..*entry }).unwrap();
+            ledger.update(|entry| *entry = Entry { written, ..*entry }).unwrap();
         }
         drop(ledger);
         let path = records.join("ledger");
         let whole = std::fs::read(&path).unwrap();
-        assert_eq!(HighWater::open(&records).unwrap().entry().written, 5);
+        assert_eq!(Ledger::open(&records).unwrap().entry().written, 5);
         for (broken, left) in [(vec![0], 4), (vec![4096], 5), (vec![20], 4)].map(|(at, left)| (at, left)) {
             let mut bytes = whole.clone();
             // The fifth change is turn 6, in the first slot.
             broken.iter().for_each(|at: &usize| bytes[*at] ^= 1);
             std::fs::write(&path, bytes).unwrap();
-            assert_eq!(HighWater::open(&records).unwrap().entry().written, left, "{broken:?}");
+            assert_eq!(Ledger::open(&records).unwrap().entry().written, left, "{broken:?}");
         }
         let mut bytes = whole;
         (bytes[10], bytes[4106]) = (bytes[10] ^ 1, bytes[4106] ^ 1);
         std::fs::write(&path, bytes).unwrap();
-        assert!(HighWater::open(&records).err().unwrap().to_string().contains("ledger cannot be read"));
+        assert!(Ledger::open(&records).err().unwrap().to_string().contains("ledger cannot be read"));
     }
 
     #[test]
@@ -288,11 +297,11 @@ mod tests {
         let records = folder.path().join("records");
         std::fs::create_dir(&records).unwrap();
         std::fs::write(records.join("ledger.new"), b"half").unwrap();
-        assert_eq!(HighWater::open(&records).unwrap().entry().written, 0);
+        assert_eq!(Ledger::open(&records).unwrap().entry().written, 0);
         let (elsewhere, link) = (folder.path().join("elsewhere"), folder.path().join("link"));
         std::fs::create_dir(&elsewhere).unwrap();
         std::os::unix::fs::symlink(&elsewhere, &link).unwrap();
-        assert_eq!(HighWater::open(&link).unwrap().entry().written, 0);
+        assert_eq!(Ledger::open(&link).unwrap().entry().written, 0);
     }
 
     #[test]
@@ -301,6 +310,6 @@ mod tests {
         let records = folder.path().join("records");
         std::fs::create_dir(&records).unwrap();
         std::fs::write(records.join("0.jnl"), b"something").unwrap();
-        assert!(HighWater::open(&records).err().unwrap().to_string().contains("another release"));
+        assert!(Ledger::open(&records).err().unwrap().to_string().contains("another release"));
     }
 }

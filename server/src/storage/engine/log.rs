@@ -12,7 +12,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use crate::storage::engine::high_water::HighWater;
+use crate::storage::engine::high_water::Ledger;
 use crate::storage::engine::log::format::{Frame, Item, items};
 use crate::storage::engine::log::replay::{Replayed, replay};
 use crate::storage::engine::{EngineError, Sync};
@@ -23,9 +23,9 @@ const SEGMENT_BYTES: u64 = 32 * 1024 * 1024;
 
 /// Small synced batches are written over this many zeros. A sync that extends the file also commits the file system's
 /// journal, which about doubles its time.
-const ZEROS_BYTES: u64 = 256 * 1024;
+const PREALLOCATED_BYTES: u64 = 256 * 1024;
 /// Zeros are written a page at a time. Linux caches a larger write as one unit, and any change dirties all of it.
-static PAGE: [u8; 4096] = [0; 4096];
+static ZERO_PAGE: [u8; 4096] = [0; 4096];
 
 /// One file of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +33,7 @@ pub(super) struct Segment {
     /// The number of its first batch.
     pub(super) first: u64,
     /// The id of its store. It is in the file's name, so that a repair needs no other file.
-    store: u64,
+    store_id: u64,
     /// The length of its batches.
     bytes: u64,
 }
@@ -41,25 +41,25 @@ pub(super) struct Segment {
 impl Segment {
     /// Lists the segments in order, without their lengths.
     pub(super) fn all_in(folder: &Path) -> io::Result<Vec<Self>> {
-        let named = |name: &str| {
-            let (first, store) = name.strip_suffix(".log")?.split_once('-')?;
+        let parse_name = |name: &str| {
+            let (first, store_id) = name.strip_suffix(".log")?.split_once('-')?;
             let first = first.parse().ok().filter(|first| *first > 0)?;
-            Some(Self { first, store: u64::from_str_radix(store, 16).ok()?, bytes: 0 })
+            Some(Self { first, store_id: u64::from_str_radix(store_id, 16).ok()?, bytes: 0 })
         };
         let mut segments = Vec::new();
         for entry in std::fs::read_dir(folder)? {
-            segments.extend(entry?.file_name().to_str().and_then(named));
+            segments.extend(entry?.file_name().to_str().and_then(parse_name));
         }
         segments.sort_unstable();
         Ok(segments)
     }
 
     fn path(&self, folder: &Path) -> PathBuf {
-        folder.join(format!("{:020}-{:016x}.log", self.first, self.store))
+        folder.join(format!("{:020}-{:016x}.log", self.first, self.store_id))
     }
 
     fn seed(&self) -> u64 {
-        self.store ^ self.first.rotate_left(40)
+        self.store_id ^ self.first.rotate_left(40)
     }
 
     fn create(&self, folder: &Path) -> io::Result<File> {
@@ -67,19 +67,19 @@ impl Segment {
         File::open(folder)?.sync_all().map(|()| file)
     }
 
-    /// Cuts a torn last write off, and keeps it beside the segment.
-    fn cut(&self, folder: &Path) -> io::Result<File> {
+    /// Truncates a torn last write, and saves it in a file.
+    fn truncate_torn(&self, folder: &Path) -> io::Result<File> {
         let path = self.path(folder);
         let file = File::options().read(true).write(true).open(&path)?;
         let mut rest = vec![0; file.metadata()?.len().saturating_sub(self.bytes) as usize];
         file.read_exact_at(&mut rest, self.bytes)?;
         if let Some(last) = rest.iter().rposition(|byte| *byte != 0) {
-            let kept = path.with_extension(format!("torn-{}", self.bytes));
-            std::fs::write(&kept, &rest[..=last])?;
+            let saved = path.with_extension(format!("torn-{}", self.bytes));
+            std::fs::write(&saved, &rest[..=last])?;
             tracing::warn!(
                 "the log's last write was torn and never acknowledged: its {} bytes were cut off and saved in {}",
                 last + 1,
-                kept.display()
+                saved.display()
             );
         }
         file.set_len(self.bytes)?;
@@ -110,15 +110,15 @@ pub(crate) struct Pin(#[expect(dead_code, reason = "the log watches it until it 
 /// The open log.
 pub(super) struct Log {
     folder: PathBuf,
-    ledger: Arc<HighWater>,
+    ledger: Arc<Ledger>,
     /// The full segments, oldest first.
-    full: Vec<Segment>,
+    full_segments: Vec<Segment>,
     active: Segment,
     file: File,
     /// The end of the zeros ahead of the active segment's batches.
     zeroed_bytes: u64,
-    last: u64,
-    synced: u64,
+    last_batch: u64,
+    last_synced: u64,
     pins: Vec<Weak<u64>>,
 }
 
@@ -126,47 +126,60 @@ impl Log {
     /// Opens the log, and returns it with the changes after the checkpoint.
     ///
     /// # Errors
-    /// [`EngineError::Damaged`] if a batch up to `owed` is missing. No file is changed then.
+    /// [`EngineError::Damaged`] if a batch up to `required` is missing. No file changes then.
     pub(super) fn open(
         folder: &Path,
-        ledger: Arc<HighWater>,
-        (checkpointed, owed): (u64, u64),
+        ledger: Arc<Ledger>,
+        (checkpointed, required): (u64, u64),
     ) -> Result<(Self, Generation), EngineError> {
-        let store = ledger.entry().store;
-        let Replayed { segments: mut full, changes, last } = replay(folder, store, checkpointed, owed)?;
+        let store_id = ledger.entry().store_id;
+        let Replayed { segments: mut full, changes, last } = replay(folder, store_id, checkpointed, required)?;
         let (active, file) = match full.pop() {
-            Some(active) => (active, active.cut(folder)?),
+            Some(active) => (active, active.truncate_torn(folder)?),
             None => {
-                let active = Segment { first: last + 1, store, bytes: 0 };
+                let active = Segment { first: last + 1, store_id, bytes: 0 };
                 (active, active.create(folder)?)
             }
         };
-        ledger.begin(last)?;
+        ledger.mark_synced(last)?;
         let (folder, pins) = (folder.to_owned(), Vec::new());
-        Ok((Self { folder, ledger, full, active, file, zeroed_bytes: 0, last, synced: last, pins }, changes))
+        Ok((
+            Self {
+                folder,
+                ledger,
+                full_segments: full,
+                active,
+                file,
+                zeroed_bytes: 0,
+                last_batch: last,
+                last_synced: last,
+                pins,
+            },
+            changes,
+        ))
     }
 
     /// Lists the segments.
     pub(super) fn segments(&self) -> Vec<Segment> {
-        self.full.iter().copied().chain([self.active]).collect()
+        self.full_segments.iter().copied().chain([self.active]).collect()
     }
 
     /// Returns the size of all segments.
     pub(super) fn bytes(&self) -> u64 {
-        self.active.bytes + self.full.iter().map(|segment| segment.bytes).sum::<u64>()
+        self.active.bytes + self.full_segments.iter().map(|segment| segment.bytes).sum::<u64>()
     }
 
     /// Pins the batches from the next one on.
     pub(super) fn pin(&mut self) -> Pin {
-        let first = Arc::new(self.last + 1);
+        let first = Arc::new(self.last_batch + 1);
         self.pins.push(Arc::downgrade(&first));
         Pin(first)
     }
 
     /// Returns the last batch before all pinned ones.
-    pub(super) fn unpinned(&mut self) -> u64 {
+    pub(super) fn last_unpinned(&mut self) -> u64 {
         self.pins.retain(|pin| pin.strong_count() > 0);
-        self.pins.iter().filter_map(Weak::upgrade).map(|first| *first - 1).fold(self.last, u64::min)
+        self.pins.iter().filter_map(Weak::upgrade).map(|first| *first - 1).fold(self.last_batch, u64::min)
     }
 
     /// Appends frames as one atomic batch.
@@ -174,48 +187,50 @@ impl Log {
         if self.active.bytes >= SEGMENT_BYTES {
             self.start_segment()?;
         }
-        let mut ending = frames.pop().unwrap_or_default();
-        ending.commit(self.last + 1, self.synced);
-        frames.push(ending);
+        let mut last_frame = frames.pop().unwrap_or_default();
+        last_frame.commit(self.last_batch + 1, self.last_synced);
+        frames.push(last_frame);
         let end = self.active.bytes + frames.iter().map(|frame| frame.bytes() as u64).sum::<u64>();
         for mut frame in frames {
             self.file.write_all_at(frame.seal(self.active.seed(), self.active.bytes), self.active.bytes)?;
             self.active.bytes += frame.bytes() as u64;
-            if sync == Sync::Disk && self.active.bytes == end && (frame.bytes() as u64) < ZEROS_BYTES / 2 {
+            if sync == Sync::Disk && self.active.bytes == end && (frame.bytes() as u64) < PREALLOCATED_BYTES / 2 {
                 self.write_zeros_ahead();
             }
         }
-        self.last += 1;
-        if sync == Sync::Disk { self.sync() } else { self.ledger.change(|entry| entry.written = self.last) }
+        self.last_batch += 1;
+        if sync == Sync::Disk { self.sync() } else { self.ledger.update(|entry| entry.written = self.last_batch) }
     }
 
     fn write_zeros_ahead(&mut self) {
         if self.active.bytes >= self.zeroed_bytes {
-            let from = self.active.bytes.next_multiple_of(PAGE.len() as u64);
-            self.zeroed_bytes = from + ZEROS_BYTES;
+            let from = self.active.bytes.next_multiple_of(ZERO_PAGE.len() as u64);
+            self.zeroed_bytes = from + PREALLOCATED_BYTES;
             // A failure only costs speed. If the disk is full, a batch reports it.
-            let _ = (from..self.zeroed_bytes).step_by(PAGE.len()).try_for_each(|at| self.file.write_all_at(&PAGE, at));
+            let _ = (from..self.zeroed_bytes)
+                .step_by(ZERO_PAGE.len())
+                .try_for_each(|at| self.file.write_all_at(&ZERO_PAGE, at));
         }
     }
 
     /// Syncs all batches to disk.
     pub(super) fn sync(&mut self) -> io::Result<()> {
-        if self.synced < self.last {
+        if self.last_synced < self.last_batch {
             self.file.sync_data()?;
-            self.synced = self.last;
-            self.ledger.change(|entry| (entry.written, entry.synced) = (self.last, self.last))?;
+            self.last_synced = self.last_batch;
+            self.ledger.update(|entry| (entry.written, entry.synced) = (self.last_batch, self.last_batch))?;
         }
         Ok(())
     }
 
     /// Syncs the active segment and starts another, unless it is empty.
     pub(super) fn start_segment(&mut self) -> io::Result<()> {
-        if self.active.first <= self.last {
+        if self.active.first <= self.last_batch {
             self.sync()?;
             self.file.set_len(self.active.bytes)?;
-            let next = Segment { first: self.last + 1, bytes: 0, ..self.active };
+            let next = Segment { first: self.last_batch + 1, bytes: 0, ..self.active };
             (self.file, self.zeroed_bytes) = (next.create(&self.folder)?, 0);
-            self.full.push(std::mem::replace(&mut self.active, next));
+            self.full_segments.push(std::mem::replace(&mut self.active, next));
         }
         Ok(())
     }
@@ -223,8 +238,8 @@ impl Log {
     /// Forgets the segments that a checkpoint covers, and returns the number of the first batch that stays.
     pub(super) fn release(&mut self, checkpointed: u64) -> u64 {
         let covered = self.segments().iter().skip(1).take_while(|next| next.first <= checkpointed + 1).count();
-        self.full.drain(..covered);
-        self.full.first().unwrap_or(&self.active).first
+        self.full_segments.drain(..covered);
+        self.full_segments.first().unwrap_or(&self.active).first
     }
 }
 

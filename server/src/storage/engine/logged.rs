@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::storage::engine::checked::Checked;
 use crate::storage::engine::checkpoint::{CHUNK_BYTES, write_all_but_last};
-use crate::storage::engine::high_water::HighWater;
+use crate::storage::engine::high_water::Ledger;
 use crate::storage::engine::log::format::{Change, Frame};
 use crate::storage::engine::log::{Log, Pin, delete_before};
 use crate::storage::engine::long_keys::LongKeys;
@@ -22,7 +22,7 @@ use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Pace, Sync, V
 use crate::storage::generation::{self, Direction, Generation, Origin};
 
 /// The size of the log at which a checkpoint is due. A start reads this much.
-pub(crate) const LOG_BYTES: u64 = 128 * 1024 * 1024;
+pub(crate) const MAX_LOG_BYTES: u64 = 128 * 1024 * 1024;
 
 /// The size of the log, and the totals of the checkpoints since the start.
 #[derive(Clone, Copy, Debug, Default)]
@@ -52,13 +52,13 @@ impl Logged {
     ///
     /// # Errors
     /// [`EngineError::Damaged`] if a batch that the ledger or the engine knows of is missing.
-    pub(super) fn open(checked: Checked, ledger: Arc<HighWater>, folder: &Path) -> Result<Self, EngineError> {
-        let (note, checked) = (checked.note(), Arc::new(checked));
-        let owed = ledger.entry().owed().max(note.synced);
-        let (log, changes) = Log::open(folder, ledger, (note.number, owed))?;
+    pub(super) fn open(checked: Checked, ledger: Arc<Ledger>, folder: &Path) -> Result<Self, EngineError> {
+        let (info, checked) = (checked.batch_info(), Arc::new(checked));
+        let required = ledger.entry().last_required().max(info.synced);
+        let (log, changes) = Log::open(folder, ledger, (info.number, required))?;
         Ok(Self {
             folder: folder.to_owned(),
-            tables: LongKeys::over(Arc::clone(&checked) as Arc<dyn Engine>),
+            tables: LongKeys::wrap(Arc::clone(&checked) as Arc<dyn Engine>),
             checked,
             stats: Mutex::new(LogStats { bytes: log.bytes(), ..LogStats::default() }),
             log: Mutex::new(log),
@@ -80,8 +80,8 @@ impl Logged {
         change(&mut self.recent.write().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn failed(&self, error: std::io::Error) -> EngineError {
-        self.checked.explained(error.into())
+    fn engine_error(&self, error: std::io::Error) -> EngineError {
+        self.checked.classify_error(error.into())
     }
 
     /// Returns the size of the log.
@@ -109,24 +109,24 @@ impl Logged {
         self.log().pin()
     }
 
-    /// Logs frames and `own` edits as one batch. Only `own` become readable here. The authors of the frames must hold pins.
+    /// Logs frames and `edits` as one batch. Only `edits` become readable here. The frames' authors must hold pins.
     ///
     /// # Errors
     /// As [`Engine::write`].
-    pub(crate) fn append(&self, mut frames: Vec<Frame>, own: &mut Edits<'_>, sync: Sync) -> Result<(), EngineError> {
-        let own: Vec<_> = own.collect();
-        if !own.is_empty() {
+    pub(crate) fn append(&self, mut frames: Vec<Frame>, edits: &mut Edits<'_>, sync: Sync) -> Result<(), EngineError> {
+        let edits: Vec<_> = edits.collect();
+        if !edits.is_empty() {
             let mut frame = Frame::default();
-            own.iter().for_each(|edit| frame.push(Change::Edit(*edit)));
+            edits.iter().for_each(|edit| frame.push(Change::Edit(*edit)));
             frames.push(frame);
         }
         let mut log = self.log();
-        log.append(frames, sync).map_err(|error| self.failed(error))?;
+        log.append(frames, sync).map_err(|error| self.engine_error(error))?;
         self.lock_stats().bytes = log.bytes();
-        if !own.is_empty() {
+        if !edits.is_empty() {
             self.change_recent(|[latest, _]| {
                 let latest = Arc::make_mut(latest);
-                own.into_iter().for_each(|edit| latest.put(edit, Origin::Edited));
+                edits.into_iter().for_each(|edit| latest.put(edit, Origin::Edited));
             });
         }
         Ok(())
@@ -142,7 +142,7 @@ impl Logged {
         drop(pin);
         let (covered, recent) = {
             let mut log = self.log();
-            log.start_segment().map_err(|error| self.failed(error))?;
+            log.start_segment().map_err(|error| self.engine_error(error))?;
             let frozen = self.change_recent(|[latest, frozen]| {
                 // After a failed checkpoint, its changes are still to be written.
                 if frozen.is_edited() {
@@ -151,7 +151,7 @@ impl Logged {
                 *frozen = std::mem::take(latest);
                 Ok(Arc::clone(frozen))
             })?;
-            (log.unpinned(), frozen)
+            (log.last_unpinned(), frozen)
         };
         let mut last = write_all_but_last(&recent, self.tables.as_ref())?;
         if generation.is_edited() {
@@ -161,11 +161,11 @@ impl Logged {
             }
             last = write_all_but_last(generation, self.tables.as_ref())?;
         }
-        self.checked.cover(covered);
+        self.checked.set_checkpointed(covered);
         self.tables.write(&mut last.into_iter(), Sync::Disk)?;
         self.change_recent(|[_, frozen]| *frozen = Arc::default());
         let first = self.log().release(covered);
-        delete_before(&self.folder, first).map_err(|error| self.failed(error))
+        delete_before(&self.folder, first).map_err(|error| self.engine_error(error))
     }
 
     fn walk(&self, range: KeyRange<'_>, direction: Direction, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
@@ -208,12 +208,12 @@ impl Engine for Logged {
 
     fn write(&self, edits: &mut Edits<'_>, sync: Sync) -> Result<(), EngineError> {
         self.append(Vec::new(), edits, sync)?;
-        let is_due = self.change_recent(|[latest, _]| latest.bytes()) > CHUNK_BYTES || self.log_bytes() > LOG_BYTES;
+        let is_due = self.change_recent(|[latest, _]| latest.bytes()) > CHUNK_BYTES || self.log_bytes() > MAX_LOG_BYTES;
         if is_due { self.flush() } else { Ok(()) }
     }
 
     fn sync(&self) -> Result<(), EngineError> {
-        self.log().sync().map_err(|error| self.failed(error))
+        self.log().sync().map_err(|error| self.engine_error(error))
     }
 
     fn wants_syncs(&self) -> bool {
@@ -227,7 +227,7 @@ impl Engine for Logged {
                 Ok(bytes) => pace(bytes),
                 // A checkpoint has deleted it meanwhile.
                 Err(_) if self.log().segments().iter().all(|kept| kept.first != segment.first) => {}
-                Err(error) => return Err(self.checked.noted(error)),
+                Err(error) => return Err(self.checked.flag_damage(error)),
             }
         }
         self.tables.scrub(pace)

@@ -27,7 +27,7 @@ const HASH_BYTES: usize = 32;
 pub(super) struct LongKeys(Arc<dyn Engine>);
 
 impl LongKeys {
-    pub(super) fn over(engine: Arc<dyn Engine>) -> Arc<dyn Engine> {
+    pub(super) fn wrap(engine: Arc<dyn Engine>) -> Arc<dyn Engine> {
         Arc::new(Self(engine))
     }
 }
@@ -218,19 +218,19 @@ mod tests {
                     if ends[0] == ends[1] {
                         continue;
                     }
-                    let (range, most) = ((bound(&ends[0], &mut rng), bound(&ends[1], &mut rng)), rng.usize(1..30));
+                    let (range, limit) = ((bound(&ends[0], &mut rng), bound(&ends[1], &mut rng)), rng.usize(1..30));
                     let scanned = |scan: fn(&dyn Engine, KeyRange<'_>, &mut VisitRecord<'_>) -> _| {
                         let mut found = Vec::new();
                         let outcome: Result<(), EngineError> = scan(engine.as_ref(), range, &mut |key, value| {
                             found.push((key.to_vec(), value.to_vec()));
-                            if found.len() == most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                            if found.len() == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
                         });
                         outcome.map(|()| found).unwrap()
                     };
                     let expected = || model.range::<[u8], _>(range).map(|(key, value)| (key.clone(), value.clone()));
-                    assert!(scanned(|it, range, visit| it.scan(range, visit)).into_iter().eq(expected().take(most)));
+                    assert!(scanned(|it, range, visit| it.scan(range, visit)).into_iter().eq(expected().take(limit)));
                     let back = scanned(|it, range, visit| it.scan_back(range, visit));
-                    assert!(back.into_iter().eq(expected().rev().take(most)));
+                    assert!(back.into_iter().eq(expected().rev().take(limit)));
                 }
                 engine.flush().unwrap();
             }

@@ -34,7 +34,7 @@ pub(super) fn file(folder: &Path) -> PathBuf {
     folder.join("data.redb")
 }
 
-fn failed(error: impl Into<redb::Error>) -> EngineError {
+fn engine_error(error: impl Into<redb::Error>) -> EngineError {
     match error.into() {
         redb::Error::Io(why) => EngineError::from(why),
         redb::Error::Corrupted(why) => EngineError::Damaged(format!("redb says: {why}")),
@@ -43,14 +43,14 @@ fn failed(error: impl Into<redb::Error>) -> EngineError {
 }
 
 /// Classifies a failure to open as damage, unless it is the system's or the file is in use.
-fn opening(error: DatabaseError) -> EngineError {
+fn open_error(error: DatabaseError) -> EngineError {
     match error {
         DatabaseError::DatabaseAlreadyOpen => EngineError::Failed("another process has the records open".to_owned()),
         DatabaseError::Storage(StorageError::Io(why)) if why.kind() == std::io::ErrorKind::InvalidData => {
             EngineError::Damaged(format!("redb says: {why}"))
         }
         DatabaseError::Storage(StorageError::Io(why)) if is_system_error(&why) => EngineError::from(why),
-        error => match failed(error) {
+        error => match engine_error(error) {
             EngineError::Failed(why) => EngineError::Damaged(why),
             other => other,
         },
@@ -64,8 +64,8 @@ impl Redb {
         std::fs::create_dir_all(folder)?;
         let mut builder = Database::builder();
         builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
-        let pages = Pages::open(file(folder)).map_err(opening)?;
-        let database = builder.create_with_backend(pages.clone()).map_err(opening)?;
+        let pages = Pages::open(file(folder)).map_err(open_error)?;
+        let database = builder.create_with_backend(pages.clone()).map_err(open_error)?;
         let engine = Self { database, pages: Some(pages) };
         // So that there is a table to read.
         engine.write(&mut std::iter::empty(), Sync::Disk)?;
@@ -73,34 +73,34 @@ impl Redb {
     }
 
     fn commit(&self, edits: &mut Edits<'_>, durability: Durability) -> Result<(), EngineError> {
-        let mut writing = self.database.begin_write().map_err(failed)?;
-        writing.set_durability(durability).map_err(failed)?;
+        let mut txn = self.database.begin_write().map_err(engine_error)?;
+        txn.set_durability(durability).map_err(engine_error)?;
         {
-            let mut records = writing.open_table(RECORDS).map_err(failed)?;
+            let mut records = txn.open_table(RECORDS).map_err(engine_error)?;
             for (key, edit) in edits {
                 match edit {
-                    Some(value) => drop(records.insert(key, value).map_err(failed)?),
-                    None => drop(records.remove(key).map_err(failed)?),
+                    Some(value) => drop(records.insert(key, value).map_err(engine_error)?),
+                    None => drop(records.remove(key).map_err(engine_error)?),
                 }
             }
         }
-        writing.commit().map_err(failed)
+        txn.commit().map_err(engine_error)
     }
 }
 
 impl<D: ReadableDatabase> Redb<D> {
     fn read(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
-        let reading = self.database.begin_read().map_err(failed)?;
-        let records = reading.open_table(RECORDS).map_err(failed)?;
-        let found = records.get(key).map_err(failed)?;
+        let txn = self.database.begin_read().map_err(engine_error)?;
+        let records = txn.open_table(RECORDS).map_err(engine_error)?;
+        let found = records.get(key).map_err(engine_error)?;
         Ok(found.map(|value| value.value().to_vec()))
     }
 
     fn walk(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        let reading = self.database.begin_read().map_err(failed)?;
-        let records = reading.open_table(RECORDS).map_err(failed)?;
-        for item in records.range::<&[u8]>(range).map_err(failed)? {
-            let (key, value) = item.map_err(failed)?;
+        let txn = self.database.begin_read().map_err(engine_error)?;
+        let records = txn.open_table(RECORDS).map_err(engine_error)?;
+        for item in records.range::<&[u8]>(range).map_err(engine_error)? {
+            let (key, value) = item.map_err(engine_error)?;
             if visit(key.value(), value.value()).is_break() {
                 break;
             }
@@ -109,10 +109,10 @@ impl<D: ReadableDatabase> Redb<D> {
     }
 
     fn walk_back(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        let reading = self.database.begin_read().map_err(failed)?;
-        let records = reading.open_table(RECORDS).map_err(failed)?;
-        for item in records.range::<&[u8]>(range).map_err(failed)?.rev() {
-            let (key, value) = item.map_err(failed)?;
+        let txn = self.database.begin_read().map_err(engine_error)?;
+        let records = txn.open_table(RECORDS).map_err(engine_error)?;
+        for item in records.range::<&[u8]>(range).map_err(engine_error)?.rev() {
+            let (key, value) = item.map_err(engine_error)?;
             if visit(key.value(), value.value()).is_break() {
                 break;
             }
@@ -157,7 +157,7 @@ impl Engine for Redb {
 }
 
 /// The offset of the header flags that say whether the file was closed.
-const FLAGS_AT: usize = 9;
+const FLAGS_OFFSET: usize = 9;
 /// The flags for a file that was not closed, or whose last commit was not synced.
 const NEEDS_REPAIR: u8 = 2 | 8;
 
@@ -167,13 +167,13 @@ impl Redb<ReadOnlyDatabase> {
         let path = file(folder);
         let header = File::options().read(true).write(true).open(&path)?;
         let mut flags = [0];
-        header.read_exact_at(&mut flags, FLAGS_AT as u64)?;
-        header.write_all_at(&[flags[0] & !NEEDS_REPAIR], FLAGS_AT as u64)?;
+        header.read_exact_at(&mut flags, FLAGS_OFFSET as u64)?;
+        header.write_all_at(&[flags[0] & !NEEDS_REPAIR], FLAGS_OFFSET as u64)?;
         drop(header);
         let mut builder = Database::builder();
         // In this mode a reader trusts the last commit, and needs nothing else of the file.
         builder.set_cache_size(CACHE_BYTES).set_concurrency_mode(ConcurrencyMode::SingleWriter);
-        catching_panics(|| Ok(Self { database: builder.open_read_only(path).map_err(opening)?, pages: None }))
+        catching_panics(|| Ok(Self { database: builder.open_read_only(path).map_err(open_error)?, pages: None }))
     }
 }
 
@@ -182,7 +182,7 @@ thread_local! {
 }
 
 /// Returns whether this thread is catching panics. Otherwise a panic aborts the process.
-pub(super) fn bears_panic() -> bool {
+pub(super) fn is_catching_panics() -> bool {
     IS_CATCHING.get()
 }
 
@@ -195,11 +195,11 @@ fn catching_panics<T>(read: impl FnOnce() -> Result<T, EngineError>) -> Result<T
 }
 
 /// Suspends that for the caller's visitor, whose panics are real bugs.
-fn without_catching<T>(take: impl FnOnce() -> T) -> T {
+fn without_catching<T>(visit: impl FnOnce() -> T) -> T {
     IS_CATCHING.set(false);
-    let taken = take();
+    let result = visit();
     IS_CATCHING.set(true);
-    taken
+    result
 }
 
 impl Engine for Redb<ReadOnlyDatabase> {

@@ -14,15 +14,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::error::Error;
-use crate::storage::engine::batch_number::{Missing, Note};
+use crate::storage::engine::batch_number::{BatchInfo, MissingBatches};
 use crate::storage::engine::checkpoint::CHUNK_BYTES;
 use crate::storage::engine::fjall::rescue::{self, Tables};
-use crate::storage::engine::high_water::{Entry, HighWater};
+use crate::storage::engine::high_water::{Entry, Ledger};
 use crate::storage::engine::log::replay;
 use crate::storage::engine::logged::Logged;
-use crate::storage::engine::salvage::{salvage, salvage_by_name};
-use crate::storage::engine::unreadable::{copy_through, remove};
-use crate::storage::engine::{Edits, Engine, EngineError, EngineKind, Loss, REFILLED, Sync, beside, open_logged, redb};
+use crate::storage::engine::salvage::{salvage, salvage_keys};
+use crate::storage::engine::unreadable::{copy_lossy, remove_folder};
+use crate::storage::engine::{
+    BOOTSTRAP_MARKER, Edits, Engine, EngineError, EngineKind, Loss, Sync, open_logged, redb, with_suffix,
+};
 use crate::storage::generation::{Generation, Origin};
 
 /// The result of a repair.
@@ -39,9 +41,9 @@ pub type Wanted<'a> = dyn Fn(&[u8]) -> bool + 'a;
 /// A callback that writes further records into the repaired store.
 pub type Complete<'a> = dyn Fn(&Arc<dyn Engine>, &mut Loss) -> Result<(), EngineError> + 'a;
 
-/// Renames the records with the suffix `ending`, and replaces them with the intact, wanted ones plus what `complete`
-/// writes. The damaged records are not read if none are wanted. With `is_refilled`, the new store is marked as being
-/// bootstrapped before it takes their place.
+/// Renames the records by adding `suffix`, and replaces them with the intact, wanted ones plus what `complete`
+/// writes. The damaged records are not read if none are wanted. With `is_bootstrapping`, the new store is marked as
+/// such before it takes their place.
 ///
 /// # Errors
 /// If the new store cannot be written, or records are wanted and the old store is wholly unreadable. The old store then
@@ -49,19 +51,20 @@ pub type Complete<'a> = dyn Fn(&Arc<dyn Engine>, &mut Loss) -> Result<(), Engine
 pub fn mend(
     kind: EngineKind,
     directory: &Path,
-    ending: &str,
+    suffix: &str,
     wanted: Option<&Wanted<'_>>,
     complete: &Complete<'_>,
-    is_refilled: bool,
+    is_bootstrapping: bool,
 ) -> Result<Mended, Error> {
     let Some(path) = kind.path(directory) else {
         let why = "in-memory records cannot be repaired".to_owned();
         return Err(Error::of_records(directory, EngineError::Failed(why)));
     };
-    let (mending, mended, scratch) = (beside(&path, ".mending"), beside(&path, ".mended"), beside(&path, ".scratch"));
+    let (mending, mended, scratch) =
+        (with_suffix(&path, ".mending"), with_suffix(&path, ".mended"), with_suffix(&path, ".scratch"));
     let io_failed = |why| Error::of_records(&path, EngineError::from(why));
-    remove(&mending).and_then(|()| remove(&scratch)).map_err(io_failed)?;
-    let ledger = HighWater::create(&mending)?;
+    remove_folder(&mending).and_then(|()| remove_folder(&scratch)).map_err(io_failed)?;
+    let ledger = Ledger::create(&mending)?;
     let mut loss = Loss::default();
     let write = |loss: &mut Loss| -> Result<(), EngineError> {
         let records = open_logged(kind, &mending, ledger)?;
@@ -71,17 +74,17 @@ pub fn mend(
         let records: Arc<dyn Engine> = Arc::new(records);
         complete(&records, loss)?;
         records.sync()?;
-        if is_refilled {
-            File::create(mending.join(REFILLED))?.sync_all()?;
+        if is_bootstrapping {
+            File::create(mending.join(BOOTSTRAP_MARKER))?.sync_all()?;
             File::open(&mending)?.sync_all()?;
         }
         Ok(())
     };
     write(&mut loss).map_err(|error| Error::of_records(&path, error))?;
     let exchange = || -> io::Result<Option<PathBuf>> {
-        remove(&scratch)?;
+        remove_folder(&scratch)?;
         std::fs::rename(&mending, &mended)?;
-        let aside = path.exists().then(|| beside(&path, ending));
+        let aside = path.exists().then(|| with_suffix(&path, suffix));
         if let Some(aside) = &aside {
             std::fs::rename(&path, aside)?;
         }
@@ -93,12 +96,12 @@ pub fn mend(
 }
 
 /// Completes a repair that was interrupted between two renames.
-pub(super) fn finish(path: &Path) -> Result<(), Error> {
-    let mended = beside(path, ".mended");
+pub(super) fn finish_interrupted(path: &Path) -> Result<(), Error> {
+    let mended = with_suffix(path, ".mended");
     if !mended.exists() {
         return Ok(());
     }
-    let done = if path.exists() { remove(&mended) } else { std::fs::rename(&mended, path) };
+    let done = if path.exists() { remove_folder(&mended) } else { std::fs::rename(&mended, path) };
     done.map_err(|why| Error::of_records(path, EngineError::from(why)))
 }
 
@@ -111,7 +114,7 @@ fn copy_readable(
     wanted: &Wanted<'_>,
     loss: &mut Loss,
 ) -> Result<(), EngineError> {
-    let entry = HighWater::open(path).map_or_else(|_| Entry::default(), |ledger| ledger.entry());
+    let entry = Ledger::open(path).map_or_else(|_| Entry::default(), |ledger| ledger.entry());
     let mut changes = Generation::default();
     let (old, tables): (Box<dyn Engine>, _) = if kind == EngineKind::Fjall {
         let (opened, tables) = rescue::open_readable(path, scratch, &entry, loss)?;
@@ -125,15 +128,15 @@ fn copy_readable(
         (Box::new(opened), tables)
     } else {
         std::fs::create_dir_all(scratch)?;
-        copy_through(&redb::file(path), &mut File::create(redb::file(scratch))?)?;
+        copy_lossy(&redb::file(path), &mut File::create(redb::file(scratch))?)?;
         (Box::new(redb::Redb::open_unchecked(scratch)?), None)
     };
-    let checkpointed = Note::read(old.as_ref()).ok().map(|note| note.map_or(0, |note| note.number));
-    let owed = entry.owed_by(old.as_ref());
-    if let Some(last) = checkpointed.filter(|last| !entry.has_log && *last < owed) {
-        loss.other.push(format!("{} at the end", Missing::between(last, owed)));
+    let checkpointed = BatchInfo::read(old.as_ref()).ok().map(|info| info.map_or(0, |note| note.number));
+    let required = entry.last_required_for(old.as_ref());
+    if let Some(last) = checkpointed.filter(|last| !entry.has_log && *last < required) {
+        loss.other.push(format!("{} at the end", MissingBatches::between(last, required)));
     }
-    replay::salvage(path, (checkpointed, if entry.has_log { owed } else { 0 }), wanted, &mut changes, loss)?;
+    replay::salvage(path, (checkpointed, if entry.has_log { required } else { 0 }), wanted, &mut changes, loss)?;
     copy(old.as_ref(), tables.as_ref(), new.checked(), wanted, loss)?;
     loss.kept += changes.edits().filter(|(key, value)| value.is_some() && new.get(key) == Ok(None)).count() as u64;
     new.checkpoint(&changes, None)
@@ -166,7 +169,7 @@ fn copy(
     salvage(old, loss, &mut keep)?;
     if let Some(tables) = tables.filter(|_| !loss.ranges.is_empty()) {
         let keys = tables.keys_within(&loss.ranges)?;
-        salvage_by_name(old, keys, loss, &mut keep)?;
+        salvage_keys(old, keys, loss, &mut keep)?;
     }
     write(&mut batch)
 }
@@ -174,7 +177,7 @@ fn copy(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::engine::{is_refilled, open, set_filled};
+    use crate::storage::engine::{finish_bootstrap, is_bootstrapping, open};
 
     #[test]
     fn open_completes_or_discards_a_repair_interrupted_between_renames() {
@@ -200,15 +203,15 @@ mod tests {
     fn bootstrap_marker_survives_an_interrupted_repair_until_cleared() {
         let (folder, kind) = (tempfile::tempdir().unwrap(), EngineKind::Fjall);
         let (records, mended) = (folder.path().join("records"), folder.path().join("records.mended"));
-        for others_fill in [true, false] {
-            mend(kind, folder.path(), &format!(".damaged-{others_fill}"), None, &|_, _| Ok(()), others_fill).unwrap();
+        for bootstraps in [true, false] {
+            mend(kind, folder.path(), &format!(".damaged-{bootstraps}"), None, &|_, _| Ok(()), bootstraps).unwrap();
             std::fs::rename(&records, &mended).unwrap();
-            finish(&records).unwrap();
-            assert_eq!(is_refilled(kind, folder.path()), others_fill);
+            finish_interrupted(&records).unwrap();
+            assert_eq!(is_bootstrapping(kind, folder.path()), bootstraps);
         }
         mend(kind, folder.path(), ".damaged", None, &|_, _| Ok(()), true).unwrap();
-        set_filled(kind, folder.path()).unwrap();
-        assert!(!is_refilled(kind, folder.path()));
+        finish_bootstrap(kind, folder.path()).unwrap();
+        assert!(!is_bootstrapping(kind, folder.path()));
     }
 
     /// A damaged block whose records have all been overwritten must not cost the newer records in its range.

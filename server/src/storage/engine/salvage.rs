@@ -6,13 +6,13 @@
 use std::fmt;
 use std::ops::{Bound, ControlFlow};
 
-use crate::storage::engine::batch_number::NOTE;
+use crate::storage::engine::batch_number::BATCH_KEY;
 use crate::storage::engine::{Engine, EngineError, envelope};
 
 /// The maximum number of ranges in a report.
-const NAMED: usize = 20;
+const MAX_REPORTED_RANGES: usize = 20;
 /// The maximum number of lost keys that are remembered.
-const KEYS: usize = 10_000;
+const MAX_LOST_KEYS: usize = 10_000;
 /// The bisection's precision: this many bytes after the common prefix.
 const STEP_BYTES: usize = 16;
 
@@ -35,7 +35,7 @@ impl Loss {
     /// Counts a record that does not match its checksum.
     pub(super) fn add_record(&mut self, key: &[u8]) {
         self.records += 1;
-        if self.keys.len() < KEYS && !key.is_empty() {
+        if self.keys.len() < MAX_LOST_KEYS && !key.is_empty() {
             self.keys.push(key.to_vec());
         }
     }
@@ -49,17 +49,17 @@ impl Loss {
 
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut what = self.other.clone();
+        let mut parts = self.other.clone();
         if self.records > 0 {
-            what.push(format!("{} records that do not match their checksums", self.records));
+            parts.push(format!("{} records that do not match their checksums", self.records));
         }
-        for (from, upto) in self.ranges.iter().take(NAMED) {
-            what.push(format!("the records between {} and {}", from.escape_ascii(), upto.escape_ascii()));
+        for (from, upto) in self.ranges.iter().take(MAX_REPORTED_RANGES) {
+            parts.push(format!("the records between {} and {}", from.escape_ascii(), upto.escape_ascii()));
         }
-        if self.ranges.len() > NAMED {
-            what.push(format!("{} more ranges", self.ranges.len() - NAMED));
+        if self.ranges.len() > MAX_REPORTED_RANGES {
+            parts.push(format!("{} more ranges", self.ranges.len() - MAX_REPORTED_RANGES));
         }
-        if what.is_empty() { f.write_str("nothing") } else { f.write_str(&what.join("; ")) }
+        if parts.is_empty() { f.write_str("nothing") } else { f.write_str(&parts.join("; ")) }
     }
 }
 
@@ -79,7 +79,7 @@ pub(super) fn salvage(
         let scanned = scan_in_order(from, &at, &mut |key, value| {
             seen += 1;
             match value {
-                _ if key == NOTE => {}
+                _ if key == BATCH_KEY => {}
                 Some(value) => {
                     last.clear();
                     last.extend_from_slice(key);
@@ -100,9 +100,9 @@ pub(super) fn salvage(
         last.clone_from(&next);
         at = Bound::Included(next);
     }
-    let gone = from.count().unwrap_or(0).saturating_sub(seen);
-    if gone > 0 {
-        loss.other.push(format!("{gone} records in damaged pages"));
+    let unread = from.count().unwrap_or(0).saturating_sub(seen);
+    if unread > 0 {
+        loss.other.push(format!("{unread} records in damaged pages"));
     }
     Ok(())
 }
@@ -111,13 +111,13 @@ pub(super) fn salvage(
 ///
 /// # Errors
 /// Those of `keep`.
-pub(super) fn salvage_by_name(
+pub(super) fn salvage_keys(
     from: &dyn Engine,
     keys: impl IntoIterator<Item = Vec<u8>>,
     loss: &mut Loss,
     mut keep: impl FnMut(&[u8], &[u8]) -> Result<(), EngineError>,
 ) -> Result<(), EngineError> {
-    for key in keys.into_iter().filter(|key| key != NOTE) {
+    for key in keys.into_iter().filter(|key| key != BATCH_KEY) {
         let found = from.get(&key);
         match found.as_ref().map(|record| record.as_ref().map(|record| envelope::unseal(&key, record))) {
             // It was removed.
@@ -132,7 +132,7 @@ pub(super) fn salvage_by_name(
     Ok(())
 }
 
-/// Called with a key, and its value if the record is whole.
+/// Called with a key, and its value if that is intact.
 type VisitValue<'a> = dyn FnMut(&[u8], Option<&[u8]>) -> ControlFlow<()> + 'a;
 
 /// Visits records from `start` while the intact ones are in ascending order. The pages of a damaged tree may form a
@@ -140,7 +140,7 @@ type VisitValue<'a> = dyn FnMut(&[u8], Option<&[u8]>) -> ControlFlow<()> + 'a;
 fn scan_in_order(from: &dyn Engine, start: &Bound<Vec<u8>>, visit: &mut VisitValue<'_>) -> Result<(), EngineError> {
     let (mut before, mut is_in_order) = (None::<Vec<u8>>, true);
     from.scan((start.as_ref().map(Vec::as_slice), Bound::Unbounded), &mut |key, record| {
-        let value = envelope::unseal(key, record).filter(|_| key != NOTE);
+        let value = envelope::unseal(key, record).filter(|_| key != BATCH_KEY);
         if value.is_some() {
             is_in_order = match (&before, start) {
                 (Some(before), _) => key > before.as_slice(),
@@ -162,11 +162,11 @@ fn scan_in_order(from: &dyn Engine, start: &Bound<Vec<u8>>, visit: &mut VisitVal
 /// Returns the nearest key after `last` from which records can be read, as far as bisection finds it, or `None`. A scan
 /// from there must reach an intact record or the end; otherwise the salvage would make no progress.
 fn next_readable(from: &dyn Engine, last: &[u8]) -> Option<Vec<u8>> {
-    let mut until_whole = |_: &[u8], value: Option<&[u8]>| match value {
+    let mut until_intact = |_: &[u8], value: Option<&[u8]>| match value {
         Some(_) => ControlFlow::Break(()),
         None => ControlFlow::Continue(()),
     };
-    let mut is_readable = |key: &[u8]| scan_in_order(from, &Bound::Included(key.to_vec()), &mut until_whole).is_ok();
+    let mut is_readable = |key: &[u8]| scan_in_order(from, &Bound::Included(key.to_vec()), &mut until_intact).is_ok();
     // Probe ever farther: increment the last byte of the whole key, then of ever shorter prefixes.
     let (mut unreadable, mut readable) = (last.to_vec(), None);
     for len in (0..=last.len()).rev() {
@@ -192,7 +192,7 @@ fn next_readable(from: &dyn Engine, last: &[u8]) -> Option<Vec<u8>> {
     let mut readable = readable?;
     let shared = unreadable.iter().zip(&readable).take_while(|(one, other)| one == other).count();
     for _ in 0..STEP_BYTES * 8 {
-        let between = halfway(&unreadable, &readable, shared + STEP_BYTES);
+        let between = midpoint(&unreadable, &readable, shared + STEP_BYTES);
         if between <= unreadable || between >= readable {
             break;
         }
@@ -202,7 +202,7 @@ fn next_readable(from: &dyn Engine, last: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Returns the midpoint of two keys, read as fractions of `len` bytes.
-fn halfway(low: &[u8], high: &[u8], len: usize) -> Vec<u8> {
+fn midpoint(low: &[u8], high: &[u8], len: usize) -> Vec<u8> {
     let byte = |key: &[u8], at: usize| u32::from(key.get(at).copied().unwrap_or(0));
     let mut carry = 0;
     let mut sum: Vec<u32> = (0..len)
@@ -233,14 +233,14 @@ mod tests {
     use crate::storage::engine::{Edits, KeyRange, Sync, VisitRecord};
 
     /// Cannot read some of its records.
-    struct Holed {
+    struct DamagedEngine {
         records: BTreeMap<Vec<u8>, Vec<u8>>,
         holes: Vec<RangeInclusive<Vec<u8>>>,
-        /// Behind this one comes the first again.
-        turns_back_at: Option<Vec<u8>>,
+        /// A scan restarts at this key.
+        cycles_at: Option<Vec<u8>>,
     }
 
-    impl Engine for Holed {
+    impl Engine for DamagedEngine {
         fn get(&self, _: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
             Ok(None)
         }
@@ -250,7 +250,7 @@ mod tests {
                 if self.holes.iter().any(|hole| hole.contains(key)) {
                     return Err(EngineError::Damaged("a hole".to_owned()));
                 }
-                if self.turns_back_at.as_ref() == Some(key) {
+                if self.cycles_at.as_ref() == Some(key) {
                     return self.scan((Bound::Unbounded, Bound::Unbounded), visit);
                 }
                 if visit(key, record).is_break() {
@@ -290,9 +290,9 @@ mod tests {
         records.insert(keys[7].clone(), b"something else".to_vec());
         let hole = |from: usize, upto: usize| keys[from].clone()..=keys[upto].clone();
         let holes = vec![hole(0, 3), hole(100, 130), hole(140, 140), hole(4_990, 4_999)];
-        let holed = Holed { records, holes, turns_back_at: Some(keys[2_000].clone()) };
+        let engine = DamagedEngine { records, holes, cycles_at: Some(keys[2_000].clone()) };
         let (mut loss, mut kept) = (Loss::default(), Vec::new());
-        salvage(&holed, &mut loss, |key, _| {
+        salvage(&engine, &mut loss, |key, _| {
             kept.push(key.to_vec());
             Ok(())
         })
@@ -303,7 +303,7 @@ mod tests {
         assert!(loss.to_string().matches("the records between").count() == 5);
     }
 
-    /// A page whose keys are damaged has records under them that are not whole, and an end that cannot be read.
+    /// A page with damaged keys yields corrupt records, and then an unreadable range.
     #[test]
     fn salvage_resumes_after_corrupt_records_followed_by_an_unreadable_range() {
         let key = |n: u32| [b"K".as_slice(), &n.to_be_bytes()].concat();
@@ -313,9 +313,9 @@ mod tests {
             envelope::seal(&key(n), b"value", &mut record);
             records.insert(key(n), if (40..50).contains(&n) { b"no record".to_vec() } else { record });
         }
-        let holed = Holed { records, holes: vec![key(50)..=key(60)], turns_back_at: None };
+        let engine = DamagedEngine { records, holes: vec![key(50)..=key(60)], cycles_at: None };
         let (mut loss, mut kept) = (Loss::default(), 0);
-        salvage(&holed, &mut loss, |_, _| {
+        salvage(&engine, &mut loss, |_, _| {
             kept += 1;
             Ok(())
         })
@@ -325,9 +325,9 @@ mod tests {
 
     #[test]
     fn midpoint_of_two_keys_is_their_average() {
-        assert_eq!(halfway(&[1], &[2], 2), [1, 128]);
-        assert_eq!(halfway(&[], &[255], 1), [127]);
-        assert_eq!(halfway(&[255, 255], &[255, 255], 2), [255, 255]);
-        assert_eq!(halfway(&[0, 255], &[1, 1], 3), [1, 0, 0]);
+        assert_eq!(midpoint(&[1], &[2], 2), [1, 128]);
+        assert_eq!(midpoint(&[], &[255], 1), [127]);
+        assert_eq!(midpoint(&[255, 255], &[255, 255], 2), [255, 255]);
+        assert_eq!(midpoint(&[0, 255], &[1, 1], 3), [1, 0, 0]);
     }
 }

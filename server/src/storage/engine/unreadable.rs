@@ -6,11 +6,11 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 /// The read size.
-const PIECE_BYTES: usize = 1024 * 1024;
+const CHUNK_BYTES: usize = 1024 * 1024;
 /// The unit that is skipped: the size that disks and file systems cover with one checksum.
 const SECTOR_BYTES: usize = 4096;
 /// The filler for unreadable bytes. Not 0, which would look like space that was never written.
-const UNREADABLE: u8 = 0xff;
+const FILLER: u8 = 0xff;
 
 /// Returns whether the error means lost data. On Linux: a device error, a bad medium (`ENODATA`), or a checksum
 /// mismatch in the disk (`EILSEQ`) or the file system (`EBADMSG`, `EUCLEAN`).
@@ -24,18 +24,18 @@ pub(super) fn is_unreadable(why: &io::Error) -> bool {
 ///
 /// # Errors
 /// If it cannot be opened, or reading fails for another reason than that the disk has lost it, or writing fails.
-pub(super) fn copy_through(from: &Path, into: &mut impl Write) -> io::Result<()> {
+pub(super) fn copy_lossy(from: &Path, into: &mut impl Write) -> io::Result<()> {
     let file = File::open(from)?;
-    let mut piece = vec![0; PIECE_BYTES];
+    let mut chunk = vec![0; CHUNK_BYTES];
     let (mut at, len) = (0, file.metadata()?.len());
     while at < len {
-        let size = usize::try_from(len - at).map_or(PIECE_BYTES, |left| left.min(PIECE_BYTES));
-        let piece = &mut piece[..size];
-        match file.read_exact_at(piece, at) {
-            Err(why) if is_unreadable(&why) => read_sectors(&file, piece, at)?,
+        let size = usize::try_from(len - at).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
+        let chunk = &mut chunk[..size];
+        match file.read_exact_at(chunk, at) {
+            Err(why) if is_unreadable(&why) => read_sectors(&file, chunk, at)?,
             read => read?,
         }
-        into.write_all(piece)?;
+        into.write_all(chunk)?;
         at += size as u64;
     }
     Ok(())
@@ -44,30 +44,30 @@ pub(super) fn copy_through(from: &Path, into: &mut impl Write) -> io::Result<()>
 /// Reads a file in the same way, and returns whether all of it was readable.
 ///
 /// # Errors
-/// As [`copy_through`].
-pub(super) fn read_through(from: &Path) -> io::Result<(Vec<u8>, bool)> {
+/// As [`copy_lossy`].
+pub(super) fn read_lossy(from: &Path) -> io::Result<(Vec<u8>, bool)> {
     match std::fs::read(from) {
         Err(why) if is_unreadable(&why) => {
             let mut bytes = Vec::new();
-            copy_through(from, &mut bytes)?;
+            copy_lossy(from, &mut bytes)?;
             Ok((bytes, false))
         }
         read => Ok((read?, true)),
     }
 }
 
-fn read_sectors(file: &File, piece: &mut [u8], at: u64) -> io::Result<()> {
-    for (index, sector) in piece.chunks_mut(SECTOR_BYTES).enumerate() {
+fn read_sectors(file: &File, chunk: &mut [u8], at: u64) -> io::Result<()> {
+    for (index, sector) in chunk.chunks_mut(SECTOR_BYTES).enumerate() {
         match file.read_exact_at(sector, at + (index * SECTOR_BYTES) as u64) {
-            Err(why) if is_unreadable(&why) => sector.fill(UNREADABLE),
+            Err(why) if is_unreadable(&why) => sector.fill(FILLER),
             read => read?,
         }
     }
     Ok(())
 }
 
-/// Removes a folder that need not be there.
-pub(super) fn remove(path: &Path) -> io::Result<()> {
+/// Removes a folder, if it exists.
+pub(super) fn remove_folder(path: &Path) -> io::Result<()> {
     match std::fs::remove_dir_all(path) {
         Err(why) if why.kind() != io::ErrorKind::NotFound => Err(why),
         _ => Ok(()),
@@ -91,23 +91,23 @@ mod tests {
     #[test]
     fn readable_file_is_copied_and_read_unchanged() {
         let folder = tempfile::tempdir().unwrap();
-        let bytes: Vec<u8> = (0..PIECE_BYTES + 5_000).map(|at| at as u8).collect();
+        let bytes: Vec<u8> = (0..CHUNK_BYTES + 5_000).map(|at| at as u8).collect();
         std::fs::write(folder.path().join("file"), &bytes).unwrap();
         let mut copy = Vec::new();
-        copy_through(&folder.path().join("file"), &mut copy).unwrap();
-        assert!(copy == bytes && read_through(&folder.path().join("file")).unwrap() == (bytes, true));
+        copy_lossy(&folder.path().join("file"), &mut copy).unwrap();
+        assert!(copy == bytes && read_lossy(&folder.path().join("file")).unwrap() == (bytes, true));
     }
 
-    /// The kernel gives a process its own memory as a file, and an error of the device where there is none.
+    /// `/proc/self/mem` fails with an I/O error at unmapped addresses.
     #[test]
     fn unreadable_sectors_are_replaced_with_filler() {
         let file = File::open("/proc/self/mem").unwrap();
         let here = Box::new([7_u8; SECTOR_BYTES]);
         assert!(file.read_exact_at(&mut [0], 0).is_err_and(|why| is_unreadable(&why)));
-        let mut piece = vec![0; 2 * SECTOR_BYTES];
-        read_sectors(&file, &mut piece, 0).unwrap();
-        assert!(piece.iter().all(|byte| *byte == UNREADABLE));
-        read_sectors(&file, &mut piece[..SECTOR_BYTES], here.as_ptr().addr() as u64).unwrap();
-        assert!(piece[..SECTOR_BYTES] == *here);
+        let mut chunk = vec![0; 2 * SECTOR_BYTES];
+        read_sectors(&file, &mut chunk, 0).unwrap();
+        assert!(chunk.iter().all(|byte| *byte == FILLER));
+        read_sectors(&file, &mut chunk[..SECTOR_BYTES], here.as_ptr().addr() as u64).unwrap();
+        assert!(chunk[..SECTOR_BYTES] == *here);
     }
 }

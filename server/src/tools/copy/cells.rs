@@ -10,7 +10,7 @@ use crate::command::dot::export::{FIELD_TTL, kind_named};
 use crate::error::Error;
 use crate::keyspace::stream::state::{self, State};
 use crate::keyspace::stream::{self, EntryId};
-use crate::tools::client::{Client, Words, bytes, items, named, number, words};
+use crate::tools::client::{Argv, Client, argv, bytes, items, named, number};
 use crate::tools::copy::dumps::{expire_field, stream_state};
 use crate::tools::copy::{Outcome, Sink, groups};
 
@@ -19,11 +19,11 @@ const SET_SIBLINGS: usize = 4_096;
 
 /// Copies these keys.
 pub(super) fn copy(from: &mut Client, keys: &[&[u8]], to: &mut dyn Sink, outcome: &mut Outcome) -> Result<(), Error> {
-    let first_pages = from.ask(&keys.iter().map(|key| words([&b"DOT.EXPORT"[..], key])).collect::<Vec<_>>())?;
+    let first_pages = from.pipeline(&keys.iter().map(|key| argv([&b"DOT.EXPORT"[..], key])).collect::<Vec<_>>())?;
     // A key without cells was removed after it was listed.
     let (keys, pages): (Vec<&[u8]>, Vec<OwnedFrame>) =
         keys.iter().copied().zip(first_pages).filter(|(_, page)| !cells(page).is_empty()).unzip();
-    for ((key, page), is_wanted) in keys.iter().zip(pages).zip(to.begin(&keys)?) {
+    for ((key, page), is_wanted) in keys.iter().zip(pages).zip(to.should_copy(&keys)?) {
         if is_wanted {
             copy_key(from, key, page, to)?;
             outcome.copied += 1;
@@ -44,77 +44,77 @@ fn has_more(page: &OwnedFrame) -> bool {
 
 fn copy_key(from: &mut Client, key: &[u8], mut page: OwnedFrame, to: &mut dyn Sink) -> Result<(), Error> {
     let expires_ms = named(&page, "expires").map(number).filter(|at_ms| *at_ms > 0);
-    let mut key_writer = KeyWriter { key, shown: None, has_groups: false, length: 0, top: None };
+    let mut key_writer = KeyWriter { key, visible_kind: None, has_groups: false, length: 0, last_id: None };
     let mut commands = key_writer.commands(from, &page)?;
     let is_in_parts = commands.len() > 1 || has_more(&page);
     if is_in_parts {
-        to.note_parts(key, true)?;
+        to.mark_unfinished(key, true)?;
     }
     loop {
         commands.into_iter().try_for_each(|command| to.put(command))?;
         let Some([kind, name, ..]) = cells(&page).last().map(items).filter(|_| has_more(&page)) else { break };
-        page = from.call(&words([&b"DOT.EXPORT"[..], key, bytes(kind), bytes(name)]))?;
+        page = from.call(&argv([&b"DOT.EXPORT"[..], key, bytes(kind), bytes(name)]))?;
         commands = key_writer.commands(from, &page)?;
     }
     if let Some(at_ms) = expires_ms {
-        to.put(words([&b"PEXPIREAT"[..], key, at_ms.to_string().as_bytes()]))?;
+        to.put(argv([&b"PEXPIREAT"[..], key, at_ms.to_string().as_bytes()]))?;
     }
-    if is_in_parts { to.note_parts(key, false) } else { Ok(()) }
+    if is_in_parts { to.mark_unfinished(key, false) } else { Ok(()) }
 }
 
 /// Turns the cells of one key into commands.
 struct KeyWriter<'k> {
     key: &'k [u8],
     /// The first kind exported, which the key shows. Redis commands would refuse the others.
-    shown: Option<CellKind>,
+    visible_kind: Option<CellKind>,
     has_groups: bool,
     /// The number of stream entries so far, and the id of the last.
     length: u64,
-    top: Option<EntryId>,
+    last_id: Option<EntryId>,
 }
 
 impl KeyWriter<'_> {
-    fn commands(&mut self, from: &mut Client, page: &OwnedFrame) -> Result<Vec<Words>, Error> {
-        let (mut commands, mut ttls): (Vec<Words>, Vec<Words>) = Default::default();
+    fn commands(&mut self, from: &mut Client, page: &OwnedFrame) -> Result<Vec<Argv>, Error> {
+        let (mut commands, mut ttls): (Vec<Argv>, Vec<Argv>) = Default::default();
         for cell in cells(page) {
             let cell: Vec<&[u8]> = items(cell).iter().map(bytes).collect();
             let kind = cell.first().and_then(|kind| kind_named(kind)).filter(|_| cell.len() > 1);
             let kind =
                 kind.ok_or_else(|| from.refused(b"DOT.EXPORT", "a cell of a type that this release does not know"))?;
-            let is_shown = *self.shown.get_or_insert(kind) == kind;
+            let is_visible = *self.visible_kind.get_or_insert(kind) == kind;
             match (kind, &cell[..]) {
                 (_, [name, field, at_ms]) if *name == FIELD_TTL.as_bytes() => {
-                    ttls.push(if is_shown {
+                    ttls.push(if is_visible {
                         expire_field(self.key, field, at_ms)
                     } else {
-                        words([&b"DOT.IMPORT"[..], self.key, name, field, at_ms])
+                        argv([&b"DOT.IMPORT"[..], self.key, name, field, at_ms])
                     });
                     continue;
                 }
-                (CellKind::Entry, [_, state::NAME, value]) if is_shown => {
+                (CellKind::Entry, [_, state::NAME, value]) if is_visible => {
                     commands.extend(stream_state(
                         self.key,
                         State::decode(value).unwrap_or(State::NONE),
                         self.length,
-                        self.top,
+                        self.last_id,
                     ));
                     continue;
                 }
-                (CellKind::Entry, _) => (self.length, self.top) = (self.length + 1, EntryId::from_name(cell[1])),
+                (CellKind::Entry, _) => (self.length, self.last_id) = (self.length + 1, EntryId::from_name(cell[1])),
                 _ => {}
             }
             if kind == CellKind::Note && !std::mem::replace(&mut self.has_groups, true) {
                 // For a Redis. On Dotted the notes that follow replace what these commands write.
-                if is_shown || self.shown == Some(CellKind::Entry) {
-                    commands.extend(groups::portable(from, self.key)?);
+                if is_visible || self.visible_kind == Some(CellKind::Entry) {
+                    commands.extend(groups::redis_commands(from, self.key)?);
                 }
             }
-            match (self.plain(kind, cell[1], &cell[2..]).filter(|_| is_shown), commands.last_mut()) {
+            match (self.plain_command(kind, cell[1], &cell[2..]).filter(|_| is_visible), commands.last_mut()) {
                 (Some(mut command), Some(last)) if last[0] == command[0] && kind != CellKind::Entry => {
                     last.extend(command.split_off(2));
                 }
                 (Some(command), _) => commands.push(command),
-                (None, _) => commands.push(words([&b"DOT.IMPORT"[..], self.key].into_iter().chain(cell))),
+                (None, _) => commands.push(argv([&b"DOT.IMPORT"[..], self.key].into_iter().chain(cell))),
             }
         }
         commands.extend(ttls);
@@ -122,9 +122,9 @@ impl KeyWriter<'_> {
     }
 
     /// The command that writes the cell, if one other than `DOT.IMPORT` can.
-    fn plain(&self, kind: CellKind, name: &[u8], values: &[&[u8]]) -> Option<Words> {
+    fn plain_command(&self, kind: CellKind, name: &[u8], values: &[&[u8]]) -> Option<Argv> {
         let command =
-            |command: &[u8], rest: &[&[u8]]| Some(words([command, self.key].into_iter().chain(rest.iter().copied())));
+            |command: &[u8], rest: &[&[u8]]| Some(argv([command, self.key].into_iter().chain(rest.iter().copied())));
         match (kind, values) {
             (CellKind::Value, [value]) => command(b"SET", &[value]),
             (CellKind::Value, [first, others @ ..]) if values.len() <= SET_SIBLINGS => {

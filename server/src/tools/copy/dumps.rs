@@ -7,29 +7,29 @@ use crate::error::Error;
 use crate::keyspace::dump::{Contents, Dump, score_text};
 use crate::keyspace::stream::state::{self, State};
 use crate::keyspace::stream::{EntryId, group, unpack};
-use crate::tools::client::{Words, words};
-use crate::tools::copy::{Losses, PART_BYTES, Sink, shown};
+use crate::tools::client::{Argv, argv};
+use crate::tools::copy::{Losses, PART_BYTES, Sink, display_key};
 
 /// The most items that one command adds.
 const PAGE_ITEMS: usize = 1_000;
 
-pub(super) const SKETCH: &str = "HyperLogLogs copied exactly, but PFCOUNT and PFMERGE refuse to unite them with ones started on Dotted, which use another hash";
+pub(super) const HLL_LOSS: &str = "HyperLogLogs copied exactly, but PFCOUNT and PFMERGE refuse to unite them with ones started on Dotted, which use another hash";
 
 /// Returns the command that sets the expiry time of a hash field.
-pub(super) fn expire_field(key: &[u8], field: &[u8], at_ms: &[u8]) -> Words {
-    words([&b"HPEXPIREAT"[..], key, at_ms, b"FIELDS", b"1", field])
+pub(super) fn expire_field(key: &[u8], field: &[u8], at_ms: &[u8]) -> Argv {
+    argv([&b"HPEXPIREAT"[..], key, at_ms, b"FIELDS", b"1", field])
 }
 
-/// Returns the commands that give a stream its state, after its entries. `top` is the id of the last of those.
-pub(super) fn stream_state(key: &[u8], state: State, length: u64, top: Option<EntryId>) -> Vec<Words> {
-    if state.follows_from(top) {
+/// Returns the commands that set a stream's state, after its entries, which end at `last_entry`.
+pub(super) fn stream_state(key: &[u8], state: State, length: u64, last_entry: Option<EntryId>) -> Vec<Argv> {
+    if state.is_implied_by(last_entry) {
         return Vec::new();
     }
-    let last = top.map_or(state.last, |top| top.max(state.last));
-    let create = top.is_none().then(|| words([&b"XADD"[..], key, b"MAXLEN", b"0", b"0-1", b"", b""]));
+    let last = last_entry.map_or(state.last, |top| top.max(state.last));
+    let create = last_entry.is_none().then(|| argv([&b"XADD"[..], key, b"MAXLEN", b"0", b"0-1", b"", b""]));
     let [last, added, deleted] =
         [last.to_string(), length.saturating_add(state.removed).to_string(), state.max_deleted.to_string()];
-    let set = words([
+    let set = argv([
         &b"XSETID"[..],
         key,
         last.as_bytes(),
@@ -41,26 +41,26 @@ pub(super) fn stream_state(key: &[u8], state: State, length: u64, top: Option<En
     create.into_iter().chain([set]).collect()
 }
 
-fn paged<T>(command: &[u8], key: &[u8], items: &[T], add: impl Fn(&T, &mut Words)) -> Vec<Words> {
+fn paged<T>(command: &[u8], key: &[u8], items: &[T], add: impl Fn(&T, &mut Argv)) -> Vec<Argv> {
     let page = |page: &[T]| {
-        let mut command = words([command, key]);
+        let mut command = argv([command, key]);
         page.iter().for_each(|item| add(item, &mut command));
         command
     };
     items.chunks(PAGE_ITEMS).map(page).collect()
 }
 
-fn stream(key: &[u8], cells: &[(ByteString, ByteString)]) -> Vec<Words> {
-    let (mut commands, mut top) = (Vec::new(), None);
+fn stream(key: &[u8], cells: &[(ByteString, ByteString)]) -> Vec<Argv> {
+    let (mut commands, mut last_entry) = (Vec::new(), None);
     for (ByteString(name), ByteString(value)) in cells {
         if let Some(id) = EntryId::from_name(name) {
             let fields = unpack(value).into_iter().flatten().map(|field| field.0);
-            commands.push(words([&b"XADD"[..], key, id.to_string().as_bytes()]).into_iter().chain(fields).collect());
-            top = Some(id);
+            commands.push(argv([&b"XADD"[..], key, id.to_string().as_bytes()]).into_iter().chain(fields).collect());
+            last_entry = Some(id);
         } else if let Some(state) = State::decode(value).filter(|_| name == state::NAME) {
-            commands.extend(stream_state(key, state, commands.len() as u64, top));
+            commands.extend(stream_state(key, state, commands.len() as u64, last_entry));
         } else if let Some(note) = group::note_beside_entries(name) {
-            commands.push(words([&b"DOT.IMPORT"[..], key, b"groups", note, value]));
+            commands.push(argv([&b"DOT.IMPORT"[..], key, b"groups", note, value]));
         }
     }
     commands
@@ -72,9 +72,9 @@ pub(in crate::tools) fn put_dump(key: &[u8], dump: &Dump, to: &mut dyn Sink, los
         match &dump.contents {
             Contents::String(ByteString(value)) => {
                 if is_redis_sketch(value) {
-                    losses.add(SKETCH, shown(key));
+                    losses.add(HLL_LOSS, display_key(key));
                 }
-                vec![words([&b"SET"[..], key, value])]
+                vec![argv([&b"SET"[..], key, value])]
             }
             Contents::Set(all) => paged(b"SADD", key, all, |member, out| out.push(member.0.clone())),
             Contents::List(all) => paged(b"RPUSH", key, all, |element, out| out.push(element.0.clone())),
@@ -93,13 +93,13 @@ pub(in crate::tools) fn put_dump(key: &[u8], dump: &Dump, to: &mut dyn Sink, los
                 commands
             }
             Contents::Stream(cells) => stream(key, cells),
-            Contents::Json(text) => vec![words([&b"JSON.SET"[..], key, b"$", &text.0])],
+            Contents::Json(text) => vec![argv([&b"JSON.SET"[..], key, b"$", &text.0])],
         };
     let is_in_parts = commands.len() > 1 || commands.iter().flatten().map(Vec::len).sum::<usize>() > PART_BYTES;
     if is_in_parts {
-        to.note_parts(key, true)?;
+        to.mark_unfinished(key, true)?;
     }
-    let expiry = dump.deadline_ms.map(|at_ms| words([&b"PEXPIREAT"[..], key, at_ms.to_string().as_bytes()]));
+    let expiry = dump.deadline_ms.map(|at_ms| argv([&b"PEXPIREAT"[..], key, at_ms.to_string().as_bytes()]));
     commands.into_iter().chain(expiry).try_for_each(|command| to.put(command))?;
-    if is_in_parts { to.note_parts(key, false) } else { Ok(()) }
+    if is_in_parts { to.mark_unfinished(key, false) } else { Ok(()) }
 }

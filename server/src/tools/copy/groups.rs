@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::group::{Activity, Delivery, Notes};
 use crate::os::clock::wall_ms;
-use crate::tools::client::{Client, Words, bytes, items, named, number, words};
+use crate::tools::client::{Argv, Client, argv, bytes, items, named, number};
 
 /// The number of pending entries read per page.
 const PAGE_ENTRIES: usize = 1_000;
@@ -15,7 +15,7 @@ const PAGE_ENTRIES: usize = 1_000;
 pub(super) struct Group {
     name: Vec<u8>,
     /// The last entry that was delivered.
-    last: EntryId,
+    last_delivered: EntryId,
     /// Its `entries-read`, if that is known.
     read: Option<i64>,
     consumers: Vec<(Vec<u8>, Activity)>,
@@ -24,12 +24,12 @@ pub(super) struct Group {
 
 /// The groups of a stream; none if it was removed after it was listed.
 pub(super) fn read(from: &mut Client, key: &[u8]) -> Result<Vec<Group>, Error> {
-    let listed = from.call_unless_gone(&words([&b"XINFO"[..], b"GROUPS", key]))?;
+    let listed = from.call_unless_gone(&argv([&b"XINFO"[..], b"GROUPS", key]))?;
     items(&listed).iter().map(|group| Group::read(from, key, group)).collect()
 }
 
 /// The Redis commands that recreate the groups of a stream.
-pub(super) fn portable(from: &mut Client, key: &[u8]) -> Result<Vec<Words>, Error> {
+pub(super) fn redis_commands(from: &mut Client, key: &[u8]) -> Result<Vec<Argv>, Error> {
     Ok(read(from, key)?.iter().flat_map(|group| group.commands(key)).collect())
 }
 
@@ -42,9 +42,9 @@ fn ms_ago(idle_ms: &OwnedFrame) -> u64 {
 }
 
 impl Group {
-    fn read(from: &mut Client, key: &[u8], shown: &OwnedFrame) -> Result<Self, Error> {
-        let name = named(shown, "name").map_or(&[][..], bytes);
-        let consumers = from.call_unless_gone(&words([&b"XINFO"[..], b"CONSUMERS", key, name]))?;
+    fn read(from: &mut Client, key: &[u8], info: &OwnedFrame) -> Result<Self, Error> {
+        let name = named(info, "name").map_or(&[][..], bytes);
+        let consumers = from.call_unless_gone(&argv([&b"XINFO"[..], b"CONSUMERS", key, name]))?;
         let consumer = |it: &OwnedFrame| {
             let (idle, inactive) = (named(it, "idle")?, named(it, "inactive"));
             let active_ms = Some(inactive.unwrap_or(idle)).filter(|ms| number(ms) >= 0).map(ms_ago);
@@ -53,7 +53,7 @@ impl Group {
         let consumers = items(&consumers).iter().filter_map(consumer).collect();
         let (mut pending, mut start, count) = (Vec::new(), b"-".to_vec(), PAGE_ENTRIES.to_string());
         loop {
-            let page = from.call_unless_gone(&words([&b"XPENDING"[..], key, name, &start, b"+", count.as_bytes()]))?;
+            let page = from.call_unless_gone(&argv([&b"XPENDING"[..], key, name, &start, b"+", count.as_bytes()]))?;
             for entry in items(&page) {
                 let [id, consumer, idle_ms, times] = items(entry) else { continue };
                 let (times, consumer) = (number(times).unsigned_abs(), bytes(consumer).into());
@@ -61,24 +61,24 @@ impl Group {
                 start = [b"(", bytes(id)].concat();
             }
             if items(&page).len() < PAGE_ENTRIES {
-                let last = id_in(named(shown, "last-delivered-id"));
-                let read = named(shown, "entries-read").map(number).filter(|read| *read > 0);
-                return Ok(Self { name: name.to_vec(), last, read, consumers, pending });
+                let last_delivered = id_in(named(info, "last-delivered-id"));
+                let read = named(info, "entries-read").map(number).filter(|read| *read > 0);
+                return Ok(Self { name: name.to_vec(), last_delivered, read, consumers, pending });
             }
         }
     }
 
     /// The Redis commands that recreate it, but for the idle times of consumers and pending entries that were deleted.
-    pub(super) fn commands(&self, key: &[u8]) -> Vec<Words> {
+    pub(super) fn commands(&self, key: &[u8]) -> Vec<Argv> {
         let mut create =
-            words([&b"XGROUP"[..], b"CREATE", key, &self.name, self.last.to_string().as_bytes(), b"MKSTREAM"]);
+            argv([&b"XGROUP"[..], b"CREATE", key, &self.name, self.last_delivered.to_string().as_bytes(), b"MKSTREAM"]);
         create.extend(self.read.into_iter().flat_map(|read| [b"ENTRIESREAD".to_vec(), read.to_string().into_bytes()]));
         let consumer =
-            |(name, _): &(Vec<u8>, Activity)| words([&b"XGROUP"[..], b"CREATECONSUMER", key, &self.name, name]);
+            |(name, _): &(Vec<u8>, Activity)| argv([&b"XGROUP"[..], b"CREATECONSUMER", key, &self.name, name]);
         let claim = |(id, Delivery { at_ms, times, consumer }): &(EntryId, Delivery)| {
             let [id, at_ms, times] = [id.to_string(), at_ms.to_string(), times.to_string()];
             let claim = [&b"XCLAIM"[..], key, &self.name, &consumer.0, b"0", id.as_bytes()];
-            words(claim.into_iter().chain([
+            argv(claim.into_iter().chain([
                 b"TIME",
                 at_ms.as_bytes(),
                 b"RETRYCOUNT",
@@ -90,13 +90,13 @@ impl Group {
         [create].into_iter().chain(self.consumers.iter().map(consumer)).chain(self.pending.iter().map(claim)).collect()
     }
 
-    /// The `DOT.IMPORT` commands for what [`Group::commands`] cannot write. `is_there` says which entries exist.
-    pub(super) fn remainder(&self, key: &[u8], is_there: impl Fn(&EntryId) -> bool) -> Vec<Words> {
+    /// The `DOT.IMPORT` commands for what [`Group::commands`] cannot write. `exists` tests for an entry.
+    pub(super) fn import_commands(&self, key: &[u8], exists: impl Fn(&EntryId) -> bool) -> Vec<Argv> {
         let mut notes = Notes::default();
         self.consumers.iter().for_each(|(name, activity)| notes.activity(&self.name, name, *activity));
-        let deleted = self.pending.iter().filter(|(id, _)| !is_there(id));
+        let deleted = self.pending.iter().filter(|(id, _)| !exists(id));
         deleted.for_each(|(id, delivery)| notes.delivery(&self.name, *id, delivery));
         let cells = notes.into_cells().into_iter();
-        cells.map(|(name, value)| words([&b"DOT.IMPORT"[..], key, b"groups", &name.0, &value.0])).collect()
+        cells.map(|(name, value)| argv([&b"DOT.IMPORT"[..], key, b"groups", &name.0, &value.0])).collect()
     }
 }

@@ -14,8 +14,8 @@ pub(in crate::tools) struct Losses(BTreeMap<&'static str, (u64, Vec<String>)>);
 
 impl Losses {
     /// Records that the key, database or server of this name has suffered this loss.
-    pub(in crate::tools) fn add(&mut self, what: &'static str, name: String) {
-        let (count, names) = self.0.entry(what).or_default();
+    pub(in crate::tools) fn add(&mut self, description: &'static str, name: String) {
+        let (count, names) = self.0.entry(description).or_default();
         if names.contains(&one_line(&name)) {
             return;
         }
@@ -27,7 +27,7 @@ impl Losses {
 
     /// Returns whether the copy differs from its source. HyperLogLogs are listed although they are exact.
     pub(in crate::tools) fn has_lost_data(&self) -> bool {
-        self.0.keys().any(|what| *what != super::dumps::SKETCH)
+        self.0.keys().any(|description| *description != super::dumps::HLL_LOSS)
     }
 
     /// Prints the losses to standard error.
@@ -35,10 +35,10 @@ impl Losses {
     /// # Errors
     /// [`Error::NotWell`] if there are any, and they are not accepted.
     pub(in crate::tools) fn report(&self, are_accepted: bool) -> Result<(), Error> {
-        for (what, (count, names)) in &self.0 {
+        for (description, (count, names)) in &self.0 {
             let more = count - names.len() as u64;
             let more = if more > 0 { format!(", and {more} more") } else { String::new() };
-            say_last(&format!("{what}: {}{more}", names.join(", ")));
+            say_last(&format!("{description}: {}{more}", names.join(", ")));
         }
         if self.0.is_empty() || are_accepted {
             return Ok(());

@@ -4,48 +4,48 @@ use std::collections::HashSet;
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use super::{Outcome, PART_BYTES, SEND_BYTES, Sink, UNFINISHED, key_of, shown};
+use super::{Outcome, PART_BYTES, SEND_BYTES, Sink, UNFINISHED_KEY, display_key, key_of};
 use crate::error::Error;
 use crate::tools::client::{
-    Client, TRIES, TRY_AGAIN_TIME, Words, bytes, is_transient_error, items, named, number, words,
+    Argv, Client, MAX_ATTEMPTS, RETRY_DELAY, argv, bytes, is_transient_error, items, named, number,
 };
 
 /// The policy for keys that already exist on the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::tools) enum Present {
-    Replaced,
-    Left,
+pub(in crate::tools) enum OnExisting {
+    Replace,
+    Skip,
     /// There are none.
-    None,
+    AssumeEmpty,
 }
 
-pub(in crate::tools) struct ToServer {
+pub(in crate::tools) struct ServerSink {
     client: Client,
-    present: Present,
-    waiting: Vec<Words>,
+    on_existing: OnExisting,
+    queued: Vec<Argv>,
     bytes: usize,
     /// Keys to overwrite. Each is deleted only once its first replacement command is at hand, in case the source fails.
     to_replace: HashSet<Vec<u8>>,
     overwritten: u64,
     /// Keys with a permanently rejected command (too long, for example), and the first such key with its error.
-    refused: HashSet<Vec<u8>>,
+    refused_keys: HashSet<Vec<u8>>,
     first_refused: Option<(String, String)>,
     /// The first refusal of a library or bucket.
-    undecided: Option<Error>,
+    keyless_error: Option<Error>,
 }
 
-impl ToServer {
-    pub(in crate::tools) fn new(client: Client, present: Present) -> Self {
+impl ServerSink {
+    pub(in crate::tools) fn new(client: Client, on_existing: OnExisting) -> Self {
         Self {
             client,
-            present,
-            waiting: Vec::new(),
+            on_existing,
+            queued: Vec::new(),
             bytes: 0,
             to_replace: HashSet::new(),
             overwritten: 0,
-            refused: HashSet::new(),
+            refused_keys: HashSet::new(),
             first_refused: None,
-            undecided: None,
+            keyless_error: None,
         }
     }
 
@@ -56,85 +56,85 @@ impl ToServer {
 
     /// Returns whether the target has refused a key, a library or a bucket.
     pub(in crate::tools) fn has_refused(&self) -> bool {
-        self.first_refused.is_some() || self.undecided.is_some()
+        self.first_refused.is_some() || self.keyless_error.is_some()
     }
 
     pub(in crate::tools) fn has_refused_key(&self, key: &[u8]) -> bool {
-        self.refused.contains(key)
+        self.refused_keys.contains(key)
     }
 
     fn has_bucket(&mut self, prefix: &[u8]) -> Result<bool, Error> {
-        let all = self.client.call(&words([&b"DOT.BUCKET"[..], b"LIST"]))?;
+        let all = self.client.call(&argv([&b"DOT.BUCKET"[..], b"LIST"]))?;
         Ok(items(&all).iter().any(|bucket| named(bucket, "prefix").map(bytes) == Some(prefix)))
     }
 
-    fn queue(&mut self, command: Words) -> Result<(), Error> {
+    fn queue(&mut self, command: Argv) -> Result<(), Error> {
         // Send the commands of one key together if they fit, as a partial key would look complete.
-        let goes_on =
-            self.waiting.last().is_some_and(|last| key_of(last) == key_of(&command)) && self.bytes < 8 * SEND_BYTES;
-        if (self.bytes >= SEND_BYTES || self.waiting.len() >= 512) && !goes_on {
+        let is_same_key =
+            self.queued.last().is_some_and(|last| key_of(last) == key_of(&command)) && self.bytes < 8 * SEND_BYTES;
+        if (self.bytes >= SEND_BYTES || self.queued.len() >= 512) && !is_same_key {
             self.send()?;
         }
         self.bytes += command.iter().map(Vec::len).sum::<usize>();
-        self.waiting.push(command);
+        self.queued.push(command);
         Ok(())
     }
 
     pub(in crate::tools) fn send(&mut self) -> Result<(), Error> {
         self.bytes = 0;
-        let commands = std::mem::take(&mut self.waiting);
+        let commands = std::mem::take(&mut self.queued);
         self.execute(&commands, is_safe_to_resend)
     }
 
     /// Executes commands, and retries the idempotent ones after transient errors.
-    fn execute(&mut self, commands: &[Words], is_safe_to_resend: fn(&Words) -> bool) -> Result<(), Error> {
-        let mut answers = self.client.ask_each(commands)?;
-        let mut pause = TRY_AGAIN_TIME;
-        for _ in 1..TRIES {
+    fn execute(&mut self, commands: &[Argv], is_safe_to_resend: fn(&Argv) -> bool) -> Result<(), Error> {
+        let mut answers = self.client.pipeline_raw(commands)?;
+        let mut pause = RETRY_DELAY;
+        for _ in 1..MAX_ATTEMPTS {
             // Also repeat the later commands on the key: a repeated SET clears its TTL.
             let mut failed = HashSet::new();
-            let again = |(command, answer): (&Words, &OwnedFrame)| {
+            let again = |(command, answer): (&Argv, &OwnedFrame)| {
                 if is_transient_error(answer) {
                     failed.insert(key_of(command).to_vec());
                 }
                 failed.contains(key_of(command)) && is_safe_to_resend(command)
             };
             let marked = commands.iter().zip(&answers).map(again).enumerate();
-            let places: Vec<usize> = marked.filter(|(_, again)| *again).map(|(place, _)| place).collect();
-            let again: Vec<Words> = places.iter().map(|place| commands[*place].clone()).collect();
+            let indexes: Vec<usize> = marked.filter(|(_, again)| *again).map(|(at, _)| at).collect();
+            let again: Vec<Argv> = indexes.iter().map(|at| commands[*at].clone()).collect();
             if again.is_empty() {
                 break;
             }
             std::thread::sleep(pause);
             pause *= 2;
-            for (place, answer) in places.into_iter().zip(self.client.ask_each(&again)?) {
-                answers[place] = answer;
+            for (at, answer) in indexes.into_iter().zip(self.client.pipeline_raw(&again)?) {
+                answers[at] = answer;
             }
         }
         for (command, answer) in commands.iter().zip(answers) {
             // The group exists, from an earlier attempt or on a stream without entries. Set its last id instead.
             if matches!(&answer, OwnedFrame::Error(why) if why.starts_with("BUSYGROUP ")) {
                 let [_, _, key, group, last, ..] = &command[..] else { continue };
-                self.client.call_with_retries(&words([&b"XGROUP"[..], b"SETID", key, group, last]))?;
+                self.client.call_with_retries(&argv([&b"XGROUP"[..], b"SETID", key, group, last]))?;
                 continue;
             }
-            let answer = self.note(command, answer)?;
+            let answer = self.check_reply(command, answer)?;
             self.overwritten += u64::from(command[0] == b"EXISTS" && number(&answer) > 0);
         }
         Ok(())
     }
 
     /// Records a permanent rejection of a key. Any other error fails the copy.
-    fn note(&mut self, command: &Words, answer: OwnedFrame) -> Result<OwnedFrame, Error> {
+    fn check_reply(&mut self, command: &Argv, answer: OwnedFrame) -> Result<OwnedFrame, Error> {
         match answer {
             OwnedFrame::Error(why) if why.starts_with("ERR ") => {
-                self.refused.insert(key_of(command).to_vec());
-                self.first_refused.get_or_insert((shown(key_of(command)), why));
+                self.refused_keys.insert(key_of(command).to_vec());
+                self.first_refused.get_or_insert((display_key(key_of(command)), why));
                 Ok(OwnedFrame::Null)
             }
             // Errors such as BUSY and NOAUTH would affect all other keys too.
             OwnedFrame::Error(why) => {
-                let what = format!("{} {}", String::from_utf8_lossy(&command[0]), shown(key_of(command)));
+                let what = format!("{} {}", String::from_utf8_lossy(&command[0]), display_key(key_of(command)));
                 Err(self.client.refused(what.as_bytes(), &why))
             }
             answer => Ok(answer),
@@ -145,48 +145,48 @@ impl ToServer {
     pub(in crate::tools) fn finish(mut self, outcome: &mut Outcome, what: &str) -> Result<(), Error> {
         self.send()?;
         (outcome.copied, outcome.overwritten) =
-            (outcome.copied.saturating_sub(self.refused.len() as u64), self.overwritten);
-        outcome.tell(what);
-        let keys = self.refused.len();
-        self.refused.iter().for_each(|key| outcome.losses.add("keys that the target refused", shown(key)));
+            (outcome.copied.saturating_sub(self.refused_keys.len() as u64), self.overwritten);
+        outcome.print_summary(what);
+        let keys = self.refused_keys.len();
+        self.refused_keys.iter().for_each(|key| outcome.losses.add("keys that the target refused", display_key(key)));
         let of_keys = self.first_refused.map(|(key, why)| Error::NotAllTaken { keys, key, why });
-        of_keys.or(self.undecided).map_or(Ok(()), Err)
+        of_keys.or(self.keyless_error).map_or(Ok(()), Err)
     }
 }
 
-impl Sink for ToServer {
-    fn begin(&mut self, keys: &[&[u8]]) -> Result<Vec<bool>, Error> {
-        if self.present == Present::None {
+impl Sink for ServerSink {
+    fn should_copy(&mut self, keys: &[&[u8]]) -> Result<Vec<bool>, Error> {
+        if self.on_existing == OnExisting::AssumeEmpty {
             return Ok(vec![true; keys.len()]);
         }
-        if self.present == Present::Replaced {
+        if self.on_existing == OnExisting::Replace {
             self.to_replace.extend(keys.iter().map(|key| key.to_vec()));
             return Ok(vec![true; keys.len()]);
         }
         // Queued commands may write these keys.
         self.send()?;
-        let is_there = |answer: &OwnedFrame| number(answer) > 0;
-        let exists: Vec<Words> = keys.iter().map(|key| words([&b"EXISTS"[..], key])).collect();
-        let mut comes = Vec::with_capacity(keys.len());
-        for (command, answer) in exists.iter().zip(self.client.ask_each(&exists)?) {
-            comes.push(!is_there(&self.note(command, answer)?));
+        let is_positive = |answer: &OwnedFrame| number(answer) > 0;
+        let exists: Vec<Argv> = keys.iter().map(|key| argv([&b"EXISTS"[..], key])).collect();
+        let mut should_copy = Vec::with_capacity(keys.len());
+        for (command, answer) in exists.iter().zip(self.client.pipeline_raw(&exists)?) {
+            should_copy.push(!is_positive(&self.check_reply(command, answer)?));
         }
         // In an earlier release, EXISTS does not count a stream that has groups but no entries.
-        let groups: Vec<Words> = keys.iter().map(|key| words([&b"XINFO"[..], b"GROUPS", key])).collect();
-        for (comes, groups) in comes.iter_mut().zip(self.client.ask_each(&groups)?) {
-            *comes &= items(&groups).is_empty();
+        let groups: Vec<Argv> = keys.iter().map(|key| argv([&b"XINFO"[..], b"GROUPS", key])).collect();
+        for (should_copy, groups) in should_copy.iter_mut().zip(self.client.pipeline_raw(&groups)?) {
+            *should_copy &= items(&groups).is_empty();
         }
-        let there: Vec<usize> = (0..keys.len()).filter(|at| !comes[*at]).collect();
-        let parts: Vec<Words> = there.iter().map(|at| words([&b"SISMEMBER"[..], UNFINISHED, keys[*at]])).collect();
+        let existing: Vec<usize> = (0..keys.len()).filter(|at| !should_copy[*at]).collect();
+        let parts: Vec<Argv> = existing.iter().map(|at| argv([&b"SISMEMBER"[..], UNFINISHED_KEY, keys[*at]])).collect();
         let mut removals = Vec::new();
-        for (at, answer) in there.into_iter().zip(self.client.ask_each(&parts)?) {
-            if is_there(&answer) {
-                removals.push(words([&b"DEL"[..], keys[at]]));
-                comes[at] = true;
+        for (at, answer) in existing.into_iter().zip(self.client.pipeline_raw(&parts)?) {
+            if is_positive(&answer) {
+                removals.push(argv([&b"DEL"[..], keys[at]]));
+                should_copy[at] = true;
             }
         }
         self.execute(&removals, |_| true)?;
-        Ok(comes)
+        Ok(should_copy)
     }
 
     fn select(&mut self, database: u32) -> Result<bool, Error> {
@@ -198,22 +198,22 @@ impl Sink for ToServer {
     }
 
     fn reserves(&self, key: &[u8]) -> bool {
-        key == UNFINISHED
+        key == UNFINISHED_KEY
     }
 
-    fn note_parts(&mut self, key: &[u8], begins: bool) -> Result<(), Error> {
+    fn mark_unfinished(&mut self, key: &[u8], is_start: bool) -> Result<(), Error> {
         self.send()?;
         // A partly rejected key stays marked as unfinished.
-        if !begins && self.refused.contains(key) {
+        if !is_start && self.refused_keys.contains(key) {
             return Ok(());
         }
-        self.client.call(&words([if begins { &b"SADD"[..] } else { b"SREM" }, UNFINISHED, key])).map(drop)
+        self.client.call(&argv([if is_start { &b"SADD"[..] } else { b"SREM" }, UNFINISHED_KEY, key])).map(drop)
     }
 
-    fn put(&mut self, command: Words) -> Result<(), Error> {
+    fn put(&mut self, command: Argv) -> Result<(), Error> {
         if self.to_replace.remove(key_of(&command)) {
-            let removal = words([&b"DEL"[..], key_of(&command)]);
-            self.queue(words([&b"EXISTS"[..], key_of(&command)]))?;
+            let removal = argv([&b"DEL"[..], key_of(&command)]);
+            self.queue(argv([&b"EXISTS"[..], key_of(&command)]))?;
             match command[0].as_slice() {
                 // The key has disappeared from the source, so there is nothing to expire.
                 b"PEXPIREAT" => return Ok(()),
@@ -227,12 +227,12 @@ impl Sink for ToServer {
                 }
             }
         }
-        in_parts(command).into_iter().try_for_each(|part| self.queue(part))
+        split_command(command).into_iter().try_for_each(|part| self.queue(part))
     }
 
-    fn decide(&mut self, mut command: Words) -> Result<(), Error> {
+    fn put_keyless(&mut self, mut command: Argv) -> Result<(), Error> {
         self.send()?;
-        if self.present != Present::Replaced {
+        if self.on_existing != OnExisting::Replace {
             if command[0] == b"FUNCTION" {
                 command.retain(|word| word != b"REPLACE");
             } else if self.has_bucket(command.get(2).map_or(&[], Vec::as_slice))? {
@@ -242,7 +242,7 @@ impl Sink for ToServer {
         match self.client.call(&command) {
             Err(Error::Answer { why, .. }) if why.ends_with("already exists") => {}
             // Continue with the other libraries and buckets.
-            Err(refused @ Error::Answer { .. }) => drop(self.undecided.get_or_insert(refused)),
+            Err(refused @ Error::Answer { .. }) => drop(self.keyless_error.get_or_insert(refused)),
             answer => drop(answer?),
         }
         Ok(())
@@ -250,16 +250,16 @@ impl Sink for ToServer {
 }
 
 /// Splits a long command that adds members, fields or elements, as servers limit the size of a command.
-fn in_parts(mut command: Words) -> Vec<Words> {
-    let words_of_one = match command[0].as_slice() {
+fn split_command(mut command: Argv) -> Vec<Argv> {
+    let item_width = match command[0].as_slice() {
         _ if command.iter().map(Vec::len).sum::<usize>() <= PART_BYTES => return vec![command],
         b"HSET" | b"ZADD" => 2,
         b"SADD" | b"RPUSH" => 1,
         _ => return vec![command],
     };
-    let (mut parts, mut bytes) = (Vec::<Words>::new(), PART_BYTES);
+    let (mut parts, mut bytes) = (Vec::<Argv>::new(), PART_BYTES);
     for (at, word) in command.split_off(2).into_iter().enumerate() {
-        if bytes >= PART_BYTES && at % words_of_one == 0 {
+        if bytes >= PART_BYTES && at % item_width == 0 {
             parts.push(command.clone());
             bytes = 0;
         }
@@ -272,7 +272,7 @@ fn in_parts(mut command: Words) -> Vec<Words> {
 }
 
 /// Returns whether the command is idempotent.
-fn is_safe_to_resend(command: &Words) -> bool {
+fn is_safe_to_resend(command: &Argv) -> bool {
     [
         &b"SET"[..],
         b"HSET",

@@ -6,9 +6,9 @@ use crate::error::Error;
 use crate::keyspace::dump::Dump;
 use crate::keyspace::rdb::{Item, Snapshot};
 use crate::os::clock::wall_ms;
-use crate::tools::client::words;
-use crate::tools::copy::source::OTHER_TYPE;
-use crate::tools::copy::{Outcome, PAGE_KEYS, Selection, Sink, put_dump, shown};
+use crate::tools::client::argv;
+use crate::tools::copy::source::TYPE_LOSS;
+use crate::tools::copy::{Outcome, PAGE_KEYS, Selection, Sink, display_key, put_dump};
 use crate::tools::progress::bar;
 
 /// Copies a snapshot that has this name. `on_key` gets the database and name of each key, and whether it was copied.
@@ -25,7 +25,7 @@ pub(in crate::tools) fn copy_snapshot(
     loop {
         let item = snapshot.next().map_err(unreadable)?;
         if page.len() >= PAGE_KEYS || !matches!(item, Some(Item::Key(..))) {
-            let are_new = to.begin(&page.iter().map(|(key, _)| &key[..]).collect::<Vec<_>>())?;
+            let are_new = to.should_copy(&page.iter().map(|(key, _)| &key[..]).collect::<Vec<_>>())?;
             for ((key, dump), is_new) in page.drain(..).zip(are_new) {
                 if is_new {
                     put_dump(&key, &dump, to, &mut outcome.losses)?;
@@ -42,13 +42,13 @@ pub(in crate::tools) fn copy_snapshot(
                 is_wanted = selection.enter(database, to, &mut outcome.losses)?;
             }
             Some(Item::StreamDatabase(number)) => outcome.stream_database = number,
-            Some(Item::Library(code)) if selection.matching.is_none() => {
-                to.decide(words([&b"FUNCTION"[..], b"LOAD", b"REPLACE", &code]))?;
+            Some(Item::Library(code)) if selection.pattern.is_none() => {
+                to.put_keyless(argv([&b"FUNCTION"[..], b"LOAD", b"REPLACE", &code]))?;
             }
             Some(Item::Key(key, dump)) if is_wanted && selection.matches(&key) && !to.reserves(&key) => match dump {
                 Some(dump) if dump.deadline_ms.is_some_and(|at_ms| at_ms <= wall_ms()) => {}
                 Some(dump) => page.push((key, dump)),
-                None => outcome.losses.add(OTHER_TYPE, shown(&key)),
+                None => outcome.losses.add(TYPE_LOSS, display_key(&key)),
             },
             Some(_) => {}
         }

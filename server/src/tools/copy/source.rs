@@ -10,9 +10,9 @@ use crate::error::Error;
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::state::State;
 use crate::os::clock::wall_ms;
-use crate::tools::client::{Client, Words, bytes, items, named, number, text, words};
-use crate::tools::copy::dumps::{SKETCH, expire_field, stream_state};
-use crate::tools::copy::{Losses, Outcome, PART_BYTES, Sink, cells, groups, shown};
+use crate::tools::client::{Argv, Client, argv, bytes, items, named, number, text};
+use crate::tools::copy::dumps::{HLL_LOSS, expire_field, stream_state};
+use crate::tools::copy::{Losses, Outcome, PART_BYTES, Sink, cells, display_key, groups};
 
 /// The number of members, fields, elements or entries copied per page.
 const PAGE_ITEMS: &[u8] = b"1000";
@@ -20,12 +20,12 @@ const PAGE_ITEMS: &[u8] = b"1000";
 const READ_BYTES: i64 = 8 * 1024 * 1024;
 
 /// The descriptions of losses shown to the user.
-pub(super) const OTHER_TYPE: &str = "keys not copied, as Dotted does not have their type";
-const CONFLICT: &str =
+pub(super) const TYPE_LOSS: &str = "keys not copied, as Dotted does not have their type";
+const SIBLING_LOSS: &str =
     "keys copied without their siblings or hidden types, which this release of the source cannot export";
-const UNLISTED: &str =
+const EMPTY_STREAM_LOSS: &str =
     "streams that have groups but no entries not copied, if there are any, as the source cannot list them";
-const DENIED: &str = "functions or buckets not copied";
+const KEYLESS_LOSS: &str = "functions or buckets not copied";
 
 pub(super) struct Source<'c> {
     pub(super) from: &'c mut Client,
@@ -39,16 +39,16 @@ pub(super) struct Source<'c> {
     /// Keys with siblings, of a Dotted node that does not export cells.
     conflicts: HashSet<Vec<u8>>,
     /// Lists and streams already copied. A scan may return a key twice, and a second copy would append to them.
-    taken: HashSet<Vec<u8>>,
+    copied_once: HashSet<Vec<u8>>,
 }
 
 /// A key that is to be copied.
-struct Found<'k> {
+struct SourceKey<'k> {
     key: &'k [u8],
     kind: String,
-    ends_at_ms: Option<i64>,
+    expires_at_ms: Option<i64>,
     /// For a string, the command that recreates it.
-    string: Option<Words>,
+    string: Option<Argv>,
 }
 
 impl Source<'_> {
@@ -58,29 +58,29 @@ impl Source<'_> {
         losses: &mut Losses,
     ) -> Result<Source<'c>, Error> {
         from.enable_retries();
-        let is_dotted = text(&from.call(&words([&b"INFO"[..], b"server"]))?).contains("dotted_version:");
-        let mut knows = |command: &[&[u8]]| {
-            let refusal = from.refusal_of(words(command.iter().copied()))?;
+        let is_dotted = text(&from.call(&argv([&b"INFO"[..], b"server"]))?).contains("dotted_version:");
+        let mut supports = |command: &[&[u8]]| {
+            let refusal = from.refusal_of(argv(command.iter().copied()))?;
             Ok::<_, Error>(refusal.is_none_or(|why| !why.starts_with("ERR unknown command")))
         };
-        let (has_expiry_times, has_field_ttls) = (knows(&[b"PEXPIRETIME"])?, knows(&[b"HPTTL"])?);
-        let refusal = if is_dotted { from.refusal_of(words([&b"DOT.KEYS"[..], b"0", b"COUNT", b"1"]))? } else { None };
+        let (has_expiry_times, has_field_ttls) = (supports(&[b"PEXPIRETIME"])?, supports(&[b"HPTTL"])?);
+        let refusal = if is_dotted { from.refusal_of(argv([&b"DOT.KEYS"[..], b"0", b"COUNT", b"1"]))? } else { None };
         let mut conflicts = HashSet::new();
         if let Some(why) = &refusal {
-            losses.add(UNLISTED, why.clone());
+            losses.add(EMPTY_STREAM_LOSS, why.clone());
             conflicts = keys_in_conflict(from, matching)?;
         }
-        let (exports_cells, taken) = (is_dotted && refusal.is_none(), HashSet::new());
-        Ok(Source { from, exports_cells, is_dotted, has_expiry_times, has_field_ttls, conflicts, taken })
+        let (exports_cells, copied_once) = (is_dotted && refusal.is_none(), HashSet::new());
+        Ok(Source { from, exports_cells, is_dotted, has_expiry_times, has_field_ttls, conflicts, copied_once })
     }
 
     pub(super) fn select(&mut self, database: u32) -> Result<(), Error> {
-        self.taken.clear();
+        self.copied_once.clear();
         self.from.select(database)
     }
 
     /// The command that lists its keys.
-    pub(super) fn listing(&self) -> &'static [u8] {
+    pub(super) fn scan_command(&self) -> &'static [u8] {
         if self.exports_cells { b"DOT.KEYS" } else { b"SCAN" }
     }
 
@@ -88,37 +88,39 @@ impl Source<'_> {
         if self.exports_cells {
             return cells::copy(self.from, keys, to, outcome);
         }
-        let found = self.look(keys, outcome)?;
+        let found = self.describe_keys(keys, outcome)?;
         let names: Vec<&[u8]> = found.iter().map(|found| found.key).collect();
-        for (Found { key, kind, ends_at_ms, string }, comes) in found.into_iter().zip(to.begin(&names)?) {
-            if !comes {
+        for (SourceKey { key, kind, expires_at_ms, string }, should_copy) in
+            found.into_iter().zip(to.should_copy(&names)?)
+        {
+            if !should_copy {
                 outcome.skipped_existing += 1;
                 continue;
             }
             let losses = &mut outcome.losses;
             if !self.is_dotted && string.as_ref().is_some_and(|set| is_redis_sketch(&set[2])) {
-                losses.add(SKETCH, shown(key));
+                losses.add(HLL_LOSS, display_key(key));
             }
             if self.conflicts.contains(key) && (kind != "string" || self.has_several_types(key)?) {
-                losses.add(CONFLICT, shown(key));
+                losses.add(SIBLING_LOSS, display_key(key));
             }
             let is_in_parts = match kind.as_str() {
                 "string" => string.map_or(Ok(()), |set| to.put(set)).map(|()| false)?,
-                "hash" => self.scanned(b"HSCAN", b"HSET", key, to)?,
-                "set" => self.scanned(b"SSCAN", b"SADD", key, to)?,
-                "zset" => self.scanned(b"ZSCAN", b"ZADD", key, to)?,
-                "list" => self.list(key, to)?,
-                _ if self.stream(key, to)? => true,
+                "hash" => self.copy_by_scan(b"HSCAN", b"HSET", key, to)?,
+                "set" => self.copy_by_scan(b"SSCAN", b"SADD", key, to)?,
+                "zset" => self.copy_by_scan(b"ZSCAN", b"ZADD", key, to)?,
+                "list" => self.copy_list(key, to)?,
+                _ if self.copy_stream(key, to)? => true,
                 _ => {
-                    to.note_parts(key, false)?;
+                    to.mark_unfinished(key, false)?;
                     continue;
                 }
             };
-            if let Some(at_ms) = ends_at_ms {
-                to.put(words([&b"PEXPIREAT"[..], key, at_ms.to_string().as_bytes()]))?;
+            if let Some(at_ms) = expires_at_ms {
+                to.put(argv([&b"PEXPIREAT"[..], key, at_ms.to_string().as_bytes()]))?;
             }
             if is_in_parts {
-                to.note_parts(key, false)?;
+                to.mark_unfinished(key, false)?;
             }
             outcome.copied += 1;
         }
@@ -126,25 +128,25 @@ impl Source<'_> {
     }
 
     fn has_several_types(&mut self, key: &[u8]) -> Result<bool, Error> {
-        Ok(items(&self.from.call(&words([&b"DOT.TYPES"[..], key]))?).len() > 1)
+        Ok(items(&self.from.call(&argv([&b"DOT.TYPES"[..], key]))?).len() > 1)
     }
 
     /// Returns the commands that recreate the function libraries and bucket settings.
-    pub(super) fn decisions(&mut self, losses: &mut Losses) -> Result<Vec<Words>, Error> {
-        let asked = [words([&b"FUNCTION"[..], b"LIST", b"WITHCODE"]), words([&b"DOT.BUCKET"[..], b"LIST"])];
-        let answers = self.from.ask_each(&asked)?;
-        for (command, answer) in asked.iter().zip(&answers) {
+    pub(super) fn keyless_commands(&mut self, losses: &mut Losses) -> Result<Vec<Argv>, Error> {
+        let requests = [argv([&b"FUNCTION"[..], b"LIST", b"WITHCODE"]), argv([&b"DOT.BUCKET"[..], b"LIST"])];
+        let answers = self.from.pipeline_raw(&requests)?;
+        for (command, answer) in requests.iter().zip(&answers) {
             // A server that does not know the command has none.
             if let OwnedFrame::Error(why) = answer
                 && !why.starts_with("ERR unknown command")
             {
-                losses.add(DENIED, self.from.refused(&command[0], why).to_string());
+                losses.add(KEYLESS_LOSS, self.from.refused(&command[0], why).to_string());
             }
         }
         let libraries = items(&answers[0]).iter().filter_map(|library| named(library, "library_code"));
-        let libraries = libraries.map(|code| words([&b"FUNCTION"[..], b"LOAD", b"REPLACE", bytes(code)]));
+        let libraries = libraries.map(|code| argv([&b"FUNCTION"[..], b"LOAD", b"REPLACE", bytes(code)]));
         let buckets = items(&answers[1]).iter().filter_map(|bucket| {
-            let mut command = words([&b"DOT.BUCKET"[..], b"SET", bytes(named(bucket, "prefix")?)]);
+            let mut command = argv([&b"DOT.BUCKET"[..], b"SET", bytes(named(bucket, "prefix")?)]);
             for [name, value] in items(named(bucket, "settings")?).as_chunks().0 {
                 let is_switch = [&b"STRICT"[..], b"SLOPPY", b"MONOTONIC", b"ONESLOT"].contains(&bytes(name));
                 command.push(bytes(name).to_vec());
@@ -156,22 +158,22 @@ impl Source<'_> {
     }
 
     /// Reads the type and expiry time of each key, skipping keys that have disappeared or cannot be copied.
-    fn look<'k>(&mut self, keys: &[&'k [u8]], outcome: &mut Outcome) -> Result<Vec<Found<'k>>, Error> {
+    fn describe_keys<'k>(&mut self, keys: &[&'k [u8]], outcome: &mut Outcome) -> Result<Vec<SourceKey<'k>>, Error> {
         let expiry: &[u8] = if self.has_expiry_times { b"PEXPIRETIME" } else { b"PTTL" };
-        let asked = keys.iter().flat_map(|key| [words([&b"TYPE"[..], key]), words([expiry, key])]);
-        let told = self.from.ask(&asked.collect::<Vec<_>>())?;
+        let requests = keys.iter().flat_map(|key| [argv([&b"TYPE"[..], key]), argv([expiry, key])]);
+        let replies = self.from.pipeline(&requests.collect::<Vec<_>>())?;
         let from_ms = if self.has_expiry_times { 0 } else { wall_ms() as i64 };
         let mut found = Vec::with_capacity(keys.len());
-        for (key, told) in keys.iter().zip(told.chunks_exact(2)) {
-            let (kind, expiry_ms) = (text(&told[0]), number(&told[1]));
+        for (key, replies) in keys.iter().zip(replies.chunks_exact(2)) {
+            let (kind, expiry_ms) = (text(&replies[0]), number(&replies[1]));
             match kind.as_str() {
                 "none" => {}
-                "list" | "stream" if !self.taken.insert(key.to_vec()) => {}
+                "list" | "stream" if !self.copied_once.insert(key.to_vec()) => {}
                 "string" | "hash" | "set" | "zset" | "list" | "stream" => {
-                    let ends_at_ms = (expiry_ms >= 0).then(|| from_ms.saturating_add(expiry_ms));
-                    found.push(Found { key, kind, ends_at_ms, string: None });
+                    let expires_at_ms = (expiry_ms >= 0).then(|| from_ms.saturating_add(expiry_ms));
+                    found.push(SourceKey { key, kind, expires_at_ms, string: None });
                 }
-                _ => outcome.losses.add(OTHER_TYPE, format!("{} ({kind})", shown(key))),
+                _ => outcome.losses.add(TYPE_LOSS, format!("{} ({kind})", display_key(key))),
             }
         }
         self.read_strings(&mut found)?;
@@ -180,18 +182,18 @@ impl Source<'_> {
     }
 
     /// Reads strings in batches of up to `READ_BYTES`.
-    fn read_strings(&mut self, found: &mut [Found<'_>]) -> Result<(), Error> {
+    fn read_strings(&mut self, found: &mut [SourceKey<'_>]) -> Result<(), Error> {
         let strings: Vec<usize> = (0..found.len()).filter(|at| found[*at].kind == "string").collect();
         let (conflicting, plain): (Vec<usize>, Vec<usize>) =
             strings.into_iter().partition(|at| self.conflicts.contains(found[*at].key));
         for at in conflicting {
-            found[at].string = self.string(found[at].key)?;
+            found[at].string = self.string_command(found[at].key)?;
         }
-        let of = |command: &[u8], places: &[usize]| -> Vec<Words> {
-            places.iter().map(|at| words([command, found[*at].key])).collect()
+        let of = |command: &[u8], indexes: &[usize]| -> Vec<Argv> {
+            indexes.iter().map(|at| argv([command, found[*at].key])).collect()
         };
         // A key that has changed its type counts as removed.
-        let lengths: Vec<i64> = self.from.ask_unless_gone(&of(b"STRLEN", &plain))?.iter().map(number).collect();
+        let lengths: Vec<i64> = self.from.pipeline_unless_gone(&of(b"STRLEN", &plain))?.iter().map(number).collect();
         let (mut read, mut from) = (Vec::with_capacity(plain.len()), 0);
         while from < plain.len() {
             let (mut upto, mut bytes) = (from + 1, lengths[from]);
@@ -199,21 +201,21 @@ impl Source<'_> {
                 bytes += lengths[upto];
                 upto += 1;
             }
-            read.extend(self.from.ask_unless_gone(&of(b"GET", &plain[from..upto]))?);
+            read.extend(self.from.pipeline_unless_gone(&of(b"GET", &plain[from..upto]))?);
             from = upto;
         }
         for (at, value) in plain.into_iter().zip(read) {
             if let OwnedFrame::BulkString(value) = value {
-                found[at].string = Some(words([&b"SET"[..], found[at].key, &value]));
+                found[at].string = Some(argv([&b"SET"[..], found[at].key, &value]));
             }
         }
         Ok(())
     }
 
     /// Returns the command that recreates a string, or `None` if it has disappeared.
-    fn string(&mut self, key: &[u8]) -> Result<Option<Words>, Error> {
+    fn string_command(&mut self, key: &[u8]) -> Result<Option<Argv>, Error> {
         if self.conflicts.contains(key) {
-            let found = self.from.call(&words([&b"DOT.GET"[..], key]))?;
+            let found = self.from.call(&argv([&b"DOT.GET"[..], key]))?;
             let siblings = named(&found, "siblings").map_or(&[][..], items).iter();
             // DOT.GET lists the visible sibling first, but the last value of a DOT.SET becomes visible.
             let values: Vec<&[u8]> = siblings.rev().filter_map(|sibling| named(sibling, "value").map(bytes)).collect();
@@ -222,20 +224,20 @@ impl Source<'_> {
             {
                 let count = others.len().to_string();
                 let also = [&b"ALSO"[..], count.as_bytes()].into_iter().chain(others.iter().copied());
-                return Ok(Some(words([&b"DOT.SET"[..], key, b"-", first].into_iter().chain(also))));
+                return Ok(Some(argv([&b"DOT.SET"[..], key, b"-", first].into_iter().chain(also))));
             }
         }
-        match self.from.call(&words([&b"GET"[..], key]))? {
+        match self.from.call(&argv([&b"GET"[..], key]))? {
             OwnedFrame::Null => Ok(None),
-            value => Ok(Some(words([&b"SET"[..], key, bytes(&value)]))),
+            value => Ok(Some(argv([&b"SET"[..], key, bytes(&value)]))),
         }
     }
 
     /// Copies a hash, set or sorted set page by page. Returns whether it took several commands.
-    fn scanned(&mut self, scan: &[u8], put: &[u8], key: &[u8], to: &mut dyn Sink) -> Result<bool, Error> {
+    fn copy_by_scan(&mut self, scan: &[u8], put: &[u8], key: &[u8], to: &mut dyn Sink) -> Result<bool, Error> {
         let (mut cursor, mut is_in_parts) = (b"0".to_vec(), false);
         loop {
-            let page = self.from.call(&words([scan, key, &cursor, b"COUNT", PAGE_ITEMS]))?;
+            let page = self.from.call(&argv([scan, key, &cursor, b"COUNT", PAGE_ITEMS]))?;
             let [next, found] = items(&page) else { return Ok(is_in_parts) };
             let mut parts: Vec<&[u8]> = items(found).iter().map(bytes).collect();
             let ttls = if put == b"HSET" && self.has_field_ttls && !parts.is_empty() {
@@ -246,14 +248,14 @@ impl Source<'_> {
             if (bytes(next) != b"0" || is_long(&parts) || !ttls.is_empty())
                 && !std::mem::replace(&mut is_in_parts, true)
             {
-                to.note_parts(key, true)?;
+                to.mark_unfinished(key, true)?;
             }
             if put == b"ZADD" {
                 // A scan shows a member before its score, which is written before it.
                 parts.chunks_exact_mut(2).for_each(|pair| pair.swap(0, 1));
             }
             if !parts.is_empty() {
-                to.put(words([put, key].into_iter().chain(parts)))?;
+                to.put(argv([put, key].into_iter().chain(parts)))?;
             }
             ttls.into_iter().try_for_each(|command| to.put(command))?;
             cursor = bytes(next).to_vec();
@@ -263,17 +265,17 @@ impl Source<'_> {
         }
     }
 
-    fn list(&mut self, key: &[u8], to: &mut dyn Sink) -> Result<bool, Error> {
+    fn copy_list(&mut self, key: &[u8], to: &mut dyn Sink) -> Result<bool, Error> {
         for page in 0_u64.. {
             let (first, last) = ((page * 1_000).to_string(), (page * 1_000 + 999).to_string());
-            let found = self.from.call(&words([&b"LRANGE"[..], key, first.as_bytes(), last.as_bytes()]))?;
+            let found = self.from.call(&argv([&b"LRANGE"[..], key, first.as_bytes(), last.as_bytes()]))?;
             let elements: Vec<&[u8]> = items(&found).iter().map(bytes).collect();
             let is_in_parts = page > 0 || elements.len() == 1_000 || is_long(&elements);
             if page == 0 && is_in_parts {
-                to.note_parts(key, true)?;
+                to.mark_unfinished(key, true)?;
             }
             if !elements.is_empty() {
-                to.put(words([&b"RPUSH"[..], key].into_iter().chain(elements.iter().copied())))?;
+                to.put(argv([&b"RPUSH"[..], key].into_iter().chain(elements.iter().copied())))?;
             }
             if elements.len() < 1_000 {
                 return Ok(is_in_parts);
@@ -282,10 +284,10 @@ impl Source<'_> {
         Ok(true)
     }
 
-    /// Copies a stream with its groups. Says whether there was anything to write.
-    fn stream(&mut self, key: &[u8], to: &mut dyn Sink) -> Result<bool, Error> {
+    /// Copies a stream with its groups. Returns whether it had anything to write.
+    fn copy_stream(&mut self, key: &[u8], to: &mut dyn Sink) -> Result<bool, Error> {
         // Read first: an entry that is added meanwhile must not look like a deleted one.
-        let info = self.from.call_unless_gone(&words([&b"XINFO"[..], b"STREAM", key]))?;
+        let info = self.from.call_unless_gone(&argv([&b"XINFO"[..], b"STREAM", key]))?;
         let id = |name| named(&info, name).and_then(|id| EntryId::parse(bytes(id), 0));
         let count = |name| named(&info, name).map_or(0, number).unsigned_abs();
         let (removed, max_deleted) =
@@ -297,13 +299,13 @@ impl Source<'_> {
         });
         let (mut from, mut ids) = (b"-".to_vec(), Vec::new());
         // An entry is a command.
-        to.note_parts(key, true)?;
+        to.mark_unfinished(key, true)?;
         loop {
-            let found = self.from.call(&words([&b"XRANGE"[..], key, &from, b"+", b"COUNT", PAGE_ITEMS]))?;
+            let found = self.from.call(&argv([&b"XRANGE"[..], key, &from, b"+", b"COUNT", PAGE_ITEMS]))?;
             for entry in items(&found) {
                 let [id, fields] = items(entry) else { continue };
                 let parts = items(fields).iter().map(bytes);
-                to.put(words([&b"XADD"[..], key, bytes(id)].into_iter().chain(parts)))?;
+                to.put(argv([&b"XADD"[..], key, bytes(id)].into_iter().chain(parts)))?;
                 from = [b"(", bytes(id)].concat();
                 ids.extend(EntryId::parse(bytes(id), 0));
             }
@@ -316,17 +318,17 @@ impl Source<'_> {
         let exists = !ids.is_empty() || !state.is_empty();
         state.into_iter().try_for_each(|command| to.put(command))?;
         for group in &groups {
-            let remainder = group.remainder(key, |id| ids.binary_search(id).is_ok());
+            let remainder = group.import_commands(key, |id| ids.binary_search(id).is_ok());
             group.commands(key).into_iter().chain(remainder).try_for_each(|command| to.put(command))?;
         }
         Ok(exists)
     }
 
     /// Returns the commands that set the TTLs of these hash fields.
-    fn field_ttls(&mut self, key: &[u8], pairs: &[&[u8]]) -> Result<Vec<Words>, Error> {
+    fn field_ttls(&mut self, key: &[u8], pairs: &[&[u8]]) -> Result<Vec<Argv>, Error> {
         let (count, fields) = ((pairs.len() / 2).to_string(), pairs.iter().copied().step_by(2));
-        let ask = words([&b"HPEXPIRETIME"[..], key, b"FIELDS", count.as_bytes()].into_iter().chain(fields.clone()));
-        let times = self.from.call_unless_gone(&ask)?;
+        let request = argv([&b"HPEXPIRETIME"[..], key, b"FIELDS", count.as_bytes()].into_iter().chain(fields.clone()));
+        let times = self.from.call_unless_gone(&request)?;
         let expiring = fields.zip(items(&times)).filter(|(_, at_ms)| number(at_ms) >= 0);
         Ok(expiring.map(|(field, at_ms)| expire_field(key, field, text(at_ms).as_bytes())).collect())
     }
@@ -341,7 +343,7 @@ fn is_long(words: &[&[u8]]) -> bool {
 fn keys_in_conflict(from: &mut Client, matching: Option<&str>) -> Result<HashSet<Vec<u8>>, Error> {
     let (mut conflicts, mut cursor, pattern) = (HashSet::new(), b"0".to_vec(), matching.unwrap_or("*").as_bytes());
     loop {
-        let page = from.call(&words([&b"DOT.CONFLICTS"[..], &cursor, b"MATCH", pattern, b"COUNT", b"10000"]))?;
+        let page = from.call(&argv([&b"DOT.CONFLICTS"[..], &cursor, b"MATCH", pattern, b"COUNT", b"10000"]))?;
         let [next, found] = items(&page) else { return Ok(conflicts) };
         conflicts.extend(items(found).iter().map(|key| bytes(key).to_vec()));
         cursor = bytes(next).to_vec();

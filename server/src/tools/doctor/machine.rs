@@ -4,11 +4,11 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::{Findings, Seen};
+use super::{Findings, NodeReport};
 
 /// The free-space thresholds, as a fraction of the disk and in bytes.
-const ROOM_WARN: (f64, u64) = (0.15, 4 << 30);
-const ROOM_FAIL: (f64, u64) = (0.03, 512 << 20);
+const SPACE_WARN: (f64, u64) = (0.15, 4 << 30);
+const SPACE_FAIL: (f64, u64) = (0.03, 512 << 20);
 /// The number of test syncs, the size of each, and their total time limit.
 const SYNCS: usize = 20;
 const SYNC_BYTES: usize = 4_096;
@@ -21,17 +21,17 @@ const FILES_WARN: u64 = 10_000;
 const FILES_FAIL: u64 = 512;
 
 /// Checks the disk and limits. Returns false if the node is on another machine.
-pub(super) fn check(seen: &Seen, findings: &mut Findings) -> bool {
-    let (directory, process) = (seen.setting("dir"), seen.info("process_id"));
-    let is_here = crate::tools::client::is_local_address(&seen.address);
+pub(super) fn check(report: &NodeReport, findings: &mut Findings) -> bool {
+    let (directory, process) = (report.setting("dir"), report.info("process_id"));
+    let is_local = crate::tools::client::is_local_address(&report.address);
     let limits = std::fs::read_to_string(format!("/proc/{process}/limits"));
-    if !is_here || limits.is_err() {
+    if !is_local || limits.is_err() {
         return false;
     }
-    check_files(&seen.name, &limits.unwrap_or_default(), findings);
+    check_files(&report.name, &limits.unwrap_or_default(), findings);
     if !directory.is_empty() {
-        check_room(&seen.name, Path::new(&directory), findings);
-        check_syncs(&seen.name, Path::new(&directory), findings);
+        check_free_space(&report.name, Path::new(&directory), findings);
+        check_syncs(&report.name, Path::new(&directory), findings);
     }
     true
 }
@@ -51,14 +51,14 @@ fn check_files(name: &str, limits: &str, findings: &mut Findings) {
     }
 }
 
-fn check_room(name: &str, directory: &Path, findings: &mut Findings) {
-    let room = match rustix::fs::statvfs(directory) {
-        Ok(room) => room,
+fn check_free_space(name: &str, directory: &Path, findings: &mut Findings) {
+    let stats = match rustix::fs::statvfs(directory) {
+        Ok(stats) => stats,
         Err(why) => {
             return findings.warn(format!("cannot check the disk of {name} at {} ({why})", directory.display()));
         }
     };
-    let (free, all) = (room.f_bavail.saturating_mul(room.f_frsize), room.f_blocks.saturating_mul(room.f_frsize));
+    let (free, all) = (stats.f_bavail.saturating_mul(stats.f_frsize), stats.f_blocks.saturating_mul(stats.f_frsize));
     let share = free as f64 / all.max(1) as f64;
     let text = format!(
         "{name}: {} has {:.1} GiB free, {:.0} % of its disk",
@@ -68,11 +68,11 @@ fn check_room(name: &str, directory: &Path, findings: &mut Findings) {
     );
     // A large disk that is nearly full still has plenty of space. The engine needs some for compaction.
     let is_below = |(least, bytes): (f64, u64)| share < least && free < bytes.saturating_mul(4) || free < bytes;
-    if is_below(ROOM_FAIL) {
+    if is_below(SPACE_FAIL) {
         findings.fail(format!(
             "{text}: a node stops when its disk is full; free some space, or move its partitions (dotted leave {name})"
         ));
-    } else if is_below(ROOM_WARN) {
+    } else if is_below(SPACE_WARN) {
         findings.warn(format!("{text}: free some space before the disk fills up"));
     } else {
         findings.ok(text);
@@ -80,7 +80,7 @@ fn check_room(name: &str, directory: &Path, findings: &mut Findings) {
 }
 
 fn check_syncs(name: &str, directory: &Path, findings: &mut Findings) {
-    let mut times = match syncs(directory) {
+    let mut times = match time_syncs(directory) {
         Ok(times) => times,
         Err(why) => {
             return findings.warn(format!(
@@ -109,7 +109,7 @@ fn check_syncs(name: &str, directory: &Path, findings: &mut Findings) {
 }
 
 /// Times synced writes to a temporary file. Returns at least one sample.
-fn syncs(directory: &Path) -> std::io::Result<Vec<Duration>> {
+fn time_syncs(directory: &Path) -> std::io::Result<Vec<Duration>> {
     let path = directory.join(format!("doctor-{}.tmp", std::process::id()));
     let mut file = std::fs::File::create_new(&path)?;
     let tried = (|| {

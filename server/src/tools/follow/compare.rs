@@ -7,14 +7,14 @@ use crate::keyspace::dump::{Contents, Dump};
 use crate::keyspace::rdb;
 use crate::keyspace::stream::EntryId;
 use crate::os::clock::wall_ms;
-use crate::tools::client::{Client, Words, bytes, items, number, text, words};
+use crate::tools::client::{Argv, Client, argv, bytes, items, number, text};
 
-/// The tolerated difference of expiry times. Whatever expires this soon may be gone on one side only.
+/// The tolerated difference of expiry times. Data expiring this soon may be gone on one side only.
 const TOLERANCE_MS: u64 = 2_000;
 
 /// Returns the commands that read a key with its expiry time. Redis 6 has no `PEXPIRETIME`.
-pub(super) fn reads_of(key: &[u8]) -> [Words; 3] {
-    [words([&b"DUMP"[..], key]), words([&b"TIME"[..]]), words([&b"PTTL"[..], key])]
+pub(super) fn reads_of(key: &[u8]) -> [Argv; 3] {
+    [argv([&b"DUMP"[..], key]), argv([&b"TIME"[..]]), argv([&b"PTTL"[..], key])]
 }
 
 /// Decodes the replies to [`reads_of`] a key that exists.
@@ -27,9 +27,9 @@ pub(super) fn dump_in([payload, time, ttl_ms]: &[OwnedFrame; 3]) -> Option<Dump>
 
 /// Returns a dump in an order that does not depend on the server, without what expires by `until_ms`.
 fn normalized(mut dump: Dump, until_ms: u64) -> Option<Dump> {
-    let lasts = |at_ms: &Option<u64>| at_ms.is_none_or(|at_ms| at_ms > until_ms);
+    let survives = |at_ms: &Option<u64>| at_ms.is_none_or(|at_ms| at_ms > until_ms);
     if let Contents::ExpiringHash(fields) = &mut dump.contents {
-        fields.retain(|(.., at_ms)| lasts(at_ms));
+        fields.retain(|(.., at_ms)| survives(at_ms));
         fields.sort();
         dump.contents = Contents::hash(Some(std::mem::take(fields)).filter(|fields| !fields.is_empty())?);
     }
@@ -40,10 +40,10 @@ fn normalized(mut dump: Dump, until_ms: u64) -> Option<Dump> {
         Contents::Stream(cells) => cells.retain(|(name, _)| EntryId::from_name(&name.0).is_some()),
         _ => {}
     }
-    lasts(&dump.deadline_ms).then_some(dump)
+    survives(&dump.deadline_ms).then_some(dump)
 }
 
-fn is_copy(source: &[OwnedFrame; 3], target: &[OwnedFrame; 3]) -> bool {
+fn is_equal(source: &[OwnedFrame; 3], target: &[OwnedFrame; 3]) -> bool {
     let until_ms = wall_ms() + TOLERANCE_MS;
     let [original, copy] = [source, target].map(dump_in);
     // A key of a module's type is reported as a loss when it is copied.
@@ -60,15 +60,15 @@ fn is_copy(source: &[OwnedFrame; 3], target: &[OwnedFrame; 3]) -> bool {
     }
 }
 
-/// Returns those of these keys that differ, in the databases that the two servers have selected.
+/// Returns the given keys that differ, in the databases that the two servers have selected.
 pub(super) fn differing(keys: &[Vec<u8>], from: &mut Client, to: &mut Client) -> Result<Vec<Vec<u8>>, Error> {
-    let reads: Vec<Words> = keys.iter().flat_map(|key| reads_of(key)).collect();
-    let source = from.ask(&reads)?;
-    let mut target = to.ask_each(&reads)?;
+    let reads: Vec<Argv> = keys.iter().flat_map(|key| reads_of(key)).collect();
+    let source = from.pipeline(&reads)?;
+    let mut target = to.pipeline_raw(&reads)?;
     // Large keys may exceed the target's memory for one connection only together.
     for (read, answer) in reads.iter().zip(&mut target).filter(|(_, it)| matches!(it, OwnedFrame::Error(_))) {
-        *answer = to.ask_each(std::slice::from_ref(read))?.pop().unwrap_or(OwnedFrame::Null);
+        *answer = to.pipeline_raw(std::slice::from_ref(read))?.pop().unwrap_or(OwnedFrame::Null);
     }
     let pairs = source.as_chunks().0.iter().zip(target.as_chunks().0);
-    Ok(keys.iter().zip(pairs).filter(|(_, (x, y))| !is_copy(x, y)).map(|(key, _)| key.clone()).collect())
+    Ok(keys.iter().zip(pairs).filter(|(_, (x, y))| !is_equal(x, y)).map(|(key, _)| key.clone()).collect())
 }

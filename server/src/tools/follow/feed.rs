@@ -8,18 +8,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::tools::client::{Stream, encode, words};
+use crate::tools::client::{Stream, argv, encode};
 
 /// The interval at which the stream is polled, and the one at which the offset is acknowledged.
-pub(super) const POLL: Duration = Duration::from_millis(20);
-const ACKNOWLEDGE: Duration = Duration::from_millis(250);
+pub(super) const POLL_TIME: Duration = Duration::from_millis(20);
+const ACK_TIME: Duration = Duration::from_millis(250);
 
 struct Spool {
     file: File,
-    read: u64,
-    written: u64,
+    read_offset: u64,
+    write_offset: u64,
     /// Why the stream has ended.
-    ended: Option<std::io::Error>,
+    end_reason: Option<std::io::Error>,
 }
 
 /// The reading end of the spool.
@@ -27,17 +27,17 @@ struct Spool {
 pub(super) struct Feed {
     spool: Arc<Mutex<Spool>>,
     /// The replication offset up to which the target has all writes; 0 until it has the snapshot.
-    pub(super) applied: Arc<AtomicU64>,
+    pub(super) applied_offset: Arc<AtomicU64>,
 }
 
 impl Feed {
     pub(super) fn start(mut stream: Box<dyn Stream>) -> std::io::Result<Self> {
-        let spool = Spool { file: tempfile::tempfile()?, read: 0, written: 0, ended: None };
-        let feed = Self { spool: Arc::new(Mutex::new(spool)), applied: Arc::default() };
+        let spool = Spool { file: tempfile::tempfile()?, read_offset: 0, write_offset: 0, end_reason: None };
+        let feed = Self { spool: Arc::new(Mutex::new(spool)), applied_offset: Arc::default() };
         let own = feed.clone();
         std::thread::Builder::new().name("replication".to_owned()).spawn(move || {
-            let ended = own.receive(&mut *stream).err();
-            own.lock().ended = ended;
+            let end_reason = own.receive(&mut *stream).err();
+            own.lock().end_reason = end_reason;
         })?;
         Ok(feed)
     }
@@ -48,7 +48,7 @@ impl Feed {
 
     /// Spools the stream while the feed has a reader.
     fn receive(&self, stream: &mut dyn Stream) -> std::io::Result<()> {
-        let (mut chunk, mut acknowledged) = (vec![0; 64 * 1024], Instant::now());
+        let (mut chunk, mut acked_at) = (vec![0; 64 * 1024], Instant::now());
         // Redis delays the snapshot for as long as a replica keeps sending, so nothing is acknowledged before its reply.
         let mut has_replied = false;
         while Arc::strong_count(&self.spool) > 1 {
@@ -57,17 +57,17 @@ impl Feed {
                 Ok(read) => {
                     has_replied |= !chunk[..read].trim_ascii().is_empty();
                     let spool = &mut *self.lock();
-                    spool.file.write_all_at(&chunk[..read], spool.written)?;
-                    spool.written += read as u64;
+                    spool.file.write_all_at(&chunk[..read], spool.write_offset)?;
+                    spool.write_offset += read as u64;
                 }
                 Err(why) if matches!(why.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
                 Err(why) => return Err(why),
             }
-            if has_replied && acknowledged.elapsed() >= ACKNOWLEDGE {
-                let (offset, mut bytes) = (self.applied.load(Ordering::Relaxed).to_string(), Vec::new());
-                encode(&words([&b"REPLCONF"[..], b"ACK", offset.as_bytes()]), &mut bytes);
+            if has_replied && acked_at.elapsed() >= ACK_TIME {
+                let (offset, mut bytes) = (self.applied_offset.load(Ordering::Relaxed).to_string(), Vec::new());
+                encode(&argv([&b"REPLCONF"[..], b"ACK", offset.as_bytes()]), &mut bytes);
                 stream.write_all(&bytes)?;
-                acknowledged = Instant::now();
+                acked_at = Instant::now();
             }
         }
         Ok(())
@@ -76,25 +76,25 @@ impl Feed {
     /// Returns whether a read would have to wait.
     pub(super) fn is_drained(&self) -> bool {
         let spool = self.lock();
-        spool.read == spool.written && spool.ended.is_none()
+        spool.read_offset == spool.write_offset && spool.end_reason.is_none()
     }
 }
 
 impl Read for Feed {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
         while self.is_drained() {
-            std::thread::sleep(POLL);
+            std::thread::sleep(POLL_TIME);
         }
         let spool = &mut *self.lock();
-        if spool.read == spool.written {
-            return Err(std::io::Error::other(spool.ended.as_ref().map(ToString::to_string).unwrap_or_default()));
+        if spool.read_offset == spool.write_offset {
+            return Err(std::io::Error::other(spool.end_reason.as_ref().map(ToString::to_string).unwrap_or_default()));
         }
-        let length = buffer.len().min((spool.written - spool.read) as usize);
-        let read = spool.file.read_at(&mut buffer[..length], spool.read)?;
-        spool.read += read as u64;
-        if spool.read == spool.written {
+        let length = buffer.len().min((spool.write_offset - spool.read_offset) as usize);
+        let read = spool.file.read_at(&mut buffer[..length], spool.read_offset)?;
+        spool.read_offset += read as u64;
+        if spool.read_offset == spool.write_offset {
             spool.file.set_len(0)?;
-            (spool.read, spool.written) = (0, 0);
+            (spool.read_offset, spool.write_offset) = (0, 0);
         }
         Ok(read)
     }

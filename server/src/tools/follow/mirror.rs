@@ -13,8 +13,8 @@ use crate::error::Error;
 use crate::keyspace::dump::Contents;
 use crate::os::clock::wall_ms;
 use crate::request::arguments::Arguments;
-use crate::tools::client::{Client, Words, bytes, items, text, words};
-use crate::tools::copy::{Outcome, Selection, Sink, ToServer, databases, put_dump, shown};
+use crate::tools::client::{Argv, Client, argv, bytes, items, text};
+use crate::tools::copy::{Outcome, Selection, ServerSink, Sink, databases, display_key, put_dump};
 use crate::tools::follow::compare::{differing, dump_in, reads_of};
 
 /// The size of a dump from which a key is large.
@@ -24,40 +24,40 @@ const EXPIRY_MARGIN_MS: u64 = 60_000;
 /// The number of stale keys that are read at once.
 const PAGE_KEYS: usize = 64;
 /// The commands that change a part of one key, and not its TTL.
-const PARTIAL: &str = "APPEND SETRANGE SETBIT HSET HMSET HSETNX HDEL HINCRBY SADD SREM ZADD ZREM ZINCRBY ZPOPMIN ZPOPMAX \
+const PARTIAL_COMMANDS: &str = "APPEND SETRANGE SETBIT HSET HMSET HSETNX HDEL HINCRBY SADD SREM ZADD ZREM ZINCRBY ZPOPMIN ZPOPMAX \
     ZREMRANGEBYSCORE ZREMRANGEBYRANK ZREMRANGEBYLEX LPUSH RPUSH LPOP RPOP LREM LSET LTRIM LINSERT XADD XDEL XTRIM XACK XCLAIM XGROUP";
 
 /// Keys, each with the number of its database.
 pub(super) type Keys = BTreeSet<(u32, Vec<u8>)>;
 
 /// A large key that is not stale.
-struct Large {
+struct LargeKey {
     /// The replication offsets before and after its last copy.
-    copied: [u64; 2],
+    copy_offsets: [u64; 2],
     expires_ms: u64,
 }
 
 /// The keys of one database.
 #[derive(Default)]
 struct Database {
-    /// Those that this import has written, and those that the target already had.
-    own: HashSet<Vec<u8>>,
-    foreign: HashSet<Vec<u8>>,
-    large: HashMap<Vec<u8>, Large>,
+    /// The keys that this import wrote, and those the target already had.
+    imported: HashSet<Vec<u8>>,
+    preexisting: HashSet<Vec<u8>>,
+    large: HashMap<Vec<u8>, LargeKey>,
     stale: BTreeSet<Vec<u8>>,
     /// The commands on large keys that are yet to be sent, each with its key.
-    commands: Vec<(Vec<u8>, Words)>,
+    commands: Vec<(Vec<u8>, Argv)>,
 }
 
 impl Database {
-    fn spoil(&mut self, key: &[u8]) {
+    fn mark_stale(&mut self, key: &[u8]) {
         self.large.remove(key);
         self.stale.insert(key.to_vec());
     }
 
     fn flush(&mut self) {
         self.large.clear();
-        self.stale.extend(self.own.iter().cloned());
+        self.stale.extend(self.imported.iter().cloned());
     }
 }
 
@@ -66,9 +66,9 @@ pub(super) struct Mirror<'m> {
     selection: Selection<'m>,
     databases: BTreeMap<u32, Database>,
     /// The databases that are not copied.
-    left_out: BTreeSet<u32>,
+    skipped_databases: BTreeSet<u32>,
     /// The database of the stream's commands.
-    pub(super) current: u32,
+    pub(super) current_database: u32,
     pub(super) outcome: Outcome,
 }
 
@@ -83,53 +83,53 @@ impl<'m> Mirror<'m> {
             from,
             selection,
             databases: BTreeMap::new(),
-            left_out: BTreeSet::new(),
-            current: 0,
+            skipped_databases: BTreeSet::new(),
+            current_database: 0,
             outcome: Outcome::default(),
         }
     }
 
     /// Records that a key was copied, or was skipped because the target already had it.
-    pub(super) fn note(&mut self, database: u32, key: Vec<u8>, is_copied: bool) {
+    pub(super) fn note_key(&mut self, database: u32, key: Vec<u8>, is_copied: bool) {
         let keys = self.databases.entry(database).or_default();
         if !is_copied {
             self.outcome.losses.add(
                 "keys that the target already had, and that are not followed (--replace overwrites them)",
-                shown(&key),
+                display_key(&key),
             );
         }
-        (if is_copied { &mut keys.own } else { &mut keys.foreign }).insert(key);
+        (if is_copied { &mut keys.imported } else { &mut keys.preexisting }).insert(key);
     }
 
     /// Takes a command of the stream that ends at this offset. Returns whether it is a write.
-    pub(super) fn take(&mut self, command: Words, offset: u64, to: &mut ToServer) -> Result<bool, Error> {
+    pub(super) fn take(&mut self, command: Argv, offset: u64, to: &mut ServerSink) -> Result<bool, Error> {
         let list: Vec<ByteString> = command.iter().cloned().map(ByteString).collect();
         let arguments = Arguments::kept(&list);
-        let (name, database_at) = (arguments.word(0), |at| arguments.text(at).parse::<u32>().ok());
+        let (name, database_at) = (arguments.keyword(0), |at| arguments.text(at).parse::<u32>().ok());
         match name.as_str() {
             "" | "PING" | "REPLCONF" | "MULTI" | "EXEC" | "PUBLISH" | "SPUBLISH" | "SCRIPT" => return Ok(false),
-            "SELECT" => self.current = database_at(1).unwrap_or(0),
+            "SELECT" => self.current_database = database_at(1).unwrap_or(0),
             "FLUSHALL" => self.databases.values_mut().for_each(Database::flush),
-            "FLUSHDB" => self.databases.entry(self.current).or_default().flush(),
+            "FLUSHDB" => self.databases.entry(self.current_database).or_default().flush(),
             "SWAPDB" => {
                 return Err(self.from.refused(
                     b"PSYNC",
                     "SWAPDB, which cannot be followed: remove the imported keys from the target, and start again",
                 ));
             }
-            "FUNCTION" if self.selection.matching.is_some() => {}
+            "FUNCTION" if self.selection.pattern.is_some() => {}
             "FUNCTION" if arguments.is(1, "LOAD") || arguments.is(1, "DELETE") => match to.client()?.call(&command) {
                 Err(why @ Error::Answer { .. }) => {
                     self.outcome.losses.add("changes to functions that were not applied", why.to_string())
                 }
                 answer => drop(answer?),
             },
-            "FUNCTION" => self.outcome.losses.add("changes to functions that were not applied", arguments.word(1)),
+            "FUNCTION" => self.outcome.losses.add("changes to functions that were not applied", arguments.keyword(1)),
             _ => {
                 let keys = match keys_of(&arguments) {
-                    Some(keys) => words(keys),
-                    None => words(
-                        items(&self.from.call(&[words([&b"COMMAND"[..], b"GETKEYS"]), command.clone()].concat())?)
+                    Some(keys) => argv(keys),
+                    None => argv(
+                        items(&self.from.call(&[argv([&b"COMMAND"[..], b"GETKEYS"]), command.clone()].concat())?)
                             .iter()
                             .map(bytes),
                     ),
@@ -141,20 +141,20 @@ impl<'m> Mirror<'m> {
                     }
                     _ => None,
                 };
-                let is_partial = PARTIAL.split(' ').any(|it| it == name);
-                for database in [self.current].into_iter().chain(other) {
+                let is_partial = PARTIAL_COMMANDS.split(' ').any(|it| it == name);
+                for database in [self.current_database].into_iter().chain(other) {
                     let known = self.databases.entry(database).or_default();
                     for key in keys.iter().filter(|key| self.selection.matches(key)) {
                         match known.large.get(key) {
-                            Some(large) if offset <= large.copied[0] => {}
+                            Some(large) if offset <= large.copy_offsets[0] => {}
                             Some(large)
                                 if is_partial
-                                    && offset > large.copied[1]
+                                    && offset > large.copy_offsets[1]
                                     && large.expires_ms > wall_ms() + EXPIRY_MARGIN_MS =>
                             {
                                 known.commands.push((key.clone(), command.clone()));
                             }
-                            _ => known.spoil(key),
+                            _ => known.mark_stale(key),
                         }
                     }
                 }
@@ -164,24 +164,26 @@ impl<'m> Mirror<'m> {
     }
 
     /// Brings the target up to date with the commands that were taken.
-    pub(super) fn apply(&mut self, to: &mut ToServer) -> Result<(), Error> {
+    pub(super) fn apply(&mut self, to: &mut ServerSink) -> Result<(), Error> {
         let changed = self.databases.iter().filter(|(_, it)| !it.stale.is_empty() || !it.commands.is_empty());
         for database in changed.map(|(database, _)| *database).collect::<Vec<_>>() {
             let known = self.databases.entry(database).or_default();
-            if self.left_out.contains(&database) || !self.selection.enter(database, to, &mut self.outcome.losses)? {
-                self.left_out.insert(database);
+            if self.skipped_databases.contains(&database)
+                || !self.selection.enter(database, to, &mut self.outcome.losses)?
+            {
+                self.skipped_databases.insert(database);
                 known.stale.clear();
                 continue;
             }
             let (keys, commands): (Vec<_>, Vec<_>) = std::mem::take(&mut known.commands).into_iter().unzip();
             for (keys, commands) in keys.chunks(PAGE_KEYS).zip(commands.chunks(PAGE_KEYS)) {
-                let answers = keys.iter().zip(to.client()?.ask_each(commands)?);
+                let answers = keys.iter().zip(to.client()?.pipeline_raw(commands)?);
                 answers
                     .filter(|(_, answer)| matches!(answer, OwnedFrame::Error(_)))
-                    .for_each(|(key, _)| known.spoil(key));
+                    .for_each(|(key, _)| known.mark_stale(key));
             }
             let stale = std::mem::take(&mut known.stale).into_iter();
-            let stale: Vec<_> = stale.filter(|key| !known.foreign.contains(key) && !to.reserves(key)).collect();
+            let stale: Vec<_> = stale.filter(|key| !known.preexisting.contains(key) && !to.reserves(key)).collect();
             self.from.select(database)?;
             stale.chunks(PAGE_KEYS).try_for_each(|keys| self.copy(database, keys, to))?;
         }
@@ -189,14 +191,15 @@ impl<'m> Mirror<'m> {
     }
 
     /// Returns every key that should be equal on both sides: those of the source, and those that this import has written.
-    pub(super) fn followed_keys(&mut self) -> Result<Keys, Error> {
-        let own = self.databases.iter().flat_map(|(database, it)| it.own.iter().map(|key| (*database, key.clone())));
-        let mut keys: Keys = own.collect();
+    pub(super) fn keys_to_compare(&mut self) -> Result<Keys, Error> {
+        let imported =
+            self.databases.iter().flat_map(|(database, it)| it.imported.iter().map(|key| (*database, key.clone())));
+        let mut keys: Keys = imported.collect();
         for database in databases(&mut self.from)? {
             self.from.select(database)?;
             let mut cursor = b"0".to_vec();
             loop {
-                let page = self.from.call(&words([&b"SCAN"[..], &cursor, b"COUNT", b"1000"]))?;
+                let page = self.from.call(&argv([&b"SCAN"[..], &cursor, b"COUNT", b"1000"]))?;
                 let [next, found] = items(&page) else { return Err(self.from.refused(b"SCAN", "no page of keys")) };
                 let selected = items(found).iter().map(bytes).filter(|key| self.selection.matches(key));
                 keys.extend(selected.map(|key| (database, key.to_vec())));
@@ -209,16 +212,17 @@ impl<'m> Mirror<'m> {
         Ok(keys)
     }
 
-    /// Returns those of these keys that differ between the source and the target. Losses that are known are left out.
-    pub(super) fn compare(&mut self, keys: &Keys, to: &mut ToServer) -> Result<Keys, Error> {
+    /// Returns the given keys that differ between the source and the target, except known losses.
+    pub(super) fn compare(&mut self, keys: &Keys, to: &mut ServerSink) -> Result<Keys, Error> {
         let mut different = Keys::new();
         for database in keys.iter().map(|(database, _)| *database).collect::<BTreeSet<u32>>() {
             if !self.selection.enter(database, to, &mut self.outcome.losses)? {
                 continue;
             }
             self.from.select(database)?;
-            let foreign = &self.databases.entry(database).or_default().foreign;
-            let is_followed = |key: &Vec<u8>| !foreign.contains(key) && !to.reserves(key) && !to.has_refused_key(key);
+            let preexisting = &self.databases.entry(database).or_default().preexisting;
+            let is_followed =
+                |key: &Vec<u8>| !preexisting.contains(key) && !to.reserves(key) && !to.has_refused_key(key);
             let of_database = keys.iter().filter(|(number, key)| *number == database && is_followed(key));
             for page in of_database.map(|(_, key)| key.clone()).collect::<Vec<_>>().chunks(PAGE_KEYS) {
                 different.extend(differing(page, &mut self.from, to.client()?)?.into_iter().map(|key| (database, key)));
@@ -228,31 +232,31 @@ impl<'m> Mirror<'m> {
     }
 
     /// Has these keys copied again.
-    pub(super) fn spoil(&mut self, keys: &Keys) {
-        keys.iter().for_each(|(database, key)| self.databases.entry(*database).or_default().spoil(key));
+    pub(super) fn mark_stale(&mut self, keys: &Keys) {
+        keys.iter().for_each(|(database, key)| self.databases.entry(*database).or_default().mark_stale(key));
     }
 
     /// Replaces keys of the target with their current values.
-    fn copy(&mut self, database: u32, keys: &[Vec<u8>], to: &mut ToServer) -> Result<(), Error> {
+    fn copy(&mut self, database: u32, keys: &[Vec<u8>], to: &mut ServerSink) -> Result<(), Error> {
         // This is no transaction, which a Redis that is out of memory refuses. A write in between makes its key stale again.
-        let info = || words([&b"INFO"[..], b"replication"]);
+        let info = || argv([&b"INFO"[..], b"replication"]);
         let reads = keys.iter().flat_map(|key| reads_of(key));
-        let read = self.from.ask(&[info()].into_iter().chain(reads).chain([info()]).collect::<Vec<_>>())?;
+        let read = self.from.pipeline(&[info()].into_iter().chain(reads).chain([info()]).collect::<Vec<_>>())?;
         let [before, values @ .., after] = &read[..] else { return Err(self.from.refused(b"INFO", "nothing")) };
-        let copied = offset_in(before).zip(offset_in(after)).map(<[u64; 2]>::from);
-        let copied = copied.ok_or_else(|| self.from.refused(b"INFO", "no replication offset"))?;
-        let own = &self.databases.entry(database).or_default().own;
+        let copy_offsets = offset_in(before).zip(offset_in(after)).map(<[u64; 2]>::from);
+        let copy_offsets = copy_offsets.ok_or_else(|| self.from.refused(b"INFO", "no replication offset"))?;
+        let imported = &self.databases.entry(database).or_default().imported;
         let found = keys
             .iter()
             .zip(values.as_chunks::<3>().0)
-            .filter(|(key, [dump, ..])| own.contains(*key) || *dump != OwnedFrame::Null);
-        let found: Vec<_> = found.map(|(key, value)| (key, value, own.contains(key))).collect();
+            .filter(|(key, [dump, ..])| imported.contains(*key) || *dump != OwnedFrame::Null);
+        let found: Vec<_> = found.map(|(key, value)| (key, value, imported.contains(key))).collect();
         let new: Vec<&[u8]> = found.iter().filter(|(.., is_own)| !is_own).map(|(key, ..)| &key[..]).collect();
-        let mut are_free = to.begin(&new)?.into_iter();
+        let mut are_free = to.should_copy(&new)?.into_iter();
         for (key, replies @ [payload, ..], is_own) in found {
             if !is_own {
                 let is_free = are_free.next() == Some(true);
-                self.note(database, key.clone(), is_free);
+                self.note_key(database, key.clone(), is_free);
                 if !is_free {
                     continue;
                 }
@@ -260,19 +264,21 @@ impl<'m> Mirror<'m> {
             }
             let known = self.databases.entry(database).or_default();
             if is_own {
-                to.put(words([&b"DEL"[..], key]))?;
+                to.put(argv([&b"DEL"[..], key]))?;
             }
             if *payload == OwnedFrame::Null {
-                known.own.remove(key);
+                known.imported.remove(key);
                 continue;
             }
             let Some(dump) = dump_in(replies) else {
-                self.outcome.losses.add("keys not copied, as Dotted cannot read their dumps", shown(key));
+                self.outcome.losses.add("keys not copied, as Dotted cannot read their dumps", display_key(key));
                 continue;
             };
             put_dump(key, &dump, to, &mut self.outcome.losses)?;
             if bytes(payload).len() >= LARGE_BYTES && !matches!(dump.contents, Contents::ExpiringHash(_)) {
-                known.large.insert(key.clone(), Large { copied, expires_ms: dump.deadline_ms.unwrap_or(u64::MAX) });
+                known
+                    .large
+                    .insert(key.clone(), LargeKey { copy_offsets, expires_ms: dump.deadline_ms.unwrap_or(u64::MAX) });
             }
         }
         // The target must have these before a command is applied to them.

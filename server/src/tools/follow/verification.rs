@@ -4,9 +4,9 @@
 //! once the stream has been applied again.
 
 use crate::error::Error;
-use crate::tools::copy::ToServer;
+use crate::tools::copy::ServerSink;
 use crate::tools::follow::mirror::{Keys, Mirror};
-use crate::tools::table::say;
+use crate::tools::table::print;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Step {
@@ -22,7 +22,7 @@ pub(super) struct Verification {
     step: Step,
     differences: Keys,
     /// Whether a comparison has ended. Clients may write to the target from then on, so differences are only reported.
-    has_ended: bool,
+    has_finished_once: bool,
 }
 
 impl Verification {
@@ -44,19 +44,19 @@ impl Verification {
     }
 
     /// Takes the next step. The caller must apply the stream after each.
-    pub(super) fn advance(&mut self, mirror: &mut Mirror<'_>, to: &mut ToServer) -> Result<(), Error> {
+    pub(super) fn advance(&mut self, mirror: &mut Mirror<'_>, to: &mut ServerSink) -> Result<(), Error> {
         if self.step == Step::Confirm {
             self.differences = mirror.compare(&self.differences, to)?;
             self.step = Step::Done;
-            self.has_ended = true;
+            self.has_finished_once = true;
             return Ok(());
         }
-        let keys = mirror.followed_keys()?;
+        let keys = mirror.keys_to_compare()?;
         self.differences = mirror.compare(&keys, to)?;
         self.step = Step::Confirm;
-        if !self.differences.is_empty() && !self.has_ended {
-            say(format_args!("{} keys differ: copying them again\n", self.differences.len()));
-            mirror.spoil(&self.differences);
+        if !self.differences.is_empty() && !self.has_finished_once {
+            print(format_args!("{} keys differ: copying them again\n", self.differences.len()));
+            mirror.mark_stale(&self.differences);
         }
         Ok(())
     }

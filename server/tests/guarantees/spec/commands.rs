@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Fact, How, Side, Type, What, database_prefix, in_other_database, number};
+use super::{Content, Fact, Side, Type, WriteMode, database_prefix, in_other_database, number};
 
 /// A reply without its nesting, or the code of an error.
 pub(super) type Reply = Result<Vec<String>, &'static str>;
@@ -44,7 +44,7 @@ const MIDDLE: i128 = 1 << 110;
 const ALWAYS_ACCEPTED: &str = "SET SETEX PSETEX MSET INCR DECR INCRBY DECRBY INCRBYFLOAT HSET HMSET HINCRBY HINCRBYFLOAT SADD \
                                ZADD ZINCRBY LPUSH RPUSH PFADD GEOADD";
 /// Commands that act on what the node has seen, and say no more than that.
-const OF_WHAT_IS_SEEN: &str = "DEL UNLINK SREM HDEL ZREM FLUSHALL FLUSHDB DOT.SET DOT.DEL";
+const ACT_ON_OBSERVED: &str = "DEL UNLINK SREM HDEL ZREM FLUSHALL FLUSHDB DOT.SET DOT.DEL";
 
 impl Side<'_> {
     /// Executes a command, and gives its reply. `given` settles what is open: which member `SPOP` takes, and whether a node
@@ -54,7 +54,7 @@ impl Side<'_> {
         let is_among = |names: &str| names.split_whitespace().any(|name| name == words[0]);
         let is_accepted =
             is_among(ALWAYS_ACCEPTED) && !words.iter().any(|word| ["NX", "GT", "LT", "IFEQ"].contains(word));
-        let may_answer = || is_among(OF_WHAT_IS_SEEN) || self.knows_enough(&words);
+        let may_answer = || is_among(ACT_ON_OBSERVED) || self.knows_enough(&words);
         let (may_answer, before, facts) = (may_answer() || given == ["-WRONGTYPE"], self.history.clone(), *self.facts);
         let mut reply = self.execute(&words, given);
         let must_accept = is_accepted && reply.is_ok() && *self.facts > facts;
@@ -294,7 +294,7 @@ impl Side<'_> {
                 self.string(key)?;
                 let mut made = 0;
                 self.write(key, |side| {
-                    made = side.make(key, Type::String, "", What::Value(text.to_owned(), How::Plain))
+                    made = side.make(key, Type::String, "", Content::Value(text.to_owned(), WriteMode::Plain))
                 });
                 words.get(5).into_iter().for_each(|time| self.set_ttl_of(key, made, self.after(time, 1)));
                 one(siblings(self, key, Type::String, "").len())
@@ -317,7 +317,7 @@ impl Side<'_> {
                 self.write(key, |side| {
                     side.replace(side.cell(key, Type::String, ""));
                     for text in [x, y] {
-                        side.make(key, Type::String, "", What::Value(text.to_owned(), How::Plain));
+                        side.make(key, Type::String, "", Content::Value(text.to_owned(), WriteMode::Plain));
                     }
                 });
                 one("OK")
@@ -414,10 +414,10 @@ impl Side<'_> {
             ["ZADD", _, ref option @ .., score, name] => {
                 let (before, new) = (self.get(key, Type::Zset, name)?.and_then(|it| number(&it)), number(score));
                 let how = match option {
-                    ["GT"] if new > before => How::Greatest,
-                    ["LT"] if before.is_none() || new < before => How::Least,
-                    [] => How::Plain,
-                    ["NX"] if before.is_none() => How::Plain,
+                    ["GT"] if new > before => WriteMode::Greatest,
+                    ["LT"] if before.is_none() || new < before => WriteMode::Least,
+                    [] => WriteMode::Plain,
+                    ["NX"] if before.is_none() => WriteMode::Plain,
                     _ => return one(0),
                 };
                 self.write(key, |side| side.overwrite(key, Type::Zset, name, score, how));
@@ -547,7 +547,7 @@ impl Side<'_> {
     pub(super) fn progress(&self, key: &str) -> Option<(String, BTreeSet<u32>)> {
         let each = self.cell(key, Type::Group, "g").into_iter();
         let each =
-            each.filter_map(|it| if let What::Progress(last, read) = it.what { Some((last, read)) } else { None });
+            each.filter_map(|it| if let Content::Progress(last, read) = it.what { Some((last, read)) } else { None });
         each.reduce(|x, y| (x.0.max(y.0), &x.1 | &y.1))
     }
 
@@ -562,7 +562,7 @@ impl Side<'_> {
     pub(super) fn advance(&mut self, key: &str, last: String, read: BTreeSet<u32>) {
         self.write(key, |side| {
             side.replace(side.cell(key, Type::Group, "g"));
-            side.make(key, Type::Group, "g", What::Progress(last, read));
+            side.make(key, Type::Group, "g", Content::Progress(last, read));
         });
     }
 

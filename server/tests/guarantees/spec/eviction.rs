@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::expiry::{Scope, has_expired};
-use super::{Fact, How, Id, Side, Type, What};
+use super::{Content, Fact, Id, Side, Type, WriteMode};
 
 impl Side<'_> {
     /// Removes a key as an owner does that is out of memory. No increment is cancelled. Under a volatile policy, a key of
@@ -24,7 +24,7 @@ impl Side<'_> {
     pub fn has_cancelled_increments(&self, key: &str) -> bool {
         let is_cancelled = |(id, _): &(Id, f64)| self.history.cancelled.contains(id);
         let mut facts = self.history.facts.values().filter(|fact| fact.key == key);
-        facts.any(|fact| matches!(&fact.what, What::Increments(_, parts) if parts.iter().any(is_cancelled)))
+        facts.any(|fact| matches!(&fact.what, Content::Increments(_, parts) if parts.iter().any(is_cancelled)))
     }
 
     /// Under a volatile policy, `PERSIST` writes a key again, and `HPERSIST` a field.
@@ -37,7 +37,7 @@ impl Side<'_> {
             let (progress, unread) = (side.progress(key), side.unread(key));
             let is_meant = |it: &Fact| it.of != Type::Expiry && field.is_none_or(|name| it.name == name);
             let cells =
-                side.visible(key).into_iter().filter(is_meant).filter(|it| !matches!(it.what, What::Progress(..)));
+                side.visible(key).into_iter().filter(is_meant).filter(|it| !matches!(it.what, Content::Progress(..)));
             for (of, name) in cells.map(|fact| (fact.of, fact.name)).collect::<BTreeSet<_>>() {
                 side.rewrite(key, of, &name);
             }
@@ -52,7 +52,7 @@ impl Side<'_> {
     /// Replaces a cell with its siblings. Each keeps its time and its TTL. The increments of other actors become part of the
     /// value, and those of this actor are written again.
     fn rewrite(&mut self, key: &str, of: Type, name: &str) {
-        let is_own = |fact: &Fact| matches!(fact.what, What::Increments(by, _) if by == self.moment.actor);
+        let is_own = |fact: &Fact| matches!(fact.what, Content::Increments(by, _) if by == self.moment.actor);
         let (own, ttl) = (self.cell(key, of, name).into_iter().find(is_own), self.field_ttl(key, name));
         self.history.replaced.extend(own.iter().map(|fact| fact.id));
         if !self.cell(key, of, name).is_empty() {
@@ -76,9 +76,9 @@ impl Side<'_> {
             self.replace_field_ttls(key, name, |_| true);
         }
         for (sibling, ttl) in siblings.into_iter().zip(ttls).rev() {
-            let how = sibling.fact.as_ref().and_then(Fact::value).map_or(How::Plain, |it| it.1);
+            let how = sibling.fact.as_ref().and_then(Fact::value).map_or(WriteMode::Plain, |it| it.1);
             let counted_at = counted_at.filter(|_| sibling.fact.as_ref().is_none_or(Fact::is_base));
-            let id = self.make(key, of, name, What::Value(sibling.text, how));
+            let id = self.make(key, of, name, Content::Value(sibling.text, how));
             self.history.facts.get_mut(&id).unwrap().at = sibling.fact.map(|it| it.at).max(counted_at).unwrap();
             if of == Type::Hash && ttl.is_some() {
                 self.make_field_ttl(key, name, ttl, vec![id], Scope::Kept);

@@ -1,7 +1,7 @@
 //! When facts expire, and which TTL a write keeps.
 
 use super::fields::{as_key, field_due_ms};
-use super::{Fact, Id, Side, Type, What};
+use super::{Content, Fact, Id, Side, Type};
 
 #[derive(Clone)]
 pub(super) struct Ttl {
@@ -24,7 +24,7 @@ pub(super) enum Scope {
 
 impl Fact {
     pub(super) fn ttl(&self) -> Option<&Ttl> {
-        if let What::Ttl(ttl) = &self.what { Some(ttl) } else { None }
+        if let Content::Ttl(ttl) = &self.what { Some(ttl) } else { None }
     }
 
     fn is_string_value(&self) -> bool {
@@ -67,8 +67,8 @@ pub(super) fn key_ttl(live: &[Fact]) -> Option<u64> {
 pub(super) fn cutoff(live: &[Fact], now_ms: u64) -> u64 {
     let passed = key_ttl(live).filter(|ms| *ms <= now_ms);
     let each = live.iter().filter_map(|fact| match &fact.what {
-        What::Expired(at) => Some(*at),
-        What::Ttl(ttl) if fact.is_key_ttl() && ttl.ms == passed => passed.map(|ms| (ms << 16).max(fact.at + 1)),
+        Content::Expired(at) => Some(*at),
+        Content::Ttl(ttl) if fact.is_key_ttl() && ttl.ms == passed => passed.map(|ms| (ms << 16).max(fact.at + 1)),
         _ => None,
     });
     each.max().unwrap_or(0)
@@ -113,7 +113,7 @@ impl Side<'_> {
     }
 
     fn make_ttl(&mut self, key: &str, ms: Option<u64>, values: Vec<Id>, scope: Scope) {
-        self.make(key, Type::Expiry, "", What::Ttl(Ttl { ms, values, scope }));
+        self.make(key, Type::Expiry, "", Content::Ttl(Ttl { ms, values, scope }));
     }
 
     fn replace_ttls(&mut self, key: &str, which: impl Fn(&Ttl) -> bool) {
@@ -159,7 +159,7 @@ impl Side<'_> {
             self.make_ttl(key, longest, values.iter().map(|fact| fact.id).collect(), Scope::Values);
         }
         // The TTL of a field is no data that could survive a removal.
-        if others.iter().any(|it| !matches!(it.what, What::OfField(_))) {
+        if others.iter().any(|it| !matches!(it.what, Content::OfField(_))) {
             self.keep_ttl(key, ttl);
         }
     }
@@ -198,13 +198,13 @@ impl Side<'_> {
         // A key that is removed as a whole takes the TTLs of its fields along.
         let mut data = live.iter().filter(|fact| fact.of < Type::Group).peekable();
         if data.peek().is_some() && data.all(|it| has_expired(it, &live, now_ms)) && remembered_ms(&live).is_none() {
-            self.replace(live.iter().filter(|fact| matches!(fact.what, What::OfField(_))).cloned());
+            self.replace(live.iter().filter(|fact| matches!(fact.what, Content::OfField(_))).cloned());
         }
         if key_ttl(&live).is_some_and(|ms| ms <= now_ms) {
             self.end_key_ttls(key);
             if remembers {
-                self.replace(live.iter().filter(|fact| matches!(fact.what, What::Expired(_))).cloned());
-                self.make(key, Type::Expiry, "", What::Expired(cutoff(&live, now_ms)));
+                self.replace(live.iter().filter(|fact| matches!(fact.what, Content::Expired(_))).cloned());
+                self.make(key, Type::Expiry, "", Content::Expired(cutoff(&live, now_ms)));
             }
             if self
                 .live(key)
@@ -239,7 +239,7 @@ impl Side<'_> {
         self.expire_fields(key, !all_were_heard);
         self.expire(key, !all_were_heard);
         let is_due = |fact: &Fact| match fact.what {
-            What::Expired(_) => remembered_ms(&live) <= Some(now_ms),
+            Content::Expired(_) => remembered_ms(&live) <= Some(now_ms),
             _ => field_due_ms(fact).is_some_and(|ms| ms <= now_ms),
         };
         self.replace(live.iter().filter(|fact| is_due(fact)).cloned());
@@ -248,5 +248,5 @@ impl Side<'_> {
 
 /// When the last memory of an expiry was written.
 fn remembered_ms(live: &[Fact]) -> Option<u64> {
-    live.iter().filter(|fact| matches!(fact.what, What::Expired(_))).map(|fact| fact.at >> 16).max()
+    live.iter().filter(|fact| matches!(fact.what, Content::Expired(_))).map(|fact| fact.at >> 16).max()
 }

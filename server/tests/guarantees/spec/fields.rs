@@ -2,12 +2,12 @@
 
 use super::commands::{Reply, int, one, or_nil};
 use super::expiry::{Scope, Ttl, cutoff, has_expired, has_passed, key_ttl, value_ttl};
-use super::{Fact, Id, Sibling, Side, Type, What};
+use super::{Content, Fact, Id, Sibling, Side, Type};
 
 /// The facts of a field, as those of a string key.
 pub(super) fn as_key(live: &[Fact], name: &str) -> Vec<Fact> {
     let converted = |fact: &Fact| match &fact.what {
-        What::OfField(what) => Some(Fact { what: (**what).clone(), ..fact.clone() }),
+        Content::OfField(what) => Some(Fact { what: (**what).clone(), ..fact.clone() }),
         _ => (fact.of == Type::Hash).then(|| Fact { of: Type::String, ..fact.clone() }),
     };
     live.iter().filter(|fact| fact.name == name).filter_map(converted).collect()
@@ -16,8 +16,8 @@ pub(super) fn as_key(live: &[Fact], name: &str) -> Vec<Fact> {
 /// The earliest time at which a field has something to remove.
 pub(super) fn field_due_ms(fact: &Fact) -> Option<u64> {
     match &fact.what {
-        What::OfField(what) => match &**what {
-            What::Ttl(ttl) => ttl.ms,
+        Content::OfField(what) => match &**what {
+            Content::Ttl(ttl) => ttl.ms,
             // The record of an expiry is dated one tick before its write.
             _ => Some((fact.at + 1) >> 16),
         },
@@ -43,7 +43,7 @@ impl Side<'_> {
     }
 
     pub(super) fn make_field_ttl(&mut self, key: &str, name: &str, ms: Option<u64>, values: Vec<Id>, scope: Scope) {
-        self.make(key, Type::Expiry, name, What::OfField(Box::new(What::Ttl(Ttl { ms, values, scope }))));
+        self.make(key, Type::Expiry, name, Content::OfField(Box::new(Content::Ttl(Ttl { ms, values, scope }))));
     }
 
     pub(super) fn replace_field_ttls(&mut self, key: &str, name: &str, which: impl Fn(&Ttl) -> bool) {
@@ -82,14 +82,14 @@ impl Side<'_> {
         self.history.replaced.extend(field.iter().filter(|it| has_expired(it, &field, now_ms)).map(|it| it.id));
         self.replace_field_ttls(key, name, |ttl| ttl.ms.is_some_and(|ms| ms <= now_ms));
         if remembers && key_ttl(&field).is_some_and(|ms| ms <= now_ms) {
-            self.replace(field.iter().filter(|fact| matches!(fact.what, What::Expired(_))).cloned());
-            self.make(key, Type::Expiry, name, What::OfField(Box::new(What::Expired(cutoff(&field, now_ms)))));
+            self.replace(field.iter().filter(|fact| matches!(fact.what, Content::Expired(_))).cloned());
+            self.make(key, Type::Expiry, name, Content::OfField(Box::new(Content::Expired(cutoff(&field, now_ms)))));
         }
     }
 
     /// Removes what has expired of every field of a key.
     pub(super) fn expire_fields(&mut self, key: &str, remembers: bool) {
-        let names = self.live(key).into_iter().filter(|it| matches!(it.what, What::OfField(_))).map(|it| it.name);
+        let names = self.live(key).into_iter().filter(|it| matches!(it.what, Content::OfField(_))).map(|it| it.name);
         for name in names.collect::<std::collections::BTreeSet<_>>() {
             self.expire_field(key, &name, remembers);
         }

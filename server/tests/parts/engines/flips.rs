@@ -40,7 +40,7 @@ fn compare(engine: &dyn Engine, records: &Records) -> Result<bool, String> {
     Ok(is_same)
 }
 
-fn look(kind: EngineKind, folder: &Path, records: &Records) -> Outcome {
+fn open_and_compare(kind: EngineKind, folder: &Path, records: &Records) -> Outcome {
     let looked = catch_unwind(AssertUnwindSafe(|| match open(kind, folder) {
         Ok(engine) => match compare(engine.as_ref(), records) {
             Ok(is_same) => {
@@ -60,7 +60,7 @@ fn look(kind: EngineKind, folder: &Path, records: &Records) -> Outcome {
 }
 
 /// Mends, and says how much was lost; nothing if it cannot be mended.
-fn mended(kind: EngineKind, folder: &Path, records: &Records) -> Option<usize> {
+fn repair(kind: EngineKind, folder: &Path, records: &Records) -> Option<usize> {
     let mended = mend(kind, folder, ".damaged", Some(&|_| true), &|_, _| Ok(()), false).ok()?;
     let left = all(open(kind, folder).expect("what was mended opens").as_ref(), EVERYTHING).expect("and reads");
     let differ = records.iter().filter(|(key, value)| left.get(*key) != Some(value)).count();
@@ -105,14 +105,18 @@ fn try_flips(kind: EngineKind) {
         fs::write(&path, bytes).unwrap();
         let what = format!("{kind:?}, flip {flip}: bit {bit} of byte {at} of {}", files[file].display());
         let told = catch_unwind(AssertUnwindSafe(|| {
-            let outcome = look(kind, copied.path(), &records);
+            let outcome = open_and_compare(kind, copied.path(), &records);
             if outcome == Outcome::Unaffected {
                 return (outcome, "");
             }
             if outcome == Outcome::ReadError {
-                assert_ne!(look(kind, copied.path(), &records), Outcome::ReadError, "it is noticed at the next start");
+                assert_ne!(
+                    open_and_compare(kind, copied.path(), &records),
+                    Outcome::ReadError,
+                    "it is noticed at the next start"
+                );
             }
-            match catch_unwind(AssertUnwindSafe(|| mended(kind, copied.path(), &records))) {
+            match catch_unwind(AssertUnwindSafe(|| repair(kind, copied.path(), &records))) {
                 Ok(Some(0)) => {
                     whole += 1;
                     (outcome, "nothing lost")

@@ -15,7 +15,7 @@ pub(crate) const ON_DISK: [EngineKind; 2] = [EngineKind::Fjall, EngineKind::Redb
 pub(crate) type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 pub(crate) type Batch = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-pub(crate) fn opened(kind: EngineKind, path: &Path) -> Arc<dyn Engine> {
+pub(crate) fn must_open(kind: EngineKind, path: &Path) -> Arc<dyn Engine> {
     open(kind, path).expect("it opens")
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn build(kind: EngineKind, folder: &Path) -> Records {
     let mut records = Records::new();
     let mut random = fastrand::Rng::with_seed(3);
     for part in 0..3 {
-        let engine = opened(kind, folder);
+        let engine = must_open(kind, folder);
         for batch in 0..30_u64 {
             let mut edits = Batch::new();
             for _ in 0..random.usize(1..12) {
@@ -86,7 +86,7 @@ pub(crate) fn build(kind: EngineKind, folder: &Path) -> Records {
         }
     }
     // Opened once more, it gives back what it had allocated ahead.
-    drop(opened(kind, folder));
+    drop(must_open(kind, folder));
     records
 }
 

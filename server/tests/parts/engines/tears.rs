@@ -9,7 +9,7 @@ use server::engine::{EVERYTHING, EngineKind, Sync, open};
 use server::error::Error;
 
 use crate::engines::store::{
-    Batch, ON_DISK, Records, all, apply, copy, files, folder_in_memory, log_file, noise, opened, write,
+    Batch, ON_DISK, Records, all, apply, copy, files, folder_in_memory, log_file, must_open, noise, write,
 };
 
 const PAGE: usize = 4096;
@@ -21,7 +21,7 @@ const SECTOR: usize = 512;
 fn torn_unacknowledged_batch_is_dropped_at_open_for_any_missing_page() {
     for (value_bytes, seed) in [(100, 1), (64 * 1024, 2)] {
         let folder = folder_in_memory();
-        let engine = opened(EngineKind::Fjall, folder.path());
+        let engine = must_open(EngineKind::Fjall, folder.path());
         let mut records = Records::new();
         let batch = |n: u64| -> Batch {
             let value = |k: u64| Some(noise(seed * 1_000 + n * 2 + k, value_bytes));
@@ -55,7 +55,7 @@ fn torn_unacknowledged_batch_is_dropped_at_open_for_any_missing_page() {
                 bytes[gone].fill(0);
                 let is_any_left = used(&bytes) > before;
                 fs::write(log_file(copied.path()), bytes).unwrap();
-                let engine = opened(EngineKind::Fjall, copied.path());
+                let engine = must_open(EngineKind::Fjall, copied.path());
                 let left = all(engine.as_ref(), EVERYTHING).unwrap();
                 match left {
                     left if left == records => opened_without += 1,
@@ -67,7 +67,7 @@ fn torn_unacknowledged_batch_is_dropped_at_open_for_any_missing_page() {
                 drop(engine);
                 let mut records = records.clone();
                 apply(&mut records, &batch(6));
-                let again = all(opened(EngineKind::Fjall, copied.path()).as_ref(), EVERYTHING).unwrap();
+                let again = all(must_open(EngineKind::Fjall, copied.path()).as_ref(), EVERYTHING).unwrap();
                 assert_eq!(again, records);
                 let is_kept = files(copied.path()).iter().any(|file| file.to_string_lossy().contains("torn-"));
                 assert_eq!(is_kept, is_any_left, "what is cut off is kept");
@@ -90,7 +90,7 @@ fn read_log(folder: &Path) -> Vec<u8> {
 fn lost_or_torn_unsynced_sectors_leave_a_prefix_of_the_batches() {
     for kind in ON_DISK {
         let (folder, synced, mut random) = (folder_in_memory(), folder_in_memory(), fastrand::Rng::with_seed(5));
-        let engine = opened(kind, folder.path());
+        let engine = must_open(kind, folder.path());
         let mut put = |n: u8, sync: Sync, records: &mut Records| {
             let mut value = || Some(noise(random.u64(..), random.usize(..3_000)));
             let batch: Batch =
@@ -137,7 +137,7 @@ fn lost_or_torn_unsynced_sectors_leave_a_prefix_of_the_batches() {
 fn torn_acknowledged_batch_is_reported_as_damage() {
     for kind in ON_DISK {
         let folder = folder_in_memory();
-        let engine = opened(kind, folder.path());
+        let engine = must_open(kind, folder.path());
         for n in 0..5_u8 {
             write(engine.as_ref(), &[(vec![b'k', n], Some(noise(n.into(), 64 * 1024)))].into(), Sync::Disk);
         }
@@ -158,7 +158,7 @@ fn store_older_than_its_ledger_is_reported_as_damaged() {
     for kind in ON_DISK {
         let (folder, earlier) = (folder_in_memory(), folder_in_memory());
         for n in 0..3_u8 {
-            let engine = opened(kind, folder.path());
+            let engine = must_open(kind, folder.path());
             write(engine.as_ref(), &[(vec![b'k', n], Some(vec![n; 100]))].into(), Sync::Disk);
             drop(engine);
             if n == 0 {
@@ -178,7 +178,7 @@ fn store_older_than_its_ledger_is_reported_as_damaged() {
 fn store_with_its_ledger_one_batch_behind_reopens_repeatedly_without_writes() {
     for kind in ON_DISK {
         let folder = tempfile::tempdir().unwrap();
-        let engine = opened(kind, folder.path());
+        let engine = must_open(kind, folder.path());
         let mut records = Records::new();
         let mut behind = Vec::new();
         let ledger = files(folder.path()).into_iter().find(|file| file.ends_with("ledger")).unwrap();

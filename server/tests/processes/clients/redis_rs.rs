@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use redis::cluster::{ClusterClientBuilder, ClusterConnection};
 use redis::{Commands, ConnectionLike, ErrorKind, ProtocolVersion, RedisResult, ServerErrorKind};
 
-use crate::support::{PATIENCE, Process, three_nodes};
+use crate::support::{Process, TIMEOUT, three_nodes};
 
 fn url(node: &Process, protocol: ProtocolVersion) -> String {
     let version = if protocol == ProtocolVersion::RESP3 { "resp3" } else { "resp2" };
@@ -24,18 +24,18 @@ fn cluster(nodes: &[&Process], protocol: ProtocolVersion) -> ClusterConnection {
 }
 
 /// What is tried with every kind of connection; keys of one command are in one slot.
-fn try_all<C: ConnectionLike>(connection: &mut C, run: &str) {
+fn check_commands<C: ConnectionLike>(connection: &mut C, run: &str) {
     let key = |name: &str| format!("{{{run}}}{name}");
-    values(connection, &key).expect("strings");
-    collections(connection, &key).expect("collections");
-    scripts(connection, &key).expect("scripts");
+    check_strings(connection, &key).expect("strings");
+    check_collections(connection, &key).expect("collections");
+    check_scripts(connection, &key).expect("scripts");
     if connection.supports_pipelining() {
-        pipelines(connection, &key).expect("pipelines");
+        check_pipelines(connection, &key).expect("pipelines");
     }
-    many_slots(connection, run).expect("keys of many slots");
+    check_many_slots(connection, run).expect("keys of many slots");
 }
 
-fn values<C: ConnectionLike>(connection: &mut C, key: &dyn Fn(&str) -> String) -> RedisResult<()> {
+fn check_strings<C: ConnectionLike>(connection: &mut C, key: &dyn Fn(&str) -> String) -> RedisResult<()> {
     let () = connection.set_ex(key("s"), "a", 100)?;
     assert!((91..=100).contains(&connection.ttl::<_, i64>(key("s"))?));
     assert!(!connection.set_nx::<_, _, bool>(key("s"), "b")?);
@@ -50,7 +50,7 @@ fn values<C: ConnectionLike>(connection: &mut C, key: &dyn Fn(&str) -> String) -
     Ok(())
 }
 
-fn collections<C: ConnectionLike>(connection: &mut C, key: &dyn Fn(&str) -> String) -> RedisResult<()> {
+fn check_collections<C: ConnectionLike>(connection: &mut C, key: &dyn Fn(&str) -> String) -> RedisResult<()> {
     let fields: BTreeMap<String, i64> = (0..500).map(|n| (format!("f{n}"), n)).collect();
     let pairs: Vec<(&String, &i64)> = fields.iter().collect();
     let () = connection.hset_multiple(key("h"), &pairs)?;
@@ -70,7 +70,7 @@ fn collections<C: ConnectionLike>(connection: &mut C, key: &dyn Fn(&str) -> Stri
     Ok(())
 }
 
-fn scripts<C: ConnectionLike>(connection: &mut C, key: &dyn Fn(&str) -> String) -> RedisResult<()> {
+fn check_scripts<C: ConnectionLike>(connection: &mut C, key: &dyn Fn(&str) -> String) -> RedisResult<()> {
     let add = redis::Script::new("return redis.call('INCRBY', KEYS[1], ARGV[1])");
     for sum in [2, 4] {
         assert_eq!(add.key(key("n")).arg(2).invoke::<i64>(connection)?, sum);
@@ -78,14 +78,14 @@ fn scripts<C: ConnectionLike>(connection: &mut C, key: &dyn Fn(&str) -> String) 
     Ok(())
 }
 
-fn pipelines<C: ConnectionLike>(connection: &mut C, key: &dyn Fn(&str) -> String) -> RedisResult<()> {
+fn check_pipelines<C: ConnectionLike>(connection: &mut C, key: &dyn Fn(&str) -> String) -> RedisResult<()> {
     let mut pipe = redis::pipe();
     pipe.set(key("p"), 1).ignore().incr(key("p"), 1).get(key("p"));
     assert_eq!(pipe.query::<(i64, i64)>(connection)?, (2, 2));
     Ok(())
 }
 
-fn many_slots<C: ConnectionLike>(connection: &mut C, run: &str) -> RedisResult<()> {
+fn check_many_slots<C: ConnectionLike>(connection: &mut C, run: &str) -> RedisResult<()> {
     for n in 0..100 {
         let () = connection.set(format!("{run}:{n}"), n)?;
     }
@@ -96,7 +96,7 @@ fn many_slots<C: ConnectionLike>(connection: &mut C, run: &str) -> RedisResult<(
 }
 
 /// A cluster's client sends each command of a pipeline to the node of its key.
-fn scattered(connection: &mut ClusterConnection) {
+fn check_cluster_pipeline(connection: &mut ClusterConnection) {
     let mut pipe = redis::cluster::cluster_pipe();
     for n in 0..100 {
         pipe.incr(format!("scattered:{n}"), n);
@@ -105,7 +105,7 @@ fn scattered(connection: &mut ClusterConnection) {
     assert!(sums.iter().enumerate().all(|(n, sum)| sum % (n as i64).max(1) == 0), "{sums:?}");
 }
 
-fn transactions(connection: &mut redis::Connection) {
+fn check_transactions(connection: &mut redis::Connection) {
     let () = connection.set("{t}balance", 10).expect("it is written");
     let moved: (i64, i64) = redis::transaction(connection, &["{t}balance"], |connection, pipe| {
         let balance: i64 = connection.get("{t}balance")?;
@@ -115,9 +115,9 @@ fn transactions(connection: &mut redis::Connection) {
     assert_eq!(moved, (0, 10));
 }
 
-fn messages(node: &Process, protocol: ProtocolVersion) {
+fn check_pubsub(node: &Process, protocol: ProtocolVersion) {
     let mut follower = plain(node, protocol);
-    follower.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
+    follower.set_read_timeout(Some(TIMEOUT)).expect("a timeout can be set");
     let mut pubsub = follower.as_pubsub();
     pubsub.subscribe("news").expect("it follows");
     pubsub.psubscribe("n?ws").expect("it follows");
@@ -146,8 +146,8 @@ fn redis_rs_works_on_one_node_with_an_acl_user() {
         assert_eq!(refused.code(), Some("NOAUTH"), "{refused}");
         let login = url(&node, protocol).replace("redis://", "redis://rust:s~cret@");
         let mut connection = redis::Client::open(login).expect("an address").get_connection().expect("it comes in");
-        try_all(&mut connection, &format!("{protocol:?}"));
-        transactions(&mut connection);
+        check_commands(&mut connection, &format!("{protocol:?}"));
+        check_transactions(&mut connection);
         let () = connection.del("{t}other").expect("it is removed");
         let denied = connection.flushall::<()>().expect_err("it may not");
         assert_eq!(denied.kind(), ErrorKind::Server(ServerErrorKind::NoPerm), "{denied}");
@@ -159,11 +159,11 @@ fn redis_rs_cluster_client_loses_no_acknowledged_write_when_a_node_is_killed() {
     let data = tempfile::tempdir().expect("a directory");
     let [a, b, mut c] = three_nodes(data.path());
     for protocol in [ProtocolVersion::RESP2, ProtocolVersion::RESP3] {
-        try_all(&mut plain(&b, protocol), &format!("plain {protocol:?}"));
+        check_commands(&mut plain(&b, protocol), &format!("plain {protocol:?}"));
         let mut connection = cluster(&[&a, &b, &c], protocol);
-        try_all(&mut connection, &format!("cluster {protocol:?}"));
-        scattered(&mut connection);
-        messages(&c, protocol);
+        check_commands(&mut connection, &format!("cluster {protocol:?}"));
+        check_cluster_pipeline(&mut connection);
+        check_pubsub(&c, protocol);
     }
     let three = [&a, &b, &c].map(|node| format!("redis://{}", node.address));
     let client = ClusterClientBuilder::new(three).use_protocol(ProtocolVersion::RESP3);
@@ -193,7 +193,7 @@ fn redis_rs_cluster_client_loses_no_acknowledged_write_when_a_node_is_killed() {
             }
         };
         n += 1;
-        assert!(since.elapsed() < PATIENCE, "it does not go on without the third: {n} tried");
+        assert!(since.elapsed() < TIMEOUT, "it does not go on without the third: {n} tried");
     }
     for (key, n) in acknowledged {
         let read: u32 = connection.get(&key).expect("it is read");

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Three, alone, pipeline};
+use super::{ThreeNodes, pipeline, single_node};
 use crate::support::{Client, Process, request};
 
 /// Commands that read and then write had two rounds, and whatever was sent behind them overtook the second one.
 #[test]
 fn pipelined_command_sees_the_effect_of_an_earlier_multi_round_command() {
-    let three = Three::start();
+    let three = ThreeNodes::start();
     for at in 0..3 {
         let mut client = three.client(at);
         for turn in 0..2 {
@@ -41,7 +41,7 @@ fn pipelined_command_sees_the_effect_of_an_earlier_multi_round_command() {
 
 #[test]
 fn monitor_that_does_not_read_is_disconnected() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let mut monitor = node.client();
     assert_eq!(monitor.run("MONITOR"), "OK");
     let mut client = node.client();
@@ -67,7 +67,7 @@ fn monitor_that_does_not_read_is_disconnected() {
 
 #[test]
 fn blpop_wakes_on_a_push_at_any_node_and_pops_nothing_after_a_disconnect() {
-    let three = Three::start();
+    let three = ThreeNodes::start();
     let mut waiting = three.client(2);
     waiting.send(&request(&["BLPOP", "jobs", "10"]));
     three.client(2).until("INFO Clients", |info| info.contains("blocked_clients:1"));
@@ -118,7 +118,7 @@ fn blocked_clients_are_served_in_fifo_order() {
 
 #[test]
 fn client_unblock_releases_a_blocked_client() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let (mut waiting, mut client) = (node.client(), node.client());
     let id = waiting.run("CLIENT ID");
     assert_eq!(client.run(&format!("CLIENT UNBLOCK {id}")), "0", "it does not wait");
@@ -138,7 +138,7 @@ fn client_unblock_releases_a_blocked_client() {
 /// Each of a hundred thousand keys was asked in its turn, and the time to wait began behind them.
 #[test]
 fn blpop_on_many_keys_honours_its_timeout() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let mut client = node.client();
     let keys = (0..20_000).map(|n| format!("k{n}"));
     let command: Vec<String> = ["BLPOP".to_owned()].into_iter().chain(keys).chain(["0.05".to_owned()]).collect();
@@ -149,7 +149,7 @@ fn blpop_on_many_keys_honours_its_timeout() {
 
 #[test]
 fn client_reply_off_and_skip_suppress_replies() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let mut client = node.client();
     let commands = [
         "CLIENT REPLY OFF",
@@ -175,7 +175,7 @@ fn client_reply_off_and_skip_suppress_replies() {
 
 #[test]
 fn client_pause_holds_commands_until_unpause_or_its_timeout() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let (mut client, mut other) = (node.client(), node.client());
     assert_eq!(other.run("CLIENT PAUSE 600000 WRITE"), "OK");
     let commands = ["GET a", "SET a 1", "MULTI", "INCR a", "EXEC"];
@@ -217,7 +217,7 @@ fn requirepass_refuses_commands_and_large_requests_before_auth() {
 /// Each of these waited for ever, or for a key of another type.
 #[test]
 fn key_of_another_type_does_not_stall_a_blocked_pop() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let mut client = node.client();
     for (waiting, others, given) in [
         ("BLMPOP 20 2 {m}a {m}b LEFT", ["SET {m}a s", "RPUSH {m}b x"], "{m}b\nx"),
@@ -236,11 +236,11 @@ fn key_of_another_type_does_not_stall_a_blocked_pop() {
 /// `nc -N` closes its sending side after the last command. Commands after `EXEC` must still run.
 #[test]
 fn commands_after_exec_are_answered_on_a_half_closed_connection() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     for _ in 0..20 {
         let mut client = node.client();
         client.send(b"MULTI\r\nSET a 1\r\nEXEC\r\nSET after 1\r\nGET after\r\n");
-        client.finish();
+        client.shutdown_write();
         let replies: Vec<String> = std::iter::from_fn(|| client.try_receive_text()).collect();
         assert_eq!(replies, ["OK", "QUEUED", "OK", "OK", "1"]);
     }
@@ -249,17 +249,17 @@ fn commands_after_exec_are_answered_on_a_half_closed_connection() {
 /// A subscriber that keeps up must get every message, and its commands must be read meanwhile.
 #[test]
 fn busy_subscriber_gets_every_message_and_can_still_unsubscribe() {
-    const EACH: usize = 10_000;
-    let (node, _data) = alone();
+    const BATCH: usize = 10_000;
+    let (node, _data) = single_node();
     let (mut follower, mut publisher) = (node.client(), node.client());
     follower.run("SUBSCRIBE news");
     let reader = std::thread::spawn(move || {
-        let messages = (0..10 * EACH).filter(|_| follower.receive_text().contains("news")).count();
+        let messages = (0..10 * BATCH).filter(|_| follower.receive_text().contains("news")).count();
         (messages, follower.run("UNSUBSCRIBE news").contains("unsubscribe"))
     });
     for _ in 0..10 {
-        publisher.send("PUBLISH news x\r\n".repeat(EACH).as_bytes());
-        (0..EACH).for_each(|_| assert_eq!(publisher.receive_text(), "1"));
+        publisher.send("PUBLISH news x\r\n".repeat(BATCH).as_bytes());
+        (0..BATCH).for_each(|_| assert_eq!(publisher.receive_text(), "1"));
     }
-    assert_eq!(reader.join().unwrap(), (10 * EACH, true));
+    assert_eq!(reader.join().unwrap(), (10 * BATCH, true));
 }

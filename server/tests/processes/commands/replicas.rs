@@ -2,12 +2,12 @@
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use super::{Three, alone, pipeline};
+use super::{ThreeNodes, pipeline, single_node};
 use crate::support::{Client, Process, request};
 
 #[test]
 fn wait_counts_the_owners_that_hold_the_last_write() {
-    let three = Three::start();
+    let three = ThreeNodes::start();
     let mut client = three.client(0);
     let writes = ["SET k v", "MSET k v l w", "INCR n", "LPUSH q x", "DEL k l"];
     for write in writes {
@@ -29,7 +29,7 @@ fn wait_counts_the_owners_that_hold_the_last_write() {
 /// Two sides of a partition each grant a lock, and so may an owner that comes back before it has heard of it.
 #[test]
 fn conditional_quorum_grants_a_lock_only_once_across_a_netsplit() {
-    let three = Three::start();
+    let three = ThreeNodes::start();
     let (mut at_a, mut at_b) = (three.client(0), three.client(1));
     at_a.run("DOT.FAULT CUT a");
     at_a.until("INFO Dotted", |info| info.contains("alive:a\r\n"));
@@ -134,13 +134,13 @@ fn waitaof_counts_the_owners_that_have_the_last_write_on_disk() {
     assert!(client.run("WAITAOF 2 0 0").contains("value must between 0 and 1"));
     assert!(client.run("WAITAOF 0 -1 0").contains("must be positive"));
     assert!(client.run("WAITAOF 0 0 -1").contains("timeout is negative"));
-    let (alone, _data) = alone();
+    let (alone, _data) = single_node();
     assert!(alone.client().run("WAITAOF 1 0 0").contains("appendonly is disabled"));
 }
 
 #[test]
 fn dot_set_sets_keeps_and_validates_a_ttl() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let mut client = node.client();
     let ttl = |client: &mut Client| client.run("TTL k").parse::<i64>().unwrap();
     let context = client.run("DOT.SET k - v EX 100").lines().next().unwrap().to_owned();
@@ -185,13 +185,13 @@ fn dot_status_shows_the_background_tasks() {
     };
     let status = client.until("DOT.STATUS", |status| has_run(status, "heartbeat") && has_run(status, "node-file"));
     assert!(status.contains("task\nfile-scrub\n") && !has_run(&status, "file-scrub"), "{status}");
-    crate::support::said(&crate::support::dotted(&["scrub", "--node", &node.address]));
+    crate::support::stdout_of(&crate::support::dotted(&["scrub", "--node", &node.address]));
     client.until("DOT.STATUS", |status| has_run(status, "file-scrub"));
 }
 
 #[test]
 fn dot_status_reports_health_before_during_and_after_a_netsplit() {
-    let three = Three::start();
+    let three = ThreeNodes::start();
     let mut a = three.client(0);
     a.run("SET k v");
     let status = a.until("DOT.STATUS", |status| status.contains("health\ngood\n"));
@@ -229,7 +229,7 @@ fn dot_status_reports_health_before_during_and_after_a_netsplit() {
 
 #[test]
 fn dot_poll_wakes_on_a_write_and_dot_resolve_merges_siblings() {
-    let three = Three::start();
+    let three = ThreeNodes::start();
     let (mut a, mut b) = (three.client(0), three.client(1));
     assert_eq!(b.run("SET n 5"), "OK");
     let context = b.run("DOT.GET n").lines().nth(1).unwrap().to_owned();
@@ -254,7 +254,7 @@ fn dot_poll_wakes_on_a_write_and_dot_resolve_merges_siblings() {
 
 #[test]
 fn pushes_and_increments_on_both_sides_of_a_netsplit_merge_exactly_once() {
-    let three = Three::start();
+    let three = ThreeNodes::start();
     let (mut a, mut b) = (three.client(0), three.client(1));
     a.run("RPUSH q 0");
     a.run("DOT.FAULT CUT a");
@@ -283,7 +283,7 @@ fn pushes_and_increments_on_both_sides_of_a_netsplit_merge_exactly_once() {
 
 #[test]
 fn dot_get_and_dot_del_work_on_a_sorted_set_member() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let mut client = node.client();
     client.run("ZADD z 1.5 m 2 n");
     let shown = client.run("DOT.GET z MEMBER m");
@@ -296,7 +296,7 @@ fn dot_get_and_dot_del_work_on_a_sorted_set_member() {
 
 #[test]
 fn dot_resolve_type_keeps_either_of_two_concurrently_written_types() {
-    let three = Three::start();
+    let three = ThreeNodes::start();
     let (mut at_a, mut at_b) = (three.client(0), three.client(1));
     at_a.run("DOT.FAULT CUT a");
     at_a.until("INFO Dotted", |info| info.contains("alive:a\r\n"));
@@ -333,7 +333,7 @@ fn dot_resolve_type_keeps_either_of_two_concurrently_written_types() {
 /// later write.
 #[test]
 fn leftover_ttl_of_a_deleted_key_does_not_expire_a_later_write() {
-    let three = Three::start();
+    let three = ThreeNodes::start();
     let (mut a, mut b) = (three.client(0), three.client(1));
     for write in ["RPUSH q x y", "EXPIRE q 1000", "SET n v", "SET kept v"] {
         a.run(&format!("DOT.WITH W 3 {write}"));
@@ -351,7 +351,7 @@ fn leftover_ttl_of_a_deleted_key_does_not_expire_a_later_write() {
 
 #[test]
 fn dot_poll_wakes_when_the_key_is_deleted() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let (mut client, mut polling) = (node.client(), node.client());
     client.run("SET k v");
     let context = client.run("DOT.GET k").lines().nth(1).unwrap().to_owned();

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Three, alone, pipeline};
+use super::{ThreeNodes, pipeline, single_node};
 use crate::support::{Client, Process};
 
 #[test]
@@ -62,7 +62,7 @@ fn transaction_refuses_keyless_commands_unsafe_cross_slot_use_and_inner_dot_with
     assert_eq!((said[1].as_str(), said[2].starts_with("EXECABORT"), said[3].as_str()), (refused, true, "(nil)"));
     let said = pipeline(&mut client, &["DOT.WITH PW 4", "MULTI", "SET k w", "EXEC", "DOT.WITH PW 1 GET k"]);
     assert!(said[3].starts_with("ERR") && said[4] == "(nil)", "there are three nodes: {said:?}");
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let mut client = node.client();
     let said =
         pipeline(&mut client, &["WATCH k", "MULTI", "SET k w", "INCR {k}", "DOT.WITH RECEIPT EXEC", "DEL k {k}"]);
@@ -76,7 +76,7 @@ fn transaction_refuses_keyless_commands_unsafe_cross_slot_use_and_inner_dot_with
 
 #[test]
 fn cross_slot_transaction_runs_in_order_and_finds_loaded_scripts() {
-    let three = Three::start();
+    let three = ThreeNodes::start();
     let mut client = three.client(1);
     let script = client.run("SCRIPT LOAD return(redis.call('GET',KEYS[1]))");
     let mut commands = vec!["MULTI".to_owned()];
@@ -91,7 +91,7 @@ fn cross_slot_transaction_runs_in_order_and_finds_loaded_scripts() {
 /// The write was refused after what had ended was removed, half of which stayed: the key was back, for good.
 #[test]
 fn refused_write_in_a_transaction_does_not_revive_an_expired_key() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let mut client = node.client();
     let big = vec![b'x'; 14 * 1024 * 1024];
     client.run("SET k v PX 1");
@@ -107,7 +107,7 @@ fn refused_write_in_a_transaction_does_not_revive_an_expired_key() {
 
 #[test]
 fn scripts_stay_within_their_time_memory_and_sandbox_limits() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let mut client = node.client();
     client.run("CONFIG SET lua-time-limit 200");
     let eval = |client: &mut Client, script: &str| client.call(&["EVAL", script, "0"]);
@@ -193,7 +193,7 @@ fn scripts_stay_within_their_time_memory_and_sandbox_limits() {
 /// A library is the cluster's: it outlives FLUSHALL, and a node that starts again.
 #[test]
 fn loaded_functions_reach_every_node_and_survive_flushall_and_a_restart() {
-    let mut three = Three::start();
+    let mut three = ThreeNodes::start();
     let code = "#!lua name=counts\nredis.register_function('twice', function(keys) \
                 return redis.call('INCRBY', keys[1], 2) end)";
     assert_eq!(three.client(0).call(&["FUNCTION", "LOAD", code]), "counts");
@@ -217,7 +217,7 @@ fn loaded_functions_reach_every_node_and_survive_flushall_and_a_restart() {
 /// redis-py sends every pipeline as a transaction. An `MSET` that lacks a value must not discard the rest.
 #[test]
 fn runtime_error_in_a_transaction_does_not_abort_its_other_commands() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let mut client = node.client();
     for (refused, why) in [("MSET a b c", "ERR wrong number"), ("BITOP NOT a b c", "ERR BITOP")] {
         for (command, reply) in [("MULTI", "OK"), ("SET z 9", "QUEUED"), (refused, "QUEUED"), ("INCR n", "QUEUED")] {
@@ -249,7 +249,7 @@ fn sort_by_and_get_read_other_slots_in_a_transaction() {
 /// Two of these need more stack slots than the interpreter has, and one a hundred gigabytes.
 #[test]
 fn scripts_with_thousands_of_arguments_or_functions_are_refused() {
-    let (node, _data) = alone();
+    let (node, _data) = single_node();
     let mut client = node.client();
     client.run("CONFIG SET lua-time-limit 20000");
     let many = "local t={} for i=1,7990 do t[i]='x'..i end redis.setresp('a','b','c','d','e','f','g','h',unpack(t))";

@@ -13,7 +13,7 @@ use client::json;
 
 use super::{Release, check, cluster, current, extract, keep_data, serve, stop, write};
 use crate::devices::{HTTP, url};
-use crate::support::{Client, Process, dotted, in_memory, said, until_well};
+use crate::support::{Client, Process, dotted, in_memory, stdout_of, until_synced};
 
 const RELEASE: Release = Release::V0_2;
 
@@ -37,7 +37,7 @@ fn check_both(client: &mut Client) {
 /// Runs the device as the release built it, and returns its document.
 fn run_released_device(directory: &Path, node: &Process, name: &str) -> client::Value {
     let output = Command::new(RELEASE.program("device")).arg(directory).args([&url(node), name]).output();
-    serde_json::from_str(&said(&output.expect("it runs"))).expect("it prints JSON")
+    serde_json::from_str(&stdout_of(&output.expect("it runs"))).expect("it prints JSON")
 }
 
 /// Writes a directory of each engine that ends in a log, a device's directory, those of a cluster, and a backup.
@@ -57,9 +57,11 @@ fn write_all(data: &Path) {
     }
     let mut nodes = cluster(&binary, data);
     write_both(&mut nodes[1].client());
-    until_well(&nodes.each_ref());
+    until_synced(&nodes.each_ref());
     let mut backup = Command::new(&binary);
-    said(&backup.args(["backup", "--node", &nodes[2].address]).arg(data.join("backup")).output().expect("it runs"));
+    stdout_of(
+        &backup.args(["backup", "--node", &nodes[2].address]).arg(data.join("backup")).output().expect("it runs"),
+    );
     nodes.iter_mut().for_each(Process::kill);
 }
 
@@ -78,7 +80,7 @@ fn check_all(data: &Path) {
     check_replicas(&data.join("device"));
     check_both(&mut cluster(current(), data)[0].client());
     let restored = in_memory(&[]);
-    said(&dotted(&["restore", data.join("backup").to_str().expect("a path"), "--node", &restored.address]));
+    stdout_of(&dotted(&["restore", data.join("backup").to_str().expect("a path"), "--node", &restored.address]));
     check_both(&mut restored.client());
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use super::{Release, current, released, serve, stop};
-use crate::support::{PATIENCE, Process, dotted, refused, request, three_free_ports, until_well};
+use crate::support::{Process, TIMEOUT, dotted, error_of, request, three_free_ports, until_synced};
 
 /// The writes of one client: a string, a member, an element, a script's field and an increment for each number.
 fn commands(port: u16, n: usize) -> [Vec<String>; 5] {
@@ -31,7 +31,7 @@ fn write_through(port: u16, progress: &AtomicUsize, is_over: &AtomicBool) -> (Ve
             std::thread::sleep(Duration::from_millis(20));
             continue;
         };
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout can be set");
         let mut replies = BufReader::new(&stream).lines();
         let mut succeeds = |command: &Vec<String>| {
             (&stream).write_all(&request(command)).is_ok()
@@ -51,9 +51,9 @@ fn write_through(port: u16, progress: &AtomicUsize, is_over: &AtomicBool) -> (Ve
 }
 
 /// Stops the clients when the upgrade ends, also by a panic.
-struct Over<'f>(&'f AtomicBool);
+struct StopOnDrop<'f>(&'f AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Relaxed);
     }
@@ -81,10 +81,10 @@ fn upgrade_under_load(release: Release) {
     };
     let ports = [first, first + 1, first + 2];
     let mut nodes = ports.map(|port| start(&release.program("dotted"), port));
-    until_well(&nodes.each_ref());
+    until_synced(&nodes.each_ref());
     let (progress, is_over, long) = (ports.map(|_| AtomicUsize::new(0)), AtomicBool::new(false), "m".repeat(100_000));
     let written = std::thread::scope(|scope| {
-        let (progress, is_over, over) = (&progress, &is_over, Over(&is_over));
+        let (progress, is_over, over) = (&progress, &is_over, StopOnDrop(&is_over));
         let clients = [0, 1, 2].map(|at| scope.spawn(move || write_through(ports[at], &progress[at], is_over)));
         let until_all_have_written = |nodes: &[Process; 3]| {
             for (node, count) in nodes.iter().zip(progress) {
@@ -100,7 +100,7 @@ fn upgrade_under_load(release: Release) {
                 let reply = nodes[0].client().call(&["SADD", "long", &long]);
                 assert!(reply.ends_with("upgrade it first"), "{reply}");
                 let backup = data.path().join("backup");
-                let why = refused(&dotted(&[
+                let why = error_of(&dotted(&[
                     "backup",
                     backup.to_str().unwrap(),
                     "--node",
@@ -117,7 +117,7 @@ fn upgrade_under_load(release: Release) {
         drop(over);
         clients.map(|client| client.join().unwrap())
     });
-    until_well(&nodes.each_ref());
+    until_synced(&nodes.each_ref());
     for mut client in nodes.each_ref().map(Process::client) {
         for (port, (acknowledged, tried)) in ports.iter().zip(&written) {
             let keys: Vec<String> = acknowledged.iter().map(|n| format!("key:{port}:{n}")).collect();
@@ -143,7 +143,7 @@ fn ttl_set_by_this_release_survives_an_append_on_0_1() {
     let data = tempfile::tempdir().unwrap();
     let old = serve(&released(), &data.path().join("old"), &["--name", "old"]);
     let new = Process::serve(&data.path().join("new"), &["--name", "new", "--join", &old.peer_address()]);
-    until_well(&[&old, &new]);
+    until_synced(&[&old, &new]);
     let (mut at_old, mut at_new) = (old.client(), new.client());
     (0..30).for_each(|n| assert_eq!(at_new.run(&format!("SET k{n} v EXAT 4102444800")), "OK"));
     at_old.run("DOT.FAULT CUT old");
@@ -151,7 +151,7 @@ fn ttl_set_by_this_release_survives_an_append_on_0_1() {
     (0..30).for_each(|n| assert_eq!(at_old.run(&format!("APPEND k{n} x")), "2"));
     at_old.run("DOT.FAULT HEAL");
     at_new.run("DOT.FAULT HEAL");
-    until_well(&[&old, &new]);
+    until_synced(&[&old, &new]);
     (0..30).for_each(|n| assert_eq!(at_new.run(&format!("EXPIRETIME k{n}")), "4102444800"));
 }
 
@@ -161,7 +161,7 @@ fn features_that_0_1_cannot_store_are_refused_while_it_is_a_member() {
     let data = tempfile::tempdir().unwrap();
     let old = serve(&released(), &data.path().join("old"), &["--name", "old"]);
     let new = Process::serve(&data.path().join("new"), &["--name", "new", "--join", &old.peer_address()]);
-    until_well(&[&old, &new]);
+    until_synced(&[&old, &new]);
     let (mut at_old, mut at_new) = (old.client(), new.client());
     for n in 0..30 {
         assert_eq!(at_new.run_all(&format!("XADD x{n} 1-1 f v; XADD x{n} MAXLEN 1 2-1 f v; XLEN x{n}")), "1-1; 2-1; 1");
@@ -182,7 +182,7 @@ fn field_ttls_documents_and_databases_read_the_same_at_a_node_of_0_2() {
     let data = tempfile::tempdir().unwrap();
     let old = serve(&Release::V0_2.program("dotted"), &data.path().join("old"), &["--name", "old"]);
     let new = Process::serve(&data.path().join("new"), &["--name", "new", "--join", &old.peer_address()]);
-    until_well(&[&old, &new]);
+    until_synced(&[&old, &new]);
     let mut clients = [old.client(), new.client()];
     clients.iter_mut().for_each(|client| assert_eq!(client.run_all("SELECT 2; DOT.WITH W 2"), "OK; OK"));
     for n in 0..30 {

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::support::{PATIENCE, request};
+use crate::support::{TIMEOUT, request};
 
 /// A redis-server; it ends with this value.
 pub(crate) struct Redis {
@@ -39,7 +39,7 @@ impl Redis {
                 .spawn()
                 .expect("redis-server is installed (Debian package redis-server)");
             let mut redis = Self { child, address: format!("127.0.0.1:{port}"), _directory: directory };
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             while TcpStream::connect(&redis.address).is_err() {
                 assert!(Instant::now() < deadline, "redis-server does not answer");
                 if redis.child.try_wait().expect("it can be asked").is_some() {
@@ -70,22 +70,22 @@ pub(crate) enum Value {
     Line(char, String),
     Bulk(Vec<u8>),
     Nil(char),
-    Many(char, Vec<Value>),
+    Aggregate(char, Vec<Value>),
 }
 
 impl Value {
     /// Everything nested in it without regard to order; pairs of maps stay together.
     pub(crate) fn sorted(&self) -> Self {
         match self {
-            Value::Many('%', items) => {
+            Value::Aggregate('%', items) => {
                 let pairs: BTreeMap<Value, Value> =
                     items.chunks(2).map(|pair| (pair[0].sorted(), pair[1].sorted())).collect();
-                Value::Many('%', pairs.into_iter().flat_map(|(key, value)| [key, value]).collect())
+                Value::Aggregate('%', pairs.into_iter().flat_map(|(key, value)| [key, value]).collect())
             }
-            Value::Many(kind, items) => {
+            Value::Aggregate(kind, items) => {
                 let mut items: Vec<Value> = items.iter().map(Value::sorted).collect();
                 items.sort();
-                Value::Many(*kind, items)
+                Value::Aggregate(*kind, items)
             }
             other => other.clone(),
         }
@@ -93,7 +93,7 @@ impl Value {
 
     pub(crate) fn kind(&self) -> char {
         match self {
-            Value::Line(kind, _) | Value::Nil(kind) | Value::Many(kind, _) => *kind,
+            Value::Line(kind, _) | Value::Nil(kind) | Value::Aggregate(kind, _) => *kind,
             Value::Bulk(_) => '$',
         }
     }
@@ -105,7 +105,7 @@ impl fmt::Display for Value {
             Value::Line(kind, text) => write!(f, "{kind}{text}"),
             Value::Bulk(bytes) => write!(f, "{:?}", String::from_utf8_lossy(bytes)),
             Value::Nil(kind) => write!(f, "({kind}nil)"),
-            Value::Many(kind, items) => {
+            Value::Aggregate(kind, items) => {
                 write!(f, "{kind}[")?;
                 for (at, item) in items.iter().enumerate() {
                     write!(f, "{}{item}", if at > 0 { ", " } else { "" })?;
@@ -117,14 +117,14 @@ impl fmt::Display for Value {
 }
 
 /// A connection of one protocol.
-pub(crate) struct Speaker {
+pub(crate) struct RawClient {
     reader: BufReader<TcpStream>,
 }
 
-impl Speaker {
+impl RawClient {
     pub(crate) fn new(address: &str, protocol: u8) -> Self {
         let stream = TcpStream::connect(address).expect("the server listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout can be set");
         let mut speaker = Self { reader: BufReader::new(stream) };
         speaker.call(&["HELLO".as_bytes().to_vec(), protocol.to_string().into_bytes()]);
         speaker
@@ -155,8 +155,8 @@ impl Speaker {
                 bytes.truncate(len as usize);
                 Value::Bulk(bytes)
             }
-            ('*' | '~' | '>', Ok(len)) => Value::Many(kind, (0..len).map(|_| self.read()).collect()),
-            ('%', Ok(len)) => Value::Many(kind, (0..2 * len).map(|_| self.read()).collect()),
+            ('*' | '~' | '>', Ok(len)) => Value::Aggregate(kind, (0..len).map(|_| self.read()).collect()),
+            ('%', Ok(len)) => Value::Aggregate(kind, (0..2 * len).map(|_| self.read()).collect()),
             _ => Value::Line(kind, text),
         }
     }

@@ -183,7 +183,7 @@ const LARGE_TEMPLATES: &[&str] = &[
 
 /// Three large keys, and commands on them.
 pub(crate) fn on_large_keys(seed: u64) -> Vec<String> {
-    let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) + 7);
+    let mut dice = Lcg(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) + 7);
     let member = |n: usize| format!("m{n:04}");
     let mut commands = Vec::new();
     for from in (0..LARGE).step_by(500) {
@@ -216,15 +216,15 @@ pub(crate) fn on_large_keys(seed: u64) -> Vec<String> {
 }
 
 /// A generator of one's own: the sequences stay what they are.
-struct Dice(u64);
+struct Lcg(u64);
 
-impl Dice {
+impl Lcg {
     fn below(&mut self, n: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         ((self.0 >> 33) % n as u64) as usize
     }
 
-    fn one<'t>(&mut self, of: &[&'t str]) -> &'t str {
+    fn choose<'t>(&mut self, of: &[&'t str]) -> &'t str {
         of[self.below(of.len())]
     }
 }
@@ -237,7 +237,7 @@ fn needs_one_slot(template: &str) -> bool {
 
 /// The commands of a seed, and whether the reply of each has no order.
 pub(crate) fn commands(seed: u64) -> Vec<(String, bool)> {
-    let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) + 1);
+    let mut dice = Lcg(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) + 1);
     // Half of the sequences are over keys of several slots, without the commands that need one slot.
     let keys = if seed.is_multiple_of(2) { ["{t}a", "{t}b", "{t}c", "{t}d"] } else { ["a", "b", "c", "d"] };
     let templates: Vec<&str> =
@@ -251,13 +251,13 @@ pub(crate) fn commands(seed: u64) -> Vec<(String, bool)> {
         };
         let (template, without_order) = template.strip_prefix('~').map_or((template, false), |rest| (rest, true));
         let words = template.split(' ').map(|word| match word {
-            "k" => dice.one(&keys),
-            "f" => dice.one(&["x", "y", "z", "10", "a-longer-one"]),
-            "v" => dice.one(&["one", "two", "3", "", "x y", "-1"]),
-            "n" => dice.one(&["1", "-3", "17", "9223372036854775807", "x"]),
-            "i" => dice.one(&["0", "1", "-1", "2", "-3", "100", "-100"]),
-            "s" => dice.one(&["1", "2", "-1.5", "3", "0.25", "inf", "(1"]),
-            "d" => dice.one(&["1000", "2000", "3000"]),
+            "k" => dice.choose(&keys),
+            "f" => dice.choose(&["x", "y", "z", "10", "a-longer-one"]),
+            "v" => dice.choose(&["one", "two", "3", "", "x y", "-1"]),
+            "n" => dice.choose(&["1", "-3", "17", "9223372036854775807", "x"]),
+            "i" => dice.choose(&["0", "1", "-1", "2", "-3", "100", "-100"]),
+            "s" => dice.choose(&["1", "2", "-1.5", "3", "0.25", "inf", "(1"]),
+            "d" => dice.choose(&["1000", "2000", "3000"]),
             other => other,
         });
         let words = words

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::peer::{Speaker, Value};
-use super::{both, words};
+use super::peer::{RawClient, Value};
+use super::{start_both, words};
 
 /// Users, each with a part of what there is.
 const USERS: &[(&str, &str)] = &[
@@ -48,15 +48,15 @@ fn text(value: &Value) -> String {
 }
 
 /// `command` and `command|subcommand`, with their categories.
-fn categories(of: &mut Speaker) -> BTreeMap<String, Vec<String>> {
+fn categories(of: &mut RawClient) -> BTreeMap<String, Vec<String>> {
     let mut all = BTreeMap::new();
-    let Value::Many(_, entries) = of.call(&words("COMMAND")) else { panic!("COMMAND gives a list") };
+    let Value::Aggregate(_, entries) = of.call(&words("COMMAND")) else { panic!("COMMAND gives a list") };
     let mut waiting = entries;
     while let Some(entry) = waiting.pop() {
-        let Value::Many(_, mut fields) = entry else { panic!("a command has several properties") };
-        let Some(Value::Many(_, subs)) = fields.pop() else { panic!("the last one is its subcommands") };
+        let Value::Aggregate(_, mut fields) = entry else { panic!("a command has several properties") };
+        let Some(Value::Aggregate(_, subs)) = fields.pop() else { panic!("the last one is its subcommands") };
         waiting.extend(subs);
-        let Some(Value::Many(_, names)) = fields.get(6) else { panic!("the seventh is its categories") };
+        let Some(Value::Aggregate(_, names)) = fields.get(6) else { panic!("the seventh is its categories") };
         let mut names: Vec<String> = names.iter().map(text).collect();
         names.sort();
         all.insert(text(&fields[0]), names);
@@ -67,8 +67,8 @@ fn categories(of: &mut Speaker) -> BTreeMap<String, Vec<String>> {
 #[test]
 #[ignore = "needs redis-server"]
 fn acl_categories_of_commands_match_redis() {
-    let (dotted, _data, redis) = both();
-    let (mut ours, mut theirs) = (Speaker::new(&dotted.address, 2), Speaker::new(&redis.address, 2));
+    let (dotted, _data, redis) = start_both();
+    let (mut ours, mut theirs) = (RawClient::new(&dotted.address, 2), RawClient::new(&redis.address, 2));
     let (here, there) = (categories(&mut ours), categories(&mut theirs));
     let mut compared = 0;
     for (name, categories) in &here {
@@ -82,7 +82,7 @@ fn acl_categories_of_commands_match_redis() {
     for (name, categories) in &here {
         for category in categories {
             let listed = ours.call(&words(&format!("ACL CAT {}", category.trim_start_matches('@'))));
-            let Value::Many(_, listed) = listed else { panic!("{category} is a category") };
+            let Value::Aggregate(_, listed) = listed else { panic!("{category} is a category") };
             assert!(listed.iter().any(|command| text(command) == *name), "{name} in {category}");
         }
     }
@@ -91,8 +91,8 @@ fn acl_categories_of_commands_match_redis() {
 #[test]
 #[ignore = "needs redis-server"]
 fn acl_dryrun_verdicts_match_redis() {
-    let (dotted, _data, redis) = both();
-    let (mut ours, mut theirs) = (Speaker::new(&dotted.address, 2), Speaker::new(&redis.address, 2));
+    let (dotted, _data, redis) = start_both();
+    let (mut ours, mut theirs) = (RawClient::new(&dotted.address, 2), RawClient::new(&redis.address, 2));
     let (here, there) = (categories(&mut ours), categories(&mut theirs));
     for (name, rules) in USERS {
         let mut line = words(&format!("ACL SETUSER {name}"));

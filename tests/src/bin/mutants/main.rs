@@ -15,9 +15,9 @@ struct Mutant {
     /// What stands there, once.
     guard: &'static str,
     /// What is put in its place.
-    instead: &'static str,
+    replacement: &'static str,
     /// What the simulator is told beside the number of seeds; or, from `test` on, what cargo is told.
-    world: &'static [&'static str],
+    args: &'static [&'static str],
 }
 
 const SEEDS: &str = "1000";
@@ -40,350 +40,350 @@ const MUTANTS: &[Mutant] = &[
         name: "a node goes on whose past others know better",
         file: "replica/src/core/receive.rs",
         guard: "if message.goes_beyond(&slot.last_event()) {",
-        instead: "if message.goes_beyond(&slot.last_event()) && false {",
-        world: STORIES,
+        replacement: "if message.goes_beyond(&slot.last_event()) && false {",
+        args: STORIES,
     },
     Mutant {
         name: "a run of years to come is believed",
         file: "replica/src/message/claims.rs",
         guard: "> AHEAD_S;",
-        instead: "> AHEAD_S && false;",
-        world: NODES,
+        replacement: "> AHEAD_S && false;",
+        args: NODES,
     },
     Mutant {
         name: "a word on former owners counts by any layouts",
         file: "replica/src/core/previous_owners.rs",
         guard: "view.placement == placement)",
-        instead: "view.placement == placement || true)",
-        world: STORIES,
+        replacement: "view.placement == placement || true)",
+        args: STORIES,
     },
     Mutant {
         name: "who joins knows of no former owners",
         file: "replica/src/core/previous_owners.rs",
         guard: "were.layouts.commits() == 0 &&",
-        instead: "false &&",
-        world: STORIES,
+        replacement: "false &&",
+        args: STORIES,
     },
     Mutant {
         name: "former owners are those on disk, by whatever layouts",
         file: "replica/src/core/previous_owners.rs",
         guard: "if is_other { &members }",
-        instead: "if false { &members }",
-        world: STORIES,
+        replacement: "if false { &members }",
+        args: STORIES,
     },
     Mutant {
         name: "nobody is asked after former owners",
         file: "replica/src/core/previous_owners.rs",
         guard: ".any(is_wanted) {",
-        instead: ".any(is_wanted) || true {",
-        world: STORIES,
+        replacement: ".any(is_wanted) || true {",
+        args: STORIES,
     },
     Mutant {
         name: "a token of one place is taken at another",
         file: "causal/src/token.rs",
         guard: "if found[2..] != wanted[2..] {",
-        instead: "if false {",
-        world: FORMATS,
+        replacement: "if false {",
+        args: FORMATS,
     },
     Mutant {
         name: "a damaged token is taken",
         file: "causal/src/token.rs",
         guard: "if found[..2] != wanted[..2] {",
-        instead: "if false {",
-        world: FORMATS,
+        replacement: "if false {",
+        args: FORMATS,
     },
     Mutant {
         name: "one context has several texts",
         file: "causal/src/codec.rs",
         guard: "        if gap == 0 && end > 0 {\n            return Err(from.refuse(Reason::NotCanonical));\n        }\n        let beyond_first",
-        instead: "        let beyond_first",
-        world: FORMATS,
+        replacement: "        let beyond_first",
+        args: FORMATS,
     },
     Mutant {
         name: "a dot seen before is added again",
         file: "replica/src/partition/merge.rs",
         guard: "&& !self.has_seen(open, cell, &change.dot)",
-        instead: "&& !self.meta.clock.contains(&change.dot)",
-        world: &[],
+        replacement: "&& !self.meta.clock.contains(&change.dot)",
+        args: &[],
     },
     Mutant {
         name: "what an event had seen is not remembered",
         file: "replica/src/partition/merge.rs",
         guard: "if !self.meta.clock.covers(&change.seen) {",
-        instead: "if false {",
-        world: &[],
+        replacement: "if false {",
+        args: &[],
     },
     Mutant {
         name: "what an event had seen is not removed",
         file: "replica/src/partition/merge.rs",
         guard: "        cell.state.live.discard(&change.seen);\n        if let Some(entry)",
-        instead: "        if let Some(entry)",
-        world: &[],
+        replacement: "        if let Some(entry)",
+        args: &[],
     },
     Mutant {
         name: "read repair advances the clock",
         file: "replica/src/partition/merge.rs",
         guard: "        self.debris = true;\n",
-        instead: "        self.debris = true;\n        self.meta.clock.union(clock);\n",
-        world: &[],
+        replacement: "        self.debris = true;\n        self.meta.clock.union(clock);\n",
+        args: &[],
     },
     Mutant {
         name: "a reader forgets what had been replaced where it read",
         file: "replica/src/partition/merge.rs",
         guard: "let mut removed = self.meta.clock.lacking(clock).minus(&live);",
-        instead: "let mut removed = Context::new();\n        drop(live);",
-        world: NODES,
+        replacement: "let mut removed = Context::new();\n        drop(live);",
+        args: NODES,
     },
     Mutant {
         name: "a reader takes for removed what it has joined",
         file: "replica/src/partition/merge.rs",
         guard: "self.meta.clock.lacking(clock).minus(&live)",
-        instead: "{\n            drop(live);\n            self.meta.clock.lacking(clock)\n        }",
-        world: FIVE,
+        replacement: "{\n            drop(live);\n            self.meta.clock.lacking(clock)\n        }",
+        args: FIVE,
     },
     Mutant {
         name: "a session is answered with less than it has seen",
         file: "replica/src/core/coordinate/session.rs",
         guard: "!slot.clock().has_all_of(session) || is_ahead",
-        instead: "false",
-        world: &[],
+        replacement: "false",
+        args: &[],
     },
     Mutant {
         name: "a removed key's cells can come back",
         file: "replica/src/partition/merge.rs",
         guard: "        open.record.residual.union(&self.meta.clock.lacking(seen));\n",
-        instead: "",
-        world: &[],
+        replacement: "",
+        args: &[],
     },
     Mutant {
         name: "a removal of everything forgets what it had seen",
         file: "replica/src/partition/merge.rs",
         guard: "        self.meta.residual.union(&self.meta.clock.lacking(seen));\n",
-        instead: "",
-        world: &[],
+        replacement: "",
+        args: &[],
     },
     Mutant {
         name: "merging does not know what the other has seen",
         file: "replica/src/partition/merge.rs",
         guard: "after.join(&own[..], live, theirs)",
-        instead: "after.join(&own[..], live, &theirs[..0])",
-        world: &[],
+        replacement: "after.join(&own[..], live, &theirs[..0])",
+        args: &[],
     },
     Mutant {
         name: "what the sender had removed is not kept",
         file: "replica/src/partition/sync.rs",
         guard: "let keep = [residual, &key.residual, &state.residual];",
-        instead: "let nothing = Context::new();\n                let keep = [&nothing; 3];",
-        world: &[],
+        replacement: "let nothing = Context::new();\n                let keep = [&nothing; 3];",
+        args: &[],
     },
     Mutant {
         name: "a stream counts what came after its start",
         file: "replica/src/partition/stream.rs",
         guard: "        self.meta.clock.union(&floor);\n",
-        instead: "        self.meta.clock.union(&range.clock);\n        drop(floor);\n",
-        world: &[],
+        replacement: "        self.meta.clock.union(&range.clock);\n        drop(floor);\n",
+        args: &[],
     },
     Mutant {
         name: "a late answer counts after its partition was dropped",
         file: "replica/src/core/anti_entropy.rs",
         guard: "slot.is_asking(from) && slot.clock().covers(&missing.asked_with)",
-        instead: "slot.id == partition",
-        world: BRIDGE,
+        replacement: "slot.id == partition",
+        args: BRIDGE,
     },
     Mutant {
         name: "a clock is told before it is on disk",
         file: "replica/src/core/anti_entropy.rs",
         guard: "            Until::OnDisk(self.batch_of(partition)),\n            Action::Send(to, Message::Clock(partition, note, clock)),",
-        instead: "            Until::OnDisk(crate::store::BatchSeq(0)),\n            Action::Send(to, Message::Clock(partition, note, clock)),",
-        world: HANDOVER,
+        replacement: "            Until::OnDisk(crate::store::BatchSeq(0)),\n            Action::Send(to, Message::Clock(partition, note, clock)),",
+        args: HANDOVER,
     },
     Mutant {
         name: "one that stands in retires when one owner has everything",
         file: "replica/src/core/anti_entropy.rs",
         guard: "replicas.serving.iter().all(holds_all)",
-        instead: "replicas.serving.iter().any(holds_all)",
-        world: FIVE,
+        replacement: "replicas.serving.iter().any(holds_all)",
+        args: FIVE,
     },
     Mutant {
         name: "a new owner counts before it has caught up",
         file: "replica/src/core/anti_entropy.rs",
         guard: "replicas.reached(&caught_up, replicas.majority())\n                \
                 && answering.all(|node| caught_up.contains(node))\n",
-        instead: "answering.next().is_some()\n",
-        world: JOIN,
+        replacement: "answering.next().is_some()\n",
+        args: JOIN,
     },
     Mutant {
         name: "a write is answered when one node holds it",
         file: "replica/src/core/coordinate/write.rs",
         guard: "(need.greatest() == 1 && is_alone)",
-        instead: "(need.greatest() > 0 || is_alone)",
-        world: &[],
+        replacement: "(need.greatest() > 0 || is_alone)",
+        args: &[],
     },
     Mutant {
         name: "a write is held before it is on disk",
         file: "replica/src/core/replicate.rs",
         guard: "self.release(step, until, Action::Send(counting, held));",
-        instead: "step.out.push(Action::Send(counting, held));",
-        world: &[],
+        replacement: "step.out.push(Action::Send(counting, held));",
+        args: &[],
     },
     Mutant {
         name: "who counts counts itself before it is on disk",
         file: "replica/src/core/replicate.rs",
         guard: "} else if let Some(seq) = self.waits_for(until) {",
-        instead: "} else if let Some(seq) = self.waits_for(until).filter(|_| false) {",
-        world: &[],
+        replacement: "} else if let Some(seq) = self.waits_for(until).filter(|_| false) {",
+        args: &[],
     },
     Mutant {
         name: "the coordinator says with a delta that it holds what is not on disk",
         file: "replica/src/core/coordinate/write.rs",
         guard: "let holds = self.waits_for(until).is_none();",
-        instead: "let holds = true;",
-        world: &[],
+        replacement: "let holds = true;",
+        args: &[],
     },
     Mutant {
         name: "a partition that was dropped mints from the start",
         file: "replica/src/partition.rs",
         guard: "Meta { minted: self.minted(), ..Meta::default() }",
-        instead: "Meta::default()",
-        world: HANDOVER,
+        replacement: "Meta::default()",
+        args: HANDOVER,
     },
     Mutant {
         name: "a node that starts again keeps its incarnation",
         file: "replica/src/sim/nodes.rs",
         guard: "node.incarnation = node.incarnation.next(seconds, chance);",
-        instead: "node.incarnation = Incarnation(node.incarnation.0.max(1) + seconds.min(0));",
-        world: &[],
+        replacement: "node.incarnation = Incarnation(node.incarnation.0.max(1) + seconds.min(0));",
+        args: &[],
     },
     Mutant {
         name: "after a crash the clock is newer than the cells",
         file: "replica/src/sim/nodes.rs",
         guard: "if self.plan.sabotage == Some(Sabotage::ClockWithoutCells) {",
-        instead: "if self.plan.sabotage.is_none() {",
-        world: &[],
+        replacement: "if self.plan.sabotage.is_none() {",
+        args: &[],
     },
     Mutant {
         name: "a run of increments is over when all replicas have the reset",
         file: "replica/src/partition/stability.rs",
         guard: "        (!says_so).then_some(WantedWord::Author(author.node))",
-        instead: "        None",
-        world: NODES,
+        replacement: "        None",
+        args: NODES,
     },
     Mutant {
         name: "a clear takes for seen what the removal of one key had seen",
         file: "replica/src/partition/clear.rs",
         guard: "            resets.extend((!of_key",
-        instead: "            seen.union(&open.record.residual);\n            resets.extend((!of_key",
-        world: JOIN,
+        replacement: "            seen.union(&open.record.residual);\n            resets.extend((!of_key",
+        args: JOIN,
     },
     Mutant {
         name: "a removal does not say what it saw of counters",
         file: "replica/src/partition/write.rs",
         guard: "        self.put_resets(txn, open, resets, writing)\n    }\n\n    /// Adds every live dot",
-        instead: "        drop(resets);\n        Ok(())\n    }\n\n    /// Adds every live dot",
-        world: &[],
+        replacement: "        drop(resets);\n        Ok(())\n    }\n\n    /// Adds every live dot",
+        args: &[],
     },
     Mutant {
         name: "what one replica has lost is taken for removed",
         file: "replica/src/partition/verify.rs",
         guard: "for (dot, entry) in self.torn(&own, live, replaced) {",
-        instead: "for (dot, entry) in self.torn(&own, live, replaced).into_iter().skip(usize::MAX) {",
-        world: ROT,
+        replacement: "for (dot, entry) in self.torn(&own, live, replaced).into_iter().skip(usize::MAX) {",
+        args: ROT,
     },
     Mutant {
         name: "the context of a busy partition is pruned by size",
         file: "replica/src/partition.rs",
         guard: "        self.meta.clock.insert(dot);\n        self.dirty = true;\n",
-        instead: "        self.meta.clock.insert(dot);\n        self.dirty = true;\n        \
+        replacement: "        self.meta.clock.insert(dot);\n        self.dirty = true;\n        \
                   if self.meta.clock.stretches().count() > 6 {\n            \
                   let mut rest = Context::new();\n            \
                   self.meta.clock.runs().skip(1).for_each(|(node, run)| rest.push(node, run));\n            \
                   self.meta.clock = rest;\n        }\n",
-        world: &[],
+        args: &[],
     },
     Mutant {
         name: "an answer to a write names what its author has not read",
         file: "replica/src/partition/write.rs",
         guard: "        self.written.own.context.insert(change.dot);\n",
-        instead: "        self.written.own.context.insert(change.dot);\n        self.written.own.context.union(&change.seen);\n",
-        world: &[],
+        replacement: "        self.written.own.context.insert(change.dot);\n        self.written.own.context.union(&change.seen);\n",
+        args: &[],
     },
     Mutant {
         name: "a merge keeps what the other side has removed",
         file: "causal/src/dot_fun.rs",
         guard: "let removed = self.retain(|dot, _| other.get(dot).is_some() || !theirs.contains(dot));",
-        instead: "let _ = theirs;\n        let removed = self.retain(|_, _| true);",
-        world: &[],
+        replacement: "let _ = theirs;\n        let removed = self.retain(|_, _| true);",
+        args: &[],
     },
     Mutant {
         name: "a write that was refused half-way leaves its first half",
         file: "replica/src/core/transaction.rs",
         guard: "                txn.go_back(&start);\n",
-        instead: "                slot.seal(&mut txn);\n                self.last_batch.0 += 1;\n                \
+        replacement: "                slot.seal(&mut txn);\n                self.last_batch.0 += 1;\n                \
                   slot.last_batch = self.last_batch;\n",
-        world: &[],
+        args: &[],
     },
     Mutant {
         name: "of two nodes under one id both are let in",
         file: "replica/src/duplicate_id.rs",
         guard: "filter(|caller| caller.address != address && caller.talks(now_ms))?;",
-        instead: "filter(|_| false)?;",
-        world: LIBRARY,
+        replacement: "filter(|_| false)?;",
+        args: LIBRARY,
     },
     Mutant {
         name: "two copies of a node go on in equal steps",
         file: "replica/src/id.rs",
         guard: "let step = chance % Self::STRIDE;",
-        instead: "let step = chance.min(0);",
-        world: COPIES,
+        replacement: "let step = chance.min(0);",
+        args: COPIES,
     },
     Mutant {
         name: "what is meant for a node goes where others say that it is",
         file: "replica/src/duplicate_id.rs",
         guard: "filter(|caller| caller.talks(now_ms)).map(|caller| caller.address)",
-        instead: "filter(|caller| caller.talks(now_ms) && now_ms == u64::MAX).map(|caller| caller.address)",
-        world: LIBRARY,
+        replacement: "filter(|caller| caller.talks(now_ms) && now_ms == u64::MAX).map(|caller| caller.address)",
+        args: LIBRARY,
     },
     Mutant {
         name: "a node is sent what its release does not know",
         file: "replica/src/capabilities.rs",
         guard: "Message::InspectStored(..) => Capabilities::STORED,",
-        instead: "Message::InspectStored(..) => Capabilities::default(),",
-        world: UPGRADES,
+        replacement: "Message::InspectStored(..) => Capabilities::default(),",
+        args: UPGRADES,
     },
     Mutant {
         name: "siblings may grow beyond what a message carries",
         file: "replica/src/partition/write.rs",
         guard: "if (stays + comes) as u64 > self.cell_bytes {",
-        instead: "if false {",
-        world: LIMITS,
+        replacement: "if false {",
+        args: LIMITS,
     },
     Mutant {
         name: "damage is not told to the one who compares",
         file: "replica/src/core/verify.rs",
         guard: "            self.doubt(step, partition);\n",
-        instead: "",
-        world: ROT,
+        replacement: "",
+        args: ROT,
     },
     Mutant {
         name: "what was lost is remembered for ever",
         file: "replica/src/partition/lost.rs",
         guard: "then.iter().filter(closed)",
-        instead: "then.iter().filter(closed).filter(|_| false)",
-        world: LIBRARY,
+        replacement: "then.iter().filter(closed).filter(|_| false)",
+        args: LIBRARY,
     },
     Mutant {
         name: "runs are over before everybody has spoken for them",
         file: "replica/src/partition/retire.rs",
         guard: "let is_over = self.is_alone() || self.is_closed(&last);",
-        instead: "let is_over = last.incarnation < run.incarnation;",
-        world: FIVE,
+        replacement: "let is_over = last.incarnation < run.incarnation;",
+        args: FIVE,
     },
     Mutant {
         name: "a log of which some is forgotten is taken for whole",
         file: "replica/src/partition/sync.rs",
         guard: "if found.len() as u64 != run.last - run.first + 1 {",
-        instead: "if found.is_empty() && run.last == 0 {",
-        world: FIVE,
+        replacement: "if found.is_empty() && run.last == 0 {",
+        args: FIVE,
     },
 ];
 
@@ -391,15 +391,15 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let is_chosen = |mutant: &&Mutant| words.is_empty() || words.iter().any(|word| mutant.name.contains(word));
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().map(Path::to_owned).unwrap_or_default();
-    let place = root.join("target/mutants");
+    let work_dir = root.join("target/mutants");
     let mut failed = 0;
-    if let Err(why) = copy(&root, &place.join("tree")) {
-        eprintln!("the workspace cannot be copied to {}: {why}", place.display());
+    if let Err(why) = copy(&root, &work_dir.join("tree")) {
+        eprintln!("the workspace cannot be copied to {}: {why}", work_dir.display());
         return ExitCode::FAILURE;
     }
     let chosen: Vec<&Mutant> = MUTANTS.iter().chain(rules::RULES).filter(is_chosen).collect();
     for (at, mutant) in chosen.iter().enumerate() {
-        let found = try_one(mutant, &place);
+        let found = try_one(mutant, &work_dir);
         let verdict = match &found {
             Ok(Some(violation)) => format!("caught: {violation:.110}"),
             Ok(None) => format!("UNNOTICED in {SEEDS} seeds"),
@@ -432,21 +432,24 @@ fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
 }
 
 /// The first violation, if there is any.
-fn try_one(mutant: &Mutant, place: &Path) -> Result<Option<String>, String> {
-    let file: PathBuf = place.join("tree").join(mutant.file);
+fn try_one(mutant: &Mutant, work_dir: &Path) -> Result<Option<String>, String> {
+    let file: PathBuf = work_dir.join("tree").join(mutant.file);
     let text = std::fs::read_to_string(&file).map_err(|why| why.to_string())?;
     if text.matches(mutant.guard).count() != 1 {
         return Err(format!("the guard does not stand once in {}", mutant.file));
     }
-    std::fs::write(&file, text.replace(mutant.guard, mutant.instead)).map_err(|why| why.to_string())?;
-    let outcome = if mutant.world.first() == Some(&"test") { test(mutant, place) } else { simulate(mutant, place) };
+    std::fs::write(&file, text.replace(mutant.guard, mutant.replacement)).map_err(|why| why.to_string())?;
+    let outcome =
+        if mutant.args.first() == Some(&"test") { test(mutant, work_dir) } else { simulate(mutant, work_dir) };
     std::fs::write(&file, text).map_err(|why| why.to_string())?;
     outcome
 }
 
-fn cargo(place: &Path) -> Command {
+fn cargo(work_dir: &Path) -> Command {
     let mut run = Command::new(env!("CARGO"));
-    run.current_dir(place.join("tree")).env("CARGO_TARGET_DIR", place.join("build")).env("RUSTFLAGS", "-Awarnings");
+    run.current_dir(work_dir.join("tree"))
+        .env("CARGO_TARGET_DIR", work_dir.join("build"))
+        .env("RUSTFLAGS", "-Awarnings");
     // Each is built once and runs for seconds: what counts is how fast it is built.
     run.env("CARGO_PROFILE_RELEASE_LTO", "off").env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "16");
     run.env("CARGO_PROFILE_RELEASE_DEBUG", "false").env("CARGO_INCREMENTAL", "1");
@@ -454,26 +457,26 @@ fn cargo(place: &Path) -> Command {
 }
 
 /// The first test that fails, if there is any.
-fn test(mutant: &Mutant, place: &Path) -> Result<Option<String>, String> {
+fn test(mutant: &Mutant, work_dir: &Path) -> Result<Option<String>, String> {
     let output =
-        cargo(place).args(mutant.world).args(["--", "--include-ignored"]).output().map_err(|why| why.to_string())?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    match said.lines().find(|line| line.ends_with("... FAILED")) {
+        cargo(work_dir).args(mutant.args).args(["--", "--include-ignored"]).output().map_err(|why| why.to_string())?;
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    match stdout.lines().find(|line| line.ends_with("... FAILED")) {
         Some(failed) => Ok(Some(failed.to_owned())),
         None if output.status.success() => Ok(None),
         None => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
     }
 }
 
-fn simulate(mutant: &Mutant, place: &Path) -> Result<Option<String>, String> {
-    let mut run = cargo(place);
+fn simulate(mutant: &Mutant, work_dir: &Path) -> Result<Option<String>, String> {
+    let mut run = cargo(work_dir);
     run.args(["run", "--release", "-q", "-p", "dotted-tests", "--bin", "simulate", "--"]);
-    run.args(["--first", "--seeds", SEEDS]).args(mutant.world);
+    run.args(["--first", "--seeds", SEEDS]).args(mutant.args);
     let output = run.output().map_err(|why| why.to_string())?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    match said.lines().find(|line| line.starts_with("seed ")) {
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    match stdout.lines().find(|line| line.starts_with("seed ")) {
         Some(violation) => Ok(Some(violation.to_owned())),
-        None if said.contains(" violations") => Ok(None),
+        None if stdout.contains(" violations") => Ok(None),
         // One that does not run any more is noticed as well, unless it did not even build.
         None => {
             let why = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -495,7 +498,7 @@ mod tests {
         for mutant in MUTANTS.iter().chain(super::rules::RULES) {
             let text = std::fs::read_to_string(root.join(mutant.file)).expect(mutant.file);
             assert_eq!(text.matches(mutant.guard).count(), 1, "{} in {}", mutant.name, mutant.file);
-            assert_ne!(mutant.guard, mutant.instead);
+            assert_ne!(mutant.guard, mutant.replacement);
         }
     }
 }

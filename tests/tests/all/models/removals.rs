@@ -25,11 +25,11 @@ type Set = u8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Guard {
     /// Who joins a cell ahead of the clock remembers what was removed there.
-    ReadersRemember,
+    ReadRepairKeepsResidual,
     /// What an event had seen beyond the clock is remembered.
-    SeenIsRemembered,
+    DeltaKeepsResidual,
     /// With a removal of everything come all cells, not only those that other events had touched.
-    EverythingComesWhole,
+    ClearSyncsAllCells,
 }
 
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ struct Node {
     live: [Set; CELLS],
     /// Seen beyond the clock, in each cell and everywhere.
     residual: [Set; CELLS],
-    residual_of_all: Set,
+    clear_residual: Set,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -92,7 +92,7 @@ enum Action {
 impl Node {
     /// What is known to have been in a cell.
     fn context(&self, cell: usize) -> Set {
-        self.clock | self.residual_of_all | self.residual[cell]
+        self.clock | self.clear_residual | self.residual[cell]
     }
 
     fn join(&mut self, cell: usize, other: &Node) {
@@ -102,7 +102,7 @@ impl Node {
 
     /// What the clock counts need not be remembered beside it.
     fn strip(&mut self) {
-        self.residual_of_all &= !self.clock;
+        self.clear_residual &= !self.clock;
         self.residual.iter_mut().for_each(|residual| *residual &= !self.clock);
     }
 }
@@ -113,7 +113,8 @@ impl Removals {
     }
 
     fn incorporate(&self, node: &mut Node, number: usize, event: Event) {
-        let (bit, beyond) = (1 << number, if self.has(Guard::SeenIsRemembered) { event.seen & !node.clock } else { 0 });
+        let (bit, beyond) =
+            (1 << number, if self.has(Guard::DeltaKeepsResidual) { event.seen & !node.clock } else { 0 });
         match event.cell.map(usize::from) {
             Some(cell) => {
                 let is_new = node.context(cell) & bit == 0;
@@ -122,28 +123,28 @@ impl Removals {
             }
             None => {
                 node.live.iter_mut().for_each(|live| *live &= !event.seen);
-                node.residual_of_all |= beyond;
+                node.clear_residual |= beyond;
             }
         }
         node.clock |= bit;
     }
 
     fn sync(&self, world: &mut World, from: usize, to: usize) {
-        let (teller, listener) = (world.nodes[from], &mut world.nodes[to]);
-        let missing = teller.clock & !listener.clock;
+        let (sender, receiver) = (world.nodes[from], &mut world.nodes[to]);
+        let missing = sender.clock & !receiver.clock;
         let is_missing = |number: &usize| missing >> number & 1 == 1;
-        let lacks: Vec<Event> = (0..EVENTS).filter(is_missing).map(|number| world.events[number]).collect();
-        let is_whole = self.has(Guard::EverythingComesWhole) && lacks.iter().any(|event| event.cell.is_none());
+        let to_apply: Vec<Event> = (0..EVENTS).filter(is_missing).map(|number| world.events[number]).collect();
+        let is_whole = self.has(Guard::ClearSyncsAllCells) && to_apply.iter().any(|event| event.cell.is_none());
         for cell in 0..CELLS {
-            if is_whole || lacks.iter().any(|event| event.cell == Some(cell as u8)) {
-                listener.join(cell, &teller);
-                listener.residual[cell] |= teller.residual[cell] | teller.residual_of_all;
+            if is_whole || to_apply.iter().any(|event| event.cell == Some(cell as u8)) {
+                receiver.join(cell, &sender);
+                receiver.residual[cell] |= sender.residual[cell] | sender.clear_residual;
             }
         }
         if is_whole {
-            listener.residual_of_all |= teller.residual_of_all;
+            receiver.clear_residual |= sender.clear_residual;
         }
-        listener.clock |= missing;
+        receiver.clock |= missing;
     }
 
     fn act(&self, world: &mut World, action: Action) -> Option<()> {
@@ -155,7 +156,7 @@ impl Removals {
                 self.mint(world, node, event)?;
             }
             Action::Clear { node } => {
-                let Node { clock, live, residual_of_all, .. } = world.nodes[node];
+                let Node { clock, live, clear_residual: residual_of_all, .. } = world.nodes[node];
                 (live != [0; CELLS]).then_some(())?;
                 let seen = live.iter().fold(clock | residual_of_all, |seen, live| seen | live);
                 self.mint(world, node, Event { cell: None, is_value: false, seen })?;
@@ -166,10 +167,10 @@ impl Removals {
             }
             Action::Sync { from, to } => self.sync(world, from, to),
             Action::Read { cell, from, to } => {
-                let (teller, reader) = (world.nodes[from], &mut world.nodes[to]);
-                reader.join(cell, &teller);
-                if self.has(Guard::ReadersRemember) {
-                    reader.residual[cell] |= teller.context(cell) & !teller.live[cell];
+                let (sender, reader) = (world.nodes[from], &mut world.nodes[to]);
+                reader.join(cell, &sender);
+                if self.has(Guard::ReadRepairKeepsResidual) {
+                    reader.residual[cell] |= sender.context(cell) & !sender.live[cell];
                 }
             }
         }
@@ -209,8 +210,8 @@ impl World {
     }
 }
 
-const NO_FORERUNNER: &str = "no value is live beside one that had seen it";
-const AN_END: &str = "from here all replicas come to have what no event had seen";
+const NO_FALSE_SIBLING: &str = "no value is live beside one that had seen it";
+const CONVERGES: &str = "from here all replicas come to have what no event had seen";
 
 impl Model for Removals {
     type State = World;
@@ -242,14 +243,14 @@ impl Model for Removals {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(NO_FORERUNNER, |_, world: &World| {
-                let has_forerunner = |live: Set| {
+            Property::always(NO_FALSE_SIBLING, |_, world: &World| {
+                let has_false_sibling = |live: Set| {
                     let later = (0..EVENTS).filter(|number| live >> number & 1 == 1);
                     later.fold(0, |seen, number| seen | world.events[number].seen) & live != 0
                 };
-                !world.nodes.iter().flat_map(|node| node.live).any(has_forerunner)
+                !world.nodes.iter().flat_map(|node| node.live).any(has_false_sibling)
             }),
-            Property::always(AN_END, |removals: &Removals, world| {
+            Property::always(CONVERGES, |removals: &Removals, world| {
                 let settled = removals.settled(world);
                 let is_right = |node: &Node| (0..CELLS).all(|cell| node.live[cell] == settled.must_be_live(cell));
                 settled.nodes.iter().all(|node| is_right(node) && node.clock == settled.nodes[0].clock)
@@ -273,17 +274,17 @@ fn removals_converge_and_remove_only_the_values_they_saw() {
 #[test]
 #[ignore = "long: explores every order of events"]
 fn read_repair_without_a_residual_leaves_a_replaced_value_as_a_sibling() {
-    assert_fails(Removals { without: &[Guard::ReadersRemember] }, NO_FORERUNNER);
+    assert_fails(Removals { without: &[Guard::ReadRepairKeepsResidual] }, NO_FALSE_SIBLING);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn delta_without_a_residual_lets_replaced_values_return() {
-    assert_fails(Removals { without: &[Guard::SeenIsRemembered] }, AN_END);
+    assert_fails(Removals { without: &[Guard::DeltaKeepsResidual] }, CONVERGES);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn clear_diverges_unless_anti_entropy_syncs_all_cells() {
-    assert_fails(Removals { without: &[Guard::EverythingComesWhole] }, AN_END);
+    assert_fails(Removals { without: &[Guard::ClearSyncsAllCells] }, CONVERGES);
 }

@@ -24,17 +24,17 @@ type Set = u8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Guard {
     /// Who speaks for a run takes nothing from it directly any more.
-    FencedBySpeakers,
+    FenceBeforeReport,
     /// Every node has to speak, and not the replicas only.
-    EverybodySpeaks,
+    AllNodesReport,
     /// What was said to be there is at both replicas.
-    AllIsAtAllReplicas,
+    ReportedIsStable,
     /// Words are void when a node has started again since: it may have lost what it had.
-    WordsOfThisPicture,
+    RestartClearsReports,
 }
 
 #[derive(Clone, Debug)]
-struct Runs {
+struct Incarnations {
     events: u8,
     /// How often a disk may be lost.
     losses: u8,
@@ -43,21 +43,21 @@ struct Runs {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Node {
-    has: Set,
+    events: Set,
     is_fenced: bool,
     has_sealed: bool,
     has_filled: bool,
     /// What others have said to have of the run, since they fenced it.
-    words: [Option<Set>; NODES],
+    reports: [Option<Set>; NODES],
     /// What others have told of all they have, and whether they had sealed.
-    told: [Option<(Set, bool)>; NODES],
+    peer_clocks: [Option<(Set, bool)>; NODES],
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct World {
     nodes: [Node; NODES],
     minted: u8,
-    is_over: bool,
+    has_restarted: bool,
     losses: u8,
 }
 
@@ -69,17 +69,17 @@ enum Action {
         event: u8,
         to: usize,
     },
-    StartAgain,
+    Restart,
     /// The news that the first run is over.
     Fence {
         node: usize,
     },
-    Speak {
+    Report {
         from: usize,
         to: usize,
     },
     /// A clock; and all that the other lacks by it.
-    Tell {
+    Sync {
         from: usize,
         to: usize,
     },
@@ -90,59 +90,59 @@ enum Action {
         node: usize,
     },
     /// The one that stands in drops what both replicas have.
-    LetGo,
+    DropCopy,
     LoseDisk {
         node: usize,
     },
 }
 
-impl Runs {
+impl Incarnations {
     fn has(&self, guard: Guard) -> bool {
         !self.without.contains(&guard)
     }
 
     fn may_seal(&self, node: &Node, me: usize) -> bool {
         let other = 1 - me;
-        let Some((at_the_other, _)) = node.told[other] else { return false };
-        let is_everywhere = |set: Set| set & !(node.has & at_the_other) == 0 || !self.has(Guard::AllIsAtAllReplicas);
-        let speakers = if self.has(Guard::EverybodySpeaks) { NODES } else { REPLICAS };
-        let has_spoken = |from: usize| from == me || node.words[from].is_some_and(is_everywhere);
-        node.is_fenced && (0..speakers).all(has_spoken) && is_everywhere(node.has) && is_everywhere(at_the_other)
+        let Some((at_the_other, _)) = node.peer_clocks[other] else { return false };
+        let is_everywhere = |set: Set| set & !(node.events & at_the_other) == 0 || !self.has(Guard::ReportedIsStable);
+        let reporters = if self.has(Guard::AllNodesReport) { NODES } else { REPLICAS };
+        let has_reported = |from: usize| from == me || node.reports[from].is_some_and(is_everywhere);
+        node.is_fenced && (0..reporters).all(has_reported) && is_everywhere(node.events) && is_everywhere(at_the_other)
     }
 
     fn act(&self, world: &mut World, action: Action) -> Option<()> {
         match action {
             Action::Mint => {
-                (!world.is_over && world.minted < self.events).then_some(())?;
-                world.nodes[0].has |= 1 << world.minted;
+                (!world.has_restarted && world.minted < self.events).then_some(())?;
+                world.nodes[0].events |= 1 << world.minted;
                 world.minted += 1;
             }
             Action::Deliver { event, to } => {
                 (event < world.minted && !world.nodes[to].is_fenced).then_some(())?;
-                world.nodes[to].has |= 1 << event;
+                world.nodes[to].events |= 1 << event;
             }
-            Action::StartAgain => {
-                (!world.is_over).then_some(())?;
-                (world.is_over, world.nodes[0].is_fenced) = (true, true);
+            Action::Restart => {
+                (!world.has_restarted).then_some(())?;
+                (world.has_restarted, world.nodes[0].is_fenced) = (true, true);
             }
             Action::Fence { node } => {
-                world.is_over.then_some(())?;
+                world.has_restarted.then_some(())?;
                 world.nodes[node].is_fenced = true;
             }
-            Action::Speak { from, to } => {
-                let may_speak = world.nodes[from].is_fenced || !self.has(Guard::FencedBySpeakers);
-                (may_speak && world.is_over).then_some(())?;
-                world.nodes[to].words[from] = Some(world.nodes[from].has);
+            Action::Report { from, to } => {
+                let may_report = world.nodes[from].is_fenced || !self.has(Guard::FenceBeforeReport);
+                (may_report && world.has_restarted).then_some(())?;
+                world.nodes[to].reports[from] = Some(world.nodes[from].events);
             }
-            Action::Tell { from, to } => {
-                let teller = world.nodes[from];
-                let listener = &mut world.nodes[to];
-                listener.told[from] = Some((teller.has, teller.has_sealed));
+            Action::Sync { from, to } => {
+                let sender = world.nodes[from];
+                let receiver = &mut world.nodes[to];
+                receiver.peer_clocks[from] = Some((sender.events, sender.has_sealed));
                 // Who has sealed lacks nothing by its own clock; who has not is handed all there is, with what is said
                 // of it.
-                if to < REPLICAS && !listener.has_sealed {
-                    listener.has |= teller.has;
-                    (listener.has_sealed, listener.has_filled) = (teller.has_filled, teller.has_filled);
+                if to < REPLICAS && !receiver.has_sealed {
+                    receiver.events |= sender.events;
+                    (receiver.has_sealed, receiver.has_filled) = (sender.has_filled, sender.has_filled);
                 }
             }
             Action::Seal { node } => {
@@ -150,27 +150,29 @@ impl Runs {
                 world.nodes[node].has_sealed = true;
             }
             Action::Fill { node } => {
-                let is_sealed_there = world.nodes[node].told[1 - node].is_some_and(|(_, has_sealed)| has_sealed);
+                let is_sealed_there = world.nodes[node].peer_clocks[1 - node].is_some_and(|(_, has_sealed)| has_sealed);
                 (world.nodes[node].has_sealed && is_sealed_there).then_some(())?;
                 world.nodes[node].has_filled = true;
             }
-            Action::LetGo => {
+            Action::DropCopy => {
                 let stand_in = world.nodes[2];
-                let has_it = |replica: usize| stand_in.told[replica].is_some_and(|(has, _)| stand_in.has & !has == 0);
+                let has_it =
+                    |replica: usize| stand_in.peer_clocks[replica].is_some_and(|(has, _)| stand_in.events & !has == 0);
                 (0..REPLICAS).all(has_it).then_some(())?;
-                world.nodes[2].has = 0;
+                world.nodes[2].events = 0;
             }
             Action::LoseDisk { node } => {
                 let others =
-                    (0..NODES).filter(|other| *other != node).fold(0, |all, other| all | world.nodes[other].has);
-                (world.is_over && world.losses < self.losses && world.nodes[node].has & !others == 0).then_some(())?;
+                    (0..NODES).filter(|other| *other != node).fold(0, |all, other| all | world.nodes[other].events);
+                (world.has_restarted && world.losses < self.losses && world.nodes[node].events & !others == 0)
+                    .then_some(())?;
                 world.losses += 1;
                 world.nodes[node] = Node { is_fenced: true, ..Node::default() };
                 for other in &mut world.nodes {
                     // Everybody hears of the new run before it hears anything else from there.
-                    other.told[node] = None;
-                    if self.has(Guard::WordsOfThisPicture) {
-                        other.words = [None; NODES];
+                    other.peer_clocks[node] = None;
+                    if self.has(Guard::RestartClearsReports) {
+                        other.reports = [None; NODES];
                     }
                 }
             }
@@ -179,12 +181,12 @@ impl Runs {
     }
 
     fn actions_of(&self, all: &mut Vec<Action>) {
-        all.extend([Action::Mint, Action::StartAgain, Action::LetGo]);
+        all.extend([Action::Mint, Action::Restart, Action::DropCopy]);
         for node in 0..NODES {
             all.extend([Action::Fence { node }, Action::LoseDisk { node }]);
             all.extend((0..self.events).map(|event| Action::Deliver { event, to: node }));
             for to in (0..NODES).filter(|to| *to != node) {
-                all.extend([Action::Speak { from: node, to }, Action::Tell { from: node, to }]);
+                all.extend([Action::Report { from: node, to }, Action::Sync { from: node, to }]);
             }
         }
         all.extend((0..REPLICAS).flat_map(|node| [Action::Seal { node }, Action::Fill { node }]));
@@ -204,10 +206,10 @@ impl Runs {
     }
 }
 
-const LACKS_NOTHING: &str = "a replica that has sealed a run has every event of it";
-const AN_END: &str = "from here both replicas can come to fill, with the same";
+const SEAL_IS_COMPLETE: &str = "a replica that has sealed a run has every event of it";
+const CONVERGES: &str = "from here both replicas can come to fill, with the same";
 
-impl Model for Runs {
+impl Model for Incarnations {
     type State = World;
     type Action = Action;
 
@@ -227,22 +229,22 @@ impl Model for Runs {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(LACKS_NOTHING, |_, world: &World| {
-                let all = world.nodes.iter().fold(0, |all, node| all | node.has);
-                world.nodes[..REPLICAS].iter().all(|node| !node.has_sealed || all & !node.has == 0)
+            Property::always(SEAL_IS_COMPLETE, |_, world: &World| {
+                let all = world.nodes.iter().fold(0, |all, node| all | node.events);
+                world.nodes[..REPLICAS].iter().all(|node| !node.has_sealed || all & !node.events == 0)
             }),
-            Property::always(AN_END, |runs: &Runs, world| {
-                let [one, other, _] = runs.settled(world).nodes;
-                one.has_filled && other.has_filled && one.has == other.has
+            Property::always(CONVERGES, |model: &Incarnations, world| {
+                let [one, other, _] = model.settled(world).nodes;
+                one.has_filled && other.has_filled && one.events == other.events
             }),
             Property::sometimes("a run with events is over for all", |_, world: &World| {
-                world.nodes[..REPLICAS].iter().all(|node| node.has_filled && node.has > 0)
+                world.nodes[..REPLICAS].iter().all(|node| node.has_filled && node.events > 0)
             }),
         ]
     }
 }
 
-const ONE_EVENT: Runs = Runs { events: 1, losses: 1, without: &[] };
+const ONE_EVENT: Incarnations = Incarnations { events: 1, losses: 1, without: &[] };
 
 #[test]
 #[ignore = "long: explores every order of events"]
@@ -254,18 +256,18 @@ fn sealing_a_retired_incarnation_misses_none_of_its_events() {
 #[test]
 #[ignore = "long: explores every order of events"]
 fn sealing_misses_events_if_nodes_report_before_fencing() {
-    let without = &[Guard::FencedBySpeakers, Guard::WordsOfThisPicture];
-    assert_fails(Runs { without, ..ONE_EVENT }, LACKS_NOTHING);
+    let without = &[Guard::FenceBeforeReport, Guard::RestartClearsReports];
+    assert_fails(Incarnations { without, ..ONE_EVENT }, SEAL_IS_COMPLETE);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn sealing_misses_events_if_stand_ins_need_not_report() {
-    assert_fails(Runs { without: &[Guard::EverybodySpeaks], ..ONE_EVENT }, LACKS_NOTHING);
+    assert_fails(Incarnations { without: &[Guard::AllNodesReport], ..ONE_EVENT }, SEAL_IS_COMPLETE);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn sealing_misses_events_if_reported_events_need_not_be_at_all_replicas() {
-    assert_fails(Runs { without: &[Guard::AllIsAtAllReplicas], ..ONE_EVENT }, LACKS_NOTHING);
+    assert_fails(Incarnations { without: &[Guard::ReportedIsStable], ..ONE_EVENT }, SEAL_IS_COMPLETE);
 }

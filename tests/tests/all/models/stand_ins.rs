@@ -22,7 +22,7 @@ const OWNERS: usize = 2;
 const CELLS: usize = 2;
 const WRITES: usize = 3;
 /// An actor is a node's run; so many events of each have a bit.
-const RUNS: usize = 3;
+const INCARNATIONS: usize = 3;
 const COUNTERS: usize = 3;
 
 /// A set of dots: a bit each.
@@ -44,11 +44,11 @@ enum Guard {
     /// Who retires keeps how much it has minted.
     MintedIsKept,
     /// A delta says what its author had seen.
-    DeltaSaysPast,
+    DeltaCarriesContext,
     /// What was removed without having been incorporated is remembered.
     Residual,
     /// Of what is handed over, the events of the cells that have come count, and no others.
-    CellsThatCame,
+    OnlyReceivedCells,
 }
 
 /// What can go wrong beside the network, and how often.
@@ -82,16 +82,16 @@ struct Stored {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Node {
-    now: Stored,
+    memory: Stored,
     disk: Stored,
-    run: u8,
+    incarnation: u8,
     /// The clock of a disk that was lost: others may still go by it.
-    said: Dots,
+    lost_clock: Dots,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Event {
-    by: usize,
+    author: usize,
     cell: usize,
     dot: u8,
     seen: Dots,
@@ -103,7 +103,7 @@ struct World {
     nodes: [Node; NODES],
     events: [Option<Event>; WRITES],
     /// What is not to be lost: it was on its author's disk, and if a disk has been lost since, on another one by then.
-    owed: Events,
+    must_survive: Events,
     on_two_disks: Events,
     faults: Faults,
 }
@@ -174,8 +174,8 @@ impl World {
 
     /// The place of the first dot of the actor that the node is now, and how many it has minted (`Partition::minted`).
     fn minted(&self, node: usize) -> (usize, usize) {
-        let Node { now, run, .. } = &self.nodes[node];
-        let first = (node * RUNS + usize::from(*run)) * COUNTERS;
+        let Node { memory: now, incarnation: run, .. } = &self.nodes[node];
+        let first = (node * INCARNATIONS + usize::from(*run)) * COUNTERS;
         let known = (0..COUNTERS).filter(|n| now.clock >> (first + n) & 1 == 1).max().map_or(0, |n| n + 1);
         (first, known.max(usize::from(now.minted)))
     }
@@ -194,8 +194,8 @@ impl StandIns {
         let id = world.events[..self.writes].iter().position(Option::is_none)?;
         // Cells are alike: the first event is on the first of them.
         (id > 0 || cell == 0).then_some(())?;
-        let live_at = if seen_at == at { world.nodes[at].now.live } else { world.nodes[seen_at].disk.live };
-        let own = world.nodes[at].now.live;
+        let live_at = if seen_at == at { world.nodes[at].memory.live } else { world.nodes[seen_at].disk.live };
+        let own = world.nodes[at].memory.live;
         let of_cell = |events: Events| world.in_cell(cell).fold(0, |set, (n, _)| set | events & bit(n));
         let (read, own) = (of_cell(live_at), of_cell(own));
         // What was read elsewhere makes a difference only if it is something else.
@@ -204,7 +204,7 @@ impl StandIns {
         let seen = world.dots(read);
         let (first, minted) = world.minted(at);
         (minted < COUNTERS).then_some(())?;
-        let event = Event { by: at, cell, dot: (first + minted) as u8, seen, is_removal };
+        let event = Event { author: at, cell, dot: (first + minted) as u8, seen, is_removal };
         world.events[id] = Some(event);
         self.apply(world, at, id, seen);
         Some(())
@@ -213,7 +213,7 @@ impl StandIns {
     /// One event, with what its author had seen (`Partition::apply_to_cell`).
     fn apply(&self, world: &mut World, to: usize, id: usize, seen: Dots) -> Option<()> {
         let event = world.events[id]?;
-        let mut stored = world.nodes[to].now;
+        let mut stored = world.nodes[to].memory;
         (stored.clock & dot_bit(event.dot) == 0).then_some(())?;
         world.discard(&mut stored.live, event.cell, seen);
         if !event.is_removal && stored.residual[event.cell] & dot_bit(event.dot) == 0 {
@@ -225,18 +225,18 @@ impl StandIns {
             stored.residual[event.cell] |= seen;
         }
         World::strip(&mut stored);
-        world.nodes[to].now = stored;
+        world.nodes[to].memory = stored;
         Some(())
     }
 
     fn deliver(&self, world: &mut World, id: usize, to: usize) -> Option<()> {
-        let seen = if self.has(Guard::DeltaSaysPast) { world.events[id]?.seen } else { 0 };
+        let seen = if self.has(Guard::DeltaCarriesContext) { world.events[id]?.seen } else { 0 };
         self.apply(world, to, id, seen)
     }
 
     /// All that is missing in a cell, with its state (`Partition::take_missing`): what is sent is on disk there.
     fn sync(&self, world: &mut World, from: usize, to: usize, cell: usize) -> Option<()> {
-        let (theirs, mut own) = (world.nodes[from].disk, world.nodes[to].now);
+        let (theirs, mut own) = (world.nodes[from].disk, world.nodes[to].memory);
         (theirs.clock & !own.clock != 0).then_some(())?;
         let missing = world.in_cell(cell).filter(|(_, event)| theirs.clock & !own.clock & dot_bit(event.dot) != 0);
         let missing = missing.fold(0, |set, (_, event)| set | dot_bit(event.dot));
@@ -254,18 +254,19 @@ impl StandIns {
         if self.has(Guard::Residual) {
             own.residual[cell] |= theirs.residual[cell];
         }
-        own.clock |= if self.has(Guard::CellsThatCame) { missing } else { theirs.clock };
+        own.clock |= if self.has(Guard::OnlyReceivedCells) { missing } else { theirs.clock };
         let came = world.in_cell(cell).filter(|(_, event)| missing & dot_bit(event.dot) != 0);
         own.incorporated |= came.fold(0, |set, (n, _)| set | bit(n)) & theirs.incorporated;
         World::strip(&mut own);
-        world.nodes[to].now = own;
+        world.nodes[to].memory = own;
         Some(())
     }
 
     fn flush(&self, world: &mut World, node: usize) {
-        world.nodes[node].disk = world.nodes[node].now;
+        world.nodes[node].disk = world.nodes[node].memory;
         let disk = world.nodes[node].disk.incorporated;
-        world.owed |= world.events().filter(|(_, event)| event.by == node).fold(0, |set, (n, _)| set | bit(n) & disk);
+        world.must_survive |=
+            world.events().filter(|(_, event)| event.author == node).fold(0, |set, (n, _)| set | bit(n) & disk);
         let elsewhere = (0..self.nodes).filter(|other| *other != node);
         world.on_two_disks |= disk & elsewhere.fold(0, |set, other| set | world.nodes[other].disk.incorporated);
     }
@@ -273,9 +274,9 @@ impl StandIns {
     fn crash(&self, world: &mut World, node: usize) -> Option<()> {
         world.faults.crashes = world.faults.crashes.checked_sub(1)?;
         let node = &mut world.nodes[node];
-        node.now = node.disk;
+        node.memory = node.disk;
         if self.has(Guard::NewIncarnation) {
-            node.run += 1;
+            node.incarnation += 1;
         }
         Some(())
     }
@@ -284,25 +285,25 @@ impl StandIns {
         world.faults.wipes = world.faults.wipes.checked_sub(1)?;
         let elsewhere = (0..self.nodes).filter(|other| *other != owner);
         let elsewhere = elsewhere.fold(0, |set, other| set | world.nodes[other].disk.incorporated);
-        world.owed = world.owed & elsewhere | world.on_two_disks;
-        let Node { disk, run, .. } = world.nodes[owner];
-        world.nodes[owner] = Node { run: run + 1, said: disk.clock, ..Node::default() };
+        world.must_survive = world.must_survive & elsewhere | world.on_two_disks;
+        let Node { disk, incarnation: run, .. } = world.nodes[owner];
+        world.nodes[owner] = Node { incarnation: run + 1, lost_clock: disk.clock, ..Node::default() };
         Some(())
     }
 
     fn retire(&self, world: &mut World, stand_in: usize) -> Option<()> {
-        let clock = world.nodes[stand_in].now.clock;
+        let clock = world.nodes[stand_in].memory.clock;
         (clock != 0).then_some(())?;
         let has_it = |owner: &Node| {
-            let said = if self.has(Guard::OnDisk) { owner.disk.clock } else { owner.now.clock };
-            clock & !(said | owner.said) == 0
+            let reported = if self.has(Guard::OnDisk) { owner.disk.clock } else { owner.memory.clock };
+            clock & !(reported | owner.lost_clock) == 0
         };
         let mut owners = world.nodes[..OWNERS].iter();
         let may = if self.has(Guard::EveryOwner) { owners.all(has_it) } else { owners.any(has_it) };
         may.then_some(())?;
         let (_, minted) = world.minted(stand_in);
         let minted = if self.has(Guard::MintedIsKept) { minted as u8 } else { 0 };
-        world.nodes[stand_in].now = Stored { minted, ..Stored::default() };
+        world.nodes[stand_in].memory = Stored { minted, ..Stored::default() };
         Some(())
     }
 
@@ -317,7 +318,7 @@ impl StandIns {
             }
             Action::Tear { node } => {
                 let node = &mut world.nodes[node];
-                node.disk.clock = node.now.clock;
+                node.disk.clock = node.memory.clock;
                 Some(())
             }
             Action::Crash { node } => self.crash(world, node),
@@ -348,24 +349,24 @@ impl StandIns {
     }
 
     /// Do the owners have the same, and the stand-ins nothing?
-    fn is_at_rest(&self, world: &World) -> bool {
+    fn has_converged(&self, world: &World) -> bool {
         let is_same = |node: &Node| {
-            node.now == node.disk && {
-                let (one, other) = (&node.now, &world.nodes[0].now);
+            node.memory == node.disk && {
+                let (one, other) = (&node.memory, &world.nodes[0].memory);
                 (one.clock, one.live, one.residual) == (other.clock, other.live, other.residual)
             }
         };
         world.nodes[..OWNERS].iter().all(is_same)
-            && world.nodes[OWNERS..].iter().all(|node| node.now.clock == 0 && node.disk.clock == 0)
+            && world.nodes[OWNERS..].iter().all(|node| node.memory.clock == 0 && node.disk.clock == 0)
     }
 }
 
-const ONE: &str = "a dot names one write";
-const TRUE: &str = "a clock claims only what was incorporated";
-const GONE: &str = "what was removed does not come back";
-const SAFE: &str = "what was acknowledged is not lost";
-const SAME: &str = "equal clocks mean equal cells";
-const REST: &str = "from here owners can come to have the same, and stand-ins nothing";
+const UNIQUE_DOTS: &str = "a dot names one write";
+const HONEST_CLOCK: &str = "a clock claims only what was incorporated";
+const NO_RESURRECTION: &str = "what was removed does not come back";
+const NO_LOST_WRITE: &str = "what was acknowledged is not lost";
+const EQUAL_CELLS: &str = "equal clocks mean equal cells";
+const CONVERGES: &str = "from here owners can come to have the same, and stand-ins nothing";
 
 impl Model for StandIns {
     type State = World;
@@ -373,7 +374,7 @@ impl Model for StandIns {
 
     fn init_states(&self) -> Vec<World> {
         let nodes = [Node::default(); NODES];
-        vec![World { nodes, events: [None; WRITES], owed: 0, on_two_disks: 0, faults: self.faults }]
+        vec![World { nodes, events: [None; WRITES], must_survive: 0, on_two_disks: 0, faults: self.faults }]
     }
 
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {
@@ -404,57 +405,57 @@ impl Model for StandIns {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(ONE, |_, world: &World| {
+            Property::always(UNIQUE_DOTS, |_, world: &World| {
                 let dots = world.events().fold(0, |set, (_, event)| set | dot_bit(event.dot));
                 dots.count_ones() as usize == world.events().count()
             }),
-            Property::always(TRUE, |_, world: &World| {
+            Property::always(HONEST_CLOCK, |_, world: &World| {
                 let is_true = |stored: &Stored| stored.clock == world.dots(stored.incorporated);
-                world.nodes.iter().all(|node| is_true(&node.now) && is_true(&node.disk))
+                world.nodes.iter().all(|node| is_true(&node.memory) && is_true(&node.disk))
             }),
-            Property::always(GONE, |_, world: &World| {
+            Property::always(NO_RESURRECTION, |_, world: &World| {
                 let is_gone = |stored: &Stored| {
                     let by = world.events().filter(|(n, _)| stored.incorporated & bit(*n) != 0);
                     let seen = by.fold(0, |set, (_, event)| set | event.seen);
                     world.dots(stored.live) & seen == 0
                 };
-                world.nodes.iter().all(|node| is_gone(&node.now))
+                world.nodes.iter().all(|node| is_gone(&node.memory))
             }),
-            Property::always(SAFE, |_, world: &World| {
+            Property::always(NO_LOST_WRITE, |_, world: &World| {
                 let disks = || world.nodes.iter().map(|node| &node.disk);
                 let known = disks().fold(0, |set, disk| set | disk.incorporated);
                 let clocks = disks().fold(0, |set, disk| set | disk.clock);
                 let live = disks().fold(0, |set, disk| set | disk.live);
                 let by = world.events().filter(|(n, _)| known & bit(*n) != 0);
                 let replaced = by.fold(0, |set, (_, event)| set | event.seen);
-                let mut owed = world.events().filter(|(n, _)| world.owed & bit(*n) != 0);
+                let mut owed = world.events().filter(|(n, _)| world.must_survive & bit(*n) != 0);
                 owed.all(|(n, event)| {
                     let is_there = event.is_removal || live & bit(n) != 0 || replaced & dot_bit(event.dot) != 0;
                     clocks & dot_bit(event.dot) != 0 && is_there
                 })
             }),
-            Property::always(SAME, |stand_ins: &StandIns, world: &World| {
+            Property::always(EQUAL_CELLS, |stand_ins: &StandIns, world: &World| {
                 let nodes = &world.nodes[..stand_ins.nodes];
-                let pairs = nodes.iter().flat_map(|one| nodes.iter().map(move |other| (&one.now, &other.now)));
+                let pairs = nodes.iter().flat_map(|one| nodes.iter().map(move |other| (&one.memory, &other.memory)));
                 pairs.filter(|(one, other)| one.clock == other.clock).all(|(one, other)| one.live == other.live)
             }),
-            Property::always(REST, |stand_ins: &StandIns, world: &World| {
-                stand_ins.is_at_rest(&stand_ins.settled(world))
+            Property::always(CONVERGES, |stand_ins: &StandIns, world: &World| {
+                stand_ins.has_converged(&stand_ins.settled(world))
             }),
             Property::sometimes("a stand-in has handed over what it took", |stand_ins: &StandIns, world: &World| {
-                let took = world.events().any(|(n, event)| event.by >= OWNERS && world.owed & bit(n) != 0);
-                took && world.events[stand_ins.writes - 1].is_some() && stand_ins.is_at_rest(world)
+                let took = world.events().any(|(n, event)| event.author >= OWNERS && world.must_survive & bit(n) != 0);
+                took && world.events[stand_ins.writes - 1].is_some() && stand_ins.has_converged(world)
             }),
         ]
     }
 }
 
-const CALM: Faults = Faults { crashes: 0, wipes: 0 };
-const QUIET: StandIns = StandIns { nodes: 3, cells: 1, writes: 2, faults: CALM, without: None };
-const TWO_STAND_INS: StandIns = StandIns { nodes: 4, ..QUIET };
-const THREE_WRITES: StandIns = StandIns { writes: 3, ..QUIET };
-const CRASHES: StandIns = StandIns { cells: 2, faults: Faults { crashes: 2, wipes: 0 }, ..QUIET };
-const LOST_DISK: StandIns = StandIns { faults: Faults { crashes: 1, wipes: 1 }, ..QUIET };
+const NO_FAULTS: Faults = Faults { crashes: 0, wipes: 0 };
+const BASE: StandIns = StandIns { nodes: 3, cells: 1, writes: 2, faults: NO_FAULTS, without: None };
+const TWO_STAND_INS: StandIns = StandIns { nodes: 4, ..BASE };
+const THREE_WRITES: StandIns = StandIns { writes: 3, ..BASE };
+const CRASHES: StandIns = StandIns { cells: 2, faults: Faults { crashes: 2, wipes: 0 }, ..BASE };
+const LOST_DISK: StandIns = StandIns { faults: Faults { crashes: 1, wipes: 1 }, ..BASE };
 
 #[test]
 #[ignore = "long: explores every order of events"]
@@ -483,51 +484,51 @@ fn write_on_two_disks_survives_the_loss_of_one() {
 #[test]
 #[ignore = "long: explores every order of events"]
 fn retiring_a_stand_in_before_every_owner_has_its_writes_loses_them_with_one_disk() {
-    assert_fails(StandIns { without: Some(Guard::EveryOwner), ..LOST_DISK }, SAFE);
+    assert_fails(StandIns { without: Some(Guard::EveryOwner), ..LOST_DISK }, NO_LOST_WRITE);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn retiring_a_stand_in_before_owners_flush_loses_writes() {
-    assert_fails(StandIns { without: Some(Guard::OnDisk), ..CRASHES }, SAFE);
+    assert_fails(StandIns { without: Some(Guard::OnDisk), ..CRASHES }, NO_LOST_WRITE);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn flushing_the_clock_without_its_cells_loses_writes() {
-    assert_fails(StandIns { without: Some(Guard::OneBatch), ..CRASHES }, TRUE);
-    assert_fails(StandIns { without: Some(Guard::OneBatch), ..CRASHES }, SAFE);
+    assert_fails(StandIns { without: Some(Guard::OneBatch), ..CRASHES }, HONEST_CLOCK);
+    assert_fails(StandIns { without: Some(Guard::OneBatch), ..CRASHES }, NO_LOST_WRITE);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn restart_without_a_new_incarnation_reuses_a_dot() {
-    assert_fails(StandIns { without: Some(Guard::NewIncarnation), ..CRASHES }, ONE);
-    assert_fails(StandIns { without: Some(Guard::NewIncarnation), ..CRASHES }, SAFE);
+    assert_fails(StandIns { without: Some(Guard::NewIncarnation), ..CRASHES }, UNIQUE_DOTS);
+    assert_fails(StandIns { without: Some(Guard::NewIncarnation), ..CRASHES }, NO_LOST_WRITE);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn stand_in_that_forgets_its_dot_counter_reuses_a_dot() {
-    assert_fails(StandIns { without: Some(Guard::MintedIsKept), ..QUIET }, ONE);
-    assert_fails(StandIns { without: Some(Guard::MintedIsKept), ..QUIET }, SAFE);
+    assert_fails(StandIns { without: Some(Guard::MintedIsKept), ..BASE }, UNIQUE_DOTS);
+    assert_fails(StandIns { without: Some(Guard::MintedIsKept), ..BASE }, NO_LOST_WRITE);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn delta_without_its_causal_context_leaves_removed_values_live() {
-    assert_fails(StandIns { without: Some(Guard::DeltaSaysPast), ..QUIET }, GONE);
+    assert_fails(StandIns { without: Some(Guard::DeltaCarriesContext), ..BASE }, NO_RESURRECTION);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn without_residuals_a_late_delta_revives_a_removed_value() {
-    assert_fails(StandIns { without: Some(Guard::Residual), ..QUIET }, GONE);
+    assert_fails(StandIns { without: Some(Guard::Residual), ..BASE }, NO_RESURRECTION);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn advancing_the_clock_for_cells_not_yet_received_loses_writes() {
-    assert_fails(StandIns { without: Some(Guard::CellsThatCame), ..CRASHES }, TRUE);
-    assert_fails(StandIns { without: Some(Guard::CellsThatCame), ..CRASHES }, SAFE);
+    assert_fails(StandIns { without: Some(Guard::OnlyReceivedCells), ..CRASHES }, HONEST_CLOCK);
+    assert_fails(StandIns { without: Some(Guard::OnlyReceivedCells), ..CRASHES }, NO_LOST_WRITE);
 }

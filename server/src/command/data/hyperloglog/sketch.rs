@@ -10,8 +10,8 @@
 
 use crdt::{Hll, Lattice as _};
 
-const NATIVE: &[u8] = b"HYLLdot1";
-const CONTINUED: &[u8] = b"HYLLdot2";
+const XXH3_MAGIC: &[u8] = b"HYLLdot1";
+const MURMUR_MAGIC: &[u8] = b"HYLLdot2";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Hash {
@@ -31,11 +31,11 @@ impl Sketch {
     pub(super) fn parse(value: &[u8]) -> Option<Self> {
         let decoded = |magic, hash| Some(Self { hll: postcard::from_bytes(value.strip_prefix(magic)?).ok()?, hash });
         let of_redis = || from_redis(value).map(|hll| Self { hll, hash: Hash::Murmur });
-        decoded(NATIVE, Hash::Xxh3).or_else(|| decoded(CONTINUED, Hash::Murmur)).or_else(of_redis)
+        decoded(XXH3_MAGIC, Hash::Xxh3).or_else(|| decoded(MURMUR_MAGIC, Hash::Murmur)).or_else(of_redis)
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        let magic = if self.hash == Hash::Xxh3 { NATIVE } else { CONTINUED };
+        let magic = if self.hash == Hash::Xxh3 { XXH3_MAGIC } else { MURMUR_MAGIC };
         // Writing into memory does not fail for such types.
         [magic, &postcard::to_allocvec(&self.hll).unwrap_or_default()].concat()
     }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::command::data::json::path::Path;
 use crate::command::data::json::reads::inspect;
 use crate::command::data::json::writes::editing;
-use crate::command::data::json::{Change, inside, update};
+use crate::command::data::json::{Change, child, update};
 use crate::command::limits::parse_json;
 use crate::command::requests::read_on_coordinator;
 use crate::command::spec::{Command, ONE_KEY, READ, REMOVE, WRITE};
@@ -112,7 +112,7 @@ fn pop(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
         let Some(len) = len_of(json) else { return Ok(None) };
         let at = absolute(index, len).min(len as i64 - 1).max(0) as usize;
         let Some(element) = json.index(at) else { return Ok(Some(Reply::Null)) };
-        plan.add(&inside(place, PathSegment::Index(at)), Change::Remove)?;
+        plan.add(&child(place, PathSegment::Index(at)), Change::Remove)?;
         Ok(Some(Reply::bulk(element.to_value().to_string())))
     })
 }
@@ -123,7 +123,7 @@ fn trim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) ->
         let Some(len) = len_of(json) else { return Ok(None) };
         let kept = index_range(len, start, stop);
         let mut others = (0..len).filter(|at| !kept.contains(at));
-        others.try_for_each(|at| plan.add(&inside(place, PathSegment::Index(at)), Change::Remove))?;
+        others.try_for_each(|at| plan.add(&child(place, PathSegment::Index(at)), Change::Remove))?;
         Ok(Some(Reply::count(kept.len())))
     })
 }

@@ -12,11 +12,11 @@ use crate::request::arguments::Arguments;
 use crate::resp::Reply;
 
 /// The limits on a path with wildcards or filters. Parsing takes time exponential in its nesting, and evaluation in its descents.
-const QUERY_BYTES: usize = 1_024;
-const QUERY_NESTING: usize = 6;
-const QUERY_DESCENTS: usize = 3;
+const MAX_QUERY_BYTES: usize = 1_024;
+const MAX_NESTING: usize = 6;
+const MAX_DESCENTS: usize = 3;
 
-/// The way from the root to a value.
+/// The path from the root to a value.
 pub(super) type Place = Vec<PathSegment>;
 
 enum Selector {
@@ -86,9 +86,9 @@ fn nesting(text: &str) -> usize {
 }
 
 fn query(text: &str) -> Result<JsonPath, Reply> {
-    if text.len() > QUERY_BYTES || nesting(text) > QUERY_NESTING || text.matches("..").count() > QUERY_DESCENTS {
+    if text.len() > MAX_QUERY_BYTES || nesting(text) > MAX_NESTING || text.matches("..").count() > MAX_DESCENTS {
         return Err(Reply::error(format!(
-            "ERR a path with wildcards or filters is limited to {QUERY_BYTES} bytes, {QUERY_NESTING} levels of brackets and {QUERY_DESCENTS} descents"
+            "ERR a path with wildcards or filters is limited to {MAX_QUERY_BYTES} bytes, {MAX_NESTING} levels of brackets and {MAX_DESCENTS} descents"
         )));
     }
     JsonPath::parse(text).map_err(|why| Reply::error(format!("ERR invalid JSONPath: {why}")))
@@ -173,12 +173,12 @@ impl Path {
     }
 
     /// Returns the place at which a write creates the value of a path that selects none: a new member of an object.
-    pub(super) fn vacancy(&self, root: &Json) -> Result<Option<Place>, Reply> {
+    pub(super) fn place_to_create(&self, root: &Json) -> Result<Option<Place>, Reply> {
         let Form::Singular(selectors) = &self.form else { return Err(Reply::error("ERR wrong static path")) };
         let Some((last, above)) = selectors.split_last() else { return Ok(Some(Vec::new())) };
         match (last, follow(above, root)) {
             (Selector::Name(name), Some((place, parent))) if parent.is_object() => {
-                Ok(Some(super::inside(&place, PathSegment::Name(name.clone()))))
+                Ok(Some(super::child(&place, PathSegment::Name(name.clone()))))
             }
             (Selector::Index(_), Some((_, parent))) if parent.is_array() => {
                 Err(Reply::error("ERR array index out of range"))
@@ -193,7 +193,7 @@ impl Path {
     }
 
     /// Returns the error for a legacy path that selects nothing of the wanted type.
-    pub(super) fn lacks(&self, wanted: &str) -> Reply {
+    pub(super) fn type_mismatch(&self, wanted: &str) -> Reply {
         Reply::error(format!("ERR Path '{}' does not exist or not {wanted}", self.text))
     }
 }

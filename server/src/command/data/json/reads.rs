@@ -9,18 +9,18 @@ use serde_json::Value;
 use crate::command::data::json::path::{Path, text_of};
 use crate::command::data::json::{by_protocol, is_resp3, no_such_key, open, primitive, type_of};
 use crate::command::limits::check_name;
-use crate::command::requests::{ask_then, read_on_coordinator, request_with};
+use crate::command::requests::{read_on_coordinator, read_then, request_with};
 use crate::command::spec::{ALL_BUT_LAST, Command, ONE_KEY, READ, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::call::{Call, said};
+use crate::request::call::{Call, decode_reply};
 use crate::request::error::{Done, first_refusal};
 use crate::request::session::{Scope, Session};
 use crate::request::step::Step;
 use crate::resp::Reply;
 
 /// The longest string that `JSON.GET` puts between the parts of its reply.
-const LAYOUT_BYTES: usize = 16;
+const MAX_SPACING_BYTES: usize = 16;
 
 pub(crate) static COMMANDS: &[Command] = &[
     read_on_coordinator(
@@ -81,12 +81,12 @@ pub(crate) static COMMANDS: &[Command] = &[
     ),
 ];
 
-/// Replies with `of` each selected value. It returns `None` for a value of another type than `wanted`.
+/// Replies with `reply_for` each selected value. It returns `None` for a value of another type than `wanted`.
 pub(super) fn inspect(
     (key, path, wanted): (&[u8], &Path, &str),
     keys: &Keys<'_, '_>,
     node: &Node,
-    of: impl Fn(&Json) -> Option<Reply>,
+    reply_for: impl Fn(&Json) -> Option<Reply>,
 ) -> Done {
     let document = open(key, keys, node)?;
     match (document.exists(), path.is_legacy, &path.find(document.json())[..]) {
@@ -94,25 +94,25 @@ pub(super) fn inspect(
         (false, false, _) => Err(no_such_key().into()),
         (true, true, []) if wanted == "object" => Ok(Reply::Null),
         (true, true, []) => Err(path.missing().into()),
-        (true, true, [(_, json), ..]) => of(json).ok_or_else(|| {
+        (true, true, [(_, json), ..]) => reply_for(json).ok_or_else(|| {
             Reply::error(format!("WRONGTYPE wrong type of path value - expected {wanted} but found {}", type_of(json)))
                 .into()
         }),
         (true, false, found) => {
-            Ok(Reply::Array(found.iter().map(|(_, json)| of(json).unwrap_or(Reply::Null)).collect()))
+            Ok(Reply::Array(found.iter().map(|(_, json)| reply_for(json).unwrap_or(Reply::Null)).collect()))
         }
     }
 }
 
 /// The whitespace of a reply.
 #[derive(Default)]
-struct Layout<'a> {
+struct Spacing<'a> {
     indent: &'a [u8],
     newline: &'a [u8],
     space: &'a [u8],
 }
 
-impl Layout<'_> {
+impl Spacing<'_> {
     fn write(&self, value: &Value, depth: usize, out: &mut Vec<u8>) {
         let (brackets, items): (&[u8], Vec<(Option<&String>, &Value)>) = match value {
             Value::Array(all) => (b"[]", all.iter().map(|element| (None, element)).collect()),
@@ -139,12 +139,12 @@ impl Layout<'_> {
 }
 
 fn get(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (mut layout, mut paths, mut at) = (Layout::default(), Vec::new(), 2);
+    let (mut spacing, mut paths, mut at) = (Spacing::default(), Vec::new(), 2);
     while at < arguments.len() {
-        let option = match arguments.word(at).as_str() {
-            "INDENT" => Some(&mut layout.indent),
-            "NEWLINE" => Some(&mut layout.newline),
-            "SPACE" => Some(&mut layout.space),
+        let option = match arguments.keyword(at).as_str() {
+            "INDENT" => Some(&mut spacing.indent),
+            "NEWLINE" => Some(&mut spacing.newline),
+            "SPACE" => Some(&mut spacing.space),
             _ => None,
         };
         match option.filter(|_| at + 1 < arguments.len()) {
@@ -154,8 +154,8 @@ fn get(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
         }
         at += 1;
     }
-    if [layout.indent, layout.newline, layout.space].iter().any(|it| it.len() > LAYOUT_BYTES) {
-        return Err(Reply::error(format!("ERR INDENT, NEWLINE and SPACE take up to {LAYOUT_BYTES} bytes")).into());
+    if [spacing.indent, spacing.newline, spacing.space].iter().any(|it| it.len() > MAX_SPACING_BYTES) {
+        return Err(Reply::error(format!("ERR INDENT, NEWLINE and SPACE take up to {MAX_SPACING_BYTES} bytes")).into());
     }
     let document = open(arguments.get(1), keys, node)?;
     if !document.exists() {
@@ -180,12 +180,12 @@ fn get(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
         _ => selected.into(),
     };
     let mut out = Vec::new();
-    layout.write(&value, 0, &mut out);
+    spacing.write(&value, 0, &mut out);
     Ok(Reply::bulk(out))
 }
 
 /// Builds the read that executes a command on a key's coordinator.
-fn looking(words: &[&[u8]], scope: Scope, node: &Node) -> replica::Request {
+fn read_request(words: &[&[u8]], scope: Scope, node: &Node) -> replica::Request {
     let call = Call::Command(words.iter().map(|word| ByteString::from(*word)).collect()).encode();
     request_with(scope, node, words[1], Operation::Read(Read::Call(call)))
 }
@@ -195,10 +195,10 @@ fn mget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
     if let Err(refused) = Path::parse(path).and_then(|_| keys().try_for_each(|key| check_name(node, key))) {
         return refused.into();
     }
-    let requests = keys().map(|key| looking(&[b"JSON.GET", key, path], session.scope(), node));
+    let requests = keys().map(|key| read_request(&[b"JSON.GET", key, path], session.scope(), node));
     Step::ask_all(requests.collect(), |answers, node| {
         let reply = |answer: &Answer| match answer {
-            Answer::Found(found) => said(&found.said.0),
+            Answer::Found(found) => decode_reply(&found.said.0),
             _ => Reply::Null,
         };
         let or_null = |reply| match reply {
@@ -239,9 +239,9 @@ fn objkeys(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
 }
 
 /// Executes `JSON.SIBLINGS` for `DOT.GET`.
-pub(in crate::command) fn ask_siblings(key: &[u8], path: Option<&[u8]>, scope: Scope, node: &Node) -> Step {
+pub(in crate::command) fn read_siblings(key: &[u8], path: Option<&[u8]>, scope: Scope, node: &Node) -> Step {
     let words: Vec<&[u8]> = [b"JSON.SIBLINGS", key].into_iter().chain(path).collect();
-    ask_then(looking(&words, scope, node), node, |found, _| said(&found.said.0).into())
+    read_then(read_request(&words, scope, node), node, |found, _| decode_reply(&found.said.0).into())
 }
 
 /// Replies in the shape of `DOT.GET`. A document has no context, because `DOT.RESOLVE` replaces its siblings.

@@ -8,7 +8,7 @@ use serde_json::{Number, Value};
 
 use crate::acl::Access;
 use crate::command::data::json::path::{Path, Place};
-use crate::command::data::json::{Change, Plan, by_protocol, existing, inside, is_resp3, open, primitive, update};
+use crate::command::data::json::{Change, Plan, by_protocol, child, existing, is_resp3, open, primitive, update};
 use crate::command::limits::parse_json;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::{self, Events};
@@ -94,7 +94,7 @@ fn write_at(
     let found = if document.exists() && !is_blank { path.find(document.json()) } else { Vec::new() };
     match found.is_empty() {
         false if may_replace => found.iter().try_for_each(|(place, json)| plan(place, Some(json), &mut edits))?,
-        true if may_create => match path.vacancy(document.json())? {
+        true if may_create => match path.place_to_create(document.json())? {
             Some(place) => plan(&place, None, &mut edits)?,
             None => return Ok(Reply::Null),
         },
@@ -108,7 +108,7 @@ fn set_value(at: (&[u8], &Path), value: &Value, allowed: (bool, bool), keys: &mu
 }
 
 fn set(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let allowed = match (arguments.len(), arguments.word(4).as_str()) {
+    let allowed = match (arguments.len(), arguments.keyword(4).as_str()) {
         (4, _) => (true, true),
         (5, "NX") => (true, false),
         (5, "XX") => (false, true),
@@ -152,7 +152,7 @@ fn plan_merge(place: &[PathSegment], before: Option<&Json>, patch: &Value, plan:
         (Value::Null, None) => Ok(()),
         (Value::Null, Some(_)) => plan.add(place, Change::Remove),
         (Value::Object(members), Some(before)) if before.is_object() => members.iter().try_for_each(|(key, member)| {
-            plan_merge(&inside(place, PathSegment::Name(key.clone())), before.key(key), member, plan)
+            plan_merge(&child(place, PathSegment::Name(key.clone())), before.key(key), member, plan)
         }),
         _ => plan.add(place, Change::Set(without_nulls(patch))),
     }
@@ -190,7 +190,7 @@ fn clear(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
         let before = plan.changes.len();
         let names = json.object().into_iter().flat_map(AwMap::iter).map(|(key, _)| PathSegment::Name(key.clone()));
         let mut inner = names.chain((0..json.array().map_or(0, List::len)).map(PathSegment::Index));
-        inner.try_for_each(|segment| plan.add(&inside(&place, segment), Change::Remove))?;
+        inner.try_for_each(|segment| plan.add(&child(&place, segment), Change::Remove))?;
         if primitive(json).and_then(|value| value.as_f64()).is_some_and(|number| number != 0.0) {
             plan.add(&place, Change::Set(0.into()))?;
         }
@@ -233,7 +233,7 @@ fn compute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     let number =
         |value: &Value| value.as_i64().map(Reply::Integer).or(value.as_f64().map(Reply::Double)).unwrap_or(Reply::Null);
     match values.iter().rfind(|value| !value.is_null()) {
-        None if path.is_legacy => Err(path.lacks("a number").into()),
+        None if path.is_legacy => Err(path.type_mismatch("a number").into()),
         _ if is_array => Ok(Reply::Array(values.iter().map(number).collect())),
         Some(last) if path.is_legacy => Ok(Reply::bulk(last.to_string())),
         _ => Ok(Reply::bulk(Value::from(values).to_string())),
@@ -278,7 +278,7 @@ fn to_text(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
 
 /// Executes `DOT.RESOLVE key how [argument] PATH path`, which replaces the siblings at each selected place.
 pub(in crate::command) fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Node) -> Done {
-    let (how, path) = (arguments.word(2), Path::parse(arguments.get(arguments.len() - 1))?);
+    let (how, path) = (arguments.keyword(2), Path::parse(arguments.get(arguments.len() - 1))?);
     let (mut document, mut plan) = (existing(arguments.get(1), keys, node)?, Plan::new(node));
     let found = path.find(document.json());
     if found.is_empty() {

@@ -6,22 +6,22 @@ use std::sync::Arc;
 use replica::{Answer, ByteString, CellKind, Keys, Operation, Read};
 
 use crate::command::data::sets::limit;
-use crate::command::data::sorted::range::Ranged;
-use crate::command::data::sorted::{STORED, Scored, in_order, shown, sort};
+use crate::command::data::sorted::range::RangeQuery;
+use crate::command::data::sorted::{STORE_KEYS, Scored, in_order, sort, to_reply};
 use crate::command::limits::check_name;
 use crate::command::requests::{RequestOptions, call_at, request};
 use crate::command::spec::COUNTED;
 use crate::keyspace::dump::Contents;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::call::{Call, said};
+use crate::request::call::{Call, decode_reply};
 use crate::request::error::{Done, Refused, first_refusal, refusal};
 use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Algebra {
+enum SetOp {
     Union,
     Intersection,
     Difference,
@@ -35,7 +35,7 @@ enum Aggregate {
 }
 
 impl Aggregate {
-    fn of(self, x: f64, y: f64) -> f64 {
+    fn apply(self, x: f64, y: f64) -> f64 {
         match self {
             // Opposite infinities sum to 0, as in Redis.
             Aggregate::Sum => {
@@ -53,7 +53,7 @@ impl Aggregate {
 
 /// The keys and options of a union, intersection or difference.
 struct Combination {
-    algebra: Algebra,
+    op: SetOp,
     keys: Vec<Vec<u8>>,
     weights: Vec<f64>,
     aggregate: Aggregate,
@@ -62,31 +62,31 @@ struct Combination {
 
 impl Combination {
     /// `numkeys key .. [WEIGHTS w ..] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`
-    fn parse(arguments: &Arguments<'_>, number: usize, algebra: Algebra) -> Result<Self, Refused> {
-        let places = if number == 1 { COUNTED } else { STORED };
+    fn parse(arguments: &Arguments<'_>, number: usize, op: SetOp) -> Result<Self, Refused> {
+        let key_spec = if number == 1 { COUNTED } else { STORE_KEYS };
         let command = arguments.text(0).to_ascii_lowercase();
         if parse_integer(arguments.get(number)).is_some_and(|count| count <= 0) {
             let why = format!("ERR at least 1 input key is needed for '{command}' command");
             return Err(Reply::error(why).into());
         }
-        let keys: Vec<Vec<u8>> = places.of(arguments)?.into_iter().skip(number - 1).map(<[u8]>::to_vec).collect();
-        let mut of =
-            Self { algebra, weights: vec![1.0; keys.len()], keys, aggregate: Aggregate::Sum, with_scores: false };
-        let mut at = number + 1 + of.keys.len();
+        let keys: Vec<Vec<u8>> = key_spec.of(arguments)?.into_iter().skip(number - 1).map(<[u8]>::to_vec).collect();
+        let mut parsed =
+            Self { op, weights: vec![1.0; keys.len()], keys, aggregate: Aggregate::Sum, with_scores: false };
+        let mut at = number + 1 + parsed.keys.len();
         while at < arguments.len() {
-            let follow = arguments.len() - at - 1;
-            let has_weights = algebra != Algebra::Difference;
-            match arguments.word(at).as_str() {
+            let remaining = arguments.len() - at - 1;
+            let has_weights = op != SetOp::Difference;
+            match arguments.keyword(at).as_str() {
                 "WITHSCORES" if number == 1 => at += 1,
-                "WEIGHTS" if has_weights && follow >= of.keys.len() => {
-                    for (place, weight) in of.weights.iter_mut().enumerate() {
-                        let given = crate::request::arguments::parse_float(arguments.get(at + 1 + place));
+                "WEIGHTS" if has_weights && remaining >= parsed.keys.len() => {
+                    for (index, weight) in parsed.weights.iter_mut().enumerate() {
+                        let given = crate::request::arguments::parse_float(arguments.get(at + 1 + index));
                         *weight = given.ok_or_else(|| Reply::error("ERR weight value is not a float"))?;
                     }
-                    at += 1 + of.keys.len();
+                    at += 1 + parsed.keys.len();
                 }
-                "AGGREGATE" if has_weights && follow > 0 => {
-                    of.aggregate = match arguments.word(at + 1).as_str() {
+                "AGGREGATE" if has_weights && remaining > 0 => {
+                    parsed.aggregate = match arguments.keyword(at + 1).as_str() {
                         "SUM" => Aggregate::Sum,
                         "MIN" => Aggregate::Least,
                         "MAX" => Aggregate::Greatest,
@@ -96,35 +96,36 @@ impl Combination {
                 }
                 _ => return Err(Reply::syntax_error().into()),
             }
-            of.with_scores |= arguments.is(at - 1, "WITHSCORES");
+            parsed.with_scores |= arguments.is(at - 1, "WITHSCORES");
         }
-        Ok(of)
+        Ok(parsed)
     }
 
-    /// Combines the sets. `places` gives the index in `sets` of each key.
-    fn of(&self, sets: &[Vec<Scored>], places: &[usize]) -> Vec<Scored> {
+    /// Combines the sets. `indexes` gives the index in `sets` of each key.
+    fn combine(&self, sets: &[Vec<Scored>], indexes: &[usize]) -> Vec<Scored> {
         let weigh = |score: f64, weight: f64| if (score * weight).is_nan() { 0.0 } else { score * weight };
-        let mut sets = places.iter().zip(&self.weights).map(|(place, weight)| {
-            let weighed = sets[*place].iter().map(|(member, score)| (member.clone(), weigh(*score, *weight)));
+        let mut sets = indexes.iter().zip(&self.weights).map(|(index, weight)| {
+            let weighed = sets[*index].iter().map(|(member, score)| (member.clone(), weigh(*score, *weight)));
             weighed.collect::<BTreeMap<_, _>>()
         });
         let first = sets.next().unwrap_or_default();
-        let all = sets.fold(first, |mut sum, set| {
-            match self.algebra {
-                Algebra::Union => {
+        let all = sets.fold(first, |mut result, set| {
+            match self.op {
+                SetOp::Union => {
                     for (member, score) in set {
-                        sum.entry(member)
-                            .and_modify(|before| *before = self.aggregate.of(*before, score))
+                        result
+                            .entry(member)
+                            .and_modify(|before| *before = self.aggregate.apply(*before, score))
                             .or_insert(score);
                     }
                 }
-                Algebra::Intersection => {
-                    sum.retain(|member, _| set.contains_key(member));
-                    sum.iter_mut().for_each(|(member, score)| *score = self.aggregate.of(*score, set[member]));
+                SetOp::Intersection => {
+                    result.retain(|member, _| set.contains_key(member));
+                    result.iter_mut().for_each(|(member, score)| *score = self.aggregate.apply(*score, set[member]));
                 }
-                Algebra::Difference => sum.retain(|member, _| !set.contains_key(member)),
+                SetOp::Difference => result.retain(|member, _| !set.contains_key(member)),
             }
-            sum
+            result
         });
         let mut all: Vec<Scored> = all.into_iter().collect();
         sort(&mut all);
@@ -138,13 +139,13 @@ impl Combination {
         }
         // Read a repeated key once.
         let mut distinct = BTreeMap::new();
-        let place_of = |key| {
+        let index_of = |key| {
             let next = distinct.len();
             *distinct.entry(key).or_insert(next)
         };
-        let places: Vec<usize> = self.keys.iter().map(place_of).collect();
+        let indexes: Vec<usize> = self.keys.iter().map(index_of).collect();
         let mut keys: Vec<_> = distinct.into_iter().collect();
-        keys.sort_by_key(|(_, place)| *place);
+        keys.sort_by_key(|(_, index)| *index);
         let requests = keys.iter().map(|(key, _)| request(session, node, key, Operation::Read(Read::All))).collect();
         Step::Ask(
             requests,
@@ -163,29 +164,29 @@ impl Combination {
                         Some(_) => return Reply::wrong_type().into(),
                     });
                 }
-                then(self.of(&sets, &places), self.with_scores)
+                then(self.combine(&sets, &indexes), self.with_scores)
             }),
         )
     }
 }
 
-fn show(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, algebra: Algebra) -> Step {
-    match Combination::parse(arguments, 1, algebra) {
-        Ok(of) => of.run(session, node, |all, with_scores| shown(all, with_scores).into()),
-        Err(refused) => refused.at_once(node),
+fn reply_with(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, op: SetOp) -> Step {
+    match Combination::parse(arguments, 1, op) {
+        Ok(parsed) => parsed.run(session, node, |all, with_scores| to_reply(all, with_scores).into()),
+        Err(refused) => refused.into_step(node),
     }
 }
 
 pub(super) fn zunion(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    show(arguments, session, node, Algebra::Union)
+    reply_with(arguments, session, node, SetOp::Union)
 }
 
 pub(super) fn zinter(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    show(arguments, session, node, Algebra::Intersection)
+    reply_with(arguments, session, node, SetOp::Intersection)
 }
 
 pub(super) fn zdiff(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    show(arguments, session, node, Algebra::Difference)
+    reply_with(arguments, session, node, SetOp::Difference)
 }
 
 pub(super) fn zintercard(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -201,69 +202,69 @@ pub(super) fn zintercard(arguments: &Arguments<'_>, session: &mut Session, node:
         Ok(limit) => limit,
         Err(refused) => return refused.into(),
     };
-    let of = Combination {
-        algebra: Algebra::Intersection,
+    let combination = Combination {
+        op: SetOp::Intersection,
         weights: vec![1.0; keys.len()],
         keys: keys.into_iter().map(<[u8]>::to_vec).collect(),
         aggregate: Aggregate::Sum,
         with_scores: false,
     };
-    of.run(session, node, move |all, _| Reply::count(all.len().min(limit)).into())
+    combination.run(session, node, move |all, _| Reply::count(all.len().min(limit)).into())
 }
 
 /// Replaces the key `to` with these members, and replies with their number.
-pub(crate) fn put(to: &[u8], all: Vec<Scored>, event: &str, asker: &RequestOptions, node: &Arc<Node>) -> Step {
+pub(crate) fn put(to: &[u8], all: Vec<Scored>, event: &str, options: &RequestOptions, node: &Arc<Node>) -> Step {
     let count = all.len();
     let contents = Contents::Sorted(all.into_iter().map(|(member, score)| (ByteString(member), score)).collect());
-    call_at(to, &Call::store(event, to, contents), asker, node).map_reply(move |reply| match reply {
+    call_at(to, &Call::store(event, to, contents), options, node).map_reply(move |reply| match reply {
         Reply::Integer(_) => Reply::count(count),
         refused => refused,
     })
 }
 
-fn store(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, algebra: Algebra) -> Step {
-    let (to, asker, keeper) = (arguments.get(1).to_vec(), RequestOptions::of(session), Arc::clone(node));
+fn store(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, op: SetOp) -> Step {
+    let (to, options, owned_node) = (arguments.get(1).to_vec(), RequestOptions::of(session), Arc::clone(node));
     if let Err(refused) = check_name(node, &to) {
         return refused.into();
     }
-    let event = match algebra {
-        Algebra::Intersection => "zinterstore",
-        Algebra::Union => "zunionstore",
-        Algebra::Difference => "zdiffstore",
+    let event = match op {
+        SetOp::Intersection => "zinterstore",
+        SetOp::Union => "zunionstore",
+        SetOp::Difference => "zdiffstore",
     };
-    match Combination::parse(arguments, 2, algebra) {
-        Ok(of) => of.run(session, node, move |all, _| put(&to, all, event, &asker, &keeper)),
-        Err(refused) => refused.at_once(node),
+    match Combination::parse(arguments, 2, op) {
+        Ok(parsed) => parsed.run(session, node, move |all, _| put(&to, all, event, &options, &owned_node)),
+        Err(refused) => refused.into_step(node),
     }
 }
 
 pub(super) fn zunionstore(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    store(arguments, session, node, Algebra::Union)
+    store(arguments, session, node, SetOp::Union)
 }
 
 pub(super) fn zinterstore(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    store(arguments, session, node, Algebra::Intersection)
+    store(arguments, session, node, SetOp::Intersection)
 }
 
 pub(super) fn zdiffstore(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    store(arguments, session, node, Algebra::Difference)
+    store(arguments, session, node, SetOp::Difference)
 }
 
 pub(super) fn zrangestore(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    if let Err(refused) = Ranged::parse(arguments, 3, false) {
-        return refused.at_once(node);
+    if let Err(refused) = RangeQuery::parse(arguments, 3, false) {
+        return refused.into_step(node);
     }
-    let (to, from, asker) = (arguments.get(1).to_vec(), arguments.get(2), RequestOptions::of(session));
+    let (to, from, options) = (arguments.get(1).to_vec(), arguments.get(2), RequestOptions::of(session));
     if let Err(refused) = check_name(node, &to).and_then(|()| check_name(node, from)) {
         return refused.into();
     }
-    let keeper = Arc::clone(node);
+    let owned_node = Arc::clone(node);
     let words = std::iter::once(&b"ZRANGE"[..]).chain(arguments.skip(2)).map(ByteString::from).collect();
     let ranged = Read::Call(Call::Ranged(words).encode());
     Step::ask_one(request(session, node, from, Operation::Read(ranged)), move |answer, node| match answer {
-        Answer::Found(found) => match said(&found.said.0) {
+        Answer::Found(found) => match decode_reply(&found.said.0) {
             Reply::Pairs(pairs) => {
-                put(&to, pairs.into_iter().filter_map(scored).collect(), "zrangestore", &asker, &keeper)
+                put(&to, pairs.into_iter().filter_map(scored).collect(), "zrangestore", &options, &owned_node)
             }
             refused => refused.into(),
         },
@@ -273,7 +274,7 @@ pub(super) fn zrangestore(arguments: &Arguments<'_>, session: &mut Session, node
 
 /// Returns the members and scores that a `ZRANGE` with these arguments selects.
 pub(crate) fn members(arguments: &Arguments<'_>, keys: &Keys<'_, '_>) -> Done {
-    Ok(shown(Ranged::parse(arguments, 2, false)?.find(keys, arguments.get(1))?, true))
+    Ok(to_reply(RangeQuery::parse(arguments, 2, false)?.find(keys, arguments.get(1))?, true))
 }
 
 fn scored(pair: (Reply, Reply)) -> Option<Scored> {

@@ -10,7 +10,7 @@ use crate::request::error::Refused;
 use crate::request::values::{index_range, of_kind};
 use crate::resp::Reply;
 
-type Places = std::ops::Range<u64>;
+type Ranks = std::ops::Range<u64>;
 
 /// A range of ranks, scores or names.
 pub(super) enum Range {
@@ -27,11 +27,11 @@ pub(super) enum Range {
 impl Range {
     pub(super) fn by_score(least: &[u8], greatest: &[u8]) -> Result<Self, Refused> {
         let bound = |text: &[u8]| {
-            let (text, is_out) = text.strip_prefix(b"(").map_or((text, false), |text| (text, true));
+            let (text, is_open) = text.strip_prefix(b"(").map_or((text, false), |text| (text, true));
             // A lone `(` excludes 0.
-            let score = if is_out && text.is_empty() { Some(0.0) } else { parse_float(text) };
+            let score = if is_open && text.is_empty() { Some(0.0) } else { parse_float(text) };
             let score = score.ok_or_else(|| Reply::error("ERR min or max is not a float"))?;
-            Ok::<_, Reply>(if is_out { Bound::Excluded(score) } else { Bound::Included(score) })
+            Ok::<_, Reply>(if is_open { Bound::Excluded(score) } else { Bound::Included(score) })
         };
         Ok(Range::Score(bound(least)?, bound(greatest)?))
     }
@@ -47,9 +47,9 @@ impl Range {
         Ok(if least == b"+" || greatest == b"-" { Range::Nothing } else { Range::Name(from, to) })
     }
 
-    /// Returns the positions in the range. With `back`, ranks count from the end. Returns `None` for a range of names
+    /// Returns the positions in the range. With `reverse`, ranks count from the end. Gives `None` for a range of names
     /// if scores differ.
-    fn places(&self, keys: &Keys<'_, '_>, key: &[u8], back: bool) -> Result<Option<Places>, Refused> {
+    fn ranks(&self, keys: &Keys<'_, '_>, key: &[u8], reverse: bool) -> Result<Option<Ranks>, Refused> {
         if of_kind(keys, key, CellKind::Score, &Read::Summary)?.kind.is_none() {
             return Ok(Some(0..0));
         }
@@ -61,16 +61,16 @@ impl Range {
                 keys.places_named(key, CellKind::Score, names)?
             }
             Range::Rank(from, to) => {
-                let there = keys.places(key, CellKind::Score)?;
-                let places = index_range(usize::try_from(there).unwrap_or(usize::MAX), *from, *to);
-                let places = places.start as u64..places.end as u64;
-                Some(if back && !places.is_empty() { there - places.end..there - places.start } else { places })
+                let len = keys.places(key, CellKind::Score)?;
+                let ranks = index_range(usize::try_from(len).unwrap_or(usize::MAX), *from, *to);
+                let ranks = ranks.start as u64..ranks.end as u64;
+                Some(if reverse && !ranks.is_empty() { len - ranks.end..len - ranks.start } else { ranks })
             }
         })
     }
 
     /// Returns all members whose names are in the range, in score order.
-    fn named(&self, keys: &Keys<'_, '_>, key: &[u8]) -> Result<Vec<Scored>, Refused> {
+    fn members_by_name(&self, keys: &Keys<'_, '_>, key: &[u8]) -> Result<Vec<Scored>, Refused> {
         let mut all = keys.at_places(key, CellKind::Score, 0..u64::MAX)?;
         if let Range::Name(least, greatest) = self {
             all.retain(|(name, _)| (least.as_ref(), greatest.as_ref()).contains(&name));
@@ -80,31 +80,31 @@ impl Range {
 
     /// Counts the members in the range.
     pub(super) fn count(&self, keys: &Keys<'_, '_>, key: &[u8]) -> Result<u64, Refused> {
-        Ok(match self.places(keys, key, false)? {
-            Some(places) => places.end - places.start,
-            None => self.named(keys, key)?.len() as u64,
+        Ok(match self.ranks(keys, key, false)? {
+            Some(ranks) => ranks.end - ranks.start,
+            None => self.members_by_name(keys, key)?.len() as u64,
         })
     }
 }
 
 /// A range with its direction, limit and reply format.
-pub(super) struct Ranged {
+pub(super) struct RangeQuery {
     range: Range,
-    back: bool,
+    reverse: bool,
     limit: Option<(i64, i64)>,
     pub(super) with_scores: bool,
 }
 
-impl Ranged {
+impl RangeQuery {
     /// `min max [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`
     pub(super) fn parse(arguments: &Arguments<'_>, from: usize, may_show_scores: bool) -> Result<Self, Refused> {
-        let (mut by_score, mut by_name, mut back, mut limit, mut with_scores) = (false, false, false, None, false);
+        let (mut by_score, mut by_name, mut reverse, mut limit, mut with_scores) = (false, false, false, None, false);
         let mut at = from + 2;
         while at < arguments.len() {
-            match arguments.word(at).as_str() {
+            match arguments.keyword(at).as_str() {
                 "BYSCORE" if !by_name => by_score = true,
                 "BYLEX" if !by_score => by_name = true,
-                "REV" => back = true,
+                "REV" => reverse = true,
                 "WITHSCORES" if may_show_scores => with_scores = true,
                 "LIMIT" if at + 2 < arguments.len() => {
                     limit = Some((arguments.integer(at + 1)?, arguments.integer(at + 2)?));
@@ -123,51 +123,51 @@ impl Ranged {
             return Err(Reply::error(why).into());
         }
         let (first, second) = (arguments.get(from), arguments.get(from + 1));
-        let (least, greatest) = if back { (second, first) } else { (first, second) };
+        let (least, greatest) = if reverse { (second, first) } else { (first, second) };
         let range = match (by_score, by_name) {
             (true, _) => Range::by_score(least, greatest)?,
             (_, true) => Range::by_name(least, greatest)?,
             _ => Range::Rank(arguments.integer(from)?, arguments.integer(from + 1)?),
         };
-        Ok(Self { range, back, limit, with_scores })
+        Ok(Self { range, reverse, limit, with_scores })
     }
 
     /// `ZREVRANGE key start stop [WITHSCORES]`
-    pub(super) fn by_rank_back(arguments: &Arguments<'_>) -> Result<Self, Refused> {
+    pub(super) fn by_rank_reversed(arguments: &Arguments<'_>) -> Result<Self, Refused> {
         let range = Range::Rank(arguments.integer(2)?, arguments.integer(3)?);
         let with_scores = match arguments.len() {
             4 => false,
             5 if arguments.is(4, "WITHSCORES") => true,
             _ => return Err(Reply::syntax_error().into()),
         };
-        Ok(Self { range, back: true, limit: None, with_scores })
+        Ok(Self { range, reverse: true, limit: None, with_scores })
     }
 
     /// Parses `.. [WITHSCORES] [LIMIT offset count]`, for commands whose name gives the kind of range.
     pub(super) fn of(
         arguments: &Arguments<'_>,
         range: Result<Range, Refused>,
-        back: bool,
+        reverse: bool,
         may_show_scores: bool,
     ) -> Result<Self, Refused> {
-        let (mut ranged, mut at) = (Self { range: range?, back, limit: None, with_scores: false }, 4);
+        let (mut query, mut at) = (Self { range: range?, reverse, limit: None, with_scores: false }, 4);
         while at < arguments.len() {
             if arguments.is(at, "WITHSCORES") && may_show_scores {
-                ranged.with_scores = true;
+                query.with_scores = true;
                 at += 1;
             } else if arguments.is(at, "LIMIT") && at + 2 < arguments.len() {
-                ranged.limit = Some((arguments.integer(at + 1)?, arguments.integer(at + 2)?));
+                query.limit = Some((arguments.integer(at + 1)?, arguments.integer(at + 2)?));
                 at += 3;
             } else {
                 return Err(Reply::syntax_error().into());
             }
         }
-        Ok(ranged)
+        Ok(query)
     }
 
     /// Selects every member in the range.
     pub(super) fn all_of(range: Range) -> Self {
-        Self { range, back: false, limit: None, with_scores: false }
+        Self { range, reverse: false, limit: None, with_scores: false }
     }
 
     /// Returns the offset and count of the `LIMIT`.
@@ -184,32 +184,32 @@ impl Ranged {
     /// Returns the selected members, in the requested direction.
     pub(super) fn find(&self, keys: &Keys<'_, '_>, key: &[u8]) -> Result<Vec<Scored>, Refused> {
         let (offset, count) = self.limits();
-        let mut found = match self.range.places(keys, key, self.back)? {
-            Some(places) => match within(places, offset, count, self.back) {
+        let mut found = match self.range.ranks(keys, key, self.reverse)? {
+            Some(ranks) => match apply_limit(ranks, offset, count, self.reverse) {
                 wanted if wanted.is_empty() => Vec::new(),
                 wanted => keys.at_places(key, CellKind::Score, wanted)?,
             },
             None => {
-                let named = self.range.named(keys, key)?;
-                let wanted = within(0..named.len() as u64, offset, count, self.back);
+                let named = self.range.members_by_name(keys, key)?;
+                let wanted = apply_limit(0..named.len() as u64, offset, count, self.reverse);
                 let [skip, take] = [wanted.start, wanted.end - wanted.start].map(|n| n as usize);
                 named.into_iter().skip(skip).take(take).collect()
             }
         };
-        if self.back {
+        if self.reverse {
             found.reverse();
         }
         Ok(found)
     }
 }
 
-/// Applies an offset and count to a range of positions, from its end if `back`.
-fn within(places: Places, offset: u64, count: u64, back: bool) -> Places {
-    if back {
-        let end = places.end.saturating_sub(offset).max(places.start);
-        end.saturating_sub(count).max(places.start)..end
+/// Applies an offset and count to a range of positions, from its end if `reverse`.
+fn apply_limit(ranks: Ranks, offset: u64, count: u64, reverse: bool) -> Ranks {
+    if reverse {
+        let end = ranks.end.saturating_sub(offset).max(ranks.start);
+        end.saturating_sub(count).max(ranks.start)..end
     } else {
-        let start = places.start.saturating_add(offset).min(places.end);
-        start..start.saturating_add(count).min(places.end)
+        let start = ranks.start.saturating_add(offset).min(ranks.end);
+        start..start.saturating_add(count).min(ranks.end)
     }
 }

@@ -9,7 +9,7 @@ use replica::{Answer, ByteString, CellId, CellKind, Context, Keys, Operation, Re
 
 use crate::acl::Access;
 use crate::command::data::streams::{
-    Awaited, GROUP, begin, begin_for, check_kind, first_id, invalid_id, keeps_state, shown, stream,
+    BlockingRead, GROUP, begin, begin_for, check_kind, entry_replies, first_id, invalid_id, keeps_state, stream,
 };
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_name};
 use crate::command::requests::request_with;
@@ -77,14 +77,14 @@ pub(super) fn group_of<'a>(
 pub(super) fn entry(id: EntryId, key: &[u8], keys: &Keys<'_, '_>) -> Result<Option<Reply>, Refused> {
     let cell = CellId { kind: CellKind::Entry, name: id.name().0 };
     let found = keys.read(key, &Read::Cells(vec![cell.clone()]))?;
-    Ok(found.cell(&cell).and_then(|cell| shown(id, cell).next()))
+    Ok(found.cell(&cell).and_then(|cell| entry_replies(id, cell).next()))
 }
 
 // The groups themselves
 
 fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (what, len) = (arguments.word(1), arguments.len());
-    let takes = match what.as_str() {
+    let (sub, len) = (arguments.keyword(1), arguments.len());
+    let has_valid_arity = match sub.as_str() {
         "CREATE" | "SETID" => len >= 5,
         "DESTROY" => len == 4,
         "CREATECONSUMER" | "DELCONSUMER" => len == 5,
@@ -94,20 +94,20 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
             );
         }
     };
-    if !takes {
-        return Err(Reply::wrong_number_of_arguments(&format!("xgroup|{}", what.to_ascii_lowercase())).into());
+    if !has_valid_arity {
+        return Err(Reply::wrong_number_of_arguments(&format!("xgroup|{}", sub.to_ascii_lowercase())).into());
     }
     let group = Group { key: arguments.get(2), name: arguments.get(3) };
     check_name(node, group.name)?;
-    if what.ends_with("CONSUMER") {
+    if sub.ends_with("CONSUMER") {
         check_name(node, arguments.get(4))?;
     }
-    let (mut makes, mut read, mut at) = (false, None, 5);
-    if matches!(what.as_str(), "CREATE" | "SETID") {
+    let (mut mkstream, mut read, mut at) = (false, None, 5);
+    if matches!(sub.as_str(), "CREATE" | "SETID") {
         while at < len {
             at += match () {
-                () if arguments.is(at, "MKSTREAM") && what == "CREATE" => {
-                    makes = true;
+                () if arguments.is(at, "MKSTREAM") && sub == "CREATE" => {
+                    mkstream = true;
                     1
                 }
                 () if arguments.is(at, "ENTRIESREAD") && at + 1 < len => match arguments.integer(at + 1)? {
@@ -128,7 +128,7 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
         }
     }
     let (stream, read) = (stream(keys, group.key)?, EntriesRead::Counted(read));
-    if !stream.exists && !makes {
+    if !stream.exists && !mkstream {
         return Err(Reply::error(
             "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an empty stream automatically.",
         )
@@ -136,13 +136,13 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     }
     let from = || match arguments.get(4) {
         b"$" => Ok(stream.state.last),
-        b"-" if what == "SETID" => Ok(EntryId::MIN),
-        b"+" if what == "SETID" => Ok(EntryId::MAX),
+        b"-" if sub == "SETID" => Ok(EntryId::MIN),
+        b"+" if sub == "SETID" => Ok(EntryId::MAX),
         id => EntryId::parse(id, 0).ok_or_else(invalid_id),
     };
     let progress = group.progress(keys)?;
     let mut notes = Notes::default();
-    match what.as_str() {
+    match sub.as_str() {
         "CREATE" => {
             let from = from()?;
             if progress.is_some() {
@@ -152,12 +152,12 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
             if !stream.exists && keeps_state(node) {
                 State::NONE.write(group.key, keys)?;
             }
-            notes.marks(group.name, Marks::skipping(from, read, keys));
+            notes.marks(group.name, Marks::note_skipping_to(from, read, keys));
             notes.has_groups();
         }
         "DESTROY" if progress.is_none() => return Ok(Reply::Integer(0)),
         _ if progress.is_none() => return Err(no_consumer_group(&group).into()),
-        "SETID" => notes.marks(group.name, Marks::skipping(from()?, read, keys)),
+        "SETID" => notes.marks(group.name, Marks::note_skipping_to(from()?, read, keys)),
         "DESTROY" => {
             group.forget(keys, &mut notes)?;
             notes.write(group.key, keys)?;
@@ -199,24 +199,24 @@ pub(super) fn no_consumer_group(group: &Group<'_>) -> Reply {
 
 /// The arguments of an `XREADGROUP`.
 #[derive(Clone)]
-struct Wanted {
+struct ReadOptions {
     group: ByteString,
     consumer: ByteString,
     count: u64,
-    is_acknowledged: bool,
+    is_noack: bool,
     block_ms: Option<u64>,
     /// Each stream, with the id after which to return pending entries. `None` stands for `>`, new entries.
     streams: Vec<(ByteString, Option<EntryId>)>,
 }
 
-impl Wanted {
+impl ReadOptions {
     fn parse(arguments: &Arguments<'_>) -> Result<Self, Refused> {
-        let (mut wanted, mut at, mut has_group) = (
+        let (mut options, mut at, mut has_group) = (
             Self {
                 group: ByteString::default(),
                 consumer: ByteString::default(),
                 count: u64::MAX,
-                is_acknowledged: false,
+                is_noack: false,
                 block_ms: None,
                 streams: Vec::new(),
             },
@@ -224,24 +224,24 @@ impl Wanted {
             false,
         );
         while at < arguments.len() && !arguments.is(at, "STREAMS") {
-            let follow = arguments.len() - at - 1;
+            let left = arguments.len() - at - 1;
             at += match () {
                 () if arguments.is(at, "NOACK") => {
-                    wanted.is_acknowledged = true;
+                    options.is_noack = true;
                     1
                 }
-                () if arguments.is(at, "GROUP") && follow >= 2 => {
-                    (wanted.group, wanted.consumer) = (arguments.get(at + 1).into(), arguments.get(at + 2).into());
+                () if arguments.is(at, "GROUP") && left >= 2 => {
+                    (options.group, options.consumer) = (arguments.get(at + 1).into(), arguments.get(at + 2).into());
                     has_group = true;
                     3
                 }
-                () if arguments.is(at, "COUNT") && follow >= 1 => {
-                    wanted.count = u64::try_from(arguments.integer(at + 1)?).unwrap_or(0);
-                    wanted.count = if wanted.count == 0 { u64::MAX } else { wanted.count };
+                () if arguments.is(at, "COUNT") && left >= 1 => {
+                    options.count = u64::try_from(arguments.integer(at + 1)?).unwrap_or(0);
+                    options.count = if options.count == 0 { u64::MAX } else { options.count };
                     2
                 }
-                () if arguments.is(at, "BLOCK") && follow >= 1 => {
-                    wanted.block_ms = Some(crate::command::data::streams::block_ms(arguments.get(at + 1))?);
+                () if arguments.is(at, "BLOCK") && left >= 1 => {
+                    options.block_ms = Some(crate::command::data::streams::block_ms(arguments.get(at + 1))?);
                     2
                 }
                 () => return Err(Reply::syntax_error().into()),
@@ -262,13 +262,13 @@ impl Wanted {
                 }
                 id => Some(EntryId::parse(id, 0).ok_or_else(invalid_id)?),
             };
-            wanted.streams.push((key.into(), id));
+            options.streams.push((key.into(), id));
         }
-        Ok(wanted)
+        Ok(options)
     }
 
     /// Builds the `XREADGROUP` command for one of the streams. `BLOCK` marks the repeated attempts of a blocked client.
-    fn of_one(&self, (key, id): &(ByteString, Option<EntryId>), is_repeated: bool) -> Vec<ByteString> {
+    fn command_for(&self, (key, id): &(ByteString, Option<EntryId>), is_repeated: bool) -> Vec<ByteString> {
         let word = |word: &str| ByteString::from(word.as_bytes());
         let mut words = vec![word("XREADGROUP"), word("GROUP"), self.group.clone(), self.consumer.clone()];
         if self.count < u64::MAX {
@@ -276,7 +276,7 @@ impl Wanted {
         } else {
             words.extend([word("COUNT"), word("0")]);
         }
-        if self.is_acknowledged {
+        if self.is_noack {
             words.push(word("NOACK"));
         }
         if is_repeated {
@@ -289,24 +289,24 @@ impl Wanted {
 }
 
 /// A consumer that waits for entries. Each stream is read on its own coordinator.
-struct Member {
-    wanted: Wanted,
+struct Reader {
+    options: ReadOptions,
     scope: Scope,
-    last: LastWrite,
-    /// Whether it has asked before.
+    last_write: LastWrite,
+    /// Whether it has made its first attempt.
     is_blocked: bool,
 }
 
-impl Member {
+impl Reader {
     /// Asks each stream for its group; the reply is an error if one has none.
-    fn look_for_groups(&self, node: &Node) -> Step {
-        let look = |(key, _): &(ByteString, Option<EntryId>)| {
-            let call = Call::Command(vec![ByteString::from("XPENDING"), key.clone(), self.wanted.group.clone()]);
+    fn check_groups(&self, node: &Node) -> Step {
+        let probe = |(key, _): &(ByteString, Option<EntryId>)| {
+            let call = Call::Command(vec![ByteString::from("XPENDING"), key.clone(), self.options.group.clone()]);
             request_with(self.scope, node, &key.0, Operation::Write(call.to_write()))
         };
-        Step::ask_all(self.wanted.streams.iter().map(look).collect(), |answers, node| {
+        Step::ask_all(self.options.streams.iter().map(probe).collect(), |answers, node| {
             let refused = answers.iter().find_map(|answer| match answer {
-                Answer::Written(written) => match call::said(&written.said.0) {
+                Answer::Written(written) => match call::decode_reply(&written.said.0) {
                     Reply::Error(why) if why.starts_with("NOGROUP") => {
                         Some(Reply::error(format!("{why} in XREADGROUP with GROUP option")))
                     }
@@ -320,30 +320,30 @@ impl Member {
     }
 }
 
-impl Awaited for Member {
+impl BlockingRead for Reader {
     fn keys(&self) -> Vec<Vec<u8>> {
-        self.wanted.streams.iter().map(|(key, _)| self.scope.database.stored(&key.0).into_owned()).collect()
+        self.options.streams.iter().map(|(key, _)| self.scope.database.stored(&key.0).into_owned()).collect()
     }
 
     fn requests(&self, node: &Node) -> Vec<Request> {
         let request = |stream: &(ByteString, Option<EntryId>)| {
-            let call = Call::Command(self.wanted.of_one(stream, self.is_blocked));
+            let call = Call::Command(self.options.command_for(stream, self.is_blocked));
             request_with(self.scope, node, &stream.0.0, Operation::Write(call.to_write()))
         };
-        self.wanted.streams.iter().map(request).collect()
+        self.options.streams.iter().map(request).collect()
     }
 
     fn take(&mut self, answers: &[Answer], node: &Node) -> Result<Vec<(Reply, Reply)>, Reply> {
         let mut read = Vec::new();
         let mut first_refused = None;
         self.is_blocked = true;
-        for ((key, _), answer) in self.wanted.streams.iter().zip(answers) {
+        for ((key, _), answer) in self.options.streams.iter().zip(answers) {
             let Answer::Written(written) = answer else {
                 first_refused.get_or_insert(refusal(answer, node));
                 continue;
             };
-            self.last.note([(key.0.clone(), written.own.context.clone())]);
-            match call::said(&written.said.0) {
+            self.last_write.note([(key.0.clone(), written.own.context.clone())]);
+            match call::decode_reply(&written.said.0) {
                 Reply::Keyed(streams) => read.extend(streams),
                 refused @ Reply::Error(_) => drop(first_refused.get_or_insert(refused)),
                 _ => {}
@@ -355,46 +355,46 @@ impl Awaited for Member {
 }
 
 fn xreadgroup(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let wanted = match Wanted::parse(arguments) {
-        Ok(wanted) => wanted,
-        Err(refused) => return refused.at_once(node),
+    let options = match ReadOptions::parse(arguments) {
+        Ok(options) => options,
+        Err(refused) => return refused.into_step(node),
     };
-    let names = wanted.streams.iter().map(|(key, _)| key).chain([&wanted.group, &wanted.consumer]);
+    let names = options.streams.iter().map(|(key, _)| key).chain([&options.group, &options.consumer]);
     if let Some(refused) = names.map(|name| check_name(node, &name.0)).find_map(Result::err) {
         return refused.into();
     }
     // The request for each stream repeats both names.
     if let Err(refused) =
-        Budget::of(node).charge(wanted.streams.len() * (wanted.group.0.len() + wanted.consumer.0.len()))
+        Budget::of(node).charge(options.streams.len() * (options.group.0.len() + options.consumer.0.len()))
     {
         return refused.into();
     }
-    let block_ms = wanted.block_ms;
-    let member = Member { wanted, scope: session.scope(), last: session.last_write.clone(), is_blocked: false };
-    if member.wanted.streams.len() == 1 {
-        return begin(member, block_ms, session, node);
+    let block_ms = options.block_ms;
+    let reader = Reader { options, scope: session.scope(), last_write: session.last_write.clone(), is_blocked: false };
+    if reader.options.streams.len() == 1 {
+        return begin(reader, block_ms, session, node);
     }
     // Deliver nothing if any stream lacks the group.
     let client = (session.id, session.seen.clone());
-    member.look_for_groups(node).then(move |found, node| match found {
+    reader.check_groups(node).then(move |found, node| match found {
         Reply::Error(_) => found.into(),
-        _ => begin_for(client, member, block_ms, node),
+        _ => begin_for(client, reader, block_ms, node),
     })
 }
 
 fn xreadgroup_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let mut wanted = Wanted::parse(arguments)?;
-    [&wanted.group, &wanted.consumer].into_iter().try_for_each(|name| check_name(node, &name.0))?;
+    let mut options = ReadOptions::parse(arguments)?;
+    [&options.group, &options.consumer].into_iter().try_for_each(|name| check_name(node, &name.0))?;
     // Each delivery carries all three names.
-    let longest = wanted.streams.iter().map(|(key, _)| key.0.len()).max().unwrap_or(0);
-    let names = longest + wanted.group.0.len() + wanted.consumer.0.len();
-    wanted.count = wanted.count.min((CELLS_TIMES_KEY_BYTES / names.max(1)) as u64).max(1);
-    let groups = wanted.streams.iter().map(|(key, from)| (Group { key: &key.0, name: &wanted.group.0 }, *from));
+    let longest = options.streams.iter().map(|(key, _)| key.0.len()).max().unwrap_or(0);
+    let names = longest + options.group.0.len() + options.consumer.0.len();
+    options.count = options.count.min((CELLS_TIMES_KEY_BYTES / names.max(1)) as u64).max(1);
+    let groups = options.streams.iter().map(|(key, from)| (Group { key: &key.0, name: &options.group.0 }, *from));
     let groups: Vec<_> = groups.collect();
-    let mut behind = Vec::with_capacity(groups.len());
+    let mut all_marks = Vec::with_capacity(groups.len());
     for (group, _) in &groups {
         check_kind(keys, group.key)?;
-        behind.push(group.marks(keys)?.ok_or_else(|| {
+        all_marks.push(group.marks(keys)?.ok_or_else(|| {
             let [key, name] = [group.key, group.name].map(String::from_utf8_lossy);
             let text =
                 format!("NOGROUP No such key '{key}' or consumer group '{name}' in XREADGROUP with GROUP option");
@@ -402,10 +402,10 @@ fn xreadgroup_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>,
         })?);
     }
     let mut read = Vec::new();
-    for ((group, from), marks) in groups.into_iter().zip(behind) {
+    for ((group, from), marks) in groups.into_iter().zip(all_marks) {
         let entries = match from {
-            Some(from) => history(&group, from, &wanted, keys)?,
-            None => news(&group, marks, &wanted, keys, node)?,
+            Some(from) => history(&group, from, &options, keys)?,
+            None => deliver_new(&group, marks, &options, keys, node)?,
         };
         if from.is_some() || !entries.is_empty() {
             read.push((Reply::copied(group.key), Reply::Array(entries)));
@@ -415,10 +415,10 @@ fn xreadgroup_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>,
 }
 
 /// Gives a consumer the next unread entries.
-fn news(
+fn deliver_new(
     group: &Group<'_>,
     mut marks: Marks,
-    wanted: &Wanted,
+    options: &ReadOptions,
     keys: &mut Keys<'_, '_>,
     node: &Node,
 ) -> Result<Vec<Reply>, Refused> {
@@ -426,34 +426,34 @@ fn news(
     marks.walk_unread(group.key, keys, &node.searches, &mut |id, cell| {
         ids.push(id);
         dots.extend(cell.live.dots().copied());
-        let shown = shown(id, cell);
-        let bytes: usize = shown.as_slice().iter().map(Reply::size_bytes).sum();
-        entries.extend(shown);
+        let replies = entry_replies(id, cell);
+        let bytes: usize = replies.as_slice().iter().map(Reply::size_bytes).sum();
+        entries.extend(replies);
         charged = keys.set_charged_bytes(keys.charged_bytes() + bytes);
-        if charged.is_err() || ids.len() as u64 >= wanted.count {
+        if charged.is_err() || ids.len() as u64 >= options.count {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
         }
     })?;
     charged?;
-    let (mut notes, consumer, at_ms) = (Notes::default(), &wanted.consumer, keys.now_ms());
+    let (mut notes, consumer, at_ms) = (Notes::default(), &options.consumer, keys.now_ms());
     if let Some(newest) = ids.last() {
-        marks.read = read_after(&marks, &ids, group.key, keys)?;
-        notes.marks(group.name, marks.advanced(*newest, &dots, keys));
+        marks.entries_read = read_after(&marks, &ids, group.key, keys)?;
+        notes.marks(group.name, marks.note_after_delivery(*newest, &dots, keys));
     }
-    if !ids.is_empty() || wanted.block_ms.is_none() || group.consumer(&consumer.0, keys)?.is_none() {
-        note_attempt(group, &consumer.0, !ids.is_empty() && !wanted.is_acknowledged, &mut notes, keys)?;
+    if !ids.is_empty() || options.block_ms.is_none() || group.consumer(&consumer.0, keys)?.is_none() {
+        record_attempt(group, &consumer.0, !ids.is_empty() && !options.is_noack, &mut notes, keys)?;
     }
     let delivery = Delivery { at_ms, times: 1, consumer: consumer.clone() };
-    ids.iter().filter(|_| !wanted.is_acknowledged).for_each(|id| notes.delivery(group.name, *id, &delivery));
+    ids.iter().filter(|_| !options.is_noack).for_each(|id| notes.delivery(group.name, *id, &delivery));
     notes.write(group.key, keys)?;
     Ok(entries)
 }
 
 /// Returns a group's `entries-read` after it has read these entries.
 fn read_after(marks: &Marks, ids: &[EntryId], key: &[u8], keys: &Keys<'_, '_>) -> Result<EntriesRead, Refused> {
-    let (EntriesRead::Counted(read), true) = (marks.read, ids.first() > Some(&marks.last)) else {
+    let (EntriesRead::Counted(read), true) = (marks.entries_read, ids.first() > Some(&marks.last)) else {
         return Ok(EntriesRead::Derived);
     };
     let (stream, first) = (stream(keys, key)?, first_id(keys, key)?);
@@ -465,10 +465,10 @@ fn read_after(marks: &Marks, ids: &[EntryId], key: &[u8], keys: &Keys<'_, '_>) -
 }
 
 /// The idle time of a consumer may be too long by this much, so that not every empty read is a write.
-const SEEN_MS: u64 = 50;
+const SEEN_RESOLUTION_MS: u64 = 50;
 
 /// Records that a consumer has tried to read or claim entries, and creates it if needed.
-pub(super) fn note_attempt(
+pub(super) fn record_attempt(
     group: &Group<'_>,
     consumer: &[u8],
     has_entries: bool,
@@ -479,7 +479,7 @@ pub(super) fn note_attempt(
     if before.is_none() {
         keys.note(group.key, "xgroup-createconsumer");
     }
-    if has_entries || before.is_none_or(|before| before.seen_ms.abs_diff(seen_ms) >= SEEN_MS) {
+    if has_entries || before.is_none_or(|before| before.seen_ms.abs_diff(seen_ms) >= SEEN_RESOLUTION_MS) {
         let active_ms = has_entries.then_some(seen_ms).or(before.and_then(|before| before.active_ms));
         notes.activity(group.name, consumer, Activity { seen_ms, active_ms });
     }
@@ -487,14 +487,19 @@ pub(super) fn note_attempt(
 }
 
 /// Returns a consumer's pending entries. A removed entry has only its id.
-fn history(group: &Group<'_>, from: EntryId, wanted: &Wanted, keys: &mut Keys<'_, '_>) -> Result<Vec<Reply>, Refused> {
+fn history(
+    group: &Group<'_>,
+    from: EntryId,
+    options: &ReadOptions,
+    keys: &mut Keys<'_, '_>,
+) -> Result<Vec<Reply>, Refused> {
     let (mut held, mut notes, at_ms) = (Vec::new(), Notes::default(), keys.now_ms());
     if let Some(from) = from.next() {
         group.deliveries(from, keys, &mut |id, delivery| {
-            if delivery.consumer == wanted.consumer {
+            if delivery.consumer == options.consumer {
                 held.push((id, delivery));
             }
-            if held.len() as u64 >= wanted.count { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if held.len() as u64 >= options.count { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
     }
     let mut entries = Vec::with_capacity(held.len());
@@ -507,7 +512,7 @@ fn history(group: &Group<'_>, from: EntryId, wanted: &Wanted, keys: &mut Keys<'_
             None => Reply::Array(vec![Reply::bulk(id.to_string()), Reply::NullArray]),
         });
     }
-    note_attempt(group, &wanted.consumer.0, false, &mut notes, keys)?;
+    record_attempt(group, &options.consumer.0, false, &mut notes, keys)?;
     notes.write(group.key, keys)?;
     Ok(entries)
 }

@@ -8,9 +8,9 @@ use replica::{CellKind, Keys, Start};
 
 use crate::command::data::streams::groups::no_consumer_group;
 use crate::command::data::streams::pending::idle;
-use crate::command::data::streams::{GROUP, first_id, shown};
+use crate::command::data::streams::{GROUP, entry_replies, first_id};
 use crate::command::limits::check_name;
-use crate::command::requests::look_at;
+use crate::command::requests::forward_read_at;
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, READ, SECOND, on_connection};
 use crate::keyspace::stream::EntryId;
@@ -29,14 +29,14 @@ pub(in crate::command) static COMMANDS: &[Command] = &[on_connection(
     SECOND,
     GROUP,
     "Describes a stream and its consumer groups: STREAM key [FULL [COUNT n]], GROUPS key, CONSUMERS key group.",
-    |arguments, session, node| look_at(arguments.get(2), arguments, session, node),
+    |arguments, session, node| forward_read_at(arguments.get(2), arguments, session, node),
 )
 .and_on_coordinator(xinfo)
 .subcommands(subcommands::XINFO)];
 
 fn xinfo(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (what, key) = (arguments.word(1), arguments.get(2));
-    let takes = match what.as_str() {
+    let (sub, key) = (arguments.keyword(1), arguments.get(2));
+    let arity = match sub.as_str() {
         "STREAM" if arguments.len() > 3 => return full(arguments, keys, node),
         "STREAM" | "GROUPS" => 3,
         "CONSUMERS" => 4,
@@ -44,15 +44,15 @@ fn xinfo(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
             return Err(Reply::error(format!("ERR unknown subcommand '{}'. Try XINFO HELP.", arguments.text(1))).into());
         }
     };
-    if arguments.len() < takes {
-        return Err(Reply::wrong_number_of_arguments(&format!("xinfo|{}", what.to_ascii_lowercase())).into());
+    if arguments.len() < arity {
+        return Err(Reply::wrong_number_of_arguments(&format!("xinfo|{}", sub.to_ascii_lowercase())).into());
     }
-    if arguments.len() > takes {
+    if arguments.len() > arity {
         return Err(Reply::syntax_error().into());
     }
     check_name(node, arguments.get(3))?;
-    let (whole, groups) = known(key, keys)?;
-    match what.as_str() {
+    let (whole, groups) = read_stream(key, keys)?;
+    match sub.as_str() {
         "STREAM" => stream(key, &whole, groups.len(), keys),
         "GROUPS" => {
             let each =
@@ -64,9 +64,9 @@ fn xinfo(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
 }
 
 /// A stream and its groups.
-type Known = (Stream, Vec<(Vec<u8>, Progress)>);
+type StreamAndGroups = (Stream, Vec<(Vec<u8>, Progress)>);
 
-fn known(key: &[u8], keys: &Keys<'_, '_>) -> Result<Known, Refused> {
+fn read_stream(key: &[u8], keys: &Keys<'_, '_>) -> Result<StreamAndGroups, Refused> {
     let stream = super::stream(keys, key)?;
     if stream.exists { Ok((stream, groups(key, keys)?)) } else { Err(Reply::error("ERR no such key").into()) }
 }
@@ -75,7 +75,7 @@ fn known(key: &[u8], keys: &Keys<'_, '_>) -> Result<Known, Refused> {
 const NODE_ENTRIES: u64 = 100;
 
 /// Builds a description of a stream: the fields that both forms have, and these.
-fn described<const N: usize>(
+fn describe<const N: usize>(
     key: &[u8],
     stream: &Stream,
     rest: [(&'static str, Reply); N],
@@ -95,7 +95,7 @@ fn described<const N: usize>(
 }
 
 /// The default number of entries that `FULL` shows of the stream and of each pending list.
-const SHOWN_ENTRIES: usize = 10;
+const DEFAULT_FULL_COUNT: usize = 10;
 
 /// `XINFO STREAM key FULL [COUNT n]`. A count of 0 shows all entries.
 fn full(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, node: &Node) -> Done {
@@ -105,27 +105,27 @@ fn full(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, node: &Node) -> Done {
         let text = "ERR unknown subcommand or wrong number of arguments for 'STREAM'. Try XINFO HELP.";
         return Err(Reply::error(text).into());
     }
-    let most = match if has_count { arguments.integer(5)? } else { -1 } {
+    let limit = match if has_count { arguments.integer(5)? } else { -1 } {
         0 => usize::MAX,
-        count => usize::try_from(count).unwrap_or(SHOWN_ENTRIES),
+        count => usize::try_from(count).unwrap_or(DEFAULT_FULL_COUNT),
     };
-    let (stream, groups) = known(key, keys)?;
+    let (stream, groups) = read_stream(key, keys)?;
     let mut entries = Vec::new();
     keys.walk_charged(key, CellKind::Entry, Start::First, &mut |name, cell| {
-        entries.extend(EntryId::from_name(name).into_iter().flat_map(|id| shown(id, cell)));
-        if entries.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        entries.extend(EntryId::from_name(name).into_iter().flat_map(|id| entry_replies(id, cell)));
+        if entries.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
     let each =
-        groups.iter().map(|(name, progress)| full_group(&Group { key, name }, *progress, &stream, most, keys, node));
+        groups.iter().map(|(name, progress)| full_group(&Group { key, name }, *progress, &stream, limit, keys, node));
     let groups = Reply::Array(each.collect::<Result<_, _>>()?);
-    described(key, &stream, [("entries", Reply::Array(entries)), ("groups", groups)], keys)
+    describe(key, &stream, [("entries", Reply::Array(entries)), ("groups", groups)], keys)
 }
 
 fn full_group(
     group: &Group<'_>,
     progress: Progress,
     stream: &Stream,
-    most: usize,
+    limit: usize,
     keys: &Keys<'_, '_>,
     node: &Node,
 ) -> Done {
@@ -134,10 +134,10 @@ fn full_group(
         let (id, at, times) = (Reply::bulk(id.to_string()), Reply::Integer(at_ms as i64), Reply::Integer(times as i64));
         let (own_count, own) = held.entry(consumer.0.clone()).or_default();
         (count, *own_count) = (count + 1, *own_count + 1);
-        if own.len() < most {
+        if own.len() < limit {
             own.push(Reply::Array(vec![id.clone(), at.clone(), times.clone()]));
         }
-        if pending.len() < most {
+        if pending.len() < limit {
             pending.push(Reply::Array(vec![id, Reply::bulk(consumer.0), at, times]));
         }
         ControlFlow::Continue(())
@@ -173,7 +173,7 @@ fn read_and_lag(
     node: &Node,
 ) -> Result<(Reply, Reply), Refused> {
     let marks = group.marks(keys)?.ok_or_else(|| no_consumer_group(group))?;
-    if let (EntriesRead::Counted(read), true) = (marks.read, keys.is_alone()) {
+    if let (EntriesRead::Counted(read), true) = (marks.entries_read, keys.is_alone()) {
         let first = first_id(keys, group.key)?;
         let counted = read.filter(|_| stream.added() > 0 && !stream.has_gap_from(marks.last, first));
         let lag = counted
@@ -184,28 +184,28 @@ fn read_and_lag(
         let lag = if is_behind_all { Some(stream.length as i64) } else { lag };
         return Ok((read.map(|read| read as i64).into(), lag.into()));
     }
-    let late = marks.late(group.key, keys, &node.searches)?.len() as u64;
-    let behind = (Bound::Excluded(&marks.last.name().0[..]), Bound::Excluded(state::NAME));
-    let lag = late + keys.places_named(group.key, CellKind::Entry, behind)?.map_or(0, |it| it.end - it.start);
-    let read = match marks.read {
+    let late = marks.late_entries(group.key, keys, &node.searches)?.len() as u64;
+    let unread = (Bound::Excluded(&marks.last.name().0[..]), Bound::Excluded(state::NAME));
+    let lag = late + keys.places_named(group.key, CellKind::Entry, unread)?.map_or(0, |it| it.end - it.start);
+    let read = match marks.entries_read {
         EntriesRead::Counted(read) => read,
         EntriesRead::Derived => (marks.last > EntryId::MIN).then(|| stream.added().saturating_sub(lag)),
     };
     Ok((read.map(|read| read as i64).into(), Reply::count(lag as usize)))
 }
 
-fn end(key: &[u8], start: Start<'_>, keys: &Keys<'_, '_>) -> Result<Reply, Refused> {
+fn edge_entry(key: &[u8], start: Start<'_>, keys: &Keys<'_, '_>) -> Result<Reply, Refused> {
     let mut found = None;
     keys.walk(key, CellKind::Entry, start, &mut |name, cell| {
-        found = EntryId::from_name(name).and_then(|id| shown(id, cell).next());
+        found = EntryId::from_name(name).and_then(|id| entry_replies(id, cell).next());
         ControlFlow::Break(())
     })?;
     Ok(found.unwrap_or(Reply::Null))
 }
 
 fn stream(key: &[u8], stream: &Stream, groups: usize, keys: &Keys<'_, '_>) -> Done {
-    let (first, last) = (end(key, Start::First, keys)?, end(key, Start::Before(state::NAME), keys)?);
-    described(key, stream, [("groups", Reply::count(groups)), ("first-entry", first), ("last-entry", last)], keys)
+    let (first, last) = (edge_entry(key, Start::First, keys)?, edge_entry(key, Start::Before(state::NAME), keys)?);
+    describe(key, stream, [("groups", Reply::count(groups)), ("first-entry", first), ("last-entry", last)], keys)
 }
 
 fn group(group: &Group<'_>, last: EntryId, stream: &Stream, keys: &Keys<'_, '_>, node: &Node) -> Done {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use replica::Keys;
 
 use crate::acl::Access;
-use crate::command::data::streams::groups::{entry, group_of, no_such_group, note_attempt};
+use crate::command::data::streams::groups::{entry, group_of, no_such_group, record_attempt};
 use crate::command::data::streams::{GROUP, invalid_id};
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_cells_of, check_name};
 use crate::command::requests::read_on_coordinator;
@@ -59,9 +59,9 @@ pub(super) fn idle(now_ms: u64, at_ms: u64) -> Reply {
 }
 
 fn xpending(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (mut at, mut least_ms, len) = (3, 0, arguments.len());
+    let (mut at, mut min_idle_ms, len) = (3, 0, arguments.len());
     if len > 3 && arguments.is(3, "IDLE") {
-        (least_ms, at) = (arguments.integer(4)?, 5);
+        (min_idle_ms, at) = (arguments.integer(4)?, 5);
     }
     let page = match len - at.min(len) {
         0 if at == 3 => None,
@@ -84,7 +84,7 @@ fn xpending(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
         if id > upto || pending.len() >= count {
             return ControlFlow::Break(());
         }
-        let is_idle = now_ms.saturating_sub(delivery.at_ms) as i64 >= least_ms;
+        let is_idle = now_ms.saturating_sub(delivery.at_ms) as i64 >= min_idle_ms;
         if is_idle && only.is_none_or(|only| delivery.consumer.0 == only) {
             pending.push(Reply::Array(vec![
                 Reply::bulk(id.to_string()),
@@ -120,17 +120,17 @@ fn summary(group: &Group<'_>, keys: &Keys<'_, '_>) -> Done {
 struct Claim {
     at_ms: u64,
     /// The new delivery count. With `None` it grows by one, or stays the same for `JUSTID`.
-    times: Option<u64>,
+    deliveries: Option<u64>,
     /// `FORCE`: claim an entry that is not pending.
-    forces: bool,
+    force: bool,
     /// `JUSTID`: return only ids, and do not count a delivery.
     ids_only: bool,
 }
 
 /// Parses `min-idle-time`, in milliseconds.
-fn least_idle(arguments: &Arguments<'_>, what: &str) -> Result<u64, Refused> {
+fn parse_min_idle(arguments: &Arguments<'_>, command: &str) -> Result<u64, Refused> {
     let ms = parse_integer(arguments.get(4))
-        .ok_or_else(|| Refused::from(Reply::error(format!("ERR Invalid min-idle-time argument for {what}"))))?;
+        .ok_or_else(|| Refused::from(Reply::error(format!("ERR Invalid min-idle-time argument for {command}"))))?;
     Ok(u64::try_from(ms).unwrap_or(0))
 }
 
@@ -139,35 +139,37 @@ fn xclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     let group = group_of(arguments, keys, node)?.ok_or_else(|| no_such_group(&named))?;
     check_name(node, arguments.get(3))?;
     check_cells_of(&[group.key, group.name, arguments.get(3)].concat(), arguments.len())?;
-    let (least_ms, now_ms, len) = (least_idle(arguments, "XCLAIM")?, keys.now_ms(), arguments.len());
+    let (min_idle_ms, now_ms, len) = (parse_min_idle(arguments, "XCLAIM")?, keys.now_ms(), arguments.len());
     let ids: Vec<EntryId> = arguments.skip(5).map_while(|id| EntryId::parse(id, 0)).collect();
-    let (mut claim, mut last) = (Claim { at_ms: now_ms, times: None, forces: false, ids_only: false }, None);
+    let (mut claim, mut last) = (Claim { at_ms: now_ms, deliveries: None, force: false, ids_only: false }, None);
     let mut at = 5 + ids.len();
     while at < len {
-        let follow = len - at - 1;
+        let remaining = len - at - 1;
         at += match () {
             () if arguments.is(at, "FORCE") => {
-                claim.forces = true;
+                claim.force = true;
                 1
             }
             () if arguments.is(at, "JUSTID") => {
                 claim.ids_only = true;
                 1
             }
-            () if arguments.is(at, "IDLE") && follow >= 1 => {
-                let idle = arguments.natural(at + 1, "ERR Invalid IDLE option argument for XCLAIM")?;
+            () if arguments.is(at, "IDLE") && remaining >= 1 => {
+                let idle = arguments.non_negative(at + 1, "ERR Invalid IDLE option argument for XCLAIM")?;
                 claim.at_ms = now_ms.saturating_sub(idle);
                 2
             }
-            () if arguments.is(at, "TIME") && follow >= 1 => {
-                claim.at_ms = arguments.natural(at + 1, "ERR Invalid TIME option argument for XCLAIM")?.min(now_ms);
+            () if arguments.is(at, "TIME") && remaining >= 1 => {
+                claim.at_ms =
+                    arguments.non_negative(at + 1, "ERR Invalid TIME option argument for XCLAIM")?.min(now_ms);
                 2
             }
-            () if arguments.is(at, "RETRYCOUNT") && follow >= 1 => {
-                claim.times = Some(arguments.natural(at + 1, "ERR Invalid RETRYCOUNT option argument for XCLAIM")?);
+            () if arguments.is(at, "RETRYCOUNT") && remaining >= 1 => {
+                claim.deliveries =
+                    Some(arguments.non_negative(at + 1, "ERR Invalid RETRYCOUNT option argument for XCLAIM")?);
                 2
             }
-            () if arguments.is(at, "LASTID") && follow >= 1 => {
+            () if arguments.is(at, "LASTID") && remaining >= 1 => {
                 last = Some(EntryId::parse(arguments.get(at + 1), 0).ok_or_else(invalid_id)?);
                 2
             }
@@ -179,7 +181,7 @@ fn xclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     let (mut notes, mut claimed) = (Notes::default(), Vec::new());
     for id in ids {
         let delivery = group.delivery(id, keys)?;
-        let is_idle_enough = |delivery: &Delivery| now_ms.saturating_sub(delivery.at_ms) >= least_ms;
+        let is_idle_enough = |delivery: &Delivery| now_ms.saturating_sub(delivery.at_ms) >= min_idle_ms;
         let Some(entry) = entry(id, group.key, keys)? else {
             // A removed entry needs no acknowledgement.
             if delivery.is_some() {
@@ -187,16 +189,19 @@ fn xclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
             }
             continue;
         };
-        if delivery.as_ref().map_or(claim.forces, is_idle_enough) {
+        if delivery.as_ref().map_or(claim.force, is_idle_enough) {
             claimed.push(take_over(id, entry, delivery, arguments.get(3), &claim, (&group, &mut notes)));
         }
     }
     if let Some(last) = last
         && let Some(marks) = group.marks(keys)?.filter(|marks| marks.last < last)
     {
-        notes.marks(group.name, crate::keyspace::stream::progress::Marks::skipping(last, marks.read, keys));
+        notes.marks(
+            group.name,
+            crate::keyspace::stream::progress::Marks::note_skipping_to(last, marks.entries_read, keys),
+        );
     }
-    note_attempt(&group, arguments.get(3), !claimed.is_empty(), &mut notes, keys)?;
+    record_attempt(&group, arguments.get(3), !claimed.is_empty(), &mut notes, keys)?;
     notes.write(group.key, keys)?;
     Ok(Reply::Array(claimed))
 }
@@ -211,20 +216,20 @@ fn take_over(
     (group, notes): (&Group<'_>, &mut Notes),
 ) -> Reply {
     let before = delivery.map_or(1, |delivery| delivery.times);
-    let times = claim.times.unwrap_or(if claim.ids_only { before } else { before + 1 });
+    let times = claim.deliveries.unwrap_or(if claim.ids_only { before } else { before + 1 });
     notes.delivery(group.name, id, &Delivery { at_ms: claim.at_ms, times, consumer: consumer.into() });
     if claim.ids_only { Reply::bulk(id.to_string()) } else { entry }
 }
 
 fn xautoclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     check_name(node, arguments.get(3))?;
-    let (least_ms, now_ms) = (least_idle(arguments, "XAUTOCLAIM")?, keys.now_ms());
+    let (min_idle_ms, now_ms) = (parse_min_idle(arguments, "XAUTOCLAIM")?, keys.now_ms());
     let from = crate::command::data::streams::bound(arguments.get(5), 0)?;
     let (mut count, mut ids_only, mut at) = (100, false, 6);
     while at < arguments.len() {
         at += match () {
             () if arguments.is(at, "COUNT") && at + 1 < arguments.len() => {
-                let given = arguments.natural(at + 1, "ERR COUNT must be > 0")?;
+                let given = arguments.non_negative(at + 1, "ERR COUNT must be > 0")?;
                 count = usize::try_from(given).unwrap_or(usize::MAX);
                 2
             }
@@ -252,7 +257,7 @@ fn xautoclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Nod
         seen.push((id, delivery));
         ControlFlow::Continue(())
     })?;
-    let claim = Claim { at_ms: now_ms, times: None, forces: false, ids_only };
+    let claim = Claim { at_ms: now_ms, deliveries: None, force: false, ids_only };
     let (mut notes, mut claimed, mut gone) = (Notes::default(), Vec::new(), Vec::new());
     for (id, delivery) in seen {
         if claimed.len() + gone.len() >= count {
@@ -264,13 +269,13 @@ fn xautoclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Nod
                 notes.settled(group.name, id);
                 gone.push(Reply::bulk(id.to_string()));
             }
-            Some(entry) if now_ms.saturating_sub(delivery.at_ms) >= least_ms => {
+            Some(entry) if now_ms.saturating_sub(delivery.at_ms) >= min_idle_ms => {
                 claimed.push(take_over(id, entry, Some(delivery), arguments.get(3), &claim, (&group, &mut notes)));
             }
             Some(_) => {}
         }
     }
-    note_attempt(&group, arguments.get(3), !claimed.is_empty(), &mut notes, keys)?;
+    record_attempt(&group, arguments.get(3), !claimed.is_empty(), &mut notes, keys)?;
     notes.write(group.key, keys)?;
     let next = Reply::bulk(next.unwrap_or(EntryId::MIN).to_string());
     Ok(Reply::Array(vec![next, Reply::Array(claimed), Reply::Array(gone)]))

@@ -26,9 +26,9 @@ enum Trim {
 
 /// Parses `MAXLEN|MINID [=|~] threshold [LIMIT count]` at `at`. Also returns the limit and the next position.
 fn trim_options(arguments: &Arguments<'_>, at: usize) -> Result<(Trim, u64, usize), Refused> {
-    let (mut next, mut is_about) = (at + 1, false);
+    let (mut next, mut is_approximate) = (at + 1, false);
     if next + 1 < arguments.len() && (arguments.is(next, "=") || arguments.is(next, "~")) {
-        is_about = arguments.is(next, "~");
+        is_approximate = arguments.is(next, "~");
         next += 1;
     }
     if next >= arguments.len() {
@@ -43,7 +43,7 @@ fn trim_options(arguments: &Arguments<'_>, at: usize) -> Result<(Trim, u64, usiz
     next += 1;
     let mut limit = u64::MAX;
     if arguments.is(next.min(arguments.len() - 1), "LIMIT") && next + 1 < arguments.len() {
-        if !is_about {
+        if !is_approximate {
             return Err(Reply::error("ERR syntax error, LIMIT cannot be used without the special ~ option").into());
         }
         let count = arguments.integer(next + 1)?;
@@ -58,21 +58,21 @@ fn trim(
     keys: &mut Keys<'_, '_>,
     key: &[u8],
     stream: &Stream,
-    (what, limit): (Trim, u64),
+    (strategy, limit): (Trim, u64),
     node: &Node,
 ) -> Result<u64, Refused> {
-    let surplus = match what {
-        Trim::MaxLen(most) => stream.length.saturating_sub(most),
+    let surplus = match strategy {
+        Trim::MaxLen(max_len) => stream.length.saturating_sub(max_len),
         Trim::MinId(_) => u64::MAX,
     };
-    let (most, mut names) = (surplus.min(limit), Vec::new());
-    if most > 0 {
+    let (to_remove, mut names) = (surplus.min(limit), Vec::new());
+    if to_remove > 0 {
         keys.walk(key, CellKind::Entry, Start::First, &mut |name, _| {
-            if EntryId::from_name(name).is_none_or(|id| matches!(what, Trim::MinId(least) if id >= least)) {
+            if EntryId::from_name(name).is_none_or(|id| matches!(strategy, Trim::MinId(least) if id >= least)) {
                 return ControlFlow::Break(());
             }
             names.push(ByteString::from(name));
-            if names.len() as u64 == most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if names.len() as u64 == to_remove { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
     }
     let count = names.len() as u64;
@@ -113,17 +113,17 @@ impl WantedId {
 }
 
 pub(super) fn xadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (key, mut at, mut makes, mut trimming) = (arguments.get(1), 2, true, None);
+    let (key, mut at, mut mkstream, mut trimming) = (arguments.get(1), 2, true, None);
     while at < arguments.len() {
         if arguments.is(at, "NOMKSTREAM") {
-            (makes, at) = (false, at + 1);
+            (mkstream, at) = (false, at + 1);
         } else if arguments.is(at, "MAXLEN") || arguments.is(at, "MINID") {
             if trimming.is_some() {
                 let text = "ERR syntax error, MAXLEN and MINID options at the same time are not compatible";
                 return Err(Reply::error(text).into());
             }
-            let (what, limit, next) = trim_options(arguments, at)?;
-            (trimming, at) = (Some((what, limit)), next);
+            let (strategy, limit, next) = trim_options(arguments, at)?;
+            (trimming, at) = (Some((strategy, limit)), next);
         } else {
             break;
         }
@@ -136,7 +136,7 @@ pub(super) fn xadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Ar
     check_value(node, &packed)?;
     let wanted = WantedId::parse(arguments.get(at))?;
     let mut stream = stream(keys, key)?;
-    if !stream.exists && !makes {
+    if !stream.exists && !mkstream {
         return Ok(Reply::Null);
     }
     // Without the state, at least no id that a group has read is reused: that group would skip the new entry.
@@ -172,12 +172,12 @@ pub(super) fn xtrim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &A
     if !arguments.is(2, "MAXLEN") && !arguments.is(2, "MINID") {
         return Err(Reply::syntax_error().into());
     }
-    let (what, limit, next) = trim_options(arguments, 2)?;
+    let (strategy, limit, next) = trim_options(arguments, 2)?;
     if next < arguments.len() {
         return Err(Reply::syntax_error().into());
     }
     let stream = stream(keys, arguments.get(1))?;
-    Ok(Reply::Integer(trim(keys, arguments.get(1), &stream, (what, limit), node)? as i64))
+    Ok(Reply::Integer(trim(keys, arguments.get(1), &stream, (strategy, limit), node)? as i64))
 }
 
 pub(super) fn xdel(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
@@ -198,12 +198,12 @@ pub(super) fn xdel(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Ar
 /// `XSETID key id [ENTRIESADDED n] [MAXDELETEDID id]`
 pub(super) fn xsetid(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let id_at = |at| EntryId::parse(arguments.get(at), 0).ok_or_else(invalid_id);
-    let too_small = |what: &str, than: &str| {
-        Err(Reply::error(format!("ERR The {what} specified in XSETID is smaller than {than}")).into())
+    let too_small = |name: &str, than: &str| {
+        Err(Reply::error(format!("ERR The {name} specified in XSETID is smaller than {than}")).into())
     };
     let (key, last, mut added, mut max_deleted) = (arguments.get(1), id_at(2)?, None, None);
     for at in (3..arguments.len()).step_by(2) {
-        match arguments.word(at).as_str() {
+        match arguments.keyword(at).as_str() {
             "ENTRIESADDED" if at + 1 < arguments.len() => {
                 added = Some(
                     u64::try_from(arguments.integer(at + 1)?)
@@ -222,7 +222,7 @@ pub(super) fn xsetid(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &
         return Err(Reply::error("ERR no such key").into());
     } else if last < stream.state.max_deleted {
         return too_small("ID", "current max_deleted_entry_id");
-    } else if Some(last) < stream.top {
+    } else if Some(last) < stream.top_id {
         return too_small("ID", "the target stream top item");
     }
     let Some(removed) = added.unwrap_or(stream.added()).checked_sub(stream.length) else {

@@ -2,7 +2,7 @@
 
 use mlua::{Lua, Value};
 
-use crate::command::scripting::json::{DEPTH, Settings};
+use crate::command::scripting::json::{MAX_DEPTH, Settings};
 use crate::command::scripting::limits;
 
 enum Token {
@@ -62,7 +62,7 @@ impl Parser<'_> {
             Token::Mark(b'[') => (b']', "comma or array end"),
             other => return Err(self.expected("value", &other)),
         };
-        if depth > self.settings.decode_depth[0].min(DEPTH) {
+        if depth > self.settings.decode_depth[0].min(MAX_DEPTH) {
             return Err(mlua::Error::runtime(format!(
                 "Found too many nested data structures ({depth}) at character {}",
                 self.at
@@ -72,8 +72,8 @@ impl Parser<'_> {
         if matches!(token, Token::Mark(mark) if mark == close) {
             return Ok(Value::Table(table));
         }
-        for place in 1.. {
-            let (key, first) = if close == b'}' { self.name(token)? } else { (Value::Integer(place), token) };
+        for index in 1.. {
+            let (key, first) = if close == b'}' { self.name(token)? } else { (Value::Integer(index), token) };
             table.raw_set(key, self.value(first, depth + 1)?)?;
             token = match self.token()? {
                 Token::Mark(b',') => self.token()?,

@@ -98,7 +98,7 @@ impl Threads {
     fn log(&mut self, records: &Logged, piece: Piece) {
         for job in piece.jobs {
             match job {
-                Job::Joint(_) => unreachable!("there is one view"),
+                Job::AtomicBatches(_) => unreachable!("there is one view"),
                 Job::Batch { worker, frame, .. } => {
                     self.pins[worker].get_or_insert_with(|| records.pin());
                     records.append(vec![frame], &mut std::iter::empty(), Sync::Later).unwrap();
@@ -122,13 +122,14 @@ fn crash_recovers_to_a_batch_boundary_at_or_after_the_last_sync() {
         let data = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
         let (mut random, mut possible, folder) =
             (Rng::with_seed(seed), vec![MemoryStore::new()], data.path().join(folder));
-        for life in 0..6 {
+        for restart in 0..6 {
             let records = open_on_disk(kind, data.path()).unwrap();
             let found = scanned(|visit| Ok(records.scan(EVERYTHING, visit)?));
-            let is_it = |model: &MemoryStore| scanned(|visit| model.scan(b"", b"", visit)) == found;
-            let mut model = possible.into_iter().find(is_it).unwrap_or_else(|| panic!("seed {seed}, life {life}"));
+            let is_match = |model: &MemoryStore| scanned(|visit| model.scan(b"", b"", visit)) == found;
+            let mut model =
+                possible.into_iter().find(is_match).unwrap_or_else(|| panic!("seed {seed}, life {restart}"));
             let mut views = [0, 1].map(|worker| {
-                let mut view = Disk::reading(Arc::clone(&records) as Arc<dyn Engine>);
+                let mut view = Disk::read_only(Arc::clone(&records) as Arc<dyn Engine>);
                 (view.worker, view.disk.checkpoint_requests) = (worker, Some(Arc::default()));
                 view.limit_memory(4_000);
                 view
@@ -146,12 +147,12 @@ fn crash_recovers_to_a_batch_boundary_at_or_after_the_last_sync() {
                 possible.push(model.clone());
                 if let Some((frozen, pin)) = threads.checkpoints.pop_front_if(|_| random.u8(..4) == 0) {
                     records.checkpoint(&frozen.generation, pin).unwrap();
-                    frozen.is_stored.store(true, Ordering::Release);
+                    frozen.is_checkpointed.store(true, Ordering::Release);
                     (possible, synced) = (vec![model.clone()], durable(&folder));
                 }
             }
             drop((views, records));
-            // The power goes: the log keeps any part of what was not synced.
+            // Power loss: the log keeps any prefix of its unsynced bytes.
             let segment = File::options().write(true).open(last_segment(&folder)).unwrap();
             segment.set_len(random.u64(synced.1..=segment.metadata().unwrap().len())).unwrap();
             std::fs::write(folder.join("ledger"), synced.0).unwrap();
@@ -161,7 +162,7 @@ fn crash_recovers_to_a_batch_boundary_at_or_after_the_last_sync() {
 
 #[test]
 fn only_checkpointed_generations_are_evicted() {
-    let mut view = Disk::reading(open(EngineKind::Memory, "".as_ref()).unwrap());
+    let mut view = Disk::read_only(open(EngineKind::Memory, "".as_ref()).unwrap());
     view.limit_memory(30_000);
     for seq in 1..=1_000_u64 {
         view.stage(Batch { seq: BatchSeq(seq), edits: [(seq.to_be_bytes().to_vec(), Some(vec![0; 100]))].into() });
@@ -169,7 +170,7 @@ fn only_checkpointed_generations_are_evicted() {
     }
     let bytes = |view: &DiskView| view.stack(&view.current.borrow()).map(Generation::bytes).sum::<usize>();
     assert!(bytes(&view) > 100_000);
-    view.frozen.iter().for_each(|frozen| frozen.is_stored.store(true, Ordering::Release));
+    view.frozen.iter().for_each(|frozen| frozen.is_checkpointed.store(true, Ordering::Release));
     view.keep_within_budget();
     assert!((10_000..30_000).contains(&bytes(&view)), "{}", bytes(&view));
 }

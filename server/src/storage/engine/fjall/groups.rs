@@ -26,7 +26,7 @@ pub(super) fn is_group(key: &[u8]) -> bool {
 }
 
 /// Returns whether a record is an intact group.
-pub(super) fn is_whole_group(key: &[u8], group: &[u8]) -> bool {
+pub(super) fn is_intact_group(key: &[u8], group: &[u8]) -> bool {
     decode(key, group).is_some()
 }
 
@@ -82,24 +82,25 @@ mod tests {
     use super::*;
 
     const KEY: &[u8] = b"G\0\0\0\0\0\0\0\x07";
-    const RELEASED: &[u8] =
+    const RELEASED_BYTES: &[u8] =
         b"\x01\x43\xd9\x94\x05\0\0\0\0\0\0\0\x05\x04\0\0\0\x05\0\0\0Lkeyvalue\x04\0\0\0\xff\xff\xff\xffMkey";
 
     #[test]
     fn released_group_format_decodes_and_a_flipped_bit_or_wrong_key_is_rejected() {
         let edits: Vec<Edit<'_>> = vec![(b"Lkey", Some(b"value")), (b"Mkey", None)];
-        assert_eq!(decode(KEY, RELEASED), Some((&5_u64.to_be_bytes(), edits)));
-        assert!(!is_whole_group(b"G\0\0\0\0\0\0\0\x08", RELEASED));
-        for bit in 0..RELEASED.len() * 8 {
-            let mut flipped = RELEASED.to_vec();
+        assert_eq!(decode(KEY, RELEASED_BYTES), Some((&5_u64.to_be_bytes(), edits)));
+        assert!(!is_intact_group(b"G\0\0\0\0\0\0\0\x08", RELEASED_BYTES));
+        for bit in 0..RELEASED_BYTES.len() * 8 {
+            let mut flipped = RELEASED_BYTES.to_vec();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(!is_whole_group(KEY, &flipped), "bit {bit}");
+            assert!(!is_intact_group(KEY, &flipped), "bit {bit}");
         }
     }
 
     #[test]
     fn damaged_group_is_ignored_only_if_older_than_the_oldest_live_group() {
-        let with = |number: u8| [(KEY.to_vec(), RELEASED.to_vec()), ([&KEY[..8], &[number]].concat(), vec![9])].into();
+        let with =
+            |number: u8| [(KEY.to_vec(), RELEASED_BYTES.to_vec()), ([&KEY[..8], &[number]].concat(), vec![9])].into();
         assert!(unpack(&with(4), &mut Err).is_ok() && unpack(&with(5), &mut Err).is_err());
     }
 }

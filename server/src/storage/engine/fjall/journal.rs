@@ -1,12 +1,12 @@
-//! Verifies the journals of a store that has no log yet, before fjall reads them for its migration. fjall treats any unreadable batch as a torn last write and
-//! silently truncates from there, and it refuses to open after a real torn write inside a long value.
+//! Verifies the journals of a store without a log, before its migration. fjall takes any unreadable batch for a torn
+//! last write and silently truncates there, and it refuses to open after a real torn write inside a long value.
 //!
-//! Each batch holds a [`Note`](crate::storage::engine::batch_number::Note). A broken batch is a torn write only if it
-//! is at the end of the last journal, no acknowledged write is lost with it ([`Entry::owed`]), and no later batch says
-//! that it was synced. Everything else is damage.
+//! Each batch holds a [`BatchInfo`](crate::storage::engine::batch_number::BatchInfo). A broken batch is a torn write
+//! only if it ends the last journal, no acknowledged write is lost with it ([`Entry::last_required`]), and no later
+//! batch says that it was synced. Everything else is damage.
 //!
-//! fjall's checksum does not cover `seqno`, which orders the batches. It must lie between the `place` of the batch's
-//! note and that of the next. Otherwise it is damaged, and is corrected when the journal is rewritten.
+//! fjall's checksum does not cover `seqno`, which orders the batches. It must lie between the batch's `min_seqno`
+//! and that of the next. Otherwise it is damaged, and is corrected when the journal is rewritten.
 
 mod format;
 mod fragments;
@@ -15,44 +15,44 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use crate::storage::engine::batch_number::{Missing, NOTE};
+use crate::storage::engine::batch_number::{BATCH_KEY, MissingBatches};
 use crate::storage::engine::fjall::journal::format::{Batch, SEQNO, batch_at};
 use crate::storage::engine::fjall::journal::fragments::Fragments;
 use crate::storage::engine::high_water::Entry;
-use crate::storage::engine::unreadable::read_through;
+use crate::storage::engine::unreadable::read_lossy;
 use crate::storage::engine::{EngineError, Loss};
 
 /// One journal, examined.
 struct Journal {
     path: PathBuf,
     /// The bytes up to the zeros at its end.
-    used: usize,
+    used_bytes: usize,
     /// The ranges of consecutive intact batches.
-    runs: Vec<Range<usize>>,
+    intact_spans: Vec<Range<usize>>,
     /// The offsets of batches with wrong sequence numbers, and the correct numbers.
-    wrong: Vec<(usize, u64)>,
+    seqno_fixes: Vec<(usize, u64)>,
     /// Batches rebuilt from the fragments between those ranges, with their offsets.
-    mended: Vec<(usize, Vec<u8>)>,
+    rebuilt: Vec<(usize, Vec<u8>)>,
 }
 
 /// The result of examining a store's journals.
 pub(crate) struct Journals {
     files: Vec<Journal>,
-    /// Batches that are missing, as far as it shows, and whether some of their records are left.
-    missing: Vec<(Missing, bool)>,
-    /// The keys of records, or edits, that are lost; and how many bytes are.
-    lost: Vec<Vec<u8>>,
+    /// Detected gaps in the batch numbers, and whether some of their records were salvaged.
+    missing: Vec<(MissingBatches, bool)>,
+    /// The keys of lost records or edits, and the number of lost bytes.
+    lost_keys: Vec<Vec<u8>>,
     lost_bytes: usize,
     /// The number of removals among them that could not be verified.
-    removals: usize,
-    /// How many sequence numbers were changed.
-    changed: usize,
+    unverified_removals: usize,
+    /// The number of corrupt sequence numbers.
+    wrong_seqnos: usize,
     /// The offset of the first broken batch in the last journal.
     torn_at: Option<usize>,
-    /// The last number before what is torn, and that of what is torn, if it can be made out.
-    last: Option<u64>,
-    torn: Option<u64>,
-    /// The last batch that any says was synced.
+    /// The number of the last batch before the torn one, and the torn one's, if readable.
+    last_intact: Option<u64>,
+    torn_batch: Option<u64>,
+    /// The highest `synced` number in any batch.
     synced: u64,
     is_damaged: bool,
 }
@@ -66,13 +66,13 @@ impl Journals {
         let mut all = Self {
             files: Vec::new(),
             missing: Vec::new(),
-            lost: Vec::new(),
+            lost_keys: Vec::new(),
             lost_bytes: 0,
-            removals: 0,
-            changed: 0,
+            unverified_removals: 0,
+            wrong_seqnos: 0,
             torn_at: None,
-            last: None,
-            torn: None,
+            last_intact: None,
+            torn_batch: None,
             synced: 0,
             is_damaged: false,
         };
@@ -84,13 +84,14 @@ impl Journals {
         }
         if let Some((last, at)) = before {
             // The next sequence number is known only if the high-water mark names this batch.
-            let next = if last.note.number == entry.written { entry.place } else { u64::MAX };
-            all.check_place(&last, at, next);
+            let next = if last.info.number == entry.written { entry.min_seqno } else { u64::MAX };
+            all.check_seqno(&last, at, next);
         }
         if all.torn_at.is_some() {
-            let owed = entry.owed().max(all.synced);
+            let required = entry.last_required().max(all.synced);
             // With no batch before it, use the torn batch's own number, if readable.
-            all.is_damaged |= all.last.map_or(all.torn.is_some_and(|torn| torn <= owed), |last| last < owed);
+            all.is_damaged |=
+                all.last_intact.map_or(all.torn_batch.is_some_and(|torn| torn <= required), |last| last < required);
         }
         Ok(all)
     }
@@ -102,144 +103,150 @@ impl Journals {
         entry: &Entry,
         before: &mut Option<(Batch, usize)>,
     ) -> Result<(), EngineError> {
-        let (bytes, is_whole) = read_through(&path)?;
+        let (bytes, is_readable) = read_lossy(&path)?;
         // An unreadable sector is damage, not a torn write.
-        self.is_damaged |= !is_whole;
+        self.is_damaged |= !is_readable;
         let used = used_bytes(&bytes);
-        self.files.push(Journal { path, used, runs: Vec::new(), wrong: Vec::new(), mended: Vec::new() });
-        let (mut at, mut is_mended) = (0, false);
+        self.files.push(Journal {
+            path,
+            used_bytes: used,
+            intact_spans: Vec::new(),
+            seqno_fixes: Vec::new(),
+            rebuilt: Vec::new(),
+        });
+        let (mut at, mut is_rebuilt) = (0, false);
         while at < bytes.len() {
-            let (found, from) = match batch_at(&bytes, at, entry.store) {
+            let (found, from) = match batch_at(&bytes, at, entry.store_id) {
                 Some(batch) => (Some(batch), at),
                 None if at >= used => break,
                 None => {
                     let next =
-                        (at + 1..bytes.len()).find_map(|from| Some((batch_at(&bytes, from, entry.store)?, from)));
-                    self.meet_fault(at, is_last, next.is_some());
-                    is_mended = self.mend(&bytes, at, next.as_ref(), before.as_ref().map(|(batch, _)| batch));
+                        (at + 1..bytes.len()).find_map(|from| Some((batch_at(&bytes, from, entry.store_id)?, from)));
+                    self.handle_bad_bytes(at, is_last, next.is_some());
+                    is_rebuilt = self.rebuild(&bytes, at, next.as_ref(), before.as_ref().map(|(batch, _)| batch));
                     next.map_or((None, bytes.len()), |(batch, from)| (Some(batch), from))
                 }
             };
             let Some(batch) = found else { break };
-            self.take(batch.clone(), from, before, std::mem::take(&mut is_mended));
+            self.add_batch(batch.clone(), from, before, std::mem::take(&mut is_rebuilt));
             at = batch.end;
         }
         Ok(())
     }
 
     /// Handles bytes that are not an intact batch.
-    fn meet_fault(&mut self, at: usize, is_last: bool, is_followed: bool) {
-        self.is_damaged |= !is_last || (is_followed && self.last.is_none());
+    fn handle_bad_bytes(&mut self, at: usize, is_last: bool, is_followed: bool) {
+        self.is_damaged |= !is_last || (is_followed && self.last_intact.is_none());
         if is_last && self.torn_at.is_none() {
             self.torn_at = Some(at);
         }
     }
 
     /// Salvages the fragments up to the next intact batch. Returns whether there are any.
-    fn mend(&mut self, bytes: &[u8], at: usize, next: Option<&(Batch, usize)>, before: Option<&Batch>) -> bool {
+    fn rebuild(&mut self, bytes: &[u8], at: usize, next: Option<&(Batch, usize)>, before: Option<&Batch>) -> bool {
         let Some(file) = self.files.last_mut() else { return false };
-        let end = next.map_or(file.used, |(_, from)| *from).max(at);
-        let remains = Fragments::of(&bytes[at..end]);
-        self.torn = self.torn.or(remains.note().map(|note| note.number));
-        self.lost.extend(remains.lost.iter().cloned());
-        self.lost_bytes += remains.lost_bytes;
-        self.removals += remains.removals;
-        let is_any_left = remains.has(|key| key != NOTE);
-        if is_any_left {
+        let end = next.map_or(file.used_bytes, |(_, from)| *from).max(at);
+        let fragments = Fragments::of(&bytes[at..end]);
+        self.torn_batch = self.torn_batch.or(fragments.batch_info().map(|note| note.number));
+        self.lost_keys.extend(fragments.lost_keys.iter().cloned());
+        self.lost_bytes += fragments.lost_bytes;
+        self.unverified_removals += fragments.unverified_removals;
+        let has_records = fragments.has(|key| key != BATCH_KEY);
+        if has_records {
             // Use a sequence number between its neighbours', which no other batch had.
             let seqno = match (next, before) {
-                (Some((next, _)), _) => next.note.place.saturating_sub(1),
-                (None, Some(before)) => before.seqno.max(before.note.place) + 1,
-                (None, None) => remains.note().map_or(0, |note| note.place),
+                (Some((next, _)), _) => next.info.min_seqno.saturating_sub(1),
+                (None, Some(before)) => before.seqno.max(before.info.min_seqno) + 1,
+                (None, None) => fragments.batch_info().map_or(0, |note| note.min_seqno),
             };
-            file.mended.push((at, remains.to_batch(seqno)));
+            file.rebuilt.push((at, fragments.to_batch(seqno)));
         }
-        is_any_left
+        has_records
     }
 
-    fn take(&mut self, batch: Batch, from: usize, before: &mut Option<(Batch, usize)>, is_mended: bool) {
+    fn add_batch(&mut self, batch: Batch, from: usize, before: &mut Option<(Batch, usize)>, is_rebuilt: bool) {
         let file = self.files.len() - 1;
         if let Some((last, at)) = before.take() {
-            let expected = last.note.number + 1;
-            if batch.note.number > expected {
-                self.missing.push((Missing::between(last.note.number, batch.note.number - 1), is_mended));
+            let expected = last.info.number + 1;
+            if batch.info.number > expected {
+                self.missing.push((MissingBatches::between(last.info.number, batch.info.number - 1), is_rebuilt));
             }
             // After a torn write, later batches need not be in order.
-            self.is_damaged |= batch.note.number != expected && self.torn_at.is_none();
-            self.check_place(&last, at, batch.note.place);
+            self.is_damaged |= batch.info.number != expected && self.torn_at.is_none();
+            self.check_seqno(&last, at, batch.info.min_seqno);
         }
-        self.synced = self.synced.max(batch.note.synced);
+        self.synced = self.synced.max(batch.info.synced);
         if self.torn_at.is_none() {
-            self.last = Some(batch.note.number);
+            self.last_intact = Some(batch.info.number);
         }
-        let runs = &mut self.files[file].runs;
-        match runs.last_mut().filter(|run| run.end == from) {
-            Some(run) => run.end = batch.end,
-            None => runs.push(from..batch.end),
+        let spans = &mut self.files[file].intact_spans;
+        match spans.last_mut().filter(|span| span.end == from) {
+            Some(span) => span.end = batch.end,
+            None => spans.push(from..batch.end),
         }
         // Its sequence number is checked once the next batch is known, so remember its file and offset.
         *before = Some((batch, file << 40 | from));
     }
 
-    fn check_place(&mut self, batch: &Batch, at: usize, next: u64) {
-        if !(batch.note.place..next).contains(&batch.seqno) {
-            self.changed += 1;
+    fn check_seqno(&mut self, batch: &Batch, at: usize, next: u64) {
+        if !(batch.info.min_seqno..next).contains(&batch.seqno) {
+            self.wrong_seqnos += 1;
             self.is_damaged = true;
             let (file, from) = (at >> 40, at & ((1 << 40) - 1));
-            self.files[file].wrong.push((from, batch.note.place));
+            self.files[file].seqno_fixes.push((from, batch.info.min_seqno));
         }
     }
 
     /// Describes the damage, if any.
     pub(crate) fn damage(&self, entry: &Entry) -> Option<String> {
         self.is_damaged.then(|| {
-            let mut what: Vec<String> =
+            let mut problems: Vec<String> =
                 self.missing.iter().map(|(missing, _)| format!("{missing} cannot be read")).collect();
-            if let (Some(_), Some(last), true) = (self.torn_at, self.last, self.missing.is_empty()) {
-                let end = entry.owed().max(self.synced).max(last + 1);
-                what.push(format!("{} at the end cannot be read", Missing::between(last, end)));
+            if let (Some(_), Some(last), true) = (self.torn_at, self.last_intact, self.missing.is_empty()) {
+                let end = entry.last_required().max(self.synced).max(last + 1);
+                problems.push(format!("{} at the end cannot be read", MissingBatches::between(last, end)));
             }
-            if self.changed > 0 {
-                what.push(format!("the order of {} batches was changed", self.changed));
+            if self.wrong_seqnos > 0 {
+                problems.push(format!("the order of {} batches was changed", self.wrong_seqnos));
             }
-            if what.is_empty() { "a journal cannot be read".to_owned() } else { what.join(", ") }
+            if problems.is_empty() { "a journal cannot be read".to_owned() } else { problems.join(", ") }
         })
     }
 
-    /// Cuts a torn last write off, and keeps what is cut off beside the journal.
+    /// Truncates a torn last write, and saves the removed bytes beside the journal.
     ///
     /// # Errors
     /// If that cannot be written.
-    pub(crate) fn cut_torn(&self) -> Result<(), EngineError> {
+    pub(crate) fn truncate_torn(&self) -> Result<(), EngineError> {
         let (Some(at), Some(file)) = (self.torn_at, self.files.last()) else { return Ok(()) };
         let mut bytes = std::fs::read(&file.path)?.split_off(at);
         bytes.truncate(used_bytes(&bytes));
-        let kept = file.path.with_extension(format!("torn-{at}"));
-        std::fs::write(&kept, &bytes)?;
+        let saved = file.path.with_extension(format!("torn-{at}"));
+        std::fs::write(&saved, &bytes)?;
         let journal = std::fs::File::options().write(true).open(&file.path)?;
         journal.set_len(at as u64)?;
         journal.sync_all()?;
         tracing::warn!(
             "the journal's last write was torn and never acknowledged: its {} bytes were cut off and saved in {}",
             bytes.len(),
-            kept.display()
+            saved.display()
         );
         Ok(())
     }
 
-    /// Writes every whole batch, and what is left of the others, into journals of the same names in another folder.
+    /// Writes the intact and the rebuilt batches into journals of the same names in another folder.
     ///
     /// # Errors
     /// If they cannot be written.
-    pub(crate) fn write_whole(&self, into: &Path) -> Result<(), EngineError> {
+    pub(crate) fn write_repaired(&self, into: &Path) -> Result<(), EngineError> {
         for journal in &self.files {
-            let (mut bytes, _) = read_through(&journal.path)?;
-            for (at, seqno) in &journal.wrong {
+            let (mut bytes, _) = read_lossy(&journal.path)?;
+            for (at, seqno) in &journal.seqno_fixes {
                 bytes[*at..][SEQNO].copy_from_slice(&seqno.to_le_bytes());
             }
-            let whole = journal.runs.iter().map(|run| (run.start, &bytes[run.clone()]));
-            let mended = journal.mended.iter().map(|(at, batch)| (*at, batch.as_slice()));
-            let in_order: BTreeMap<usize, &[u8]> = whole.chain(mended).collect();
+            let intact = journal.intact_spans.iter().map(|span| (span.start, &bytes[span.clone()]));
+            let rebuilt = journal.rebuilt.iter().map(|(at, batch)| (*at, batch.as_slice()));
+            let in_order: BTreeMap<usize, &[u8]> = intact.chain(rebuilt).collect();
             let written = in_order.into_values().collect::<Vec<_>>().concat();
             std::fs::write(into.join(journal.path.file_name().unwrap_or_default()), written)?;
         }
@@ -247,16 +254,16 @@ impl Journals {
     }
 
     /// Adds the losses from broken batches to `loss`.
-    pub(crate) fn note_loss(&self, loss: &mut Loss) {
-        let lost = self.missing.iter().filter(|(_, is_mended)| !is_mended);
+    pub(crate) fn report_loss(&self, loss: &mut Loss) {
+        let lost = self.missing.iter().filter(|(_, is_rebuilt)| !is_rebuilt);
         loss.other.extend(lost.map(|(missing, _)| format!("{missing} of the journal")));
         if self.lost_bytes > 0 {
             loss.other.push(format!("{} bytes of the journal that hold no intact record", self.lost_bytes));
         }
-        if self.removals > 0 {
-            loss.other.push(format!("the removals of {} records, which are kept", self.removals));
+        if self.unverified_removals > 0 {
+            loss.other.push(format!("the removals of {} records, which are kept", self.unverified_removals));
         }
-        loss.keys.extend(self.lost.iter().filter(|key| key.as_slice() != NOTE).cloned());
+        loss.keys.extend(self.lost_keys.iter().filter(|key| key.as_slice() != BATCH_KEY).cloned());
     }
 }
 
@@ -287,7 +294,7 @@ mod tests {
 
     use super::format::{SEQNO, batch_at};
     use super::{Journals, journals_in, used_bytes};
-    use crate::storage::engine::batch_number::{NOTE, Note};
+    use crate::storage::engine::batch_number::{BATCH_KEY, BatchInfo};
     use crate::storage::engine::fjall::Fjall;
     use crate::storage::engine::fjall::rescue::open_readable;
     use crate::storage::engine::high_water::Entry;
@@ -297,13 +304,18 @@ mod tests {
 
     /// Writes batches through the journal `records/1.jnl`, as the first release did. Returns its bytes and the ledger.
     fn journalled(folder: &Path, batches: &[Batch<'_>]) -> (Vec<u8>, Entry) {
-        let (records, mut entry) = (folder.join("records"), Entry { store: 7, ..Entry::default() });
+        let (records, mut entry) = (folder.join("records"), Entry { store_id: 7, ..Entry::default() });
         let database = fjall::Database::builder(&records).open().unwrap();
         let keyspace = database.keyspace("records", fjall::KeyspaceCreateOptions::default).unwrap();
         for edits in batches {
-            let note = Note { store: 7, number: entry.written + 1, place: database.seqno(), synced: entry.written };
-            let (mut batch, encoded) = (database.batch(), note.encode());
-            for (key, edit) in edits.iter().copied().chain([(NOTE, Some(encoded.as_slice()))]) {
+            let info = BatchInfo {
+                store_id: 7,
+                number: entry.written + 1,
+                min_seqno: database.seqno(),
+                synced: entry.written,
+            };
+            let (mut batch, encoded) = (database.batch(), info.encode());
+            for (key, edit) in edits.iter().copied().chain([(BATCH_KEY, Some(encoded.as_slice()))]) {
                 let mut sealed = Vec::new();
                 match edit.inspect(|value| envelope::seal(key, value, &mut sealed)) {
                     Some(_) => batch.insert(&keyspace, key, sealed),
@@ -311,7 +323,7 @@ mod tests {
                 }
             }
             batch.commit().unwrap();
-            entry = Entry { written: note.number, synced: note.number, place: database.seqno(), ..entry };
+            entry = Entry { written: info.number, synced: info.number, min_seqno: database.seqno(), ..entry };
         }
         drop((keyspace, database));
         let (_, journal) = journals_in(&records).unwrap().pop().unwrap();
@@ -339,11 +351,11 @@ mod tests {
     fn journal_parser_reads_the_batches_that_fjall_writes() {
         let folder = tempfile::tempdir().unwrap();
         let (bytes, entry) = ten_batches(folder.path());
-        let starts = starts(&bytes, entry.store);
+        let starts = starts(&bytes, entry.store_id);
         assert_eq!((starts.len(), starts.last()), (11, Some(&bytes.len())));
-        let last = batch_at(&bytes, starts[9], entry.store).unwrap();
-        assert_eq!(last.note, Note { store: entry.store, number: 10, place: last.seqno, synced: 9 });
-        assert!(batch_at(&bytes, starts[9], entry.store + 1).is_none(), "another store's batch is none");
+        let last = batch_at(&bytes, starts[9], entry.store_id).unwrap();
+        assert_eq!(last.info, BatchInfo { store_id: entry.store_id, number: 10, min_seqno: last.seqno, synced: 9 });
+        assert!(batch_at(&bytes, starts[9], entry.store_id + 1).is_none(), "another store's batch is none");
         let journals = Journals::examine(&folder.path().join("records"), &entry).unwrap();
         assert!(journals.damage(&entry).is_none() && journals.torn_at.is_none());
     }
@@ -367,7 +379,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (bytes, entry) = ten_batches(folder.path());
         let (records, journal) = (folder.path().join("records"), folder.path().join("records/1.jnl"));
-        let starts = starts(&bytes, entry.store);
+        let starts = starts(&bytes, entry.store_id);
         let behind = Entry { written: 9, synced: 9, ..entry };
         for cut in starts[9] + 1..starts[10] {
             std::fs::write(&journal, &bytes[..cut]).unwrap();
@@ -388,7 +400,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (bytes, entry) = ten_batches(folder.path());
         let (records, journal) = (folder.path().join("records"), folder.path().join("records/1.jnl"));
-        let starts = starts(&bytes, entry.store);
+        let starts = starts(&bytes, entry.store_id);
         let mut flipped = bytes.clone();
         flipped[starts[9] + SEQNO.start] ^= 0x80;
         flipped[starts[3] + 60] ^= 1;
@@ -396,8 +408,8 @@ mod tests {
         let into = tempfile::tempdir().unwrap();
         let mut loss = Loss::default();
         let journals = Journals::examine(&records, &entry).unwrap();
-        journals.write_whole(into.path()).unwrap();
-        journals.note_loss(&mut loss);
+        journals.write_repaired(into.path()).unwrap();
+        journals.report_loss(&mut loss);
         assert!(loss.to_string().contains("batch 4"), "{loss}");
         assert_eq!(loss.keys, [b"K"]);
         let written = std::fs::read(into.path().join("1.jnl")).unwrap();
@@ -409,7 +421,7 @@ mod tests {
     fn flipped_bit_loses_at_most_one_record_of_a_large_batch() {
         let folder = tempfile::tempdir().unwrap();
         let key = |n: usize| format!("K{n:03}").into_bytes();
-        // Some are kept packed.
+        // Some get compressed.
         let value = |n: usize| vec![b'a' + (n % 26) as u8; if n.is_multiple_of(10) { 9_000 } else { 9 }];
         let pairs: Vec<_> = (0..50).map(|n| (key(n), value(n))).collect();
         let all = || pairs.iter().map(|(key, value)| (key.as_slice(), Some(value.as_slice())));
@@ -426,10 +438,16 @@ mod tests {
             let left: Vec<usize> = (0..50).filter(|n| old.get(&key(*n)).unwrap().is_some()).collect();
             let lost: Vec<usize> = whole.iter().copied().filter(|n| !left.contains(n)).collect();
             assert!(lost.len() <= 1, "bit at {at} of {}: {lost:?} {loss}", bytes.len());
-            let back: Vec<usize> = left.iter().copied().filter(|n| *n >= 40).collect();
-            let is_named = |n: &usize| loss.keys.contains(&key(*n)) || !loss.is_nothing();
-            assert!(back.iter().chain(&lost).all(is_named), "bit at {at}: {lost:?} lost, {back:?} back, {loss:?}");
-            assert!(back.len() <= 1 || loss.keys.len() >= back.len(), "bit at {at}: {back:?} back, {loss:?}");
+            let resurrected: Vec<usize> = left.iter().copied().filter(|n| *n >= 40).collect();
+            let is_reported = |n: &usize| loss.keys.contains(&key(*n)) || !loss.is_nothing();
+            assert!(
+                resurrected.iter().chain(&lost).all(is_reported),
+                "bit at {at}: {lost:?} lost, {resurrected:?} back, {loss:?}"
+            );
+            assert!(
+                resurrected.len() <= 1 || loss.keys.len() >= resurrected.len(),
+                "bit at {at}: {resurrected:?} back, {loss:?}"
+            );
         }
     }
 

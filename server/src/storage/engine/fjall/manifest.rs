@@ -17,7 +17,7 @@ use crate::storage::engine::high_water::Entry;
 /// How many levels fjall has.
 const LEVELS: usize = 7;
 /// How many runs one level can name.
-const RUNS: usize = 255;
+const MAX_RUNS: usize = 255;
 
 /// The manifest of one keyspace.
 pub(crate) struct Manifest {
@@ -25,7 +25,7 @@ pub(crate) struct Manifest {
 }
 
 impl Manifest {
-    /// The one in this folder.
+    /// The manifest in a folder.
     pub(crate) fn of(keyspace: &Path) -> Self {
         Self { keyspace: keyspace.to_owned() }
     }
@@ -57,8 +57,8 @@ impl Manifest {
             }
             read => read?,
         };
-        let is_whole = xxhash_rust::xxh3::xxh3_128(&version) == u128::from_le_bytes(*checksum);
-        if is_whole { Ok(()) } else { Err(damaged("does not match its checksum")) }
+        let is_intact = xxhash_rust::xxh3::xxh3_128(&version) == u128::from_le_bytes(*checksum);
+        if is_intact { Ok(()) } else { Err(damaged("does not match its checksum")) }
     }
 
     /// Lists the table files, whatever the manifest says.
@@ -80,7 +80,7 @@ impl Manifest {
     /// # Errors
     /// If it cannot be written, or they are too many.
     pub(crate) fn write(&self, tables: &[(u64, u64)]) -> Result<(), EngineError> {
-        if tables.len() > LEVELS * RUNS {
+        if tables.len() > LEVELS * MAX_RUNS {
             return Err(EngineError::Damaged(format!("its {} tables are too many for a new manifest", tables.len())));
         }
         let id = 1_u64;
@@ -93,7 +93,7 @@ impl Manifest {
                 ("tree_type", vec![0]),
                 ("level_count", vec![LEVELS as u8]),
                 ("filter_hash_type", vec![0]),
-                ("tables", levels(tables)),
+                ("tables", encode_levels(tables)),
                 ("blob_files", vec![0; 4]),
                 ("blob_gc_stats", vec![0; 4]),
             ];
@@ -111,9 +111,9 @@ impl Manifest {
 }
 
 /// Each table in a run of its own.
-fn levels(tables: &[(u64, u64)]) -> Vec<u8> {
+fn encode_levels(tables: &[(u64, u64)]) -> Vec<u8> {
     let mut out = vec![LEVELS as u8];
-    let mut levels = tables.chunks(RUNS);
+    let mut levels = tables.chunks(MAX_RUNS);
     for _ in 0..LEVELS {
         let runs = levels.next().unwrap_or_default();
         out.push(runs.len() as u8);

@@ -5,26 +5,26 @@
 //! tries the newest table first, so it either finds the latest record or fails on the damaged block.
 //!
 //! Journals lose their broken batches. An untrusted manifest is rebuilt from the table files, each of which knows its
-//! age by its [`Note`]. A table that does not
-//! open, or has no index, is left out. fjall's own keyspace metadata never varies, so it is taken from a new database.
+//! age by its [`BatchInfo`]. A table that does not open, or has no index, is left out. fjall's own keyspace metadata
+//! never varies, so it is taken from a new database.
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
 use std::path::{Path, PathBuf};
 
-use crate::storage::engine::batch_number::Note;
+use crate::storage::engine::batch_number::BatchInfo;
 use crate::storage::engine::fjall::Fjall;
 use crate::storage::engine::fjall::journal::Journals;
 use crate::storage::engine::fjall::manifest::Manifest;
 use crate::storage::engine::high_water::Entry;
-use crate::storage::engine::unreadable::remove;
-use crate::storage::engine::{EVERYTHING, Engine as _, EngineError, Loss, beside};
+use crate::storage::engine::unreadable::remove_folder;
+use crate::storage::engine::{EVERYTHING, Engine as _, EngineError, Loss, with_suffix};
 
 /// The folder of the records' keyspace. fjall's own metadata is in `keyspaces/0`.
 pub(crate) const KEYSPACE: &str = "keyspaces/1";
 
 /// The maximum number of keys in damaged ranges that are looked up.
-const KEYS: usize = 1_000_000;
+const MAX_KEYS: usize = 1_000_000;
 
 /// The tables of damaged records whose order is known, and the journals, which are later than all of them.
 pub(crate) struct Tables {
@@ -35,7 +35,7 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    /// The keys that they have within these ranges, without their ends, as far as they can be read.
+    /// Returns the readable keys of all tables within these ranges, excluding the bounds.
     ///
     /// # Errors
     /// If the tables cannot be listed, or the probe cannot be removed.
@@ -45,23 +45,23 @@ impl Tables {
         let each = tables.iter().map(|table| (std::slice::from_ref(table), None));
         for (tables, journals) in each.chain([(&[][..], Some(&self.journals))]) {
             let opened = open_tables(&self.damaged, tables, journals, &self.probe);
-            let Ok(alone) = opened else { continue };
+            let Ok(store) = opened else { continue };
             for (from, upto) in ranges {
                 let range = (Bound::Excluded(from.as_slice()), Bound::Excluded(upto.as_slice()));
-                let mut note = |key: &[u8], _: &[u8]| {
-                    if keys.len() >= KEYS {
+                let mut collect = |key: &[u8], _: &[u8]| {
+                    if keys.len() >= MAX_KEYS {
                         return ControlFlow::Break(());
                     }
                     keys.insert(key.to_vec());
                     ControlFlow::Continue(())
                 };
-                // From both ends: what is damaged lies between.
-                if alone.scan(range, &mut note).is_err() {
-                    let _ = alone.scan_back(range, &mut note);
+                // Scan from both ends: the damage is in between.
+                if store.scan(range, &mut collect).is_err() {
+                    let _ = store.scan_back(range, &mut collect);
                 }
             }
         }
-        remove(&self.probe)?;
+        remove_folder(&self.probe)?;
         Ok(keys)
     }
 }
@@ -78,31 +78,34 @@ pub(crate) fn open_readable(
     loss: &mut Loss,
 ) -> Result<(Fjall, Option<Tables>), EngineError> {
     let journals = Journals::examine(path, entry)?;
-    journals.note_loss(loss);
+    journals.report_loss(loss);
     let damaged = Manifest::of(&path.join(KEYSPACE));
     let is_trusted = damaged.check(entry).is_ok();
     if is_trusted
-        && let Ok(opened) = open_as_it_is(&damaged, &journals, into)
+        && let Ok(opened) = open_with_manifest(&damaged, &journals, into)
         && is_readable(&opened)
     {
-        return Ok((opened, Some(Tables { damaged, journals, probe: beside(into, ".probe") })));
+        return Ok((opened, Some(Tables { damaged, journals, probe: with_suffix(into, ".probe") })));
     }
-    let (mut whole, probe) = (Vec::new(), beside(into, ".probe"));
+    let (mut readable, probe) = (Vec::new(), with_suffix(into, ".probe"));
     let tables = damaged.tables()?;
     for table in &tables {
         match open_tables(&damaged, &[(*table, 0)], None, &probe) {
-            Ok(alone) if is_readable(&alone) => {
-                let note = || Note::read(&alone).ok().flatten();
-                whole.push((*table, alone.lacks_sequence_numbers().then(note).flatten().map_or(0, |note| note.place)));
+            Ok(store) if is_readable(&store) => {
+                let read_info = || BatchInfo::read(&store).ok().flatten();
+                readable.push((
+                    *table,
+                    store.lacks_sequence_numbers().then(read_info).flatten().map_or(0, |note| note.min_seqno),
+                ));
             }
             _ => loss.other.push(format!("table {table} of {}, which cannot be read", tables.len())),
         }
     }
-    remove(&probe)?;
+    remove_folder(&probe)?;
     if !is_trusted {
         loss.other.push("the manifest (what was removed shortly before may be back)".to_owned());
     }
-    Ok((open_tables(&damaged, &whole, Some(&journals), into)?, None))
+    Ok((open_tables(&damaged, &readable, Some(&journals), into)?, None))
 }
 
 /// Returns whether it can be scanned from at least one end. A table with a damaged index stops every scan.
@@ -111,12 +114,12 @@ fn is_readable(opened: &Fjall) -> bool {
     opened.scan(EVERYTHING, &mut first).is_ok() || opened.scan_back(EVERYTHING, &mut first).is_ok()
 }
 
-fn open_as_it_is(damaged: &Manifest, journals: &Journals, into: &Path) -> Result<Fjall, EngineError> {
+fn open_with_manifest(damaged: &Manifest, journals: &Journals, into: &Path) -> Result<Fjall, EngineError> {
     new_database(into)?;
     let keyspace = into.join(KEYSPACE);
     std::fs::remove_dir_all(&keyspace)?;
     copy_or_link(damaged.keyspace(), &keyspace)?;
-    journals.write_whole(into)?;
+    journals.write_repaired(into)?;
     Fjall::open(into)
 }
 
@@ -133,13 +136,13 @@ fn open_tables(
         link(&from, &to)?;
     }
     new.write(tables)?;
-    journals.map_or(Ok(()), |journals| journals.write_whole(into))?;
+    journals.map_or(Ok(()), |journals| journals.write_repaired(into))?;
     Fjall::open(into)
 }
 
 /// An empty database with no journal.
 fn new_database(into: &Path) -> Result<(), EngineError> {
-    remove(into)?;
+    remove_folder(into)?;
     drop(Fjall::open(into)?);
     for journal in std::fs::read_dir(into)? {
         let journal = journal?.path();

@@ -18,9 +18,9 @@ const PUT: u8 = 1;
 const REMOVE: u8 = 2;
 const REMOVE_PREFIX: u8 = 3;
 const COMMIT: u8 = 4;
-const HEAD_BYTES: usize = 9;
+const HEADER_BYTES: usize = 9;
 const CHECKSUM_BYTES: usize = 4;
-const LONG_BYTES: usize = 1024 * 1024;
+const LONG_RECORD_BYTES: usize = 1024 * 1024;
 
 /// A logged change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,19 +53,19 @@ impl Frame {
 
     pub(crate) fn push(&mut self, change: Change<'_>) {
         match change {
-            Change::Edit((key, Some(value))) => self.record(PUT, key, value),
-            Change::Edit((key, None)) => self.record(REMOVE, key, &[]),
-            Change::RemovePrefix(prefix) => self.record(REMOVE_PREFIX, prefix, &[]),
+            Change::Edit((key, Some(value))) => self.push_record(PUT, key, value),
+            Change::Edit((key, None)) => self.push_record(REMOVE, key, &[]),
+            Change::RemovePrefix(prefix) => self.push_record(REMOVE_PREFIX, prefix, &[]),
         }
     }
 
     pub(super) fn commit(&mut self, number: u64, synced: u64) {
-        self.record(COMMIT, &[], [number.to_le_bytes(), synced.to_le_bytes()].as_flattened());
+        self.push_record(COMMIT, &[], [number.to_le_bytes(), synced.to_le_bytes()].as_flattened());
     }
 
-    fn record(&mut self, kind: u8, key: &[u8], value: &[u8]) {
+    fn push_record(&mut self, kind: u8, key: &[u8], value: &[u8]) {
         let ([a, b, c, d], [e, f, g, h]) = ((key.len() as u32).to_le_bytes(), (value.len() as u32).to_le_bytes());
-        self.0.reserve(HEAD_BYTES + key.len() + value.len() + CHECKSUM_BYTES);
+        self.0.reserve(HEADER_BYTES + key.len() + value.len() + CHECKSUM_BYTES);
         self.0.extend_from_slice(&[kind, a, b, c, d, e, f, g, h]);
         self.0.extend_from_slice(key);
         self.0.extend_from_slice(value);
@@ -87,8 +87,8 @@ impl Frame {
     pub(super) fn seal(&mut self, seed: u64, offset: u64) -> &[u8] {
         let mut at = 0;
         while let Some((_, end)) = parse(&self.0, at) {
-            let (record, kept) = self.0[at..end].split_at_mut(end - at - CHECKSUM_BYTES);
-            kept.copy_from_slice(&checksum(record, seed.wrapping_add(offset), at));
+            let (record, stored) = self.0[at..end].split_at_mut(end - at - CHECKSUM_BYTES);
+            stored.copy_from_slice(&checksum(record, seed.wrapping_add(offset), at));
             at = end;
         }
         &self.0
@@ -112,14 +112,14 @@ pub(super) enum Item<'a> {
 }
 
 /// Returns the kind of the record at `at`, the lengths of its key and value, and the bytes after those.
-fn head(bytes: &[u8], at: usize) -> Option<(u8, usize, usize, &[u8])> {
-    let (&[kind, a, b, c, d, e, f, g, h], rest) = bytes.get(at..)?.split_first_chunk::<HEAD_BYTES>()?;
+fn parse_header(bytes: &[u8], at: usize) -> Option<(u8, usize, usize, &[u8])> {
+    let (&[kind, a, b, c, d, e, f, g, h], rest) = bytes.get(at..)?.split_first_chunk::<HEADER_BYTES>()?;
     Some((kind, u32::from_le_bytes([a, b, c, d]) as usize, u32::from_le_bytes([e, f, g, h]) as usize, rest))
 }
 
 /// Returns the record at `at` and its end, without verifying it.
 fn parse(bytes: &[u8], at: usize) -> Option<(Item<'_>, usize)> {
-    let (kind, key_len, value_len, rest) = head(bytes, at)?;
+    let (kind, key_len, value_len, rest) = parse_header(bytes, at)?;
     let (key, rest) = rest.split_at_checked(key_len)?;
     let (value, rest) = rest.split_at_checked(value_len)?;
     let item = match (kind, value.as_chunks()) {
@@ -138,17 +138,17 @@ fn parse(bytes: &[u8], at: usize) -> Option<(Item<'_>, usize)> {
 pub(super) fn items(bytes: &[u8], seed: u64) -> impl Iterator<Item = (Item<'_>, usize)> {
     let intact = move |at: usize| {
         let (item, end) = parse(bytes, at)?;
-        let (record, kept) = bytes[at..end].split_last_chunk()?;
-        (*kept == checksum(record, seed, at)).then_some((item, end))
+        let (record, stored) = bytes[at..end].split_last_chunk()?;
+        (*stored == checksum(record, seed, at)).then_some((item, end))
     };
     let (mut at, used) = (0, bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
     std::iter::from_fn(move || {
         let (item, end) = (at < used).then(|| intact(at))?.unwrap_or_else(|| {
             // Searching a long value costs a checksum for every likely header in it, so try its stated length first.
-            let stated = parse(bytes, at).map(|(_, end)| end).filter(|end| end - at > LONG_BYTES);
+            let stated = parse(bytes, at).map(|(_, end)| end).filter(|end| end - at > LONG_RECORD_BYTES);
             let stated = stated.filter(|end| intact(*end).is_some());
             let end = stated.or_else(|| (at + 1..used).find(|from| intact(*from).is_some())).unwrap_or(used);
-            let key = head(bytes, at).and_then(|(_, key_len, _, rest)| rest.get(..key_len.min(end - at)));
+            let key = parse_header(bytes, at).and_then(|(_, key_len, _, rest)| rest.get(..key_len.min(end - at)));
             (Item::Unreadable(key.unwrap_or_default()), end)
         });
         at = end;

@@ -5,10 +5,10 @@
 
 use std::path::Path;
 
-use crate::storage::engine::batch_number::Missing;
+use crate::storage::engine::batch_number::MissingBatches;
 use crate::storage::engine::log::Segment;
 use crate::storage::engine::log::format::{Change, Item, items};
-use crate::storage::engine::unreadable::read_through;
+use crate::storage::engine::unreadable::read_lossy;
 use crate::storage::engine::{EngineError, Loss, Wanted};
 use crate::storage::generation::Generation;
 
@@ -23,7 +23,7 @@ pub(super) struct Replayed {
 }
 
 /// Lists the segments, without those that the checkpoint covers.
-fn needed(folder: &Path, checkpointed: u64) -> Result<Vec<Segment>, EngineError> {
+fn needed_segments(folder: &Path, checkpointed: u64) -> Result<Vec<Segment>, EngineError> {
     let mut segments = Segment::all_in(folder)?;
     let covered = segments.iter().skip(1).take_while(|next| next.first <= checkpointed + 1).count();
     Ok(segments.split_off(covered))
@@ -32,14 +32,20 @@ fn needed(folder: &Path, checkpointed: u64) -> Result<Vec<Segment>, EngineError>
 /// Replays the batches after `checkpointed`. It changes no file.
 ///
 /// # Errors
-/// [`EngineError::Damaged`] if a batch up to `owed`, or before another that was synced, is missing.
-pub(super) fn replay(folder: &Path, store: u64, checkpointed: u64, mut owed: u64) -> Result<Replayed, EngineError> {
-    let (mut segments, mut changes, mut last) = (needed(folder, checkpointed)?, Generation::default(), checkpointed);
+/// [`EngineError::Damaged`] if a batch up to `required`, or before a synced one, is missing.
+pub(super) fn replay(
+    folder: &Path,
+    store_id: u64,
+    checkpointed: u64,
+    mut required: u64,
+) -> Result<Replayed, EngineError> {
+    let (mut segments, mut changes, mut last) =
+        (needed_segments(folder, checkpointed)?, Generation::default(), checkpointed);
     for segment in &mut segments {
         // A segment is synced before the next is created.
-        owed = owed.max(segment.first - 1);
-        let (bytes, is_readable) = read_through(&segment.path(folder))?;
-        if !is_readable || segment.store != store {
+        required = required.max(segment.first - 1);
+        let (bytes, is_readable) = read_lossy(&segment.path(folder))?;
+        if !is_readable || segment.store_id != store_id {
             return Err(EngineError::Damaged(format!("{} cannot be read", segment.path(folder).display())));
         }
         let (mut batch, mut is_intact) = (Vec::<Change<'_>>::new(), true);
@@ -48,7 +54,7 @@ pub(super) fn replay(folder: &Path, store: u64, checkpointed: u64, mut owed: u64
                 Item::Change(change) => batch.push(change),
                 Item::Unreadable(_) => is_intact = false,
                 Item::Commit { number, synced } => {
-                    owed = owed.max(synced);
+                    required = required.max(synced);
                     if is_intact && number == last + 1 {
                         batch.iter().for_each(|change| change.apply(&mut changes));
                         last = number;
@@ -62,8 +68,8 @@ pub(super) fn replay(folder: &Path, store: u64, checkpointed: u64, mut owed: u64
             }
         }
     }
-    if last < owed {
-        let why = format!("the log is intact up to batch {last}, but batch {owed} was written");
+    if last < required {
+        let why = format!("the log is intact up to batch {last}, but batch {required} was written");
         return Err(EngineError::Damaged(why));
     }
     Ok(Replayed { segments, changes, last })
@@ -76,16 +82,16 @@ pub(super) fn replay(folder: &Path, store: u64, checkpointed: u64, mut owed: u64
 /// If a file cannot be read at all.
 pub(in crate::storage::engine) fn salvage(
     folder: &Path,
-    (checkpointed, owed): (Option<u64>, u64),
+    (checkpointed, required): (Option<u64>, u64),
     wanted: &Wanted<'_>,
     changes: &mut Generation,
     loss: &mut Loss,
 ) -> Result<(), EngineError> {
-    let segments = needed(folder, checkpointed.unwrap_or(0))?;
+    let segments = needed_segments(folder, checkpointed.unwrap_or(0))?;
     let checkpointed = checkpointed.or(segments.first().map(|segment| segment.first - 1)).unwrap_or(0);
     let mut last = checkpointed;
     for segment in segments {
-        let (bytes, _) = read_through(&segment.path(folder))?;
+        let (bytes, _) = read_lossy(&segment.path(folder))?;
         let mut batch = Vec::new();
         for (item, _) in items(&bytes, segment.seed()) {
             let Item::Commit { number, .. } = item else {
@@ -93,23 +99,23 @@ pub(in crate::storage::engine) fn salvage(
                 continue;
             };
             if number > last + 1 {
-                loss.other.push(format!("all or part of {} of the log", Missing::between(last, number - 1)));
+                loss.other.push(format!("all or part of {} of the log", MissingBatches::between(last, number - 1)));
             }
             if number > checkpointed {
-                keep(&batch, wanted, changes, loss);
+                salvage_batch(&batch, wanted, changes, loss);
             }
             batch.clear();
             last = last.max(number);
         }
-        keep(&batch, wanted, changes, loss);
+        salvage_batch(&batch, wanted, changes, loss);
     }
-    if last < owed {
-        loss.other.push(format!("all or part of {} at the end", Missing::between(last, owed)));
+    if last < required {
+        loss.other.push(format!("all or part of {} at the end", MissingBatches::between(last, required)));
     }
     Ok(())
 }
 
-fn keep(batch: &[Item<'_>], wanted: &Wanted<'_>, changes: &mut Generation, loss: &mut Loss) {
+fn salvage_batch(batch: &[Item<'_>], wanted: &Wanted<'_>, changes: &mut Generation, loss: &mut Loss) {
     for item in batch {
         match item {
             Item::Change(Change::Edit((key, _))) if !wanted(key) => {}

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use redb::backends::FileBackend;
 use redb::{BackendError, DatabaseError, StorageBackend};
 
-use crate::storage::engine::{EngineError, Pace, gone};
+use crate::storage::engine::{EngineError, Pace, missing_records};
 
 const PAGE_BYTES: usize = 4096;
 
@@ -22,31 +22,31 @@ pub(super) struct Pages {
     path: PathBuf,
     file: Arc<FileBackend>,
     /// Checksums by page number. Locked during a write, so that the scrub never sees half a page.
-    sums: Arc<Mutex<Vec<Option<u32>>>>,
+    checksums: Arc<Mutex<Vec<Option<u32>>>>,
 }
 
 impl Pages {
     pub(super) fn open(path: PathBuf) -> Result<Self, DatabaseError> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(&path)?;
-        Ok(Self { path, file: Arc::new(FileBackend::new(file)?), sums: Arc::default() })
+        Ok(Self { path, file: Arc::new(FileBackend::new(file)?), checksums: Arc::default() })
     }
 
-    fn sums(&self) -> MutexGuard<'_, Vec<Option<u32>>> {
-        self.sums.lock().unwrap_or_else(PoisonError::into_inner)
+    fn checksums(&self) -> MutexGuard<'_, Vec<Option<u32>>> {
+        self.checksums.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Verifies each page against its checksum.
     pub(super) fn scrub(&self, pace: &mut Pace<'_>) -> Result<(), EngineError> {
         if !self.path.try_exists()? {
-            return Err(gone());
+            return Err(missing_records());
         }
-        let (mut page, count) = ([0; PAGE_BYTES], self.sums().len());
+        let (mut page, count) = ([0; PAGE_BYTES], self.checksums().len());
         for number in 0..count {
-            let sums = self.sums();
-            let Some(sum) = sums.get(number).copied().flatten() else { continue };
+            let checksums = self.checksums();
+            let Some(checksum) = checksums.get(number).copied().flatten() else { continue };
             self.file.read((number * PAGE_BYTES) as u64, &mut page)?;
-            drop(sums);
-            if crc32fast::hash(&page) != sum {
+            drop(checksums);
+            if crc32fast::hash(&page) != checksum {
                 return Err(EngineError::Damaged(format!("page {number} of the file is not what was written")));
             }
             pace(PAGE_BYTES);
@@ -55,39 +55,39 @@ impl Pages {
     }
 }
 
-/// The checksum's place of each page that these bytes touch, and the page, if they have all of it.
-fn touched<'a>(
-    sums: &'a mut Vec<Option<u32>>,
+/// Yields the checksum slot of each page that the bytes touch, and the page if they cover it.
+fn touched_pages<'a>(
+    checksums: &'a mut Vec<Option<u32>>,
     offset: u64,
     bytes: &'a [u8],
 ) -> impl Iterator<Item = (&'a mut Option<u32>, Option<&'a [u8]>)> {
     let offset = offset as usize;
     let numbers = offset / PAGE_BYTES..(offset + bytes.len()).div_ceil(PAGE_BYTES);
-    sums.resize(sums.len().max(numbers.end), None);
+    checksums.resize(checksums.len().max(numbers.end), None);
     let page = move |number: usize| bytes.get((number * PAGE_BYTES).checked_sub(offset)?..)?.get(..PAGE_BYTES);
-    sums[numbers.clone()].iter_mut().zip(numbers.map(page))
+    checksums[numbers.clone()].iter_mut().zip(numbers.map(page))
 }
 
 impl StorageBackend for Pages {
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.file.read(offset, out)?;
-        for (sum, page) in touched(&mut self.sums(), offset, out).filter(|(sum, _)| sum.is_none()) {
-            *sum = page.map(crc32fast::hash);
+        for (checksum, page) in touched_pages(&mut self.checksums(), offset, out).filter(|(sum, _)| sum.is_none()) {
+            *checksum = page.map(crc32fast::hash);
         }
         Ok(())
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let mut sums = self.sums();
+        let mut checksums = self.checksums();
         let written = self.file.write(offset, data);
-        for (sum, page) in touched(&mut sums, offset, data) {
-            *sum = page.filter(|_| written.is_ok()).map(crc32fast::hash);
+        for (checksum, page) in touched_pages(&mut checksums, offset, data) {
+            *checksum = page.filter(|_| written.is_ok()).map(crc32fast::hash);
         }
         written
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.sums().truncate(len as usize / PAGE_BYTES);
+        self.checksums().truncate(len as usize / PAGE_BYTES);
         self.file.set_len(len)
     }
 

@@ -1,19 +1,19 @@
 //! The small clusters whose moves are explored: with every guard nothing fails in any order of events, and each guard
 //! is taken out where that shows first.
 
-use super::{COPIES, Guard, KNOWN, Moves, NO_DEAD_END, Set};
+use super::{Guard, KEEPS_COPIES, Moves, NO_DEAD_END, NO_STALE_READ, Set};
 use crate::models::{assert_fails, assert_holds, assert_holds_for};
 
 /// One replica goes to another node, and back again.
 const BACK_AND_FORTH: Moves = Moves {
     nodes: 3,
     layouts: &[&[0], &[1], &[0]],
-    committed: 1,
-    away: None,
+    initial_layouts: 1,
+    stale_node: None,
     operators: Set::MAX,
     writes: 1,
     vouches: false,
-    fills_from_live_holders: false,
+    uses_live_holders: false,
     without: &[],
 };
 /// One replica goes on to a third node.
@@ -25,15 +25,25 @@ const ONE_OF_THREE: Moves = Moves { nodes: 4, layouts: &[&[0, 1, 2], &[0, 1, 3]]
 /// Two replicas come in the place of one.
 const MORE: Moves = Moves { layouts: &[&[0], &[1, 2]], ..BACK_AND_FORTH };
 /// Two layouts hold side by side, and then one that replaces both.
-const SIDE_BY_SIDE: Moves = Moves { nodes: 2, layouts: &[&[0], &[1], &[1]], committed: 2, writes: 2, ..BACK_AND_FORTH };
+const SIDE_BY_SIDE: Moves =
+    Moves { nodes: 2, layouts: &[&[0], &[1], &[1]], initial_layouts: 2, writes: 2, ..BACK_AND_FORTH };
 /// One of three replicas has moved to another node while the old one was away, and comes back with it.
-const ONE_AWAY: Moves =
-    Moves { nodes: 4, layouts: &[&[0, 1, 2], &[0, 1, 3], &[0, 1, 2]], away: Some(2), operators: 1, ..BACK_AND_FORTH };
+const ONE_AWAY: Moves = Moves {
+    nodes: 4,
+    layouts: &[&[0, 1, 2], &[0, 1, 3], &[0, 1, 2]],
+    stale_node: Some(2),
+    operators: 1,
+    ..BACK_AND_FORTH
+};
 const ONE_MOVE: Moves = Moves { nodes: 2, layouts: &[&[0], &[1]], ..BACK_AND_FORTH };
 
 /// The guards that these models showed to be missing (`replica/tests/all/stories/moves.rs` shows what came of it).
-const FOUND_HERE: &[Guard] =
-    &[Guard::WordOfTheseLayouts, Guard::WordOfOneThatServes, Guard::BetweenLayouts, Guard::FormerIsNoReserve];
+const MULTI_MOVE_GUARDS: &[Guard] = &[
+    Guard::ReportFromSameLayouts,
+    Guard::ReportFromServing,
+    Guard::SkippedLayoutSuspectsAll,
+    Guard::PreviousOwnerBootstraps,
+];
 
 #[test]
 #[ignore = "long: explores every order of events"]
@@ -68,49 +78,49 @@ fn two_concurrent_layouts_are_safe() {
 #[test]
 #[ignore = "long: explores every order of events"]
 fn bootstrap_from_one_owner_instead_of_a_quorum_allows_stale_reads() {
-    assert_fails(Moves { without: &[Guard::CaughtUpWithAQuorum], ..ONE_OF_THREE }, KNOWN);
+    assert_fails(Moves { without: &[Guard::CaughtUpWithAQuorum], ..ONE_OF_THREE }, NO_STALE_READ);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn quorum_in_only_one_of_two_concurrent_layouts_allows_stale_reads() {
-    assert_fails(Moves { without: &[Guard::QuorumOfEachLayout, Guard::MissingAtFew], ..SIDE_BY_SIDE }, KNOWN);
+    assert_fails(Moves { without: &[Guard::QuorumOfEachLayout, Guard::MissingAtFew], ..SIDE_BY_SIDE }, NO_STALE_READ);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn dropping_a_copy_once_a_single_owner_has_it_leaves_too_few_copies() {
-    assert_fails(Moves { without: &[Guard::AllServingHaveIt, Guard::MissingAtFew], ..ONE_OF_THREE }, COPIES);
+    assert_fails(Moves { without: &[Guard::AllServingHaveIt, Guard::MissingAtFew], ..ONE_OF_THREE }, KEEPS_COPIES);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn returning_owner_that_skips_bootstrap_allows_stale_reads() {
-    assert_fails(Moves { without: &[Guard::ReturningIsFilled], ..BACK_AND_FORTH }, KNOWN);
+    assert_fails(Moves { without: &[Guard::ReturningOwnerBootstraps], ..BACK_AND_FORTH }, NO_STALE_READ);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn move_gets_stuck_if_owners_cannot_bootstrap_when_none_is_serving() {
-    assert_fails(Moves { without: &[Guard::OwnersBegin], ..BACK_AND_FORTH }, NO_DEAD_END);
+    assert_fails(Moves { without: &[Guard::StartIfNoneServes], ..BACK_AND_FORTH }, NO_DEAD_END);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn starting_to_serve_before_catching_up_with_all_nodes_allows_stale_reads() {
-    assert_fails(Moves { without: &[Guard::KnowsWhatAllKnow], ..FEWER }, KNOWN);
+    assert_fails(Moves { without: &[Guard::CaughtUpWithAll], ..FEWER }, NO_STALE_READ);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn trusting_clock_reports_from_an_earlier_layout_loses_copies() {
-    assert_fails(Moves { without: &[Guard::WordOfTheseLayouts], ..BACK_AND_FORTH }, COPIES);
+    assert_fails(Moves { without: &[Guard::ReportFromSameLayouts], ..BACK_AND_FORTH }, KEEPS_COPIES);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn trusting_clock_reports_from_non_serving_nodes_loses_copies() {
-    assert_fails(Moves { without: &[Guard::WordOfOneThatServes], ..ONWARD }, COPIES);
+    assert_fails(Moves { without: &[Guard::ReportFromServing], ..ONWARD }, KEEPS_COPIES);
 }
 
 /// It has 16 million states, in which nothing fails either.
@@ -123,39 +133,39 @@ fn moving_one_of_three_replicas_away_and_back_is_safe_with_a_stale_owner() {
 #[test]
 #[ignore = "long: explores every order of events"]
 fn ignoring_the_owners_of_a_skipped_layout_allows_stale_reads() {
-    assert_fails(Moves { without: &[Guard::BetweenLayouts], ..ONWARD }, KNOWN);
+    assert_fails(Moves { without: &[Guard::SkippedLayoutSuspectsAll], ..ONWARD }, NO_STALE_READ);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn trusting_reports_from_nodes_that_still_saw_a_serving_owner_allows_stale_reads() {
-    assert_fails(Moves { without: &[Guard::NobodyServesForAll], ..FEWER }, KNOWN);
+    assert_fails(Moves { without: &[Guard::AllSeeNoneServing], ..FEWER }, NO_STALE_READ);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn previous_owner_serving_in_place_of_a_bootstrapping_one_allows_stale_reads() {
-    assert_fails(Moves { without: &[Guard::FormerIsNoReserve], ..ONWARD }, KNOWN);
+    assert_fails(Moves { without: &[Guard::PreviousOwnerBootstraps], ..ONWARD }, NO_STALE_READ);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn single_move_is_safe_without_the_multi_move_guards() {
-    assert!(assert_holds(Moves { without: FOUND_HERE, ..ONE_MOVE }) > 1_000);
+    assert!(assert_holds(Moves { without: MULTI_MOVE_GUARDS, ..ONE_MOVE }) > 1_000);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn single_move_without_multi_move_guards_needs_reports_that_count_the_new_owner() {
-    let [a, b, c, d] = FOUND_HERE else { unreachable!() };
-    let without = vec![*a, *b, *c, *d, Guard::WordCountsMe].leak();
-    assert_fails(Moves { without, ..ONE_MOVE }, KNOWN);
+    let [a, b, c, d] = MULTI_MOVE_GUARDS else { unreachable!() };
+    let without = vec![*a, *b, *c, *d, Guard::ReportCountsMe].leak();
+    assert_fails(Moves { without, ..ONE_MOVE }, NO_STALE_READ);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn two_moves_without_the_multi_move_guards_lose_acknowledged_writes() {
-    assert_fails(Moves { without: FOUND_HERE, ..BACK_AND_FORTH }, COPIES);
+    assert_fails(Moves { without: MULTI_MOVE_GUARDS, ..BACK_AND_FORTH }, KEEPS_COPIES);
 }
 
 #[test]
@@ -167,25 +177,25 @@ fn replacing_one_replica_with_two_is_safe() {
 #[test]
 #[ignore = "long: explores every order of events"]
 fn acknowledging_a_write_missing_at_too_many_future_owners_allows_stale_reads() {
-    assert_fails(Moves { without: &[Guard::MissingAtFew], ..ONE_OF_THREE }, KNOWN);
+    assert_fails(Moves { without: &[Guard::MissingAtFew], ..ONE_OF_THREE }, NO_STALE_READ);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn acknowledging_without_waiting_for_previous_owners_allows_stale_reads() {
-    assert_fails(Moves { without: &[Guard::WithThoseBefore], ..ONE_OF_THREE }, KNOWN);
+    assert_fails(Moves { without: &[Guard::WaitsForPrevious], ..ONE_OF_THREE }, NO_STALE_READ);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn counting_acks_from_other_layouts_allows_stale_reads() {
-    assert_fails(Moves { without: &[Guard::HeldUnderTheseLayouts], ..ONE_OF_THREE }, KNOWN);
+    assert_fails(Moves { without: &[Guard::AckUnderSameLayouts], ..ONE_OF_THREE }, NO_STALE_READ);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn previous_owner_answering_as_an_owner_allows_stale_reads() {
-    assert_fails(Moves { without: &[Guard::AnswersAsWhatItIs], ..ONE_OF_THREE }, KNOWN);
+    assert_fails(Moves { without: &[Guard::AnswersOnlyIfServing], ..ONE_OF_THREE }, NO_STALE_READ);
 }
 
 #[test]
@@ -198,7 +208,7 @@ fn trusting_a_peers_list_of_previous_owners_is_safe() {
 #[test]
 #[ignore = "long: explores every order of events"]
 fn trusting_a_list_of_previous_owners_from_other_layouts_allows_stale_reads() {
-    assert_fails(Moves { vouches: true, without: &[Guard::VouchedUnderTheseLayouts], ..ONWARD }, KNOWN);
+    assert_fails(Moves { vouches: true, without: &[Guard::VouchFromSameLayouts], ..ONWARD }, NO_STALE_READ);
 }
 
 /// Two replicas move on, one at a time.
@@ -206,13 +216,13 @@ const TWO_ONWARD: Moves =
     Moves { nodes: 4, layouts: &[&[0, 1], &[1, 2], &[0, 3]], operators: 0b1000, ..BACK_AND_FORTH };
 /// Two replicas move one at a time and back, so that a node returns while only one serves.
 const TWO_AND_BACK: Moves =
-    Moves { layouts: &[&[0, 1], &[0, 2], &[0, 1]], operators: 1, fills_from_live_holders: true, ..BACK_AND_FORTH };
+    Moves { layouts: &[&[0, 1], &[0, 2], &[0, 1]], operators: 1, uses_live_holders: true, ..BACK_AND_FORTH };
 
 #[test]
 #[ignore = "long: explores every order of events"]
 fn bootstrap_from_live_holders_is_safe() {
     for moves in [TWO_AND_BACK, BACK_AND_FORTH, MORE, ONWARD] {
-        assert!(assert_holds(Moves { fills_from_live_holders: true, ..moves }) > 10_000);
+        assert!(assert_holds(Moves { uses_live_holders: true, ..moves }) > 10_000);
     }
 }
 
@@ -220,7 +230,7 @@ fn bootstrap_from_live_holders_is_safe() {
 #[ignore = "long: explores every order of events"]
 fn bootstrap_from_live_holders_is_safe_in_larger_clusters() {
     for moves in [FEWER, TWO_ONWARD, ONE_AWAY] {
-        assert_holds_for(12, Moves { fills_from_live_holders: true, ..moves });
+        assert_holds_for(12, Moves { uses_live_holders: true, ..moves });
     }
 }
 
@@ -228,7 +238,7 @@ fn bootstrap_from_live_holders_is_safe_in_larger_clusters() {
 #[ignore = "long: explores every order of events"]
 fn bootstrap_with_as_many_silent_nodes_as_copies_allows_stale_reads() {
     assert_fails(
-        Moves { fills_from_live_holders: true, without: &[Guard::FewerSilentThanCopies], ..BACK_AND_FORTH },
-        KNOWN,
+        Moves { uses_live_holders: true, without: &[Guard::FewerSilentThanCopies], ..BACK_AND_FORTH },
+        NO_STALE_READ,
     );
 }

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::storage::engine::batch_number::{NOTE, Note};
+use crate::storage::engine::batch_number::{BATCH_KEY, BatchInfo};
 
 pub(super) const START: u8 = 1;
 pub(super) const ITEM: u8 = 2;
@@ -19,11 +19,11 @@ pub(super) const TRAILER: &[u8] = b"FJL\x03";
 /// The position of the sequence number in a batch. The items follow it.
 pub(super) const SEQNO: Range<usize> = 5..13;
 
-/// One whole batch.
+/// An intact batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Batch {
     pub(super) seqno: u64,
-    pub(super) note: Note,
+    pub(super) info: BatchInfo,
     pub(super) end: usize,
 }
 
@@ -50,33 +50,33 @@ impl<'b> Reader<'b> {
         usize::try_from(self.number(bytes)?).ok()
     }
 
-    pub(super) fn tag(&mut self, tag: u8) -> Option<()> {
+    pub(super) fn expect_tag(&mut self, tag: u8) -> Option<()> {
         (self.number(1)? == u64::from(tag)).then_some(())
     }
 }
 
 /// Parses the batch at `at`, if it is intact and belongs to this store.
-pub(super) fn batch_at(bytes: &[u8], at: usize, store: u64) -> Option<Batch> {
+pub(super) fn batch_at(bytes: &[u8], at: usize, store_id: u64) -> Option<Batch> {
     let mut reader = Reader { bytes, at };
-    reader.tag(START)?;
+    reader.expect_tag(START)?;
     let items = reader.number(4)?;
     let seqno = reader.number(8)?;
-    let (mut hasher, mut note) = (Xxh3::new(), None);
+    let (mut hasher, mut info) = (Xxh3::new(), None);
     for _ in 0..items {
         let from = reader.at;
-        reader.tag(ITEM)?;
+        reader.expect_tag(ITEM)?;
         reader.take(2 + 8)?;
         let (key, _, stored) = (reader.len(2)?, reader.len(4)?, reader.len(4)?);
         let (key, stored) = (reader.take(key)?, reader.take(stored)?);
-        if key == NOTE {
-            note = Note::unseal(stored);
+        if key == BATCH_KEY {
+            info = BatchInfo::unseal(stored);
         }
         hasher.update(&bytes[from..reader.at]);
     }
-    reader.tag(END)?;
+    reader.expect_tag(END)?;
     let checksum = reader.number(8)?;
-    let is_whole = checksum == hasher.digest() && reader.take(TRAILER.len())? == TRAILER;
+    let is_intact = checksum == hasher.digest() && reader.take(TRAILER.len())? == TRAILER;
     // 0: the store id was lost with the high-water file.
-    let note = note.filter(|note| is_whole && (note.store == store || store == 0))?;
-    Some(Batch { seqno, note, end: reader.at })
+    let info = info.filter(|note| is_intact && (note.store_id == store_id || store_id == 0))?;
+    Some(Batch { seqno, info, end: reader.at })
 }

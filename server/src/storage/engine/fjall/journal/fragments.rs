@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::storage::engine::batch_number::{NOTE, Note};
+use crate::storage::engine::batch_number::{BATCH_KEY, BatchInfo};
 use crate::storage::engine::envelope;
-use crate::storage::engine::fjall::groups::{is_group, is_whole_group};
+use crate::storage::engine::fjall::groups::{is_group, is_intact_group};
 use crate::storage::engine::fjall::journal::format::{END, ITEM, Reader, SEQNO, START, TRAILER};
 
 /// The keyspace of the records. No other is written.
@@ -21,60 +21,62 @@ const VALUE: u64 = 0;
 const PLAIN: u64 = 0;
 const LZ4: u64 = 1;
 /// The maximum compression ratio.
-const LZ4_MOST: usize = 256;
+const LZ4_MAX_RATIO: usize = 256;
 /// The size of a batch's trailer.
-const TAIL_BYTES: usize = 1 + 8 + TRAILER.len();
+const TRAILER_BYTES: usize = 1 + 8 + TRAILER.len();
 
 /// The salvaged items, and the losses.
 #[derive(Debug, Default)]
 pub(crate) struct Fragments<'b> {
-    /// Whole items by key, each as it stands in the journal: of two with one key the later.
+    /// Intact items by key, as encoded in the journal. The later of two duplicates wins.
     items: BTreeMap<&'b [u8], &'b [u8]>,
-    /// The keys of those that are not whole, as far as they can be made out.
-    pub(crate) lost: Vec<Vec<u8>>,
+    /// The keys of the damaged items, where they are readable.
+    pub(crate) lost_keys: Vec<Vec<u8>>,
     /// The number of bytes outside intact items.
     pub(crate) lost_bytes: usize,
     /// The number of those keys whose removal could not be trusted.
-    pub(crate) removals: usize,
+    pub(crate) unverified_removals: usize,
 }
 
 struct Item<'b> {
     key: &'b [u8],
-    what: What<'b>,
+    kind: ItemKind<'b>,
     end: usize,
 }
 
-enum What<'b> {
+enum ItemKind<'b> {
     Record(Cow<'b, [u8]>),
     Removal,
     /// Not a valid item.
-    Unclear,
+    Invalid,
 }
 
-/// The item that begins there, if it looks like one.
+/// Parses the item at `at`, if it looks like one.
 fn item_at(bytes: &[u8], at: usize) -> Option<Item<'_>> {
     let mut reader = Reader { bytes, at };
-    reader.tag(ITEM)?;
-    let (kind, packing, keyspace) = (reader.number(1)?, reader.number(1)?, reader.number(8)?);
+    reader.expect_tag(ITEM)?;
+    let (value_type, compression, keyspace) = (reader.number(1)?, reader.number(1)?, reader.number(8)?);
     let (key, len, stored) = (reader.len(2)?, reader.len(4)?, reader.len(4)?);
     let (key, stored) = (reader.take(key)?, reader.take(stored)?);
     // Check the ratio first, so that a damaged length cannot cause a huge allocation.
-    let is_possible = len <= stored.len().saturating_mul(LZ4_MOST);
-    let unpacked = || lz4_flex::decompress(stored, len).ok().filter(|value| value.len() == len);
-    let what = match (kind, packing) {
-        _ if keyspace != KEYSPACE || key.is_empty() => What::Unclear,
-        (VALUE, PLAIN) if stored.len() == len => What::Record(Cow::Borrowed(stored)),
-        (VALUE, LZ4) if is_possible => unpacked().map_or(What::Unclear, |value| What::Record(Cow::Owned(value))),
-        (1 | 2, _) if stored.is_empty() && len == 0 => What::Removal,
-        _ => What::Unclear,
+    let is_possible = len <= stored.len().saturating_mul(LZ4_MAX_RATIO);
+    let decompress = || lz4_flex::decompress(stored, len).ok().filter(|value| value.len() == len);
+    let kind = match (value_type, compression) {
+        _ if keyspace != KEYSPACE || key.is_empty() => ItemKind::Invalid,
+        (VALUE, PLAIN) if stored.len() == len => ItemKind::Record(Cow::Borrowed(stored)),
+        (VALUE, LZ4) if is_possible => {
+            decompress().map_or(ItemKind::Invalid, |value| ItemKind::Record(Cow::Owned(value)))
+        }
+        (1 | 2, _) if stored.is_empty() && len == 0 => ItemKind::Removal,
+        _ => ItemKind::Invalid,
     };
-    Some(Item { key, what, end: reader.at })
+    Some(Item { key, kind, end: reader.at })
 }
 
-/// The key of the item that begins there, also if its value is cut off.
+/// Returns the key of the item at `at`, even if its value is cut off.
 fn key_at(bytes: &[u8], at: usize) -> Option<&[u8]> {
     let mut reader = Reader { bytes, at };
-    reader.tag(ITEM)?;
+    reader.expect_tag(ITEM)?;
     reader.take(2 + 8)?;
     let key_bytes = reader.len(2)?;
     reader.take(4 + 4)?;
@@ -82,86 +84,87 @@ fn key_at(bytes: &[u8], at: usize) -> Option<&[u8]> {
 }
 
 /// Returns whether an item or a batch trailer starts at `at`.
-fn is_followed(stretch: &[u8], at: usize) -> bool {
-    is_tail(stretch, at) || item_at(stretch, at).is_some_and(|item| !matches!(item.what, What::Unclear))
+fn is_boundary(bytes: &[u8], at: usize) -> bool {
+    is_trailer(bytes, at) || item_at(bytes, at).is_some_and(|item| !matches!(item.kind, ItemKind::Invalid))
 }
 
 /// Returns whether a batch trailer starts at `at`.
-fn is_tail(stretch: &[u8], at: usize) -> bool {
-    let tail = stretch.get(at..).and_then(|rest| rest.get(..TAIL_BYTES));
+fn is_trailer(bytes: &[u8], at: usize) -> bool {
+    let tail = bytes.get(at..).and_then(|rest| rest.get(..TRAILER_BYTES));
     tail.is_some_and(|tail| tail[0] == END && tail.ends_with(TRAILER))
 }
 
-fn is_whole(key: &[u8], record: &[u8]) -> bool {
-    if is_group(key) { is_whole_group(key, record) } else { envelope::unseal(key, record).is_some() }
+fn is_intact(key: &[u8], record: &[u8]) -> bool {
+    if is_group(key) { is_intact_group(key, record) } else { envelope::unseal(key, record).is_some() }
 }
 
 impl<'b> Fragments<'b> {
     /// Scans bytes that start where a batch should.
-    pub(crate) fn of(stretch: &'b [u8]) -> Self {
-        let (mut remains, mut removals) = (Self::default(), Vec::new());
-        // `is_in_step`: an item certainly starts at `at`.
-        let (mut at, mut is_in_step, mut from) = (SEQNO.end, true, SEQNO.end);
-        while at < stretch.len() {
-            if is_in_step && is_tail(stretch, at) {
-                let checksum = stretch[at + 1..].first_chunk().map(|bytes| u64::from_le_bytes(*bytes));
+    pub(crate) fn of(bytes: &'b [u8]) -> Self {
+        let (mut fragments, mut removals) = (Self::default(), Vec::new());
+        // `is_aligned`: an item certainly starts at `at`.
+        let (mut at, mut is_aligned, mut from) = (SEQNO.end, true, SEQNO.end);
+        while at < bytes.len() {
+            if is_aligned && is_trailer(bytes, at) {
+                let checksum = bytes[at + 1..].first_chunk().map(|chunk| u64::from_le_bytes(*chunk));
                 // A bit of the checksum itself may have flipped.
-                let is_whole = checksum.is_some_and(|kept: u64| (kept ^ xxh3_64(&stretch[from..at])).count_ones() <= 1);
-                remains.settle(&mut removals, is_whole);
-                at += TAIL_BYTES;
-                if stretch.get(at) == Some(&START) {
+                let is_batch_intact =
+                    checksum.is_some_and(|stored: u64| (stored ^ xxh3_64(&bytes[from..at])).count_ones() <= 1);
+                fragments.resolve_removals(&mut removals, is_batch_intact);
+                at += TRAILER_BYTES;
+                if bytes.get(at) == Some(&START) {
                     at += SEQNO.end;
                 }
                 from = at;
                 continue;
             }
-            let item = item_at(stretch, at);
+            let item = item_at(bytes, at);
             match &item {
-                Some(Item { key, what: What::Record(record), end }) if is_whole(key, record) => {
-                    remains.items.insert(key, &stretch[at..*end]);
-                    (at, is_in_step) = (*end, true);
+                Some(Item { key, kind: ItemKind::Record(record), end }) if is_intact(key, record) => {
+                    fragments.items.insert(key, &bytes[at..*end]);
+                    (at, is_aligned) = (*end, true);
                 }
                 // Nothing else looks like a removal: a keyspace number among so many zeros.
-                Some(Item { key, what: What::Removal, end }) => {
-                    removals.push((*key, &stretch[at..*end]));
-                    (at, is_in_step) = (*end, true);
+                Some(Item { key, kind: ItemKind::Removal, end }) => {
+                    removals.push((*key, &bytes[at..*end]));
+                    (at, is_aligned) = (*end, true);
                 }
                 _ => {
                     let from = at;
                     at += 1;
-                    if let Some(Item { key, end, .. }) = item.filter(|_| is_in_step) {
-                        remains.lost.push(key.to_vec());
+                    if let Some(Item { key, end, .. }) = item.filter(|_| is_aligned) {
+                        fragments.lost_keys.push(key.to_vec());
                         // Skip the value: it is client data, and may look like items.
-                        is_in_step = is_followed(stretch, end);
-                        at = if is_in_step { end } else { at };
+                        is_aligned = is_boundary(bytes, end);
+                        at = if is_aligned { end } else { at };
                     } else {
-                        remains.lost.extend(key_at(stretch, from).filter(|_| is_in_step).map(<[u8]>::to_vec));
-                        is_in_step = false;
+                        fragments.lost_keys.extend(key_at(bytes, from).filter(|_| is_aligned).map(<[u8]>::to_vec));
+                        is_aligned = false;
                     }
-                    remains.lost_bytes += at - from;
+                    fragments.lost_bytes += at - from;
                 }
             }
         }
-        remains.settle(&mut removals, false);
-        remains
+        fragments.resolve_removals(&mut removals, false);
+        fragments
     }
 
     /// Accepts or rejects a batch's removals.
-    fn settle(&mut self, removals: &mut Vec<(&'b [u8], &'b [u8])>, is_whole: bool) {
+    fn resolve_removals(&mut self, removals: &mut Vec<(&'b [u8], &'b [u8])>, is_batch_intact: bool) {
         for (key, item) in removals.drain(..) {
-            if is_whole || self.lost_bytes > 0 {
+            if is_batch_intact || self.lost_bytes > 0 {
                 self.items.insert(key, item);
             } else {
-                self.lost.push(key.to_vec());
-                self.removals += 1;
+                self.lost_keys.push(key.to_vec());
+                self.unverified_removals += 1;
             }
         }
     }
 
-    /// Returns the batch's note, if it survived.
-    pub(crate) fn note(&self) -> Option<Note> {
-        let Item { what: What::Record(record), .. } = item_at(self.items.get(NOTE)?, 0)? else { return None };
-        Note::unseal(&record)
+    /// Returns the batch's info, if it survived.
+    pub(crate) fn batch_info(&self) -> Option<BatchInfo> {
+        let Item { kind: ItemKind::Record(record), .. } = item_at(self.items.get(BATCH_KEY)?, 0)? else { return None };
+        BatchInfo::unseal(&record)
     }
 
     /// Returns whether any wanted item survived.
