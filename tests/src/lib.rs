@@ -18,19 +18,19 @@ mod workload;
 
 pub use control::run_last_writer_wins;
 pub use replica::sim::{Fault, Oracle, Outcome, Plan, Sabotage, Scene};
-use workload::{Taste, Workload};
+use workload::{Mix, Workload};
 
 /// Runs one seed with clients that do a bit of everything.
 #[must_use]
 pub fn run(seed: u64, plan: &Plan) -> Outcome {
-    let taste = if plan.limits { Taste::Large } else { Taste::Everything };
-    replica::sim::run(seed, plan, &mut Workload::new(taste))
+    let mix = if plan.limits { Mix::Large } else { Mix::Everything };
+    replica::sim::run(seed, plan, &mut Workload::new(mix))
 }
 
 /// Runs one seed with clients that do little else than count, and set counters back.
 #[must_use]
 pub fn run_counting(seed: u64, plan: &Plan) -> Outcome {
-    replica::sim::run(seed, plan, &mut Workload::new(Taste::Counters))
+    replica::sim::run(seed, plan, &mut Workload::new(Mix::Counters))
 }
 
 #[doc = include_str!("released_members.md")]
@@ -42,3 +42,8 @@ pub mod released_members {}
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
 struct Readme;
+
+// The page embeds the server, which only this feature links.
+#[cfg(all(doctest, feature = "released"))]
+#[doc = include_str!("../../docs/how-to.md")]
+struct HowTo;

@@ -27,6 +27,7 @@ mod durability;
 mod eviction;
 mod expiry;
 mod full_disk;
+mod how_to;
 mod http;
 mod joining;
 mod killed;
