@@ -309,8 +309,9 @@ mod tests {
             let id = CellId::member(vec![b'm'; length]);
             let place = crate::Place::Cell(b"key".to_vec(), id.clone());
             let change = crate::Change { place, dot: crate::Dot::new(actor, 1), entry: None, seen: Default::default() };
-            let (key, residual, cells) =
-                (b"key".as_slice().into(), Default::default(), vec![(id.clone(), Default::default())]);
+            let key = b"key".as_slice().into();
+            let residual = Default::default();
+            let cells = vec![(id.clone(), Default::default())];
             let state = crate::KeyState { key, residual, cells, whole: true, events: Vec::new() };
             let add = Operation::Write(Write::Add(vec![id.name.clone().into()]));
             for message in [

@@ -67,7 +67,8 @@ impl Cluster {
         }
         members.nodes.insert(me, own);
         let view = Arc::new(View::new(me, members.clone(), BTreeSet::from([me])));
-        let (peer_links, local_health) = (BTreeMap::new(), Health::new());
+        let peer_links = BTreeMap::new();
+        let local_health = Health::new();
         Self {
             me,
             join_incarnation,
@@ -270,7 +271,8 @@ mod tests {
         clusters[from].tick(now_ms, &mut out);
         let mut in_flight: Vec<_> = out.into_iter().map(|action| (from, action)).collect();
         while let Some((from, action)) = in_flight.pop() {
-            let (to, mut out) = (1 - from, Vec::new());
+            let to = 1 - from;
+            let mut out = Vec::new();
             if let ClusterAction::Send(_, gossip) = action
                 && arrives(from, to)
             {

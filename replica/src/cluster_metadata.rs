@@ -224,7 +224,8 @@ mod tests {
             names.iter().for_each(|name| all.decide(actor(by), name, Some(&long)).expect("there is room"));
             all
         };
-        let (mut here, mut there) = (decided(1, &[b"a", b"c", b"e"]), decided(2, &[b"b", b"d"]));
+        let mut here = decided(1, &[b"a", b"c", b"e"]);
+        let mut there = decided(2, &[b"b", b"d"]);
         assert_eq!(here.decide(actor(1), b"x", Some(&long)), Err(Undecided::TooMuch), "there are the names as well");
         assert_eq!(here.decide(actor(1), b"a", Some(&long)), Ok(()), "one takes the place of another");
         let stale = there.clone();

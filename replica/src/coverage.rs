@@ -76,7 +76,8 @@ impl Sweep {
     /// Creates a query that runs `job` over these partitions.
     pub fn new(job: impl Into<ByteString>, partitions: impl IntoIterator<Item = PartitionId>) -> Self {
         let queued_pages: VecDeque<_> = partitions.into_iter().map(|partition| (partition, KeyHash(0))).collect();
-        let (pages_in_flight, results) = (BTreeMap::new(), Reduced::default());
+        let pages_in_flight = BTreeMap::new();
+        let results = Reduced::default();
         Self {
             encoded_job: job.into(),
             partition_count: queued_pages.len(),

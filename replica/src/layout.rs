@@ -75,7 +75,8 @@ impl Replicas {
             targets_filled.chain(others).take(*wanted).copied().collect()
         };
         let by_layout = |layout: &(Vec<NodeId>, usize)| {
-            let (quorum, targets) = (of(layout), layout.0.clone());
+            let quorum = of(layout);
+            let targets = layout.0.clone();
             let lost = targets.iter().filter(|node| lost.contains(node)).count().min(layout.1 - quorum.len());
             LayoutQuorum { serving_owners: quorum, target_owners: targets, lost_copies: lost }
         };
@@ -428,7 +429,8 @@ mod tests {
 
     #[test]
     fn old_owners_serve_until_the_new_owner_is_bootstrapped() {
-        let (before, mut now) = (View::new(node(1), members(4, 4), BTreeSet::new()), members(5, 4));
+        let before = View::new(node(1), members(4, 4), BTreeSet::new());
+        let mut now = members(5, 4);
         let joining = View::new(node(1), now.clone(), BTreeSet::new());
         let moved: Vec<_> = PartitionId::all().filter(|p| joining.replicas(*p).filling == [node(5)]).collect();
         assert!(moved.len() > usize::from(PARTITIONS) / 3, "the new node gets its share: {}", moved.len());
@@ -509,7 +511,8 @@ mod tests {
         let apart =
             PartitionId::all().find(|p| first.owners.of(*p).iter().all(|n| !second.owners.of(*p)[1..].contains(n)));
         let partition = apart.expect("some partition has hardly an owner in common");
-        let (replicas, mut half) = (view.replicas(partition), first.owners.of(partition));
+        let replicas = view.replicas(partition);
+        let mut half = first.owners.of(partition);
         assert!(replicas.serving.len() > 4 && replicas.owners() == 3);
         half.retain(|node| !second.owners.of(partition).contains(node));
         assert!(half.len() > 1 && !replicas.reached(&half, 2), "a quorum of one layout is none of the other");
@@ -584,13 +587,15 @@ mod tests {
         for n in 4..=6 {
             members.nodes.get_mut(&node(n)).unwrap().filled = PartitionSet::none();
         }
-        let (partition, all) = (PartitionId::new(0).unwrap(), (1..=6).map(node).collect::<BTreeSet<_>>());
+        let partition = PartitionId::new(0).unwrap();
+        let all = (1..=6).map(node).collect::<BTreeSet<_>>();
         let view = View::new(node(1), members, all.clone());
         let replicas = view.replicas(partition);
         let need = Quorum::default().need(replicas.majority());
         let verdict = |owners: &[u128], new_owners: &[u128], alive: &BTreeSet<_>| {
             let holders = owners.iter().map(|n| Holder { node: node(*n), part: Part::Owner, medium: AckLevel::Memory });
-            let (receipt, new_owners) = (Receipt { holders: holders.collect() }, new_owners.iter().map(|n| node(*n)));
+            let receipt = Receipt { holders: holders.collect() };
+            let new_owners = new_owners.iter().map(|n| node(*n));
             let known_nodes = (alive, &BTreeSet::new());
             replicas.verdict_of_write(need, &receipt, &new_owners.collect::<Vec<_>>(), &replicas.serving, known_nodes)
         };
@@ -643,7 +648,8 @@ mod tests {
             let cluster = ClusterId(founder.map(Uuid::from_u128));
             Members { cluster, ..members(count, count) }
         };
-        let (mut ours, theirs) = (of(Some(1), 2), of(Some(2), 4));
+        let mut ours = of(Some(1), 2);
+        let theirs = of(Some(2), 4);
         assert!(!ours.merge(&theirs) && ours == of(Some(1), 2));
         let mut newcomer = of(None, 1);
         assert!(newcomer.merge(&ours) && newcomer.cluster == ours.cluster && newcomer.digest() == ours.digest());

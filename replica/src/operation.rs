@@ -55,7 +55,8 @@ impl Request {
     /// Creates a request with a majority quorum and no session.
     #[must_use]
     pub fn new(partition: PartitionId, key: impl Into<Vec<u8>>, operation: Operation) -> Self {
-        let (key, quorum) = (key.into(), Quorum::default());
+        let key = key.into();
+        let quorum = Quorum::default();
         Self { partition, key, operation, quorum, timeout_ms: None, session: None, tells: Exposure::default() }
     }
 

@@ -449,7 +449,8 @@ mod tests {
 
     quickcheck! {
         fn cells_and_contexts_round_trip(dots: Vec<(u8, u64)>, residual: Vec<(u8, u64)>, other: Vec<(u8, u64)>) -> bool {
-            let (cell, context) = (cell(&dots, &residual), context(&other));
+            let cell = cell(&dots, &residual);
+            let context = context(&other);
             let mut actors = ActorTable::default();
             let mut packer = Packer::new(&mut actors, Vec::new());
             packer.cell(&cell);
@@ -497,7 +498,8 @@ mod tests {
 
     #[test]
     fn short_string_record_has_nine_bytes_of_overhead_besides_value_and_timestamp() {
-        let (mut actors, mut live) = (ActorTable::default(), Cell::new());
+        let mut actors = ActorTable::default();
+        let mut live = Cell::new();
         let at = Hlc(1_767_225_600_000 << 16);
         live.insert(
             dot(1, 999_998),

@@ -261,7 +261,9 @@ impl Partition {
     }
 
     fn load_meta(id: PartitionId, txn: &Txn<'_>) -> Result<(ActorTable, Meta), StoreError> {
-        let (prefix, mut actors, mut damaged) = (record::actor_table(id), Vec::new(), None);
+        let prefix = record::actor_table(id);
+        let mut actors = Vec::new();
+        let mut damaged = None;
         txn.scan(&prefix, &prefix, &mut |path, actor| {
             let expected = record::actor_entry(id, actors.len() as u32);
             match record::decode::<Actor>(actor) {

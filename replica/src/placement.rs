@@ -71,7 +71,8 @@ impl Owners {
     /// coordination.
     #[must_use]
     pub fn of(&self, partition: PartitionId) -> Vec<NodeId> {
-        let (replica_count, at) = (usize::from(self.replica_count), usize::from(partition.number()));
+        let replica_count = usize::from(self.replica_count);
+        let at = usize::from(partition.number());
         let owner_indexes = self.owner_indexes.get(at * replica_count..(at + 1) * replica_count).unwrap_or_default();
         let mut owners: Vec<NodeId> =
             owner_indexes.iter().filter_map(|number| self.nodes.get(usize::from(*number)).copied()).collect();
@@ -154,7 +155,8 @@ pub fn plan(roles: &BTreeMap<NodeId, Role>, replicas: u8, before: &Owners) -> Pl
         nodes.iter().map(|(_, role)| zones.iter().position(|zone| *zone == role.zone).unwrap_or(0)).collect();
     let per_zone = min_per_zone(copies, zones.len(), &zone_of);
     if per_zone > 1 && zones.len() > 1 {
-        let (zones, most) = (zones.len(), per_zone);
+        let zones = zones.len();
+        let most = per_zone;
         violations
             .push(format!("{zones} zones for {copies} replicas: a zone holds up to {most} replicas of a partition"));
     }
@@ -200,7 +202,8 @@ fn fair_shares(nodes: &[(NodeId, &Role)], zone_of: &[usize], zones: usize, copie
 
 /// The greatest number up to `most` that satisfies the predicate, to floating-point precision.
 fn bisect(most: f64, is_small_enough: impl Fn(f64) -> bool) -> f64 {
-    let (mut low, mut high) = (0.0, most);
+    let mut low = 0.0;
+    let mut high = most;
     for _ in 0..100 {
         let middle = f64::midpoint(low, high);
         if is_small_enough(middle) { low = middle } else { high = middle }
@@ -222,7 +225,8 @@ fn assign(
     before: &Owners,
 ) -> Vec<Vec<usize>> {
     let partitions = usize::from(PARTITIONS);
-    let (source, sink) = (0, 1);
+    let source = 0;
+    let sink = 1;
     let partition_at = |partition: usize| 2 + partition;
     let zone_at = |partition: usize, zone: usize| 2 + partitions + partition * zones + zone;
     let node_at = |node: usize| 2 + partitions + partitions * zones + node;
@@ -231,7 +235,8 @@ fn assign(
         flow.add_arc(node_at(node), sink, (share - 1e-6).ceil() as u32, 0);
     }
     let seed = nodes.iter().fold(0, |seed, (node, _)| mix(seed ^ hash_of(node.0.as_bytes())));
-    let (all, mut used) = (Vec::from_iter(PartitionId::all()), vec![0; partitions * nodes.len()]);
+    let all = Vec::from_iter(PartitionId::all());
+    let mut used = vec![0; partitions * nodes.len()];
     for at in shuffled(partitions, seed) {
         let seed = mix(!seed ^ at as u64);
         flow.add_arc(source, partition_at(at), copies as u32, 0);
@@ -318,7 +323,8 @@ mod tests {
         let zones: Vec<&str> =
             roles.values().map(|role| role.zone.as_str()).collect::<BTreeSet<_>>().into_iter().collect();
         let per_zone = replicas.div_ceil(zones.len()) as u32;
-        let (partitions, nodes) = (usize::from(PARTITIONS), roles.len());
+        let partitions = usize::from(PARTITIONS);
+        let nodes = roles.len();
         let mut flow = Flow::new(2 + partitions * zones.len() + nodes);
         let mut kept = Vec::new();
         for (number, (node, role)) in roles.iter().enumerate() {

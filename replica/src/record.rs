@@ -206,7 +206,8 @@ pub(crate) fn all_cells(partition: PartitionId) -> Vec<u8> {
 
 /// Returns the path of a key in a table, with capacity for `spare_bytes` more.
 fn key_path(table: u8, partition: PartitionId, (key, hash): (&[u8], u64), spare_bytes: usize) -> Vec<u8> {
-    let ([p, q], [a, b, c, d, e, f, ..]) = (partition.number().to_be_bytes(), hash.to_be_bytes());
+    let [p, q] = partition.number().to_be_bytes();
+    let [a, b, c, d, e, f, ..] = hash.to_be_bytes();
     let [w, x, y, z] = (key.len() as u32).to_be_bytes();
     let mut out = Vec::with_capacity(13 + key.len() + spare_bytes);
     out.extend_from_slice(&[table, p, q, a, b, c, d, e, f, w, x, y, z]);

@@ -58,7 +58,8 @@ impl Acl {
         let default = Arc::new(User::new(DEFAULT, definition.clone()));
         let users = BTreeMap::from([(DEFAULT.to_owned(), Arc::clone(&default))]);
         let file = options.aclfile.clone();
-        let (users, change_lock) = (RwLock::new(users), Mutex::new(()));
+        let users = RwLock::new(users);
+        let change_lock = Mutex::new(());
         let acl = Self { users, default, default_fallback: definition, change_lock, file, log: AclLog::default() };
         if let Some(path) = &acl.file {
             let loaded = file::read(path).map_err(|why| Error::Acl(path.clone(), why))?;

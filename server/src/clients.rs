@@ -93,7 +93,9 @@ impl Client {
     #[must_use]
     pub fn new(id: u64, address: String, local_address: String, inbox: Subscriber) -> Self {
         let since = Instant::now();
-        let (name, sub, lib_info) = (String::new(), "", <[String; 2]>::default());
+        let name = String::new();
+        let sub = "";
+        let lib_info = <[String; 2]>::default();
         let user = DEFAULT.to_owned();
         let state = ClientState {
             name,
@@ -274,7 +276,8 @@ impl Client {
         let ([library, version], [unread, room, queued, unsent]) = (state.lib_info, state.buffers);
         let (descriptor, unix) = state.socket.map_or((-1, "U"), |descriptor| (descriptor, ""));
         let [channels, patterns, shards] = subscriptions;
-        let (age, idle) = (self.since.elapsed().as_secs(), at.elapsed().as_secs());
+        let age = self.since.elapsed().as_secs();
+        let idle = at.elapsed().as_secs();
         let pubsub = if subscriptions.iter().sum::<usize>() > 0 { "P" } else { "" };
         let tracks = if redirect.is_some() { "t" } else { "" };
         let no_evict = if self.is_no_evict.load(Ordering::Relaxed) { "e" } else { "" };
@@ -471,7 +474,8 @@ mod tests {
     /// The backlog of a subscriber that does not read counts against `maxmemory-clients`.
     #[test]
     fn pubsub_backlog_counts_towards_maxmemory_clients() {
-        let (clients, pubsub) = (Clients::default(), PubSub::default());
+        let clients = Clients::default();
+        let pubsub = PubSub::default();
         let subscribers = [1, 2].map(|id| {
             let (inbox, messages) = Subscriber::new(id);
             pubsub.subscribe(Topic::Channel, b"news", &inbox);

@@ -41,7 +41,8 @@ fn match_byte(pattern: &[u8], byte: u8) -> Option<usize> {
 
 fn match_class(rest: &[u8], byte: u8) -> Option<usize> {
     let negated = rest.first() == Some(&b'^');
-    let (mut at, mut found) = (usize::from(negated), false);
+    let mut at = usize::from(negated);
+    let mut found = false;
     loop {
         match &rest[at.min(rest.len())..] {
             [] | [b']', ..] => break,

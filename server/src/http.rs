@@ -127,7 +127,8 @@ pub(crate) fn start(
     let node = Arc::clone(node);
     let body = move || {
         LocalSet::new().block_on(&runtime, async move {
-            let (commands, limit) = (Commands::start(&node), ConcurrencyLimit::default());
+            let commands = Commands::start(&node);
+            let limit = ConcurrencyLimit::default();
             let router = router(App { node: Arc::clone(&node), commands, limit: limit.clone() });
             let start_up = async {
                 // If the signal never comes, the process is exiting.
@@ -169,7 +170,8 @@ async fn serve(
                 let _ = stream.into_std().and_then(|mut stream| stream.write(DENIED.as_bytes()));
             }
             Ok((stream, from)) => {
-                let (router, node) = (router.clone(), Arc::clone(&node));
+                let router = router.clone();
+                let node = Arc::clone(&node);
                 let is_busy = permits.available_permits() < file_limit::for_others(MAX_CONNECTIONS) / 2;
                 let time_limit = if is_busy { BUSY_HEADER_TIMEOUT } else { HEADER_TIMEOUT };
                 let tls = uses_tls.then(|| node.certificates.for_clients()).flatten();
@@ -199,7 +201,8 @@ async fn serve_connection(
     router: Router,
     node: &Arc<Node>,
 ) {
-    let (guard, drained) = (Drain::http_guard(node), node.drain.reached(Stage::Draining));
+    let guard = Drain::http_guard(node);
+    let drained = node.drain.reached(Stage::Draining);
     let mut connection = http1::Builder::new();
     connection.timer(TokioTimer::new()).header_read_timeout(time_limit);
     let mut stream = TimeoutStream::new(stream);

@@ -209,7 +209,8 @@ fn serve(options: ServeOptions) -> Result<(), Error> {
     hangups.reload(Arc::clone(&running.node))?;
     let signals = Signals::caught()?;
     let node = &running.node;
-    let (plain, tls) = (node.http_address.map(|at| ("http", at)), node.https_address.map(|at| ("https", at)));
+    let plain = node.http_address.map(|at| ("http", at));
+    let tls = node.https_address.map(|at| ("https", at));
     for (scheme, address) in plain.into_iter().chain(tls) {
         tracing::info!("the web page is at {scheme}://{address}/");
     }

@@ -167,7 +167,8 @@ impl Peers {
     /// Tells each link whether it leads to another zone, and whether it may go quiet.
     pub(crate) fn classify(&self, cluster: &Cluster) {
         for (node, link) in self.links.read().unwrap_or_else(PoisonError::into_inner).iter() {
-            let (is_remote, may_be_quiet) = (cluster.view().is_remote(*node), !cluster.is_neighbour(*node));
+            let is_remote = cluster.view().is_remote(*node);
+            let may_be_quiet = !cluster.is_neighbour(*node);
             Lane::ALL.into_iter().for_each(|lane| link.lane(lane).classify(is_remote, may_be_quiet));
         }
     }

@@ -99,7 +99,8 @@ mod tests {
         }
 
         fn join(&mut self, port: u16, by: usize) {
-            let (at, address) = (self.nodes.len(), ([127, 0, 0, 1], port).into());
+            let at = self.nodes.len();
+            let address = ([127, 0, 0, 1], port).into();
             let filled = if at == 0 { PartitionSet::all() } else { PartitionSet::none() };
             let own = Member::starting(at.to_string(), address, address, Incarnation(at as u32 + 1), filled);
             self.nodes.push(Cluster::new(id(at), own, None, 3).with_automatic_layouts());

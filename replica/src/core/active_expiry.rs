@@ -86,8 +86,8 @@ impl Core {
         if replicas.all().chain(local.stand_ins_with_data()).all(|node| view.alive.contains(&node)) {
             return Some((until_ms, Sweep::AllOwnersSeen));
         }
-        let (grace_ms, reachable) =
-            (self.settings.expiry_grace_ms, replicas.serving.iter().filter(|it| view.alive.contains(it)));
+        let grace_ms = self.settings.expiry_grace_ms;
+        let reachable = replicas.serving.iter().filter(|it| view.alive.contains(it));
         let has_majority = reachable.count() >= usize::from(replicas.majority());
         (grace_ms > 0 && has_majority).then(|| (until_ms.saturating_sub(grace_ms), Sweep::AfterGrace))
     }
@@ -113,7 +113,8 @@ impl Core {
     /// Sweeps a few keys, or asks the other replicas for their clocks if only those are missing.
     fn expire_keys(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
         let Some(local) = self.partitions[usize::from(partition.number())].as_ref() else { return };
-        let (now_ms, me) = (step.now.wall_ms, self.me.node);
+        let now_ms = step.now.wall_ms;
+        let me = self.me.node;
         let others: Vec<NodeId> = view.replicas(partition).all().filter(|node| *node != me).collect();
         let Some((until_ms, sweep)) = self.due_sweep(view, local, now_ms) else {
             if self
@@ -126,9 +127,11 @@ impl Core {
             }
             return;
         };
-        let (env, procedures) = (self.env(step.now), Arc::clone(&self.procedures));
+        let env = self.env(step.now);
+        let procedures = Arc::clone(&self.procedures);
         let remove = move |p: &mut Partition, txn: &mut Txn<'_>| {
-            let (mut changes, before) = (Vec::new(), p.live_keys());
+            let mut changes = Vec::new();
+            let before = p.live_keys();
             for (wall_ms, key) in p.due_keys(txn, until_ms, KEYS_PER_SWEEP)? {
                 let env = WriteEnv { wall_ms, sweep: Some(sweep), ..env };
                 changes.extend(

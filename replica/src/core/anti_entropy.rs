@@ -40,7 +40,8 @@ impl Core {
         local.age(step.now.mono_ms);
         let me = self.me.node;
         let replicas = view.replicas(partition);
-        let (is_owner, has_data) = (replicas.contains(me), local.holds_anything());
+        let is_owner = replicas.contains(me);
+        let has_data = local.holds_anything();
         let placement = view.placement_of(partition);
         if !is_owner && !has_data {
             if local.may_have_garbage() {
@@ -234,7 +235,8 @@ impl Core {
 
     pub(super) fn on_pull(&mut self, step: &mut Step<'_>, from: NodeId, partition: PartitionId, clock: &Context) {
         let Some(view) = self.view.clone() else { return };
-        let (now_ms, request) = (step.now.mono_ms, RepairRequest::Missing(clock.clone()));
+        let now_ms = step.now.mono_ms;
+        let request = RepairRequest::Missing(clock.clone());
         if self.repairs_in_flight.is_in_flight(from, partition, &request, now_ms) {
             return;
         }
@@ -357,7 +359,8 @@ impl Core {
     /// Clears the skipped-layout flag once this node has caught up with the reachable holders, and the absence flag
     /// if a majority of the owners is reachable too.
     fn clear_stale_flags(&mut self, view: &View, partition: PartitionId, now_ms: u64) {
-        let (me, replicas) = (self.me.node, view.replicas(partition));
+        let me = self.me.node;
+        let replicas = view.replicas(partition);
         let local = self.partitions[usize::from(partition.number())].as_mut();
         let Some(local) = local.filter(|local| local.has_skipped_layout || local.is_catching_up) else { return };
         let is_holder = |node: &&NodeId| **node != me && (replicas.contains(**node) || replicas.former.contains(node));
@@ -375,7 +378,8 @@ impl Core {
         let Some(view) = self.view.clone() else { return };
         self.clear_stale_flags(&view, partition, step.now.mono_ms);
         let Some(local) = self.partitions[usize::from(partition.number())].as_ref() else { return };
-        let (me, replicas) = (self.me.node, view.replicas(partition));
+        let me = self.me.node;
+        let replicas = view.replicas(partition);
         let placement = view.placement_of(partition);
         // Ignore reports made under older layouts, or by a node that does not serve under the current ones.
         let is_covered = |node: &&NodeId| {

@@ -172,7 +172,9 @@ impl Core {
         if self.is_behind_session(&request) {
             return self.wait_for_session(step, origin, request);
         }
-        let (has_session, exposure, placement_digest) = (request.session.is_some(), request.tells, view.placement);
+        let has_session = request.session.is_some();
+        let exposure = request.tells;
+        let placement_digest = view.placement;
         let task = Task { origin, partition, need, timeout_ms, has_session, exposure, forwarder, placement_digest };
         let is_plain = need.on_disk == 0 && replicas.is_healthy(&view.alive);
         if !is_plain && let Some(failure) = self.unreachable_quorum(&view, task, &request) {
@@ -205,7 +207,8 @@ impl Core {
                 self.answer_with(step, origin, request, page);
             }
             Operation::Map { ref job, from, count_keys } => {
-                let (env, procedures) = (self.env(step.now), Arc::clone(&self.procedures));
+                let env = self.env(step.now);
+                let procedures = Arc::clone(&self.procedures);
                 let page = self.transact(step, partition, |p, txn| {
                     p.map_page(txn, (from, count_keys), &job.0, procedures.as_ref(), env)
                 });
@@ -245,7 +248,8 @@ impl Core {
         task @ Task { partition, need, .. }: Task,
         request: &Request,
     ) -> Option<Failure> {
-        let (replicas, candidates) = (view.replicas_on(task.route()), self.candidates(task.route()));
+        let replicas = view.replicas_on(task.route());
+        let candidates = self.candidates(task.route());
         let verdict = match request.operation {
             Operation::Write(_) => {
                 let known_nodes = (&view.alive, &*self.previous_owners_on(task.route()));
@@ -332,7 +336,9 @@ impl Core {
                 possible.extend(
                     pending.receipt.all().into_iter().filter(|node| !possible.contains(node)).collect::<Nodes>(),
                 );
-                let (replicas, need, receipt) = (view.replicas_on(pending.route()), pending.need, &pending.receipt);
+                let replicas = view.replicas_on(pending.route());
+                let need = pending.need;
+                let receipt = &pending.receipt;
                 match pending.awaited {
                     Awaited::Write(_) => {
                         let known_nodes = (&view.alive, &*self.previous_owners_on(pending.route()));
@@ -347,8 +353,8 @@ impl Core {
 
     /// Returns the verdict of a plain quorum among healthy owners, which only needs them counted.
     fn healthy_verdict(view: &View, pending: &PendingRequest) -> Option<QuorumState> {
-        let (PendingRequest { need, receipt, declined_by, .. }, replicas) =
-            (pending, view.replicas_on(pending.route()));
+        let PendingRequest { need, receipt, declined_by, .. } = pending;
+        let replicas = view.replicas_on(pending.route());
         let is_plain =
             need.on_disk == 0 && !need.is_strict && declined_by.is_empty() && replicas.is_healthy(&view.alive);
         let is_of_owners = receipt.holders.iter().all(|holder| replicas.serving.contains(&holder.node));
@@ -486,8 +492,8 @@ impl Core {
         may_take_effect: bool,
     ) -> Failure {
         let route = Route { partition, locality: need.locality };
-        let (serving, previous) =
-            (self.view.iter().flat_map(|view| view.replicas_on(route).serving.iter()), self.previous_owners_on(route));
+        let serving = self.view.iter().flat_map(|view| view.replicas_on(route).serving.iter());
+        let previous = self.previous_owners_on(route);
         // Include previous owners that may still be serving.
         let previous = previous.iter().filter(|_| need.is_strict);
         // Include bootstrapping nodes, which must receive writes too.

@@ -173,7 +173,8 @@ impl Core {
         let moments: Vec<WriteEnv> = cores.iter_mut().map(|core| core.env(now)).collect();
         let env = WriteEnv { timestamp: moments.iter().map(|it| it.timestamp).max().unwrap_or_default(), ..moments[0] };
         cores.iter_mut().for_each(|core| core.observe_hlc(env.timestamp, now.wall_ms));
-        let (procedures, mut txn) = (Arc::clone(&cores[0].procedures), Txn::new(store, Edits::new()));
+        let procedures = Arc::clone(&cores[0].procedures);
+        let mut txn = Txn::new(store, Edits::new());
         txn.set_budget(cores[0].settings.job_records.filter(|_| may_be_job && procedures.may_become_job(&call.call)));
         let mut needed: BTreeSet<PartitionId> = call.partitions.iter().copied().collect();
         if txn.check_budget(call.call.len() as u64 / CALL_BYTES_PER_RECORD).is_ok() {

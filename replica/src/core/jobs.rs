@@ -62,7 +62,8 @@ impl Job {
 
     /// Does the work. `store` must hold the partition's records, with all batches that the core has written.
     pub fn run(self, store: &dyn Store) -> JobResult {
-        let (Self { mut partition, work }, mut txn) = (self, Txn::new(store, Edits::new()));
+        let Self { mut partition, work } = self;
+        let mut txn = Txn::new(store, Edits::new());
         let (continuation, is_ok) = work(&mut partition, &mut txn);
         partition.save_meta(&mut txn);
         JobResult { partition, is_ok, edits: if is_ok { txn.into_edits() } else { Edits::new() }, continuation }
@@ -156,7 +157,8 @@ impl Core {
         let Some(local) = self.partitions[usize::from(copy.id.number())].as_mut() else {
             return JobOutcome { is_committed, waiting };
         };
-        let (start, mut step) = (out.len(), Step::new(now, store, out));
+        let start = out.len();
+        let mut step = Step::new(now, store, out);
         step.may_start_jobs = false;
         if is_committed && is_ok {
             local.replace_with(*copy);

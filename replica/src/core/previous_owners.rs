@@ -27,7 +27,8 @@ impl Core {
         let unseen = before.map(|before| unseen_owners(before, view));
         let loaded = std::mem::take(&mut self.previous_owners.stored_placement_digests);
         for partition in self.share().collect::<Vec<_>>() {
-            let (were, are) = (before.map(|before| before.replicas(partition)), view.replicas(partition));
+            let were = before.map(|before| before.replicas(partition));
+            let are = view.replicas(partition);
             let placement = before.map(|before| before.placement).or_else(|| loaded.get(&partition).copied());
             let is_new_placement = placement != Some(view.placement);
             let between = unseen.as_ref().unwrap_or(if is_new_placement { &members } else { &NO_NODES });

@@ -33,7 +33,8 @@ impl Core {
         // The event's earlier edits are not in the store yet, so they are read through the transaction.
         let is_first = step.edits.is_empty();
         let mut txn = Txn::new(step.store, std::mem::take(&mut step.edits));
-        let (start, size) = (txn.savepoint(), local.size());
+        let start = txn.savepoint();
+        let size = local.size();
         txn.set_budget(budget);
         // The work may have ignored a failed read.
         let outcome = work(local, &mut txn).and_then(|result| Ok(txn.check_budget(0).map(|()| result)?));

@@ -338,7 +338,8 @@ fn read_whole_keys(
     keys: &[ByteString],
     limit_bytes: usize,
 ) -> Result<Vec<KeyState>, StoreError> {
-    let (mut states, mut bytes) = (Vec::new(), 0);
+    let mut states = Vec::new();
+    let mut bytes = 0;
     for key in keys.iter().take(ITEMS_PER_STEP) {
         let state = local.whole_key(txn, &key.0)?;
         bytes +=

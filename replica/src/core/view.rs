@@ -47,7 +47,8 @@ impl Core {
         self.repairs_in_flight.retain_nodes(|node| view.alive.contains(node));
         let has_skipped = before.as_ref().is_some_and(|it| view.members.layouts.has_skipped_since(&it.members.layouts));
         for partition in self.share().collect::<Vec<_>>() {
-            let (were, replicas) = (before.as_ref().map(|before| before.replicas(partition)), view.replicas(partition));
+            let were = before.as_ref().map(|before| before.replicas(partition));
+            let replicas = view.replicas(partition);
             if were != Some(replicas) || replicas.all().any(|node| liveness_changed.contains(&node)) {
                 self.sync_next_tick.insert(partition.number());
             }

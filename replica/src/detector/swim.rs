@@ -112,7 +112,8 @@ impl Swim {
     #[must_use]
     pub fn new(me: NodeId, incarnation: Incarnation) -> Self {
         let every = |frequency, nodes| Some(PeriodicParams { frequency, num_members: nodes });
-        let (few, one) = (NonZeroUsize::MIN.saturating_add(2), NonZeroUsize::MIN);
+        let few = NonZeroUsize::MIN.saturating_add(2);
+        let one = NonZeroUsize::MIN;
         let config = Config {
             probe_period: PROBE_PERIOD,
             probe_rtt: PROBE_TIMEOUT,
@@ -256,7 +257,8 @@ mod tests {
         from_ms: u64,
         to_ms: u64,
     ) -> usize {
-        let (mut count, mut messages) = (0, Vec::<Word>::new());
+        let mut count = 0;
+        let mut messages = Vec::<Word>::new();
         for now_ms in (from_ms..to_ms).step_by(25) {
             for (to, message) in std::mem::take(&mut messages) {
                 if let Some(at) = up.iter().find(|at| node(**at as u128 + 1) == to) {
@@ -304,7 +306,8 @@ mod tests {
     fn forged_incarnation_of_a_member_causes_no_message_flood() {
         let mut nodes = three();
         let usual = run_for(&mut nodes, &[0, 1, 2], 0, 10_000);
-        let (mut liar, mut lies) = (Swim::new(node(1), Incarnation(u32::MAX)), Vec::new());
+        let mut liar = Swim::new(node(1), Incarnation(u32::MAX));
+        let mut lies = Vec::new();
         liar.watch(&mut [(node(2), Incarnation(1))].into_iter(), 0, &mut lies);
         (0..3_000).step_by(100).for_each(|now_ms| liar.tick(now_ms, 100, &mut lies));
         nodes[1].hear(&lies.first().expect("it asks").1, 10_000, &mut Vec::new());
@@ -329,7 +332,8 @@ mod tests {
     #[test]
     fn probes_from_a_non_member_get_no_reply() {
         let mut nodes = three();
-        let (mut stranger, mut messages) = (Swim::new(node(9), Incarnation(1)), Vec::new());
+        let mut stranger = Swim::new(node(9), Incarnation(1));
+        let mut messages = Vec::new();
         stranger.watch(&mut [(node(1), Incarnation(1))].into_iter(), 0, &mut messages);
         for now_ms in (0..3_000).step_by(100) {
             stranger.tick(now_ms, 100, &mut messages);
@@ -342,7 +346,8 @@ mod tests {
 
     quickcheck! {
         fn random_bytes_cause_no_reply_and_no_panic(message: Vec<u8>) -> bool {
-            let (mut nodes, mut out) = (three(), Vec::new());
+            let mut nodes = three();
+            let mut out = Vec::new();
             nodes[0].hear(&message, 0, &mut out);
             out.is_empty()
         }

@@ -41,7 +41,8 @@ impl PartitionSet {
     /// Adds or removes a partition, and returns whether the set changed.
     pub fn set(&mut self, partition: PartitionId, to: Presence) -> bool {
         let Some(word) = self.0.get_mut(usize::from(partition.number()) / 64) else { return false };
-        let (before, bit) = (*word, 1 << (partition.number() % 64));
+        let before = *word;
+        let bit = 1 << (partition.number() % 64);
         match to {
             Presence::In => *word |= bit,
             Presence::Out => *word &= !bit,

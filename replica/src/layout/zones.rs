@@ -140,7 +140,8 @@ impl View {
 
     /// Returns each relay of a zone that takes no part in a request, with the other replicas of that zone.
     pub(crate) fn relays(&self, route: Route) -> impl Iterator<Item = (NodeId, Nodes)> + '_ {
-        let (all, own) = (self.replicas(route.partition), self.replicas_on(route).zone.as_deref());
+        let all = self.replicas(route.partition);
+        let own = self.replicas_on(route).zone.as_deref();
         let is_relay = move |node: &NodeId| {
             own.is_some_and(|own| own != self.zone(*node))
                 && self.relay(route.partition, self.zone(*node)) == Some(*node)

@@ -208,7 +208,8 @@ fn read_cursor(unpacker: &mut Unpacker<'_>) -> Result<Option<Cursor>, StoreError
 }
 
 fn read_keys(unpacker: &mut Unpacker<'_>) -> Result<Vec<KeyState>, StoreError> {
-    let (count, mut parts) = (unpacker.count()?, 0);
+    let count = unpacker.count()?;
+    let mut parts = 0;
     let mut keys = Vec::new();
     for _ in 0..count {
         let key = read_key(unpacker)?;
@@ -315,7 +316,8 @@ mod tests {
         let mut cells = Vec::new();
         let mut events = Vec::new();
         for (at, (actor, counter)) in dots.iter().enumerate().take(3) {
-            let (dot, mut live) = (dot(*actor, *counter), Cell::new());
+            let dot = dot(*actor, *counter);
+            let mut live = Cell::new();
             let content = Content::Value { bytes: vec![*actor; usize::from(*actor % 9)], seen: Vec::new() };
             live.insert(dot, Entry { at: Hlc(*counter), content });
             let residual = if counter % 3 == 0 { [dot].into_iter().collect() } else { Context::new() };
@@ -340,7 +342,8 @@ mod tests {
         fn anti_entropy_responses_round_trip(keys: Vec<(u8, Vec<(u8, u64)>)>, more: bool) -> bool {
             let keys: Vec<KeyState> = keys.iter().map(|(n, dots)| key(*n, dots)).collect();
             let clock: Context = keys.iter().flat_map(|key| key.events.iter().map(|(dot, _)| *dot)).collect();
-            let (residual, asked_with) = (Context::new(), clock.clone());
+            let residual = Context::new();
+            let asked_with = clock.clone();
             let missing = MissingKeys { keys: keys.clone(), clock: clock.clone(), residual, more, asked_with };
             let noted = keys.iter().flat_map(|key| &key.events).map(|(dot, place)| {
                 (place.clone(), [*dot].into_iter().collect())

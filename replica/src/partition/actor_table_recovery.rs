@@ -25,7 +25,8 @@ pub fn introduce_anew(
     me: Actor,
     store: &dyn Store,
 ) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, StoreError> {
-    let (prefix, mut known) = (record::actor_table(partition), BTreeMap::new());
+    let prefix = record::actor_table(partition);
+    let mut known = BTreeMap::new();
     store.scan(&prefix, &prefix, &mut |path, actor| {
         if let (Some(number), Ok(actor)) = (path.last_chunk().copied().map(u32::from_be_bytes), record::decode(actor)) {
             known.insert(number, actor);
@@ -58,7 +59,8 @@ fn invent_lost_actors(
     zeroth_at: Option<u32>,
 ) -> Option<Vec<Actor>> {
     let zeroth = Actor { incarnation: Incarnation(0), ..me };
-    let (mut actors, mut later) = (Vec::new(), me.incarnation.0);
+    let mut actors = Vec::new();
+    let mut later = me.incarnation.0;
     for number in (0..count).rev() {
         let actor = match known.get(&number) {
             Some(actor) => *actor,
@@ -108,11 +110,12 @@ mod tests {
     /// A filled clock has an interval that starts at the node's incarnation 0.
     #[test]
     fn clock_read_with_rebuilt_actor_table_covers_no_future_dots() {
-        let (partition, me) = (PartitionId::new(7).unwrap(), actor(1, 20_000));
+        let partition = PartitionId::new(7).unwrap();
+        let me = actor(1, 20_000);
         for (is_filled, lost) in [(false, 0..2), (false, 1..2), (true, 0..3), (true, 2..3), (true, 0..1)] {
             let mut clock: Context = (1..9).map(|counter| Dot { actor: actor(1, 10_000), counter }).collect();
-            let (mut names, mut store) =
-                (ActorTable::from_actors(vec![actor(1, 9_000), actor(1, 10_000)]), MemoryStore::default());
+            let mut names = ActorTable::from_actors(vec![actor(1, 9_000), actor(1, 10_000)]);
+            let mut store = MemoryStore::default();
             if is_filled {
                 clock.fill(&actor(1, 10_000));
             }

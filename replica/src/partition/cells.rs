@@ -38,7 +38,10 @@ pub(crate) struct OpenKey {
 impl OpenKey {
     /// Creates a key that is not stored.
     pub(super) fn absent(key: &[u8]) -> Self {
-        let (key_hash, key, path, record) = (hash_of(key), key.to_vec(), Vec::new(), KeyRecord::default());
+        let key_hash = hash_of(key);
+        let key = key.to_vec();
+        let path = Vec::new();
+        let record = KeyRecord::default();
         Self {
             key,
             key_hash,
@@ -92,7 +95,10 @@ impl OpenCell {
     /// Creates a cell that is not stored.
     pub(super) fn absent(id: CellId) -> Self {
         let state = CellState::default();
-        let (old_digest, old_bytes, expiry_ms, old_sort_key) = (0, 0, None, SortKey::Unknown);
+        let old_digest = 0;
+        let old_bytes = 0;
+        let expiry_ms = None;
+        let old_sort_key = SortKey::Unknown;
         Self {
             id,
             state,
@@ -135,7 +141,8 @@ impl Partition {
         open: &mut OpenKey,
         digest: Digest,
     ) -> Result<Result<(), StoreError>, StoreError> {
-        let (path, mut decoded) = (record::hashed_key_record(self.id, open.hashed()), Ok(()));
+        let path = record::hashed_key_record(self.id, open.hashed());
+        let mut decoded = Ok(());
         txn.read(&path, &mut |stored| decoded = stored.map_or(Ok(()), |it| self.decode_key(open, &path, it, digest)))?;
         open.path = path;
         Ok(decoded)
@@ -219,7 +226,8 @@ impl Partition {
         if id.kind == CellKind::Deadline && !open.record.has_ttl {
             return Ok(None);
         }
-        let (path, mut decoded) = (record::hashed_cell(self.id, open.hashed(), id), Ok(None));
+        let path = record::hashed_cell(self.id, open.hashed(), id);
+        let mut decoded = Ok(None);
         let mut decode = |record: Option<&[u8]>| {
             decoded = record.map(|it| Ok((key::unpack_cell(it, &self.actors)?, size_of(&path, it)))).transpose();
         };
@@ -236,7 +244,8 @@ impl Partition {
 
     /// Moves the cell of a string out of its key, which saves a copy of the value. The caller must store it again.
     pub(super) fn take_value(open: &mut OpenKey) -> OpenCell {
-        let (state, old_digest) = (std::mem::take(&mut open.record.value), open.record.value_digest);
+        let state = std::mem::take(&mut open.record.value);
+        let old_digest = open.record.value_digest;
         let was_present = crdt::reading::is_present(&state.live);
         OpenCell {
             state,
@@ -321,7 +330,8 @@ impl Partition {
 
     /// The ids of all stored cells of a key, the value's first if it has anything.
     pub(crate) fn cell_ids(&self, txn: &Txn<'_>, open: &OpenKey) -> Result<Vec<CellId>, StoreError> {
-        let (mut cells, mut ids) = (CellCursor::new(self.id, open), Vec::new());
+        let mut cells = CellCursor::new(self.id, open);
+        let mut ids = Vec::new();
         while let Some((id, _)) = cells.next(txn)? {
             ids.push(id);
         }
@@ -330,7 +340,8 @@ impl Partition {
 
     /// The keys that have any record, in the partition's order.
     pub(super) fn keys(&self, txn: &Txn<'_>) -> Result<Vec<Vec<u8>>, StoreError> {
-        let (mut records, mut keys) = (RecordCursor::new(record::keys(self.id)), Vec::new());
+        let mut records = RecordCursor::new(record::keys(self.id));
+        let mut keys = Vec::new();
         while let Some((path, _)) = records.next(txn)? {
             keys.push(record::key_in(&path)?.to_vec());
         }

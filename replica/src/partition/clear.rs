@@ -45,7 +45,8 @@ impl Partition {
         pending.outcome.changed = self.meta.live_keys;
         let mut seen = self.meta.clock.clone();
         seen.union(&self.meta.residual);
-        let (mut keys, mut resets) = (RecordCursor::new(record::keys(self.id)), Vec::new());
+        let mut keys = RecordCursor::new(record::keys(self.id));
+        let mut resets = Vec::new();
         let is_by_prefix = self.can_remove_by_prefix(txn, None)?;
         while !is_by_prefix && let Some((path, stored)) = keys.next(txn)? {
             let open = self.open_record(path, &stored)?;

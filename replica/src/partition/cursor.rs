@@ -37,7 +37,8 @@ impl RecordCursor {
         if self.page.len() == 0
             && let Some(from) = self.next_page_from.take()
         {
-            let (mut page, mut bytes) = (Vec::new(), 0);
+            let mut page = Vec::new();
+            let mut bytes = 0;
             txn.scan(&self.prefix, (&from).max(&self.prefix), &mut |path, record| {
                 page.push((path.to_vec(), record.to_vec()));
                 bytes += RECORD_BYTES + path.len() + record.len();
@@ -99,8 +100,9 @@ mod tests {
                 seq: BatchSeq(1),
                 edits: all.map(|path| (path, Some(vec![1; value_bytes]))).collect(),
             });
-            let (mut txn, mut records, mut given) =
-                (Txn::new(&store, Edits::new()), RecordCursor::new(b"p".into()), vec![]);
+            let mut txn = Txn::new(&store, Edits::new());
+            let mut records = RecordCursor::new(b"p".into());
+            let mut given = vec![];
             while let Some((path, record)) = records.next(&txn).unwrap() {
                 given.push(path.clone());
                 if given.len() % 2 == 0 { txn.remove(path) } else { txn.put(path, record) }

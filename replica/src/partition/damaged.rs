@@ -92,7 +92,9 @@ impl Partition {
         key: &[u8],
         mut visit: impl FnMut(&Cell),
     ) -> Result<Recount, StoreError> {
-        let (mut actual, mut bytes, mut damaged_cells) = (KeyRecord::default(), 0, Vec::new());
+        let mut actual = KeyRecord::default();
+        let mut bytes = 0;
+        let mut damaged_cells = Vec::new();
         txn.scan_uncached(&record::cells(self.id, key), &mut |path, record| {
             bytes += (path.len() + record.len()) as u64;
             actual.cell_count += 1;

@@ -65,7 +65,9 @@ impl Partition {
         if let Some((_, known)) = self.expiry_cache.borrow().0.get(&open.key).filter(|(of, _)| *of == state) {
             return Ok(*known);
         }
-        let (mut has_expired, mut has_survivor, mut cells) = (false, false, CellCursor::new(self.id, open));
+        let mut has_expired = false;
+        let mut has_survivor = false;
+        let mut cells = CellCursor::new(self.id, open);
         while !(has_expired && has_survivor)
             && let Some(listed) = cells.next(txn)?
         {

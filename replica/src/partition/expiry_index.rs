@@ -91,7 +91,9 @@ impl Partition {
         (from_ms, to_ms): (u64, u64),
         count: usize,
     ) -> Result<(DueKeys, Option<u64>), StoreError> {
-        let (mut listed, mut next, from) = (Vec::new(), Ok(None), record::expiry_entry(self.id, from_ms, b""));
+        let mut listed = Vec::new();
+        let mut next = Ok(None);
+        let from = record::expiry_entry(self.id, from_ms, b"");
         txn.scan(&record::expiry_index(self.id), &from, &mut |path, _| match record::expiry_in(path) {
             Ok((at_ms, key)) if at_ms <= to_ms && listed.len() < count => {
                 listed.push((at_ms, key.to_vec()));
@@ -166,8 +168,8 @@ impl Partition {
         let totals = if with_ttls { self.ttl_totals(txn)? } else { TtlTotals::default() };
         for (namespace, count) in Namespace::all().zip(&mut counts) {
             let at = namespace.index();
-            let (stored, (listed, sum_ms)) =
-                (self.meta.keys_by_namespace.of(namespace, self.meta.live_keys), totals[at]);
+            let stored = self.meta.keys_by_namespace.of(namespace, self.meta.live_keys);
+            let (listed, sum_ms) = totals[at];
             count.keys = stored.saturating_sub(by_key[at] + by_fields[at]);
             count.expiring = listed.saturating_sub(by_key[at]).min(count.keys);
             count.ttl_ms = sum_ms.saturating_sub(u128::from(listed) * u128::from(now_ms));
@@ -179,7 +181,8 @@ impl Partition {
         if let Some(known) = self.ttl_totals.borrow().as_deref() {
             return Ok(*known);
         }
-        let (mut totals, prefix) = (TtlTotals::default(), record::expiry_index(self.id));
+        let mut totals = TtlTotals::default();
+        let prefix = record::expiry_index(self.id);
         txn.scan(&prefix, &prefix, &mut |path, _| {
             if let Ok((at_ms, key)) = record::expiry_in(path) {
                 let (keys, sum_ms) = &mut totals[Namespace::split(key).0.index()];

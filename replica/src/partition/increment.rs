@@ -102,7 +102,8 @@ impl Partition {
         let has_blind = live.dots().any(|dot| is_blind(live, dot));
         if has_blind && let Some(winner) = reading::siblings(live).first().filter(|it| is_blind(live, it.dot)) {
             // A blind value has not seen the counter, so the count starts over from it.
-            let (base, id) = (winner.value.to_vec(), cell.id.clone());
+            let base = winner.value.to_vec();
+            let id = cell.id.clone();
             if pending.env.is_blind {
                 self.put(txn, open, cell, &Put::Value(&number::sum(&[&base, &by.text()])), pending);
                 return Ok(());
@@ -113,7 +114,8 @@ impl Partition {
         let live = &cell.state.live;
         let Amount::Exact(exact) = by else {
             let own: Vec<_> = number::addends(live).filter(|(dot, _)| dot.actor == self.me).collect();
-            let (text, folded) = (by.text(), if own.len() < MAX_ADDENDS { &[][..] } else { &own });
+            let text = by.text();
+            let folded = if own.len() < MAX_ADDENDS { &[][..] } else { &own };
             let sum = number::sum(&folded.iter().map(|(_, text)| *text).chain([&text[..]]).collect::<Vec<_>>());
             let seen = folded.iter().map(|(dot, _)| **dot).collect();
             self.put_over(txn, open, cell, (&Put::Value(&sum), &[Label::Addend]), seen, pending);

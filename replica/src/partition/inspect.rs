@@ -96,12 +96,14 @@ fn found_in(mut cells: Vec<(CellId, CellState)>, now_ms: u64) -> Found {
         cells.retain(|(_, cell)| !cell.live.is_empty());
     }
     hide_fields(&mut cells, now_ms);
-    let (mut counts, nothing) = (Counts::default(), Cell::default());
+    let mut counts = Counts::default();
+    let nothing = Cell::default();
     for (id, _) in cells.iter().filter(|(_, cell)| reading::is_present(&cell.live)) {
         counts.of_mut(id.kind).into_iter().for_each(|count| *count += 1);
     }
     let string = of(&cells, CellKind::Value).map_or(&nothing, |at| &cells[at].1.live);
-    let (has_value, deadline_ms) = (reading::is_present(string), ttls.and_then(|ttls| ttls.shown_ms(string, now_ms)));
+    let has_value = reading::is_present(string);
+    let deadline_ms = ttls.and_then(|ttls| ttls.shown_ms(string, now_ms));
     found(counts, has_value, deadline_ms, cells)
 }
 
@@ -388,7 +390,8 @@ impl Partition {
             Read::Cells(ids) => (with_ttl_cell(ids.clone(), open), false),
             _ => (self.cell_ids(txn, open)?, true),
         };
-        let (mut cells, mut bytes) = (Vec::with_capacity(ids.len()), 0);
+        let mut cells = Vec::with_capacity(ids.len());
+        let mut bytes = 0;
         for id in ids {
             let state = self.load_cell(txn, open, id.clone())?.state;
             bytes += 64 + id.name.len() + state.payload_bytes();
@@ -454,8 +457,12 @@ impl Partition {
         now_ms: u64,
         listed_as: &ListedAs<'_>,
     ) -> Result<Page, StoreError> {
-        let (mut keys, mut visited, mut last, mut next) = (Vec::new(), 0, None, None);
-        let (mut candidates, mut bytes) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut visited = 0;
+        let mut last = None;
+        let mut next = None;
+        let mut candidates = Vec::new();
+        let mut bytes = 0;
         let mut damaged = None;
         txn.scan(&record::keys(self.id), &record::keys_from(self.id, from), &mut |path, value| {
             let hash = record::hash_in(path).page();

@@ -294,7 +294,8 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// [`Failure`], among them that the key is of another type; then nothing is changed by this write.
     pub fn write(&mut self, key: &[u8], write: &Write) -> Result<Written, Failure> {
-        let (mut own, key) = (self.begin_write()?, self.locate(key)?);
+        let mut own = self.begin_write()?;
+        let key = self.locate(key)?;
         self.partitions.current_mut().write_key(self.txn, &key, write, &mut own)?;
         let written = own.outcome.clone();
         self.end_write(own).map(|()| written)
@@ -306,7 +307,8 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::write`].
     pub fn put_siblings(&mut self, key: &[u8], cell: &CellId, values: &[ByteString]) -> Result<(), Failure> {
-        let (mut own, key) = (self.begin_write()?, self.locate(key)?);
+        let mut own = self.begin_write()?;
+        let key = self.locate(key)?;
         self.partitions.current_mut().put_siblings(self.txn, &key, cell, values, &mut own)?;
         self.end_write(own)
     }
@@ -432,7 +434,8 @@ impl<'a, 's> Keys<'a, 's> {
         target: Target<'_>,
         change: impl FnOnce(&mut Partition, &mut Txn<'_>, &mut OpenKey, &mut PendingWrite) -> Result<(), StoreError>,
     ) -> Result<(), Failure> {
-        let (mut own, key) = (self.begin_write()?, self.locate(key)?);
+        let mut own = self.begin_write()?;
+        let key = self.locate(key)?;
         self.partitions
             .current_mut()
             .change_key(self.txn, &key, target, &mut own, |it, txn, open, own| Ok(change(it, txn, open, own)?))?;
@@ -466,7 +469,8 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::write`].
     pub fn put_new(&mut self, key: &[u8], kind: CellKind, name: Vec<u8>, value: &[u8]) -> Result<(), Failure> {
-        let (mut own, key) = (self.begin_write()?, self.locate(key)?);
+        let mut own = self.begin_write()?;
+        let key = self.locate(key)?;
         self.partitions.current_mut().put_new(self.txn, &key, CellId { kind, name }, value, &mut own)?;
         self.end_write(own)
     }

@@ -82,7 +82,8 @@ impl DotLog {
 impl Partition {
     /// Logs the place that an event touched.
     pub(super) fn log(&mut self, txn: &mut Txn<'_>, dot: Dot, place: &Place) {
-        let (path, place) = (DotTable::Log.record(self.id, &dot), record::encode(place));
+        let path = DotTable::Log.record(self.id, &dot);
+        let place = record::encode(place);
         self.log.measured_bytes += self.log.measured_size(&path, place.len());
         if self.log.recent_entries.len() == MAX_RECENT_EVENTS {
             self.log.recent_entries.pop_front();
@@ -108,7 +109,9 @@ impl Partition {
             Measured::Nothing => table.clone(),
             Measured::UpTo(last) => [last.as_slice(), &[0]].concat(),
         };
-        let (mut bytes, mut records, mut last) = (0, 0, None);
+        let mut bytes = 0;
+        let mut records = 0;
+        let mut last = None;
         txn.scan(&table, &start, &mut |path, place| {
             bytes += (path.len() + place.len()) as u64;
             records += 1;
@@ -188,7 +191,9 @@ impl Partition {
     }
 
     fn prune_earlier(&mut self, txn: &mut Txn<'_>, events: &Context) -> Result<Context, StoreError> {
-        let (mut paths, mut done, mut bytes) = (Vec::new(), Context::new(), 0);
+        let mut paths = Vec::new();
+        let mut done = Context::new();
+        let mut bytes = 0;
         for (first_dot, last_dot) in events.stretches() {
             let [first, last] = [&first_dot, &last_dot].map(|dot| DotTable::Log.record(self.id, dot));
             let mut last_pruned = None;

@@ -138,7 +138,8 @@ impl Partition {
     /// Prunes at most [`MAX_PLACES_PER_STEP`] places, and returns whether those were all.
     fn prune_some_residuals(&mut self, txn: &mut Txn<'_>) -> Result<bool, StoreError> {
         let prefix = record::residuals(self.id);
-        let (mut places, last) = (Vec::new(), self.lost_dots.cursor.take());
+        let mut places = Vec::new();
+        let last = self.lost_dots.cursor.take();
         txn.scan(&prefix, last.as_ref().unwrap_or(&prefix), &mut |path, place| {
             if last.as_deref() != Some(path) {
                 places.push((path.to_vec(), record::decode::<Place>(place)));
@@ -209,7 +210,8 @@ mod tests {
         let mut partition = Partition::load(id, actor(1, 1), store).expect("an empty store reads");
         let incarnations = [actor(1, 1), actor(2, 2), actor(3, 1)].map(|actor| (actor.node, actor.incarnation));
         let roster = Roster { incarnations: BTreeMap::from(incarnations), ..Roster::default() };
-        let (other_replicas, previous_owners) = (vec![actor(2, 2).node], previous.to_vec());
+        let other_replicas = vec![actor(2, 2).node];
+        let previous_owners = previous.to_vec();
         partition.set_view(PartitionView {
             other_replicas,
             previous_owners,
@@ -250,7 +252,8 @@ mod tests {
     #[test]
     fn lost_dot_is_dropped_once_every_replica_has_the_write_that_replaced_it() {
         let store = MemoryStore::new();
-        let (mut partition, mut txn) = (partition(&store, &[]), Txn::new(&store, Edits::new()));
+        let mut partition = partition(&store, &[]);
+        let mut txn = Txn::new(&store, Edits::new());
         let clock = overwrite_lost_dot(&mut partition, &mut txn);
         report(&mut partition, actor(2, 2).node, &Context::new());
         assert!(keeps_residual(&mut partition, &mut txn), "the other might bring it back");
@@ -261,8 +264,10 @@ mod tests {
     /// A previous owner may still show a value from read repair, and become an owner again.
     #[test]
     fn lost_dot_is_kept_until_previous_owner_has_the_write_that_replaced_it() {
-        let (store, previous) = (MemoryStore::new(), actor(3, 1).node);
-        let (mut partition, mut txn) = (partition(&store, &[previous]), Txn::new(&store, Edits::new()));
+        let store = MemoryStore::new();
+        let previous = actor(3, 1).node;
+        let mut partition = partition(&store, &[previous]);
+        let mut txn = Txn::new(&store, Edits::new());
         let clock = overwrite_lost_dot(&mut partition, &mut txn);
         report(&mut partition, actor(2, 2).node, &clock);
         report(&mut partition, previous, &Context::new());

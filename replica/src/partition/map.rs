@@ -26,8 +26,10 @@ impl Partition {
         procedures: &dyn Procedures,
         env: WriteEnv,
     ) -> Result<(Mapped, Option<KeyHash>), Failure> {
-        let (mut results, is_long) = (Reduced::default(), procedures.page_is_long());
-        let (mut next, mut left) = (Some(from), count);
+        let mut results = Reduced::default();
+        let is_long = procedures.page_is_long();
+        let mut next = Some(from);
+        let mut left = count;
         while let Some(from) = next.filter(|_| left > 0 && (left == count || !is_long())) {
             let (keys, following) = self.page(txn, from, left.min(KEYS_PER_BATCH), false, env.wall_ms)?;
             (next, left) = (following, left.saturating_sub(KEYS_PER_BATCH));

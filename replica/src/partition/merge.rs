@@ -144,7 +144,8 @@ impl Partition {
     }
 
     pub(crate) fn remove_all_seen(&mut self, txn: &mut Txn<'_>, seen: &Context) -> Result<(), StoreError> {
-        let (mut keys, is_done) = (RecordCursor::new(record::keys(self.id)), self.remove_all_by_prefix(txn, seen)?);
+        let mut keys = RecordCursor::new(record::keys(self.id));
+        let is_done = self.remove_all_by_prefix(txn, seen)?;
         while !is_done && let Some((path, stored)) = keys.next(txn)? {
             let opened = self.open_record(path.clone(), &stored);
             let mut open = opened.or_else(|_| self.open_lossy(txn, record::key_in(&path)?))?;
@@ -247,7 +248,8 @@ impl Merged {
     pub(crate) fn record_merge(&mut self, key: &[u8], cell: &CellId, before: &Cell, after: &Cell) {
         let missing =
             |from: &Cell, of: &Cell| of.dots().filter(|dot| from.get(dot).is_none()).copied().collect::<Vec<_>>();
-        let (dots_in, dots_out) = (missing(before, after), missing(after, before));
+        let dots_in = missing(before, after);
+        let dots_out = missing(after, before);
         if !dots_in.is_empty() || !dots_out.is_empty() {
             self.merges.push(MergeNote {
                 key: key.to_vec(),

@@ -108,7 +108,8 @@ impl RankIndex {
     fn of(mut cells: Vec<RankEntry>) -> Self {
         cells.sort_unstable();
         let bytes = cells.iter().map(RankEntry::bytes).sum();
-        let (mut blocks, mut cells) = (Vec::with_capacity(2 * cells.len() / BLOCK_CELLS + 1), cells.into_iter());
+        let mut blocks = Vec::with_capacity(2 * cells.len() / BLOCK_CELLS + 1);
+        let mut cells = cells.into_iter();
         loop {
             // Half full, to leave room for inserts.
             let block: Vec<RankEntry> = cells.by_ref().take(BLOCK_CELLS / 2).collect();
@@ -231,7 +232,8 @@ impl RankIndex {
 
     /// Returns the cells in a range of ranks, with their scores (0 if none). O(log cells + cells / 256 + results).
     pub(super) fn at(&self, ranks: Range<u64>) -> impl Iterator<Item = (&[u8], f64)> {
-        let (mut skip, mut first) = (ranks.start, self.blocks.len());
+        let mut skip = ranks.start;
+        let mut first = self.blocks.len();
         for (at, block) in self.blocks.iter().enumerate() {
             if skip < block.len() as u64 {
                 first = at;

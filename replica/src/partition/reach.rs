@@ -49,7 +49,8 @@ impl<'a> CallSpan<'a> {
         locate: &'a Locate,
         home: PartitionId,
     ) -> Option<Self> {
-        let (current, (touched, sizes_before, unavailable)) = (Cell::new(home), Default::default());
+        let current = Cell::new(home);
+        let (touched, sizes_before, unavailable) = Default::default();
         let span = Self { cores, held_by_jobs, locate, current, touched, sizes_before, unavailable };
         span.enter(home).is_ok().then_some(span)
     }
@@ -84,7 +85,8 @@ impl<'a> CallSpan<'a> {
         procedures: &dyn Procedures,
         env: WriteEnv,
     ) -> (Result<Written, Failure>, SpanOutcome) {
-        let (start, mut pending) = (txn.savepoint(), PendingWrite::with_notes(env, procedures.is_watched()));
+        let start = txn.savepoint();
+        let mut pending = PendingWrite::with_notes(env, procedures.is_watched());
         // `Keys` needs all its borrows to be equally short.
         let CallSpan { mut cores, held_by_jobs, locate, current, touched, sizes_before, unavailable } = self;
         let borrowed = cores.iter_mut().map(|slots| &mut **slots).collect();
@@ -99,7 +101,8 @@ impl<'a> CallSpan<'a> {
             Some(_) => Err(Failure::NotOfOneKey),
             None => reply.and_then(|reply| Ok(txn.check_budget(0).map(|()| reply)?)),
         };
-        let (is_over_budget, touched) = (txn.is_over_budget(), span.touched.take());
+        let is_over_budget = txn.is_over_budget();
+        let touched = span.touched.take();
         let sizes = std::mem::take(&mut span.sizes_before);
         for id in sizes.keys() {
             span.get_mut(*id).into_iter().for_each(|it| it.end_write(txn, reply.as_ref().err()));

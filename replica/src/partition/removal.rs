@@ -117,7 +117,9 @@ impl Partition {
         if !self.leaves_no_record(txn, Some(open), seen)? {
             return Ok(false);
         }
-        let (prefix, mut sampled, mut bytes) = (record::cells(self.id, &open.key), 0, 0);
+        let prefix = record::cells(self.id, &open.key);
+        let mut sampled = 0;
+        let mut bytes = 0;
         txn.scan(&prefix, &prefix, &mut |path, cell| {
             (sampled, bytes) = (sampled + 1, bytes + (path.len() + cell.len()) as u64);
             if sampled < SAMPLED_CELLS { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

@@ -80,7 +80,9 @@ impl Partition {
         txn: &Txn<'_>,
         after: Option<Cursor>,
     ) -> Result<(StreamedRange, usize), StoreError> {
-        let (mut keys, mut bytes, mut upto) = (Vec::new(), 0, None);
+        let mut keys = Vec::new();
+        let mut bytes = 0;
+        let mut upto = None;
         let start = after.as_ref().map_or(record::keys(self.id), |cursor| record::key_record(self.id, &cursor.key.0));
         let mut paths = Vec::new();
         // A page of keys: a key is at least this large, so that no more are ever needed.
@@ -115,7 +117,8 @@ impl Partition {
 
     /// Returns the residuals of all keys and cells.
     fn all_residuals(&self, txn: &Txn<'_>) -> Result<Vec<(Place, Context)>, StoreError> {
-        let (prefix, mut places) = (record::residuals(self.id), Vec::new());
+        let prefix = record::residuals(self.id);
+        let mut places = Vec::new();
         txn.scan(&prefix, &prefix, &mut |_, place| {
             places.push(record::decode::<Place>(place));
             ControlFlow::Continue(())
@@ -162,7 +165,9 @@ impl Partition {
         bytes: &mut usize,
     ) -> Result<(KeyState, Option<CellId>), StoreError> {
         let open = self.open(txn, key)?;
-        let (mut cells, mut last_cell, mut damaged) = (Vec::new(), None, None);
+        let mut cells = Vec::new();
+        let mut last_cell = None;
+        let mut damaged = None;
         *bytes += 64 + key.len();
         if from.is_none() && !open.record.value.is_empty() {
             *bytes += key::size_of(&open.record.value);
@@ -237,7 +242,8 @@ impl Partition {
 
     fn join_range(&mut self, txn: &mut Txn<'_>, range: &StreamedRange) -> Result<Merged, StoreError> {
         let mut joined = Merged::default();
-        let (no_context, no_cell) = (Context::new(), Cell::new());
+        let no_context = Context::new();
+        let no_cell = Cell::new();
         // Find the range's dots that are ahead of the local clock. On a new owner that would be nearly all, and it
         // serves few reads before the stream ends, so it counts only those that will be ahead then.
         let mut covered = self.meta.clock.clone();

@@ -43,7 +43,9 @@ impl Partition {
             return Ok(Backlog::Stream);
         }
         let Some(touched) = self.touched_by(txn, &missing)? else { return Ok(Backlog::Stream) };
-        let (mut keys, mut bytes, mut left) = (Vec::new(), 0, touched.len());
+        let mut keys = Vec::new();
+        let mut bytes = 0;
+        let mut left = touched.len();
         for (key, events) in touched {
             let Some(room) = self.max_answer_bytes.checked_sub(bytes).filter(|room| *room > 0) else { break };
             let (state, is_all) = if events.iter().any(|(_, place)| matches!(place, Place::Key(_))) {
@@ -119,7 +121,9 @@ impl Partition {
             }
         }
         let open = self.open(txn, &key)?;
-        let (mut cells, mut events, mut is_all) = (Vec::new(), Vec::new(), true);
+        let mut cells = Vec::new();
+        let mut events = Vec::new();
+        let mut is_all = true;
         for (id, of_cell) in by_cell {
             let cell = (id.clone(), self.load_cell(txn, &open, id)?.state);
             let bytes = size_of_cell(&cell) + of_cell.iter().map(size_of_event).sum::<usize>();
@@ -147,7 +151,8 @@ impl Partition {
                 joined.add(self.join_cell(txn, &mut open, id, &state.live, &theirs, &keep)?);
             }
             if key.whole {
-                let (unlisted, by_id) = (self.cell_ids(txn, &open)?, key.by_id());
+                let unlisted = self.cell_ids(txn, &open)?;
+                let by_id = key.by_id();
                 for id in unlisted.into_iter().filter(|id| !by_id.contains_key(id)) {
                     let theirs = [clock, residual, &key.residual];
                     let empty = CellState::default();

@@ -120,8 +120,10 @@ impl Partition {
         ttls: &Ttls,
         pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
-        let (now_ms, sweep) = (pending.now_ms(), pending.env.sweep);
-        let (cutoff, has_passed) = (ttls.cutoff(now_ms), ttls.key_ms().is_some_and(|ms| ms <= now_ms));
+        let now_ms = pending.now_ms();
+        let sweep = pending.env.sweep;
+        let cutoff = ttls.cutoff(now_ms);
+        let has_passed = ttls.key_ms().is_some_and(|ms| ms <= now_ms);
         let expired = self.expired(txn, open, ttls, now_ms)?;
         let was_present = open.record.is_present();
         // A sweep forgets an expiry only when that is due, and a TTL that has not passed may be that of concurrent writes.
@@ -192,8 +194,8 @@ impl Partition {
         open: &mut OpenKey,
         pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
-        let (cell, string) =
-            (self.load_cell(txn, open, CellId::deadline())?.state.live, open.record.value.live.clone());
+        let cell = self.load_cell(txn, open, CellId::deadline())?.state.live;
+        let string = open.record.value.live.clone();
         let is_of_key = |labels: &[Label<Actor>]| {
             !is_expiry_marker(labels) && (labels.is_empty() || !labels.iter().all(is_value_ttl))
         };
@@ -266,7 +268,9 @@ impl Partition {
         if !open.record.has_ttl && before.last_expired_at.is_none() {
             return Ok(());
         }
-        let (mut values, mut has_other, mut keeps) = (Vec::new(), false, true);
+        let mut values = Vec::new();
+        let mut has_other = false;
+        let mut keeps = true;
         for change in &pending.changes[before.event_count..] {
             let kind = if let Place::Cell(_, id) = &change.place { Some(id.kind) } else { None };
             match (kind, &change.entry) {

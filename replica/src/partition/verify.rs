@@ -220,7 +220,8 @@ impl Partition {
 
     /// Returns the paths of the keys that the scrub reads next: one more than `max_keys`, if there are as many.
     fn next_to_scrub(&mut self, txn: &Txn<'_>, max_keys: usize) -> Result<Vec<Vec<u8>>, StoreError> {
-        let (prefix, mut paths) = (record::keys(self.id), Vec::new());
+        let prefix = record::keys(self.id);
+        let mut paths = Vec::new();
         let last = self.checksums.scrub.get_or_insert_default().last_path.clone();
         txn.scan(&prefix, last.as_deref().unwrap_or(&prefix), &mut |path, _| {
             if last.as_deref() != Some(path) {
@@ -443,7 +444,8 @@ impl Partition {
 
     /// The keys of a leaf with their digests.
     pub(crate) fn digests_of(&self, txn: &Txn<'_>, leaf: usize) -> Result<BTreeMap<Vec<u8>, u64>, StoreError> {
-        let (mut digests, mut damaged) = (BTreeMap::new(), None);
+        let mut digests = BTreeMap::new();
+        let mut damaged = None;
         if leaf >= LEAVES {
             return Ok(digests);
         }
@@ -481,7 +483,9 @@ impl Partition {
         txn: &mut Txn<'_>,
         theirs: &KeyState,
     ) -> Result<(Vec<Change>, Merged), StoreError> {
-        let (key, mut changes, empty) = (theirs.key.0.clone(), Vec::new(), Cell::new());
+        let key = theirs.key.0.clone();
+        let mut changes = Vec::new();
+        let empty = Cell::new();
         self.rank_indexes.get_mut().invalidate(&key);
         // Their clock, which excludes the events minted below.
         let clock = self.meta.clock.clone();
@@ -529,7 +533,8 @@ impl Partition {
         marks: &[Seen],
         (old, entry): (Dot, Entry),
     ) -> Result<Vec<Change>, StoreError> {
-        let (seen, at) = ([old].into_iter().collect::<Context>(), entry.at);
+        let seen = [old].into_iter().collect::<Context>();
+        let at = entry.at;
         let Content::Tally(tally) = &entry.content else {
             return Ok(vec![self.put_entry(txn, open, id, entry, seen)?]);
         };

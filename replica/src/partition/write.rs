@@ -457,7 +457,8 @@ impl Partition {
             return Ok(Vec::new());
         }
         txn.check_budget(open.record.cell_count)?;
-        let (mut cells, mut resets) = (CellCursor::new(self.id, open), Vec::new());
+        let mut cells = CellCursor::new(self.id, open);
+        let mut resets = Vec::new();
         while let Some(listed) = cells.next(txn)? {
             let cell = self.load_listed(txn, open, listed)?;
             seen.extend(cell.state.live.dots().copied());

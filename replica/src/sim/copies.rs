@@ -62,8 +62,11 @@ impl World<'_> {
     fn start_copy(&mut self, original: usize) {
         self.count(Fault::Copied);
         self.quorum_check.disable();
-        let (node, copy) = (&self.nodes[original], self.nodes.len());
-        let (id, incarnation, members) = (node.id, node.incarnation, node.saved_members.clone());
+        let node = &self.nodes[original];
+        let copy = self.nodes.len();
+        let id = node.id;
+        let incarnation = node.incarnation;
+        let members = node.saved_members.clone();
         let mut disk = Disk::default();
         disk.restore(node.disk.durable().clone());
         self.nodes[original].is_restored = true;
@@ -165,7 +168,8 @@ impl World<'_> {
 
     /// Returns whether a message is accepted. It is not if another process now has the sender's id.
     pub(super) fn is_accepted(&mut self, from: usize, to: usize) -> bool {
-        let (now_ms, sender) = (self.now_ms, self.nodes[from].id);
+        let now_ms = self.now_ms;
+        let sender = self.nodes[from].id;
         let Some(connection) = self.connections.open.get_mut(&(from, to)) else { return true };
         if now_ms < connection.last_seen_ms + KEEPALIVE_MS {
             return true;

@@ -260,7 +260,8 @@ impl World<'_> {
         if contents.iter().any(|other| *other != contents[0]) {
             return;
         }
-        let (mut paths, table) = (Vec::new(), [b'K', b'C'][self.rng.below(2)]);
+        let mut paths = Vec::new();
+        let table = [b'K', b'C'][self.rng.below(2)];
         let scanned = crate::Store::scan(&self.nodes[victim].disk.visible, &[table], &[table], &mut |path, _| {
             paths.push(path.to_vec());
             std::ops::ControlFlow::Continue(())

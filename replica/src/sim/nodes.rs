@@ -181,7 +181,8 @@ impl World<'_> {
             self.perform(n, action);
         }
         while let Some(job) = self.nodes[n].process.as_mut().and_then(|(core, _)| core.take_job()) {
-            let (result, boot_id) = (job.run(&self.nodes[n].disk.visible), self.nodes[n].boot_id);
+            let result = job.run(&self.nodes[n].disk.visible);
+            let boot_id = self.nodes[n].boot_id;
             let done = self.now_ms + self.rng.between(1, 30);
             self.schedule(done, SimEvent::JobDone { node: n, boot_id, result });
         }

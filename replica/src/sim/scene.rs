@@ -86,7 +86,8 @@ impl World<'_> {
                 Some((1, self.rng.between(1_800, 3_000)))
             }
             1 => {
-                let (alone, owners) = (self.scenario.isolated_node, self.scenario.owners.clone());
+                let alone = self.scenario.isolated_node;
+                let owners = self.scenario.owners.clone();
                 self.scenario.bridge_node = owners[self.rng.below(owners.len())];
                 self.network.reconnect();
                 for other in (0..self.nodes.len()).filter(|n| *n != self.scenario.bridge_node && *n != alone) {

@@ -49,7 +49,8 @@ impl World<'_> {
         let n = self.rng.below(self.nodes.len());
         if self.nodes[n].capabilities.has(Capabilities::DECISIONS) && self.nodes[n].process.is_some() {
             self.count(Fault::Decision);
-            let (name, value) = (NAMES[self.rng.below(NAMES.len())], self.now_ms.to_string());
+            let name = NAMES[self.rng.below(NAMES.len())];
+            let value = self.now_ms.to_string();
             let value = self.rng.percent(80).then_some(value);
             self.on_cluster(n, |cluster, _, out| {
                 let _ = cluster.decide(name, value.as_ref().map(String::as_bytes), out);

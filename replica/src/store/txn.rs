@@ -243,7 +243,8 @@ mod tests {
 
     #[test]
     fn key_is_hidden_only_if_a_removed_prefix_matches() {
-        let (store, mut rng) = (MemoryStore::new(), fastrand::Rng::with_seed(1));
+        let store = MemoryStore::new();
+        let mut rng = fastrand::Rng::with_seed(1);
         let mut name = |length| (0..rng.usize(length)).map(|_| rng.u8(1..4)).collect::<Vec<u8>>();
         let prefixes: Vec<_> = (0..200).map(|_| name(5..9)).collect();
         let mut txn = Txn::new(&store, super::Edits::new());
@@ -255,14 +256,16 @@ mod tests {
 
     #[test]
     fn rollback_undoes_edits_made_after_the_savepoint() {
-        let (store, key) = (MemoryStore::new(), |n: u8| vec![n]);
+        let store = MemoryStore::new();
+        let key = |n: u8| vec![n];
         for edits in [super::Edits::new(), [(key(1), None), (key(2), Some(key(2)))].into()] {
             let mut txn = Txn::new(&store, edits.clone());
             let first = txn.savepoint();
             assert!(!txn.has_changed_since(&first));
             txn.put(key(2), key(3));
             txn.remove(key(4));
-            let (then, second) = (txn.edits.clone(), txn.savepoint());
+            let then = txn.edits.clone();
+            let second = txn.savepoint();
             txn.put(key(1), key(5));
             txn.put(key(1), key(6));
             txn.remove(key(2));

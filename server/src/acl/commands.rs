@@ -77,7 +77,8 @@ impl Commands {
 
     /// `@category`, `command` or `command|subcommand`.
     pub(super) fn apply(&mut self, effect: Effect, text: &str) -> Result<(), RuleError> {
-        let (catalog, text) = (Catalog::get(), text.to_ascii_lowercase());
+        let catalog = Catalog::get();
+        let text = text.to_ascii_lowercase();
         if text == "@all" {
             *self = Self::new(effect);
             return Ok(());

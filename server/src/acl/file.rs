@@ -13,7 +13,8 @@ use crate::os::files;
 pub(super) fn read(path: &Path) -> Result<BTreeMap<String, Definition>, String> {
     let shown = path.display();
     let text = files::read_text(path).map_err(|why| format!("Error loading ACLs, opening file '{shown}': {why}"))?;
-    let (mut users, mut errors) = (BTreeMap::new(), Vec::new());
+    let mut users = BTreeMap::new();
+    let mut errors = Vec::new();
     for (number, line) in text.split(|byte| *byte == b'\n').enumerate() {
         let line = line.trim_ascii();
         if line.is_empty() || line.starts_with(b"#") {

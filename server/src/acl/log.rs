@@ -73,7 +73,8 @@ impl AclLog {
     ) {
         let (object, user): (String, String) =
             (object.chars().take(MAX_NAME_CHARS).collect(), user.chars().take(MAX_NAME_CHARS).collect());
-        let (updated_at, now_ms) = (Instant::now(), wall_ms());
+        let updated_at = Instant::now();
+        let now_ms = wall_ms();
         self.with(|entries| {
             let is_same = |entry: &&mut Entry| {
                 let known = (entry.reason, entry.context, &entry.object, &entry.user);
@@ -84,7 +85,9 @@ impl AclLog {
                     (entry.count + 1, now_ms, updated_at, client);
                 return;
             }
-            let (id, created_ms, updated_ms) = (entries.next_id, now_ms, now_ms);
+            let id = entries.next_id;
+            let created_ms = now_ms;
+            let updated_ms = now_ms;
             entries.next_id += 1;
             let entry =
                 Entry { id, count: 1, reason, context, object, user, client, created_ms, updated_ms, updated_at };

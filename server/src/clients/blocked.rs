@@ -182,7 +182,8 @@ mod tests {
 
     #[test]
     fn blocked_client_pops_only_if_elements_outnumber_the_clients_ahead() {
-        let (all, keys) = (WaitingClients::default(), [b"q".to_vec()]);
+        let all = WaitingClients::default();
+        let keys = [b"q".to_vec()];
         let _others = [all.enter(&keys, 1, None), all.enter(&keys, 2, Some(Score))];
         let [first, second] = [3, 4].map(|client| all.enter(&keys, client, Some(Item)));
         assert_eq!([first.has_turn(b"q", 1), second.has_turn(b"q", 1), second.has_turn(b"q", 2)], [true, false, true]);

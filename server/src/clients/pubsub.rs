@@ -276,7 +276,8 @@ mod tests {
     #[test]
     fn backlog_limit_counts_channel_and_pattern_names() {
         const NAME_BYTES: usize = 1024 * 1024;
-        let (pubsub, channel) = (PubSub::default(), vec![b'c'; NAME_BYTES]);
+        let pubsub = PubSub::default();
+        let channel = vec![b'c'; NAME_BYTES];
         let pattern = [&channel[1..], b"*"].concat();
         let ((one, mut messages), (other, mut matched)) = (Subscriber::new(1), Subscriber::new(2));
         pubsub.subscribe(Topic::Channel, &channel, &one);

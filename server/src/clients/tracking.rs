@@ -237,7 +237,8 @@ impl Tables {
         let is_new = match self.keys.get_mut(key) {
             Some(known) => known.readers.insert(id),
             None => {
-                let (name, arrival) = (Arc::<[u8]>::from(key), self.next_arrival);
+                let name = Arc::<[u8]>::from(key);
+                let arrival = self.next_arrival;
                 self.next_arrival += 1;
                 self.bytes += key.len();
                 self.by_arrival.insert(arrival, Arc::clone(&name));
@@ -328,7 +329,8 @@ mod tests {
 
     #[test]
     fn keys_evicted_from_a_full_table_are_invalidated() {
-        let (tracking, (client, mut messages)) = (Tracking::default(), client(1));
+        let tracking = Tracking::default();
+        let (client, mut messages) = client(1);
         tracking.enter(&client, Arc::clone(&client), None, OwnWrites::Notified);
         for n in 0..100 {
             tracking.track(1, format!("k{n}").as_bytes(), 10);
@@ -341,7 +343,8 @@ mod tests {
 
     #[test]
     fn table_evicts_the_oldest_key_at_the_key_or_byte_limit() {
-        let (tracking, (client, mut messages)) = (Tracking::default(), client(1));
+        let tracking = Tracking::default();
+        let (client, mut messages) = client(1);
         tracking.enter(&client, Arc::clone(&client), None, OwnWrites::Notified);
         ["a", "b", "a", "c"].iter().for_each(|key| tracking.track(1, key.as_bytes(), 2));
         assert_eq!(received(&mut messages), [invalidation("a")]);
@@ -359,7 +362,9 @@ mod tests {
 
     #[test]
     fn keys_of_disconnected_clients_are_swept_as_others_read() {
-        let (tracking, (gone, _), (stays, mut messages)) = (Tracking::default(), client(1), client(2));
+        let tracking = Tracking::default();
+        let (gone, _) = client(1);
+        let (stays, mut messages) = client(2);
         tracking.enter(&gone, Arc::clone(&gone), None, OwnWrites::Notified);
         tracking.enter(&stays, Arc::clone(&stays), None, OwnWrites::Notified);
         let key = |n: usize| format!("k{n:03}");
@@ -374,7 +379,9 @@ mod tests {
 
     #[test]
     fn change_invalidates_once_for_readers_and_every_time_for_bcast_prefixes() {
-        let (tracking, (reader, mut read), (follower, mut followed)) = (Tracking::default(), client(1), client(2));
+        let tracking = Tracking::default();
+        let (reader, mut read) = client(1);
+        let (follower, mut followed) = client(2);
         tracking.enter(&reader, Arc::clone(&reader), None, OwnWrites::Notified);
         tracking.enter(&follower, Arc::clone(&follower), Some(vec![b"a".to_vec()]), OwnWrites::Notified);
         tracking.track(1, b"a1", 10);

@@ -113,7 +113,8 @@ fn required_permissions<'a>(command: &Command, arguments: &Arguments<'a>) -> Req
     if command.has(Flags::NO_AUTH) {
         return Required::default();
     }
-    let (catalog, sub) = (Catalog::get(), find_sub(command, arguments));
+    let catalog = Catalog::get();
+    let sub = find_sub(command, arguments);
     let id = match sub {
         Some(sub) => catalog.find(&format!("{}|{}", command.name, sub.name).to_ascii_lowercase()),
         None => Some(catalog.id_of(command.name)),

@@ -52,10 +52,12 @@ pub(crate) fn around_call(
     run: impl FnOnce(&mut Keys<'_, '_>) -> Result<Reply, Failure>,
 ) -> Result<Reply, Failure> {
     let Some(event) = event(name).filter(|_| keys.takes_notes()) else { return run(keys) };
-    let (before, events) = (Shape::of(keys, key)?, keys.events());
+    let before = Shape::of(keys, key)?;
+    let events = keys.events();
     let reply = run(keys)?;
     let changed = Changed { key, before, after: Shape::of(keys, key)? };
-    let (wrote, exists) = (keys.events() != events, changed.after.kind.is_some());
+    let wrote = keys.events() != events;
+    let exists = changed.after.kind.is_some();
     if changed.is_new() || (wrote && exists && matches!(event, "rename_to" | "copy_to")) {
         keys.note(key, "new");
     }

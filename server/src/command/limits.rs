@@ -100,7 +100,8 @@ impl Dump {
     /// # Errors
     /// The error reply for the client.
     pub fn check(&self, key: &[u8], node: &Node) -> Result<(), Reply> {
-        let (mut cells, mut scores_are_numbers) = (1, true);
+        let mut cells = 1;
+        let mut scores_are_numbers = true;
         match &self.contents {
             Contents::String(value) => check_value(node, &value.0)?,
             Contents::Set(members) => {

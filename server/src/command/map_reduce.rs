@@ -74,7 +74,8 @@ pub(crate) fn map(
     keys: &mut Keys<'_, '_>,
     node: &Arc<Node>,
 ) -> Result<Mapped, Failure> {
-    let ((Job { pattern, what }, wanted), (database, key)) = (Job::decode(job)?, Namespace::split(key));
+    let (Job { pattern, what }, wanted) = Job::decode(job)?;
+    let (database, key) = Namespace::split(key);
     if database != wanted || pattern.is_some_and(|pattern| !glob::matches(&pattern.0, key)) {
         return Ok(Mapped::new());
     }

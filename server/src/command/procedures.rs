@@ -279,7 +279,8 @@ impl Node {
         database: Namespace,
         mut on_progress: impl FnMut(&Sweep),
     ) -> Result<Sweep, Failure> {
-        let (mut sweep, commands) = (Sweep::new(job.encode_for(database), PartitionId::all()), Commands::of(self));
+        let mut sweep = Sweep::new(job.encode_for(database), PartitionId::all());
+        let commands = Commands::of(self);
         let mut in_flight = FuturesUnordered::new();
         loop {
             while let Some((id, request)) = sweep.next_request() {

@@ -41,10 +41,12 @@ pub(super) fn request_with(scope: Scope, node: &Node, key: &[u8], mut operation:
     if let Operation::Write(Write::Call(call)) | Operation::Read(Read::Call(call)) = &mut operation {
         call::in_database(scope.database, call);
     }
-    let (config, chosen) = (&node.config, node.buckets.fill_in(scope.quorums, key));
+    let config = &node.config;
+    let chosen = node.buckets.fill_in(scope.quorums, key);
     let or = |own: Option<u8>, setting: &Setting| own.or(u8::try_from(setting.get()).ok().filter(|n| *n > 0));
     let strict = if config.strict_quorum.get() > 0 { QuorumKind::Strict } else { QuorumKind::Sloppy };
-    let (kind, locality) = (chosen.kind.unwrap_or(strict), chosen.locality.unwrap_or_else(|| config.locality()));
+    let kind = chosen.kind.unwrap_or(strict);
+    let locality = chosen.locality.unwrap_or_else(|| config.locality());
     let quorum = match operation {
         Operation::Write(_) => {
             let nodes = or(chosen.w, &config.write_quorum);
@@ -169,7 +171,8 @@ pub(super) fn call_on_stored(
     options: &RequestOptions,
     node: &Node,
 ) -> Step {
-    let (last, written_key) = (options.last_write.clone(), key.to_vec());
+    let last = options.last_write.clone();
+    let written_key = key.to_vec();
     let request = request_with(options.scope, node, key, Operation::Write(write));
     let finish: Finish = Box::new(move |answers, node| match answers.into_iter().next() {
         Some(Answer::Written(written)) => {
@@ -209,7 +212,9 @@ pub(super) struct Conditional {
 /// By default they use the coordinator's copy. With `conditional-quorum` they use the merged state of a majority of
 /// owners, and fail without one. If no owner is reachable, a key that is not found may still exist, so they fail.
 pub(super) fn send_conditional(calls: Vec<Conditional>, node: &Node, finish: Finish) -> Step {
-    let (mut requests, mut pre_reads, mut indexes) = (Vec::with_capacity(calls.len()), Vec::new(), Vec::new());
+    let mut requests = Vec::with_capacity(calls.len());
+    let mut pre_reads = Vec::new();
+    let mut indexes = Vec::new();
     for (index, Conditional { mut request, keys, read_quorum }) in calls.into_iter().enumerate() {
         let is_blind = matches!(&request.operation, Operation::Write(write) if effects::is_blind(write));
         pre_reads.extend(build_pre_reads(&mut request, &keys, (is_blind, read_quorum), node));
@@ -258,7 +263,8 @@ fn build_pre_reads(
     node: &Node,
 ) -> Vec<Request> {
     let keys: BTreeSet<&Vec<u8>> = keys.iter().collect();
-    let (partition, locality) = (request.partition, request.quorum.locality);
+    let partition = request.partition;
+    let locality = request.quorum.locality;
     if node.config.conditional_quorum.get() == 0 {
         let reads = reads.filter(|_| !is_blind);
         let can_skip = is_blind || (reads.is_none() && node.sees_owner(partition));
@@ -337,7 +343,8 @@ pub(super) fn write(session: &Session, node: &Node, key: &[u8], write: Write, re
     if let Err(refused) = check_name(node, key) {
         return refused.into();
     }
-    let (last, written_key) = (session.last_write.clone(), key.to_vec());
+    let last = session.last_write.clone();
+    let written_key = key.to_vec();
     let write_request = values_only(request(session, node, key, Operation::Write(write)));
     Step::ask_one(write_request, move |answer, node| match answer {
         Answer::Written(mut written) => {

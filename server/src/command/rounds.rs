@@ -28,13 +28,15 @@ impl Budget {
         let budget = Arc::new(self);
         let send = |mut request: Request| {
             seen.into_iter().for_each(|seen| seen.demand(&mut request));
-            let ((waits, answer), partition) = (oneshot::channel(), request.partition);
+            let (waits, answer) = oneshot::channel();
+            let partition = request.partition;
             let message = ToWorker::AskWithin { request, waits, budget: Arc::clone(&budget) };
             node.send_to_worker(worker_of(partition, node.workers()), message);
             (partition, answer)
         };
         let window = window(&requests);
-        let (mut answers, mut requests) = (Vec::with_capacity(requests.len()), requests.into_iter());
+        let mut answers = Vec::with_capacity(requests.len());
+        let mut requests = requests.into_iter();
         while requests.len() > 0 {
             let in_flight: Vec<_> = requests.by_ref().take(window).map(send).collect();
             for (partition, answer) in in_flight {

@@ -142,7 +142,9 @@ fn exec(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     if transaction.is_broken {
         return Reply::error("EXECABORT Transaction discarded because of previous errors.").into();
     }
-    let (mut commands, mut local, budget) = (Vec::new(), Vec::new(), Budget::of(node));
+    let mut commands = Vec::new();
+    let mut local = Vec::new();
+    let budget = Budget::of(node);
     let mut database = session.database;
     for (index, mut words) in transaction.commands.into_iter().enumerate() {
         let arguments = Arguments::kept(&words);
@@ -256,7 +258,8 @@ fn keys_of(
     mut database: Namespace,
     node: &Node,
 ) -> (Vec<Vec<u8>>, bool) {
-    let (mut names, mut has_others) = (watched.keys(), false);
+    let mut names = watched.keys();
+    let mut has_others = false;
     for arguments in commands.iter().map(|words| Arguments::kept(words)) {
         let Some(command) = find(arguments.get(0)) else { continue };
         database = selected_database(&arguments, node).unwrap_or(database);
@@ -285,7 +288,8 @@ fn watch(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
     let to_request = |key: &&[u8]| request(session, node, key, Operation::Write(Call::Watch(stored(key)).to_write()));
     let requests = keys.iter().map(to_request).collect();
     let keys: Vec<ByteString> = keys.into_iter().map(stored).collect();
-    let (watched, client) = (Rc::clone(&session.watched), Arc::clone(&session.client));
+    let watched = Rc::clone(&session.watched);
+    let client = Arc::clone(&session.client);
     Step::ask_all(requests, move |answers, node| {
         let mut reply = Reply::ok();
         for (key, answer) in keys.into_iter().zip(answers) {

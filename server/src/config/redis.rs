@@ -114,7 +114,8 @@ pub struct Translated {
 /// # Errors
 /// [`Error::Setting`] if a setting cannot be honoured.
 pub fn translate(arguments: impl Iterator<Item = OsString>, command: &Command) -> Result<Translated, Error> {
-    let (mut arguments, mut translated) = (arguments.peekable(), Translated::default());
+    let mut arguments = arguments.peekable();
+    let mut translated = Translated::default();
     if let Some(file) = arguments.next_if(|first| !first.as_encoded_bytes().starts_with(b"-")) {
         translated.flags.extend(["--config".into(), file]);
     }

@@ -248,7 +248,8 @@ fn toml_settings(text: &str) -> Settings {
     })?;
     let mut settings = Vec::new();
     for (name, value) in table.get_ref() {
-        let (line, name) = (line_of(name.span().start), name.get_ref().as_ref());
+        let line = line_of(name.span().start);
+        let name = name.get_ref().as_ref();
         let value = match value.get_ref() {
             DeValue::String(text) => text.clone().into_owned(),
             DeValue::Integer(number) => to_decimal(number).map_err(|why| (line, format!("{name}: {why}")))?,
@@ -269,8 +270,8 @@ fn toml_settings(text: &str) -> Settings {
 fn redis_settings(text: &[u8]) -> Settings {
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).zip(1..);
     let setting = |(text, line): (&[u8], usize)| {
-        let (text, mut scanner) =
-            ([b" ", text, b"\n"].concat(), Scanner::new(Limits::default(), Access::Authenticated));
+        let text = [b" ", text, b"\n"].concat();
+        let mut scanner = Scanner::new(Limits::default(), Access::Authenticated);
         let Ok(Scan::Command { .. }) = scanner.scan(&text) else {
             return Err((line, "its quotes are unbalanced, or it is too long".to_owned()));
         };

@@ -101,7 +101,8 @@ pub(super) async fn wait(State(app): State<App>, request: Request, next: Next) -
 /// Reads a body. The bytes received so far count against the budget until the handler returns.
 async fn read_body(body: Body, body_chunks: &Arc<Semaphore>) -> Result<(Body, Option<OwnedSemaphorePermit>), Problem> {
     let mut held: Option<OwnedSemaphorePermit> = None;
-    let (mut received, mut parts) = (Vec::new(), body.into_data_stream());
+    let mut received = Vec::new();
+    let mut parts = body.into_data_stream();
     while let Some(part) = timeout(BODY_TIMEOUT, parts.next()).await.map_err(|_| {
         let why = format!("no body data was received for {} s", BODY_TIMEOUT.as_secs());
         problem(StatusCode::REQUEST_TIMEOUT, "TIMEOUT", &why)

@@ -98,10 +98,12 @@ fn user_of(app: &App, headers: &HeaderMap) -> Option<Arc<User>> {
     let (scheme, secret) = given.to_str().ok()?.split_once(' ')?;
     let decoded = STANDARD.decode(secret.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
     let at = decoded.iter().position(|byte| *byte == b':')?;
-    let (name, password) = (&decoded[..at], &decoded[at + 1..]);
+    let name = &decoded[..at];
+    let password = &decoded[at + 1..];
     let user = acl.authenticate(name, password);
     if user.is_none() {
-        let (limit, user_name) = (app.node.config.acl_log_entries.get(), String::from_utf8_lossy(name));
+        let limit = app.node.config.acl_log_entries.get();
+        let user_name = String::from_utf8_lossy(name);
         acl.log.record("auth", LogContext::TopLevel, "HTTP", &user_name, String::new(), limit);
     }
     user

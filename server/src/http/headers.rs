@@ -10,7 +10,8 @@ pub(super) const CONTEXT: HeaderName = HeaderName::from_static("x-dotted-context
 
 /// Refuses the headers that the route does not honour. Only `/kv/<key>` has entity tags.
 pub(super) fn check(method: &Method, path: &str, headers: &HeaderMap) -> Result<(), Problem> {
-    let (has_tags, is_read) = (path.starts_with("/kv/"), [Method::GET, Method::HEAD].contains(method));
+    let has_tags = path.starts_with("/kv/");
+    let is_read = [Method::GET, Method::HEAD].contains(method);
     for (name, value) in headers {
         let is = |wanted: &str| value.as_bytes().eq_ignore_ascii_case(wanted.as_bytes());
         let refused = |why: &str| Err(bad_request(&format!("the header {name} is not supported: {why}")));

@@ -165,7 +165,8 @@ impl KeyRequest {
     }
 
     async fn write(&mut self, uri: &Uri, headers: &HeaderMap, body: &[u8]) -> Result<Response, Problem> {
-        let (key, condition) = (key_in(uri, "/kv/"), Condition::from_headers(headers)?);
+        let key = key_in(uri, "/kv/");
+        let condition = Condition::from_headers(headers)?;
         let options = &self.options;
         if options.ttl_ms.is_some()
             && (options.field.is_some() || matches!(condition, Condition::Context(_) | Condition::IfMatch(_)))

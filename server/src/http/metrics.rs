@@ -113,7 +113,8 @@ pub fn render(node: &Node, keys: Option<i64>, lags: &[Lack]) -> String {
         missing.get_or_create(&between("here")).set(peer_lag.here);
     }
     registry.register("missing_events", "Events missing on the peer (there) or on this node (here)", missing);
-    let (seconds, bytes) = (Family::<Zone, Gauge<f64, AtomicU64>>::default(), Family::<Zone, Gauge>::default());
+    let seconds = Family::<Zone, Gauge<f64, AtomicU64>>::default();
+    let bytes = Family::<Zone, Gauge>::default();
     for (zone, lag) in node.zone_lags.all(&view).into_iter().filter(|(zone, _)| *zone != view.zone(node.id)) {
         let zone = Zone { zone: zone.to_owned() };
         seconds.get_or_create(&zone).set(lag.ms as f64 / 1_000.0);
@@ -145,7 +146,8 @@ fn gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
 }
 
 fn register_storage(registry: &mut Registry, node: &Node) {
-    let (memory, log) = (&node.memory, node.disk.log_stats());
+    let memory = &node.memory;
+    let log = node.disk.log_stats();
     for (name, help, value) in [
         ("stored_keys", "Keys that this node stores, as one of their replicas", memory.keys()),
         (

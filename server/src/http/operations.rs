@@ -51,7 +51,8 @@ pub(super) async fn ready(State(app): State<App>) -> Response {
 
 pub(super) async fn metrics(State(app): State<App>) -> Result<Response, Problem> {
     app.commands.check(&argv(["INFO"]))?;
-    let (keys, entropy) = (app.commands.run(argv(["DBSIZE"])).await, app.commands.run(argv(["DOT.ENTROPY"])).await);
+    let keys = app.commands.run(argv(["DBSIZE"])).await;
+    let entropy = app.commands.run(argv(["DOT.ENTROPY"])).await;
     let keys = if let Reply::Integer(keys) = keys { Some(keys) } else { None };
     let text = metrics::render(&app.node, keys, &lags_in(&json::of(&entropy)));
     Ok(([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text).into_response())

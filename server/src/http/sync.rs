@@ -64,7 +64,8 @@ pub(super) async fn upgrade(
     Extension(from): Extension<SocketAddr>,
     request: Request,
 ) -> Result<Response, Problem> {
-    let (headers, node) = (request.headers(), &app.node);
+    let headers = request.headers();
+    let node = &app.node;
     let has = |name, wanted: &str| header_items(headers, name).any(|item| item.eq_ignore_ascii_case(wanted));
     let is_sync_upgrade = has(header::UPGRADE, "websocket")
         && has(header::SEC_WEBSOCKET_VERSION, "13")

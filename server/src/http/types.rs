@@ -39,7 +39,8 @@ pub(super) async fn read(
         "stream" => argv([b"XRANGE", &key[..], b"-", b"+"]),
         _ => argv([b"ZRANGE", &key[..], b"0", b"-1", b"WITHSCORES"]),
     };
-    let (value, ttl) = (run(command).await, run(argv([b"PTTL", &key[..]])).await);
+    let value = run(command).await;
+    let ttl = run(argv([b"PTTL", &key[..]])).await;
     if let Reply::Error(why) = value {
         return Err(refused(&why));
     }

@@ -140,8 +140,8 @@ mod tests {
 
     #[test]
     fn longest_prefix_supplies_defaults_and_explicit_options_override_them() {
-        let (of_all, of_users) =
-            (Quorums { r: Some(1), ..Quorums::default() }, Quorums { w: Some(3), ..Quorums::default() });
+        let of_all = Quorums { r: Some(1), ..Quorums::default() };
+        let of_users = Quorums { w: Some(3), ..Quorums::default() };
         let buckets = buckets_with(&[(1, "", of_all), (1, "user:", of_users)]);
         assert_eq!(buckets.fill_in(Quorums::default(), b"user:1"), of_users);
         assert_eq!(buckets.fill_in(Quorums::default(), b"users"), of_all);

@@ -134,7 +134,9 @@ impl Document {
         let anchors: Lives = found.of(CellKind::Document).map(|(life, _)| life.to_vec()).collect();
         let notes = found.of(CellKind::Note).filter(|(name, _)| is_part(name));
         let values: Vec<_> = notes.filter_map(|(name, cell)| Some((name, reading::winner(&cell.live)?))).collect();
-        let (mut lives, mut live_parts, mut dead_parts) = (anchors.clone(), Vec::new(), Vec::new());
+        let mut lives = anchors.clone();
+        let mut live_parts = Vec::new();
+        let mut dead_parts = Vec::new();
         for (name, value) in &values {
             let (tags, part): (Lives, _) = postcard::take_from_bytes(value).map_err(|why| damaged(&why))?;
             if !tags.is_disjoint(&anchors) {
@@ -197,7 +199,8 @@ impl Document {
     /// Returns whether changes can be stored without a snapshot. Parts with fewer tags may end before the changes do.
     fn has_room_for(&self, bytes: usize, limit_bytes: u64) -> bool {
         let snapshots: Vec<usize> = self.parts.iter().filter(|it| it.level() == SNAPSHOT).map(|it| it.bytes).collect();
-        let (snapshot, total) = (snapshots.iter().sum::<usize>(), self.bytes() + bytes);
+        let snapshot = snapshots.iter().sum::<usize>();
+        let total = self.bytes() + bytes;
         snapshots.len() < 2
             && self.parts.iter().all(|part| part.has_all_lives || !part.is_in_hub)
             && total - snapshot <= snapshot.max(MIN_CHANGE_BYTES)

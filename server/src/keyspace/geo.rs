@@ -35,7 +35,8 @@ impl Span {
 
     /// The middle of a cell.
     fn center(self, cell: u64) -> f64 {
-        let (cells, scale) = (f64::from(1_u32 << BITS), self.max - self.min);
+        let cells = f64::from(1_u32 << BITS);
+        let scale = self.max - self.min;
         let edge = |cell: u64| self.min + (cell as f64 / cells) * scale;
         let middle = (edge(cell) + edge(cell + 1)) / 2.0;
         middle.clamp(self.min, self.max)

@@ -30,7 +30,8 @@ pub fn describe(report: &MergeReport, view: &View) -> String {
             EntryId::from_name(name).map_or_else(String::new, |id| format!(",\"entry\":\"{id}\""))
         }
     };
-    let (me, from) = (quoted(view.name(view.me).as_bytes()), quoted(view.name(report.from).as_bytes()));
+    let me = quoted(view.name(view.me).as_bytes());
+    let from = quoted(view.name(report.from).as_bytes());
     // Writing into a string does not fail.
     let _ = write!(json, "{part},\"type\":\"{}\",\"node\":{me},\"from\":{from}", type_name(note.cell.kind));
     let _ = write!(json, ",\"in\":{},\"out\":{}", dots(&note.dots_in, view), dots(&note.dots_out, view));

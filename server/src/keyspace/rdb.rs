@@ -75,7 +75,8 @@ impl<R: Read> Snapshot<R> {
 
     /// Returns the next item. At the end it verifies the checksum, and has read nothing beyond it.
     pub(crate) fn next(&mut self) -> Parsed<Option<Item>> {
-        let (input, mut deadline_ms) = (&mut self.input, None);
+        let input = &mut self.input;
+        let mut deadline_ms = None;
         loop {
             match input.byte()? {
                 0xff if self.version < 5 => return Ok(None),
@@ -203,7 +204,8 @@ fn groups<const N: usize>(items: Vec<ByteString>) -> Parsed<Vec<[ByteString; N]>
     if !items.len().is_multiple_of(N) {
         return Err(Unreadable::Damaged("a field or member lacks its value"));
     }
-    let (count, mut items) = (items.len() / N, items.into_iter());
+    let count = items.len() / N;
+    let mut items = items.into_iter();
     Ok((0..count).map(|_| std::array::from_fn(|_| items.next().unwrap_or_default())).collect())
 }
 
@@ -254,7 +256,8 @@ mod tests {
 
     #[test]
     fn random_restore_payloads_of_every_type_never_panic() {
-        let (mut rng, mut read) = (fastrand::Rng::with_seed(7), 0);
+        let mut rng = fastrand::Rng::with_seed(7);
+        let mut read = 0;
         for _ in 0..200_000 {
             let byte = |rng: &mut fastrand::Rng| if rng.bool() { rng.u8(..20) } else { rng.u8(..) };
             let body: Vec<u8> =

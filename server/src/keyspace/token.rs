@@ -135,7 +135,8 @@ mod tests {
 
     /// Seals with a fresh cluster secret.
     fn seals() -> Seals {
-        let (seals, mut decisions) = (Seals::default(), Decisions::default());
+        let seals = Seals::default();
+        let mut decisions = Decisions::default();
         ensure_secret(&mut decisions, observed(1).context.dots().next().expect("one").actor);
         seals.apply(&decisions);
         seals
@@ -149,7 +150,8 @@ mod tests {
     /// A forged token proves no read.
     #[test]
     fn unsealed_token_or_token_of_another_cluster_is_rejected() {
-        let (own, cell) = (seals(), CellId::value());
+        let own = seals();
+        let cell = CellId::value();
         for other in [Seals::default(), seals()] {
             let forged = other.seal(&observed(1), b"cart", &cell);
             assert!(own.unseal(text(&forged).as_bytes(), b"cart", &cell).unwrap_err().is_error());

@@ -56,8 +56,10 @@ pub(crate) fn time_in_buffer(socket: &TcpStream) -> Duration {
     use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
     use nix::sys::time::TimeSpec;
 
-    let (mut first, mut space) = ([0], cmsg_space!(TimeSpec));
-    let (mut into, flags) = ([IoSliceMut::new(&mut first)], MsgFlags::MSG_PEEK | MsgFlags::MSG_DONTWAIT);
+    let mut first = [0];
+    let mut space = cmsg_space!(TimeSpec);
+    let mut into = [IoSliceMut::new(&mut first)];
+    let flags = MsgFlags::MSG_PEEK | MsgFlags::MSG_DONTWAIT;
     let peeked = recvmsg::<()>(socket.as_raw_fd(), &mut into, Some(&mut space), flags);
     let arrived_at = peeked.ok().and_then(|peeked| {
         peeked.cmsgs().ok()?.find_map(|message| match message {
@@ -96,13 +98,15 @@ mod tests {
             let (server, _) = listener.accept().await.unwrap();
             enable_timestamps(&server);
             assert_eq!(time_in_buffer(&server), Duration::ZERO, "there is nothing");
-            let (mut client, mut sent) = (client.into_std().unwrap(), 0);
+            let mut client = client.into_std().unwrap();
+            let mut sent = 0;
             // The kernel starts timestamping shortly after it is enabled.
             while time_in_buffer(&server) < Duration::from_millis(50) {
                 sent += client.write(b"GET k").unwrap();
                 std::thread::sleep(Duration::from_millis(50));
             }
-            let (mut server, mut read) = (server.into_std().unwrap(), vec![0; 2 * sent]);
+            let mut server = server.into_std().unwrap();
+            let mut read = vec![0; 2 * sent];
             assert_eq!(server.read(&mut read).unwrap(), sent, "it is still there");
         });
     }

@@ -87,8 +87,8 @@ impl AccessTable {
 
 impl Memory {
     pub(crate) fn new(workers: usize) -> Self {
-        let (by_worker, (is_eviction_stuck, eviction_needed, eviction_done, access_table)) =
-            ((0..workers).map(|_| WorkerUsage::default()), Default::default());
+        let by_worker = (0..workers).map(|_| WorkerUsage::default());
+        let (is_eviction_stuck, eviction_needed, eviction_done, access_table) = Default::default();
         Self { by_worker: by_worker.collect(), is_eviction_stuck, eviction_needed, eviction_done, access_table }
     }
 
@@ -146,7 +146,8 @@ impl Node {
             0 => 0.0,
             _ => used.saturating_sub(limit - limit / slack) as f64 / of_keys.max(1) as f64,
         };
-        let (memory, stored) = (&self.memory, self.memory.stored_bytes());
+        let memory = &self.memory;
+        let stored = self.memory.stored_bytes();
         let of_memory = beyond(self.config.max_memory.get(), memory.used_bytes(), memory.dataset_bytes());
         of_memory.max(beyond(self.config.max_disk.get(), stored, stored))
     }
@@ -215,8 +216,8 @@ impl Node {
     pub(crate) fn resize_access_table(&self) {
         let limit = self.config.max_memory.get().max(self.config.max_disk.get());
         let counters = (limit / BYTES_PER_COUNTER).clamp(*COUNTERS.start(), *COUNTERS.end()).next_power_of_two();
-        let (counters, is_lfu) =
-            (if self.tracks_access() { counters as usize } else { 0 }, self.config.eviction().is_lfu());
+        let counters = if self.tracks_access() { counters as usize } else { 0 };
+        let is_lfu = self.config.eviction().is_lfu();
         let table = &mut *self.memory.access_table.write().unwrap_or_else(PoisonError::into_inner);
         if table.is_lfu != is_lfu || counters == 0 {
             *table = AccessTable::default();

@@ -90,7 +90,8 @@ impl Node {
 
     /// Does one second's share of renewals, pulls and expiry, or all after a change of the cluster.
     pub(crate) fn renew_rooms(&self) {
-        let (now_ms, is_all_due) = (self.now_ms(), self.rooms.take_new_view());
+        let now_ms = self.now_ms();
+        let is_all_due = self.rooms.take_new_view();
         self.rooms.with(|all| {
             all.retain(|key, room| {
                 let phase = xxh3_64(key) % PULL_S + now_ms / 1_000;
@@ -121,7 +122,8 @@ pub(crate) struct RoomMembership {
 impl RoomMembership {
     /// Enters the room of a key of database 0.
     pub(crate) fn enter(node: &Arc<Node>, key: &[u8], user: &str) -> Self {
-        let (key, member) = (Namespace::default().stored(key).into_owned(), Arc::<Member>::default());
+        let key = Namespace::default().stored(key).into_owned();
+        let member = Arc::<Member>::default();
         let presence = Presence { id: fastrand::u64(..), user: user.to_owned(), ..Presence::default() };
         node.rooms.with(|all| {
             let members = &mut all.entry(key.clone()).or_default().members;

@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn line_ends_and_byte_order_marks_are_normalized() {
-        let (directory, text) = (tempfile::tempdir().unwrap(), "# caf\u{e9}\n\nuser\n");
+        let directory = tempfile::tempdir().unwrap();
+        let text = "# caf\u{e9}\n\nuser\n";
         let path = directory.path().join("text");
         for line_end in ["\n", "\r\n", "\r"] {
             let marked = format!("\u{feff}{}", text.replace('\n', line_end));

@@ -132,8 +132,10 @@ mod tests {
     }
 
     async fn on_link(is_remote: bool, may_be_quiet: bool, test: impl AsyncFnOnce(&LaneSender, &mut Peer, &Counters)) {
-        let ((sender, mut queue), (near, far)) = (lane(Lane::Requests), tokio::io::duplex(1 << 20));
-        let (counters, sequence) = (Counters::default(), || Sequence::new(1, Capabilities::OURS));
+        let (sender, mut queue) = lane(Lane::Requests);
+        let (near, far) = tokio::io::duplex(1 << 20);
+        let counters = Counters::default();
+        let sequence = || Sequence::new(1, Capabilities::OURS);
         let (far, mut back) = tokio::io::split(far);
         queue.set_connected(Some(Capabilities::OURS));
         sender.classify(is_remote, may_be_quiet);
@@ -152,7 +154,8 @@ mod tests {
 
     /// Sends a delta in a frame of its own, and returns whether there was room.
     fn send(sender: &LaneSender, ticket: Ticket) -> bool {
-        let (delta, mut fits) = (Message::Delta(ticket, PartitionId::of_slot(0), AckLevel::Memory, Vec::new()), false);
+        let delta = Message::Delta(ticket, PartitionId::of_slot(0), AckLevel::Memory, Vec::new());
+        let mut fits = false;
         turn::pack([&delta].into_iter(), Capabilities::OURS, |_, frame| fits = sender.send(frame, Duration::ZERO));
         fits
     }

@@ -201,8 +201,10 @@ mod tests {
 
     #[tokio::test(flavor = "current_thread")]
     async fn processed_frame_returns_credit_to_the_sender() {
-        let (lane, limit) = (Lane::Requests, Lane::Requests.credit_bytes());
-        let (credit, mut window) = (Credit::new(lane), SendWindow::new(lane, true));
+        let lane = Lane::Requests;
+        let limit = Lane::Requests.credit_bytes();
+        let credit = Credit::new(lane);
+        let mut window = SendWindow::new(lane, true);
         assert!(window.has_room(10 * limit), "one always may");
         let part = limit / 8 - FRAME_OVERHEAD_BYTES;
         let mut frames: Vec<_> = (0..8).map(|_| credit.acquire(part).expect("there is room")).collect();
@@ -244,7 +246,8 @@ mod tests {
     /// A small frame's credit must come back too, or a large frame behind it waits for ever.
     #[test]
     fn frame_larger_than_the_credit_can_follow_a_small_unreported_one() {
-        let (credit, mut window) = (Credit::new(Lane::Bulk), SendWindow::new(Lane::Bulk, true));
+        let credit = Credit::new(Lane::Bulk);
+        let mut window = SendWindow::new(Lane::Bulk, true);
         drop(credit.acquire(50));
         window.note_sent(50);
         let large = 2 * Lane::Bulk.credit_bytes();

@@ -217,7 +217,8 @@ async fn read_payload(
     limit_bytes: impl Fn() -> usize,
     sequence: &mut Sequence,
 ) -> std::io::Result<Vec<u8>> {
-    let (mut head, head_bytes) = ([0; HEAD_BYTES + 4], HEAD_BYTES + if sequence.transit().is_some() { 4 } else { 0 });
+    let mut head = [0; HEAD_BYTES + 4];
+    let head_bytes = HEAD_BYTES + if sequence.transit().is_some() { 4 } else { 0 };
     stream.read_exact(&mut head[..head_bytes]).await?;
     if sequence.has_heartbeats() && stream.read_u32_le().await? != crc32fast::hash(&head[..head_bytes]) {
         return Err(invalid("a frame header has a bad checksum: it was damaged"));
@@ -227,7 +228,8 @@ async fn read_payload(
     if let Some(transit) = sequence.transit() {
         transit.note(Instant::now(), sent_ms);
     }
-    let (len, mask) = (len as usize, sequence.next_mask());
+    let len = len as usize;
+    let mask = sequence.next_mask();
     let limit_bytes = limit_bytes();
     if len > limit_bytes {
         return Err(invalid(format!("a frame of {len} bytes is over the limit of {limit_bytes}")));
@@ -294,7 +296,8 @@ mod tests {
     #[test]
     fn replayed_skipped_or_foreign_frame_is_refused() {
         let sequence = || Sequence::new(7, Capabilities::OURS);
-        let (mut out, mut writes) = (Vec::new(), sequence());
+        let mut out = Vec::new();
+        let mut writes = sequence();
         (0..2).for_each(|_| append(&mut out, &encode(&beat()), &mut writes));
         let (first, second) = out.split_at(out.len() / 2);
         let mut reads = sequence();

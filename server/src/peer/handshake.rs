@@ -87,7 +87,8 @@ pub enum Reply {
 /// Returns the reason if two nodes are incompatible.
 pub(crate) fn incompatibility(theirs: Versions, their_cluster: ClusterId, our_cluster: ClusterId) -> Option<String> {
     if Versions::OURS.common(theirs).is_none() {
-        let (ours, Versions { oldest, newest }) = (Versions::OURS, theirs);
+        let ours = Versions::OURS;
+        let Versions { oldest, newest } = theirs;
         return Some(format!(
             "it speaks versions {oldest} to {newest} of the peer protocol, this node {} to {}: upgrade through an intermediate release",
             ours.oldest, ours.newest

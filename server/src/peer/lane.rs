@@ -202,11 +202,16 @@ impl LaneQueue {
         mut sequence: Sequence,
         counters: &Counters,
     ) -> std::io::Result<()> {
-        let (mut turn, mut out, mut reports) = (Vec::new(), Vec::new(), [0; 64]);
+        let mut turn = Vec::new();
+        let mut out = Vec::new();
+        let mut reports = [0; 64];
         let mut window = SendWindow::new(self.lane, sequence.has_heartbeats());
-        let (mut beats, mut silent_beats) = (interval_at(Instant::now() + HEARTBEAT_TIME, HEARTBEAT_TIME), 0);
+        let mut beats = interval_at(Instant::now() + HEARTBEAT_TIME, HEARTBEAT_TIME);
+        let mut silent_beats = 0;
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut ready_at, mut idle_beats, mut is_quiet) = (None, 0, false);
+        let mut ready_at = None;
+        let mut idle_beats = 0;
+        let mut is_quiet = false;
         loop {
             tokio::select! {
                 // Read first: only then is it known whether the peer is silent.

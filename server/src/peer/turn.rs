@@ -102,7 +102,8 @@ mod tests {
 
     #[tokio::test]
     async fn peer_without_the_turns_capability_gets_one_frame_per_message() {
-        let (messages, mut sent) = ([forward(1, 10), forward(2, 10)], Vec::new());
+        let messages = [forward(1, 10), forward(2, 10)];
+        let mut sent = Vec::new();
         pack(messages.iter(), Capabilities::default(), |_, frame| sent.push(frame.bytes));
         assert_eq!(sent, messages.map(|message| crate::peer::frame::encode(&PeerFrame::Core(Box::new(message)))));
     }

@@ -15,7 +15,9 @@ pub(crate) struct WithOptions {
 }
 
 pub(crate) fn with_options(arguments: &Arguments<'_>) -> Result<WithOptions, Reply> {
-    let (mut quorums, mut wants_receipt, mut at) = (Quorums::default(), false, 1);
+    let mut quorums = Quorums::default();
+    let mut wants_receipt = false;
+    let mut at = 1;
     while at < arguments.len() {
         let number = parse_integer(arguments.get(at + 1));
         let nodes = || {

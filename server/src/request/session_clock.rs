@@ -62,7 +62,8 @@ impl Seen {
 
     /// Sends a request, within the session if there is one. The request is sent before the future is polled.
     pub fn ask(seen: Option<&Self>, node: &Node, mut request: Request) -> impl Future<Output = Answer> + use<> {
-        let (seen, partition) = (seen.cloned(), request.partition);
+        let seen = seen.cloned();
+        let partition = request.partition;
         seen.iter().for_each(|seen| seen.demand(&mut request));
         let answer = node.ask(request);
         async move {

@@ -48,6 +48,7 @@ pub(crate) fn exists(keys: &Keys<'_, '_>, key: &[u8]) -> Result<bool, Refused> {
 pub(crate) fn index_range(len: usize, from: i64, to: i64) -> std::ops::Range<usize> {
     let len = len as i64;
     let place = |at: i64| if at < 0 { at.saturating_add(len) } else { at };
-    let (from, to) = (place(from).max(0), place(to).min(len - 1));
+    let from = place(from).max(0);
+    let to = place(to).min(len - 1);
     if from > to { 0..0 } else { from as usize..to as usize + 1 }
 }

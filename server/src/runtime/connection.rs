@@ -83,7 +83,8 @@ pub async fn accept(stream: TcpStream, tls: Option<TlsAcceptor>, worker: WorkerR
 
 async fn serve(stream: impl Connected, peer: String, local: String, worker: WorkerRef, node: Arc<Node>) {
     let (session, messages) = Session::new(&node, peer, local);
-    let (id, client) = (session.id, Arc::clone(&session.client));
+    let id = session.id;
+    let client = Arc::clone(&session.client);
     client.note_socket(stream.socket().map(TcpStream::as_raw_fd));
     node.clients.enter(&client);
     let result = tokio::select! {

@@ -48,7 +48,8 @@ pub(crate) async fn keep_links(mut link_requests: UnboundedReceiver<(NodeId, Soc
 }
 
 async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: Arc<Node>) {
-    let (mut refused_since, mut logged_at) = (None, None::<Instant>);
+    let mut refused_since = None;
+    let mut logged_at = None::<Instant>;
     let is_main_lane = queue.lane == Lane::Requests;
     // When the peer closed the connection, unless something else has happened since.
     let mut closed_at = None::<Instant>;

@@ -45,7 +45,8 @@ const NON_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Accepts connections from other nodes.
 pub(crate) async fn accept(listener: TcpListener, node: Arc<Node>) {
     let max_pending = file_limit::for_others(MAX_PENDING_HANDSHAKES);
-    let (mut pending, mut logged_at) = (VecDeque::<Weak<Notify>>::with_capacity(max_pending), None::<Instant>);
+    let mut pending = VecDeque::<Weak<Notify>>::with_capacity(max_pending);
+    let mut logged_at = None::<Instant>;
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
@@ -207,9 +208,11 @@ async fn receive_frames(
     hello: &Hello,
     (connection, mut sequence): (u64, Sequence),
 ) -> std::io::Result<()> {
-    let (from, credit) = (hello.node, Credit::new(hello.lane));
+    let from = hello.node;
+    let credit = Credit::new(hello.lane);
     let (stream, writer) = tokio::io::split(stream);
-    let (reporter, has_heartbeats) = (Arc::clone(&credit), sequence.has_heartbeats());
+    let reporter = Arc::clone(&credit);
+    let has_heartbeats = sequence.has_heartbeats();
     // It ends with the connection.
     let _reporter =
         AbortOnDrop(tokio::task::spawn_local(async move { reporter.send_reports(writer, has_heartbeats).await }));
@@ -224,7 +227,8 @@ async fn receive_frames(
         })?),
     };
     let deadline = Instant::now() + NON_MEMBER_TIMEOUT;
-    let (mut noted_at_ms, mut has_warned) = (0, false);
+    let mut noted_at_ms = 0;
+    let mut has_warned = false;
     loop {
         let (frame, bytes) = if permit.is_none() {
             read(&mut stream, &mut sequence, || MAX_FRAME_BYTES).await?
@@ -391,7 +395,8 @@ fn describe_objection(objection: Objection, hello: &Hello) -> String {
 
 /// Delivers a frame's messages to the workers that serve their partitions.
 fn deliver(node: &Node, from: NodeId, messages: Vec<Message>, credit_guard: CreditGuard, delay: TransitDelay) {
-    let (credit_guard, arrived_at) = (Arc::new(credit_guard), std::time::Instant::now());
+    let credit_guard = Arc::new(credit_guard);
+    let arrived_at = std::time::Instant::now();
     let send = |worker: usize, messages: Vec<Message>| {
         node.send_to_worker(
             worker,

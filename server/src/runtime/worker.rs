@@ -173,7 +173,8 @@ impl Worker {
             .map(|core| core.with_procedures(Arc::new(Commands::of(&node))).with_read_budget(node.read_budget.clone()));
         let core = core.map_err(|why| Error::DamagedData { path: node.options.data.clone(), why: why.to_string() })?;
         shards.set(index, Shard { core, disk });
-        let (throttle, shared) = (Throttle::new(&node.latencies), Arc::clone(&node));
+        let throttle = Throttle::new(&node.latencies);
+        let shared = Arc::clone(&node);
         Ok(Self {
             index,
             shards,
@@ -234,7 +235,8 @@ impl Worker {
         for event in waiting {
             let writer = if let Event::Client(id, _) = &event { self.writers.get(id).copied() } else { None };
             for (event, writer) in writer.map(|_| (Event::Due, None)).into_iter().chain([(event, writer)]) {
-                let (Shard { core, disk }, mut actions) = (&mut *shard, Vec::new());
+                let Shard { core, disk } = &mut *shard;
+                let mut actions = Vec::new();
                 core.handle(self.now_at(Instant::now()), event, disk, &mut actions);
                 self.backlog_bytes = shard.commit((self.index, &self.node), &mut actions, &mut self.jobs, writer);
                 self.actions.append(&mut actions);
@@ -328,7 +330,8 @@ impl Worker {
 
     /// Returns the disk backlog if it is over the limit.
     fn excess_backlog(&self) -> Option<u64> {
-        let (backlog, limit) = (self.backlog_bytes as u64, self.node.config.backlog_bytes.get());
+        let backlog = self.backlog_bytes as u64;
+        let limit = self.node.config.backlog_bytes.get();
         (backlog > limit / self.node.workers() as u64).then_some(backlog)
     }
 
@@ -366,7 +369,8 @@ impl Worker {
     }
 
     fn handle_frame(&mut self, frame: FromPeer) {
-        let (FromPeer { from, messages, credit_guard, arrived_at, delay }, mut at) = (frame, Instant::now());
+        let FromPeer { from, messages, credit_guard, arrived_at, delay } = frame;
+        let mut at = Instant::now();
         for message in messages {
             if !message.is_request() {
                 self.handle_at(self.now_at(at), Event::Peer(from, message), None);

@@ -38,7 +38,8 @@ pub(super) async fn make_room(node: &Node) -> bool {
 /// Evicts some keys. Returns whether it did, or there was no need any more.
 async fn evict_round(node: &Node) -> bool {
     let wanted = ((node.share_to_evict() * node.memory.keys() as f64).ceil() as usize).clamp(1, ROUND_KEYS);
-    let (view, samples) = (node.view(), MIN_SAMPLES.max(wanted * SAMPLES_PER_KEY));
+    let view = node.view();
+    let samples = MIN_SAMPLES.max(wanted * SAMPLES_PER_KEY);
     let is_owned = |partition: &PartitionId| view.replicas(*partition).contains(node.id);
     let mut partitions: Vec<_> = PartitionId::all().take(node.slots.partitions().into()).filter(is_owned).collect();
     fastrand::shuffle(&mut partitions);

@@ -70,7 +70,8 @@ pub(crate) async fn start_network(node: &Arc<Node>, network: Network) -> Result<
     tokio::task::spawn_local(async move {
         wait_for_contact(&node).await;
         wait_for_decisions(&node).await;
-        let (files, wanted) = (file_limit::for_clients(), node.config.max_clients.get());
+        let files = file_limit::for_clients();
+        let wanted = node.config.max_clients.get();
         if files < wanted {
             tracing::warn!(
                 "accepting at most {files} clients, not {wanted} (maxclients): allow more open files (ulimit -n, LimitNOFILE=)"
@@ -148,7 +149,8 @@ async fn send_and_close(mut stream: impl Duplex, why: &[u8]) -> std::io::Result<
 
 /// Assigns connections to the workers round-robin.
 async fn accept(port: &Listener, node: Arc<Node>) {
-    let (lingering, files) = (Arc::new(Semaphore::new(MAX_LINGERING)), file_limit::for_clients());
+    let lingering = Arc::new(Semaphore::new(MAX_LINGERING));
+    let files = file_limit::for_clients();
     let acquire = |from: &dyn std::fmt::Display| {
         let permit = node.clients.try_permit(node.config.max_clients.get().min(files));
         if permit.is_none() {

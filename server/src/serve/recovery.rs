@@ -45,7 +45,8 @@ pub(crate) struct Opened {
 pub(crate) fn open(options: &ServeOptions, losses: &Losses) -> Result<Opened, Error> {
     if options.is_in_memory() {
         let records = engine::open(EngineKind::Memory, &options.data)?;
-        let (identity, decisions) = (Identity::fresh().next(), Decisions::default());
+        let identity = Identity::fresh().next();
+        let decisions = Decisions::default();
         return Ok(Opened {
             identity,
             members: None,
@@ -110,7 +111,8 @@ fn read_node_records(records: &dyn Engine) -> Result<NodeRecords, EngineError> {
 /// # Errors
 /// If the failure is the system's: too many open files, for example, is not damage.
 fn first_unreadable(records: &Arc<dyn Engine>) -> Result<Option<(PartitionId, replica::StoreError)>, EngineError> {
-    let (view, dummy) = (Disk::read_only(Arc::clone(records)), Identity::fresh());
+    let view = Disk::read_only(Arc::clone(records));
+    let dummy = Identity::fresh();
     let dummy = Actor { node: dummy.node, incarnation: dummy.incarnation };
     let load =
         |partitions: &[PartitionId]| Core::new(dummy, Settings::default(), partitions.iter().copied(), &view).map(drop);

@@ -48,7 +48,8 @@ const LEAVE_NOTICES: u32 = 5;
 
 /// Stops serving clients and peers. Acknowledged writes may not be on disk yet.
 pub(crate) async fn run(node: &Arc<Node>) {
-    let (began, limit) = (Instant::now(), Duration::from_millis(node.options.drain_ms));
+    let began = Instant::now();
+    let limit = Duration::from_millis(node.options.drain_ms);
     let open = || node.clients.count() + node.drain.http_connections.load(Ordering::Acquire);
     let connections = open();
     tracing::info!(connections, limit_ms = node.options.drain_ms, "shutting down: finishing the commands in flight");
@@ -60,7 +61,8 @@ pub(crate) async fn run(node: &Arc<Node>) {
     while open() > 0 && began.elapsed() < limit {
         tokio::time::sleep(POLL_TIME).await;
     }
-    let (left, took_ms) = (open(), began.elapsed().as_millis() as u64);
+    let left = open();
+    let took_ms = began.elapsed().as_millis() as u64;
     if left > 0 {
         tracing::warn!(connections = left, took_ms, "some connections did not finish within --drain-ms");
     }

@@ -336,7 +336,10 @@ fn start_threads(node: &Arc<Node>, receivers: Vec<UnboundedReceiver<ToWorker>>, 
     let workers = receivers.len();
     let shards = Shards::new(workers);
     for (index, inbox) in receivers.into_iter().enumerate() {
-        let (node, shards, started, network) = (Arc::clone(node), shards.clone(), started.clone(), network.take());
+        let node = Arc::clone(node);
+        let shards = shards.clone();
+        let started = started.clone();
+        let network = network.take();
         let thread = std::thread::Builder::new().name(format!("worker-{index}")).stack_size(STACK_BYTES);
         let body = move || {
             let _abort_on_panic = worker::AbortOnPanic;

@@ -93,7 +93,8 @@ pub(super) fn start_threads(node: &Arc<Node>, needs_bootstrap: bool) -> Result<(
     tasks
         .into_iter()
         .try_for_each(|task| {
-            let (runtime, node) = (Builder::new_current_thread().enable_time().build()?, Arc::clone(node));
+            let runtime = Builder::new_current_thread().enable_time().build()?;
+            let node = Arc::clone(node);
             std::thread::Builder::new()
                 .name(task.name().to_owned())
                 .spawn(move || runtime.block_on(repeat(task, node)))
@@ -359,7 +360,8 @@ impl Task for Compaction {
 
     async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
         let megabytes = || node.disk.table_bytes().unwrap_or(0) >> 20;
-        let (before, began) = (megabytes(), Instant::now());
+        let before = megabytes();
+        let began = Instant::now();
         let live_before = node.live_bytes.total().unwrap_or(0);
         let compacted = node.disk.compact();
         match &compacted {

@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn bytes_left_by_a_compaction_do_not_trigger_another() {
-        let (mut policy, usage) = (Policy::default(), megabytes(240, 0, 1_000));
+        let mut policy = Policy::default();
+        let usage = megabytes(240, 0, 1_000);
         policy.record_compaction(usage);
         assert!(!policy.is_due(usage) && !policy.is_due(usage));
     }

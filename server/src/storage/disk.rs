@@ -121,7 +121,8 @@ impl Disk {
         durability: Durability,
         on_progress: OnProgress,
     ) -> Result<Self, Error> {
-        let ((jobs, queue), checkpoint_requests) = (channel(), log.is_some().then(Arc::<AtomicU64>::default));
+        let (jobs, queue) = channel();
+        let checkpoint_requests = log.is_some().then(Arc::<AtomicU64>::default);
         let checkpointer =
             log.clone().zip(checkpoint_requests.clone()).map(|(log, it)| Checkpointer::start(log, it)).transpose();
         let writer = Writer::new(Arc::clone(&records), checkpointer.map_err(Error::Thread)?, durability, on_progress);

@@ -323,7 +323,8 @@ fn open_logged(kind: EngineKind, path: &Path, ledger: Ledger) -> Result<Logged, 
 /// and the journal is removed only afterwards, so an interrupted migration is simply repeated.
 fn migrate(kind: EngineKind, path: &Path, ledger: &Arc<Ledger>) -> Result<(), EngineError> {
     let (engine, groups) = open_checked(kind, path, ledger)?;
-    let (last, required) = (engine.batch_info().number, ledger.entry().last_required_for(&engine));
+    let last = engine.batch_info().number;
+    let required = ledger.entry().last_required_for(&engine);
     if last < required {
         return Err(EngineError::Damaged(format!("the last stored batch is {last}, but batch {required} was written")));
     }
@@ -333,7 +334,8 @@ fn migrate(kind: EngineKind, path: &Path, ledger: &Arc<Ledger>) -> Result<(), En
 
 /// Verifies and opens an engine. For a store without a log, it also returns the changes that its migration needs.
 fn open_checked(kind: EngineKind, path: &Path, ledger: &Arc<Ledger>) -> Result<(Checked, Generation), EngineError> {
-    let (entry, mut groups) = (ledger.entry(), Generation::default());
+    let entry = ledger.entry();
+    let mut groups = Generation::default();
     let raw: Box<dyn Engine> = if kind == EngineKind::Fjall {
         fjall::check(path, &entry)?;
         let opened = fjall::Fjall::open(path)?;

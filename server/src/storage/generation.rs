@@ -103,7 +103,8 @@ impl Record {
 
     /// Replaces the value, in place if its length is the same.
     fn set(&mut self, value: Option<&[u8]>, origin: Origin) {
-        let (from, new) = (self.key_end(), value.unwrap_or_default());
+        let from = self.key_end();
+        let new = value.unwrap_or_default();
         if self.0.len() - from == new.len() {
             (self.0[4], self.0[5]) = (origin as u8, u8::from(value.is_some()));
             self.0[from..].copy_from_slice(new);
@@ -334,7 +335,8 @@ impl Generation {
     fn visible_parts(&self, (from, end): Span<'_>) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         let first = self.removed_prefixes.range::<[u8], _>((Unbounded, Excluded(from))).next_back();
         let within = self.removed_prefixes.range::<[u8], _>((Included(from), end.map_or(Unbounded, Excluded)));
-        let (mut parts, mut from) = (Vec::new(), from.to_vec());
+        let mut parts = Vec::new();
+        let mut from = from.to_vec();
         for prefix in first.into_iter().chain(within) {
             parts.extend((from < *prefix).then(|| (from.clone(), Some(prefix.clone()))));
             let Some(after) = prefix_end(prefix) else { return parts };
@@ -401,7 +403,8 @@ mod tests {
     fn stack_of_generations_matches_a_map_model() {
         for seed in 0..200 {
             let mut random = fastrand::Rng::with_seed(seed);
-            let (mut model, mut stack) = (BTreeMap::<Vec<u8>, Vec<u8>>::new(), vec![Generation::default()]);
+            let mut model = BTreeMap::<Vec<u8>, Vec<u8>>::new();
+            let mut stack = vec![Generation::default()];
             for step in 0..200_u8 {
                 let (one, other) = (key(&mut random), key(&mut random));
                 match random.u8(..20) {
@@ -425,7 +428,8 @@ mod tests {
                 }
                 let found = stack.iter().find_map(|generation| generation.get(&other)).flatten();
                 assert_eq!(found, model.get(&other).map(Vec::as_slice), "seed {seed}");
-                let (end, limit) = (Some(&other[..]).filter(|_| step % 4 > 0), random.usize(1..40));
+                let end = Some(&other[..]).filter(|_| step % 4 > 0);
+                let limit = random.usize(1..40);
                 let within = model.iter().filter(|(key, _)| **key >= one && end.is_none_or(|end| &key[..] < end));
                 for direction in [Direction::Ascending, Direction::Descending] {
                     let (layers, mut seen): (Vec<_>, _) = (stack.iter().collect(), Vec::new());

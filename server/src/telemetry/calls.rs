@@ -50,7 +50,8 @@ impl Calls {
     pub(crate) fn describe(&self, command: u16) -> Option<String> {
         let Counters { calls, total_nanos: nanos, rejected, failed } = self.0.get(usize::from(command))?;
         let [calls, nanos, rejected, failed] = [calls, nanos, rejected, failed].map(|counter| counter.load(Relaxed));
-        let (usec, each) = (nanos / 1_000, nanos as f64 / 1_000.0 / calls.max(1) as f64);
+        let usec = nanos / 1_000;
+        let each = nanos as f64 / 1_000.0 / calls.max(1) as f64;
         (calls + rejected > 0).then(|| {
             format!("calls={calls},usec={usec},usec_per_call={each:.2},rejected_calls={rejected},failed_calls={failed}")
         })

@@ -103,7 +103,8 @@ impl Family {
 
 /// Compares two byte strings in a `const` context.
 pub(crate) const fn is_same(one: &[u8], other: &[u8]) -> bool {
-    let (mut at, mut is_same) = (0, one.len() == other.len());
+    let mut at = 0;
+    let mut is_same = one.len() == other.len();
     while is_same && at < one.len() {
         is_same = one[at] == other[at];
         at += 1;
@@ -128,7 +129,8 @@ impl Latencies {
     /// Returns each used family's count, and the cumulative counts at its non-empty buckets.
     pub(crate) fn histograms(&self) -> Vec<(&'static str, u64, CumulativeCounts)> {
         let of = |(family, histogram): (&&'static str, &Histogram)| {
-            let (mut sum, mut cumulative) = (0, Vec::new());
+            let mut sum = 0;
+            let mut cumulative = Vec::new();
             for (bound, bucket) in BOUNDS_MICROS.iter().chain([&u64::MAX]).zip(&histogram.buckets) {
                 let count = bucket.load(Ordering::Relaxed);
                 sum += count;

@@ -72,7 +72,8 @@ impl Stats {
 
     /// Counts an error reply by its code.
     pub(crate) fn count_error(&self, text: &str) {
-        let (code, mut errors) = (code_of(text), self.lock_errors());
+        let code = code_of(text);
+        let mut errors = self.lock_errors();
         let code = if errors.len() < MAX_ERROR_CODES || errors.contains_key(code) { code } else { OVERFLOW_CODE };
         *errors.entry(code.to_owned()).or_default() += 1;
     }

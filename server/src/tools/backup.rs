@@ -109,7 +109,8 @@ pub fn restore(options: &RestoreOptions) -> Result<(), Error> {
         let why = "the backup has several databases: give an address without a database".to_owned();
         return Err(Error::Setting(options.to.node.to_string(), why));
     }
-    let (mut client, mut existing) = (options.to.connect()?, 0);
+    let mut client = options.to.connect()?;
+    let mut existing = 0;
     for database in databases.into_iter().chain([first]) {
         client.select(database)?;
         existing += number(&client.call(&argv([&b"DBSIZE"[..]]))?);
@@ -150,7 +151,9 @@ fn read_backup(path: &Path, visit: &mut dyn FnMut(Argv) -> Result<(), Error>) ->
     let failed = |why| Error::File(path.to_owned(), why);
     let invalid = |why: &str| Error::NotABackup { path: path.to_owned(), why: why.to_owned() };
     let mut file = BufReader::new(File::open(path).map_err(failed)?);
-    let (mut unread, mut checksum, mut chunk) = (Vec::new(), crc32fast::Hasher::new(), vec![0; SEND_BYTES]);
+    let mut unread = Vec::new();
+    let mut checksum = crc32fast::Hasher::new();
+    let mut chunk = vec![0; SEND_BYTES];
     loop {
         let read = file.read(&mut chunk).map_err(failed)?;
         unread.extend_from_slice(&chunk[..read]);

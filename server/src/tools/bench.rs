@@ -280,7 +280,8 @@ async fn run(
     outcome: Rc<Outcome>,
 ) -> Result<(), Error> {
     let value: Vec<u8> = (0..options.value_bytes).map(|_| fastrand::alphanumeric() as u8).collect();
-    let (mut out, began) = (Vec::new(), Instant::now());
+    let mut out = Vec::new();
+    let began = Instant::now();
     loop {
         let count = outcome.claim(options.pipeline);
         if count == 0 {
@@ -327,7 +328,8 @@ impl Connection {
         let timed_out = |_| failed(std::io::ErrorKind::TimedOut.into());
         timeout(REPLY_TIMEOUT, self.stream.write_all(commands)).await.map_err(timed_out)?.map_err(failed)?;
         timeout(REPLY_TIMEOUT, self.stream.flush()).await.map_err(timed_out)?.map_err(failed)?;
-        let (mut missing, mut consumed) = (count, 0);
+        let mut missing = count;
+        let mut consumed = 0;
         while missing > 0 {
             match decode(&self.unread[consumed..]) {
                 Ok(Some((reply, used))) => {

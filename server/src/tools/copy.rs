@@ -160,7 +160,8 @@ fn copy_database(
     outcome: &mut Outcome,
 ) -> Result<(), Error> {
     let keys = number(&source.from.call(&argv([&b"DBSIZE"[..]]))?);
-    let (bar, mut cursor) = (bar(keys.unsigned_abs(), KEYS_PROGRESS), b"0".to_vec());
+    let bar = bar(keys.unsigned_abs(), KEYS_PROGRESS);
+    let mut cursor = b"0".to_vec();
     loop {
         let mut scan = argv([source.scan_command(), &cursor, b"COUNT", b"1000"]);
         scan.extend(matching.iter().flat_map(|pattern| [b"MATCH".to_vec(), pattern.as_bytes().to_vec()]));

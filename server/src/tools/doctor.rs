@@ -190,7 +190,8 @@ fn check_member(member: &Member, findings: &mut Findings) -> Option<NodeReport> 
 fn fetch_report(name: &str, address: &Address) -> Result<NodeReport, Error> {
     let mut client = Client::connect_with(address, REPLY_TIMEOUT)?;
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64() * 1_000.0;
-    let (mut rtt_ms, mut clock_offset_ms) = (f64::INFINITY, 0.0);
+    let mut rtt_ms = f64::INFINITY;
+    let mut clock_offset_ms = 0.0;
     // The sample with the shortest round trip gives the best estimate of the offset.
     for _ in 0..CLOCK_SAMPLES {
         let before_ms = now();

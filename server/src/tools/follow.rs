@@ -46,7 +46,8 @@ fn read_command(stream: &mut impl BufRead, offset: &mut u64) -> std::io::Result<
     };
     let count = size(stream, '*')?;
     let word = |_| {
-        let (length, mut word) = (size(stream, '$')?, Vec::new());
+        let length = size(stream, '$')?;
+        let mut word = Vec::new();
         stream.take(length).read_to_end(&mut word)?;
         stream.read_exact(&mut [0; 2]).map(|()| word)
     };
@@ -55,7 +56,8 @@ fn read_command(stream: &mut impl BufRead, offset: &mut u64) -> std::io::Result<
 
 /// Returns a flag that SIGINT and SIGTERM set. A second signal ends the process.
 fn interrupt_flag() -> Result<Arc<AtomicBool>, Error> {
-    let ((runtime, mut signals), flag) = (Signals::caught()?, Arc::<AtomicBool>::default());
+    let (runtime, mut signals) = Signals::caught()?;
+    let flag = Arc::<AtomicBool>::default();
     let own = Arc::clone(&flag);
     let wait = move || {
         runtime.block_on(signals.next());
@@ -72,7 +74,8 @@ fn interrupt_flag() -> Result<Arc<AtomicBool>, Error> {
 /// A server is lost or refuses a command, or the process is interrupted while the target is behind.
 pub(super) fn follow(address: &Address, selection: Selection<'_>, to: &mut ServerSink) -> Result<Outcome, Error> {
     let lost = |why| Error::Unreachable(address.to_string(), why);
-    let (mut mirror, mut replica) = (Mirror::new(Client::connect(address)?, selection), Client::connect(address)?);
+    let mut mirror = Mirror::new(Client::connect(address)?, selection);
+    let mut replica = Client::connect(address)?;
     let unsupported = |why: String| {
         Error::Setting(address.to_string(), format!("--follow needs a Redis that accepts replicas: {why}"))
     };

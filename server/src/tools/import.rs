@@ -155,7 +155,8 @@ fn import_from(address: &Address, options: &ImportOptions) -> Result<(), Error> 
         let why = "the source is a member of the target cluster, which already has these keys".to_owned();
         return Err(Error::Setting(address.to_string(), why));
     }
-    let (mut to, selection) = (options.target(client), options.selection(address.database));
+    let mut to = options.target(client);
+    let selection = options.selection(address.database);
     let mut outcome = match options.follow {
         true => follow::follow(address, selection, &mut to)?,
         false => copy(&mut from, selection, &mut to)?,

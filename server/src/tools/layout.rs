@@ -275,7 +275,8 @@ pub(super) fn wait(client: &mut Client, timeout_s: Option<u64>) -> Result<(), Er
             Error::NotWell(format!("{why}; {next}"))
         })?;
         let sum = |name: &str| nodes(&layout).iter().filter_map(|node| named(node, name)).map(number).sum::<i64>();
-        let (bootstrapping, handing_off) = (sum("filling").unsigned_abs(), sum("giving-away").unsigned_abs());
+        let bootstrapping = sum("filling").unsigned_abs();
+        let handing_off = sum("giving-away").unsigned_abs();
         let left = bootstrapping + handing_off;
         let bar = bar.get_or_insert_with(|| bar_of(left));
         bar.set_length(bar.length().unwrap_or(left).max(left));

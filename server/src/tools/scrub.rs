@@ -34,7 +34,9 @@ const POLL_TIME: Duration = Duration::from_secs(1);
 pub fn scrub(options: &ScrubOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     let all = members(&mut client, &options.server)?;
-    let (mut table, mut failed, mut started) = (Table::new(["NODE", "SCRUB"]), Vec::new(), Vec::new());
+    let mut table = Table::new(["NODE", "SCRUB"]);
+    let mut failed = Vec::new();
+    let mut started = Vec::new();
     for member in all.iter().filter(|member| member.is_entry_node || !options.only_this) {
         let outcome = match start_scrub(member) {
             Ok(client) => {
@@ -76,7 +78,10 @@ fn wait(members: &mut [(String, Client)]) -> Result<(), Error> {
     let bar = bar(0, "{pos}/{len} partitions, {elapsed}: {msg}");
     loop {
         std::thread::sleep(POLL_TIME);
-        let (mut read, mut all, mut reading, mut damaged) = (0, 0, Vec::new(), Vec::new());
+        let mut read = 0;
+        let mut all = 0;
+        let mut reading = Vec::new();
+        let mut damaged = Vec::new();
         for (name, client) in members.iter_mut() {
             let status = client.call(&argv([&b"DOT.STATUS"[..]]))?;
             let count = |what: &str| named(&status, "scrub").and_then(|scrub| named(scrub, what)).map_or(0, number);

@@ -74,7 +74,9 @@ pub fn status(options: &StatusOptions) -> Result<(), Error> {
     let heading =
         ["", "NODE", "ALIVE", "ZONE", "CAPACITY", "SERVING", "BOOTSTRAPPING", "HANDING OFF", "BEHIND", "AHEAD"];
     let mut table = Table::new(heading);
-    let (mut silent, mut behind, mut bootstrapping) = (Vec::new(), BTreeSet::new(), 0);
+    let mut silent = Vec::new();
+    let mut behind = BTreeSet::new();
+    let mut bootstrapping = 0;
     for node in named(layout, "nodes").map_or(&[][..], items) {
         let field = |name: &str| named(node, name).map(text).unwrap_or_default();
         let name = field("node");
@@ -112,7 +114,9 @@ pub fn status(options: &StatusOptions) -> Result<(), Error> {
     ));
     let mut faults = Vec::new();
     if !silent.is_empty() {
-        let (count, all, silent) = (silent.len(), table.rows(), silent.join(", "));
+        let count = silent.len();
+        let all = table.rows();
+        let silent = silent.join(", ");
         faults.push(format!("{count} of {all} members are unreachable: {silent}"));
     }
     if of("damage_met") == "1" {

@@ -133,7 +133,8 @@ impl Core {
     /// Asks as many owners as the quorum needs, slow ones last, and all stand-ins.
     pub(super) fn query_quorum(&mut self, step: &mut Step<'_>, task: Task, ticket: Ticket) {
         let Some(view) = self.view.clone() else { return };
-        let (partition, me) = (task.partition, self.me.node);
+        let partition = task.partition;
+        let me = self.me.node;
         let replicas = view.replicas_on(task.route());
         let candidates = self.candidates(task.route());
         let mut queried = Receipt::default();
@@ -141,7 +142,8 @@ impl Core {
         if part == Part::Owner && self.can_be_read(task.route()) {
             queried.record(Holder { node: me, part, medium: AckLevel::Memory });
         }
-        let (mut targets, mut can_hedge) = (Vec::new(), false);
+        let mut targets = Vec::new();
+        let mut can_hedge = false;
         let is_slow = |node: &&NodeId| self.hedges.is_slow(**node);
         let others = || candidates.iter().filter(|node| **node != me);
         for node in others().filter(|node| !is_slow(node)).chain(others().filter(is_slow)) {
@@ -178,7 +180,8 @@ impl Core {
         let Some(pending) = self.pending.get(&ticket) else { return };
         let Awaited::Read(reading) = &pending.awaited else { return };
         for node in from {
-            let (key, read) = (ByteString(reading.key.clone()), reading.read.for_peers());
+            let key = ByteString(reading.key.clone());
+            let read = reading.read.for_peers();
             let fetch = Message::Fetch(ticket, pending.partition, key, read, reading.own_digest);
             step.out.push(Action::Send(*node, fetch));
         }

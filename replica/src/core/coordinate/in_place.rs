@@ -65,7 +65,8 @@ impl Core {
     }
 
     pub(super) fn read_locally(&mut self, step: &mut Step<'_>, origin: Origin, request: Request) {
-        let (route, ticket) = (request.route(), Ticket(self.next_ticket + 1));
+        let route = request.route();
+        let ticket = Ticket(self.next_ticket + 1);
         self.coordinate(step, origin, request, None);
         if self.pending.contains_key(&ticket) {
             self.ordering_queues.entry(route).or_default().reads_in_flight.push(ticket);
@@ -174,7 +175,9 @@ impl Core {
     /// Dispatches queued requests whose predecessors are answered, and fails those that have timed out: in all
     /// partitions, or just in one.
     pub(in crate::core) fn dispatch_queued(&mut self, step: &mut Step<'_>, only: Option<PartitionId>) {
-        let (mut ready, mut timed_out, now_ms) = (Vec::new(), Vec::new(), step.now.mono_ms);
+        let mut ready = Vec::new();
+        let mut timed_out = Vec::new();
+        let now_ms = step.now.mono_ms;
         let routes_of =
             |partition| (Included(Route::from(partition)), Included(Route { partition, locality: Locality::Zone }));
         let drained = self.ordering_queues.extract_if(only.map_or((Unbounded, Unbounded), routes_of), |_, queue| {

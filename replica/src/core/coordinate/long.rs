@@ -10,7 +10,9 @@ use crate::partition::WriteOp;
 impl Core {
     /// Starts a write that has spent its budget again as a job.
     pub(super) fn write_as_job(&mut self, step: &Step<'_>, task: Task, request: Request) {
-        let (env, procedures, started_ms) = (self.env(step.now), Arc::clone(&self.procedures), step.now.mono_ms);
+        let env = self.env(step.now);
+        let procedures = Arc::clone(&self.procedures);
+        let started_ms = step.now.mono_ms;
         let others = self.write_recipients(task).len();
         let has_zones = self.view.as_ref().is_some_and(|view| view.has_zones());
         self.start_job(
@@ -52,7 +54,8 @@ impl Core {
             let request = Request { key, operation: Operation::Read(read), ..request };
             return self.fail_or_forward(step, task.origin, request, failure);
         }
-        let (procedure, now) = (self.prepare_procedure(step, &read), step.now);
+        let procedure = self.prepare_procedure(step, &read);
+        let now = step.now;
         self.start_job(
             task.partition,
             Request { key, operation: Operation::Read(read), ..request },

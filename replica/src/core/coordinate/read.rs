@@ -96,7 +96,8 @@ impl Core {
         found: Option<Found>,
     ) -> Result<(), Box<(Failure, Vec<u8>, Read)>> {
         let Task { origin, partition, has_session, .. } = task;
-        let (me, now_ms) = (self.me.node, step.now.wall_ms);
+        let me = self.me.node;
+        let now_ms = step.now.wall_ms;
         let owns = self.role_of(me, partition) == Part::Owner;
         let own = Holder { node: me, part: self.role_of(me, partition), medium: AckLevel::Memory };
         let can_answer = owns && self.can_be_read(task.route());
@@ -150,7 +151,9 @@ impl Core {
         let sees_owner = self.view.as_ref().is_some_and(|view| view.coordinator(partition).is_some());
         let counts = if owns { can_answer } else { own_digest != 0 && !sees_owner };
         let found = Found { seen: self.session_clock(partition, has_session), ..found };
-        let (differing_digests, queried_nodes, started_ms) = (BTreeMap::new(), Vec::new(), step.now.mono_ms);
+        let differing_digests = BTreeMap::new();
+        let queried_nodes = Vec::new();
+        let started_ms = step.now.mono_ms;
         let can_hedge = false;
         let reading = PendingRead {
             key,
@@ -242,7 +245,8 @@ impl Core {
         } = &mut **reading;
         let mut their_digest = *own_digest;
         // Ignore this node's own later writes: a read must not see the commands that follow it.
-        let (me, then) = (self.me, *start_counter);
+        let me = self.me;
+        let then = *start_counter;
         let now =
             self.partitions[usize::from(pending.partition.number())].as_ref().map_or(then, |local| local.minted());
         let since = dots_minted_between(me, then, now);

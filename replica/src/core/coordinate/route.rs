@@ -71,7 +71,8 @@ impl Core {
             }
             None => {
                 let replicas = view.replicas(partition);
-                let (needed, silent) = (replicas.majority(), replicas.serving.clone());
+                let needed = replicas.majority();
+                let silent = replicas.serving.clone();
                 let answered = Vec::new();
                 step.out.push(origin.fail(Failure::NoQuorum { needed, answered, silent, may_take_effect: false }));
             }
@@ -190,11 +191,11 @@ impl Core {
         let timeout_ms = timeout_ms.saturating_add(slack_ms(timeout_ms));
         let partition = request.partition;
         let counted = if is_read { None } else { self.forwarder_quorum(&request) };
-        let (need, placement_digest) = (
-            counted.unwrap_or(QuorumCounts { locality: request.quorum.locality, ..QuorumCounts::ANY_NODE }),
-            self.view.as_ref().map_or(0, |view| view.placement),
-        );
-        let (has_session, exposure, forwarder) = (false, request.tells, None);
+        let need = counted.unwrap_or(QuorumCounts { locality: request.quorum.locality, ..QuorumCounts::ANY_NODE });
+        let placement_digest = self.view.as_ref().map_or(0, |view| view.placement);
+        let has_session = false;
+        let exposure = request.tells;
+        let forwarder = None;
         let task = Task { origin, partition, need, timeout_ms, has_session, exposure, forwarder, placement_digest };
         let ticket = self.new_ticket();
         if !is_read {

@@ -67,7 +67,8 @@ impl Core {
 
     /// Keeps a request until this node has caught up, and requests peer clocks.
     pub(super) fn wait_for_session(&mut self, step: &mut Step<'_>, origin: Origin, request: Request) {
-        let (partition, deadline_ms) = (request.partition, step.now.mono_ms.saturating_add(self.timeout_ms(&request)));
+        let partition = request.partition;
+        let deadline_ms = step.now.mono_ms.saturating_add(self.timeout_ms(&request));
         let parked = self.session_waiters.entry(partition).or_default();
         parked.push(QueuedRequest { origin, request, deadline_ms });
         if parked.len() == 1 {
@@ -161,7 +162,8 @@ impl Core {
             };
             let holder =
                 |node: &NodeId| Holder { node: *node, part: self.role_of(*node, partition), medium: AckLevel::Memory };
-            let (mut receipt, mut possible) = (Receipt::default(), candidates.clone());
+            let mut receipt = Receipt::default();
+            let mut possible = candidates.clone();
             candidates.iter().filter(|node| has_result(node)).for_each(|node| receipt.record(holder(node)));
             // A stand-in does not pull.
             possible.retain(|node| {

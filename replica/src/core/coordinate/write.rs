@@ -41,8 +41,8 @@ impl Core {
             return Err(Failure::Application(why.as_bytes().into()));
         }
         let stands_in = !self.is_replica(partition);
-        let (limit_bytes, free_bytes) =
-            (self.settings.stand_in_bytes, if stands_in { self.free_hint_bytes() } else { 0 });
+        let limit_bytes = self.settings.stand_in_bytes;
+        let free_bytes = if stands_in { self.free_hint_bytes() } else { 0 };
         if stands_in && free_bytes == 0 {
             self.refused_hint_count += 1;
             return Err(Failure::StandInFull { limit_bytes });

@@ -39,7 +39,8 @@ impl World<'_> {
         let Some((_, cluster)) = self.nodes.iter().find_map(|node| node.process.as_ref()) else {
             return Err("after healing no node runs".to_owned());
         };
-        let (replicas, members) = (cluster.view().replicas(partition()), &cluster.view().members);
+        let replicas = cluster.view().replicas(partition());
+        let members = &cluster.view().members;
         let with_role = members.layouts.iter().map(|(_, layout)| layout.roles.len()).max();
         let with_role = with_role.unwrap_or(self.nodes.iter().filter(|node| !node.is_decommissioned).count());
         if !replicas.filling.is_empty() || replicas.serving.len() != with_role.min(members.replicas().into()) {

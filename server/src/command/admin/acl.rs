@@ -84,7 +84,8 @@ fn end_forbidden_subscriptions(user: &User, session: &mut Session, node: &Node) 
     }
     let clients: Vec<_> = node.clients.all().into_iter().filter(|client| client.belongs_to(user.name())).collect();
     let ids: HashSet<u64> = clients.iter().map(|client| client.id).collect();
-    let (rights, mut to_disconnect) = (user.rights(), HashSet::new());
+    let rights = user.rights();
+    let mut to_disconnect = HashSet::new();
     for (id, topic, name) in node.pubsub.subscriptions_of(&ids) {
         let wanted =
             Required { channels: vec![&name], channels_are_patterns: topic == Topic::Pattern, ..Required::default() };
@@ -141,7 +142,8 @@ fn load_for(session: &mut Session, node: &Node, may_open: bool) -> Result<(), St
 }
 
 fn describe_user(user: &User) -> Reply {
-    let (definition, text) = (user.definition(), |text: &str| Reply::copied(text.as_bytes()));
+    let definition = user.definition();
+    let text = |text: &str| Reply::copied(text.as_bytes());
     let to_pairs = |parts: [(&'static str, Vec<u8>); 3]| parts.map(|(name, value)| (text(name), Reply::bulk(value)));
     let mut selectors = definition.selectors();
     let root = selectors.next().map(to_pairs).into_iter().flatten();
@@ -153,7 +155,8 @@ fn describe_user(user: &User) -> Reply {
 }
 
 fn category(arguments: &Arguments<'_>) -> Reply {
-    let (name, catalog) = (arguments.text(2), Catalog::get());
+    let name = arguments.text(2);
+    let catalog = Catalog::get();
     match CATEGORIES.iter().position(|known| *known == name.to_ascii_lowercase()) {
         Some(at) => Reply::array(catalog.of_category(at).map(|id| catalog.name(id).to_owned())),
         None => Reply::error(format!("ERR Unknown category '{name}'")),

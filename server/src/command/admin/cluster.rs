@@ -150,7 +150,8 @@ fn cluster(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 
 fn slots(ranges: &[SlotRange], view: &View) -> Reply {
     let described = ranges.iter().map(|range| {
-        let (id, member) = (range.coordinator, view.members.nodes.get(&range.coordinator));
+        let id = range.coordinator;
+        let member = view.members.nodes.get(&range.coordinator);
         let node = member.map(|member| {
             Reply::Array(vec![
                 Reply::bulk(host(member)),

@@ -144,7 +144,8 @@ fn quit(_: &Arguments<'_>, session: &mut Session, _: &Arc<Node>) -> Step {
 
 fn authenticate(user: &[u8], password: &[u8], session: &mut Session, node: &Node) -> Result<(), Reply> {
     let Some(user) = node.acl.authenticate(user, password) else {
-        let (command, username) = (session.client.command(), String::from_utf8_lossy(user));
+        let command = session.client.command();
+        let username = String::from_utf8_lossy(user);
         authorize::log(node, session, "auth", LogContext::TopLevel, command, &username);
         return Err(Reply::error("WRONGPASS invalid username-password pair or user is disabled."));
     };
@@ -262,7 +263,12 @@ fn client_type(arguments: &Arguments<'_>, at: usize) -> Result<ClientType, Reply
 /// `KILL address`, or `KILL [ID n] [TYPE t] [ADDR a] [LADDR a] [USER u] [SKIPME yes | no]`, which returns the number of
 /// clients closed.
 fn kill(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Reply {
-    let (mut id, mut kind, mut address, mut local, mut user, mut skips_me) = (None, None, None, None, None, true);
+    let mut id = None;
+    let mut kind = None;
+    let mut address = None;
+    let mut local = None;
+    let mut user = None;
+    let mut skips_me = true;
     let is_old_syntax = arguments.len() == 3;
     if is_old_syntax {
         (address, skips_me) = (Some(arguments.text(2)), false);
@@ -355,7 +361,8 @@ fn pause(arguments: &Arguments<'_>, node: &Node) -> Result<Reply, Reply> {
 }
 
 fn set_library(arguments: &Arguments<'_>, session: &Session) -> Reply {
-    let (option, value) = (arguments.text(2).to_ascii_lowercase(), arguments.get(3));
+    let option = arguments.text(2).to_ascii_lowercase();
+    let value = arguments.get(3);
     if value.len() > MAX_CLIENT_NAME_BYTES || value.iter().any(|byte| !(b'!'..=b'~').contains(byte)) {
         return Reply::error(format!("ERR {option} cannot contain spaces, newlines or special characters."));
     }

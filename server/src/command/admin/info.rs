@@ -67,7 +67,8 @@ fn describe(node: &Node, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[St
     let serving = PartitionId::all().filter(|p| view.replicas(*p).serving.contains(&node.id)).count();
     let bootstrapping = PartitionId::all().filter(|p| view.replicas(*p).filling.contains(&node.id)).count();
     let alive: Vec<String> = view.alive.iter().map(|other| view.name(*other)).collect();
-    let (now_s, uptime_s) = (crate::os::clock::wall_ms() / 1_000, node.started.elapsed().as_secs());
+    let now_s = crate::os::clock::wall_ms() / 1_000;
+    let uptime_s = node.started.elapsed().as_secs();
     let mut text = String::new();
     let mut section = |name: &str, lines: &[(&str, String)]| {
         if !is_wanted(name, wanted) {
@@ -106,8 +107,11 @@ fn describe(node: &Node, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[St
             ("maxclients", node.config.max_clients.get().to_string()),
         ],
     );
-    let (used, max_memory) = (node.memory.used_bytes(), node.config.max_memory.get());
-    let ((resident, peak), (hits, misses), (read, sent)) = (resident_bytes(), node.stats.reads(), node.stats.bytes());
+    let used = node.memory.used_bytes();
+    let max_memory = node.config.max_memory.get();
+    let (resident, peak) = resident_bytes();
+    let (hits, misses) = node.stats.reads();
+    let (read, sent) = node.stats.bytes();
     let errors = node.stats.errors();
     section(
         "Memory",

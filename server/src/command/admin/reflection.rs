@@ -60,7 +60,8 @@ fn list_names(arguments: &Arguments<'_>) -> Result<Vec<String>, Reply> {
     let is_wanted: Box<dyn Fn(&Command) -> bool> = match arguments.len() {
         2 => Box::new(|_| true),
         5 if arguments.is(2, "FILTERBY") => {
-            let (by, value) = (arguments.keyword(3), arguments.text(4).to_ascii_lowercase());
+            let by = arguments.keyword(3);
+            let value = arguments.text(4).to_ascii_lowercase();
             match by.as_str() {
                 // There are no modules.
                 "MODULE" => Box::new(|_| false),

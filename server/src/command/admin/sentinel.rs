@@ -26,7 +26,8 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
 .subcommands(subcommands::SENTINEL)];
 
 fn sentinel(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let (view, reached) = (node.view(), session.client.local_address.parse::<SocketAddr>().ok());
+    let view = node.view();
+    let reached = session.client.local_address.parse::<SocketAddr>().ok();
     let mut own = view.members.nodes.get(&node.id).map_or(node.options.listen, |own| own.client_address);
     if let Some(reached) = reached {
         if own.ip().is_unspecified() {

@@ -93,7 +93,8 @@ fn config_get(arguments: &Arguments<'_>, node: &Node) -> Reply {
     ];
     values.extend(node.config.all().map(|setting| (setting.name, setting.to_string())));
     // Add the startup options that cannot be changed, and the settings without effect.
-    let (fixed, ignored) = (node.options.in_force.iter().filter(|setting| !setting.is_secret), node.config.ignored());
+    let fixed = node.options.in_force.iter().filter(|setting| !setting.is_secret);
+    let ignored = node.config.ignored();
     values.extend(fixed.map(|setting| (&*setting.name, setting.value.clone().unwrap_or_default())));
     values.extend(ignored.iter().map(|(name, value)| (name.as_str(), value.clone())));
     let mut seen = BTreeSet::new();

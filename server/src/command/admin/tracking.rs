@@ -32,8 +32,13 @@ fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Re
     if node.clients.find(session.id).is_none() {
         return Err(Reply::error("ERR CLIENT TRACKING needs a connection of its own to receive invalidation messages"));
     }
-    let (mut redirect, mut prefixes, mut own) = (0, Vec::new(), OwnWrites::Notified);
-    let (mut broadcast, mut opt_in, mut opt_out, mut at) = (false, false, false, 3);
+    let mut redirect = 0;
+    let mut prefixes = Vec::new();
+    let mut own = OwnWrites::Notified;
+    let mut broadcast = false;
+    let mut opt_in = false;
+    let mut opt_out = false;
+    let mut at = 3;
     while at < arguments.len() {
         let has_value = at + 1 < arguments.len();
         match arguments.keyword(at).as_str() {
@@ -209,7 +214,9 @@ pub(crate) fn around(
     choice.has_caching_flag &= matches!(command.name, "CLIENT" | "MULTI" | "DOT.WITH");
     let is_noloop = choice.own == OwnWrites::NoLoop;
     let begin = |session: &mut Session| {
-        let (step, id, node) = (begin(session), session.id, Arc::clone(node));
+        let step = begin(session);
+        let id = session.id;
+        let node = Arc::clone(node);
         step.map_reply(move |reply| {
             // A failed write may still take effect, and the client cannot tell on which keys.
             if is_noloop && matches!(&reply, Reply::Error(why) if why.starts_with("NOQUORUM")) {
@@ -221,7 +228,9 @@ pub(crate) fn around(
     if !is_tracked {
         return begin(session);
     }
-    let (id, limit, node) = (session.id, node.config.tracked_keys.get(), Arc::clone(node));
+    let id = session.id;
+    let limit = node.config.tracked_keys.get();
+    let node = Arc::clone(node);
     keys.iter().for_each(|key| node.tracking.track(id, key, limit));
     begin(session).at_the_end(move || {
         for key in keys {

@@ -95,7 +95,8 @@ impl WaitTarget {
         let deadline = (self.timeout_ms > 0).then(|| Instant::now() + Duration::from_millis(self.timeout_ms));
         let poll = |(key, own): (Vec<u8>, Context)| (request(session, node, &key, self.operation.clone()), own);
         let (polls, node): (Vec<(Request, Context)>, _) = (written.into_iter().map(poll).collect(), Arc::clone(node));
-        let (can_block, wanted) = (session.has_connection(), self.holders);
+        let can_block = session.has_connection();
+        let wanted = self.holders;
         Step::Wait(Box::pin(async move {
             // Keep the highest count: an owner that has confirmed once still holds the write.
             let mut highest = 0;

@@ -158,7 +158,8 @@ fn bitcount(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
         Ok(span) => with_value(arguments, session, node, move |value| {
             let value = value.unwrap_or_default();
             let bits = span.bits(&value, range_of);
-            let (first, last) = (bits.start.div_ceil(8), bits.end / 8);
+            let first = bits.start.div_ceil(8);
+            let last = bits.end / 8;
             if first >= last {
                 return Reply::count(bits.filter(|at| bit(&value, *at)).count());
             }
@@ -231,7 +232,8 @@ fn bitop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
         return Reply::error(format!("ERR BITOP takes up to {MAX_BITOP_KEYS} different keys")).into();
     }
     let (requests, counts): (_, Vec<bool>) = distinct.into_iter().map(|(key, counts)| (read(key), counts)).unzip();
-    let (to, options) = (arguments.get(2).to_vec(), RequestOptions::of(session));
+    let to = arguments.get(2).to_vec();
+    let options = RequestOptions::of(session);
     Step::Ask(
         requests,
         Box::new(move |answers, node| {
@@ -293,7 +295,9 @@ struct Field {
 
 impl Field {
     fn parse_all(arguments: &Arguments<'_>, node: &Node) -> Result<Vec<Self>, Refused> {
-        let (mut fields, mut overflow, mut at) = (Vec::new(), Overflow::Wrap, 2);
+        let mut fields = Vec::new();
+        let mut overflow = Overflow::Wrap;
+        let mut at = 2;
         while at < arguments.len() {
             let word = arguments.keyword(at);
             let arity = if word == "OVERFLOW" {
@@ -399,7 +403,8 @@ fn bitfield(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
     // Grow the value for every write, even one that then fails on overflow.
     let written = fields.iter().filter(|field| !matches!(field.action, Action::Get));
     let bytes = written.map(|field| field.end().div_ceil(8)).max().unwrap_or(0);
-    let (mut replies, mut changed) = (Vec::with_capacity(fields.len()), bytes > value.len());
+    let mut replies = Vec::with_capacity(fields.len());
+    let mut changed = bytes > value.len();
     value.resize(value.len().max(bytes), 0);
     for field in fields {
         let before = field.get(&value);

@@ -167,7 +167,8 @@ pub(crate) fn block_on_move(
     let words: Vec<ByteString> = command.iter().copied().map(ByteString::from).collect();
     let inner = Arguments::kept(&words);
     let Some(spec) = crate::command::spec::registry::find(inner.get(0)) else { return Reply::syntax_error().into() };
-    let (keys, plain) = (spec.keys.of(&inner).unwrap_or_default(), call_for(command, source, session, node));
+    let keys = spec.keys.of(&inner).unwrap_or_default();
+    let plain = call_for(command, source, session, node);
     let request = match node.slots.are_together(keys.iter().copied()) {
         true => plain,
         false if node.spans_slots() => with_cross_slot(plain, &keys, true, node),
@@ -212,7 +213,9 @@ fn begin(attempts: Vec<Attempt>, timeout: &[u8], keys: &[&[u8]], session: &Sessi
     let deadline = (seconds > 0.0).then(|| Instant::now() + Duration::from_secs_f64(seconds));
     let keys: Vec<Vec<u8>> = keys.iter().map(|key| session.database.stored(key).into_owned()).collect();
     // Commands do not block inside a transaction.
-    let (can_block, seen, client) = (session.has_connection(), session.seen.clone(), session.id);
+    let can_block = session.has_connection();
+    let seen = session.seen.clone();
+    let client = session.id;
     // Check all keys in one round.
     let probes = attempts.iter().map(|attempt| attempt.probe.clone()).collect();
     let wait_or_nil = move |attempts: Vec<Attempt>, node: &Arc<Node>| match can_block {

@@ -168,7 +168,8 @@ fn same_key() -> Reply {
 }
 
 fn copy_of(arguments: &Arguments<'_>, source: Namespace, node: &Node) -> Result<Transfer, Reply> {
-    let (mut copy, mut at) = (COPY, 3);
+    let mut copy = COPY;
+    let mut at = 3;
     while at < arguments.len() {
         match arguments.keyword(at).as_str() {
             "REPLACE" => copy.conditions.absent_only = false,
@@ -195,10 +196,13 @@ fn transfer(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, tran
     if let Err(refused) = check_name(node, from).and_then(|()| check_name(node, to)) {
         return refused.into();
     }
-    let (options, from_key, to) = (RequestOptions::of(session), from.to_vec(), to.to_vec());
+    let options = RequestOptions::of(session);
+    let from_key = from.to_vec();
+    let to = to.to_vec();
     Step::ask_one(request(session, node, from, Operation::Read(Read::All)), move |answer, node| {
         let Answer::Found(found) = answer else { return refusal(&answer, node).into() };
-        let (is_long, keys) = (found.cells.len() > LARGE_CELLS, (from_key.clone(), to.clone()));
+        let is_long = found.cells.len() > LARGE_CELLS;
+        let keys = (from_key.clone(), to.clone());
         let writes = move || transfer.writes(found, keys);
         Background::then(is_long, node, writes, move |writes, node| {
             let Some((put, removal)) = writes else { return (transfer.missing_reply)().into() };
@@ -242,7 +246,8 @@ fn copy_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node:
 }
 
 fn move_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (key, database) = (arguments.get(1), Some(arguments.database(2, node)?));
+    let key = arguments.get(1);
+    let database = Some(arguments.database(2, node)?);
     if database == keys.namespace() {
         return Err(same_key().into());
     }
@@ -287,7 +292,9 @@ fn dump(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
 }
 
 fn restore(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (mut replaces, mut is_absolute, mut at) = (false, false, 4);
+    let mut replaces = false;
+    let mut is_absolute = false;
+    let mut at = 4;
     while at < arguments.len() {
         match arguments.keyword(at).as_str() {
             "REPLACE" => replaces = true,
@@ -323,10 +330,8 @@ fn object(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
     let sub = arguments.keyword(1);
     match (sub.as_str(), arguments.len()) {
         ("ENCODING" | "REFCOUNT" | "IDLETIME" | "FREQ", 3) => {
-            let (policy, used) = (
-                node.config.eviction(),
-                node.idle_or_frequency(arguments.get(2)).min(node.started.elapsed().as_millis() as u64 + 255),
-            );
+            let policy = node.config.eviction();
+            let used = node.idle_or_frequency(arguments.get(2)).min(node.started.elapsed().as_millis() as u64 + 255);
             read(session, node, arguments.get(2), Read::All, move |found| {
                 let Some(dump) = Dump::of(&found) else { return Reply::Null };
                 match sub.as_str() {

@@ -170,7 +170,8 @@ fn hexpire(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
         _ => ExpiryUnit::AtMilli,
     };
     let (at, names) = fields(arguments, 3, 1, node)?;
-    let (condition, at_ms) = (TtlCondition::parse(arguments, 3..at)?, time(unit, arguments, 2, keys.now_ms(), node)?);
+    let condition = TtlCondition::parse(arguments, 3..at)?;
+    let at_ms = time(unit, arguments, 2, keys.now_ms(), node)?;
     Hash::new(arguments, keys).for_each_field(&names, |hash, name, field| {
         Ok(Reply::Integer(match field {
             None => NO_FIELD,
@@ -238,9 +239,11 @@ struct SetOptions {
 
 impl SetOptions {
     fn parse(arguments: &Arguments<'_>, end: usize, now_ms: u64, node: &Node) -> Result<Self, Refused> {
-        let (mut it, mut at) = (Self::default(), 2);
+        let mut it = Self::default();
+        let mut at = 2;
         while at < end {
-            let (word, has_ttl) = (arguments.keyword(at), it.keeps_ttl || it.expires_at_ms.is_some());
+            let word = arguments.keyword(at);
+            let has_ttl = it.keeps_ttl || it.expires_at_ms.is_some();
             match (word.as_str(), ExpiryUnit::from_option(&word)) {
                 ("NX" | "XX", _) if it.key_exists.is_none() => it.key_exists = Some(word == "XX"),
                 ("FNX" | "FXX", _) if it.fields_exist.is_none() => it.fields_exist = Some(word == "FXX"),

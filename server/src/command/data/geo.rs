@@ -81,7 +81,8 @@ pub(crate) static COMMANDS: &[Command] = &[
 ];
 
 fn parse_location(arguments: &Arguments<'_>, at: usize) -> Result<Place, Refused> {
-    let (longitude, latitude) = (arguments.float(at)?, arguments.float(at + 1)?);
+    let longitude = arguments.float(at)?;
+    let latitude = arguments.float(at + 1)?;
     let invalid = || Reply::error(format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"));
     Ok(Place::new(longitude, latitude).ok_or_else(invalid)?)
 }
@@ -266,7 +267,8 @@ fn circle(arguments: &Arguments<'_>, at: usize) -> Result<(Area, f64), Refused> 
 }
 
 fn rectangle(arguments: &Arguments<'_>, at: usize) -> Result<(Area, f64), Refused> {
-    let (width, height) = (parse_length(arguments, at, "width")?, parse_length(arguments, at + 1, "height")?);
+    let width = parse_length(arguments, at, "width")?;
+    let height = parse_length(arguments, at + 1, "height")?;
     if width < 0.0 || height < 0.0 {
         return Err(Reply::error("ERR height or width cannot be negative").into());
     }
@@ -278,7 +280,10 @@ impl Search {
     fn parse(arguments: &Arguments<'_>, form: Form, given: Positional, from: usize) -> Result<Self, Refused> {
         let Positional { mut centre, mut area } = given;
         let (mut with_coordinates, mut with_distance, mut with_score) = (false, false, false);
-        let (mut order, mut count, mut any, mut at) = (Order::None, None, false, from);
+        let mut order = Order::None;
+        let mut count = None;
+        let mut any = false;
+        let mut at = from;
         let mut target = (form == Form::SearchAndStore).then(|| Target {
             key: arguments.get(1).to_vec(),
             event: "geosearchstore",
@@ -301,7 +306,8 @@ impl Search {
                     at += 1;
                 }
                 word @ ("STORE" | "STOREDIST") if remaining > 0 && form == Form::Radius => {
-                    let (key, by_distance) = (arguments.get(at + 1).to_vec(), word == "STOREDIST");
+                    let key = arguments.get(at + 1).to_vec();
+                    let by_distance = word == "STOREDIST";
                     target = Some(Target { key, event: "georadiusstore", by_distance });
                     at += 1;
                 }
@@ -355,7 +361,8 @@ impl Search {
         if let Err(refused) = checked {
             return refused.into();
         }
-        let (options, all) = (RequestOptions::of(session), request(session, node, key, Operation::Read(Read::All)));
+        let options = RequestOptions::of(session);
+        let all = request(session, node, key, Operation::Read(Read::All));
         Step::ask_one(all, move |answer, node| match answer {
             Answer::Found(found) => match self.hits(&found) {
                 Ok(hits) => self.finish(hits, &options, node),

@@ -95,7 +95,8 @@ fn put(
     }
     let mut fields = Vec::with_capacity(arguments.len() / 2 - 1);
     for at in (2..arguments.len()).step_by(2) {
-        let (field, value) = (arguments.get(at), arguments.get(at + 1));
+        let field = arguments.get(at);
+        let value = arguments.get(at + 1);
         if let Err(refused) = check_member(node, field).and_then(|()| check_value(node, value)) {
             return refused.into();
         }
@@ -236,7 +237,8 @@ fn hrandfield(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>)
         4 if arguments.is(3, "WITHVALUES") => true,
         _ => return Err(Reply::syntax_error().into()),
     };
-    let (key, draws) = (arguments.get(1), parse_draws(arguments)?);
+    let key = arguments.get(1);
+    let draws = parse_draws(arguments)?;
     let chosen = draw_random(keys, key, CellKind::Field, draws, &mut fastrand::Rng::new())?;
     let mut fields = chosen.into_iter().map(|(field, _)| field);
     Ok(match (draws, with_values) {

@@ -166,7 +166,9 @@ fn pfcount(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 }
 
 fn pfmerge(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let (to, options, owned_node) = (arguments.get(1).to_vec(), RequestOptions::of(session), Arc::clone(node));
+    let to = arguments.get(1).to_vec();
+    let options = RequestOptions::of(session);
+    let owned_node = Arc::clone(node);
     with_union(arguments, session, node, move |all| {
         let put = [b"DOT.PFJOIN".to_vec(), to.clone(), all.to_bytes()].map(replica::ByteString);
         call_at(&to, &Call::Command(put.into()), &options, &owned_node)

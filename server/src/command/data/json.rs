@@ -139,7 +139,8 @@ fn update(
     node: &Node,
     mut plan: impl FnMut(&[PathSegment], &Json, &mut Plan<'_>) -> Result<Option<Reply>, Reply>,
 ) -> Done {
-    let (mut document, mut edits) = (existing(key, keys, node)?, Plan::new(node));
+    let mut document = existing(key, keys, node)?;
+    let mut edits = Plan::new(node);
     let found = path.find(document.json());
     let replies = found.iter().map(|(place, json)| plan(place, json, &mut edits)).collect::<Result<Vec<_>, _>>()?;
     edits.execute(&mut document, keys)?;

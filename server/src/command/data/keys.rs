@@ -108,8 +108,8 @@ fn for_each_key(
         }
         requests.push(request(session, node, key, operation.clone()));
     }
-    let (last, keys) =
-        (session.last_write.clone(), requests.iter().map(|request| request.key.clone()).collect::<Vec<_>>());
+    let last = session.last_write.clone();
+    let keys = requests.iter().map(|request| request.key.clone()).collect::<Vec<_>>();
     Step::ask_all(requests, move |answers, node| {
         notify_misses(&keys, &answers, node);
         record_last_write(&last, keys, &answers);
@@ -211,7 +211,8 @@ impl Listing {
 }
 
 fn randomkey(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let (template, database) = (partition_request(session, node, Operation::Count), session.database);
+    let template = partition_request(session, node, Operation::Count);
+    let database = session.database;
     Step::Ask(
         per_partition(session, node, &census(false, node)),
         Box::new(move |answers, node| {
@@ -415,7 +416,8 @@ impl KeyScan {
         let ids: Vec<PartitionId> = all.skip(usize::from(first.number())).take(partitions).collect();
         let requests = ids.iter().map(|partition| {
             let start = if *partition == first { self.cursor & ((1 << POSITION_BITS) - 1) } else { 0 };
-            let (from, count_keys) = (KeyHash(start << KeyHash::PAGE_BITS), self.count);
+            let from = KeyHash(start << KeyHash::PAGE_BITS);
+            let count_keys = self.count;
             let operation = match self.filter {
                 KeyFilter::All => key_pages::page_operation(from, count_keys),
                 filter => Operation::Scan { from, count_keys, conflicts_only: filter == KeyFilter::Conflicts },

@@ -31,7 +31,8 @@ struct Options {
 
 impl Options {
     fn parse(arguments: &Arguments<'_>) -> Result<Self, Refused> {
-        let (mut options, mut at) = (Self::default(), 3);
+        let mut options = Self::default();
+        let mut at = 3;
         while at < arguments.len() {
             match arguments.keyword(at).as_str() {
                 "LEN" => options.length_only = true,
@@ -108,7 +109,9 @@ fn matches(x: &[u8], y: &[u8]) -> Vec<(usize, usize)> {
             };
         }
     }
-    let (mut i, mut j, mut found) = (x.len(), y.len(), Vec::new());
+    let mut i = x.len();
+    let mut j = y.len();
+    let mut found = Vec::new();
     while i > 0 && j > 0 {
         if x[i - 1] == y[j - 1] {
             (i, j) = (i - 1, j - 1);

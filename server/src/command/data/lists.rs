@@ -314,7 +314,9 @@ fn lindex(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
 }
 
 fn lpos(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let (mut rank, mut count, mut max_len) = (1_i64, None, 0_u64);
+    let mut rank = 1_i64;
+    let mut count = None;
+    let mut max_len = 0_u64;
     for at in (3..arguments.len()).step_by(2) {
         let natural = |option| arguments.non_negative(at + 1, &format!("ERR {option} can't be negative"));
         match arguments.keyword(at).as_str() {
@@ -333,8 +335,12 @@ fn lpos(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
         let why = "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807";
         return Err(Reply::error(why).into());
     }
-    let (key, wanted) = (arguments.get(1), count.map_or(1, |count| if count == 0 { u64::MAX } else { count }));
-    let (length, mut looked_at, mut skipped, mut found) = (len(keys, key)?, 0, rank.unsigned_abs() - 1, Vec::new());
+    let key = arguments.get(1);
+    let wanted = count.map_or(1, |count| if count == 0 { u64::MAX } else { count });
+    let length = len(keys, key)?;
+    let mut looked_at = 0;
+    let mut skipped = rank.unsigned_abs() - 1;
+    let mut found = Vec::new();
     if length > 0 {
         search(keys, key, if rank > 0 { End::Left } else { End::Right }, &mut |_, element| {
             looked_at += 1;
@@ -409,7 +415,9 @@ fn linsert(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
 }
 
 fn lrem(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let (key, count, element) = (arguments.get(1), arguments.integer(2)?, arguments.get(3));
+    let key = arguments.get(1);
+    let count = arguments.integer(2)?;
+    let element = arguments.get(3);
     if len(keys, key)? == 0 {
         return Ok(Reply::Integer(0));
     }
@@ -422,7 +430,9 @@ fn lrem(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
 }
 
 fn ltrim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let (key, from, to) = (arguments.get(1), arguments.integer(2)?, arguments.integer(3)?);
+    let key = arguments.get(1);
+    let from = arguments.integer(2)?;
+    let to = arguments.integer(3)?;
     let found = of_kind(keys, key, CellKind::Item, &Read::Summary)?;
     let count = found.counts.of(CellKind::Item) as usize;
     let kept = Some(index_range(count, from, to)).filter(|kept| !kept.is_empty()).unwrap_or(count..count);

@@ -48,7 +48,10 @@ const NO_VALUE_OPTIONS: [(&str, Collection, &str); 2] =
 pub(crate) fn scan(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, of: Collection) -> Step {
     let cursor = std::str::from_utf8(arguments.get(2)).ok().and_then(|text| text.parse::<u64>().ok());
     let Some(cursor) = cursor else { return Reply::error("ERR invalid cursor").into() };
-    let (mut pattern, mut count, mut with_values, mut at) = (None, 10_u32, of != Collection::Set, 3);
+    let mut pattern = None;
+    let mut count = 10_u32;
+    let mut with_values = of != Collection::Set;
+    let mut at = 3;
     while at < arguments.len() {
         let has_value = at + 1 < arguments.len();
         if arguments.is(at, "MATCH") && has_value {
@@ -79,7 +82,9 @@ pub(crate) fn scan(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
     };
     let read = move |name, count| Operation::Read(Read::After { kind: of.kind(), name, count });
     let first = values_only(request(session, node, arguments.get(1), read(name.map(ByteString), count)));
-    let (key, mut more, style) = (arguments.get(1).to_vec(), first.clone(), PageFormat { pattern, with_values });
+    let key = arguments.get(1).to_vec();
+    let mut more = first.clone();
+    let style = PageFormat { pattern, with_values };
     read_then(first, node, move |found, node| {
         let Some(mut page) = page_of(&found, of) else { return Reply::wrong_type().into() };
         let Some((last, _)) = page.last().filter(|_| page.len() == count as usize) else {

@@ -245,7 +245,8 @@ fn distinct(count: u64, len: u64, rng: &mut fastrand::Rng) -> Vec<u64> {
         indexes.truncate(usize::try_from(count).unwrap_or(usize::MAX));
         return indexes;
     }
-    let (mut taken, mut indexes) = (BTreeSet::new(), Vec::new());
+    let mut taken = BTreeSet::new();
+    let mut indexes = Vec::new();
     while (indexes.len() as u64) < count {
         let index = rng.u64(..len);
         if taken.insert(index) {
@@ -387,7 +388,8 @@ fn store(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, op: Set
         return refused.into();
     }
     let sources: Vec<&[u8]> = arguments.skip(2).collect();
-    let (to, options) = (arguments.get(1).to_vec(), RequestOptions::of(session));
+    let to = arguments.get(1).to_vec();
+    let options = RequestOptions::of(session);
     let owned_node = Arc::clone(node);
     let event = match op {
         SetOp::Intersection => "sinterstore",

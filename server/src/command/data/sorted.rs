@@ -338,10 +338,13 @@ pub(crate) fn zadd(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<
 }
 
 pub(crate) fn zadd_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (key, options) = (arguments.get(1), ZaddOptions::parse(arguments)?);
+    let key = arguments.get(1);
+    let options = ZaddOptions::parse(arguments)?;
     let pairs = options.pairs(arguments, node)?;
     of_kind(keys, key, CellKind::Score, &Read::Summary)?;
-    let (mut added, mut changed, mut last) = (0, 0, None);
+    let mut added = 0;
+    let mut changed = 0;
+    let mut last = None;
     for (member, score) in pairs {
         let before = score_at(keys, key, &member.0)?;
         let to = match before {
@@ -393,7 +396,8 @@ fn add_score(
     before: Option<f64>,
     by: f64,
 ) -> Result<f64, Refused> {
-    let (before, cell) = (before.unwrap_or(0.0), CellId::score(member));
+    let before = before.unwrap_or(0.0);
+    let cell = CellId::score(member);
     let sum = before + by;
     if !(sum.is_finite() && increment(keys, node, (key, &cell), &score_text(before).0, &score_text(by).0)?) {
         keys.write(key, &Write::Put(CellKind::Score, vec![(member.into(), score_text(sum))]))?;
@@ -402,7 +406,9 @@ fn add_score(
 }
 
 fn zincrby(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (key, by, member) = (arguments.get(1), arguments.float(2)?, arguments.get(3));
+    let key = arguments.get(1);
+    let by = arguments.float(2)?;
+    let member = arguments.get(3);
     check_member(node, member)?;
     let before = score_at(keys, key, member)?;
     if (before.unwrap_or(0.0) + by).is_nan() {

@@ -340,7 +340,8 @@ fn read_gets(ordered: Vec<Vec<u8>>, sorting: Sorting, node: &Arc<Node>) -> Step 
             if let Some(refused) = first_refusal(&answers, node) {
                 return refused.into();
             }
-            let (mut answers, mut values) = (answers.iter(), Vec::new());
+            let mut answers = answers.iter();
+            let mut values = Vec::new();
             for (element, was_read) in ordered.iter().zip(was_read) {
                 for (get, was_read) in sorting.gets.iter().zip(was_read) {
                     values.push(get.value(element, if was_read { answers.next() } else { None }));

@@ -223,7 +223,8 @@ fn xrevrange(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>)
 
 fn range(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, reverse: bool) -> Result<Step, Refused> {
     let (from, upto) = if reverse { (3, 2) } else { (2, 3) };
-    let (from, upto) = (bound(arguments.get(from), 0)?, bound(arguments.get(upto), u64::MAX)?);
+    let from = bound(arguments.get(from), 0)?;
+    let upto = bound(arguments.get(upto), u64::MAX)?;
     let remaining = match arguments.len() {
         4 => u64::MAX,
         6 if arguments.is(4, "COUNT") => u64::try_from(arguments.integer(5)?).unwrap_or(0),
@@ -386,12 +387,15 @@ fn streams_after<'a>(arguments: &Arguments<'a>, at: usize) -> Result<Vec<KeyAndI
         );
         return Err(Reply::error(text).into());
     }
-    let (first, count) = (at + 1, rest / 2);
+    let first = at + 1;
+    let count = rest / 2;
     Ok((first..first + count).map(|at| (arguments.get(at), arguments.get(at + count))).collect())
 }
 
 fn parse_xread(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<(Xread, Option<u64>), Refused> {
-    let (mut at, mut count, mut block) = (1, u32::MAX, None);
+    let mut at = 1;
+    let mut count = u32::MAX;
+    let mut block = None;
     while at < arguments.len() && !arguments.is(at, "STREAMS") {
         if at + 1 >= arguments.len() {
             return Err(Reply::syntax_error().into());
@@ -461,7 +465,8 @@ async fn wait(
 /// The cursor is a session token plus a checksum of the key. It covers all events seen in the partition, so a late
 /// entry is returned whatever its id. O(entries).
 fn dot_xread(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let (key, cursor) = (arguments.get(1), Seen::default());
+    let key = arguments.get(1);
+    let cursor = Seen::default();
     if let Err(refused) = check_name(node, key) {
         return refused.into();
     }
@@ -474,7 +479,8 @@ fn dot_xread(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>)
     }
     let mut read = request(session, node, key, Operation::Read(Read::All));
     cursor.demand(&mut read);
-    let (before, partition) = (read.session.clone().unwrap_or_default(), read.partition);
+    let before = read.session.clone().unwrap_or_default();
+    let partition = read.partition;
     Step::ask_one(read, move |answer, node| {
         cursor.learn(partition, &answer);
         let found = match &answer {

@@ -353,7 +353,8 @@ fn mget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
         return refused.into();
     }
     // A key that is named again and again is read once.
-    let (mut requests, mut distinct) = (Vec::with_capacity(arguments.len() - 1), HashMap::new());
+    let mut requests = Vec::with_capacity(arguments.len() - 1);
+    let mut distinct = HashMap::new();
     let index_of = |key| {
         *distinct.entry(key).or_insert_with(|| {
             requests.push(request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()]))));
@@ -382,13 +383,15 @@ fn mset(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
     }
     let mut requests = Vec::with_capacity(arguments.len() / 2);
     for at in (1..arguments.len()).step_by(2) {
-        let (key, value) = (arguments.get(at), arguments.get(at + 1));
+        let key = arguments.get(at);
+        let value = arguments.get(at + 1);
         if let Err(refused) = check_name(node, key).and_then(|()| check_value(node, value)) {
             return refused.into();
         }
         requests.push(request(session, node, key, Operation::Write(Write::Set(value.to_vec()))));
     }
-    let (last, keys) = (session.last_write.clone(), requests.iter().map(|request| request.key.clone()).collect());
+    let last = session.last_write.clone();
+    let keys = requests.iter().map(|request| request.key.clone()).collect();
     Step::ask_all(requests, move |answers, node| {
         record_last_write(&last, keys, &answers);
         first_refusal(&answers, node).unwrap_or_else(Reply::ok)
@@ -445,7 +448,8 @@ pub(crate) fn range_of(len: usize, from: i64, to: i64) -> std::ops::Range<usize>
 pub(crate) fn clamp_range(len: usize, from: i64, to: i64) -> std::ops::Range<usize> {
     let len = len as i64;
     let absolute = |at: i64| if at < 0 { at.saturating_add(len) } else { at };
-    let (from, to) = (absolute(from).max(0), absolute(to).max(0).min(len - 1));
+    let from = absolute(from).max(0);
+    let to = absolute(to).max(0).min(len - 1);
     if len == 0 || from > to { 0..0 } else { from as usize..to as usize + 1 }
 }
 

@@ -58,12 +58,14 @@ fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Step, Reply> {
     // Parse as the options of `DOT.WITH`, with the prefix in place of the command name.
     let is_option = |at: &usize| *at == 2 || !arguments.is(*at, "ONESLOT");
     let options: Vec<ByteString> = (2..arguments.len()).filter(is_option).map(|at| arguments.get(at).into()).collect();
-    let (is_one_slot, options) = (options.len() + 2 < arguments.len(), Arguments::kept(&options));
+    let is_one_slot = options.len() + 2 < arguments.len();
+    let options = Arguments::kept(&options);
     let WithOptions { quorums, wants_receipt: receipt, inner_index: inner } = with_options(&options)?;
     if receipt || inner < options.len() {
         return Err(Reply::error(USAGE));
     }
-    let (prefix, replicas) = (arguments.get(2), node.view().members.replicas());
+    let prefix = arguments.get(2);
+    let replicas = node.view().members.replicas();
     let wanted = [quorums.r, quorums.w, quorums.pr, quorums.pw, quorums.dw].into_iter().flatten().max();
     if wanted.is_some_and(|wanted| wanted > replicas) {
         return Err(Reply::error(format!(
@@ -84,7 +86,8 @@ fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Step, Reply> {
 
 /// Sets a one-slot bucket, or removes one. It is completed even if the client disconnects.
 fn with_slot(prefix: &[u8], quorums: Option<Quorums>, node: &Arc<Node>) -> Step {
-    let (prefix, node) = (prefix.to_vec(), Arc::clone(node));
+    let prefix = prefix.to_vec();
+    let node = Arc::clone(node);
     let change = async move {
         slot_buckets::set(&prefix, quorums.is_some(), &node).await?;
         store(&prefix, quorums.as_ref(), &node)

@@ -183,7 +183,8 @@ fn get(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
         Ok(cell) => cell,
         Err(refused) => return refused.into(),
     };
-    let (key, scope) = (arguments.get(1).to_vec(), session.scope());
+    let key = arguments.get(1).to_vec();
+    let scope = session.scope();
     let get_request = request(session, node, &key, Operation::Read(Read::Cells(either_member(&cell))));
     read_then(get_request, node, move |found, node| match (found.kind, cell.kind) {
         (Some(CellKind::Document), CellKind::Value) => json::reads::read_siblings(&key, None, scope, node),
@@ -330,7 +331,8 @@ fn expire_written(
 
 /// Replaces all siblings that the coordinator sees with one value. Meant for interactive use.
 fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (key, how) = (arguments.get(1), arguments.keyword(2));
+    let key = arguments.get(1);
+    let how = arguments.keyword(2);
     match (how.as_str(), arguments.len()) {
         ("TYPE", 4) => return keep_type(key, &arguments.text(3), keys),
         ("TYPE", _) => return Err(Reply::syntax_error().into()),
@@ -410,7 +412,8 @@ fn types(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
 /// Keeps one type of a key that has several, and removes the coordinator's cells of the others. Returns their number.
 fn keep_type(key: &[u8], wanted: &str, keys: &mut Keys<'_, '_>) -> Done {
     let found = keys.read(key, &Read::All)?;
-    let (types, mut cells) = (Vec::from_iter(found.kinds().map(type_name)), found.cells);
+    let types = Vec::from_iter(found.kinds().map(type_name));
+    let mut cells = found.cells;
     let Some(kept) = types.iter().find(|name| name.eq_ignore_ascii_case(wanted)) else {
         return Err(match types.join(", ") {
             none if none.is_empty() => nothing_to_resolve(),
@@ -443,7 +446,8 @@ fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
         Ok(cell) => cell,
         Err(refused) => return refused.into(),
     };
-    let (key, can_block) = (arguments.get(1).to_vec(), session.has_connection());
+    let key = arguments.get(1).to_vec();
+    let can_block = session.has_connection();
     let observed = match check_name(node, &key).and_then(|()| unseal_member(arguments, cell.clone(), node)) {
         Ok((_, observed)) => observed,
         Err(refused) => return refused.into(),
@@ -454,7 +458,9 @@ fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
     };
     let deadline = (ms > 0).then(|| Instant::now() + Duration::from_millis(ms as u64));
     let probe = request(session, node, &key, Operation::Read(Read::Cells(either_member(&cell))));
-    let (node, session_clock, client) = (Arc::clone(node), session.seen.clone(), session.id);
+    let node = Arc::clone(node);
+    let session_clock = session.seen.clone();
+    let client = session.id;
     Step::Wait(Box::pin(async move {
         let waiting = node.waiting_clients.enter(std::slice::from_ref(&probe.key), client, None);
         loop {
@@ -512,7 +518,8 @@ fn write_cell(key: &[u8], cell: CellId, write: Write, session: &Session, node: &
     if let Err(refused) = check_name(node, key) {
         return refused.into();
     }
-    let (owned, last) = (key.to_vec(), session.last_write.clone());
+    let owned = key.to_vec();
+    let last = session.last_write.clone();
     Step::ask_one(request(session, node, key, Operation::Write(write)), move |answer, node| match answer {
         Answer::Written(written) => {
             last.note([(owned.clone(), written.own.context.clone())]);

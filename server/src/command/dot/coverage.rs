@@ -81,7 +81,9 @@ fn map_reduce(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
 
 /// Runs a job over all keys. Other clients are served between its pages, and it stops when its client disconnects.
 fn sweep(job: Job, session: &Session, node: &Arc<Node>, finish: impl FnOnce(&Sweep) -> Reply + 'static) -> Step {
-    let (node, timeout_ms, coverage) = (Arc::clone(node), session.quorums.timeout_ms, session.coverage.clone());
+    let node = Arc::clone(node);
+    let timeout_ms = session.quorums.timeout_ms;
+    let coverage = session.coverage.clone();
     let database = session.database;
     Step::Wait(Box::pin(async move {
         let swept = node.run_job(&job, database, |_| {});

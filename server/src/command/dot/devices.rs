@@ -49,7 +49,8 @@ pub(crate) static COMMANDS: &[Command] = &[
 /// them before it answers. They are owners unless the key's bucket is sloppy.
 #[must_use]
 pub fn device_session(key: &[u8], is_push: bool, node: &Node) -> Session {
-    let (bucket, view) = (node.buckets.fill_in(Quorums::default(), key), node.view());
+    let bucket = node.buckets.fill_in(Quorums::default(), key);
+    let view = node.view();
     let replicas =
         view.replicas_for(node.slots.partition_of(key), bucket.locality.unwrap_or_else(|| node.config.locality()));
     let configured = u8::try_from(node.config.write_quorum.get()).ok().filter(|nodes| *nodes > 0);

@@ -98,7 +98,8 @@ fn ranges(context: &Context, view: &View) -> String {
     // Counter 0 is no event: it only marks that all earlier incarnations are covered.
     let intervals = context.stretches().filter(|(first, last)| last.counter > 0 || first != last);
     let intervals = intervals.map(|(first, last)| {
-        let (node, incarnation) = (view.name(last.actor.node), last.actor.incarnation.0);
+        let node = view.name(last.actor.node);
+        let incarnation = last.actor.incarnation.0;
         match first.counter.max(1) {
             _ if first.actor != last.actor => format!("{node}..{incarnation}:{}", last.counter),
             only if only == last.counter => format!("{node}.{incarnation}:{only}"),

@@ -117,8 +117,12 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     };
     let key = arguments.get(1);
     let found = keys.read(key, &Read::Cells(vec![CellId::value()]))?;
-    let (mut cells, mut bytes, mut is_full, mut failed) = (Vec::new(), 0, false, None);
-    let (ttls, rank) = (sibling_ttls(&found), |kind| KINDS.iter().position(|(other, _)| *other == kind));
+    let mut cells = Vec::new();
+    let mut bytes = 0;
+    let mut is_full = false;
+    let mut failed = None;
+    let ttls = sibling_ttls(&found);
+    let rank = |kind| KINDS.iter().position(|(other, _)| *other == kind);
     let has_document = found.counts.of(CellKind::Document) > 0;
     let exported = has_document.then(|| node.document(key, keys)).transpose()?.map(|it| it.export());
     for (kind, kind_name) in KINDS {
@@ -184,7 +188,8 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
 /// Returns the expiry times of a string's values, the winner last, and then that of the rest of the key; 0 for none.
 /// Returns `None` if they are all equal.
 fn sibling_ttls(found: &Found) -> Option<Vec<Vec<u8>>> {
-    let (ttls, string) = (Ttls::of(&found.cell(&CellId::deadline())?.live), &found.cell(&CellId::value())?.live);
+    let ttls = Ttls::of(&found.cell(&CellId::deadline())?.live);
+    let string = &found.cell(&CellId::value())?.live;
     let of = |it: reading::Sibling<'_, _>| ttls.sibling_ms(string, it.dot);
     let mut times: Vec<Option<u64>> = reading::siblings(string).into_iter().rev().map(of).collect();
     times.push(if found.kinds_present > 1 { ttls.key_ms() } else { found.deadline_ms });
@@ -224,7 +229,9 @@ const INVALID_CELL: &str = "ERR invalid cell: expected the format that DOT.EXPOR
 
 /// Writes one cell. A list element is appended, whatever its name, because positions contain dots.
 fn import(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (key, kind, name) = (arguments.get(1), kind_at(arguments, 2)?, arguments.get(3));
+    let key = arguments.get(1);
+    let kind = kind_at(arguments, 2)?;
+    let name = arguments.get(3);
     if arguments.is(2, FIELD_TTL) {
         node.require(Capabilities::FIELD_TTLS, "has no TTLs of fields")?;
         keys.expire_field(key, name, Some(arguments.non_negative(4, INVALID_CELL)?))?;

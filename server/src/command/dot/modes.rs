@@ -97,7 +97,8 @@ pub(crate) fn around(
             )
         }
         Mode::Push | Mode::Attr if is_on_one_string(command, arguments) => {
-            let (mode, key) = (session.mode, arguments.get(1).to_vec());
+            let mode = session.mode;
+            let key = arguments.get(1).to_vec();
             let probe = probe_for(&key);
             // A context must not cover anything that the client has not seen, because a write with it would replace
             // that. So a read gets the context from before it, and a write gets only its own events.

@@ -53,7 +53,8 @@ fn store_state(prefix: &[u8], bucket: BucketSlot, node: &Arc<Node>) -> Result<()
 
 /// Waits until every coordinator knows this state of the bucket. If it is closed, none may have a key of it.
 async fn confirm(prefix: &[u8], bucket: BucketSlot, node: &Node) -> Result<(), Reply> {
-    let (deadline, call) = (Instant::now() + GOSSIP_TIME, Call::ConfirmBucket(prefix.into(), bucket.bits()).to_write());
+    let deadline = Instant::now() + GOSSIP_TIME;
+    let call = Call::ConfirmBucket(prefix.into(), bucket.bits()).to_write();
     let mut partitions: Vec<PartitionId> = PartitionId::all().take(node.slots.partitions().into()).collect();
     loop {
         let requests = partitions.iter().map(|it| Request::new(*it, "", Operation::Write(call.clone()))).collect();

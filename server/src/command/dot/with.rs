@@ -138,7 +138,8 @@ impl Receipts {
         if matches!(reply, Reply::Error(_)) {
             return reply;
         }
-        let (view, coverage) = (self.node.view(), Some(self.coverage.take()).filter(|it| !it.holders.is_empty()));
+        let view = self.node.view();
+        let coverage = Some(self.coverage.take()).filter(|it| !it.holders.is_empty());
         let receipts = self.per_key.iter().chain(&coverage).map(|receipt| describe_receipt(receipt, &view));
         Reply::Array(vec![reply, Reply::Array(receipts.collect())])
     }

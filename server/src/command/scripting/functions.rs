@@ -181,7 +181,9 @@ fn flush(node: &Arc<Node>) -> Result<Reply, Reply> {
 }
 
 fn list(arguments: &Arguments<'_>, node: &Node) -> Result<Reply, Reply> {
-    let (mut pattern, mut with_code, mut at) = (None, false, 2);
+    let mut pattern = None;
+    let mut with_code = false;
+    let mut at = 2;
     while at < arguments.len() {
         if arguments.is(at, "WITHCODE") && !with_code {
             with_code = true;

@@ -160,7 +160,8 @@ fn interpreter() -> mlua::Result<Lua> {
         lua.create_string(expanded.map_err(mlua::Error::runtime)?)
     })?;
     let flatten = lua.create_function(|_, (list, from, to): (Table, Option<f64>, Option<f64>)| {
-        let (from, to) = (from.unwrap_or(1.0) as i64, to.map_or(list.raw_len() as i64, |to| to as i64));
+        let from = from.unwrap_or(1.0) as i64;
+        let to = to.map_or(list.raw_len() as i64, |to| to as i64);
         if to.saturating_sub(from) >= STACK_SLOTS {
             return Err(mlua::Error::runtime(format!("too many results to unpack: the limit is {STACK_SLOTS}")));
         }
@@ -168,7 +169,8 @@ fn interpreter() -> mlua::Result<Lua> {
     })?;
     // Lua's own `string.rep` copies byte by byte.
     let rep = lua.create_function(|lua, (text, count): (mlua::String, f64)| {
-        let (text, count) = (text.as_bytes(), count.max(0.0));
+        let text = text.as_bytes();
+        let count = count.max(0.0);
         limits::check_size(lua, (count as usize).saturating_mul(text.len()))?;
         let repeated = lua.create_string(text.repeat(count as usize))?;
         limits::check(lua).map(|()| repeated)
@@ -247,7 +249,9 @@ fn run(
     };
     script.set_environment(environment)?;
     let events_before = keys.as_ref().map(|keys| keys.events());
-    let (keys, failed, called) = (RefCell::new(keys), RefCell::new(failed), RefCell::new(CallStats::default()));
+    let keys = RefCell::new(keys);
+    let failed = RefCell::new(failed);
+    let called = RefCell::new(CallStats::default());
     let execute_one = |(list, count): (Table, usize)| -> mlua::Result<Reply> {
         let list = arguments(lua, &list, count)?;
         if list.is_empty() {
@@ -285,7 +289,8 @@ fn run(
         if let Some(refused) = node.out_of_memory().filter(is_denied) {
             return Ok(refused);
         }
-        let (started, used) = (Instant::now(), command.keys_in(&arguments).unwrap_or_default());
+        let started = Instant::now();
+        let used = command.keys_in(&arguments).unwrap_or_default();
         if node.tracks_access() && !command.has(Flags::NO_TOUCH) {
             node.touch(used.iter().copied());
         }
@@ -337,7 +342,8 @@ fn run(
             (value, ..) => from_lua(lua, &value, &mut Budget::default()),
         }
     });
-    let (called, owned_node) = (called.take(), Arc::clone(node));
+    let called = called.take();
+    let owned_node = Arc::clone(node);
     on_commit(node, move |_| called.report(&owned_node));
     reply
 }
@@ -479,7 +485,8 @@ fn environment(lua: &Lua, key_names: &[&[u8]], argv: &[&[u8]]) -> mlua::Result<T
     environment.raw_set("ARGV", list(argv)?)?;
     // A single word is a message without an error code.
     let refusal = |lua: &Lua, text: mlua::String| {
-        let (table, text) = (lua.create_table()?, text.as_bytes());
+        let table = lua.create_table()?;
+        let text = text.as_bytes();
         let text = text.strip_prefix(b"-").unwrap_or(&text);
         let code: &[u8] = if text.contains(&b' ') { b"" } else { b"ERR " };
         table.raw_set("err", lua.create_string([code, text].concat())?)?;

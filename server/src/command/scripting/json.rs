@@ -117,7 +117,8 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     json.set("null", Value::NULL)?;
     for (name, params, values) in SETTINGS {
         let set = move |lua: &Lua, given: (Value, Value, Value)| {
-            let (mut settings, mut shown) = (settings(lua), mlua::MultiValue::new());
+            let mut settings = settings(lua);
+            let mut shown = mlua::MultiValue::new();
             for (at, ((param, value), given)) in
                 params.iter().zip(values(&mut settings)).zip(<[Value; 3]>::from(given)).enumerate()
             {

@@ -24,7 +24,8 @@ pub(super) fn add(lua: &Lua, limit_args: &Function) -> mlua::Result<()> {
 fn message_pack(lua: &Lua, limit_args: &Function) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     let pack_all = lua.create_function(|lua, values: Variadic<Value>| {
-        let (mut out, mut budget) = (Vec::new(), Budget::default());
+        let mut out = Vec::new();
+        let mut budget = Budget::default();
         values.iter().try_for_each(|value| pack(lua, value, &mut out, &mut budget))?;
         lua.create_string(out)
     })?;
@@ -32,7 +33,9 @@ fn message_pack(lua: &Lua, limit_args: &Function) -> mlua::Result<Table> {
     library.set(
         "unpack",
         lua.create_function(|lua, text: mlua::String| {
-            let (text, mut budget, mut values) = (text.as_bytes(), Budget::default(), Variadic::new());
+            let text = text.as_bytes();
+            let mut budget = Budget::default();
+            let mut values = Variadic::new();
             let mut rest = &text[..];
             while !rest.is_empty() {
                 if values.len() as i64 >= MAX_RESULTS {
@@ -66,7 +69,8 @@ fn pack(lua: &Lua, value: &Value, out: &mut Vec<u8>, budget: &mut Budget) -> mlu
         }
         Value::Table(table) if budget.depth < MAX_PACK_DEPTH => {
             // Count in a separate pass instead of collecting: each value that Rust holds takes a stack slot.
-            let (mut pairs, length) = (0, table.raw_len());
+            let mut pairs = 0;
+            let length = table.raw_len();
             for pair in table.pairs::<Value, Value>() {
                 pair?;
                 budget.take(lua, 0)?;

@@ -139,7 +139,8 @@ pub(super) fn library(lua: &Lua, limit_args: &Function) -> mlua::Result<Table> {
 }
 
 fn size(format: &[u8]) -> mlua::Result<f64> {
-    let (mut format, mut at) = (Format::new(format), 0_usize);
+    let mut format = Format::new(format);
+    let mut at = 0_usize;
     while let Some((field, padding)) = format.next(at)? {
         if matches!(field, Field::Text | Field::Bytes(0)) {
             return Err(error("variable-size format in a size"));
@@ -150,7 +151,9 @@ fn size(format: &[u8]) -> mlua::Result<f64> {
 }
 
 fn pack(lua: &Lua, format: &[u8], values: &[Value]) -> mlua::Result<Vec<u8>> {
-    let (mut format, mut out, mut budget) = (Format::new(format), Vec::new(), Budget::default());
+    let mut format = Format::new(format);
+    let mut out = Vec::new();
+    let mut budget = Budget::default();
     let mut values = values.iter();
     while let Some((field, padding)) = format.next(out.len())? {
         // A text is charged by its real length below.
@@ -196,7 +199,9 @@ fn unpack(lua: &Lua, format: &[u8], text: &[u8], from: f64) -> mlua::Result<Vari
     if from < 1.0 || from.is_nan() {
         return Err(error("offset must be 1 or greater"));
     }
-    let (mut format, mut at, mut values) = (Format::new(format), from as usize - 1, Variadic::new());
+    let mut format = Format::new(format);
+    let mut at = from as usize - 1;
+    let mut values = Variadic::new();
     let short = || error("data string too short");
     while let Some((field, padding)) = format.next(at)? {
         at = at.saturating_add(padding);

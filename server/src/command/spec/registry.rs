@@ -24,7 +24,8 @@ type Name = ([u64; 3], usize);
 
 /// Packs a name. Returns `None` if it is longer than any command's.
 fn name_of(name: &[u8]) -> Option<Name> {
-    let (mut words, length) = ([0; 3], name.len());
+    let mut words = [0; 3];
+    let length = name.len();
     for (at, byte) in name.iter().enumerate() {
         let word = words.get_mut(at / 8)?;
         *word = *word << 8 | u64::from(byte.to_ascii_uppercase());

@@ -53,8 +53,11 @@ struct Batch {
 /// # Errors
 /// A reply that refuses the whole transaction; nothing was changed.
 pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: &Arc<Node>) -> Result<Step, Reply> {
-    let (count, mut spanning, mut database) = (commands.len(), 0, session.database);
-    let (mut stages, mut batches) = (VecDeque::new(), BTreeMap::<PartitionId, Batch>::new());
+    let count = commands.len();
+    let mut spanning = 0;
+    let mut database = session.database;
+    let mut stages = VecDeque::new();
+    let mut batches = BTreeMap::<PartitionId, Batch>::new();
     for (index, words) in commands.into_iter().enumerate() {
         let arguments = Arguments::kept(&words);
         let command = find(arguments.get(0));

@@ -63,7 +63,8 @@ pub(super) async fn serve(stream: Upgraded, grant: Result<Grant, String>, node: 
         Err(why) => Some((UNAUTHORIZED, why)),
         Ok(grant) => {
             let valid_for = Duration::from_millis(grant.expires_ms.saturating_sub(wall_ms()));
-            let ((outbox, outgoing), draining) = (channel(MAX_REQUESTS), node.drain.reached(Stage::Draining));
+            let (outbox, outgoing) = channel(MAX_REQUESTS);
+            let draining = node.drain.reached(Stage::Draining);
             let device = Rc::new(Device { node, grant, outbox, request_permits: Semaphore::new(MAX_REQUESTS) });
             tokio::select! {
                 end = read(&mut source, &device, limit_bytes) => end,
@@ -104,7 +105,8 @@ async fn write(sink: &mut SplitSink<Socket, Message>, mut outgoing: Receiver<Byt
 }
 
 async fn read(source: &mut SplitStream<Socket>, device: &Rc<Device>, limit_bytes: usize) -> CloseReason {
-    let (mut documents, memory) = (HashMap::<Handle, OpenDocument>::new(), Arc::new(Semaphore::new(limit_bytes)));
+    let mut documents = HashMap::<Handle, OpenDocument>::new();
+    let memory = Arc::new(Semaphore::new(limit_bytes));
     // The time at which the device will have paid for its messages. It may be one second in debt.
     let mut paid_at = Instant::now();
     loop {

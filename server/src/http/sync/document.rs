@@ -43,10 +43,12 @@ impl Device {
 
     /// Executes `DOT.PULL` or `DOT.PUSH`, and returns the answer.
     async fn execute(&self, command: &str, key: &[u8], request: Vec<u8>) -> Vec<u8> {
-        let (node, began) = (&self.node, Instant::now());
-        let (argv, mut session) =
-            ([command.into(), key.into(), ByteString(request)], device_session(key, command == "DOT.PUSH", node));
-        let (mut step, mut budget) = (dispatch::run(&Arguments::kept(&argv), &mut session, node), Budget::of(node));
+        let node = &self.node;
+        let began = Instant::now();
+        let argv = [command.into(), key.into(), ByteString(request)];
+        let mut session = device_session(key, command == "DOT.PUSH", node);
+        let mut step = dispatch::run(&Arguments::kept(&argv), &mut session, node);
+        let mut budget = Budget::of(node);
         while let Step::Ask(requests, finish) = step {
             let answers;
             (answers, budget) = budget.ask_all(None, node, requests).await;
@@ -69,7 +71,8 @@ pub(super) struct OpenDocument {
 
 impl OpenDocument {
     pub(super) fn start(device: Rc<Device>, handle: Handle, key: Vec<u8>, subscription: Subscription) -> Self {
-        let ((inbox, incoming), room) = (channel(4), RoomMembership::enter(&device.node, &key, &device.grant.user));
+        let (inbox, incoming) = channel(4);
+        let room = RoomMembership::enter(&device.node, &key, &device.grant.user);
         Self {
             inbox,
             task: tokio::task::spawn_local(Document { device, handle, key, subscription, room }.serve(incoming)),

@@ -56,7 +56,8 @@ impl Documents {
         let name = keys.namespace().map_or(key.into(), |database| database.stored(key)).into_owned();
         let cached = self.with(|all| all.documents.pop(&name).inspect(|(.., bytes)| all.bytes -= bytes));
         let (mut document, cached_digest, _) = cached.unwrap_or_default();
-        let (summary, digest) = (keys.read(key, &Read::Summary)?, keys.digest(key)?);
+        let summary = keys.read(key, &Read::Summary)?;
+        let digest = keys.digest(key)?;
         let is_other_type = summary.kind.is_some_and(|kind| kind != CellKind::Document);
         if is_other_type && summary.counts.of(CellKind::Document) == 0 {
             document = Document::default();

@@ -39,8 +39,8 @@ fn items(
     item: fn(&mut &[u8]) -> Option<Vec<u8>>,
 ) -> Parsed<Vec<ByteString>> {
     let string = input.string()?;
-    let (mut rest, mut all) =
-        (string.get(header..).and_then(|rest| rest.strip_suffix(&[END])).ok_or(INVALID)?, Vec::new());
+    let mut rest = string.get(header..).and_then(|rest| rest.strip_suffix(&[END])).ok_or(INVALID)?;
+    let mut all = Vec::new();
     while !rest.is_empty() {
         all.push(ByteString(item(&mut rest).ok_or(INVALID)?));
         input.charge(0)?;

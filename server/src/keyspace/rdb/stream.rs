@@ -36,7 +36,8 @@ fn raw_id(input: &mut Input<impl Read>) -> Parsed<EntryId> {
 
 pub(super) fn read<R: Read>(kind: u8, input: &mut Input<R>) -> Parsed<Contents> {
     let entries: BTreeMap<EntryId, ByteString> = input.repeated(node)?.into_iter().flatten().collect();
-    let (length, mut state) = (input.length()?, State { last: id(input)?, ..State::NONE });
+    let length = input.length()?;
+    let mut state = State { last: id(input)?, ..State::NONE };
     if kind >= COUNTERS {
         id(input)?;
         state.max_deleted = id(input)?;
@@ -97,7 +98,8 @@ fn node(input: &mut Input<impl Read>) -> Parsed<Vec<(EntryId, ByteString)>> {
 }
 
 fn group<R: Read>(kind: u8, input: &mut Input<R>, notes: &mut Notes) -> Parsed<()> {
-    let (name, last) = (input.string()?, id(input)?);
+    let name = input.string()?;
+    let last = id(input)?;
     let read = if kind >= COUNTERS { Some(input.length()?).filter(|read| *read != u64::MAX) } else { None };
     notes.marks(&name, Marks::note_for_import(last, read));
     // An entry that no consumer holds goes to one with an empty name.

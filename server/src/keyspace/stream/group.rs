@@ -281,7 +281,8 @@ impl Group<'_> {
         keys: &Keys<'_, '_>,
         visit: &mut dyn FnMut(EntryId, Delivery) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
-        let (prefix, from) = (note_name(b'p', self.name, b""), note_name(b'p', self.name, &from.name().0));
+        let prefix = note_name(b'p', self.name, b"");
+        let from = note_name(b'p', self.name, &from.name().0);
         walk(self.key, &prefix, &from, keys, &mut |name, cell| match (EntryId::from_name(name), latest(cell)) {
             (Some(id), Some(delivery)) => visit(id, delivery),
             _ => ControlFlow::Continue(()),

@@ -121,7 +121,8 @@ impl Loaded {
     fn read(options: &TlsOptions) -> Result<Self, Error> {
         // A file that is replaced meanwhile is read again.
         let stamps = stamps(options);
-        let (clients, nodes) = (client_acceptor(options)?, PeerTls::new(options)?);
+        let clients = client_acceptor(options)?;
+        let nodes = PeerTls::new(options)?;
         let configured =
             [("clients", &options.tls_cert, None), ("nodes", &options.peer_tls_cert, options.peer_tls_ca.as_ref())];
         let mut expiries = Vec::new();
@@ -183,7 +184,8 @@ mod tests {
 
     /// An authority that is valid until the beginning of a year.
     fn authority(year: i32) -> (Issuer<'static, KeyPair>, String) {
-        let (key, mut ca) = (KeyPair::generate().expect("a key"), CertificateParams::default());
+        let key = KeyPair::generate().expect("a key");
+        let mut ca = CertificateParams::default();
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         ca.not_after = date_time_ymd(year, 1, 1);
         let pem = ca.self_signed(&key).expect("a certificate").pem();
@@ -206,7 +208,8 @@ mod tests {
             // Two CAs during a rotation.
             (2035, format!("{older}{ca}"), of_year(2035)),
         ] {
-            let (key, mut own) = (KeyPair::generate().expect("a key"), CertificateParams::default());
+            let key = KeyPair::generate().expect("a key");
+            let mut own = CertificateParams::default();
             own.not_after = date_time_ymd(year, 1, 1);
             let own = own.signed_by(&key, &issuer).expect("a certificate").pem();
             let options = TlsOptions {

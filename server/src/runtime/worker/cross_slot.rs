@@ -83,7 +83,8 @@ impl Worker {
         };
         let others = partitions.iter().map(|partition| worker_of(*partition, self.node.workers()));
         let others: BTreeSet<usize> = others.filter(|worker| *worker != self.index).collect();
-        let (workers, locate) = ([self.index].into_iter().chain(others).collect(), Arc::clone(&self.locate));
+        let workers = [self.index].into_iter().chain(others).collect();
+        let locate = Arc::clone(&self.locate);
         let call = CrossCall { id, call: call[..].into(), partitions, quorum: request.quorum, locate };
         self.attempt(PendingCall { call, request, client, workers, may_be_job: true, job: None }, None);
     }
@@ -95,7 +96,9 @@ impl Worker {
         finished: Option<(CrossJobResult, Vec<Option<Prepared>>, Vec<Effect>)>,
     ) {
         let _abort_on_panic = AbortOnPanic;
-        let (shards, now, all) = (self.shards.clone(), self.now_at(Instant::now()), self.node.workers());
+        let shards = self.shards.clone();
+        let now = self.now_at(Instant::now());
+        let all = self.node.workers();
         let mut locked = lock(&shards, &pending.workers);
         locked.iter_mut().for_each(|shard| shard.disk.prefix_removals = self.node.prefix_removals());
         let (mut cores, mut disks): (Vec<&mut Core>, Vec<&mut DiskView>) =
@@ -190,7 +193,8 @@ impl WorkerRef {
 
     async fn run(&self, job: CrossJob, pending: PendingCall) {
         let _permit = JOB_PERMITS.acquire().await;
-        let (shards, node) = (self.0.borrow().shards.clone(), Arc::clone(&self.0.borrow().node));
+        let shards = self.0.borrow().shards.clone();
+        let node = Arc::clone(&self.0.borrow().node);
         let snapshot = |it: PartitionId| (it, shards.lock(worker_of(it, node.workers())).disk.snapshot(it));
         let snapshots: BTreeMap<PartitionId, _> = job.partitions().map(snapshot).collect();
         let mut reserved = vec![Vec::new(); node.workers()];

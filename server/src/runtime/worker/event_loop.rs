@@ -151,7 +151,8 @@ impl WorkerRef {
         permit: ConnectionPermit,
         serve: Serve<F>,
     ) {
-        let (worker, node) = (self.clone(), Arc::clone(&self.0.borrow().node));
+        let worker = self.clone();
+        let node = Arc::clone(&self.0.borrow().node);
         match client {
             Ok(client) => drop(tokio::task::spawn_local(async move {
                 let _permit = permit;
@@ -239,7 +240,8 @@ impl Worker {
 
     /// Evicts these keys in turn until the node has room. Returns how many it removed.
     fn evict(&mut self, keys: Vec<(PartitionId, Vec<u8>)>) -> usize {
-        let (now, mut evicted) = (self.now_at(Instant::now()), 0);
+        let now = self.now_at(Instant::now());
+        let mut evicted = 0;
         for (partition, key) in keys {
             if self.node.share_to_evict() == 0.0 {
                 break;

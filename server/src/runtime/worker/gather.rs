@@ -163,7 +163,9 @@ impl Gather {
             }
             // Time spent blocked does not count as latency.
             Step::Wait(future) => {
-                let (is_heard, node, client) = (in_flight.is_heard, Arc::clone(node), Arc::clone(&in_flight.client));
+                let is_heard = in_flight.is_heard;
+                let node = Arc::clone(node);
+                let client = Arc::clone(&in_flight.client);
                 let stats_index = in_flight.stats_index;
                 let reply = async move {
                     let blocked = client.mark_blocked();
@@ -181,7 +183,8 @@ impl Gather {
                 let Some(background) = Background::take() else {
                     return Self::run_step(finish(Vec::new(), node), in_flight, budget, node, worker);
                 };
-                let (node, worker) = (Arc::clone(node), worker.clone());
+                let node = Arc::clone(node);
+                let worker = worker.clone();
                 tokio::task::spawn_local(async move {
                     // If it has not run, the next step runs it.
                     let _ = tokio::task::spawn_blocking(move || background.run()).await;
@@ -191,7 +194,9 @@ impl Gather {
             }
             // Later commands on the connection wait for it. It runs to its end even if the client disconnects.
             Step::Ask(requests, finish) if requests.len() > rounds::window(&requests) => {
-                let (outbox, slot, protocol) = (Rc::clone(&in_flight.outbox), in_flight.slot, in_flight.protocol);
+                let outbox = Rc::clone(&in_flight.outbox);
+                let slot = in_flight.slot;
+                let protocol = in_flight.protocol;
                 let node = Arc::clone(node);
                 let task = tokio::task::spawn_local(async move {
                     let reply =
@@ -288,13 +293,15 @@ impl Gather {
             in_flight.now = Instant::now();
             in_flight.turn.crowd().note(in_flight.now.duration_since(in_flight.at));
             let answers = self.answers.take().into_iter().flatten().collect();
-            let (next, budget) = (finish(answers, &self.node), self.budget.next_round());
+            let next = finish(answers, &self.node);
+            let budget = self.budget.next_round();
             let scans = next.asks_only(is_scan);
             if scans && in_flight.client.has_left() {
                 // No client would read the result.
             } else if scans || next.asks_only(is_clear) {
                 // A single node answers each round at once, so yield: other clients would wait for the last round.
-                let (node, worker) = (Arc::clone(&self.node), worker.clone());
+                let node = Arc::clone(&self.node);
+                let worker = worker.clone();
                 tokio::task::spawn_local(async move {
                     tokio::task::yield_now().await;
                     Self::run_step(next, in_flight, budget, &node, &worker);

@@ -50,7 +50,8 @@ impl Checkpointer {
                 queued.fetch_sub(frozen.generation.bytes() + 1, Ordering::Relaxed);
             }
         })?;
-        let (pins, now) = (BTreeMap::new(), Instant::now());
+        let pins = BTreeMap::new();
+        let now = Instant::now();
         let mut this = Self { records, pins, queue, queued_bytes, requests, requested_at: now, written_at: now };
         if this.records.log_bytes() > IDLE_LOG_BYTES {
             // The replayed changes are in memory until then.

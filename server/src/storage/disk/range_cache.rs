@@ -86,7 +86,8 @@ impl Range {
             std::mem::swap(&mut self.records, &mut next.records);
         }
         self.records.extend(next.records);
-        let (record_bytes, last_scan) = (self.record_bytes + next.record_bytes, self.last_scan.max(next.last_scan));
+        let record_bytes = self.record_bytes + next.record_bytes;
+        let last_scan = self.last_scan.max(next.last_scan);
         Self { end: next.end, record_bytes, last_scan, ..self }
     }
 
@@ -236,7 +237,9 @@ impl RangeCache {
         let mut read =
             Range { start: from.to_vec(), end: end.to_vec(), last_scan: self.scan_count, ..Range::default() };
         let is_cached = scan.budget_bytes > 0;
-        let (mut flow, mut is_caching, mut ahead_bytes) = (ControlFlow::Continue(()), is_cached, 0);
+        let mut flow = ControlFlow::Continue(());
+        let mut is_caching = is_cached;
+        let mut ahead_bytes = 0;
         let scanned = (scan.source)(from, end, &mut |key, value| {
             if flow.is_continue() {
                 flow = (scan.visit)(key, value);
@@ -406,7 +409,8 @@ mod tests {
     #[test]
     fn cached_scan_matches_the_store_after_random_edits_evictions_and_errors() {
         for seed in 0..100 {
-            let (mut random, mut cached) = (fastrand::Rng::with_seed(seed), Cached::small());
+            let mut random = fastrand::Rng::with_seed(seed);
+            let mut cached = Cached::small();
             // Zeros make keys that are each other's immediate successors.
             let key =
                 |random: &mut fastrand::Rng| (0..random.usize(1..=4)).map(|_| random.u8(0..4)).collect::<Vec<_>>();

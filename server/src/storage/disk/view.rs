@@ -80,7 +80,10 @@ impl Piece {
 
     /// Takes all staged edits of several workers. The batches that each has staged last are written atomically.
     pub(crate) fn atomic<'v>(views: impl Iterator<Item = &'v mut DiskView>) -> Option<Self> {
-        let (mut jobs, mut joint, mut after, mut sender) = (Vec::new(), Vec::new(), Vec::new(), None);
+        let mut jobs = Vec::new();
+        let mut joint = Vec::new();
+        let mut after = Vec::new();
+        let mut sender = None;
         for view in views {
             view.end_frame();
             let is_last = |job: &Job| matches!(job, Job::Batch { seq, .. } if *seq == view.staged_seq);
@@ -106,7 +109,8 @@ pub(crate) struct Prepared(Frame, Generation);
 
 impl Prepared {
     pub(crate) fn of(edits: &BTreeMap<Vec<u8>, Option<Vec<u8>>>) -> Self {
-        let (mut frame, mut generation) = (Frame::default(), Generation::default());
+        let mut frame = Frame::default();
+        let mut generation = Generation::default();
         edits.iter().for_each(|(key, value)| apply(key, value.as_deref(), &mut frame, &mut generation));
         Self(frame, generation)
     }

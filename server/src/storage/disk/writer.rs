@@ -49,7 +49,8 @@ impl Writer {
         durability: Durability,
         on_progress: OnProgress,
     ) -> Self {
-        let (unsynced, syncs) = (BTreeMap::new(), Arc::default());
+        let unsynced = BTreeMap::new();
+        let syncs = Arc::default();
         Self { records, checkpointer, durability, on_progress, unsynced, has_unsynced_records: false, syncs }
     }
 
@@ -77,8 +78,12 @@ impl Writer {
 
     /// Writes a job and those queued behind it as one batch. A checkpoint ends the batch.
     fn write(&mut self, first: Job, queue: &Receiver<Job>) {
-        let (mut frames, mut own, mut waiting, mut bytes) = (Vec::new(), BTreeMap::new(), Vec::new(), 0);
-        let (mut last_seqs, mut checkpoint) = (BTreeMap::<usize, BatchSeq>::new(), None);
+        let mut frames = Vec::new();
+        let mut own = BTreeMap::new();
+        let mut waiting = Vec::new();
+        let mut bytes = 0;
+        let mut last_seqs = BTreeMap::<usize, BatchSeq>::new();
+        let mut checkpoint = None;
         let mut next = Some(first);
         while let Some(job) = next {
             match job {
@@ -104,7 +109,8 @@ impl Writer {
         }
         let is_synced = self.durability == Durability::Always || !waiting.is_empty();
         if !frames.is_empty() || !own.is_empty() {
-            let (began, sync) = (Instant::now(), if is_synced { Sync::Disk } else { Sync::Later });
+            let began = Instant::now();
+            let sync = if is_synced { Sync::Disk } else { Sync::Later };
             self.commit(&last_seqs, frames, &own, sync).unwrap_or_else(|why| exit_on_failure(&why));
             if is_synced {
                 self.syncs.note(began.elapsed());

@@ -19,9 +19,11 @@ const EDIT_BYTES: usize = 64;
 /// Those of the engine.
 pub(crate) fn purge(generation: &Generation, engine: &dyn Engine, chunk_bytes: usize) -> Result<(), EngineError> {
     let remove = |keys: &[Vec<u8>]| engine.write(&mut keys.iter().map(|key| (key.as_slice(), None)), Sync::Later);
-    let (mut keys, mut bytes) = (Vec::new(), 0);
+    let mut keys = Vec::new();
+    let mut bytes = 0;
     for prefix in generation.removed_prefixes() {
-        let (mut from, end) = (Included(prefix.clone()), prefix_end(prefix));
+        let mut from = Included(prefix.clone());
+        let end = prefix_end(prefix);
         loop {
             let range = (from.as_ref().map(Vec::as_slice), end.as_deref().map_or(Unbounded, Excluded));
             engine.scan(range, &mut |key, _| {
@@ -49,7 +51,8 @@ pub(super) fn write_all_but_last<'g>(
     engine: &dyn Engine,
 ) -> Result<Vec<Edit<'g>>, EngineError> {
     purge(generation, engine, CHUNK_BYTES)?;
-    let (mut chunk, mut bytes) = (Vec::new(), 0);
+    let mut chunk = Vec::new();
+    let mut bytes = 0;
     for (key, value) in generation.edits() {
         // A job that was pushed and popped since the last checkpoint needs no tombstone.
         if value.is_none() && engine.get(key) == Ok(None) {

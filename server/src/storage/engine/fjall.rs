@@ -84,7 +84,8 @@ impl Tree {
             self.records.tree.compact(Arc::new(Leveled::default()), self.database.seqno())?;
             std::thread::sleep(Duration::from_millis(1));
         }
-        let (mut table, mut has_large) = (self.records.start_ingestion()?, false);
+        let mut table = self.records.start_ingestion()?;
+        let mut has_large = false;
         for (key, edit) in edits {
             has_large |= edit.is_some_and(|value| value.len() > LARGE_BYTES);
             match edit {
@@ -108,8 +109,10 @@ pub(super) type OnDamage<'a> = dyn FnMut(EngineError) -> Result<(), EngineError>
 impl Fjall {
     pub(super) fn open(path: &Path) -> Result<Self, EngineError> {
         let has_large = path.join(LARGE_MARKER).exists();
-        let (tree, has_large) = (RwLock::new(Some(Tree::open(path, has_large)?)), AtomicBool::new(has_large));
-        let (needs_reopen, compacting) = (AtomicBool::new(false), Mutex::new(()));
+        let tree = RwLock::new(Some(Tree::open(path, has_large)?));
+        let has_large = AtomicBool::new(has_large);
+        let needs_reopen = AtomicBool::new(false);
+        let compacting = Mutex::new(());
         Ok(Self { tree, folder: path.to_owned(), has_large, needs_reopen, compacting })
     }
 
@@ -134,7 +137,8 @@ impl Fjall {
     /// # Errors
     /// Those of `on_damage`.
     pub(super) fn unpack_groups(&self, on_damage: &mut OnDamage<'_>) -> Result<Generation, EngineError> {
-        let (mut found, mut damage) = (BTreeMap::new(), None);
+        let mut found = BTreeMap::new();
+        let mut damage = None;
         self.on_tree(|tree| {
             let read = |item: fjall::Guard| item.into_inner().map(|(key, group)| (key.to_vec(), group.to_vec()));
             let items = || tree.records.prefix(GROUPS).map(read);

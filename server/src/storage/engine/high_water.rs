@@ -135,7 +135,8 @@ impl Ledger {
         let create = || -> io::Result<Self> {
             std::fs::create_dir_all(records)?;
             // Rename it only when complete: a store without this file is refused.
-            let (path, draft) = (records.join("ledger"), records.join("ledger.new"));
+            let path = records.join("ledger");
+            let draft = records.join("ledger.new");
             let file = File::options().create(true).truncate(true).read(true).write(true).open(&draft)?;
             let store_id = uuid::Uuid::new_v4().as_u64_pair().0;
             let entry = Entry { store_id, has_log: true, boot_id: boot_id(), ..Entry::default() };
@@ -232,7 +233,8 @@ fn has_only_drafts(records: &Path) -> bool {
 /// Returns whether the records have a log or batch numbers, in which case the file once existed.
 fn has_batches(records: &Path) -> bool {
     let find_batch_key = |path: PathBuf| {
-        let (mut file, mut bytes) = (File::open(path).ok()?, Vec::new());
+        let mut file = File::open(path).ok()?;
+        let mut bytes = Vec::new();
         // Overlap the reads, to find a match that spans two.
         while file.by_ref().take(CHUNK_BYTES).read_to_end(&mut bytes).ok()? > 0 {
             if bytes.windows(BATCH_KEY.len()).any(|window| window == BATCH_KEY) {

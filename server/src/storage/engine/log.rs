@@ -142,7 +142,8 @@ impl Log {
             }
         };
         ledger.mark_synced(last)?;
-        let (folder, pins) = (folder.to_owned(), Vec::new());
+        let folder = folder.to_owned();
+        let pins = Vec::new();
         Ok((
             Self {
                 folder,

@@ -53,7 +53,8 @@ impl Logged {
     /// # Errors
     /// [`EngineError::Damaged`] if a batch that the ledger or the engine knows of is missing.
     pub(super) fn open(checked: Checked, ledger: Arc<Ledger>, folder: &Path) -> Result<Self, EngineError> {
-        let (info, checked) = (checked.batch_info(), Arc::new(checked));
+        let info = checked.batch_info();
+        let checked = Arc::new(checked);
         let required = ledger.entry().last_required().max(info.synced);
         let (log, changes) = Log::open(folder, ledger, (info.number, required))?;
         Ok(Self {

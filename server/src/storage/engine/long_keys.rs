@@ -91,9 +91,11 @@ impl Group {
 
 impl LongKeys {
     fn walk(&self, range: KeyRange<'_>, direction: Direction, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        let (from, to) = (widened(range.0, u8::MIN), widened(range.1, u8::MAX));
+        let from = widened(range.0, u8::MIN);
+        let to = widened(range.1, u8::MAX);
         let stored_range = (from.as_ref().map(AsRef::as_ref), to.as_ref().map(AsRef::as_ref));
-        let (mut group, mut damage) = (Group::default(), None);
+        let mut group = Group::default();
+        let mut damage = None;
         let mut each = |key: &[u8], stored: &[u8]| {
             group.visit_before(key, direction, visit)?;
             let Some((head, _)) = split(key) else { return visit(key, stored) };
@@ -198,7 +200,8 @@ mod tests {
     #[test]
     fn keys_of_any_length_behave_as_in_an_ordered_map() {
         for kind in [EngineKind::Fjall, EngineKind::Redb] {
-            let (directory, mut rng) = (tempfile::tempdir().unwrap(), fastrand::Rng::with_seed(7));
+            let directory = tempfile::tempdir().unwrap();
+            let mut rng = fastrand::Rng::with_seed(7);
             let mut model = BTreeMap::<Vec<u8>, Vec<u8>>::new();
             for _ in 0..3 {
                 let engine = open(kind, directory.path()).unwrap();
@@ -218,7 +221,8 @@ mod tests {
                     if ends[0] == ends[1] {
                         continue;
                     }
-                    let (range, limit) = ((bound(&ends[0], &mut rng), bound(&ends[1], &mut rng)), rng.usize(1..30));
+                    let range = (bound(&ends[0], &mut rng), bound(&ends[1], &mut rng));
+                    let limit = rng.usize(1..30);
                     let scanned = |scan: fn(&dyn Engine, KeyRange<'_>, &mut VisitRecord<'_>) -> _| {
                         let mut found = Vec::new();
                         let outcome: Result<(), EngineError> = scan(engine.as_ref(), range, &mut |key, value| {

@@ -149,7 +149,8 @@ fn copy(
     wanted: &Wanted<'_>,
     loss: &mut Loss,
 ) -> Result<(), EngineError> {
-    let (mut batch, mut bytes) = (BTreeMap::new(), 0);
+    let mut batch = BTreeMap::new();
+    let mut bytes = 0;
     let write = |batch: &mut BTreeMap<Vec<u8>, Vec<u8>>| {
         let mut edits = batch.iter().map(|(key, value)| (key.as_slice(), Some(value.as_slice())));
         let edits: &mut Edits<'_> = &mut edits;
@@ -201,7 +202,8 @@ mod tests {
     /// whole ones.
     #[test]
     fn bootstrap_marker_survives_an_interrupted_repair_until_cleared() {
-        let (folder, kind) = (tempfile::tempdir().unwrap(), EngineKind::Fjall);
+        let folder = tempfile::tempdir().unwrap();
+        let kind = EngineKind::Fjall;
         let (records, mended) = (folder.path().join("records"), folder.path().join("records.mended"));
         for bootstraps in [true, false] {
             mend(kind, folder.path(), &format!(".damaged-{bootstraps}"), None, &|_, _| Ok(()), bootstraps).unwrap();
@@ -217,7 +219,8 @@ mod tests {
     /// A damaged block whose records have all been overwritten must not cost the newer records in its range.
     #[test]
     fn repair_keeps_newer_records_in_the_key_range_of_a_damaged_block() {
-        let (folder, kind) = (tempfile::tempdir().unwrap(), EngineKind::Fjall);
+        let folder = tempfile::tempdir().unwrap();
+        let kind = EngineKind::Fjall;
         let key = |n: u32| format!("K{n:04}").into_bytes();
         for (step, value) in [(1, [b'o'; 100]), (2, [b'n'; 100]), (4, [b'j'; 100])] {
             let engine = open(kind, folder.path()).unwrap();

@@ -73,7 +73,8 @@ pub(super) fn salvage(
     mut keep: impl FnMut(&[u8], &[u8]) -> Result<(), EngineError>,
 ) -> Result<(), EngineError> {
     let mut at = Bound::Unbounded;
-    let (mut last, mut seen) = (Vec::new(), 0);
+    let mut last = Vec::new();
+    let mut seen = 0;
     loop {
         let mut failed = Ok(());
         let scanned = scan_in_order(from, &at, &mut |key, value| {
@@ -138,7 +139,8 @@ type VisitValue<'a> = dyn FnMut(&[u8], Option<&[u8]>) -> ControlFlow<()> + 'a;
 /// Visits records from `start` while the intact ones are in ascending order. The pages of a damaged tree may form a
 /// cycle, which would never end.
 fn scan_in_order(from: &dyn Engine, start: &Bound<Vec<u8>>, visit: &mut VisitValue<'_>) -> Result<(), EngineError> {
-    let (mut before, mut is_in_order) = (None::<Vec<u8>>, true);
+    let mut before = None::<Vec<u8>>;
+    let mut is_in_order = true;
     from.scan((start.as_ref().map(Vec::as_slice), Bound::Unbounded), &mut |key, record| {
         let value = envelope::unseal(key, record).filter(|_| key != BATCH_KEY);
         if value.is_some() {
@@ -168,7 +170,8 @@ fn next_readable(from: &dyn Engine, last: &[u8]) -> Option<Vec<u8>> {
     };
     let mut is_readable = |key: &[u8]| scan_in_order(from, &Bound::Included(key.to_vec()), &mut until_intact).is_ok();
     // Probe ever farther: increment the last byte of the whole key, then of ever shorter prefixes.
-    let (mut unreadable, mut readable) = (last.to_vec(), None);
+    let mut unreadable = last.to_vec();
+    let mut readable = None;
     for len in (0..=last.len()).rev() {
         for power in 0..8 {
             let mut key = last.get(..len).unwrap_or_default().to_vec();
@@ -291,7 +294,8 @@ mod tests {
         let hole = |from: usize, upto: usize| keys[from].clone()..=keys[upto].clone();
         let holes = vec![hole(0, 3), hole(100, 130), hole(140, 140), hole(4_990, 4_999)];
         let engine = DamagedEngine { records, holes, cycles_at: Some(keys[2_000].clone()) };
-        let (mut loss, mut kept) = (Loss::default(), Vec::new());
+        let mut loss = Loss::default();
+        let mut kept = Vec::new();
         salvage(&engine, &mut loss, |key, _| {
             kept.push(key.to_vec());
             Ok(())
@@ -314,7 +318,8 @@ mod tests {
             records.insert(key(n), if (40..50).contains(&n) { b"no record".to_vec() } else { record });
         }
         let engine = DamagedEngine { records, holes: vec![key(50)..=key(60)], cycles_at: None };
-        let (mut loss, mut kept) = (Loss::default(), 0);
+        let mut loss = Loss::default();
+        let mut kept = 0;
         salvage(&engine, &mut loss, |_, _| {
             kept += 1;
             Ok(())

@@ -27,7 +27,8 @@ pub(super) fn is_unreadable(why: &io::Error) -> bool {
 pub(super) fn copy_lossy(from: &Path, into: &mut impl Write) -> io::Result<()> {
     let file = File::open(from)?;
     let mut chunk = vec![0; CHUNK_BYTES];
-    let (mut at, len) = (0, file.metadata()?.len());
+    let mut at = 0;
+    let len = file.metadata()?.len();
     while at < len {
         let size = usize::try_from(len - at).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
         let chunk = &mut chunk[..size];

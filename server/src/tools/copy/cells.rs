@@ -135,7 +135,8 @@ impl KeyWriter<'_> {
             (CellKind::Score, [score]) => command(b"ZADD", &[score, name]),
             (CellKind::Item, [element]) => command(b"RPUSH", &[element]),
             (CellKind::Entry, [fields]) => {
-                let (id, fields) = (EntryId::from_name(name)?.to_string(), stream::unpack(fields)?);
+                let id = EntryId::from_name(name)?.to_string();
+                let fields = stream::unpack(fields)?;
                 command(
                     b"XADD",
                     &[id.as_bytes()].into_iter().chain(fields.iter().map(|it| &it.0[..])).collect::<Vec<_>>(),

@@ -51,7 +51,8 @@ fn paged<T>(command: &[u8], key: &[u8], items: &[T], add: impl Fn(&T, &mut Argv)
 }
 
 fn stream(key: &[u8], cells: &[(ByteString, ByteString)]) -> Vec<Argv> {
-    let (mut commands, mut last_entry) = (Vec::new(), None);
+    let mut commands = Vec::new();
+    let mut last_entry = None;
     for (ByteString(name), ByteString(value)) in cells {
         if let Some(id) = EntryId::from_name(name) {
             let fields = unpack(value).into_iter().flatten().map(|field| field.0);

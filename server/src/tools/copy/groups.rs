@@ -46,17 +46,21 @@ impl Group {
         let name = named(info, "name").map_or(&[][..], bytes);
         let consumers = from.call_unless_gone(&argv([&b"XINFO"[..], b"CONSUMERS", key, name]))?;
         let consumer = |it: &OwnedFrame| {
-            let (idle, inactive) = (named(it, "idle")?, named(it, "inactive"));
+            let idle = named(it, "idle")?;
+            let inactive = named(it, "inactive");
             let active_ms = Some(inactive.unwrap_or(idle)).filter(|ms| number(ms) >= 0).map(ms_ago);
             Some((bytes(named(it, "name")?).to_vec(), Activity { seen_ms: ms_ago(idle), active_ms }))
         };
         let consumers = items(&consumers).iter().filter_map(consumer).collect();
-        let (mut pending, mut start, count) = (Vec::new(), b"-".to_vec(), PAGE_ENTRIES.to_string());
+        let mut pending = Vec::new();
+        let mut start = b"-".to_vec();
+        let count = PAGE_ENTRIES.to_string();
         loop {
             let page = from.call_unless_gone(&argv([&b"XPENDING"[..], key, name, &start, b"+", count.as_bytes()]))?;
             for entry in items(&page) {
                 let [id, consumer, idle_ms, times] = items(entry) else { continue };
-                let (times, consumer) = (number(times).unsigned_abs(), bytes(consumer).into());
+                let times = number(times).unsigned_abs();
+                let consumer = bytes(consumer).into();
                 pending.push((id_in(Some(id)), Delivery { at_ms: ms_ago(idle_ms), times, consumer }));
                 start = [b"(", bytes(id)].concat();
             }

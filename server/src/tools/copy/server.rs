@@ -257,7 +257,8 @@ fn split_command(mut command: Argv) -> Vec<Argv> {
         b"SADD" | b"RPUSH" => 1,
         _ => return vec![command],
     };
-    let (mut parts, mut bytes) = (Vec::<Argv>::new(), PART_BYTES);
+    let mut parts = Vec::<Argv>::new();
+    let mut bytes = PART_BYTES;
     for (at, word) in command.split_off(2).into_iter().enumerate() {
         if bytes >= PART_BYTES && at % item_width == 0 {
             parts.push(command.clone());

@@ -20,8 +20,11 @@ pub(in crate::tools) fn copy_snapshot(
 ) -> Result<Outcome, Error> {
     let unreadable = |why: crate::keyspace::rdb::Unreadable| Error::Setting(name.to_owned(), why.to_string());
     let mut snapshot = Snapshot::open(reader).map_err(unreadable)?;
-    let (mut outcome, mut page) = (Outcome::default(), Vec::<(Vec<u8>, Dump)>::new());
-    let (mut database, mut is_wanted, bar) = (0, true, bar(0, "{pos} keys, {per_sec}"));
+    let mut outcome = Outcome::default();
+    let mut page = Vec::<(Vec<u8>, Dump)>::new();
+    let mut database = 0;
+    let mut is_wanted = true;
+    let bar = bar(0, "{pos} keys, {per_sec}");
     loop {
         let item = snapshot.next().map_err(unreadable)?;
         if page.len() >= PAGE_KEYS || !matches!(item, Some(Item::Key(..))) {

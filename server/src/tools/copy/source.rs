@@ -70,7 +70,8 @@ impl Source<'_> {
             losses.add(EMPTY_STREAM_LOSS, why.clone());
             conflicts = keys_in_conflict(from, matching)?;
         }
-        let (exports_cells, copied_once) = (is_dotted && refusal.is_none(), HashSet::new());
+        let exports_cells = is_dotted && refusal.is_none();
+        let copied_once = HashSet::new();
         Ok(Source { from, exports_cells, is_dotted, has_expiry_times, has_field_ttls, conflicts, copied_once })
     }
 
@@ -165,7 +166,8 @@ impl Source<'_> {
         let from_ms = if self.has_expiry_times { 0 } else { wall_ms() as i64 };
         let mut found = Vec::with_capacity(keys.len());
         for (key, replies) in keys.iter().zip(replies.chunks_exact(2)) {
-            let (kind, expiry_ms) = (text(&replies[0]), number(&replies[1]));
+            let kind = text(&replies[0]);
+            let expiry_ms = number(&replies[1]);
             match kind.as_str() {
                 "none" => {}
                 "list" | "stream" if !self.copied_once.insert(key.to_vec()) => {}
@@ -194,9 +196,11 @@ impl Source<'_> {
         };
         // A key that has changed its type counts as removed.
         let lengths: Vec<i64> = self.from.pipeline_unless_gone(&of(b"STRLEN", &plain))?.iter().map(number).collect();
-        let (mut read, mut from) = (Vec::with_capacity(plain.len()), 0);
+        let mut read = Vec::with_capacity(plain.len());
+        let mut from = 0;
         while from < plain.len() {
-            let (mut upto, mut bytes) = (from + 1, lengths[from]);
+            let mut upto = from + 1;
+            let mut bytes = lengths[from];
             while upto < plain.len() && bytes + lengths[upto] <= READ_BYTES {
                 bytes += lengths[upto];
                 upto += 1;
@@ -235,7 +239,8 @@ impl Source<'_> {
 
     /// Copies a hash, set or sorted set page by page. Returns whether it took several commands.
     fn copy_by_scan(&mut self, scan: &[u8], put: &[u8], key: &[u8], to: &mut dyn Sink) -> Result<bool, Error> {
-        let (mut cursor, mut is_in_parts) = (b"0".to_vec(), false);
+        let mut cursor = b"0".to_vec();
+        let mut is_in_parts = false;
         loop {
             let page = self.from.call(&argv([scan, key, &cursor, b"COUNT", PAGE_ITEMS]))?;
             let [next, found] = items(&page) else { return Ok(is_in_parts) };
@@ -267,7 +272,8 @@ impl Source<'_> {
 
     fn copy_list(&mut self, key: &[u8], to: &mut dyn Sink) -> Result<bool, Error> {
         for page in 0_u64.. {
-            let (first, last) = ((page * 1_000).to_string(), (page * 1_000 + 999).to_string());
+            let first = (page * 1_000).to_string();
+            let last = (page * 1_000 + 999).to_string();
             let found = self.from.call(&argv([&b"LRANGE"[..], key, first.as_bytes(), last.as_bytes()]))?;
             let elements: Vec<&[u8]> = items(&found).iter().map(bytes).collect();
             let is_in_parts = page > 0 || elements.len() == 1_000 || is_long(&elements);
@@ -290,14 +296,15 @@ impl Source<'_> {
         let info = self.from.call_unless_gone(&argv([&b"XINFO"[..], b"STREAM", key]))?;
         let id = |name| named(&info, name).and_then(|id| EntryId::parse(bytes(id), 0));
         let count = |name| named(&info, name).map_or(0, number).unsigned_abs();
-        let (removed, max_deleted) =
-            (count("entries-added").saturating_sub(count("length")), id("max-deleted-entry-id"));
+        let removed = count("entries-added").saturating_sub(count("length"));
+        let max_deleted = id("max-deleted-entry-id");
         let state = id("last-generated-id").map(|last| State {
             last,
             removed,
             max_deleted: max_deleted.unwrap_or(EntryId::MIN),
         });
-        let (mut from, mut ids) = (b"-".to_vec(), Vec::new());
+        let mut from = b"-".to_vec();
+        let mut ids = Vec::new();
         // An entry is a command.
         to.mark_unfinished(key, true)?;
         loop {
@@ -314,7 +321,8 @@ impl Source<'_> {
             }
         }
         let state = state.into_iter().flat_map(|state| stream_state(key, state, ids.len() as u64, ids.last().copied()));
-        let (state, groups) = (state.collect::<Vec<_>>(), groups::read(self.from, key)?);
+        let state = state.collect::<Vec<_>>();
+        let groups = groups::read(self.from, key)?;
         let exists = !ids.is_empty() || !state.is_empty();
         state.into_iter().try_for_each(|command| to.put(command))?;
         for group in &groups {
@@ -326,7 +334,8 @@ impl Source<'_> {
 
     /// Returns the commands that set the TTLs of these hash fields.
     fn field_ttls(&mut self, key: &[u8], pairs: &[&[u8]]) -> Result<Vec<Argv>, Error> {
-        let (count, fields) = ((pairs.len() / 2).to_string(), pairs.iter().copied().step_by(2));
+        let count = (pairs.len() / 2).to_string();
+        let fields = pairs.iter().copied().step_by(2);
         let request = argv([&b"HPEXPIRETIME"[..], key, b"FIELDS", count.as_bytes()].into_iter().chain(fields.clone()));
         let times = self.from.call_unless_gone(&request)?;
         let expiring = fields.zip(items(&times)).filter(|(_, at_ms)| number(at_ms) >= 0);
@@ -341,7 +350,9 @@ fn is_long(words: &[&[u8]]) -> bool {
 
 /// The keys with siblings or several types, of a Dotted node.
 fn keys_in_conflict(from: &mut Client, matching: Option<&str>) -> Result<HashSet<Vec<u8>>, Error> {
-    let (mut conflicts, mut cursor, pattern) = (HashSet::new(), b"0".to_vec(), matching.unwrap_or("*").as_bytes());
+    let mut conflicts = HashSet::new();
+    let mut cursor = b"0".to_vec();
+    let pattern = matching.unwrap_or("*").as_bytes();
     loop {
         let page = from.call(&argv([&b"DOT.CONFLICTS"[..], &cursor, b"MATCH", pattern, b"COUNT", b"10000"]))?;
         let [next, found] = items(&page) else { return Ok(conflicts) };

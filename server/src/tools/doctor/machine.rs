@@ -22,7 +22,8 @@ const FILES_FAIL: u64 = 512;
 
 /// Checks the disk and limits. Returns false if the node is on another machine.
 pub(super) fn check(report: &NodeReport, findings: &mut Findings) -> bool {
-    let (directory, process) = (report.setting("dir"), report.info("process_id"));
+    let directory = report.setting("dir");
+    let process = report.info("process_id");
     let is_local = crate::tools::client::is_local_address(&report.address);
     let limits = std::fs::read_to_string(format!("/proc/{process}/limits"));
     if !is_local || limits.is_err() {
@@ -90,7 +91,8 @@ fn check_syncs(name: &str, directory: &Path, findings: &mut Findings) {
         }
     };
     times.sort_unstable();
-    let (median, longest) = (times[times.len() / 2], times[times.len() - 1]);
+    let median = times[times.len() / 2];
+    let longest = times[times.len() - 1];
     let text = format!(
         "a synced write of {SYNC_BYTES} bytes in {} takes {:.2} ms (maximum {:.2} ms in {} samples)",
         directory.display(),
@@ -113,7 +115,8 @@ fn time_syncs(directory: &Path) -> std::io::Result<Vec<Duration>> {
     let path = directory.join(format!("doctor-{}.tmp", std::process::id()));
     let mut file = std::fs::File::create_new(&path)?;
     let tried = (|| {
-        let (mut times, began) = (Vec::with_capacity(SYNCS), Instant::now());
+        let mut times = Vec::with_capacity(SYNCS);
+        let began = Instant::now();
         while times.is_empty() || (times.len() < SYNCS && began.elapsed() < SYNCS_TIME) {
             let one = Instant::now();
             file.write_all(&[0; SYNC_BYTES])?;

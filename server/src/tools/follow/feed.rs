@@ -48,7 +48,8 @@ impl Feed {
 
     /// Spools the stream while the feed has a reader.
     fn receive(&self, stream: &mut dyn Stream) -> std::io::Result<()> {
-        let (mut chunk, mut acked_at) = (vec![0; 64 * 1024], Instant::now());
+        let mut chunk = vec![0; 64 * 1024];
+        let mut acked_at = Instant::now();
         // Redis delays the snapshot for as long as a replica keeps sending, so nothing is acknowledged before its reply.
         let mut has_replied = false;
         while Arc::strong_count(&self.spool) > 1 {
@@ -64,7 +65,8 @@ impl Feed {
                 Err(why) => return Err(why),
             }
             if has_replied && acked_at.elapsed() >= ACK_TIME {
-                let (offset, mut bytes) = (self.applied_offset.load(Ordering::Relaxed).to_string(), Vec::new());
+                let offset = self.applied_offset.load(Ordering::Relaxed).to_string();
+                let mut bytes = Vec::new();
                 encode(&argv([&b"REPLCONF"[..], b"ACK", offset.as_bytes()]), &mut bytes);
                 stream.write_all(&bytes)?;
                 acked_at = Instant::now();

@@ -105,7 +105,8 @@ impl<'m> Mirror<'m> {
     pub(super) fn take(&mut self, command: Argv, offset: u64, to: &mut ServerSink) -> Result<bool, Error> {
         let list: Vec<ByteString> = command.iter().cloned().map(ByteString).collect();
         let arguments = Arguments::kept(&list);
-        let (name, database_at) = (arguments.keyword(0), |at| arguments.text(at).parse::<u32>().ok());
+        let name = arguments.keyword(0);
+        let database_at = |at| arguments.text(at).parse::<u32>().ok();
         match name.as_str() {
             "" | "PING" | "REPLCONF" | "MULTI" | "EXEC" | "PUBLISH" | "SPUBLISH" | "SCRIPT" => return Ok(false),
             "SELECT" => self.current_database = database_at(1).unwrap_or(0),

@@ -81,8 +81,10 @@ fn length(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
 
 /// `stop` is exclusive, and 0 stands for the end.
 fn index(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (path, wanted) = (Path::optional(arguments, 3)?, parse_json(arguments.get(3), node)?);
-    let (start, stop) = (optional(arguments, 4)?.unwrap_or(0), optional(arguments, 5)?.filter(|stop| *stop != 0));
+    let path = Path::optional(arguments, 3)?;
+    let wanted = parse_json(arguments.get(3), node)?;
+    let start = optional(arguments, 4)?.unwrap_or(0);
+    let stop = optional(arguments, 5)?.filter(|stop| *stop != 0);
     inspect((arguments.get(1), &path, "array"), keys, node, |json| {
         let len = len_of(json)?;
         let range = absolute(start, len)..stop.map_or(i64::MAX, |stop| absolute(stop, len));
@@ -107,7 +109,8 @@ fn insert(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
 }
 
 fn pop(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (path, index) = (Path::optional(arguments, 1)?, optional(arguments, 3)?.unwrap_or(-1));
+    let path = Path::optional(arguments, 1)?;
+    let index = optional(arguments, 3)?.unwrap_or(-1);
     update((arguments.get(1), &path, "an array"), keys, node, |place, json, plan| {
         let Some(len) = len_of(json) else { return Ok(None) };
         let at = absolute(index, len).min(len as i64 - 1).max(0) as usize;
@@ -118,7 +121,9 @@ fn pop(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
 }
 
 fn trim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (path, start, stop) = (Path::parse(arguments.get(2))?, arguments.integer(3)?, arguments.integer(4)?);
+    let path = Path::parse(arguments.get(2))?;
+    let start = arguments.integer(3)?;
+    let stop = arguments.integer(4)?;
     update((arguments.get(1), &path, "an array"), keys, node, |place, json, plan| {
         let Some(len) = len_of(json) else { return Ok(None) };
         let kept = index_range(len, start, stop);

@@ -71,7 +71,10 @@ fn singular(mut text: &str) -> Option<Vec<Selector>> {
 
 /// Returns the greatest nesting of brackets outside strings.
 fn nesting(text: &str) -> usize {
-    let (mut depth, mut deepest, mut quote, mut characters) = (0_usize, 0, None, text.chars());
+    let mut depth = 0_usize;
+    let mut deepest = 0;
+    let mut quote = None;
+    let mut characters = text.chars();
     while let Some(character) = characters.next() {
         match (quote, character) {
             (Some(_), '\\') => drop(characters.next()),
@@ -163,7 +166,8 @@ impl Path {
             PathElement::Name(name) => PathSegment::Name((*name).to_owned()),
             PathElement::Index(index) => PathSegment::Index(*index),
         };
-        let (value, mut seen) = (root.to_value(), BTreeSet::new());
+        let value = root.to_value();
+        let mut seen = BTreeSet::new();
         let found = query.query_located(&value);
         let places = found.locations().map(|location| location.iter().map(segment).collect::<Place>());
         places

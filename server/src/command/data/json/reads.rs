@@ -139,7 +139,9 @@ impl Spacing<'_> {
 }
 
 fn get(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (mut spacing, mut paths, mut at) = (Spacing::default(), Vec::new(), 2);
+    let mut spacing = Spacing::default();
+    let mut paths = Vec::new();
+    let mut at = 2;
     while at < arguments.len() {
         let option = match arguments.keyword(at).as_str() {
             "INDENT" => Some(&mut spacing.indent),
@@ -161,7 +163,8 @@ fn get(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
     if !document.exists() {
         return Ok(Reply::Null);
     }
-    let (are_legacy, mut held_bytes) = (paths.iter().all(|(_, path)| path.is_legacy), keys.charged_bytes());
+    let are_legacy = paths.iter().all(|(_, path)| path.is_legacy);
+    let mut held_bytes = keys.charged_bytes();
     let mut selected = serde_json::Map::new();
     for (given, path) in &paths {
         let mut values = Vec::new();
@@ -191,7 +194,8 @@ fn read_request(words: &[&[u8]], scope: Scope, node: &Node) -> replica::Request 
 }
 
 fn mget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let (path, keys) = (arguments.get(arguments.len() - 1), || arguments.skip(1).take(arguments.len() - 2));
+    let path = arguments.get(arguments.len() - 1);
+    let keys = || arguments.skip(1).take(arguments.len() - 2);
     if let Err(refused) = Path::parse(path).and_then(|_| keys().try_for_each(|key| check_name(node, key))) {
         return refused.into();
     }
@@ -210,7 +214,8 @@ fn mget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
 }
 
 fn types(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (is_wrapped, path) = (is_resp3(arguments, 3)?, Path::parse(arguments.get(2))?);
+    let is_wrapped = is_resp3(arguments, 3)?;
+    let path = Path::parse(arguments.get(2))?;
     let document = open(arguments.get(1), keys, node)?;
     let mut names = path.find(document.json()).into_iter().map(|(_, json)| Reply::bulk(type_of(json)));
     let reply = match () {
@@ -246,7 +251,8 @@ pub(in crate::command) fn read_siblings(key: &[u8], path: Option<&[u8]>, scope: 
 
 /// Replies in the shape of `DOT.GET`. A document has no context, because `DOT.RESOLVE` replaces its siblings.
 fn siblings(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (path, document) = (Path::optional(arguments, 0)?, open(arguments.get(1), keys, node)?);
+    let path = Path::optional(arguments, 0)?;
+    let document = open(arguments.get(1), keys, node)?;
     let root = document.json();
     let places = match arguments.len() {
         2 => root.paths_with_conflicts(),

@@ -85,7 +85,8 @@ fn write_at(
     node: &Node,
     plan: impl Fn(&[PathSegment], Option<&Json>, &mut Plan<'_>) -> Result<(), Reply>,
 ) -> Done {
-    let (mut document, mut edits) = (open(key, keys, node)?, Plan::new(node));
+    let mut document = open(key, keys, node)?;
+    let mut edits = Plan::new(node);
     if !document.exists() && !path.is_root() && may_create {
         return Err(Reply::error("ERR new objects must be created at the root").into());
     }
@@ -114,7 +115,8 @@ fn set(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
         (5, "XX") => (false, true),
         _ => return Err(Reply::syntax_error().into()),
     };
-    let (path, value) = (Path::parse(arguments.get(2))?, parse_json(arguments.get(3), node)?);
+    let path = Path::parse(arguments.get(2))?;
+    let value = parse_json(arguments.get(3), node)?;
     set_value((arguments.get(1), &path), &value, allowed, keys, node)
 }
 
@@ -159,7 +161,8 @@ fn plan_merge(place: &[PathSegment], before: Option<&Json>, patch: &Value, plan:
 }
 
 fn merge(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (path, patch) = (Path::parse(arguments.get(2))?, parse_json(arguments.get(3), node)?);
+    let path = Path::parse(arguments.get(2))?;
+    let patch = parse_json(arguments.get(3), node)?;
     write_at((arguments.get(1), &path), (true, true), keys, node, |place, before, plan| {
         plan_merge(place, before, &patch, plan)
     })
@@ -173,8 +176,10 @@ fn outermost(mut found: Vec<(Place, &Json)>) -> Vec<(Place, &Json)> {
 }
 
 fn del(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (key, path) = (arguments.get(1), Path::optional(arguments, 0)?);
-    let (mut document, mut plan) = (open(key, keys, node)?, Plan::new(node));
+    let key = arguments.get(1);
+    let path = Path::optional(arguments, 0)?;
+    let mut document = open(key, keys, node)?;
+    let mut plan = Plan::new(node);
     if path.is_root() || !document.exists() {
         return Ok(Reply::count(keys.write(key, &Write::RemoveKey)?.changed as usize));
     }
@@ -185,7 +190,9 @@ fn del(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
 
 fn clear(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let path = Path::optional(arguments, 0)?;
-    let (mut document, mut plan, mut cleared) = (existing(arguments.get(1), keys, node)?, Plan::new(node), 0);
+    let mut document = existing(arguments.get(1), keys, node)?;
+    let mut plan = Plan::new(node);
+    let mut cleared = 0;
     for (place, json) in outermost(path.find(document.json())) {
         let before = plan.changes.len();
         let names = json.object().into_iter().flat_map(AwMap::iter).map(|(key, _)| PathSegment::Name(key.clone()));
@@ -206,11 +213,14 @@ fn product(one: &Number, other: &Number) -> Option<Number> {
 
 /// `JSON.NUMINCRBY` and `JSON.NUMMULTBY`.
 fn compute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (is_array, path) = (is_resp3(arguments, 4)?, Path::parse(arguments.get(2))?);
+    let is_array = is_resp3(arguments, 4)?;
+    let path = Path::parse(arguments.get(2))?;
     let Value::Number(by) = parse_json(arguments.get(3), node)? else {
         return Err(Reply::error("ERR bad input number").into());
     };
-    let (mut document, mut plan, mut places) = (existing(arguments.get(1), keys, node)?, Plan::new(node), Vec::new());
+    let mut document = existing(arguments.get(1), keys, node)?;
+    let mut plan = Plan::new(node);
+    let mut places = Vec::new();
     for (place, json) in path.find(document.json()) {
         let Some(Value::Number(number)) = primitive(json) else {
             places.push(None);
@@ -278,8 +288,10 @@ fn to_text(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
 
 /// Executes `DOT.RESOLVE key how [argument] PATH path`, which replaces the siblings at each selected place.
 pub(in crate::command) fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Node) -> Done {
-    let (how, path) = (arguments.keyword(2), Path::parse(arguments.get(arguments.len() - 1))?);
-    let (mut document, mut plan) = (existing(arguments.get(1), keys, node)?, Plan::new(node));
+    let how = arguments.keyword(2);
+    let path = Path::parse(arguments.get(arguments.len() - 1))?;
+    let mut document = existing(arguments.get(1), keys, node)?;
+    let mut plan = Plan::new(node);
     let found = path.find(document.json());
     if found.is_empty() {
         return Err(path.missing().into());

@@ -223,7 +223,9 @@ pub(crate) fn put(to: &[u8], all: Vec<Scored>, event: &str, options: &RequestOpt
 }
 
 fn store(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, op: SetOp) -> Step {
-    let (to, options, owned_node) = (arguments.get(1).to_vec(), RequestOptions::of(session), Arc::clone(node));
+    let to = arguments.get(1).to_vec();
+    let options = RequestOptions::of(session);
+    let owned_node = Arc::clone(node);
     if let Err(refused) = check_name(node, &to) {
         return refused.into();
     }
@@ -254,7 +256,9 @@ pub(super) fn zrangestore(arguments: &Arguments<'_>, session: &mut Session, node
     if let Err(refused) = RangeQuery::parse(arguments, 3, false) {
         return refused.into_step(node);
     }
-    let (to, from, options) = (arguments.get(1).to_vec(), arguments.get(2), RequestOptions::of(session));
+    let to = arguments.get(1).to_vec();
+    let from = arguments.get(2);
+    let options = RequestOptions::of(session);
     if let Err(refused) = check_name(node, &to).and_then(|()| check_name(node, from)) {
         return refused.into();
     }

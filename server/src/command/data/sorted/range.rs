@@ -98,7 +98,11 @@ pub(super) struct RangeQuery {
 impl RangeQuery {
     /// `min max [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`
     pub(super) fn parse(arguments: &Arguments<'_>, from: usize, may_show_scores: bool) -> Result<Self, Refused> {
-        let (mut by_score, mut by_name, mut reverse, mut limit, mut with_scores) = (false, false, false, None, false);
+        let mut by_score = false;
+        let mut by_name = false;
+        let mut reverse = false;
+        let mut limit = None;
+        let mut with_scores = false;
         let mut at = from + 2;
         while at < arguments.len() {
             match arguments.keyword(at).as_str() {
@@ -122,7 +126,8 @@ impl RangeQuery {
             let why = "ERR syntax error, WITHSCORES not supported in combination with BYLEX";
             return Err(Reply::error(why).into());
         }
-        let (first, second) = (arguments.get(from), arguments.get(from + 1));
+        let first = arguments.get(from);
+        let second = arguments.get(from + 1);
         let (least, greatest) = if reverse { (second, first) } else { (first, second) };
         let range = match (by_score, by_name) {
             (true, _) => Range::by_score(least, greatest)?,
@@ -150,7 +155,8 @@ impl RangeQuery {
         reverse: bool,
         may_show_scores: bool,
     ) -> Result<Self, Refused> {
-        let (mut query, mut at) = (Self { range: range?, reverse, limit: None, with_scores: false }, 4);
+        let mut query = Self { range: range?, reverse, limit: None, with_scores: false };
+        let mut at = 4;
         while at < arguments.len() {
             if arguments.is(at, "WITHSCORES") && may_show_scores {
                 query.with_scores = true;

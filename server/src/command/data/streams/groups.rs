@@ -83,7 +83,8 @@ pub(super) fn entry(id: EntryId, key: &[u8], keys: &Keys<'_, '_>) -> Result<Opti
 // The groups themselves
 
 fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (sub, len) = (arguments.keyword(1), arguments.len());
+    let sub = arguments.keyword(1);
+    let len = arguments.len();
     let has_valid_arity = match sub.as_str() {
         "CREATE" | "SETID" => len >= 5,
         "DESTROY" => len == 4,
@@ -102,7 +103,9 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     if sub.ends_with("CONSUMER") {
         check_name(node, arguments.get(4))?;
     }
-    let (mut mkstream, mut read, mut at) = (false, None, 5);
+    let mut mkstream = false;
+    let mut read = None;
+    let mut at = 5;
     if matches!(sub.as_str(), "CREATE" | "SETID") {
         while at < len {
             at += match () {
@@ -127,7 +130,8 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
             };
         }
     }
-    let (stream, read) = (stream(keys, group.key)?, EntriesRead::Counted(read));
+    let stream = stream(keys, group.key)?;
+    let read = EntriesRead::Counted(read);
     if !stream.exists && !mkstream {
         return Err(Reply::error(
             "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an empty stream automatically.",
@@ -211,18 +215,16 @@ struct ReadOptions {
 
 impl ReadOptions {
     fn parse(arguments: &Arguments<'_>) -> Result<Self, Refused> {
-        let (mut options, mut at, mut has_group) = (
-            Self {
-                group: ByteString::default(),
-                consumer: ByteString::default(),
-                count: u64::MAX,
-                is_noack: false,
-                block_ms: None,
-                streams: Vec::new(),
-            },
-            1,
-            false,
-        );
+        let mut options = Self {
+            group: ByteString::default(),
+            consumer: ByteString::default(),
+            count: u64::MAX,
+            is_noack: false,
+            block_ms: None,
+            streams: Vec::new(),
+        };
+        let mut at = 1;
+        let mut has_group = false;
         while at < arguments.len() && !arguments.is(at, "STREAMS") {
             let left = arguments.len() - at - 1;
             at += match () {
@@ -422,7 +424,10 @@ fn deliver_new(
     keys: &mut Keys<'_, '_>,
     node: &Node,
 ) -> Result<Vec<Reply>, Refused> {
-    let (mut ids, mut entries, mut dots, mut charged) = (Vec::new(), Vec::new(), Context::new(), Ok(()));
+    let mut ids = Vec::new();
+    let mut entries = Vec::new();
+    let mut dots = Context::new();
+    let mut charged = Ok(());
     marks.walk_unread(group.key, keys, &node.searches, &mut |id, cell| {
         ids.push(id);
         dots.extend(cell.live.dots().copied());
@@ -437,7 +442,9 @@ fn deliver_new(
         }
     })?;
     charged?;
-    let (mut notes, consumer, at_ms) = (Notes::default(), &options.consumer, keys.now_ms());
+    let mut notes = Notes::default();
+    let consumer = &options.consumer;
+    let at_ms = keys.now_ms();
     if let Some(newest) = ids.last() {
         marks.entries_read = read_after(&marks, &ids, group.key, keys)?;
         notes.marks(group.name, marks.note_after_delivery(*newest, &dots, keys));
@@ -475,7 +482,8 @@ pub(super) fn record_attempt(
     notes: &mut Notes,
     keys: &mut Keys<'_, '_>,
 ) -> Result<(), Refused> {
-    let (before, seen_ms) = (group.activity(consumer, keys)?, keys.now_ms());
+    let before = group.activity(consumer, keys)?;
+    let seen_ms = keys.now_ms();
     if before.is_none() {
         keys.note(group.key, "xgroup-createconsumer");
     }
@@ -493,7 +501,9 @@ fn history(
     options: &ReadOptions,
     keys: &mut Keys<'_, '_>,
 ) -> Result<Vec<Reply>, Refused> {
-    let (mut held, mut notes, at_ms) = (Vec::new(), Notes::default(), keys.now_ms());
+    let mut held = Vec::new();
+    let mut notes = Notes::default();
+    let at_ms = keys.now_ms();
     if let Some(from) = from.next() {
         group.deliveries(from, keys, &mut |id, delivery| {
             if delivery.consumer == options.consumer {

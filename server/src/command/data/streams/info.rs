@@ -35,7 +35,8 @@ pub(in crate::command) static COMMANDS: &[Command] = &[on_connection(
 .subcommands(subcommands::XINFO)];
 
 fn xinfo(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (sub, key) = (arguments.keyword(1), arguments.get(2));
+    let sub = arguments.keyword(1);
+    let key = arguments.get(2);
     let arity = match sub.as_str() {
         "STREAM" if arguments.len() > 3 => return full(arguments, keys, node),
         "STREAM" | "GROUPS" => 3,
@@ -81,7 +82,8 @@ fn describe<const N: usize>(
     rest: [(&'static str, Reply); N],
     keys: &Keys<'_, '_>,
 ) -> Done {
-    let (id, nodes) = (|id: EntryId| Reply::bulk(id.to_string()), stream.length.div_ceil(NODE_ENTRIES) as usize);
+    let id = |id: EntryId| Reply::bulk(id.to_string());
+    let nodes = stream.length.div_ceil(NODE_ENTRIES) as usize;
     let common = [
         ("length", Reply::count(stream.length as usize)),
         ("radix-tree-keys", Reply::count(nodes)),
@@ -129,9 +131,13 @@ fn full_group(
     keys: &Keys<'_, '_>,
     node: &Node,
 ) -> Done {
-    let (mut held, mut pending, mut count) = (HashMap::<Vec<u8>, (usize, Vec<Reply>)>::new(), Vec::new(), 0);
+    let mut held = HashMap::<Vec<u8>, (usize, Vec<Reply>)>::new();
+    let mut pending = Vec::new();
+    let mut count = 0;
     group.deliveries(EntryId::MIN, keys, &mut |id, Delivery { at_ms, times, consumer }| {
-        let (id, at, times) = (Reply::bulk(id.to_string()), Reply::Integer(at_ms as i64), Reply::Integer(times as i64));
+        let id = Reply::bulk(id.to_string());
+        let at = Reply::Integer(at_ms as i64);
+        let times = Reply::Integer(times as i64);
         let (own_count, own) = held.entry(consumer.0.clone()).or_default();
         (count, *own_count) = (count + 1, *own_count + 1);
         if own.len() < limit {
@@ -204,7 +210,8 @@ fn edge_entry(key: &[u8], start: Start<'_>, keys: &Keys<'_, '_>) -> Result<Reply
 }
 
 fn stream(key: &[u8], stream: &Stream, groups: usize, keys: &Keys<'_, '_>) -> Done {
-    let (first, last) = (edge_entry(key, Start::First, keys)?, edge_entry(key, Start::Before(state::NAME), keys)?);
+    let first = edge_entry(key, Start::First, keys)?;
+    let last = edge_entry(key, Start::Before(state::NAME), keys)?;
     describe(key, stream, [("groups", Reply::count(groups)), ("first-entry", first), ("last-entry", last)], keys)
 }
 

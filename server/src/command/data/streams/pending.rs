@@ -46,7 +46,8 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
 
 fn xack(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let ids: Option<Vec<EntryId>> = arguments.skip(3).map(|id| EntryId::parse(id, 0)).collect();
-    let (group, ids) = (group_of(arguments, keys, node)?, ids.ok_or_else(invalid_id));
+    let group = group_of(arguments, keys, node)?;
+    let ids = ids.ok_or_else(invalid_id);
     let Some(group) = group else { return Ok(Reply::Integer(0)) };
     let mut notes = Notes::default();
     ids?.into_iter().for_each(|id| notes.settled(group.name, id));
@@ -59,7 +60,9 @@ pub(super) fn idle(now_ms: u64, at_ms: u64) -> Reply {
 }
 
 fn xpending(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (mut at, mut min_idle_ms, len) = (3, 0, arguments.len());
+    let mut at = 3;
+    let mut min_idle_ms = 0;
+    let len = arguments.len();
     if len > 3 && arguments.is(3, "IDLE") {
         (min_idle_ms, at) = (arguments.integer(4)?, 5);
     }
@@ -67,10 +70,8 @@ fn xpending(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
         0 if at == 3 => None,
         3 | 4 => {
             let count = arguments.integer(at + 2)?;
-            let (from, upto) = (
-                crate::command::data::streams::bound(arguments.get(at), 0)?,
-                crate::command::data::streams::bound(arguments.get(at + 1), u64::MAX)?,
-            );
+            let from = crate::command::data::streams::bound(arguments.get(at), 0)?;
+            let upto = crate::command::data::streams::bound(arguments.get(at + 1), u64::MAX)?;
             Some((from, upto, usize::try_from(count).unwrap_or(0)))
         }
         _ => return Err(Reply::syntax_error().into()),
@@ -78,7 +79,8 @@ fn xpending(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
     let named = Group { key: arguments.get(1), name: arguments.get(2) };
     let group = group_of(arguments, keys, node)?.ok_or_else(|| no_such_group(&named))?;
     let Some((from, upto, count)) = page else { return summary(&group, keys) };
-    let (mut pending, now_ms) = (Vec::new(), keys.now_ms());
+    let mut pending = Vec::new();
+    let now_ms = keys.now_ms();
     let only = (len == at + 4).then(|| arguments.get(at + 3));
     group.deliveries(from, keys, &mut |id, delivery| {
         if id > upto || pending.len() >= count {
@@ -100,7 +102,8 @@ fn xpending(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
 
 /// Returns the number of pending entries, the first and last id, and the number for each consumer.
 fn summary(group: &Group<'_>, keys: &Keys<'_, '_>) -> Done {
-    let (mut ends, mut held) = (None, std::collections::BTreeMap::<Vec<u8>, usize>::new());
+    let mut ends = None;
+    let mut held = std::collections::BTreeMap::<Vec<u8>, usize>::new();
     group.deliveries(EntryId::MIN, keys, &mut |id, delivery| {
         ends = Some((ends.map_or(id, |(first, _)| first), id));
         *held.entry(delivery.consumer.0).or_default() += 1;
@@ -139,9 +142,12 @@ fn xclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     let group = group_of(arguments, keys, node)?.ok_or_else(|| no_such_group(&named))?;
     check_name(node, arguments.get(3))?;
     check_cells_of(&[group.key, group.name, arguments.get(3)].concat(), arguments.len())?;
-    let (min_idle_ms, now_ms, len) = (parse_min_idle(arguments, "XCLAIM")?, keys.now_ms(), arguments.len());
+    let min_idle_ms = parse_min_idle(arguments, "XCLAIM")?;
+    let now_ms = keys.now_ms();
+    let len = arguments.len();
     let ids: Vec<EntryId> = arguments.skip(5).map_while(|id| EntryId::parse(id, 0)).collect();
-    let (mut claim, mut last) = (Claim { at_ms: now_ms, deliveries: None, force: false, ids_only: false }, None);
+    let mut claim = Claim { at_ms: now_ms, deliveries: None, force: false, ids_only: false };
+    let mut last = None;
     let mut at = 5 + ids.len();
     while at < len {
         let remaining = len - at - 1;
@@ -178,7 +184,8 @@ fn xclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
             }
         };
     }
-    let (mut notes, mut claimed) = (Notes::default(), Vec::new());
+    let mut notes = Notes::default();
+    let mut claimed = Vec::new();
     for id in ids {
         let delivery = group.delivery(id, keys)?;
         let is_idle_enough = |delivery: &Delivery| now_ms.saturating_sub(delivery.at_ms) >= min_idle_ms;
@@ -223,9 +230,12 @@ fn take_over(
 
 fn xautoclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     check_name(node, arguments.get(3))?;
-    let (min_idle_ms, now_ms) = (parse_min_idle(arguments, "XAUTOCLAIM")?, keys.now_ms());
+    let min_idle_ms = parse_min_idle(arguments, "XAUTOCLAIM")?;
+    let now_ms = keys.now_ms();
     let from = crate::command::data::streams::bound(arguments.get(5), 0)?;
-    let (mut count, mut ids_only, mut at) = (100, false, 6);
+    let mut count = 100;
+    let mut ids_only = false;
+    let mut at = 6;
     while at < arguments.len() {
         at += match () {
             () if arguments.is(at, "COUNT") && at + 1 < arguments.len() => {
@@ -248,7 +258,8 @@ fn xautoclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Nod
     let names = group.key.len() + group.name.len() + arguments.get(3).len();
     count = count.min(CELLS_TIMES_KEY_BYTES / names.max(1)).max(1);
     // Examine at most ten times `count` entries, as Redis does, however few are idle.
-    let (mut seen, mut next) = (Vec::new(), None);
+    let mut seen = Vec::new();
+    let mut next = None;
     group.deliveries(from, keys, &mut |id, delivery| {
         if seen.len() >= count.saturating_mul(10) {
             next = Some(id);
@@ -258,7 +269,9 @@ fn xautoclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Nod
         ControlFlow::Continue(())
     })?;
     let claim = Claim { at_ms: now_ms, deliveries: None, force: false, ids_only };
-    let (mut notes, mut claimed, mut gone) = (Notes::default(), Vec::new(), Vec::new());
+    let mut notes = Notes::default();
+    let mut claimed = Vec::new();
+    let mut gone = Vec::new();
     for (id, delivery) in seen {
         if claimed.len() + gone.len() >= count {
             next = Some(id);

@@ -26,7 +26,8 @@ enum Trim {
 
 /// Parses `MAXLEN|MINID [=|~] threshold [LIMIT count]` at `at`. Also returns the limit and the next position.
 fn trim_options(arguments: &Arguments<'_>, at: usize) -> Result<(Trim, u64, usize), Refused> {
-    let (mut next, mut is_approximate) = (at + 1, false);
+    let mut next = at + 1;
+    let mut is_approximate = false;
     if next + 1 < arguments.len() && (arguments.is(next, "=") || arguments.is(next, "~")) {
         is_approximate = arguments.is(next, "~");
         next += 1;
@@ -65,7 +66,8 @@ fn trim(
         Trim::MaxLen(max_len) => stream.length.saturating_sub(max_len),
         Trim::MinId(_) => u64::MAX,
     };
-    let (to_remove, mut names) = (surplus.min(limit), Vec::new());
+    let to_remove = surplus.min(limit);
+    let mut names = Vec::new();
     if to_remove > 0 {
         keys.walk(key, CellKind::Entry, Start::First, &mut |name, _| {
             if EntryId::from_name(name).is_none_or(|id| matches!(strategy, Trim::MinId(least) if id >= least)) {
@@ -113,7 +115,10 @@ impl WantedId {
 }
 
 pub(super) fn xadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (key, mut at, mut mkstream, mut trimming) = (arguments.get(1), 2, true, None);
+    let key = arguments.get(1);
+    let mut at = 2;
+    let mut mkstream = true;
+    let mut trimming = None;
     while at < arguments.len() {
         if arguments.is(at, "NOMKSTREAM") {
             (mkstream, at) = (false, at + 1);
@@ -201,7 +206,10 @@ pub(super) fn xsetid(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &
     let too_small = |name: &str, than: &str| {
         Err(Reply::error(format!("ERR The {name} specified in XSETID is smaller than {than}")).into())
     };
-    let (key, last, mut added, mut max_deleted) = (arguments.get(1), id_at(2)?, None, None);
+    let key = arguments.get(1);
+    let last = id_at(2)?;
+    let mut added = None;
+    let mut max_deleted = None;
     for at in (3..arguments.len()).step_by(2) {
         match arguments.keyword(at).as_str() {
             "ENTRIESADDED" if at + 1 < arguments.len() => {

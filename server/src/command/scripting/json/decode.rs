@@ -68,7 +68,8 @@ impl Parser<'_> {
                 self.at
             )));
         }
-        let (table, mut token) = (self.lua.create_table()?, self.token()?);
+        let table = self.lua.create_table()?;
+        let mut token = self.token()?;
         if matches!(token, Token::Mark(mark) if mark == close) {
             return Ok(Value::Table(table));
         }
@@ -144,7 +145,8 @@ impl Parser<'_> {
 
 /// Decodes the string at the start of a text, and returns its length there. An error has its position.
 fn string(text: &[u8]) -> Result<(usize, Vec<u8>), (usize, &'static str)> {
-    let (mut bytes, mut at) = (Vec::new(), 1);
+    let mut bytes = Vec::new();
+    let mut at = 1;
     loop {
         at += match &text[at..] {
             [] | [0, ..] => return Err((at, "unexpected end of string")),

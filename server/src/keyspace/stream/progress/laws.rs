@@ -67,7 +67,8 @@ impl Subject for Stream {
     }
 
     fn run(&mut self, _: u64, command: &Command) -> Option<(State, Hlc)> {
-        let (mut delta, known) = (State::default(), self.state.note.context());
+        let mut delta = State::default();
+        let known = self.state.note.context();
         match *command {
             Command::Add(number) => {
                 let made = self.state.entries.keys().filter(|dot| dot.actor == self.actor).count();
@@ -99,7 +100,8 @@ impl Subject for Stream {
     }
 
     fn value(&self) -> BTreeSet<u8> {
-        let (marks, entry) = (self.marks(), Entry { at: Hlc(0), content: Content::Member });
+        let marks = self.marks();
+        let entry = Entry { at: Hlc(0), content: Content::Member };
         let is_unread = |(dot, number): &(&Dot, &u8)| {
             let stored = cell(DotFun::from_iter([(**dot, entry.clone())]));
             marks.as_ref().is_none_or(|marks| marks.is_unread(id(**number), &stored))

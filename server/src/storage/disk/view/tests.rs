@@ -44,8 +44,8 @@ fn scanned(scan: impl FnOnce(&mut Visit<'_>) -> Result<(), StoreError>) -> Recor
 /// Compares lookups and scans of a worker's records with the model.
 fn check(view: &DiskView, model: &MemoryStore, random: &mut Rng) {
     let prefix = prefix(view.worker, random);
-    let (key, snapshot) =
-        ([&prefix[..], &[random.u8(..4)]].concat(), view.snapshot(PartitionId::new(view.worker as u16).unwrap()));
+    let key = [&prefix[..], &[random.u8(..4)]].concat();
+    let snapshot = view.snapshot(PartitionId::new(view.worker as u16).unwrap());
     let reads = |store: &dyn Store| {
         let forwards = scanned(|visit| store.scan(&prefix[..3], &prefix, visit));
         (store.get(&key).unwrap(), forwards, scanned(|visit| store.scan_back(&prefix, None, visit)))
@@ -74,7 +74,8 @@ fn step(view: &mut DiskView, model: &mut MemoryStore, seq: u64, random: &mut Rng
 #[test]
 fn write_through_view_matches_a_map_model() {
     for seed in 0..20 {
-        let (mut random, mut model) = (Rng::with_seed(seed), MemoryStore::new());
+        let mut random = Rng::with_seed(seed);
+        let mut model = MemoryStore::new();
         let (written, progress) = channel();
         let on_progress = Box::new(move |_, progress| written.send(progress).unwrap());
         let records = open(EngineKind::Memory, "".as_ref()).unwrap();
@@ -120,8 +121,9 @@ fn crash_recovers_to_a_batch_boundary_at_or_after_the_last_sync() {
     let runs = [(EngineKind::Fjall, "records", 0..8), (EngineKind::Redb, "records.redb", 8..10)];
     for (kind, folder, seed) in runs.into_iter().flat_map(|(kind, at, seeds)| seeds.map(move |seed| (kind, at, seed))) {
         let data = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
-        let (mut random, mut possible, folder) =
-            (Rng::with_seed(seed), vec![MemoryStore::new()], data.path().join(folder));
+        let mut random = Rng::with_seed(seed);
+        let mut possible = vec![MemoryStore::new()];
+        let folder = data.path().join(folder);
         for restart in 0..6 {
             let records = open_on_disk(kind, data.path()).unwrap();
             let found = scanned(|visit| Ok(records.scan(EVERYTHING, visit)?));
@@ -137,7 +139,8 @@ fn crash_recovers_to_a_batch_boundary_at_or_after_the_last_sync() {
             let durable = |folder: &Path| {
                 (std::fs::read(folder.join("ledger")).unwrap(), last_segment(folder).metadata().unwrap().len())
             };
-            let (mut threads, mut synced) = (Threads::default(), durable(&folder));
+            let mut threads = Threads::default();
+            let mut synced = durable(&folder);
             possible = vec![model.clone()];
             for seq in 1..random.u64(2..80) {
                 // One worker is often idle, and keeps its pin.

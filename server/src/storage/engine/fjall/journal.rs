@@ -114,7 +114,8 @@ impl Journals {
             seqno_fixes: Vec::new(),
             rebuilt: Vec::new(),
         });
-        let (mut at, mut is_rebuilt) = (0, false);
+        let mut at = 0;
+        let mut is_rebuilt = false;
         while at < bytes.len() {
             let (found, from) = match batch_at(&bytes, at, entry.store_id) {
                 Some(batch) => (Some(batch), at),
@@ -192,7 +193,8 @@ impl Journals {
         if !(batch.info.min_seqno..next).contains(&batch.seqno) {
             self.wrong_seqnos += 1;
             self.is_damaged = true;
-            let (file, from) = (at >> 40, at & ((1 << 40) - 1));
+            let file = at >> 40;
+            let from = at & ((1 << 40) - 1);
             self.files[file].seqno_fixes.push((from, batch.info.min_seqno));
         }
     }
@@ -304,7 +306,8 @@ mod tests {
 
     /// Writes batches through the journal `records/1.jnl`, as the first release did. Returns its bytes and the ledger.
     fn journalled(folder: &Path, batches: &[Batch<'_>]) -> (Vec<u8>, Entry) {
-        let (records, mut entry) = (folder.join("records"), Entry { store_id: 7, ..Entry::default() });
+        let records = folder.join("records");
+        let mut entry = Entry { store_id: 7, ..Entry::default() };
         let database = fjall::Database::builder(&records).open().unwrap();
         let keyspace = database.keyspace("records", fjall::KeyspaceCreateOptions::default).unwrap();
         for edits in batches {
@@ -314,7 +317,8 @@ mod tests {
                 min_seqno: database.seqno(),
                 synced: entry.written,
             };
-            let (mut batch, encoded) = (database.batch(), info.encode());
+            let mut batch = database.batch();
+            let encoded = info.encode();
             for (key, edit) in edits.iter().copied().chain([(BATCH_KEY, Some(encoded.as_slice()))]) {
                 let mut sealed = Vec::new();
                 match edit.inspect(|value| envelope::seal(key, value, &mut sealed)) {
@@ -427,13 +431,15 @@ mod tests {
         let all = || pairs.iter().map(|(key, value)| (key.as_slice(), Some(value.as_slice())));
         let removals = pairs[40..].iter().map(|(key, _)| (key.as_slice(), None)).collect();
         let (bytes, entry) = journalled(folder.path(), &[all().collect(), removals]);
-        let (records, whole) = (folder.path().join("records"), (0..40).collect::<Vec<_>>());
+        let records = folder.path().join("records");
+        let whole = (0..40).collect::<Vec<_>>();
         let journal = records.join("1.jnl");
         for at in (0..bytes.len()).step_by(17) {
             let mut flipped = bytes.clone();
             flipped[at] ^= 1 << (at % 8);
             std::fs::write(&journal, flipped).unwrap();
-            let (into, mut loss) = (tempfile::tempdir().unwrap(), Loss::default());
+            let into = tempfile::tempdir().unwrap();
+            let mut loss = Loss::default();
             let (old, _) = open_readable(&records, into.path(), &entry, &mut loss).unwrap();
             let left: Vec<usize> = (0..50).filter(|n| old.get(&key(*n)).unwrap().is_some()).collect();
             let lost: Vec<usize> = whole.iter().copied().filter(|n| !left.contains(n)).collect();
@@ -460,7 +466,8 @@ mod tests {
         bytes[at] ^= 1;
         std::fs::write(&journal, bytes).unwrap();
         assert!(Journals::examine(&records, &entry).unwrap().damage(&entry).is_some());
-        let (into, mut loss) = (tempfile::tempdir().unwrap(), Loss::default());
+        let into = tempfile::tempdir().unwrap();
+        let mut loss = Loss::default();
         let (old, _) = open_readable(&records, into.path(), &entry, &mut loss).unwrap();
         assert_eq!((old.get(b"K").unwrap().is_some(), old.get(b"Ka").unwrap().is_some()), (true, false));
         let unwritten = Entry { written: 0, synced: 0, ..entry };

@@ -87,7 +87,8 @@ pub(crate) fn open_readable(
     {
         return Ok((opened, Some(Tables { damaged, journals, probe: with_suffix(into, ".probe") })));
     }
-    let (mut readable, probe) = (Vec::new(), with_suffix(into, ".probe"));
+    let mut readable = Vec::new();
+    let probe = with_suffix(into, ".probe");
     let tables = damaged.tables()?;
     for table in &tables {
         match open_tables(&damaged, &[(*table, 0)], None, &probe) {
@@ -158,7 +159,8 @@ fn copy_or_link(from: &Path, into: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(into)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
-        let (path, target) = (entry.path(), into.join(entry.file_name()));
+        let path = entry.path();
+        let target = into.join(entry.file_name());
         if entry.file_type()?.is_dir() {
             copy_or_link(&path, &target)?;
         } else if from.ends_with("tables") {

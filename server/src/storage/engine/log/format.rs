@@ -141,7 +141,8 @@ pub(super) fn items(bytes: &[u8], seed: u64) -> impl Iterator<Item = (Item<'_>, 
         let (record, stored) = bytes[at..end].split_last_chunk()?;
         (*stored == checksum(record, seed, at)).then_some((item, end))
     };
-    let (mut at, used) = (0, bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
+    let mut at = 0;
+    let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     std::iter::from_fn(move || {
         let (item, end) = (at < used).then(|| intact(at))?.unwrap_or_else(|| {
             // Searching a long value costs a checksum for every likely header in it, so try its stated length first.

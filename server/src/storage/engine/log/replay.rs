@@ -39,8 +39,9 @@ pub(super) fn replay(
     checkpointed: u64,
     mut required: u64,
 ) -> Result<Replayed, EngineError> {
-    let (mut segments, mut changes, mut last) =
-        (needed_segments(folder, checkpointed)?, Generation::default(), checkpointed);
+    let mut segments = needed_segments(folder, checkpointed)?;
+    let mut changes = Generation::default();
+    let mut last = checkpointed;
     for segment in &mut segments {
         // A segment is synced before the next is created.
         required = required.max(segment.first - 1);
@@ -48,7 +49,8 @@ pub(super) fn replay(
         if !is_readable || segment.store_id != store_id {
             return Err(EngineError::Damaged(format!("{} cannot be read", segment.path(folder).display())));
         }
-        let (mut batch, mut is_intact) = (Vec::<Change<'_>>::new(), true);
+        let mut batch = Vec::<Change<'_>>::new();
+        let mut is_intact = true;
         for (item, end) in items(&bytes, segment.seed()) {
             match item {
                 Item::Change(change) => batch.push(change),

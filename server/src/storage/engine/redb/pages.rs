@@ -40,7 +40,8 @@ impl Pages {
         if !self.path.try_exists()? {
             return Err(missing_records());
         }
-        let (mut page, count) = ([0; PAGE_BYTES], self.checksums().len());
+        let mut page = [0; PAGE_BYTES];
+        let count = self.checksums().len();
         for number in 0..count {
             let checksums = self.checksums();
             let Some(checksum) = checksums.get(number).copied().flatten() else { continue };

@@ -61,7 +61,8 @@ pub(super) fn batch_at(bytes: &[u8], at: usize, store_id: u64) -> Option<Batch> 
     reader.expect_tag(START)?;
     let items = reader.number(4)?;
     let seqno = reader.number(8)?;
-    let (mut hasher, mut info) = (Xxh3::new(), None);
+    let mut hasher = Xxh3::new();
+    let mut info = None;
     for _ in 0..items {
         let from = reader.at;
         reader.expect_tag(ITEM)?;

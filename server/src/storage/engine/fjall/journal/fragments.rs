@@ -101,9 +101,12 @@ fn is_intact(key: &[u8], record: &[u8]) -> bool {
 impl<'b> Fragments<'b> {
     /// Scans bytes that start where a batch should.
     pub(crate) fn of(bytes: &'b [u8]) -> Self {
-        let (mut fragments, mut removals) = (Self::default(), Vec::new());
+        let mut fragments = Self::default();
+        let mut removals = Vec::new();
         // `is_aligned`: an item certainly starts at `at`.
-        let (mut at, mut is_aligned, mut from) = (SEQNO.end, true, SEQNO.end);
+        let mut at = SEQNO.end;
+        let mut is_aligned = true;
+        let mut from = SEQNO.end;
         while at < bytes.len() {
             if is_aligned && is_trailer(bytes, at) {
                 let checksum = bytes[at + 1..].first_chunk().map(|chunk| u64::from_le_bytes(*chunk));
