@@ -11,6 +11,7 @@ mod in_flight;
 mod interface;
 mod jobs;
 mod live_holders;
+mod moves;
 mod previous_owners;
 mod read_budget;
 mod receive;
@@ -44,7 +45,7 @@ use crate::layout::View;
 use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Failure};
 use crate::partition::procedure::{NoProcedures, Procedures};
-use crate::partition::{IndexBudget, Partition};
+use crate::partition::{IndexBudget, Limits, Partition, Partitions};
 use crate::quorum::Route;
 use crate::record;
 use crate::store::{Batch, BatchSeq, Edits, Store};
@@ -76,16 +77,20 @@ pub struct Core {
     me: Actor,
     settings: Settings,
     view: Option<Arc<View>>,
-    partitions: Vec<Option<Box<Partition>>>,
+    partitions: Partitions,
+    /// The requests that wait for other nodes.
     pending: BTreeMap<Ticket, PendingRequest>,
     /// Retried writes that are not answered yet.
     retried_writes: BTreeSet<RequestId>,
     read_budget: ReadBudget,
     hedges: Hedges,
+    /// The writes that this node had no room to hold as a stand-in, since the count was last taken.
     refused_hint_count: u64,
     /// Partitions with no reachable owner for which this node had no room to take a write.
     hints_full_for: BTreeSet<PartitionId>,
+    /// Requests that wait so that they do not overtake earlier ones.
     ordering_queues: BTreeMap<Route, OrderingQueue>,
+    /// Requests that wait until the partition's clock covers their session's.
     session_waiters: BTreeMap<PartitionId, Vec<QueuedRequest>>,
     write_backs: BTreeMap<PartitionId, Vec<WriteBack>>,
     next_ticket: u64,
@@ -101,7 +106,8 @@ pub struct Core {
     skew_warned_at_ms: Option<u64>,
     tick_count: u64,
     /// Partitions to compare at the next tick, out of turn, because their replicas or the reachable ones have changed.
-    sync_next_tick: BTreeSet<u16>,
+    sync_next_tick: BTreeSet<PartitionId>,
+    /// Whether minting another dot is unsafe, so that writes are refused until the shell starts a new incarnation.
     needs_incarnation: bool,
     /// Partitions that this node would serve again after it may have lost them, and whose need for a bootstrap it has
     /// not announced yet.
@@ -134,28 +140,24 @@ impl Core {
         share: impl Iterator<Item = PartitionId>,
         store: &dyn Store,
     ) -> Result<Self, StoreError> {
-        let (mut partitions, rank_budget): (Vec<_>, _) =
-            ((0..PARTITIONS).map(|_| None).collect(), IndexBudget::default());
+        let mut partitions = Vec::new();
+        let rank_budget = IndexBudget::default();
         let mut previous_owners = PreviousOwners::default();
         let mut unreplicated = BTreeMap::new();
         for id in share {
             if let Some(stored) = store.get(&record::previous_owners(id))? {
                 previous_owners.load(id, &stored)?;
             }
-            let mut partition = Partition::load(id, me, store)?;
-            partition.max_answer_bytes = settings.answer_bytes;
-            partition.max_cell_bytes = settings.cell_bytes;
-            partition.max_state_bytes = settings.state_bytes;
-            partition.max_request_bytes = settings.request_bytes;
+            let mut partition = Partition::load(id, me, settings.limits(), store)?;
             partition.set_index_budget(rank_budget.clone());
             unreplicated.insert(id, (SoleWrites::Unknown, partition.clock().clone()));
-            partitions[usize::from(id.number())] = Some(Box::new(partition));
+            partitions.push(Box::new(partition));
         }
         Ok(Self {
             me,
             settings,
             view: None,
-            partitions,
+            partitions: Partitions::new(partitions),
             pending: BTreeMap::new(),
             retried_writes: BTreeSet::new(),
             read_budget: ReadBudget::default(),
@@ -213,11 +215,8 @@ impl Core {
 
     /// Replaces the settings, from the next event on.
     pub fn set(&mut self, settings: Settings) {
-        let limits = (settings.cell_bytes, settings.state_bytes, settings.request_bytes);
-        if limits != (self.settings.cell_bytes, self.settings.state_bytes, self.settings.request_bytes) {
-            for partition in self.partitions.iter_mut().flatten() {
-                (partition.max_cell_bytes, partition.max_state_bytes, partition.max_request_bytes) = limits;
-            }
+        if settings.limits() != self.settings.limits() {
+            self.partitions.iter_mut().for_each(|partition| partition.limits = settings.limits());
         }
         if settings.stand_in_bytes > self.settings.stand_in_bytes {
             self.hints_full_for.clear();
@@ -227,7 +226,7 @@ impl Core {
 
     /// Handles one event and appends the resulting actions to `out`.
     pub fn handle(&mut self, now: Now, event: Event, store: &dyn Store, out: &mut Vec<Action>) {
-        let start = out.len();
+        let batch_before = self.last_batch;
         if now.mono_ms > self.last_event_ms + PAUSE_THRESHOLD_MS {
             self.on_process_pause(now.mono_ms);
         }
@@ -258,7 +257,7 @@ impl Core {
                 self.me.incarnation = incarnation;
                 self.needs_incarnation = false;
                 let me = self.me;
-                self.partitions.iter_mut().flatten().for_each(|partition| partition.set_actor(me));
+                self.partitions.iter_mut().for_each(|partition| partition.set_actor(me));
             }
         }
         if self.due_ms().is_some_and(|due_ms| due_ms <= now.mono_ms) {
@@ -271,12 +270,10 @@ impl Core {
             self.dispatch_queued(&mut step, only_partition);
         }
         if !self.retried_writes.is_empty() {
-            self.mark_retries_uncertain(&mut step.out[start..]);
+            self.mark_retries_uncertain(&mut step.out[step.first_action..]);
         }
-        if !step.edits.is_empty() {
-            let batch = Batch { seq: self.last_batch, edits: step.edits };
-            step.out.insert(start, Action::Write(batch));
-        }
+        assert!(step.edits.is_empty() || self.last_batch > batch_before, "each batch has a new number");
+        step.finish(self.last_batch);
     }
 
     /// Returns the monotonic time at which the shell should send [`Event::Due`], unless another event comes first.
@@ -292,16 +289,18 @@ impl Core {
     /// # Errors
     /// [`StoreError`] if a record cannot be read.
     pub fn contents(&self, partition: PartitionId, store: &dyn Store) -> Result<Contents, StoreError> {
-        match &self.partitions[usize::from(partition.number())] {
-            Some(partition) => partition.contents(store),
-            None => Ok(Contents::default()),
-        }
+        self.partitions.get(partition).map_or(Ok(Contents::default()), |local| local.contents(store))
     }
 
     /// The clock of a partition, if this core keeps it.
     #[must_use]
     pub fn clock(&self, partition: PartitionId) -> Option<&Context> {
-        self.partitions[usize::from(partition.number())].as_ref().map(|partition| partition.clock())
+        self.partitions.get(partition).map(|partition| partition.clock())
+    }
+
+    /// The partitions this core keeps.
+    pub fn share(&self) -> impl Iterator<Item = PartitionId> + '_ {
+        self.partitions.iter().map(|partition| partition.id)
     }
 
     /// Returns the partition being scrubbed, or `None` between scrubs.
@@ -313,7 +312,7 @@ impl Core {
     /// Returns the number of keys in this core's partitions.
     #[must_use]
     pub fn live_keys(&self) -> u64 {
-        self.partitions.iter().flatten().map(|partition| partition.live_keys()).sum()
+        self.partitions.iter().map(|partition| partition.live_keys()).sum()
     }
 
     /// Returns the number of keys in the partitions that this core coordinates. Over all cores of a cluster whose nodes reach
@@ -321,14 +320,14 @@ impl Core {
     #[must_use]
     pub fn coordinated_keys(&self) -> u64 {
         let is_coordinator = |id| self.view.as_ref().is_some_and(|view| view.coordinator(id) == Some(self.me.node));
-        self.partitions.iter().flatten().filter(|local| is_coordinator(local.id)).map(|local| local.live_keys()).sum()
+        self.partitions.iter().filter(|local| is_coordinator(local.id)).map(|local| local.live_keys()).sum()
     }
 
     /// Returns the size of the key and cell records in this core's partitions, or `None` until the scrub has read all
     /// of those that hold keys.
     #[must_use]
     pub fn live_bytes(&self) -> Option<u64> {
-        let partitions = self.partitions.iter().flatten();
+        let partitions = self.partitions.iter();
         partitions.map(|partition| partition.bytes().or((partition.live_keys() == 0).then_some(0))).sum()
     }
 
@@ -352,9 +351,9 @@ impl Core {
         // This comes first, because a round does not see earlier changes of the same event.
         let mut due = std::mem::take(&mut self.sync_next_tick);
         let in_turn = ((self.tick_count % TICKS_PER_ROUND) as u16..PARTITIONS).step_by(TICKS_PER_ROUND as usize);
-        due.extend(in_turn.filter(|number| self.partitions[usize::from(*number)].is_some()));
-        for number in due {
-            self.with_separate_edits(step, |this, step| this.sync_partition(step, number));
+        due.extend(in_turn.filter_map(PartitionId::new).filter(|partition| self.has_partition(*partition)));
+        for partition in due {
+            self.with_separate_edits(step, |this, step| this.sync_partition(step, partition));
         }
         self.expire_requests(step);
         self.resume_all_waiters(step);
@@ -371,7 +370,7 @@ impl Core {
     }
 
     fn has_partition(&self, partition: PartitionId) -> bool {
-        self.partitions[usize::from(partition.number())].is_some()
+        self.partitions.get(partition).is_some()
     }
 
     /// Returns whether this node serves or is bootstrapping the partition.
@@ -381,7 +380,7 @@ impl Core {
 
     /// Returns the approximate bytes held for unreachable owners.
     fn hint_bytes(&self) -> u64 {
-        self.partitions.iter().flatten().map(|partition| partition.hint_bytes()).sum()
+        self.partitions.iter().map(|partition| partition.hint_bytes()).sum()
     }
 
     /// Returns how many more bytes may be held for unreachable owners.
@@ -390,11 +389,20 @@ impl Core {
     }
 }
 
+impl Settings {
+    pub(crate) fn limits(&self) -> Limits {
+        let Self { request_bytes, cell_bytes, state_bytes, answer_bytes, .. } = *self;
+        Limits { request_bytes, cell_bytes, state_bytes, answer_bytes }
+    }
+}
+
 /// One event being handled: the clocks and the store it came with, the actions and the edits so far.
 struct Step<'s> {
     now: Now,
     store: &'s dyn Store,
     out: &'s mut Vec<Action>,
+    /// The index in `out` of this event's first action.
+    first_action: usize,
     edits: Edits,
     may_start_jobs: bool,
     /// Whether the last attempt failed because its budget was spent.
@@ -403,7 +411,16 @@ struct Step<'s> {
 
 impl<'s> Step<'s> {
     fn new(now: Now, store: &'s dyn Store, out: &'s mut Vec<Action>) -> Self {
-        Self { now, store, out, edits: Edits::new(), may_start_jobs: true, is_over_budget: false }
+        let first_action = out.len();
+        Self { now, store, out, first_action, edits: Edits::new(), may_start_jobs: true, is_over_budget: false }
+    }
+
+    /// Emits the event's edits as one batch. It precedes the event's other actions, so that the shell has applied the
+    /// edits before any client or peer can learn of them.
+    fn finish(self, seq: BatchSeq) {
+        if !self.edits.is_empty() {
+            self.out.insert(self.first_action, Action::Write(Batch { seq, edits: self.edits }));
+        }
     }
 }
 

@@ -7,10 +7,9 @@ use std::sync::Arc;
 use crate::core::{Action, Core, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
-use crate::message::{Change, Message, Ticket};
+use crate::message::Change;
 use crate::operation::{Failure, Write};
 use crate::partition::{Partition, Sweep, WriteEnv, WriteOp};
-use crate::quorum::AckLevel;
 use crate::store::Txn;
 
 /// The most keys that one sweep removes.
@@ -75,7 +74,7 @@ impl Core {
         let replicas = view.replicas(local.id);
         // While this node catches up, another one coordinates the writes.
         if self.needs_incarnation
-            || local.is_catching_up
+            || local.catch_up.may_be_stale
             || view.coordinator(local.id) != Some(self.me.node)
             || local.stand_ins_with_data().any(|it| view.alive.contains(&it))
         {
@@ -102,9 +101,7 @@ impl Core {
 
     /// Queues a sweep that was waiting for a replica's clock.
     pub(super) fn queue_sweep_if_due(&mut self, step: &Step<'_>, view: &View, partition: PartitionId) {
-        let local = self.partitions[usize::from(partition.number())]
-            .as_ref()
-            .filter(|local| local.may_expire(step.now.wall_ms));
+        let local = self.partitions.get(partition).filter(|local| local.may_expire(step.now.wall_ms));
         if local.is_some_and(|local| self.due_sweep(view, local, step.now.wall_ms).is_some()) {
             self.active_expiry.add(partition);
         }
@@ -112,21 +109,19 @@ impl Core {
 
     /// Sweeps a few keys, or asks the other replicas for their clocks if only those are missing.
     fn expire_keys(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
-        let Some(local) = self.partitions[usize::from(partition.number())].as_ref() else { return };
+        let Some(local) = self.partitions.get(partition) else { return };
         let now_ms = step.now.wall_ms;
-        let me = self.me.node;
-        let others: Vec<NodeId> = view.replicas(partition).all().filter(|node| *node != me).collect();
         let Some((until_ms, sweep)) = self.due_sweep(view, local, now_ms) else {
-            if self
-                .sweep_limit(view, local, now_ms, |_| Some(now_ms))
-                .is_some_and(|(until_ms, _)| local.may_expire(until_ms))
-            {
-                for node in others.into_iter().filter(|node| view.alive.contains(node)) {
+            let once_reported = self.sweep_limit(view, local, now_ms, |_| Some(now_ms));
+            if once_reported.is_some_and(|(until_ms, _)| local.may_expire(until_ms)) {
+                let me = self.me.node;
+                for node in view.replicas(partition).all().filter(|node| *node != me && view.alive.contains(node)) {
                     self.send_clock(step, view, partition, node, true);
                 }
             }
             return;
         };
+        assert!(until_ms <= now_ms, "a sweep removes no key before its TTL has passed");
         let env = self.env(step.now);
         let procedures = Arc::clone(&self.procedures);
         let remove = move |p: &mut Partition, txn: &mut Txn<'_>| {
@@ -134,9 +129,8 @@ impl Core {
             let before = p.live_keys();
             for (wall_ms, key) in p.due_keys(txn, until_ms, KEYS_PER_SWEEP)? {
                 let env = WriteEnv { wall_ms, sweep: Some(sweep), ..env };
-                changes.extend(
-                    p.write(txn, &key, &WriteOp { write: &Write::RemoveKey, env, procedures: procedures.as_ref() })?.1,
-                );
+                let removal = WriteOp { write: &Write::RemoveKey, env, procedures: procedures.as_ref() };
+                changes.extend(p.write(txn, &key, &removal)?.1);
             }
             Ok((changes, before.saturating_sub(p.live_keys()), p.may_expire(now_ms)))
         };
@@ -151,13 +145,11 @@ impl Core {
                 partition,
                 (),
                 move |(), p, txn| remove(p, txn),
-                move |core, step, (), swept| {
-                    swept.into_iter().for_each(|it| core.send_sweep(step, partition, &others, it))
-                },
+                move |core, step, (), swept| swept.into_iter().for_each(|it| core.send_sweep(step, partition, it)),
             );
         } else {
             let swept = self.transact(step, partition, remove);
-            self.send_sweep(step, partition, &others, swept);
+            self.send_sweep(step, partition, swept);
         }
     }
 
@@ -166,7 +158,6 @@ impl Core {
         &mut self,
         step: &mut Step<'_>,
         partition: PartitionId,
-        others: &[NodeId],
         swept: Result<(Vec<Change>, u64, bool), Failure>,
     ) {
         match swept {
@@ -175,10 +166,7 @@ impl Core {
                 if has_more {
                     self.active_expiry.add(partition);
                 }
-                for node in others.iter().filter(|_| !changes.is_empty()) {
-                    let delta = Message::Delta(Ticket::NOBODY, partition, AckLevel::Memory, changes.clone());
-                    step.out.push(Action::Send(*node, delta));
-                }
+                self.send_unacknowledged(step, partition, &changes, |_| !changes.is_empty());
             }
             Err(why) => {
                 step.out.push(Action::Alarm(format!("partition {partition}: cannot remove expired keys: {why:?}")))

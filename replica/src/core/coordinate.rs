@@ -135,9 +135,9 @@ impl Core {
         let Route { partition, locality } = route.into();
         let is_local = || locality == Locality::Zone && self.role_of(self.me.node, partition) == Part::Owner;
         !self.needs_bootstrap.contains(&partition)
-            && self.partitions[usize::from(partition.number())]
-                .as_ref()
-                .is_some_and(|partition| (!partition.is_incomplete() || is_local()) && !partition.has_skipped_layout)
+            && self.partitions.get(partition).is_some_and(|partition| {
+                (!partition.catch_up.is_incomplete || is_local()) && !partition.catch_up.has_skipped_layout
+            })
     }
 
     fn timeout_ms(&self, request: &Request) -> u64 {
@@ -181,7 +181,7 @@ impl Core {
             return step.out.push(origin.fail(failure));
         }
         if exposure == Exposure::Events
-            && let Some(local) = self.partitions[usize::from(partition.number())].as_ref()
+            && let Some(local) = self.partitions.get(partition)
         {
             local.mark_observed();
         }
@@ -197,47 +197,43 @@ impl Core {
             Operation::Read(_) => self.read_or_fail(step, task, request, None),
             Operation::Explain => self.coordinate_explain(step, task, request.key, AckLevel::Memory),
             Operation::ExplainStored => self.coordinate_explain(step, task, request.key, AckLevel::Disk),
-            Operation::Scan { from, count_keys, conflicts_only } => {
-                let now_ms = step.now.wall_ms;
-                let page =
-                    self.transact(step, partition, |p, txn| p.page(txn, from, count_keys, conflicts_only, now_ms));
-                let page = page
-                    .map(|(keys, next)| Answer::Page(keys, next, Receipt::read_by(self.me.node)))
-                    .map_err(Failure::from);
-                self.answer_with(step, origin, request, page);
-            }
+            _ => self.answer_from_own_copy(step, origin, request),
+        }
+    }
+
+    /// Answers a request about a whole partition. Forwards it to the next owner if a record is unreadable.
+    fn answer_from_own_copy(&mut self, step: &mut Step<'_>, origin: Origin, request: Request) {
+        let partition = request.partition;
+        let now_ms = step.now.wall_ms;
+        let receipt = Receipt::read_by(self.me.node);
+        let answer = match request.operation {
+            Operation::Scan { from, count_keys, conflicts_only } => self
+                .transact(step, partition, |p, txn| Ok(p.page(txn, from, count_keys, conflicts_only, now_ms)?))
+                .map(|(keys, next)| Answer::Page(keys, next, receipt)),
             Operation::Map { ref job, from, count_keys } => {
                 let env = self.env(step.now);
                 let procedures = Arc::clone(&self.procedures);
-                let page = self.transact(step, partition, |p, txn| {
-                    p.map_page(txn, (from, count_keys), &job.0, procedures.as_ref(), env)
-                });
-                let page = page.map(|(mapped, next)| Answer::Mapped(mapped, next, Receipt::read_by(self.me.node)));
-                self.answer_with(step, origin, request, page);
+                self.transact(step, partition, |p, txn| p.map_page(txn, (from, count_keys), &job.0, &*procedures, env))
+                    .map(|(mapped, next)| Answer::Mapped(mapped, next, receipt))
             }
-            Operation::Entropy => step.out.push(origin.answer(Answer::Entropy(self.entropy(partition)))),
             Operation::Count => {
-                let now_ms = step.now.wall_ms;
-                let count = self.transact(step, partition, |p, txn| Ok(p.count(txn, now_ms)?));
-                let answer = count.map(|count| Answer::Count(count, Receipt::read_by(self.me.node)));
-                match answer {
-                    Ok(answer) => step.out.push(origin.answer(answer)),
-                    Err(failure) => self.fail_or_forward(step, origin, request, failure),
-                }
+                self.transact(step, partition, |p, txn| Ok(Answer::Count(p.count(txn, now_ms)?, receipt)))
             }
-            Operation::Census { with_ttls } => {
-                let now_ms = step.now.wall_ms;
-                match self.transact(step, partition, |p, txn| Ok(p.census(txn, with_ttls, now_ms)?)) {
-                    Ok(counts) => {
-                        step.out.push(origin.answer(Answer::of_census(counts, Receipt::read_by(self.me.node))))
-                    }
-                    Err(failure) => self.fail_or_forward(step, origin, request, failure),
-                }
+            Operation::Census { with_ttls } => self
+                .transact(step, partition, |p, txn| Ok(Answer::of_census(p.census(txn, with_ttls, now_ms)?, receipt))),
+            Operation::Entropy => Ok(Answer::Entropy(self.entropy(partition))),
+            Operation::Weigh => Ok(Answer::Weighed(self.partitions.get(partition).and_then(Partition::bytes))),
+            Operation::Read(_) | Operation::Write(_) | Operation::Explain | Operation::ExplainStored => {
+                unreachable!("a request about one key needs a quorum")
             }
-            Operation::Weigh => {
-                let local = self.partitions[usize::from(partition.number())].as_ref();
-                step.out.push(origin.answer(Answer::Weighed(local.and_then(|local| local.bytes()))));
+        };
+        match answer {
+            // A page shows keys, so it waits for their writes like a read.
+            Ok(page @ (Answer::Page(..) | Answer::Mapped(..))) => {
+                self.emit_after(step, WaitFor::Promised(self.last_batch_of(partition)), origin.answer(page));
             }
+            Ok(answer) => step.out.push(origin.answer(answer)),
+            Err(failure) => self.fail_or_forward(step, origin, request, failure),
         }
     }
 
@@ -265,19 +261,9 @@ impl Core {
         })
     }
 
-    /// Answers with the local result, or forwards to the next owner if a record is unreadable.
-    fn answer_with(&mut self, step: &mut Step<'_>, origin: Origin, request: Request, found: Result<Answer, Failure>) {
-        match found {
-            Ok(answer) => {
-                self.emit_after(step, WaitFor::Promised(self.last_batch_of(request.partition)), origin.answer(answer));
-            }
-            Err(failure) => self.fail_or_forward(step, origin, request, failure),
-        }
-    }
-
     /// Counts the events that this node and each other replica lack of each other.
     fn entropy(&self, partition: PartitionId) -> Vec<PeerEntropy> {
-        let local = self.partitions.get(usize::from(partition.number())).and_then(Option::as_deref);
+        let local = self.partitions.get(partition);
         // A stand-in is not expected to have everything.
         let is_replica = self.is_replica(partition);
         let divergence = |local: &Partition| {

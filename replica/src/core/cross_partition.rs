@@ -3,17 +3,17 @@
 //! Nothing is replicated then, so a call can change any partitions of any of the node's cores in one transaction. The
 //! shell gives it exclusive use of those cores, and must make their batches durable together.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
 use crate::core::coordinate::CALL_BYTES_PER_RECORD;
 use crate::core::durability::WaitFor;
 use crate::core::{Action, Core, Now, RequestId, Step};
-use crate::id::{PARTITIONS, PartitionId};
+use crate::id::PartitionId;
 use crate::operation::{Answer, Failure, Written};
 use crate::partition::procedure::Procedures;
-use crate::partition::{CallSpan, Locate, Partition, SpanOutcome, WriteEnv};
+use crate::partition::{CallSpan, Locate, Partition, Partitions, SpanOutcome, WriteEnv};
 use crate::quorum::{AckLevel, Holder, Part, Quorum, Receipt};
 use crate::record::{self, partition_of_record};
 use crate::store::{Batch, Edits, Store, Txn};
@@ -115,17 +115,14 @@ impl CrossJob {
 
     /// Does the work. `store` must hold the records of its partitions.
     pub fn run(mut self, store: &dyn Store) -> CrossJobResult {
-        let (mut locals, mut core_of): (Vec<_>, Vec<_>) = (0..PARTITIONS).map(|_| (None, None)).unzip();
-        for (core, copy) in self.partition_copies.drain(..) {
-            let at = usize::from(copy.id.number());
-            (locals[at], core_of[at]) = (Some(copy), Some(core));
-        }
+        let core_of: BTreeMap<PartitionId, usize> = self.partition_copies.iter().map(|(at, it)| (it.id, *at)).collect();
+        let mut locals = Partitions::new(self.partition_copies.drain(..).map(|(_, copy)| copy));
         let mut txn = Txn::new(store, Edits::new());
         let span = CallSpan::new(vec![&mut locals], Vec::new(), &*self.call.locate, self.call.partitions[0]);
         let ran = span.map(|span| span.call(&mut txn, &self.call.call, &*self.procedures, self.env));
         let outcome = ran.filter(|(_, spanned)| spanned.unavailable.is_none()).map(|(written, _)| written);
-        let edits = split_by_core(txn.into_edits(), self.core_count, |id| core_of[usize::from(id.number())]);
-        self.partition_copies = core_of.into_iter().flatten().zip(locals.into_iter().flatten()).collect();
+        let edits = split_by_core(txn.into_edits(), self.core_count, |id| core_of.get(&id).copied());
+        self.partition_copies = core_of.into_iter().filter_map(|(id, at)| Some((at, locals.take(id)?))).collect();
         CrossJobResult { job: self, outcome, edits }
     }
 }
@@ -133,7 +130,7 @@ impl CrossJob {
 impl CrossJobResult {
     /// Returns the edits of the batch that each core writes if the result is committed.
     #[must_use]
-    pub fn edits(&self) -> &[std::collections::BTreeMap<Vec<u8>, Option<Vec<u8>>>] {
+    pub fn edits(&self) -> &[BTreeMap<Vec<u8>, Option<Vec<u8>>>] {
         &self.edits
     }
 }
@@ -170,15 +167,15 @@ impl Core {
             return Crossed::Busy;
         }
         // The call's timestamp must follow the earlier writes of every core, and precede their later ones.
-        let moments: Vec<WriteEnv> = cores.iter_mut().map(|core| core.env(now)).collect();
-        let env = WriteEnv { timestamp: moments.iter().map(|it| it.timestamp).max().unwrap_or_default(), ..moments[0] };
+        let envs: Vec<WriteEnv> = cores.iter_mut().map(|core| core.env(now)).collect();
+        let env = WriteEnv { timestamp: envs.iter().map(|it| it.timestamp).max().unwrap_or_default(), ..envs[0] };
         cores.iter_mut().for_each(|core| core.observe_hlc(env.timestamp, now.wall_ms));
         let procedures = Arc::clone(&cores[0].procedures);
         let mut txn = Txn::new(store, Edits::new());
         txn.set_budget(cores[0].settings.job_records.filter(|_| may_be_job && procedures.may_become_job(&call.call)));
         let mut needed: BTreeSet<PartitionId> = call.partitions.iter().copied().collect();
         if txn.check_budget(call.call.len() as u64 / CALL_BYTES_PER_RECORD).is_ok() {
-            let locals = cores.iter_mut().map(|core| &mut core.partitions[..]).collect();
+            let locals = cores.iter_mut().map(|core| &mut core.partitions).collect();
             let Some(span) = CallSpan::new(locals, busy.clone(), &*call.locate, call.partitions[0]) else {
                 return Crossed::NeedsAllCores;
             };
@@ -211,7 +208,7 @@ impl Core {
         };
         let touched = job.partitions().collect();
         for (at, copy) in job.partition_copies.into_iter().filter(|_| outcome.is_ok()) {
-            if let Some(local) = &mut cores[at].partitions[usize::from(copy.id.number())] {
+            if let Some(local) = cores[at].partitions.get_mut(copy.id) {
                 local.replace_with(*copy);
             }
         }
@@ -231,16 +228,17 @@ impl Core {
     ) -> Crossed {
         let requested = if call.quorum.need(1).on_disk > 0 { AckLevel::Disk } else { AckLevel::Memory };
         let ack_level = cores[0].granted_ack_level(requested);
-        let (mut batches, mut awaited) = (Vec::with_capacity(cores.len()), Vec::with_capacity(cores.len()));
+        let mut batches = Vec::with_capacity(cores.len());
+        let mut awaited = Vec::with_capacity(cores.len());
         for (core, edits) in cores.iter_mut().zip(edits) {
             core.last_batch.0 += u64::from(!edits.is_empty());
             for (id, before) in &spanned.sizes_before {
-                if let Some(local) = &mut core.partitions[usize::from(id.number())] {
+                if let Some(local) = core.partitions.get_mut(*id) {
                     core.usage.adjust(*before, local.size());
                 }
             }
             for id in &spanned.touched {
-                if let Some(local) = &mut core.partitions[usize::from(id.number())]
+                if let Some(local) = core.partitions.get_mut(*id)
                     && edits.contains_key(&record::meta(*id))
                 {
                     local.last_batch = core.last_batch;

@@ -43,7 +43,7 @@ impl Core {
 
     /// The last batch that changed the partition.
     pub(super) fn last_batch_of(&self, partition: PartitionId) -> BatchSeq {
-        self.partitions[usize::from(partition.number())].as_ref().map_or(BatchSeq::default(), |p| p.last_batch)
+        self.partitions.get(partition).map_or(BatchSeq::default(), |p| p.last_batch)
     }
 
     pub(super) fn emit_after(&mut self, step: &mut Step<'_>, until: WaitFor, action: Action) {
@@ -56,7 +56,14 @@ impl Core {
         }
     }
 
+    /// Emits an action once the partition's state is on disk. Other nodes prune their logs and drop their copies on the
+    /// strength of a clock, so a power loss must not take back what this node has reported.
+    pub(super) fn emit_when_on_disk(&mut self, step: &mut Step<'_>, partition: PartitionId, action: Action) {
+        self.emit_after(step, WaitFor::OnDisk(self.last_batch_of(partition)), action);
+    }
+
     pub(super) fn defer(&mut self, until: BatchSeq, deferred: Deferred) {
+        assert!(self.flushed_batch < until && until <= self.last_batch, "only a batch in flight is ever flushed");
         // Usually one item waits per batch, and the default capacity of four exceeds the allocator's fast size classes.
         self.awaiting_flush.entry(until).or_insert_with(|| Vec::with_capacity(1)).push(deferred);
     }

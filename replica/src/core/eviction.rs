@@ -2,10 +2,8 @@
 
 use crate::core::{Action, Core, Now, Step};
 use crate::id::PartitionId;
-use crate::message::{Message, Ticket};
 use crate::partition::{Evictable, Evicted};
-use crate::quorum::AckLevel;
-use crate::store::{Batch, Store};
+use crate::store::Store;
 
 /// The size of the keys that a core holds. It leaves out the log of writes that other nodes have missed, and partitions
 /// that it holds for other nodes: it cannot evict those.
@@ -35,7 +33,7 @@ impl Core {
 
     pub(super) fn recompute_usage(&mut self) {
         self.usage = Usage::default();
-        self.partitions.iter().flatten().for_each(|partition| self.usage.adjust((0, 0), partition.size()));
+        self.partitions.iter().for_each(|partition| self.usage.adjust((0, 0), partition.size()));
     }
 
     /// As [`Core::evict_from`] any key. Returns whether it removed a key that clients could see.
@@ -53,26 +51,17 @@ impl Core {
         store: &dyn Store,
         out: &mut Vec<Action>,
     ) -> Evicted {
-        let Some(view) = self.view.clone() else { return Evicted::Nothing };
-        let replicas = view.replicas(partition);
         // During a stream, a key's data may have arrived without the removal of its TTL.
-        let is_partial =
-            self.partitions[usize::from(partition.number())].as_ref().is_none_or(|local| local.is_incomplete());
-        if self.needs_incarnation || self.jobs.is_busy(partition) || !replicas.contains(self.me.node) || is_partial {
+        let is_partial = self.partitions.get(partition).is_none_or(|local| local.catch_up.is_incomplete);
+        if self.needs_incarnation || self.jobs.is_busy(partition) || !self.is_replica(partition) || is_partial {
             return Evicted::Nothing;
         }
-        let start = out.len();
         let mut step = Step::new(now, store, out);
         let env = self.env(now);
         let removed = self.transact(&mut step, partition, |p, txn| p.evict(txn, key, which, env));
         let Ok((evicted, changes)) = removed else { return Evicted::Nothing };
-        for node in replicas.all().filter(|node| *node != self.me.node && !changes.is_empty()) {
-            step.out
-                .push(Action::Send(node, Message::Delta(Ticket::NOBODY, partition, AckLevel::Memory, changes.clone())));
-        }
-        if !step.edits.is_empty() {
-            step.out.insert(start, Action::Write(Batch { seq: self.last_batch, edits: step.edits }));
-        }
+        self.send_unacknowledged(&mut step, partition, &changes, |_| !changes.is_empty());
+        step.finish(self.last_batch);
         evicted
     }
 }

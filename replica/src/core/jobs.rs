@@ -17,7 +17,7 @@ use crate::layout::View;
 use crate::message::Message;
 use crate::operation::Failure;
 use crate::partition::Partition;
-use crate::store::{Batch, BatchSeq, Edits, Store, Txn};
+use crate::store::{BatchSeq, Edits, Store, Txn};
 
 /// The continuation of a job. Its last argument says whether the result was committed.
 type Continuation = Box<dyn FnOnce(&mut Core, &mut Step<'_>, bool) + Send>;
@@ -154,37 +154,35 @@ impl Core {
         let JobResult { partition: copy, is_ok, edits, continuation } = result;
         let is_committed = self.is_reservation_valid(copy.id);
         let waiting = self.release_partition(now, copy.id);
-        let Some(local) = self.partitions[usize::from(copy.id.number())].as_mut() else {
+        let Some(local) = self.partitions.get_mut(copy.id) else {
             return JobOutcome { is_committed, waiting };
         };
-        let start = out.len();
         let mut step = Step::new(now, store, out);
         step.may_start_jobs = false;
         if is_committed && is_ok {
             local.replace_with(*copy);
             if !edits.is_empty() {
                 self.last_batch.0 += 1;
-                (local.last_batch, step.edits) = (self.last_batch, edits);
+                local.last_batch = self.last_batch;
+                step.edits = edits;
             }
         }
         self.recompute_usage();
         continuation(self, &mut step, is_committed);
-        if !step.edits.is_empty() {
-            step.out.insert(start, Action::Write(Batch { seq: self.last_batch, edits: step.edits }));
-        }
+        step.finish(self.last_batch);
         JobOutcome { is_committed, waiting }
     }
 
     /// Makes events on a partition wait, and returns a copy of it for a job.
     pub(super) fn reserve(&mut self, partition: PartitionId) -> Option<Box<Partition>> {
-        let local = self.partitions[usize::from(partition.number())].as_mut()?;
+        let local = self.partitions.get_mut(partition)?;
         let running = RunningJob {
             me: self.me,
             view: self.view.clone(),
             last_batch: local.last_batch,
             queued_events: Vec::new(),
         };
-        self.jobs.running.insert(partition, running);
+        assert!(self.jobs.running.insert(partition, running).is_none(), "a partition has one job at a time");
         Some(Box::new(local.fork()))
     }
 

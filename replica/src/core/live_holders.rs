@@ -12,10 +12,10 @@ impl Partition {
     /// Updates the minimum copies of a write for a new view. `has_skipped`: this node missed a layout in between.
     pub(super) fn update_min_copies(&mut self, view: &View, is_serving: bool, has_skipped: bool) {
         let replicas = view.replicas(self.id);
-        self.min_write_copies = match () {
+        self.catch_up.min_write_copies = match () {
             () if is_serving => replicas.least_serving_majority(),
             () if has_skipped => 0,
-            () => self.min_write_copies.min(replicas.least_target_majority()),
+            () => self.catch_up.min_write_copies.min(replicas.least_target_majority()),
         };
     }
 
@@ -28,7 +28,7 @@ impl Partition {
             |node: &NodeId| replicas.has_vacancy() || replicas.contains(*node) || replicas.former.contains(node);
         let silent = others().filter(|node| !view.alive.contains(node) && may_hold(node)).count();
         let lost = usize::from(replicas.owners_with_lost() - replicas.owners());
-        let copies = usize::from(self.min_write_copies.max(replicas.least_serving_majority()));
+        let copies = usize::from(self.catch_up.min_write_copies.max(replicas.least_serving_majority()));
         let is_covered = |node: &NodeId| {
             let report = self.peers.get(node).filter(|_| self.has_caught_up_with(node));
             let placement = view.placement_of(self.id);

@@ -35,7 +35,7 @@ impl Core {
             let has_changed =
                 self.previous_owners.update(partition, (were, are), between.iter().copied(), is_another_member);
             if has_changed {
-                self.sync_next_tick.insert(partition.number());
+                self.sync_next_tick.insert(partition);
             }
             if has_changed || (is_new_placement && are.all().count() < members.len()) {
                 self.store_previous_owners(step, partition);

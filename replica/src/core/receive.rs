@@ -17,7 +17,7 @@ impl Core {
         }
         // An acknowledgement names no events.
         let is_ack = matches!(message, Message::DeltaHeld(..) | Message::HeldUnder(..) | Message::FetchedSame(..));
-        if let Some(local) = self.partitions[usize::from(partition.number())].as_ref().filter(|_| !is_ack) {
+        if let Some(local) = self.partitions.get(partition).filter(|_| !is_ack) {
             // The peer may now learn of any event here.
             local.mark_observed();
             if message.exceeds(&local.last_event()) {
@@ -28,7 +28,7 @@ impl Core {
                 if !message.is_request() {
                     return;
                 }
-            } else if message.exceeds(&IncarnationLimit::at(step.now.wall_ms, &local.roster)) {
+            } else if message.exceeds(&IncarnationLimit::at(step.now.wall_ms, &local.cluster.roster)) {
                 step.out.push(Action::Disbelieved(from));
                 if !message.is_request() {
                     return;
@@ -82,7 +82,7 @@ impl Core {
             Message::Verify(partition, comparison) => self.on_verify(step, from, partition, *comparison),
             Message::Close(partition, actor) => self.on_close(step, from, partition, actor),
             Message::Closed(partition, actor, dots) => {
-                if let Some(local) = self.partitions[usize::from(partition.number())].as_mut() {
+                if let Some(local) = self.partitions.get_mut(partition) {
                     local.record_fence_report(from, &actor, dots);
                 }
             }

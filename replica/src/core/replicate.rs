@@ -20,8 +20,8 @@ impl Core {
         changes: Vec<Change>,
     ) {
         // Reject deltas of a fenced incarnation, so that it can be closed. Anti-entropy brings its last writes.
-        let local = self.partitions[usize::from(partition.number())].as_ref();
-        if local.is_some_and(|local| changes.iter().any(|change| local.roster.has_fenced(&change.dot.actor))) {
+        let local = self.partitions.get(partition);
+        if local.is_some_and(|local| changes.iter().any(|change| local.cluster.roster.has_fenced(&change.dot.actor))) {
             return;
         }
         let hint_bytes = if self.is_replica(partition) { 0 } else { estimated_bytes(&changes) };
@@ -65,6 +65,21 @@ impl Core {
             move |(), p, txn| Ok(p.apply_delta(txn, &changes)?),
             move |core, step, (), taken| taken.into_iter().for_each(|taken| acknowledge(core, step, taken)),
         );
+    }
+
+    /// Sends events that no client waits for to the other replicas. Anti-entropy replaces a delta that is lost.
+    pub(super) fn send_unacknowledged(
+        &self,
+        step: &mut Step<'_>,
+        partition: PartitionId,
+        changes: &[Change],
+        is_recipient: impl Fn(&NodeId) -> bool,
+    ) {
+        let replicas = self.view.iter().flat_map(|view| view.replicas(partition).all());
+        for node in replicas.filter(|node| *node != self.me.node && is_recipient(node)) {
+            let delta = Message::Delta(Ticket::NOBODY, partition, AckLevel::Memory, changes.to_vec());
+            step.out.push(Action::Send(node, delta));
+        }
     }
 
     /// Acknowledges a write to the counting node, possibly this one, once the partition's last batch is durable enough.
@@ -147,7 +162,7 @@ impl Core {
             let reply = Action::Send(from, Message::Inspected(ticket, partition, report));
             match ack_level {
                 AckLevel::Memory => step.out.push(reply),
-                AckLevel::Disk => self.emit_after(step, WaitFor::OnDisk(self.last_batch_of(partition)), reply),
+                AckLevel::Disk => self.emit_when_on_disk(step, partition, reply),
             }
         }
     }

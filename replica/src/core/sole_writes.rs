@@ -21,7 +21,7 @@ impl Core {
     pub fn sole_writes(&mut self) -> SoleWrites {
         let Some(view) = &self.view else { return SoleWrites::Unknown };
         self.unreplicated.retain(|partition, (_, events)| {
-            let Some(local) = &self.partitions[usize::from(partition.number())] else { return false };
+            let Some(local) = self.partitions.get(*partition) else { return false };
             let has_others = view.replicas(*partition).all().any(|node| node != view.me);
             has_others && local.holds_anything() && !local.peers.values().any(|peer| peer.clock.has_all_of(events))
         });
@@ -30,7 +30,7 @@ impl Core {
 
     /// Records that the latest write to a partition was sent to no other node.
     pub(super) fn record_sole_write(&mut self, partition: PartitionId) {
-        let local = self.partitions[usize::from(partition.number())].as_ref();
+        let local = self.partitions.get(partition);
         if let Some(local) = local.filter(|local| local.has_other_replicas()) {
             self.unreplicated.insert(partition, (SoleWrites::Some, local.clock().clone()));
         }

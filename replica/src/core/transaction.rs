@@ -26,8 +26,7 @@ impl Core {
         work: impl FnOnce(&mut Partition, &mut Txn<'_>) -> Result<R, E>,
     ) -> Result<R, E> {
         step.is_over_budget = false;
-        let local = self.partitions.get_mut(usize::from(partition.number())).and_then(Option::as_mut);
-        let Some(local) = local else {
+        let Some(local) = self.partitions.get_mut(partition) else {
             return Err(StoreError(format!("partition {partition} is not kept by this core")).into());
         };
         // The event's earlier edits are not in the store yet, so they are read through the transaction.
@@ -42,6 +41,7 @@ impl Core {
         txn.set_budget(None);
         let outcome = match outcome {
             Ok(result) => {
+                // The clock joins the batch of the cells, so that no crash leaves one without the other (invariant 2).
                 local.save_meta(&mut txn);
                 let has_changed = txn.has_changed_since(&start);
                 self.last_batch.0 += u64::from(is_first && has_changed);
@@ -90,6 +90,7 @@ impl Core {
         let earlier = std::mem::take(&mut step.edits);
         work(self, step);
         let own = std::mem::replace(&mut step.edits, earlier);
+        debug_assert!(own.keys().all(|path| !step.edits.contains_key(path)), "the work missed an earlier edit");
         step.edits.extend(own);
     }
 }

@@ -11,10 +11,9 @@ use crate::core::{Action, Core, Step};
 use crate::error::StoreError;
 use crate::hash_tree::{FANOUT, HashTree};
 use crate::id::{NodeId, PARTITIONS, PartitionId};
-use crate::message::{Compared, Comparison, KeyState, Message, Ticket};
+use crate::message::{Compared, Comparison, KeyState, Message};
 use crate::operation::ByteString;
 use crate::partition::{NO_TICKET, Partition, ScrubReport};
-use crate::quorum::AckLevel;
 
 /// The number of times that a difference must be seen before it is repaired.
 const MISMATCHES_TO_REPAIR: u32 = 3;
@@ -65,14 +64,13 @@ impl Core {
     fn scrub_unread(&mut self, step: &mut Step<'_>, mut budget_bytes: usize) {
         let is_unread = |local: &Partition| {
             let is_known = local.bytes().is_some() || self.scrub.unreadable_partitions.contains(&local.id);
-            !is_known && !local.is_incomplete() && self.is_replica(local.id)
+            !is_known && !local.catch_up.is_incomplete && self.is_replica(local.id)
         };
-        let unread = self.partitions.iter().flatten().filter(|local| is_unread(local)).map(|local| local.id);
+        let unread = self.partitions.iter().filter(|local| is_unread(local)).map(|local| local.id);
         for partition in unread.collect::<Vec<_>>() {
             while budget_bytes > 0 {
                 if self.scrub_one(step, partition, &mut budget_bytes) {
-                    let is_read =
-                        self.partitions[usize::from(partition.number())].iter().all(|it| it.bytes().is_some());
+                    let is_read = self.partitions.get(partition).is_none_or(|it| it.bytes().is_some());
                     if !is_read {
                         self.scrub.unreadable_partitions.insert(partition);
                     }
@@ -133,7 +131,7 @@ impl Core {
     /// coordinator, unless that is this node.
     fn request_verification(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let Some(view) = self.view.clone() else { return };
-        let Some(local) = self.partitions[usize::from(partition.number())].as_mut() else { return };
+        let Some(local) = self.partitions.get_mut(partition) else { return };
         match (view.coordinator(partition), local.tree().map(HashTree::root)) {
             (Some(to), Some(root)) if to != self.me.node => {
                 let comparison = Comparison { clock: local.clock().clone(), what: Compared::Root(root, NO_TICKET) };
@@ -145,8 +143,8 @@ impl Core {
 
     /// Asks the other owners for their checksums, if this node is the coordinator and all clocks are equal.
     pub(super) fn verify(&mut self, step: &mut Step<'_>, partition: PartitionId) {
-        let local = self.partitions[usize::from(partition.number())].as_ref();
-        if local.is_some_and(|local| !local.damaged_paths.is_empty() && local.agrees_with_any()) {
+        let local = self.partitions.get(partition);
+        if local.is_some_and(|local| !local.damage.unreadable_paths.is_empty() && local.agrees_with_any()) {
             self.transact_or_warn(step, partition, |p, txn| p.drop_damaged(txn));
         }
         if !self.may_verify(partition) {
@@ -156,7 +154,7 @@ impl Core {
         let me = self.me.node;
         for node in view.replicas(partition).serving.iter().filter(|node| **node != me && view.alive.contains(node)) {
             let ticket = self.new_ticket();
-            let Some(local) = self.partitions[usize::from(partition.number())].as_mut() else { return };
+            let Some(local) = self.partitions.get_mut(partition) else { return };
             if let Some(root) = local.start_verifying(*node, step.now.mono_ms, self.settings.verify_every_ms, ticket) {
                 let comparison = Comparison { clock: local.clock().clone(), what: Compared::Root(root, ticket) };
                 step.out.push(Action::Send(*node, Message::Verify(partition, Box::new(comparison))));
@@ -168,7 +166,7 @@ impl Core {
     /// are equal.
     fn may_verify(&self, partition: PartitionId) -> bool {
         let Some(view) = &self.view else { return false };
-        let Some(local) = self.partitions[usize::from(partition.number())].as_ref() else { return false };
+        let Some(local) = self.partitions.get(partition) else { return false };
         let replicas = view.replicas(partition);
         let has_clock = |node: &NodeId| {
             *node == self.me.node || local.peers.get(node).is_some_and(|peer| peer.clock == *local.clock())
@@ -192,7 +190,7 @@ impl Core {
         comparison: Comparison,
     ) {
         let is_coordinator = self.view.as_ref().is_some_and(|view| view.coordinator(partition) == Some(self.me.node));
-        let Some(local) = self.partitions[usize::from(partition.number())].as_mut() else { return };
+        let Some(local) = self.partitions.get_mut(partition) else { return };
         if *local.clock() != comparison.clock || local.tree().is_none() {
             return; // one side has changed; a later round compares again
         }
@@ -236,7 +234,7 @@ impl Core {
             Compared::States(states) => return self.repair_keys(step, from, partition, states),
         };
         if let Some(what) = reply {
-            let Some(local) = self.partitions[usize::from(partition.number())].as_mut() else { return };
+            let Some(local) = self.partitions.get_mut(partition) else { return };
             let comparison = Comparison { clock: local.clock().clone(), what };
             step.out.push(Action::Send(from, Message::Verify(partition, Box::new(comparison))));
         }
@@ -251,7 +249,7 @@ impl Core {
         partition: PartitionId,
         mut leaves: Vec<(u16, Vec<(ByteString, u64)>)>,
     ) {
-        let Some(local) = self.partitions[usize::from(partition.number())].as_ref() else { return };
+        let Some(local) = self.partitions.get(partition) else { return };
         if !self.may_verify(partition) || local.differing_tree_nodes(from, MISMATCHES_TO_REPAIR).is_empty() {
             return;
         }
@@ -269,7 +267,7 @@ impl Core {
         }
         wanted.truncate(ITEMS_PER_STEP);
         if !wanted.is_empty() {
-            let Some(local) = self.partitions[usize::from(partition.number())].as_ref() else { return };
+            let Some(local) = self.partitions.get(partition) else { return };
             let comparison = Comparison { clock: local.clock().clone(), what: Compared::Want(wanted) };
             step.out.push(Action::Send(from, Message::Verify(partition, Box::new(comparison))));
         } else if !absent.is_empty() {
@@ -287,7 +285,7 @@ impl Core {
 
     /// Rewrites the values that only one of two replicas with equal clocks has.
     fn repair_keys(&mut self, step: &mut Step<'_>, from: NodeId, partition: PartitionId, states: Vec<KeyState>) {
-        let Some(local) = self.partitions[usize::from(partition.number())].as_ref() else { return };
+        let Some(local) = self.partitions.get(partition) else { return };
         if !self.may_verify(partition) || local.differing_tree_nodes(from, MISMATCHES_TO_REPAIR).is_empty() {
             return;
         }
@@ -310,11 +308,7 @@ impl Core {
             changes.len()
         )));
         self.report_merges(step, from, joined);
-        let others: Vec<NodeId> = self.view.iter().flat_map(|view| view.replicas(partition).all()).collect();
-        for node in others.into_iter().filter(|node| *node != self.me.node && !changes.is_empty()) {
-            let delta = Message::Delta(Ticket::NOBODY, partition, AckLevel::Memory, changes.clone());
-            step.out.push(Action::Send(node, delta));
-        }
+        self.send_unacknowledged(step, partition, &changes, |_| !changes.is_empty());
     }
 }
 

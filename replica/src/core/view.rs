@@ -12,10 +12,11 @@ impl Core {
     /// Marks owned partitions as stale after a process pause, during which other nodes may have taken writes.
     pub(super) fn on_process_pause(&mut self, now_ms: u64) {
         let Some(view) = &self.view else { return };
-        for local in self.partitions.iter_mut().flatten() {
+        for local in self.partitions.iter_mut() {
             let serving = &view.replicas(local.id).serving;
             if serving.len() > 1 && serving.contains(&self.me.node) {
-                (local.is_catching_up, local.resumed_at_ms) = (true, Some(now_ms));
+                local.catch_up.may_be_stale = true;
+                local.catch_up.resumed_at_ms = Some(now_ms);
                 local.peers.values_mut().for_each(|peer| peer.has_fresh_report = false);
             }
         }
@@ -32,7 +33,7 @@ impl Core {
             });
         let departed = departed.collect();
         let roster = Arc::new(Roster { incarnations, departed });
-        for partition in self.partitions.iter_mut().flatten() {
+        for partition in self.partitions.iter_mut() {
             let replicas = view.replicas(partition.id);
             partition.set_view(PartitionView {
                 other_replicas: replicas.all().filter(|node| *node != me).collect(),
@@ -50,7 +51,7 @@ impl Core {
             let were = before.as_ref().map(|before| before.replicas(partition));
             let replicas = view.replicas(partition);
             if were != Some(replicas) || replicas.all().any(|node| liveness_changed.contains(&node)) {
-                self.sync_next_tick.insert(partition.number());
+                self.sync_next_tick.insert(partition);
             }
             let serves = replicas.serving.contains(&me);
             if serves && were.is_some_and(|were| !were.contains(me)) {
@@ -60,12 +61,12 @@ impl Core {
                 step.out.push(Action::Dropped(partition));
             } else if !serves {
                 self.needs_bootstrap.remove(&partition);
-            } else if has_skipped && let Some(local) = self.partitions[usize::from(partition.number())].as_mut() {
+            } else if has_skipped && let Some(local) = self.partitions.get_mut(partition) {
                 // It also missed writes while others owned the partition. Strict writes accounted for it; for the rest
                 // it catches up first.
-                local.has_skipped_layout = true;
+                local.catch_up.has_skipped_layout = true;
             }
-            if let Some(local) = self.partitions[usize::from(partition.number())].as_mut() {
+            if let Some(local) = self.partitions.get_mut(partition) {
                 local.update_min_copies(&view, serves && !self.needs_bootstrap.contains(&partition), has_skipped);
             }
             // The unreachable owners could form a majority, and take writes that this node misses.
@@ -74,10 +75,11 @@ impl Core {
             if serves
                 && replicas.serving.len() > 1
                 && may_miss_writes
-                && let Some(local) = self.partitions[usize::from(partition.number())].as_mut()
+                && let Some(local) = self.partitions.get_mut(partition)
             {
-                local.is_catching_up = true;
-                local.resumed_at_ms = local.resumed_at_ms.or(before.is_none().then_some(step.now.mono_ms));
+                local.catch_up.may_be_stale = true;
+                local.catch_up.resumed_at_ms =
+                    local.catch_up.resumed_at_ms.or(before.is_none().then_some(step.now.mono_ms));
             }
         }
         self.hints_full_for.retain(|partition| view.coordinator(*partition).is_none());

@@ -23,7 +23,8 @@ pub struct ZoneLag {
 impl ZoneLag {
     /// Adds the lag of other partitions.
     pub fn add(&mut self, other: Self) {
-        (self.ms, self.bytes) = (self.ms.max(other.ms), self.bytes.saturating_add(other.bytes));
+        self.ms = self.ms.max(other.ms);
+        self.bytes = self.bytes.saturating_add(other.bytes);
     }
 }
 
@@ -70,11 +71,7 @@ impl Core {
         rest: &[NodeId],
         changes: Vec<Change>,
     ) {
-        let replicas = self.view.iter().flat_map(|view| view.replicas(partition).all());
-        for node in replicas.filter(|node| *node != self.me.node && rest.contains(node)) {
-            let delta = Message::Delta(Ticket::NOBODY, partition, AckLevel::Memory, changes.clone());
-            step.out.push(Action::Send(node, delta));
-        }
+        self.send_unacknowledged(step, partition, &changes, |node| rest.contains(node));
         self.on_delta(step, (from, from), Ticket::NOBODY, partition, AckLevel::Memory, changes);
     }
 
@@ -84,7 +81,7 @@ impl Core {
         let is_behind_relay = view.has_zones()
             && view.is_remote(from)
             && view.relay(partition, view.zone(view.me)).is_some_and(|relay| relay != view.me);
-        let local = self.partitions[usize::from(partition.number())].as_ref().filter(|_| is_behind_relay);
+        let local = self.partitions.get(partition).filter(|_| is_behind_relay);
         local.is_some_and(|local| local.peers.get(&from).is_none_or(|peer| local.clock().has_all_of(&peer.clock)))
     }
 
@@ -101,7 +98,7 @@ impl Core {
         if !view.has_zones() && self.lag_samples.unconfirmed.is_empty() {
             return;
         }
-        let Some(local) = self.partitions[usize::from(partition.number())].as_ref() else { return };
+        let Some(local) = self.partitions.get(partition) else { return };
         let remote = || view.replicas(partition).all().filter(|node| view.is_remote(*node));
         let is_missing = |zone: &str, clock: &Context| {
             let mut nodes = remote().filter(|node| view.zone(*node) == zone).peekable();
@@ -129,7 +126,7 @@ impl Core {
             .checked_div(self.lag_samples.recent_events)
             .unwrap_or(ZoneLagSamples::DEFAULT_EVENT_BYTES);
         for (partition, unconfirmed) in &self.lag_samples.unconfirmed {
-            let (Some(view), Some(local)) = (&self.view, &self.partitions[usize::from(partition.number())]) else {
+            let (Some(view), Some(local)) = (&self.view, self.partitions.get(*partition)) else {
                 continue;
             };
             for (zone, (_, since_ms)) in unconfirmed {

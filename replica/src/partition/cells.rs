@@ -1,7 +1,6 @@
 //! Loads keys and cells for modification and stores them again, keeping counts, digests and rank indexes up to date.
 
 use crate::context::Context;
-use crate::digest::hash_of;
 use crate::error::StoreError;
 use crate::id::Dot;
 use crate::model::namespace::Namespace;
@@ -9,114 +8,11 @@ use crate::model::place::{self, CellId, CellKind};
 use crate::pack::key;
 use crate::partition::Partition;
 use crate::partition::cursor::{CellCursor, Listed, RecordCursor};
-use crate::partition::expiry::Ttls;
-use crate::partition::field_expiry::field_due_ms;
+use crate::partition::expiry::{Ttls, field_due_ms};
+use crate::partition::open::{Digest, Growth, OpenCell, OpenKey, size_of};
 use crate::partition::rank_index::SortKey;
-use crate::partition::verify::Growth;
-use crate::record::{self, CellState, KeyRecord};
+use crate::record::{self, CellState};
 use crate::store::Txn;
-
-/// A key being changed: its record, and its state when opened.
-pub(crate) struct OpenKey {
-    pub(super) key: Vec<u8>,
-    key_hash: u64,
-    /// The path of its record; empty until that is read.
-    path: Vec<u8>,
-    pub(super) record: KeyRecord,
-    pub(super) is_stored: bool,
-    pub(super) was_present: bool,
-    /// Its digest when it was opened.
-    pub(super) old_digest: u64,
-    /// The growth in bytes since it was opened, including its cells.
-    pub(super) grown_bytes: i64,
-    /// The number of its cell records when it was opened.
-    old_cell_count: u64,
-    /// Whether its record was unreadable, so that its value is unknown.
-    pub(super) is_damaged: bool,
-}
-
-impl OpenKey {
-    /// Creates a key that is not stored.
-    pub(super) fn absent(key: &[u8]) -> Self {
-        let key_hash = hash_of(key);
-        let key = key.to_vec();
-        let path = Vec::new();
-        let record = KeyRecord::default();
-        Self {
-            key,
-            key_hash,
-            path,
-            record,
-            is_stored: false,
-            was_present: false,
-            old_digest: 0,
-            grown_bytes: 0,
-            old_cell_count: 0,
-            is_damaged: false,
-        }
-    }
-
-    /// Creates a key whose record is unreadable, from a recount of its cells.
-    pub(super) fn damaged(key: &[u8], record: KeyRecord) -> Self {
-        // The key count may end up one too high, but never too low: at 0, scans are skipped.
-        Self { old_cell_count: record.cell_count, record, is_stored: true, is_damaged: true, ..Self::absent(key) }
-    }
-
-    fn hashed(&self) -> (&[u8], u64) {
-        (&self.key, self.key_hash)
-    }
-}
-
-/// Whether the digest of a key is needed. A purely local read skips computing it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Digest {
-    Wanted,
-    Unused,
-}
-
-/// A cell being changed.
-pub(crate) struct OpenCell {
-    pub(super) id: CellId,
-    pub(crate) state: CellState,
-    pub(super) is_stored: bool,
-    pub(super) was_present: bool,
-    pub(super) old_digest: u64,
-    /// The size of its record when it was loaded.
-    pub(super) old_bytes: i64,
-    /// When it was due to be swept, if it is the TTL cell or a field.
-    pub(super) expiry_ms: Option<u64>,
-    /// Its previous sort key, if the key has a rank index.
-    pub(super) old_sort_key: SortKey,
-    /// Whether its record was unreadable, so that its contents are unknown.
-    pub(super) is_damaged: bool,
-}
-
-impl OpenCell {
-    /// Creates a cell that is not stored.
-    pub(super) fn absent(id: CellId) -> Self {
-        let state = CellState::default();
-        let old_digest = 0;
-        let old_bytes = 0;
-        let expiry_ms = None;
-        let old_sort_key = SortKey::Unknown;
-        Self {
-            id,
-            state,
-            is_stored: false,
-            was_present: false,
-            old_digest,
-            old_bytes,
-            expiry_ms,
-            old_sort_key,
-            is_damaged: false,
-        }
-    }
-}
-
-/// Returns the size of a record with its path.
-pub(super) fn size_of(path: &[u8], record: &[u8]) -> i64 {
-    i64::try_from(path.len() + record.len()).unwrap_or(i64::MAX)
-}
 
 impl Partition {
     pub(crate) fn open(&self, txn: &Txn<'_>, key: &[u8]) -> Result<OpenKey, StoreError> {
@@ -154,9 +50,11 @@ impl Partition {
         if digest == Digest::Wanted || open.record.has_ttl {
             open.record.add_value_digest();
         }
-        (open.is_stored, open.grown_bytes, open.old_cell_count) =
-            (true, -size_of(path, stored), open.record.cell_count);
-        (open.was_present, open.old_digest) = (open.record.is_present(), open.record.digest);
+        open.is_stored = true;
+        open.grown_bytes = -size_of(path, stored);
+        open.old_cell_count = open.record.cell_count;
+        open.was_present = open.record.is_present();
+        open.old_digest = open.record.digest;
         Ok(())
     }
 
@@ -184,7 +82,7 @@ impl Partition {
         }
         let namespace = Namespace::split(&open.key).0;
         self.meta.keys_by_namespace.update(namespace, present);
-        self.expired_keys.get_mut().note_change(open);
+        self.caches.expired_keys.get_mut().note_change(open);
         let path = std::mem::take(&mut open.path);
         let path = if path.is_empty() { record::hashed_key_record(self.id, open.hashed()) } else { path };
         let record = (!open.record.is_empty()).then(|| key::pack(&open.record, &mut self.actors));
@@ -277,7 +175,7 @@ impl Partition {
             CellKind::Field => field_due_ms(&state.live),
             _ => None,
         };
-        let is_indexed = self.rank_indexes.borrow().has(&open.key, id.kind);
+        let is_indexed = self.caches.rank_indexes.borrow().has(&open.key, id.kind);
         let old_sort_key = if is_indexed { SortKey::of(id.kind, &state.live) } else { SortKey::Unknown };
         let is_damaged = id.kind == CellKind::Value && open.is_damaged;
         Ok(OpenCell { id, state, is_stored, was_present, old_digest, old_bytes, expiry_ms, old_sort_key, is_damaged })
@@ -292,7 +190,8 @@ impl Partition {
         let digest = place::cell_digest(&cell.id, &cell.state.live);
         open.record.digest ^= cell.old_digest ^ digest;
         if cell.id.kind == CellKind::Value {
-            (open.record.value, open.record.value_digest) = (cell.state, digest);
+            open.record.value = cell.state;
+            open.record.value_digest = digest;
             return;
         }
         let present = crdt::reading::is_present(&cell.state.live);
@@ -301,11 +200,17 @@ impl Partition {
         }
         let keep = !cell.state.is_empty();
         if present && cell.id.kind.is_queue_like() {
-            self.bounds_cache.get_mut().add(&open.key, cell.id.kind, &cell.id.name);
+            self.caches.bounds.get_mut().add(&open.key, cell.id.kind, &cell.id.name);
         }
-        if self.rank_indexes.get_mut().may_have(&open.key) {
+        if self.caches.rank_indexes.get_mut().may_have(&open.key) {
             let sort_key = SortKey::of(cell.id.kind, &cell.state.live);
-            self.rank_indexes.get_mut().update(&open.key, cell.id.kind, &cell.id.name, cell.old_sort_key, sort_key);
+            self.caches.rank_indexes.get_mut().update(
+                &open.key,
+                cell.id.kind,
+                &cell.id.name,
+                cell.old_sort_key,
+                sort_key,
+            );
         }
         if cell.id.kind == CellKind::Deadline {
             open.record.has_ttl = keep;
@@ -350,7 +255,7 @@ impl Partition {
 
     /// A cell's logical context in parts, for [`causal::EventSet::contains`].
     pub(super) fn context_of<'a>(&'a self, open: &'a OpenKey, cell: &'a OpenCell) -> [&'a Context; 6] {
-        let (start_clock, start_residual) = match &self.inbound {
+        let (start_clock, start_residual) = match &self.catch_up.inbound {
             Some(inbound) if inbound.has_passed(self.id, &open.key, &cell.id) => {
                 (&inbound.start_clock, &inbound.start_residual)
             }

@@ -7,7 +7,7 @@ use crate::model::place::Place;
 use crate::operation::{Failure, Write};
 use crate::partition::Partition;
 use crate::partition::cursor::RecordCursor;
-use crate::partition::write::{PendingWrite, Put};
+use crate::partition::pending::{PendingWrite, Put};
 use crate::record;
 use crate::store::Txn;
 

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use crate::error::StoreError;
 use crate::id::PartitionId;
 use crate::model::place::CellId;
-use crate::partition::OpenKey;
+use crate::partition::open::OpenKey;
 use crate::record;
 use crate::store::Txn;
 

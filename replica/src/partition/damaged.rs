@@ -12,8 +12,8 @@ use crate::error::StoreError;
 use crate::id::Cell;
 use crate::model::place::{self, CellId, CellKind};
 use crate::pack::key;
-use crate::partition::cells::size_of;
-use crate::partition::{OpenCell, OpenKey, Partition};
+use crate::partition::Partition;
+use crate::partition::open::{OpenCell, OpenKey, size_of};
 use crate::record::{self, KeyRecord};
 use crate::store::Txn;
 
@@ -60,7 +60,7 @@ impl Partition {
     /// Deletes unreadable records once another replica has the same checksums under the same clock. They then held
     /// nothing that is still needed, and no repair would overwrite them.
     pub(crate) fn drop_damaged(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
-        for path in std::mem::take(&mut self.damaged_paths) {
+        for path in std::mem::take(&mut self.damage.unreadable_paths) {
             let key = record::key_in(&path)?.to_vec();
             let Some(stored) = txn.get(&path)? else { continue };
             if record::changed_key(&path).is_some() {

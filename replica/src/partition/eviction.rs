@@ -15,11 +15,11 @@ use crate::id::{Dot, Entry};
 use crate::message::Change;
 use crate::model::place::{CellId, CellKind};
 use crate::operation::{Failure, Read, Write};
-use crate::partition::expiry::{Expired, Ttls};
-use crate::partition::field_expiry::{hide_field, is_expiry_record};
+use crate::partition::Partition;
+use crate::partition::expiry::{Expired, Ttls, hide_field, is_expiry_record};
 use crate::partition::meter::MemoryMeter;
-use crate::partition::write::{PendingWrite, Put, Sweep, WriteEnv};
-use crate::partition::{OpenKey, Partition};
+use crate::partition::open::OpenKey;
+use crate::partition::pending::{PendingWrite, Put, Sweep, WriteEnv};
 use crate::record::{self, KeyHash};
 use crate::store::Txn;
 

@@ -3,13 +3,15 @@
 use std::collections::HashMap;
 
 use crdt::reading;
+use crdt::rules::{Label, number};
 
+use crate::context::Context;
 use crate::error::StoreError;
-use crate::id::{Actor, Cell};
+use crate::id::{Actor, Cell, Dot, Entry};
 use crate::model::place::{CellId, CellKind};
+use crate::partition::Partition;
 use crate::partition::cursor::CellCursor;
-use crate::partition::field_expiry::hide_field;
-use crate::partition::{OpenKey, Partition};
+use crate::partition::open::OpenKey;
 use crate::record::CellState;
 use crate::store::Txn;
 
@@ -41,6 +43,31 @@ pub(super) fn hide_expired(ttls: &Ttls, kind: CellKind, cell: &mut CellState, no
     }
 }
 
+/// Returns the earliest time at which a field's cell has something to remove.
+pub(super) fn field_due_ms(cell: &Cell) -> Option<u64> {
+    cell.iter().filter_map(|(dot, entry)| Label::field_ttl(dot, entry)?).min()
+}
+
+/// Removes the expired entries of a field's cell.
+pub(super) fn hide_field(cell: &mut CellState, now_ms: u64) {
+    if let Some(ttls) = Ttls::of_field(&cell.live) {
+        ttls.hide(&mut cell.live, true, now_ms);
+    }
+}
+
+/// Returns whether an entry records that its field has expired.
+pub(super) fn is_expiry_record(dot: &Dot, entry: &Entry) -> bool {
+    Label::all(dot, entry).any(|label| matches!(label, Label::Expired(_)))
+}
+
+/// Returns the TTL of a value that replaces these dots of a field: the longest of theirs, or else the field's.
+pub(super) fn inherited_ms(cell: &CellState, replaced: &Context, now_ms: u64) -> Option<u64> {
+    let ttls = Ttls::of_field(&cell.live)?;
+    let values = cell.live.iter().filter(|(dot, entry)| replaced.contains(dot) && number::value(dot, entry).is_some());
+    let longest = values.map(|(dot, entry)| ttls.value_ms(dot, entry)).reduce(|x, y| Some(x?.max(y?)));
+    longest.unwrap_or_else(|| cell.field_deadline_ms(now_ms).filter(|_| reading::is_present(&cell.live)))
+}
+
 impl Partition {
     /// The TTLs of a key, if it has a TTL cell.
     pub(super) fn ttls(&self, txn: &Txn<'_>, open: &OpenKey) -> Result<Option<Ttls>, StoreError> {
@@ -62,7 +89,7 @@ impl Partition {
         if state.1 == 0 {
             return Ok(Expired::Nothing);
         }
-        if let Some((_, known)) = self.expiry_cache.borrow().0.get(&open.key).filter(|(of, _)| *of == state) {
+        if let Some((_, known)) = self.caches.expiry_states.borrow().0.get(&open.key).filter(|(of, _)| *of == state) {
             return Ok(*known);
         }
         let mut has_expired = false;
@@ -90,7 +117,7 @@ impl Partition {
 
     pub(super) fn cache_expiry(&self, open: &OpenKey, passed: usize, extent: Expired) {
         if passed > 0 && open.record.cell_count > CACHED_ABOVE_CELLS {
-            let cache = &mut self.expiry_cache.borrow_mut().0;
+            let cache = &mut self.caches.expiry_states.borrow_mut().0;
             if cache.len() >= MAX_CACHED_KEYS {
                 cache.clear();
             }
@@ -100,7 +127,7 @@ impl Partition {
 
     /// The TTLs of a key, if any of its entries or fields has expired.
     pub(super) fn ttls_if_expired(&self, txn: &Txn<'_>, key: &[u8], now_ms: u64) -> Result<Option<Ttls>, StoreError> {
-        if self.next_expiry_ms.is_none() && !self.field_expiries.borrow().may_have(now_ms) {
+        if self.caches.next_expiry_ms.is_none() && !self.caches.due_fields.borrow().may_have(now_ms) {
             return Ok(None);
         }
         let open = self.open(txn, key)?;

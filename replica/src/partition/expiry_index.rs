@@ -8,8 +8,8 @@ use crate::error::StoreError;
 use crate::model::namespace::Namespace;
 use crate::operation::{KeyCount, Read};
 use crate::partition::Partition;
-use crate::partition::cells::OpenKey;
 use crate::partition::meter::MemoryMeter;
+use crate::partition::open::OpenKey;
 use crate::record;
 use crate::store::Txn;
 
@@ -59,7 +59,7 @@ impl ExpiredKeys {
 impl Partition {
     /// Drops what is cached about the expiry indexes, after they have changed without notice.
     pub(super) fn forget_expiry_caches(&mut self) {
-        (self.expired_keys, self.ttl_totals, self.field_expiries) = Default::default();
+        (self.caches.expired_keys, self.caches.ttl_totals, self.caches.due_fields) = Default::default();
     }
 
     /// Keeps the index in step with a key's TTL cell.
@@ -67,21 +67,22 @@ impl Partition {
         if before_ms != after_ms {
             before_ms.into_iter().for_each(|at_ms| txn.remove(record::expiry_entry(self.id, at_ms, key)));
             after_ms.into_iter().for_each(|at_ms| txn.put(record::expiry_entry(self.id, at_ms, key), Vec::new()));
-            self.next_expiry_ms = self.next_expiry_ms.into_iter().chain(after_ms).min();
-            if let Some(totals) = self.ttl_totals.get_mut() {
+            self.caches.next_expiry_ms = self.caches.next_expiry_ms.into_iter().chain(after_ms).min();
+            if let Some(totals) = self.caches.ttl_totals.get_mut() {
                 let (keys, sum_ms) = &mut totals[Namespace::split(key).0.index()];
                 *keys = (*keys + u64::from(after_ms.is_some())).saturating_sub(before_ms.is_some().into());
                 *sum_ms = (*sum_ms + u128::from(after_ms.unwrap_or(0))).saturating_sub(before_ms.unwrap_or(0).into());
             }
-            if after_ms.is_some_and(|at_ms| at_ms < self.expired_keys.get_mut().scanned_until_ms) {
-                self.expired_keys.get_mut().recheck_later(key);
+            if after_ms.is_some_and(|at_ms| at_ms < self.caches.expired_keys.get_mut().scanned_until_ms) {
+                self.caches.expired_keys.get_mut().recheck_later(key);
             }
         }
     }
 
     /// Returns whether a key may be due by this time.
     pub(crate) fn may_expire(&self, now_ms: u64) -> bool {
-        self.next_expiry_ms.is_some_and(|at_ms| at_ms <= now_ms) || self.field_expiries.borrow().may_have(now_ms)
+        self.caches.next_expiry_ms.is_some_and(|at_ms| at_ms <= now_ms)
+            || self.caches.due_fields.borrow().may_have(now_ms)
     }
 
     /// Up to `count` keys that are due between two times, both included, and when the next one is.
@@ -109,8 +110,9 @@ impl Partition {
 
     /// Up to `count` keys that are due by then, which the caller sweeps.
     pub(crate) fn due_keys(&mut self, txn: &mut Txn<'_>, until_ms: u64, count: usize) -> Result<DueKeys, StoreError> {
-        let (listed, mut keys);
-        ((listed, self.next_expiry_ms), keys) = (self.due_between(txn, (0, until_ms), count)?, Vec::new());
+        let (listed, next_ms) = self.due_between(txn, (0, until_ms), count)?;
+        self.caches.next_expiry_ms = next_ms;
+        let mut keys = Vec::new();
         for (at_ms, key) in listed {
             // A TTL cell that could not be read when it was replaced, or an earlier release, may have listed another time.
             let due_ms = self.ttls(txn, &self.open(txn, &key)?)?.and_then(|ttls| ttls.due_ms());
@@ -178,7 +180,7 @@ impl Partition {
     }
 
     fn ttl_totals(&self, txn: &Txn<'_>) -> Result<TtlTotals, StoreError> {
-        if let Some(known) = self.ttl_totals.borrow().as_deref() {
+        if let Some(known) = self.caches.ttl_totals.borrow().as_deref() {
             return Ok(*known);
         }
         let mut totals = TtlTotals::default();
@@ -186,17 +188,18 @@ impl Partition {
         txn.scan(&prefix, &prefix, &mut |path, _| {
             if let Ok((at_ms, key)) = record::expiry_in(path) {
                 let (keys, sum_ms) = &mut totals[Namespace::split(key).0.index()];
-                (*keys, *sum_ms) = (*keys + 1, *sum_ms + u128::from(at_ms));
+                *keys += 1;
+                *sum_ms += u128::from(at_ms);
             }
             ControlFlow::Continue(())
         })?;
-        self.ttl_totals.replace(Some(Box::new(totals)));
+        self.caches.ttl_totals.replace(Some(Box::new(totals)));
         Ok(totals)
     }
 
     /// Counts the stored keys of each namespace that have expired: by their own TTL, and by those of all their fields.
     fn count_expired(&self, txn: &Txn<'_>, now_ms: u64) -> Result<(PerNamespace, PerNamespace), StoreError> {
-        let mut cache = self.expired_keys.take();
+        let mut cache = self.caches.expired_keys.take();
         if !self.may_expire(now_ms) {
             return Ok(Default::default());
         }
@@ -222,8 +225,9 @@ impl Partition {
                 by_fields[Namespace::split(&key).0.index()] += 1;
             }
         }
+        debug_assert_eq!(cache.counts.iter().sum::<u64>(), cache.key_hashes.len() as u64, "each key counts once");
         let by_key = cache.counts;
-        self.expired_keys.replace(ExpiredKeys { scanned_until_ms: now_ms + 1, ..cache });
+        self.caches.expired_keys.replace(ExpiredKeys { scanned_until_ms: now_ms + 1, ..cache });
         Ok((by_key, by_fields))
     }
 }

@@ -5,39 +5,22 @@
 //! So in a cluster only a sweep or a write to that field removes it.
 
 use crdt::rules::{Label, number};
-use crdt::{Content, Hlc, reading};
+use crdt::{Content, Hlc};
 
 use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Actor, Cell, Dot, Entry};
 use crate::model::place::{CellId, CellKind};
-use crate::partition::expiry::Ttls;
+use crate::partition::Partition;
+use crate::partition::expiry::{Ttls, is_expiry_record};
 use crate::partition::noted::Noted;
+use crate::partition::open::{OpenCell, OpenKey};
+use crate::partition::pending::{PendingWrite, Put, Sweep};
 use crate::partition::target::Target;
-use crate::partition::write::{PendingWrite, Put, Sweep};
-use crate::partition::{OpenCell, OpenKey, Partition};
-use crate::record::CellState;
 use crate::store::Txn;
 
 /// The note on a key that has lost fields to their TTLs.
 const EXPIRED_NOTE: &str = "hexpired";
-
-/// Returns the earliest time at which a field's cell has something to remove.
-pub(super) fn field_due_ms(cell: &Cell) -> Option<u64> {
-    cell.iter().filter_map(|(dot, entry)| Label::field_ttl(dot, entry)?).min()
-}
-
-/// Removes the expired entries of a field's cell.
-pub(super) fn hide_field(cell: &mut CellState, now_ms: u64) {
-    if let Some(ttls) = Ttls::of_field(&cell.live) {
-        ttls.hide(&mut cell.live, true, now_ms);
-    }
-}
-
-/// Returns whether an entry records that its field has expired.
-pub(super) fn is_expiry_record(dot: &Dot, entry: &Entry) -> bool {
-    Label::all(dot, entry).any(|label| matches!(label, Label::Expired(_)))
-}
 
 fn is_ttl(dot: &Dot, entry: &Entry) -> bool {
     Label::field_ttl(dot, entry).is_some() && !is_expiry_record(dot, entry)
@@ -45,14 +28,6 @@ fn is_ttl(dot: &Dot, entry: &Entry) -> bool {
 
 fn dots_where(cell: &Cell, is_selected: impl Fn(&Dot, &Entry) -> bool) -> Context {
     cell.iter().filter(|(dot, entry)| is_selected(dot, entry)).map(|(dot, _)| *dot).collect()
-}
-
-/// Returns the TTL of a value that replaces these dots of a field: the longest of theirs, or else the field's.
-pub(super) fn inherited_ms(cell: &CellState, replaced: &Context, now_ms: u64) -> Option<u64> {
-    let ttls = Ttls::of_field(&cell.live)?;
-    let values = cell.live.iter().filter(|(dot, entry)| replaced.contains(dot) && number::value(dot, entry).is_some());
-    let longest = values.map(|(dot, entry)| ttls.value_ms(dot, entry)).reduce(|x, y| Some(x?.max(y?)));
-    longest.unwrap_or_else(|| cell.field_deadline_ms(now_ms).filter(|_| reading::is_present(&cell.live)))
 }
 
 impl Partition {

@@ -8,9 +8,10 @@ use crdt::reading;
 
 use crate::error::StoreError;
 use crate::model::place::CellId;
+use crate::partition::Partition;
+use crate::partition::expiry::hide_field;
 use crate::partition::expiry_index::DueKeys;
-use crate::partition::field_expiry::hide_field;
-use crate::partition::{OpenKey, Partition};
+use crate::partition::open::OpenKey;
 use crate::record;
 use crate::store::Txn;
 
@@ -36,6 +37,7 @@ impl KeyDueFields {
         self.by_expiry.remove(&listed);
         self.unchecked.remove(&listed);
         self.expired.remove(field);
+        debug_assert!(self.unchecked.len() <= self.by_expiry.len(), "only a due field is unchecked");
     }
 
     fn first_ms(&self) -> Option<u64> {
@@ -79,7 +81,7 @@ impl Partition {
             before_ms.into_iter().for_each(|at_ms| txn.remove(record::field_entry(self.id, at_ms, key, field)));
             after_ms.into_iter().for_each(|at_ms| txn.put(record::field_entry(self.id, at_ms, key, field), Vec::new()));
         }
-        let due = self.field_expiries.get_mut();
+        let due = self.caches.due_fields.get_mut();
         if let Some(at_ms) = before_ms
             && let Some(of_key) = due.by_key.get_mut(key)
         {
@@ -99,7 +101,7 @@ impl Partition {
 
     /// Reads the index up to this time, unless that is done.
     fn read_field_index(&self, txn: &Txn<'_>, now_ms: u64) -> Result<(), StoreError> {
-        let due = &mut *self.field_expiries.borrow_mut();
+        let due = &mut *self.caches.due_fields.borrow_mut();
         let Some(from_ms) = due.next_expiry_ms.filter(|next_ms| *next_ms <= now_ms) else { return Ok(()) };
         let from = record::field_entry(self.id, from_ms, b"", b"");
         let mut next = Ok(None);
@@ -121,24 +123,24 @@ impl Partition {
     /// Returns whether any field of the partition may have a TTL.
     pub(super) fn has_field_ttls(&self, txn: &Txn<'_>) -> Result<bool, StoreError> {
         self.read_field_index(txn, 0)?;
-        Ok(self.field_expiries.borrow().may_have(u64::MAX))
+        Ok(self.caches.due_fields.borrow().may_have(u64::MAX))
     }
 
     /// Returns whether a key has a field with a TTL that has passed.
     #[inline]
     pub(super) fn has_due_fields(&self, txn: &Txn<'_>, open: &OpenKey, now_ms: u64) -> Result<bool, StoreError> {
-        if open.record.cell_count == 0 || !self.field_expiries.borrow().may_have(now_ms) {
+        if open.record.cell_count == 0 || !self.caches.due_fields.borrow().may_have(now_ms) {
             return Ok(false);
         }
         self.read_field_index(txn, now_ms)?;
-        let due = self.field_expiries.borrow();
+        let due = self.caches.due_fields.borrow();
         Ok(due.by_key.get(&open.key).and_then(KeyDueFields::first_ms).is_some_and(|at_ms| at_ms <= now_ms))
     }
 
     /// Returns the names of the fields of a key that have a TTL which has passed.
     pub(super) fn due_fields(&self, txn: &Txn<'_>, key: &[u8], now_ms: u64) -> Result<Vec<Vec<u8>>, StoreError> {
         self.read_field_index(txn, now_ms)?;
-        let due = self.field_expiries.borrow();
+        let due = self.caches.due_fields.borrow();
         let fields = due.by_key.get(key).into_iter().flat_map(|of_key| &of_key.by_expiry);
         Ok(fields.take_while(|(at_ms, _)| *at_ms <= now_ms).map(|(_, field)| field.clone()).collect())
     }
@@ -148,7 +150,7 @@ impl Partition {
         if !self.has_due_fields(txn, open, now_ms)? {
             return Ok(0);
         }
-        let due = &mut *self.field_expiries.borrow_mut();
+        let due = &mut *self.caches.due_fields.borrow_mut();
         let Some(of_key) = due.by_key.get_mut(&open.key) else { return Ok(0) };
         if now_ms < of_key.checked_at_ms {
             of_key.expired.clear();
@@ -171,7 +173,7 @@ impl Partition {
     /// Returns the keys with fields that are due by then, each with its earliest time, the earliest first.
     pub(super) fn keys_with_due_fields(&self, txn: &Txn<'_>, until_ms: u64) -> Result<DueKeys, StoreError> {
         self.read_field_index(txn, until_ms)?;
-        let due = self.field_expiries.borrow();
+        let due = self.caches.due_fields.borrow();
         let firsts = due.by_key.iter().filter_map(|(key, of_key)| Some((of_key.first_ms()?, key)));
         let mut keys: DueKeys = firsts.filter(|(ms, _)| *ms <= until_ms).map(|(ms, key)| (ms, key.clone())).collect();
         keys.sort_unstable();
@@ -180,7 +182,8 @@ impl Partition {
 
     /// Drops the index entries of a key up to this time that its cells do not confirm, as after damage.
     pub(super) fn correct_field_index(&mut self, txn: &mut Txn<'_>, key: &[u8], ms: u64) -> Result<(), StoreError> {
-        let listed = self.field_expiries.borrow().by_key.get(key).and_then(|of_key| of_key.by_expiry.first().cloned());
+        let listed =
+            self.caches.due_fields.borrow().by_key.get(key).and_then(|of_key| of_key.by_expiry.first().cloned());
         let Some((at_ms, field)) = listed.filter(|(at_ms, _)| *at_ms <= ms) else { return Ok(()) };
         let due_ms = self.load_cell(txn, &self.open(txn, key)?, CellId::field(field.clone()))?.expiry_ms;
         self.is_dirty |= due_ms != Some(at_ms);

@@ -7,8 +7,9 @@ use crate::error::StoreError;
 use crate::id::{Cell, Dot};
 use crate::model::place::{CellId, CellKind};
 use crate::operation::Failure;
-use crate::partition::write::{PendingWrite, Put};
-use crate::partition::{OpenCell, OpenKey, Partition};
+use crate::partition::Partition;
+use crate::partition::open::{OpenCell, OpenKey};
+use crate::partition::pending::{PendingWrite, Put};
 use crate::store::Txn;
 
 /// Once an actor has this many addends in a cell, its next one absorbs them.

@@ -12,12 +12,12 @@ use crate::message::KeyState;
 use crate::model::place::{self, CellId, CellKind, Counts};
 use crate::operation::{ByteString, CELL_BYTES, Failure, Found, OwnerReport, Read, index_range};
 use crate::pack::key;
-use crate::partition::cells::Digest;
+use crate::partition::Partition;
 use crate::partition::cursor::CellCursor;
-use crate::partition::expiry::{Expired, Ttls, hide_expired};
-use crate::partition::field_expiry::hide_field;
+use crate::partition::expiry::{Expired, Ttls, hide_expired, hide_field};
 use crate::partition::meter::MemoryMeter;
-use crate::partition::{OpenKey, Partition, Start};
+use crate::partition::open::{Digest, OpenKey};
+use crate::partition::walk::Start;
 use crate::record::{self, CellState, DotTable, KeyHash, KeyRecord};
 use crate::store::Txn;
 
@@ -196,7 +196,7 @@ impl Partition {
 
     /// Answers a read from this replica alone.
     pub(crate) fn read(&self, txn: &Txn<'_>, key: &[u8], read: &Read, now_ms: u64) -> Result<Found, Failure> {
-        let meter = MemoryMeter::new(self.max_request_bytes);
+        let meter = MemoryMeter::new(self.limits.request_bytes);
         let found = self.read_metered(txn, key, read, &meter, now_ms);
         meter.finish(found.map_err(Failure::Store))
     }
@@ -340,7 +340,8 @@ impl Partition {
         txn.check_budget(wanted)?;
         let to_end = count.saturating_sub(ranks.end);
         let distance = ranks.start.min(to_end);
-        let is_far = distance > FAR_CELLS && (distance > count / FAR_PART || self.rank_indexes.borrow().has(key, kind));
+        let is_far =
+            distance > FAR_CELLS && (distance > count / FAR_PART || self.caches.rank_indexes.borrow().has(key, kind));
         // Sorted sets are ordered by score, not by name.
         if wanted > 0 && is_far && kind != CellKind::Score {
             return self.with_rank_index(txn, key, kind, |index| {
@@ -395,7 +396,7 @@ impl Partition {
         for id in ids {
             let state = self.load_cell(txn, open, id.clone())?.state;
             bytes += 64 + id.name.len() + state.payload_bytes();
-            if bytes > self.max_state_bytes && !cells.is_empty() {
+            if bytes > self.limits.state_bytes && !cells.is_empty() {
                 return Ok(None);
             }
             cells.push((id, state));
@@ -467,12 +468,14 @@ impl Partition {
         txn.scan(&record::keys(self.id), &record::keys_from(self.id, from), &mut |path, value| {
             let hash = record::hash_in(path).page();
             // A caller that asks for every key does not look for a next page.
-            let is_full = visited >= count || (count < u32::MAX && bytes > self.max_request_bytes / PAGE_SHARE);
+            let is_full = visited >= count || (count < u32::MAX && bytes > self.limits.request_bytes / PAGE_SHARE);
             if is_full && last != Some(hash) {
                 next = Some(hash);
                 return ControlFlow::Break(());
             }
-            (visited, last, bytes) = (visited + 1, Some(hash), bytes + path.len() + value.len());
+            visited += 1;
+            last = Some(hash);
+            bytes += path.len() + value.len();
             match record::key_in(path).and_then(|key| Ok((key.to_vec(), key::unpack(value, &self.actors)?))) {
                 Ok(candidate) => candidates.push(candidate),
                 Err(error) => damaged = Some(error),
@@ -492,8 +495,8 @@ impl Partition {
                 if found.kind.is_none() {
                     continue;
                 }
-                (record.counts, record.value) =
-                    (found.counts, found.cell(&CellId::value()).cloned().unwrap_or_default());
+                record.counts = found.counts;
+                record.value = found.cell(&CellId::value()).cloned().unwrap_or_default();
             }
             keys.extend(listed_as(&key, &record)?.map(|kind| (ByteString(key), kind)));
         }
@@ -522,7 +525,7 @@ impl Partition {
         let mut report = OwnerReport {
             clock: self.meta.clock.clone(),
             cells_total: ids.len() as u64,
-            filling: self.is_incomplete(),
+            filling: self.catch_up.is_incomplete,
             ..OwnerReport::default()
         };
         let of_key = CellState { residual: open.record.residual.clone(), ..CellState::default() };

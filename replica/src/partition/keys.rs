@@ -13,19 +13,19 @@ use crate::model::namespace::Namespace;
 use crate::model::place::{CellId, CellKind};
 use crate::operation::{ByteString, CELL_BYTES, Failure, Found, KeyCount, Observed, Read, Write, Written};
 use crate::partition::Partition;
-use crate::partition::cells::OpenKey;
 use crate::partition::eviction::{Evictable, EvictionCandidate};
 use crate::partition::expiry::hide_expired;
 use crate::partition::increment::Amount;
 use crate::partition::inspect::Page;
 use crate::partition::meter::MemoryMeter;
 use crate::partition::noted::{Noted, WriteNote};
-use crate::partition::procedure::Procedures;
+use crate::partition::open::OpenKey;
+use crate::partition::pending::{PendingWrite, Put};
 use crate::partition::rank_index::{IndexBuilder, RankIndex, RankIndexes, SortKey};
 use crate::partition::reach::CallScope;
 use crate::partition::target::Target;
-use crate::partition::write::{PendingWrite, Put, WriteEnv};
-use crate::record::{CellState, KeyHash, value_bytes};
+use crate::partition::walk::{Start, VisitCell};
+use crate::record::{KeyHash, value_bytes};
 use crate::store::Txn;
 
 /// The keys of one partition during one [call](crate::Procedures::call). Reads see the call's own writes.
@@ -56,31 +56,13 @@ enum Access {
     ReadOnly,
 }
 
-/// The start and direction of a walk over the cells of a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start<'n> {
-    /// Forwards from the first cell.
-    First,
-    /// Backwards from the last cell.
-    Last,
-    /// Forwards from this name, inclusive.
-    From(&'n [u8]),
-    /// Forwards from this name, exclusive.
-    After(&'n [u8]),
-    /// Backwards from this name, exclusive.
-    Before(&'n [u8]),
-}
-
-/// A visitor that receives the name and state of each cell.
-pub type VisitCell<'v> = dyn FnMut(&[u8], &CellState) -> ControlFlow<()> + 'v;
-
 impl<'a, 's> Keys<'a, 's> {
     pub(super) fn new(partition: &'a mut Partition, txn: &'a mut Txn<'s>, pending: &'a mut PendingWrite) -> Self {
         Self::within(CallScope::One(partition), txn, pending)
     }
 
     pub(super) fn within(partitions: CallScope<'a>, txn: &'a mut Txn<'s>, pending: &'a mut PendingWrite) -> Self {
-        let meter = MemoryMeter::new(partitions.current().max_request_bytes);
+        let meter = MemoryMeter::new(partitions.current().limits.request_bytes);
         Self {
             partitions,
             namespace: None,
@@ -483,9 +465,10 @@ impl<'a, 's> Keys<'a, 's> {
     /// As [`Keys::read`].
     pub fn outermost(&self, key: &[u8], kind: CellKind, start: Start<'_>) -> Result<Option<Vec<u8>>, StoreError> {
         let stored = self.locate(key)?;
+        let bounds = &self.partitions.current().caches.bounds;
         let known = match start {
-            Start::First => self.partitions.current().bounds_cache.borrow().first(&stored, kind).map(<[u8]>::to_vec),
-            Start::Last => self.partitions.current().bounds_cache.borrow().last(&stored, kind).map(<[u8]>::to_vec),
+            Start::First => bounds.borrow().first(&stored, kind).map(<[u8]>::to_vec),
+            Start::Last => bounds.borrow().last(&stored, kind).map(<[u8]>::to_vec),
             Start::From(_) | Start::After(_) | Start::Before(_) => None,
         };
         if known.is_some() {
@@ -662,21 +645,5 @@ impl<'a, 's> Keys<'a, 's> {
         greatest: Bound<f64>,
     ) -> Result<Range<u64>, StoreError> {
         self.with_rank_index(key, CellKind::Score, |index| index.ranks_by_score(least, greatest))
-    }
-}
-
-impl Partition {
-    /// Runs a read-only procedure and returns its reply.
-    pub(crate) fn call_read_only(
-        &mut self,
-        txn: &mut Txn<'_>,
-        call: &ByteString,
-        procedures: &dyn Procedures,
-        env: WriteEnv,
-    ) -> Result<ByteString, Failure> {
-        let mut pending = PendingWrite::new(env);
-        let mut keys = Keys::new(self, txn, &mut pending).into_read_only();
-        let reply = procedures.look(&call.0, &mut keys);
-        keys.finish(reply).map(ByteString)
     }
 }

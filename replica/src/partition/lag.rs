@@ -25,7 +25,8 @@ impl LagSamples {
     /// Samples the current clock.
     pub(super) fn sample(&mut self, clock: &Context, now_ms: u64) {
         if now_ms >= self.sampled_at_ms + OVERDUE_MS {
-            (self.older_clock, self.sampled_at_ms) = (std::mem::replace(&mut self.newer_clock, clock.clone()), now_ms);
+            self.older_clock = std::mem::replace(&mut self.newer_clock, clock.clone());
+            self.sampled_at_ms = now_ms;
         }
     }
 

@@ -147,9 +147,9 @@ impl Partition {
             let clock = &self.peers.get(node)?.clock;
             clock.covers(&self.log.truncated).then_some(clock)
         };
-        let mut clocks: Vec<&Context> = self.other_replicas.iter().filter_map(served).collect();
+        let mut clocks: Vec<&Context> = self.cluster.other_replicas.iter().filter_map(served).collect();
         clocks.sort_by_key(|clock| self.meta.clock.minus(clock).len());
-        let is_all_logged = self.log.truncated.is_empty() && clocks.len() == self.other_replicas.len();
+        let is_all_logged = self.log.truncated.is_empty() && clocks.len() == self.cluster.other_replicas.len();
         let kept_for = if is_all_logged { clocks.len().saturating_sub(1) } else { clocks.len() };
         let mut gone = self.stability.stable().clone();
         gone.union(&self.log.truncated);

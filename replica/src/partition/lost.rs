@@ -61,7 +61,8 @@ impl LostDots {
         if is_all && !self.droppable.is_empty() {
             self.closed_authors = None;
         }
-        (self.droppable, self.is_rewriting) = (Context::new(), false);
+        self.droppable = Context::new();
+        self.is_rewriting = false;
     }
 }
 
@@ -75,32 +76,36 @@ impl Partition {
     /// Returns the part of a residual that must still be stored.
     pub(super) fn residual_to_keep(&self, residual: &Residual) -> Residual {
         let residual = residual.beyond(&self.meta.clock);
-        if self.lost_dots.droppable.is_empty() { residual } else { residual.beyond(&self.lost_dots.droppable) }
+        if self.damage.lost_dots.droppable.is_empty() {
+            residual
+        } else {
+            residual.beyond(&self.damage.lost_dots.droppable)
+        }
     }
 
     /// Determines which lost dots can be forgotten, at the start of a pass over the residuals.
     fn find_droppable_dots(&mut self) {
-        let authors = std::mem::take(&mut self.lost_dots.retired_authors);
+        let authors = std::mem::take(&mut self.damage.lost_dots.retired_authors);
         authors.iter().for_each(|author| self.start_closing(*author));
         // Incarnations without residuals need not be closed.
         let closed = |author: &&Actor| authors.contains(*author) && self.is_closed(author);
-        match &self.lost_dots.closed_authors {
+        match &self.damage.lost_dots.closed_authors {
             Some((then, known)) if self.is_everywhere(known) => {
                 let mut droppable = Context::new();
                 then.iter().filter(closed).for_each(|author| droppable.union(&Context::everything_until(author)));
                 if droppable.is_empty() {
-                    self.lost_dots.closed_authors = None;
+                    self.damage.lost_dots.closed_authors = None;
                 }
                 self.meta.residual = self.meta.residual.minus(&droppable);
                 // No replica still shows what read repair had merged of these dots.
-                self.ahead_of_clock = self.ahead_of_clock.minus(&droppable);
+                self.cleanup.ahead_of_clock = self.cleanup.ahead_of_clock.minus(&droppable);
                 self.is_dirty |= !droppable.is_empty();
-                self.lost_dots.droppable = droppable;
+                self.damage.lost_dots.droppable = droppable;
             }
             Some(_) => {}
             None => {
                 let closed: BTreeSet<Actor> = authors.iter().filter(closed).copied().collect();
-                self.lost_dots.closed_authors = (!closed.is_empty()).then(|| (closed, self.meta.clock.clone()));
+                self.damage.lost_dots.closed_authors = (!closed.is_empty()).then(|| (closed, self.meta.clock.clone()));
             }
         }
     }
@@ -109,29 +114,29 @@ impl Partition {
     pub(super) fn index_residual(&mut self, txn: &mut Txn<'_>, key: &[u8], id: Option<&CellId>, residual: &Context) {
         let place = id.map_or(Place::Key(key.to_vec()), |id| Place::Cell(key.to_vec(), id.clone()));
         txn.put(record::residual(self.id, key, id), record::encode(&place));
-        self.has_residuals_to_prune = true;
-        self.lost_dots.add_authors(authors(residual).filter(|actor| self.roster.has_fenced(actor)));
+        self.cleanup.has_residuals_to_prune = true;
+        self.damage.lost_dots.add_authors(authors(residual).filter(|actor| self.cluster.roster.has_fenced(actor)));
     }
 
     /// Records that the partition as a whole has a residual, if it does.
     pub(super) fn track_partition_residual(&mut self) {
         let residual = self.meta.residual.minus(&self.meta.clock);
         if !residual.is_empty() {
-            self.has_residuals_to_prune = true;
-            self.lost_dots.add_authors(authors(&residual).filter(|actor| self.roster.has_fenced(actor)));
+            self.cleanup.has_residuals_to_prune = true;
+            self.damage.lost_dots.add_authors(authors(&residual).filter(|actor| self.cluster.roster.has_fenced(actor)));
         }
     }
 
     /// Removes the residuals that the clock now covers, and records that become empty as a result.
     pub(crate) fn prune_residuals(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
-        if !std::mem::take(&mut self.has_residuals_to_prune) {
+        if !std::mem::take(&mut self.cleanup.has_residuals_to_prune) {
             return Ok(());
         }
-        self.lost_dots.is_rewriting = true;
+        self.damage.lost_dots.is_rewriting = true;
         let is_all = self.prune_some_residuals(txn);
         let has_all = is_all.as_ref().is_ok_and(|is_all| *is_all);
-        self.lost_dots.end_pass(has_all);
-        self.has_residuals_to_prune |= !has_all;
+        self.damage.lost_dots.end_pass(has_all);
+        self.cleanup.has_residuals_to_prune |= !has_all;
         is_all.map(drop)
     }
 
@@ -139,7 +144,7 @@ impl Partition {
     fn prune_some_residuals(&mut self, txn: &mut Txn<'_>) -> Result<bool, StoreError> {
         let prefix = record::residuals(self.id);
         let mut places = Vec::new();
-        let last = self.lost_dots.cursor.take();
+        let last = self.damage.lost_dots.cursor.take();
         txn.scan(&prefix, last.as_ref().unwrap_or(&prefix), &mut |path, place| {
             if last.as_deref() != Some(path) {
                 places.push((path.to_vec(), record::decode::<Place>(place)));
@@ -148,7 +153,7 @@ impl Partition {
         })?;
         let is_end = places.len() < MAX_PLACES_PER_STEP;
         let mut is_all = is_end && last.is_none();
-        self.lost_dots.cursor = places.last().filter(|_| !is_end).map(|(path, _)| path.clone());
+        self.damage.lost_dots.cursor = places.last().filter(|_| !is_end).map(|(path, _)| path.clone());
         self.track_partition_residual();
         self.find_droppable_dots();
         for (path, place) in places {
@@ -171,8 +176,8 @@ impl Partition {
             let residual = residual.or_else(|| open.as_ref().map(|open| &open.record.residual));
             if let Some(same) = residual.filter(|it| !it.is_empty() && self.residual_to_keep(it) == **it) {
                 // Nothing to write: the residual may wait for an absent node for days.
-                self.has_residuals_to_prune = true;
-                self.lost_dots.add_authors(authors(same).filter(|actor| self.roster.has_fenced(actor)));
+                self.cleanup.has_residuals_to_prune = true;
+                self.damage.lost_dots.add_authors(authors(same).filter(|actor| self.cluster.roster.has_fenced(actor)));
                 continue;
             }
             txn.remove(path);
@@ -207,7 +212,8 @@ mod tests {
     /// Node 1's replica. Node 2, in its second incarnation, is the other owner; `previous` are previous owners.
     fn partition(store: &MemoryStore, previous: &[NodeId]) -> Partition {
         let id = PartitionId::new(3).expect("there is one");
-        let mut partition = Partition::load(id, actor(1, 1), store).expect("an empty store reads");
+        let mut partition =
+            Partition::load(id, actor(1, 1), crate::Settings::default().limits(), store).expect("an empty store reads");
         let incarnations = [actor(1, 1), actor(2, 2), actor(3, 1)].map(|actor| (actor.node, actor.incarnation));
         let roster = Roster { incarnations: BTreeMap::from(incarnations), ..Roster::default() };
         let other_replicas = vec![actor(2, 2).node];
@@ -230,7 +236,7 @@ mod tests {
     fn keeps_residual(partition: &mut Partition, txn: &mut Txn<'_>) -> bool {
         for _ in 0..4 {
             partition.advance_stability(txn).expect("it can be");
-            partition.has_residuals_to_prune = true;
+            partition.cleanup.has_residuals_to_prune = true;
             partition.prune_residuals(txn).expect("it can be");
             for (node, author) in partition.missing_fence_reports() {
                 partition.record_fence_report(node, &author, Context::new());

@@ -3,9 +3,9 @@
 use crate::operation::Failure;
 use crate::partition::Partition;
 use crate::partition::keys::Keys;
+use crate::partition::pending::{PendingWrite, WriteEnv};
 use crate::partition::procedure::{Mapped, Procedures};
 use crate::partition::reduced::Reduced;
-use crate::partition::write::{PendingWrite, WriteEnv};
 use crate::record::{self, KeyHash};
 use crate::store::Txn;
 
@@ -32,7 +32,8 @@ impl Partition {
         let mut left = count;
         while let Some(from) = next.filter(|_| left > 0 && (left == count || !is_long())) {
             let (keys, following) = self.page(txn, from, left.min(KEYS_PER_BATCH), false, env.wall_ms)?;
-            (next, left) = (following, left.saturating_sub(KEYS_PER_BATCH));
+            next = following;
+            left = left.saturating_sub(KEYS_PER_BATCH);
             let mut last = None;
             for (key, kind) in keys {
                 // Keys with the same hash prefix must be on one page.

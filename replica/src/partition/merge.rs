@@ -7,9 +7,10 @@ use crate::error::StoreError;
 use crate::id::{Cell, Dot, Entry};
 use crate::message::{Change, KeyState};
 use crate::model::place::{CellId, CellKind, Place};
+use crate::partition::Partition;
 use crate::partition::cursor::{CellCursor, RecordCursor};
+use crate::partition::open::{OpenCell, OpenKey};
 use crate::partition::ttl::is_expiry_entry;
-use crate::partition::{OpenCell, OpenKey, Partition};
 use crate::record;
 use crate::record::CellState;
 use crate::store::Txn;
@@ -125,6 +126,9 @@ impl Partition {
                 self.index_reset(txn, &change.dot, &change.place);
             }
         }
+        let is_concurrent = |dot: &Dot| *dot == change.dot || !change.seen.contains(dot);
+        debug_assert!(cell.state.live.dots().all(is_concurrent), "no sibling has been seen by another");
+        // After the insertion: with the dot in the clock, the event would count as seen and removed.
         self.add_to_clock(txn, change.dot, &change.place);
         if !self.meta.clock.covers(&change.seen) {
             cell.state.residual.union(&change.seen);
@@ -214,7 +218,7 @@ impl Partition {
     /// owner.
     pub(crate) fn repair(&mut self, txn: &mut Txn<'_>, key: &KeyState, clock: &Context) -> Result<Merged, StoreError> {
         let mut joined = Merged::default();
-        self.may_have_garbage = true;
+        self.cleanup.may_have_garbage = true;
         let mut open = self.open_lossy(txn, &key.key.0)?;
         let empty = CellState::default();
         let listed: Vec<_> = key.cells.iter().map(|(id, state)| (id.clone(), state)).collect();

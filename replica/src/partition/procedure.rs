@@ -6,7 +6,7 @@ use std::fmt;
 
 use crate::model::place::CellKind;
 use crate::operation::{ByteString, Failure, Write, Written};
-use crate::partition::Keys;
+use crate::partition::keys::Keys;
 
 /// The output of a map function for one key: pairs of name and value.
 pub type Mapped = Vec<(ByteString, ByteString)>;

@@ -6,33 +6,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::error::StoreError;
 use crate::id::PartitionId;
 use crate::model::namespace::Namespace;
-use crate::operation::{ByteString, Failure, Written};
-use crate::partition::procedure::Procedures;
-use crate::partition::write::{PendingWrite, WriteEnv};
-use crate::partition::{Keys, Partition};
-use crate::store::Txn;
+use crate::partition::{Partition, Partitions};
 
 /// A function that gives the partition of a key, named without its namespace.
 pub type Locate = dyn Fn(&[u8]) -> PartitionId + Send + Sync;
 
-/// Partitions by their numbers, as a core keeps them.
-type Slots = [Option<Box<Partition>>];
-
 /// Partitions with their [sizes](Partition::size) before a call.
-type Sizes = BTreeMap<PartitionId, (u64, u64)>;
+pub(super) type Sizes = BTreeMap<PartitionId, (u64, u64)>;
 
 /// The partitions of one or more cores, during one call.
 pub(crate) struct CallSpan<'a> {
-    cores: Vec<&'a mut Slots>,
+    pub(super) cores: Vec<&'a mut Partitions>,
     /// Partitions that belong to jobs.
-    held_by_jobs: Vec<PartitionId>,
-    locate: &'a Locate,
+    pub(super) held_by_jobs: Vec<PartitionId>,
+    pub(super) locate: &'a Locate,
     /// The partition that was used last.
-    current: Cell<PartitionId>,
-    touched: RefCell<BTreeSet<PartitionId>>,
-    sizes_before: Sizes,
+    pub(super) current: Cell<PartitionId>,
+    pub(super) touched: RefCell<BTreeSet<PartitionId>>,
+    pub(super) sizes_before: Sizes,
     /// The first partition that was needed and is busy or absent.
-    unavailable: Cell<Option<PartitionId>>,
+    pub(super) unavailable: Cell<Option<PartitionId>>,
 }
 
 /// The partitions of a call.
@@ -44,7 +37,7 @@ pub(super) enum CallScope<'a> {
 impl<'a> CallSpan<'a> {
     /// Creates a span whose first partition is `home`. Returns `None` if that is busy or absent.
     pub(crate) fn new(
-        cores: Vec<&'a mut Slots>,
+        cores: Vec<&'a mut Partitions>,
         held_by_jobs: Vec<PartitionId>,
         locate: &'a Locate,
         home: PartitionId,
@@ -56,11 +49,11 @@ impl<'a> CallSpan<'a> {
     }
 
     fn get(&self, id: PartitionId) -> Option<&Partition> {
-        self.cores.iter().find_map(|slots| slots[usize::from(id.number())].as_deref())
+        self.cores.iter().find_map(|core| core.get(id))
     }
 
-    fn get_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
-        self.cores.iter_mut().find_map(|slots| slots[usize::from(id.number())].as_deref_mut())
+    pub(super) fn get_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
+        self.cores.iter_mut().find_map(|core| core.get_mut(id))
     }
 
     /// Makes a partition the current one.
@@ -75,64 +68,6 @@ impl<'a> CallSpan<'a> {
         self.current.set(id);
         Ok(())
     }
-
-    /// Executes a call, and adds the metadata of the partitions that it has changed to its edits. If it fails, or has
-    /// missed a partition, it is rolled back. `txn` must be empty.
-    pub(crate) fn call(
-        self,
-        txn: &mut Txn<'_>,
-        call: &[u8],
-        procedures: &dyn Procedures,
-        env: WriteEnv,
-    ) -> (Result<Written, Failure>, SpanOutcome) {
-        let start = txn.savepoint();
-        let mut pending = PendingWrite::with_notes(env, procedures.is_watched());
-        // `Keys` needs all its borrows to be equally short.
-        let CallSpan { mut cores, held_by_jobs, locate, current, touched, sizes_before, unavailable } = self;
-        let borrowed = cores.iter_mut().map(|slots| &mut **slots).collect();
-        let span = CallSpan { cores: borrowed, held_by_jobs, locate, current, touched, sizes_before, unavailable };
-        let mut keys = Keys::within(CallScope::Many(Box::new(span)), txn, &mut pending);
-        let reply = procedures.call(call, &mut keys);
-        let reply = keys.finish(reply);
-        let CallScope::Many(span) = keys.into_partitions() else { unreachable!("the reach of a call does not change") };
-        let CallSpan { held_by_jobs, current, touched, sizes_before, unavailable, .. } = *span;
-        let mut span = CallSpan { cores, held_by_jobs, locate, current, touched, sizes_before, unavailable };
-        let mut reply = match span.unavailable.get() {
-            Some(_) => Err(Failure::NotOfOneKey),
-            None => reply.and_then(|reply| Ok(txn.check_budget(0).map(|()| reply)?)),
-        };
-        let is_over_budget = txn.is_over_budget();
-        let touched = span.touched.take();
-        let sizes = std::mem::take(&mut span.sizes_before);
-        for id in sizes.keys() {
-            span.get_mut(*id).into_iter().for_each(|it| it.end_write(txn, reply.as_ref().err()));
-        }
-        txn.set_budget(None);
-        if reply.is_err() {
-            txn.roll_back(&start);
-        }
-        for id in &touched {
-            let Some(partition) = span.get_mut(*id) else { continue };
-            match &reply {
-                Ok(_) => partition.save_meta(txn),
-                Err(_) if partition.is_dirty() => reply = partition.roll_back(txn).map_err(Failure::from).and(reply),
-                Err(_) => partition.abort_event(),
-            }
-            partition.mark_observed();
-        }
-        let written = reply.map(|reply| Written { said: ByteString(reply), ..pending.outcome });
-        (written, SpanOutcome { touched, sizes_before: sizes, unavailable: span.unavailable.get(), is_over_budget })
-    }
-}
-
-/// The partitions that a call has used or needed.
-#[derive(Debug, Default)]
-pub(crate) struct SpanOutcome {
-    pub(crate) sizes_before: Sizes,
-    pub(crate) touched: BTreeSet<PartitionId>,
-    pub(crate) unavailable: Option<PartitionId>,
-    /// Whether it failed because its budget of records was spent.
-    pub(crate) is_over_budget: bool,
 }
 
 impl CallScope<'_> {
@@ -152,8 +87,8 @@ impl CallScope<'_> {
             CallScope::One(partition) => partition,
             CallScope::Many(span) => {
                 let id = span.current.get();
-                let slot = span.cores.iter_mut().find_map(|slots| slots[usize::from(id.number())].as_deref_mut());
-                let partition = slot.expect("only a partition in reach becomes current");
+                let found = span.cores.iter_mut().find_map(|core| core.get_mut(id));
+                let partition = found.expect("only a partition in reach becomes current");
                 span.sizes_before.entry(id).or_insert_with(|| {
                     partition.checksums.begin();
                     partition.size()

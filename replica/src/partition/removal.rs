@@ -13,7 +13,8 @@ use crate::digest::hash_of;
 use crate::error::StoreError;
 use crate::id::{Actor, Cell, Dot};
 use crate::model::place::{CellId, CellKind, Counts};
-use crate::partition::{OpenCell, OpenKey, Partition};
+use crate::partition::Partition;
+use crate::partition::open::{OpenCell, OpenKey};
 use crate::record;
 use crate::store::Txn;
 
@@ -77,8 +78,8 @@ impl Partition {
         let is_covered =
             || self.is_alone() || self.checksums.summary().is_some_and(|summary| seen.covers(&summary.ahead_of_clock));
         if !txn.removes_prefix(&prefix, records)
-            || self.inbound.is_some()
-            || !self.damaged_paths.is_empty()
+            || self.catch_up.inbound.is_some()
+            || !self.damage.unreadable_paths.is_empty()
             || !is_covered()
         {
             return Ok(false);
@@ -121,7 +122,8 @@ impl Partition {
         let mut sampled = 0;
         let mut bytes = 0;
         txn.scan(&prefix, &prefix, &mut |path, cell| {
-            (sampled, bytes) = (sampled + 1, bytes + (path.len() + cell.len()) as u64);
+            sampled += 1;
+            bytes += (path.len() + cell.len()) as u64;
             if sampled < SAMPLED_CELLS { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         let (Ok(mut value), Ok(ttl)) =
@@ -132,10 +134,12 @@ impl Partition {
         txn.remove_prefix(&prefix);
         open.grown_bytes -= i64::try_from(bytes * open.record.cell_count / sampled.max(1)).unwrap_or(0);
         let record = &mut open.record;
-        (record.counts, record.cell_count, record.has_ttl) = (Counts::default(), 0, false);
+        record.counts = Counts::default();
+        record.cell_count = 0;
+        record.has_ttl = false;
         record.digest = record.value_digest;
-        self.rank_indexes.get_mut().invalidate(&open.key);
-        self.bounds_cache.get_mut().clear();
+        self.caches.rank_indexes.get_mut().invalidate(&open.key);
+        self.caches.bounds.get_mut().clear();
         // Storing the TTL cell takes the key out of the expiry index.
         let ttl = OpenCell { expiry_ms: ttl.expiry_ms, ..OpenCell::absent(ttl.id) };
         self.store_cell(txn, open, ttl);
@@ -156,11 +160,12 @@ impl Partition {
             txn.remove_prefix(&record::field_index(self.id));
         }
         self.meta.keys_by_namespace.0.clear();
-        (self.meta.live_keys, self.is_dirty) = (0, true);
+        self.meta.live_keys = 0;
+        self.is_dirty = true;
         self.checksums.clear();
         self.forget_expiry_caches();
-        self.bounds_cache.get_mut().clear();
-        self.rank_indexes.get_mut().clear();
+        self.caches.bounds.get_mut().clear();
+        self.caches.rank_indexes.get_mut().clear();
         Ok(true)
     }
 }

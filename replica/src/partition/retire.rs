@@ -29,16 +29,16 @@ impl Partition {
         let nodes: BTreeSet<_> = clock.stretches().map(|(first, _)| first.actor.node).collect();
         // A departed node's last incarnation may be known only from its writes. A seal is not an event.
         let after_departed = |node: &NodeId| {
-            let gone = self.roster.departed.get(node)?;
+            let gone = self.cluster.roster.departed.get(node)?;
             let after = |it: Incarnation| Incarnation(it.0.saturating_add(gone.is_replaced.into()));
             let last = clock.stretches().map(|(_, last)| last).filter(|last| last.actor.node == *node).max()?;
             let latest = last.actor.incarnation;
             Some(after(gone.last_incarnation).max(if last.counter > 0 { after(latest) } else { latest }))
         };
         let actor_of = |node: NodeId| {
-            let current = self.roster.incarnations.get(&node).copied().or_else(|| after_departed(&node));
+            let current = self.cluster.roster.incarnations.get(&node).copied().or_else(|| after_departed(&node));
             current
-                .filter(|incarnation| *incarnation <= self.max_sealable)
+                .filter(|incarnation| Some(*incarnation) <= self.cleanup.max_sealable)
                 .map(|incarnation| Actor { node, incarnation })
         };
         let has_retired = |actor: &Actor| {
@@ -49,13 +49,16 @@ impl Partition {
 
     /// Seals or fills retired incarnations where that is possible now.
     pub(super) fn retire_incarnations(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
-        if !self.is_replica || self.inbound.is_some() || self.is_incomplete {
+        if !self.cluster.is_replica || self.catch_up.inbound.is_some() || self.catch_up.is_incomplete {
             return Ok(());
         }
         for actor in self.actors_to_seal() {
             let Some(last) = predecessor(&actor) else { continue };
             let all_have_sealed = || {
-                self.other_replicas.iter().all(|node| self.peers.get(node).is_some_and(|it| it.clock.is_sealed(&actor)))
+                self.cluster
+                    .other_replicas
+                    .iter()
+                    .all(|node| self.peers.get(node).is_some_and(|it| it.clock.is_sealed(&actor)))
             };
             if !self.meta.clock.is_sealed(&actor) {
                 let is_retired = self.is_alone() || self.is_closed(&last);
@@ -66,6 +69,7 @@ impl Partition {
                     self.start_closing(last);
                 }
             } else if all_have_sealed() {
+                // A replica without the seal could take the filled gaps for events that it lacks.
                 self.meta.clock.fill(&actor);
                 self.is_dirty = true;
             }
@@ -77,13 +81,13 @@ impl Partition {
     /// a dot whose event was then lost everywhere. Verification rewrites such a value under a new dot, which ends the
     /// wait.
     fn covers_live_dots(&mut self, txn: &Txn<'_>, last: &Actor) -> Result<bool, StoreError> {
-        let uncovered = self.meta.clock.lacking(&self.ahead_of_clock.until(last));
+        let uncovered = self.meta.clock.lacking(&self.cleanup.ahead_of_clock.until(last));
         if uncovered.is_empty() {
             return Ok(true);
         }
         // This reads the whole partition, so back off exponentially.
-        self.ahead_scan_attempts += 1;
-        if !self.ahead_scan_attempts.is_power_of_two() {
+        self.cleanup.ahead_scan_attempts += 1;
+        if !self.cleanup.ahead_scan_attempts.is_power_of_two() {
             return Ok(false);
         }
         for key in self.keys(txn)? {
@@ -96,20 +100,20 @@ impl Partition {
                 }
             }
         }
-        self.ahead_of_clock = self.ahead_of_clock.minus(&uncovered);
-        self.ahead_scan_attempts = 0;
+        self.cleanup.ahead_of_clock = self.cleanup.ahead_of_clock.minus(&uncovered);
+        self.cleanup.ahead_scan_attempts = 0;
         Ok(true)
     }
 
     /// Returns whether any retired incarnation is still to be sealed or filled.
     pub(super) fn has_incarnations_to_retire(&self) -> bool {
-        self.is_replica && !self.actors_to_seal().is_empty()
+        self.cluster.is_replica && !self.actors_to_seal().is_empty()
     }
 
     /// Returns the incarnations that must be closed before this replica can seal.
     pub(super) fn actors_to_close(&self) -> impl Iterator<Item = Actor> + '_ {
         let unsealed = self.actors_to_seal().into_iter().filter(|it| !self.meta.clock.is_sealed(it));
-        unsealed.filter_map(|actor| predecessor(&actor)).filter(|_| self.is_replica)
+        unsealed.filter_map(|actor| predecessor(&actor)).filter(|_| self.cluster.is_replica)
     }
 }
 

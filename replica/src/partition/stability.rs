@@ -70,7 +70,7 @@ impl Partition {
         if author == self.me || self.is_alone() {
             return None;
         }
-        if self.roster.has_fenced(&author) {
+        if self.cluster.roster.has_fenced(&author) {
             return (!self.is_closed(&author)).then_some(AwaitedReport::AllNodes);
         }
         let has_confirmed = self.peers.get(&author.node).is_some_and(|peer| {
@@ -96,7 +96,7 @@ impl Partition {
         let has_reported = |node: &NodeId| {
             self.peers.get(node).is_some_and(|peer| peer.has_fresh_report && self.is_stable(actor, &peer.clock))
         };
-        self.roster.incarnations.keys().all(has_all) && self.other_replicas.iter().all(has_reported)
+        self.cluster.roster.incarnations.keys().all(has_all) && self.cluster.other_replicas.iter().all(has_reported)
     }
 
     /// Discards the closing reports after a view change, since a node may have handed events off after it reported.
@@ -114,8 +114,12 @@ impl Partition {
     /// Returns each incarnation being closed with each node that has yet to report on it.
     pub(crate) fn missing_fence_reports(&self) -> Vec<(NodeId, Actor)> {
         let silent = |(actor, reports): (&Actor, &BTreeMap<NodeId, Context>)| {
-            let nodes =
-                self.roster.incarnations.keys().filter(|node| **node != self.me.node && !reports.contains_key(node));
+            let nodes = self
+                .cluster
+                .roster
+                .incarnations
+                .keys()
+                .filter(|node| **node != self.me.node && !reports.contains_key(node));
             nodes.map(|node| (*node, *actor)).collect::<Vec<_>>()
         };
         self.stability.fence_reports.iter().flat_map(silent).collect()
@@ -131,7 +135,9 @@ impl Partition {
     /// data.
     pub(super) fn is_everywhere(&self, context: &Context) -> bool {
         let has_it = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.clock.has_all_of(context));
-        self.stability.stable.has_all_of(context) && self.previous_owners.iter().all(has_it) && self.inbound.is_none()
+        self.stability.stable.has_all_of(context)
+            && self.cluster.previous_owners.iter().all(has_it)
+            && self.catch_up.inbound.is_none()
     }
 
     /// Starts closing an earlier incarnation.
@@ -157,7 +163,7 @@ impl Partition {
     pub(crate) fn advance_stability(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
         let mut stable = self.meta.clock.clone();
         let mut known = self.meta.clock.clone();
-        for other in &self.other_replicas {
+        for other in &self.cluster.other_replicas {
             let Some(peer) = self.peers.get(other) else { return Ok(()) };
             stable = stable.intersection(&peer.clock);
             known.union(&peer.clock);
@@ -167,9 +173,10 @@ impl Partition {
             self.stability.stable.union(&fresh);
             self.log.mark_stable(&fresh, &self.stability.stable);
         }
+        debug_assert!(self.meta.clock.has_all_of(&self.stability.stable), "a stable event is in this clock too");
         self.prune_stable(txn)?;
         // A previous owner may still bring increments that no reset has marked.
-        for previous in &self.previous_owners {
+        for previous in &self.cluster.previous_owners {
             let Some(peer) = self.peers.get(previous) else { return Ok(()) };
             stable = stable.intersection(&peer.clock);
             known.union(&peer.clock);
@@ -181,6 +188,7 @@ impl Partition {
     fn settle(&mut self, txn: &mut Txn<'_>, stable: &Context, known: Context) -> Result<(), StoreError> {
         match self.stability.pending_settlement.take() {
             Some((settling, needed)) if stable.covers(&needed) => {
+                debug_assert!(self.stability.stable.has_all_of(&settling), "a settled event is stable");
                 self.stability.settled = settling;
                 self.drop_settled_resets(txn)?;
             }
@@ -204,9 +212,9 @@ impl Partition {
     /// Deletes the resets that every replica has and that no late increment can need. A reset stays while a live tally
     /// is read against it, until the tally's next increment carries the mark on.
     fn drop_settled_resets(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
-        self.lost_dots.is_rewriting = true;
+        self.damage.lost_dots.is_rewriting = true;
         let dropped = self.scan_and_drop_resets(txn);
-        self.lost_dots.is_rewriting = false;
+        self.damage.lost_dots.is_rewriting = false;
         dropped
     }
 
@@ -240,7 +248,7 @@ impl Partition {
                 // The reset is deleted when all its runs are over. Until then, keep the reports on those that already
                 // are.
                 let authors = seen.iter().map(|mark| mark.run.actor);
-                closing.extend(authors.filter(|author| self.roster.has_fenced(author)));
+                closing.extend(authors.filter(|author| self.cluster.roster.has_fenced(author)));
             }
             for report in awaited {
                 if let AwaitedReport::Author(node) = report {
@@ -254,11 +262,9 @@ impl Partition {
             }
             self.close(txn, open);
         }
-        closing.extend(self.lost_dots.authors().chain(self.actors_to_close()));
+        closing.extend(self.damage.lost_dots.authors().chain(self.actors_to_close()));
         self.stability.fence_reports.retain(|actor, _| closing.contains(actor));
-        for actor in closing {
-            self.stability.fence_reports.entry(actor).or_default();
-        }
+        closing.into_iter().for_each(|actor| self.start_closing(actor));
         Ok(())
     }
 }

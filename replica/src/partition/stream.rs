@@ -16,7 +16,8 @@ use crate::message::{Cursor, KeyState, StreamedRange};
 use crate::model::place::{CellId, Place};
 use crate::operation::ByteString;
 use crate::pack::key;
-use crate::partition::{Merged, Partition};
+use crate::partition::Partition;
+use crate::partition::merge::Merged;
 use crate::record;
 use crate::store::Txn;
 
@@ -54,8 +55,9 @@ fn is_after(cursor: &Cursor, partition: PartitionId, key: &[u8], cell: &CellId) 
 impl Partition {
     /// Starts receiving a stream, and abandons any current one.
     pub(crate) fn begin_stream(&mut self, source: NodeId, now_ms: u64, has_fallen_behind: bool) {
-        (self.may_have_garbage, self.is_incomplete) = (true, true);
-        self.inbound = Some(InboundStream {
+        self.cleanup.may_have_garbage = true;
+        self.catch_up.is_incomplete = true;
+        self.catch_up.inbound = Some(InboundStream {
             source,
             has_fallen_behind,
             start_clock: Context::new(),
@@ -67,11 +69,14 @@ impl Partition {
 
     /// Returns the source, cursor and time of last progress of the incoming stream.
     pub(crate) fn inbound(&self) -> Option<(NodeId, Option<&Cursor>, u64)> {
-        self.inbound.as_ref().map(|inbound| (inbound.source, inbound.cursor.as_ref(), inbound.last_progress_ms))
+        self.catch_up
+            .inbound
+            .as_ref()
+            .map(|inbound| (inbound.source, inbound.cursor.as_ref(), inbound.last_progress_ms))
     }
 
     pub(crate) fn abandon_stream(&mut self) {
-        self.inbound = None;
+        self.catch_up.inbound = None;
     }
 
     /// The range after `after`, for another replica.
@@ -88,9 +93,9 @@ impl Partition {
         // A page of keys: a key is at least this large, so that no more are ever needed.
         txn.scan(&record::keys(self.id), &start, &mut |path, _| {
             paths.push(path.to_vec());
-            if paths.len() > self.max_answer_bytes / 32 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if paths.len() > self.limits.answer_bytes / 32 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        let mut more = paths.len() > self.max_answer_bytes / 32;
+        let mut more = paths.len() > self.limits.answer_bytes / 32;
         if more {
             paths.pop();
         }
@@ -104,7 +109,7 @@ impl Partition {
                 self.stream_key(txn, key, resumed.and_then(|cursor| cursor.cell.as_ref()), &mut bytes)?;
             keys.push(state);
             upto = Some(Cursor { key: ByteString(key.to_vec()), cell: last_cell });
-            if bytes >= self.max_answer_bytes {
+            if bytes >= self.limits.answer_bytes {
                 more |= index + 1 < paths.len() || upto.as_ref().is_some_and(|cursor| cursor.cell.is_some());
                 break;
             }
@@ -180,7 +185,7 @@ impl Partition {
             match read {
                 Ok((id, _)) if from == Some(&id) => {}
                 Ok((id, state)) => {
-                    if *bytes >= self.max_answer_bytes && !cells.is_empty() {
+                    if *bytes >= self.limits.answer_bytes && !cells.is_empty() {
                         last_cell = cells.last().map(|(last, _): &(CellId, _)| last.clone());
                         return ControlFlow::Break(());
                     }
@@ -208,7 +213,7 @@ impl Partition {
         range: &StreamedRange,
         now_ms: u64,
     ) -> Result<Option<(Merged, bool)>, StoreError> {
-        let Some(inbound) = &mut self.inbound else { return Ok(None) };
+        let Some(inbound) = &mut self.catch_up.inbound else { return Ok(None) };
         if inbound.source != from || inbound.cursor != range.after {
             return Ok(None);
         }
@@ -224,14 +229,16 @@ impl Partition {
         }
         self.store_residuals(txn, &range.noted)?;
         let joined = self.join_range(txn, range)?;
-        let Some(inbound) = &mut self.inbound else { return Ok(None) };
+        let Some(inbound) = &mut self.catch_up.inbound else { return Ok(None) };
         inbound.last_progress_ms = now_ms;
         if range.upto.is_some() {
             inbound.cursor.clone_from(&range.upto);
             return Ok(Some((joined, false)));
         }
         let (clock, residual) = (std::mem::take(&mut inbound.start_clock), std::mem::take(&mut inbound.start_residual));
-        (self.inbound, self.is_incomplete) = (None, false);
+        self.catch_up.inbound = None;
+        self.catch_up.is_incomplete = false;
+        // Only now, after the last range: the clock must not cover an event whose cells have yet to arrive.
         self.meta.residual.union(&residual);
         self.meta.clock.union(&clock);
         self.meta.residual.union(&range.residual);
@@ -247,7 +254,11 @@ impl Partition {
         // Find the range's dots that are ahead of the local clock. On a new owner that would be nearly all, and it
         // serves few reads before the stream ends, so it counts only those that will be ahead then.
         let mut covered = self.meta.clock.clone();
-        self.inbound.iter().filter(|it| !it.has_fallen_behind).for_each(|inbound| covered.union(&inbound.start_clock));
+        self.catch_up
+            .inbound
+            .iter()
+            .filter(|it| !it.has_fallen_behind)
+            .for_each(|inbound| covered.union(&inbound.start_clock));
         let ahead = covered.lacking(&range.clock);
         let by_key: BTreeMap<&[u8], &KeyState> = range.keys.iter().map(|state| (&state.key.0[..], state)).collect();
         for key in self.keys_in(txn, range)? {

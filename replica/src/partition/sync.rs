@@ -14,7 +14,8 @@ use crate::message::{KeyState, MissingKeys};
 use crate::model::place::{CellId, Place};
 use crate::operation::ByteString;
 use crate::pack::key;
-use crate::partition::{Merged, Partition};
+use crate::partition::Partition;
+use crate::partition::merge::Merged;
 use crate::record::{self, CellState, DotTable};
 use crate::store::Txn;
 
@@ -47,7 +48,7 @@ impl Partition {
         let mut bytes = 0;
         let mut left = touched.len();
         for (key, events) in touched {
-            let Some(room) = self.max_answer_bytes.checked_sub(bytes).filter(|room| *room > 0) else { break };
+            let Some(room) = self.limits.answer_bytes.checked_sub(bytes).filter(|room| *room > 0) else { break };
             let (state, is_all) = if events.iter().any(|(_, place)| matches!(place, Place::Key(_))) {
                 (self.whole_key_state(txn, key, events)?, true)
             } else {
@@ -55,8 +56,8 @@ impl Partition {
             };
             let cells: usize = state.cells.iter().map(size_of_cell).sum();
             let events: usize = state.events.iter().map(size_of_event).sum();
-            let can_be_streamed = state.cells.len() > 1 || events > self.max_answer_bytes;
-            if cells + events > self.max_answer_bytes && can_be_streamed {
+            let can_be_streamed = state.cells.len() > 1 || events > self.limits.answer_bytes;
+            if cells + events > self.limits.answer_bytes && can_be_streamed {
                 return Ok(Backlog::Stream);
             }
             bytes += cells + events;

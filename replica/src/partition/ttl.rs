@@ -7,10 +7,11 @@ use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Actor, Dot, Entry};
 use crate::model::place::{CellId, CellKind, Place};
+use crate::partition::Partition;
 use crate::partition::expiry::{Expired, Ttls};
 use crate::partition::noted::Noted;
-use crate::partition::write::{PendingWrite, Put, Sweep};
-use crate::partition::{OpenKey, Partition};
+use crate::partition::open::OpenKey;
+use crate::partition::pending::{PendingWrite, Put, Sweep};
 use crate::store::Txn;
 
 /// Selects entries of a TTL cell by their labels.

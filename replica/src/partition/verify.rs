@@ -20,10 +20,12 @@ use crate::model::namespace::{KeysByNamespace, Namespace};
 use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::ByteString;
 use crate::pack::key;
+use crate::partition::Partition;
 use crate::partition::damaged::Recount;
+use crate::partition::merge::Merged;
+use crate::partition::open::{Growth, OpenKey};
 use crate::partition::rank_index::EAGER_INDEX_SCORES;
 use crate::partition::removal::CellSummary;
-use crate::partition::{Merged, OpenKey, Partition};
 use crate::record::{self, KeyHash, KeyRecord};
 use crate::store::Txn;
 
@@ -82,13 +84,6 @@ struct KeyChange {
     growth: Growth,
 }
 
-/// The change in the size of a key.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Growth {
-    pub(super) bytes: i64,
-    pub(super) cells: i64,
-}
-
 /// A scrub in progress, with the checksums of the keys that it has passed.
 #[derive(Clone, Debug, Default)]
 struct ScrubPass {
@@ -130,14 +125,16 @@ impl Checksums {
     /// Starts recording a write's changes.
     pub(super) fn begin(&mut self) {
         self.undo_log.clear();
-        (self.is_recording_undo, self.is_rolled_back) = (true, false);
+        self.is_recording_undo = true;
+        self.is_rolled_back = false;
     }
 
     /// Commits the write's changes.
     pub(super) fn commit(&mut self) {
         self.undo_log.clear();
         self.undo_log.shrink_to(4);
-        (self.is_recording_undo, self.is_rolled_back) = (false, false);
+        self.is_recording_undo = false;
+        self.is_rolled_back = false;
     }
 
     /// Undoes the changes of a failed write.
@@ -200,7 +197,7 @@ impl Checksums {
 impl Partition {
     /// Returns the checksums, unless they are unknown or the partition is bootstrapping.
     pub(crate) fn tree(&self) -> Option<&HashTree> {
-        self.checksums.tree.as_ref().filter(|_| self.inbound.is_none() && !self.is_incomplete)
+        self.checksums.tree.as_ref().filter(|_| self.catch_up.inbound.is_none() && !self.catch_up.is_incomplete)
     }
 
     /// Returns the size of the key and cell records, if a scrub has read them all since the start.
@@ -211,7 +208,7 @@ impl Partition {
     /// Returns the size and the number of the key and cell records of a replica. Before the first scrub ends, they may be
     /// too low.
     pub(crate) fn size(&self) -> (u64, u64) {
-        if self.is_replica {
+        if self.cluster.is_replica {
             (self.checksums.record_bytes, self.meta.live_keys + self.checksums.cell_count)
         } else {
             (0, 0)
@@ -272,10 +269,12 @@ impl Partition {
             if self.checksums.tree.as_ref().is_some_and(|known| *known != tree) {
                 report.damage.push("stored records no longer match their checksums".to_owned());
             }
-            (self.checksums.tree, self.checksums.record_bytes, self.checksums.cell_count) =
-                (Some(tree), record_bytes, cell_count);
+            self.checksums.tree = Some(tree);
+            self.checksums.record_bytes = record_bytes;
+            self.checksums.cell_count = cell_count;
             self.is_dirty |= self.meta.live_keys != live_keys || self.meta.keys_by_namespace != keys_by_namespace;
-            (self.meta.live_keys, self.meta.keys_by_namespace) = (live_keys, keys_by_namespace);
+            self.meta.live_keys = live_keys;
+            self.meta.keys_by_namespace = keys_by_namespace;
         }
         Ok(report)
     }
@@ -285,7 +284,8 @@ impl Partition {
         let key = record::key_in(&path)?.to_vec();
         let (digest, is_present, (bytes, cells)) = self.scrub_key(txn, &path, &key, report)?;
         if let Some(pass) = &mut self.checksums.scrub {
-            (pass.record_bytes, pass.cell_count) = (pass.record_bytes + bytes, pass.cell_count + cells);
+            pass.record_bytes += bytes;
+            pass.cell_count += cells;
             pass.keys_by_namespace.update(Namespace::split(&key).0, (false, is_present));
             pass.tree.replace(&key, 0, digest);
             pass.live_keys += u64::from(is_present);
@@ -337,7 +337,7 @@ impl Partition {
         let stored = stored.map(|bytes| key::unpack(&bytes, &self.actors));
         if let Some(Err(why)) = stored {
             report.damage.push(format!("the record of key {:?} is unreadable ({why})", name()));
-            self.damaged_paths.insert(path.to_vec());
+            self.damage.unreadable_paths.insert(path.to_vec());
             return Ok((0, true, (0, 0)));
         }
         let mut open = self.open(txn, key)?;
@@ -350,7 +350,7 @@ impl Partition {
         bytes += of_cells;
         let decodes = damaged_cells.is_empty();
         for (path, why) in damaged_cells {
-            self.damaged_paths.insert(path);
+            self.damage.unreadable_paths.insert(path);
             report.damage.push(format!("a cell of key {:?} is unreadable ({why})", name()));
         }
         let KeyRecord { counts, has_ttl, cell_count, .. } = actual;
@@ -360,12 +360,15 @@ impl Partition {
         let is_right =
             (record.counts, record.has_ttl, record.cell_count, record.digest) == (counts, has_ttl, cell_count, digest);
         if !is_right {
-            self.rank_indexes.get_mut().invalidate(key);
+            self.caches.rank_indexes.get_mut().invalidate(key);
             if decodes {
                 report.damage.push(format!("the cells of key {:?} do not match its record", name()));
             }
             let record = &mut open.record;
-            (record.counts, record.has_ttl, record.cell_count, record.digest) = (counts, has_ttl, cell_count, digest);
+            record.counts = counts;
+            record.has_ttl = has_ttl;
+            record.cell_count = cell_count;
+            record.digest = digest;
             self.close(txn, open);
         }
         if decodes && counts.of(CellKind::Score) >= EAGER_INDEX_SCORES {
@@ -486,7 +489,7 @@ impl Partition {
         let key = theirs.key.0.clone();
         let mut changes = Vec::new();
         let empty = Cell::new();
-        self.rank_indexes.get_mut().invalidate(&key);
+        self.caches.rank_indexes.get_mut().invalidate(&key);
         // Their clock, which excludes the events minted below.
         let clock = self.meta.clock.clone();
         let mut open = self.open_lossy(txn, &key)?;

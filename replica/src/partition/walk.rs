@@ -5,10 +5,29 @@ use std::ops::ControlFlow;
 use crate::error::StoreError;
 use crate::model::place::{CellId, CellKind};
 use crate::pack::key;
+use crate::partition::Partition;
 use crate::partition::rank_index::{IndexBuilder, RankIndex};
-use crate::partition::{Partition, Start, VisitCell};
 use crate::record;
+use crate::record::CellState;
 use crate::store::Txn;
+
+/// The start and direction of a walk over the cells of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start<'n> {
+    /// Forwards from the first cell.
+    First,
+    /// Backwards from the last cell.
+    Last,
+    /// Forwards from this name, inclusive.
+    From(&'n [u8]),
+    /// Forwards from this name, exclusive.
+    After(&'n [u8]),
+    /// Backwards from this name, exclusive.
+    Before(&'n [u8]),
+}
+
+/// A visitor that receives the name and state of each cell.
+pub type VisitCell<'v> = dyn FnMut(&[u8], &CellState) -> ControlFlow<()> + 'v;
 
 impl Partition {
     /// Passes the rank index of the cells of a kind to `then`, building it if none is cached.
@@ -19,7 +38,7 @@ impl Partition {
         kind: CellKind,
         then: impl FnOnce(&RankIndex) -> R,
     ) -> Result<R, StoreError> {
-        if let Some(index) = self.rank_indexes.borrow_mut().get(key, kind) {
+        if let Some(index) = self.caches.rank_indexes.borrow_mut().get(key, kind) {
             return Ok(then(index));
         }
         let mut builder = IndexBuilder::new(kind);
@@ -27,7 +46,7 @@ impl Partition {
             builder.add(name, &cell.live);
             ControlFlow::Continue(())
         })?;
-        Ok(self.rank_indexes.borrow_mut().build(key, builder, then))
+        Ok(self.caches.rank_indexes.borrow_mut().build(key, builder, then))
     }
 
     pub(super) fn walk(
@@ -41,7 +60,8 @@ impl Partition {
         let path = |name: &[u8]| record::cell(self.id, key, &CellId { kind, name: name.to_vec() });
         let prefix = path(b"");
         let has_bounds = kind.is_queue_like();
-        let (mut damaged, mut reached) = (None, None);
+        let mut damaged = None;
+        let mut reached = None;
         let mut each = |path: &[u8], bytes: &[u8]| match key::unpack_cell(bytes, &self.actors) {
             Ok(cell) if crdt::reading::is_present(&cell.live) => {
                 let name = &path[prefix.len()..];
@@ -58,23 +78,25 @@ impl Partition {
         };
         match start {
             Start::First => {
-                let known = self.bounds_cache.borrow().first(key, kind).map(path);
+                let known = self.caches.bounds.borrow().first(key, kind).map(path);
                 txn.scan(&prefix, known.as_ref().unwrap_or(&prefix), &mut each)?;
             }
             Start::From(name) => txn.scan(&prefix, &path(name), &mut each)?,
             Start::After(name) => txn.scan(&prefix, &[&path(name)[..], &[0]].concat(), &mut each)?,
             Start::Last => {
                 // The exclusive bound is the smallest name after the last one.
-                let known = self.bounds_cache.borrow().last(key, kind).map(|last| [&path(last)[..], &[0]].concat());
+                let known = self.caches.bounds.borrow().last(key, kind).map(|last| [&path(last)[..], &[0]].concat());
                 txn.scan_back(&prefix, known.as_deref(), &mut each)?;
             }
             Start::Before(name) => txn.scan_back(&prefix, Some(&path(name)), &mut each)?,
         }
         match (start, reached) {
             (Start::First, Some(name)) if damaged.is_none() => {
-                self.bounds_cache.borrow_mut().set_first(key, kind, &name)
+                self.caches.bounds.borrow_mut().set_first(key, kind, &name)
             }
-            (Start::Last, Some(name)) if damaged.is_none() => self.bounds_cache.borrow_mut().set_last(key, kind, &name),
+            (Start::Last, Some(name)) if damaged.is_none() => {
+                self.caches.bounds.borrow_mut().set_last(key, kind, &name)
+            }
             _ => {}
         }
         damaged.map_or(Ok(()), Err)

@@ -2,105 +2,26 @@
 //! read.
 
 use crdt::rules::{Label, number};
-use crdt::{Content, Hlc, Tallies, reading};
+use crdt::{Content, Tallies, reading};
 
 use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Actor, Dot, Entry, Seen};
 use crate::message::Change;
 use crate::model::place::{CellId, CellKind, Place};
-use crate::operation::{ByteString, Failure, Observed, Write, Written};
-use crate::partition::cells::Digest;
+use crate::operation::{ByteString, Failure, Observed, Write};
+use crate::partition::Partition;
 use crate::partition::cursor::CellCursor;
-use crate::partition::field_expiry::{inherited_ms, is_expiry_record};
-use crate::partition::noted::{Noted, Notes};
-use crate::partition::procedure::Procedures;
+use crate::partition::expiry::{inherited_ms, is_expiry_record};
+use crate::partition::open::{Digest, OpenCell, OpenKey};
+use crate::partition::pending::{PendingWrite, Put};
 use crate::partition::rank_index::{EAGER_INDEX_SCORES, SortKey};
 use crate::partition::removal::is_counter_content;
 use crate::partition::target::Target;
-use crate::partition::{Keys, OpenCell, OpenKey, Partition};
 use crate::record::value_bytes;
 use crate::store::Txn;
 
-/// The content that a write puts in place of the dots it has seen.
-pub(super) enum Put<'a> {
-    Value(&'a [u8]),
-    Member,
-    Nothing,
-    /// Nothing, and no increment is cancelled: a counter that goes on elsewhere survives whole.
-    Expired,
-    /// Nothing, not even the record of increments that were cancelled before.
-    Evicted,
-}
-
-/// The time and circumstances of a write.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct WriteEnv {
-    /// The hybrid clock timestamp that orders writes. It follows other nodes' clocks, and may be ahead.
-    pub(crate) timestamp: Hlc,
-    /// The local wall-clock time in milliseconds since 1970. Writes and reads both use it for TTLs.
-    pub(crate) wall_ms: u64,
-    /// Whether the writer may be missing writes of the owners.
-    pub(crate) is_blind: bool,
-    /// Whether every node understands TTL labels.
-    pub(crate) can_label_ttls: bool,
-    /// Set for an expiry sweep, whose [`Write::RemoveKey`] removes only what has expired by `wall_ms`.
-    pub(crate) sweep: Option<Sweep>,
-}
-
-/// The condition that lets a sweep remove expired entries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sweep {
-    /// Every owner has reported since.
-    AllOwnersSeen,
-    /// An owner is silent, and the grace period is over.
-    AfterGrace,
-}
-
-/// The accumulated effects of a write in progress.
-pub(crate) struct PendingWrite {
-    pub(super) env: WriteEnv,
-    pub(crate) changes: Vec<Change>,
-    pub(crate) outcome: Written,
-    pub(super) notes: Notes,
-}
-
-/// A write with its time and the application's procedures.
-pub(crate) struct WriteOp<'w> {
-    pub(crate) write: &'w Write,
-    pub(crate) env: WriteEnv,
-    pub(crate) procedures: &'w dyn Procedures,
-}
-
 impl Partition {
-    /// Executes a write, and returns its result and the events for the other replicas.
-    pub(crate) fn write(
-        &mut self,
-        txn: &mut Txn<'_>,
-        key: &[u8],
-        op: &WriteOp<'_>,
-    ) -> Result<(Written, Vec<Change>), Failure> {
-        let watched = op.procedures.is_watched();
-        let mut pending = PendingWrite::with_notes(op.env, watched);
-        self.checksums.begin();
-        let outcome = match op.write {
-            Write::Clear => self.clear(txn, None, &mut pending),
-            Write::ClearNamespace(namespace) => self.clear(txn, Some(*namespace), &mut pending),
-            Write::Call(call) => {
-                let mut keys = Keys::new(self, txn, &mut pending);
-                let reply = op.procedures.call(&call.0, &mut keys);
-                keys.finish(reply).map(|reply| pending.outcome.said = ByteString(reply))
-            }
-            write if watched => {
-                let mut keys = Keys::new(self, txn, &mut pending).unmetered();
-                op.procedures.write(key, write, &mut keys).map(|written| pending.outcome = written)
-            }
-            write => self.write_key(txn, key, write, &mut pending),
-        };
-        self.end_write(txn, outcome.as_ref().err());
-        outcome.map(|()| (pending.outcome, pending.changes))
-    }
-
     /// Keeps or undoes the changes that a write has made to the checksums.
     pub(super) fn end_write(&mut self, txn: &Txn<'_>, failure: Option<&Failure>) {
         match failure {
@@ -194,10 +115,11 @@ impl Partition {
         if let Err(refused) = check_kind(&open, wanted).and_then(|()| change(self, txn, &mut open, pending)) {
             if let Some((mark, meta, dirty)) = undo.map(|undo| *undo) {
                 txn.roll_back(&mark);
-                (self.meta, self.is_dirty) = (meta, dirty);
+                self.meta = meta;
+                self.is_dirty = dirty;
                 self.forget_expiry_caches();
-                self.bounds_cache.get_mut().clear();
-                self.rank_indexes.get_mut().roll_back();
+                self.caches.bounds.get_mut().clear();
+                self.caches.rank_indexes.get_mut().roll_back();
             }
             return Err(refused);
         }
@@ -390,8 +312,8 @@ impl Partition {
         let kept = cell.state.live.iter().filter(|(dot, _)| !observed.context.contains(dot));
         let kept_bytes: usize = kept.map(|(_, entry)| value_bytes(entry)).sum();
         let new_bytes: usize = values.iter().map(|value| value.0.len()).sum();
-        if (kept_bytes + new_bytes) as u64 > self.max_cell_bytes {
-            return Err(Failure::TooLarge { limit_bytes: self.max_cell_bytes });
+        if (kept_bytes + new_bytes) as u64 > self.limits.cell_bytes {
+            return Err(Failure::TooLarge { limit_bytes: self.limits.cell_bytes });
         }
         let puts = values.iter().map(|value| Put::Value(&value.0));
         let puts = if values.is_empty() { vec![Put::Nothing] } else { puts.collect() };
@@ -569,56 +491,5 @@ fn check_kind(open: &OpenKey, wanted: Option<CellKind>) -> Result<(), Failure> {
     match (wanted, open.record.kind()) {
         (Some(wanted), Some(kind)) if wanted.makes_key() && kind != wanted => Err(Failure::WrongType),
         _ => Ok(()),
-    }
-}
-
-impl PendingWrite {
-    pub(super) fn new(env: WriteEnv) -> Self {
-        Self { env, changes: Vec::new(), outcome: Written::default(), notes: Notes::default() }
-    }
-
-    pub(super) fn with_notes(env: WriteEnv, takes_notes: bool) -> Self {
-        Self { notes: if takes_notes { Notes::enabled() } else { Notes::default() }, ..Self::new(env) }
-    }
-
-    pub(super) fn now_ms(&self) -> u64 {
-        self.env.wall_ms
-    }
-
-    /// Starts another write of the same call, to be added only if it succeeds.
-    pub(super) fn nested(&self) -> Self {
-        Self { notes: self.notes.empty_like(), ..Self::new(self.env) }
-    }
-
-    /// Adds another write of the same call.
-    pub(super) fn add(&mut self, other: PendingWrite) {
-        self.outcome.changed += other.outcome.changed;
-        self.outcome.own.context.union(&other.outcome.own.context);
-        self.outcome.own.seen.extend(other.outcome.own.seen);
-        if self.changes.is_empty() {
-            self.changes = other.changes;
-        } else {
-            self.changes.extend(other.changes);
-        }
-        self.notes.append(other.notes);
-    }
-
-    fn note_siblings(&mut self, open: &OpenKey, cell: &OpenCell, before: usize, after: usize) {
-        if before.max(after) > 1 {
-            self.notes.add(&open.key, Noted::Siblings { cell: cell.id.clone(), before, after });
-        }
-    }
-
-    pub(super) fn push_change(&mut self, change: Change) {
-        self.outcome.own.context.insert(change.dot);
-        if let Some(Entry { content: Content::Tally(tally), .. }) = &change.entry {
-            let view = Tallies::new([(&change.dot, tally)], []);
-            self.outcome.own.seen.extend(view.reset());
-        }
-        if self.changes.is_empty() {
-            // Most writes are one event, and the default capacity of four exceeds the allocator's fast size classes.
-            self.changes.reserve_exact(1);
-        }
-        self.changes.push(change);
     }
 }

@@ -11,7 +11,8 @@ use std::cell::Cell;
 use crdt::Content;
 
 use crate::id::Dot;
-use crate::partition::{OpenCell, Partition};
+use crate::partition::Partition;
+use crate::partition::open::OpenCell;
 
 /// The highest counter of this incarnation that a client or peer may have observed.
 #[derive(Clone, Debug, Default)]

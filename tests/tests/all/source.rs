@@ -60,6 +60,20 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "replica/src/partition",
+        &[
+            "map",
+            "execute reduced state",
+            "procedure stream sync verify",
+            "keys merge",
+            "cells eviction field_expiry field_index inspect ttl write",
+            "clear expiry increment",
+            "cursor damaged expiry_index pending removal write_elision",
+            "open walk",
+            "actor_table_recovery bounds_cache lag log lost meter noted rank_index reach retire stability target",
+        ],
+    ),
+    (
         "crdt/src",
         &[
             "hub laws prelude serde_form",

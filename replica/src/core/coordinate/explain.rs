@@ -25,7 +25,7 @@ impl Core {
         let Some(view) = self.view.clone() else { return };
         let mut nodes: Vec<(NodeId, Part)> = view.replicas(partition).all().map(|node| (node, Part::Owner)).collect();
         // Add the current stand-ins, and earlier ones that still hold data.
-        let local = self.partitions[usize::from(partition.number())].as_ref();
+        let local = self.partitions.get(partition);
         let stand_ins_with_data = local.into_iter().flat_map(|local| local.stand_ins_with_data());
         for node in view.stand_ins(partition).into_iter().chain(stand_ins_with_data).chain([self.me.node]) {
             if !nodes.iter().any(|(known, _)| *known == node) {

@@ -52,7 +52,8 @@ pub struct HedgeCount {
 
 impl Default for Hedges {
     fn default() -> Self {
-        let (timers, postponed) = (VecDeque::new(), VecDeque::new());
+        let timers = VecDeque::new();
+        let postponed = VecDeque::new();
         Self {
             timers,
             postponed,
@@ -160,7 +161,8 @@ impl Core {
         }
         self.fetch(step, ticket, &targets);
         if let Some(Awaited::Read(reading)) = self.pending.get_mut(&ticket).map(|pending| &mut pending.awaited) {
-            (reading.queried_nodes, reading.can_hedge) = (targets, can_hedge);
+            reading.queried_nodes = targets;
+            reading.can_hedge = can_hedge;
         }
     }
 

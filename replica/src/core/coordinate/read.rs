@@ -65,7 +65,7 @@ impl Core {
         if !may_be_read || is_procedure_call || request.session.is_some() || request.quorum.need(1).max_count() > 1 {
             return None;
         }
-        let local = self.partitions[usize::from(partition.number())].as_ref()?;
+        let local = self.partitions.get(partition)?;
         if request.tells == Exposure::Events {
             local.mark_observed();
         }
@@ -129,7 +129,8 @@ impl Core {
         }
         let procedure = self.prepare_procedure(step, &read);
         let local_read = self.transact_within(step, partition, budget, |p, txn| {
-            let state = |p: &Partition| (p.clock().clone(), p.minted(), !p.clock().has_all_of(&p.ahead_of_clock));
+            let state =
+                |p: &Partition| (p.clock().clone(), p.minted(), !p.clock().has_all_of(&p.cleanup.ahead_of_clock));
             if let Some(found) = found {
                 return Ok((p.read_digest(txn, &key, &read)?, found, None, state(p)));
             }
@@ -247,8 +248,7 @@ impl Core {
         // Ignore this node's own later writes: a read must not see the commands that follow it.
         let me = self.me;
         let then = *start_counter;
-        let now =
-            self.partitions[usize::from(pending.partition.number())].as_ref().map_or(then, |local| local.minted());
+        let now = self.partitions.get(pending.partition).map_or(then, |local| local.minted());
         let since = dots_minted_between(me, then, now);
         let has_new_events = |state: &KeyState, clock: &Context| {
             let foreign = |theirs: &Context| !since.covers(&own_clock.lacking(theirs));
@@ -263,7 +263,7 @@ impl Core {
         };
         if let Some((state, clock)) = state.filter(|(state, clock)| has_new_events(state, clock)) {
             if merged_state.is_none() {
-                let local = self.partitions[usize::from(pending.partition.number())].as_ref();
+                let local = self.partitions.get(pending.partition);
                 let own =
                     local.and_then(|p| p.view(&Txn::new(step.store, step.edits.clone()), key, read).ok().flatten());
                 // Too large to be compared, or damaged.
@@ -338,7 +338,7 @@ impl Core {
         let mut has_all = self.is_replica(partition);
         if has_all && own_digest != view.digest() {
             let joined = self.transact_or_warn(step, partition, |p, txn| {
-                p.ahead_of_clock.union(&merged_clock);
+                p.cleanup.ahead_of_clock.union(&merged_clock);
                 p.repair(txn, &view.state, &view.clock)
             });
             has_all = joined.is_some();

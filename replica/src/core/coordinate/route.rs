@@ -136,13 +136,14 @@ impl Core {
     /// coordinates regardless. After an absence reads go there too, to stay behind the writes. A full stand-in sends
     /// everything to the next stand-in, so that a small write cannot overtake a refused one.
     fn substitute_coordinator(&self, request: &Request) -> Option<NodeId> {
-        let local = self.partitions[usize::from(request.partition.number())].as_ref();
+        let local = self.partitions.get(request.partition);
         let route = request.route();
         // In an isolated zone all owners count as absent until the netsplit heals. Only a resumed one is stale.
         let is_cut_off =
             |view: &View| route.locality != Locality::Cluster && !view.has_majority(route.partition, Locality::Cluster);
         let was_away = local.is_some_and(|local| {
-            local.is_catching_up && (local.resumed_at_ms.is_some() || !self.view.as_deref().is_some_and(is_cut_off))
+            local.catch_up.may_be_stale
+                && (local.catch_up.resumed_at_ms.is_some() || !self.view.as_deref().is_some_and(is_cut_off))
         });
         let is_current = match request.operation {
             Operation::Read(_) if route.locality == Locality::Cluster => !was_away,

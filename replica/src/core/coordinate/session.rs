@@ -45,10 +45,11 @@ impl Core {
     /// clock. Cells are ahead during a bootstrap and just after a read repair.
     pub(super) fn is_behind_session(&self, request: &Request) -> bool {
         let is_read_or_write = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
-        let local = self.partitions[usize::from(request.partition.number())].as_ref();
+        let local = self.partitions.get(request.partition);
         match (&request.session, local) {
             (Some(session), Some(local)) if is_read_or_write => {
-                let is_ahead = !local.clock().has_all_of(&local.ahead_of_clock) || !self.can_be_read(request.partition);
+                let is_ahead =
+                    !local.clock().has_all_of(&local.cleanup.ahead_of_clock) || !self.can_be_read(request.partition);
                 !local.clock().has_all_of(session) || is_ahead
             }
             _ => false,
@@ -57,10 +58,10 @@ impl Core {
 
     /// Returns the clock for a session's answer, including dots merged ahead of the partition clock.
     pub(super) fn session_clock(&self, partition: PartitionId, has_session: bool) -> Option<Box<Context>> {
-        let local = self.partitions[usize::from(partition.number())].as_ref();
+        let local = self.partitions.get(partition);
         local.filter(|_| has_session).map(|local| {
             let mut seen = local.clock().clone();
-            seen.union(&local.ahead_of_clock);
+            seen.union(&local.cleanup.ahead_of_clock);
             Box::new(seen)
         })
     }
@@ -85,7 +86,7 @@ impl Core {
 
     fn request_peer_clocks(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let Some(view) = self.view.clone() else { return };
-        if let Some(local) = self.partitions[usize::from(partition.number())].as_mut() {
+        if let Some(local) = self.partitions.get_mut(partition) {
             // The node that was asked before may have failed.
             local.time_out_pull(step.now.mono_ms, PULL_TIMEOUT_MS);
         }
@@ -107,7 +108,7 @@ impl Core {
             if !self.is_behind_session(&parked.request) {
                 self.dispatch(step, parked);
             } else if parked.deadline_ms <= step.now.mono_ms {
-                let local = self.partitions[usize::from(partition.number())].as_ref();
+                let local = self.partitions.get(partition);
                 let missing = parked.request.session.as_ref().zip(local);
                 let missing = missing.map_or(0, |(session, local)| local.clock().lacking(session).events());
                 step.out.push(parked.origin.fail(Failure::Behind { missing }));
@@ -152,7 +153,7 @@ impl Core {
         for write_back in self.write_backs.remove(&partition).unwrap_or_default() {
             let route = Route { partition, locality: write_back.need.locality };
             let candidates = self.candidates(route);
-            let local = self.partitions[usize::from(partition.number())].as_ref();
+            let local = self.partitions.get(partition);
             let has_result = |node: &NodeId| {
                 let clock = local.and_then(|local| match *node == self.me.node {
                     true => Some(local.clock()),

@@ -35,8 +35,8 @@ impl Core {
             return Err(Failure::NotAnOwner);
         }
         // Other replicas would reject this write, and every later one to the cell.
-        let local = self.partitions[usize::from(partition.number())].as_ref();
-        if local.is_some_and(|local| write.exceeds(&IncarnationLimit::at(step.now.wall_ms, &local.roster))) {
+        let local = self.partitions.get(partition);
+        if local.is_some_and(|local| write.exceeds(&IncarnationLimit::at(step.now.wall_ms, &local.cluster.roster))) {
             let why = "BADCONTEXT the context names an incarnation that cannot have started: read the key again";
             return Err(Failure::Application(why.as_bytes().into()));
         }
@@ -49,7 +49,7 @@ impl Core {
         }
         let env = WriteEnv { is_blind: !self.is_readable_owner(task.route()), ..self.env(step.now) };
         let procedures = Arc::clone(&self.procedures);
-        let order = WriteOp { write, env, procedures: procedures.as_ref() };
+        let op = WriteOp { write, env, procedures: procedures.as_ref() };
         let may_be_job = !env.is_blind && !matches!(write, Write::Call(call) if !procedures.may_become_job(&call.0));
         let budget = self.record_budget(step, partition).filter(|_| may_be_job);
         let outcome = self.transact_within(step, partition, budget, |p, txn| {
@@ -57,8 +57,8 @@ impl Core {
                 txn.check_budget(call.0.len() as u64 / CALL_BYTES_PER_RECORD)?;
             }
             let (written, changes) = match task.exposure {
-                Exposure::Values => p.write(txn, key, &order)?,
-                Exposure::Events => p.with_all_observed(|p| p.write(txn, key, &order))?,
+                Exposure::Values => p.write(txn, key, &op)?,
+                Exposure::Events => p.with_all_observed(|p| p.write(txn, key, &op))?,
             };
             if stands_in && !changes.is_empty() {
                 let bytes = estimated_bytes(&changes);
@@ -85,7 +85,10 @@ impl Core {
         copies: Vec<Vec<Change>>,
     ) -> Result<(), Failure> {
         let Task { origin, partition, need, .. } = task;
-        let minted = self.partitions[usize::from(partition.number())].as_ref().map_or(0, |local| local.minted());
+        let local = self.partitions.get(partition);
+        let is_applied = |it: &Change| it.dot.actor == self.me && local.is_some_and(|p| p.clock().contains(&it.dot));
+        debug_assert!(changes.iter().all(is_applied), "a delta has only this node's own applied events");
+        let minted = local.map_or(0, |local| local.minted());
         if minted > MAX_RUN_EVENTS / 2 && !std::mem::replace(&mut self.needs_incarnation, true) {
             step.out.push(Action::Amnesia(None));
         }
@@ -145,10 +148,9 @@ impl Core {
             copies.into_iter().chain(rest).map(|changes| Message::Delta(ticket, partition, requested, changes));
         step.out.extend(others.into_iter().zip(deltas).map(|(node, delta)| Action::Send(node, delta)));
         let reservation = self.read_budget.reserve_if_large(written.said.0.len());
-        self.pending.insert(
-            ticket,
-            PendingRequest { reservation, ..task.into_pending(step, Awaited::Write(Box::new(written))) },
-        );
+        let pending = PendingRequest { reservation, ..task.into_pending(step, Awaited::Write(Box::new(written))) };
+        assert!(self.pending.insert(ticket, pending).is_none(), "a ticket names one request");
+        // Last, because this node's own acknowledgement may already complete the pending request.
         self.acknowledge_write(step, self.me.node, ticket, partition, requested);
         Ok(())
     }

@@ -1,0 +1,97 @@
+//! Keys and cells that are loaded for modification. Each remembers its stored state, so that counts, digests and indexes
+//! can be updated by the difference.
+
+use crate::digest::hash_of;
+use crate::model::place::CellId;
+use crate::partition::rank_index::SortKey;
+use crate::record::{CellState, KeyRecord};
+
+/// A key being changed: its record, and its state when opened.
+#[derive(Default)]
+pub(crate) struct OpenKey {
+    pub(super) key: Vec<u8>,
+    pub(super) key_hash: u64,
+    /// The path of its record; empty until that is read.
+    pub(super) path: Vec<u8>,
+    pub(super) record: KeyRecord,
+    pub(super) is_stored: bool,
+    pub(super) was_present: bool,
+    /// Its digest when it was opened.
+    pub(super) old_digest: u64,
+    /// The growth in bytes since it was opened, including its cells.
+    pub(super) grown_bytes: i64,
+    /// The number of its cell records when it was opened.
+    pub(super) old_cell_count: u64,
+    /// Whether its record was unreadable, so that its value is unknown.
+    pub(super) is_damaged: bool,
+}
+
+impl OpenKey {
+    /// Creates a key that is not stored.
+    pub(super) fn absent(key: &[u8]) -> Self {
+        Self { key_hash: hash_of(key), key: key.to_vec(), ..Self::default() }
+    }
+
+    /// Creates a key whose record is unreadable, from a recount of its cells.
+    pub(super) fn damaged(key: &[u8], record: KeyRecord) -> Self {
+        // The key count may end up one too high, but never too low: at 0, scans are skipped.
+        Self { old_cell_count: record.cell_count, record, is_stored: true, is_damaged: true, ..Self::absent(key) }
+    }
+
+    pub(super) fn hashed(&self) -> (&[u8], u64) {
+        (&self.key, self.key_hash)
+    }
+}
+
+/// Whether the digest of a key is needed. A purely local read skips computing it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Digest {
+    Wanted,
+    Unused,
+}
+
+/// A cell being changed.
+pub(crate) struct OpenCell {
+    pub(super) id: CellId,
+    pub(crate) state: CellState,
+    pub(super) is_stored: bool,
+    pub(super) was_present: bool,
+    pub(super) old_digest: u64,
+    /// The size of its record when it was loaded.
+    pub(super) old_bytes: i64,
+    /// When it was due to be swept, if it is the TTL cell or a field.
+    pub(super) expiry_ms: Option<u64>,
+    /// Its previous sort key, if the key has a rank index.
+    pub(super) old_sort_key: SortKey,
+    /// Whether its record was unreadable, so that its contents are unknown.
+    pub(super) is_damaged: bool,
+}
+
+impl OpenCell {
+    /// Creates a cell that is not stored.
+    pub(super) fn absent(id: CellId) -> Self {
+        Self {
+            id,
+            state: CellState::default(),
+            is_stored: false,
+            was_present: false,
+            old_digest: 0,
+            old_bytes: 0,
+            expiry_ms: None,
+            old_sort_key: SortKey::Unknown,
+            is_damaged: false,
+        }
+    }
+}
+
+/// Returns the size of a record with its path.
+pub(super) fn size_of(path: &[u8], record: &[u8]) -> i64 {
+    i64::try_from(path.len() + record.len()).unwrap_or(i64::MAX)
+}
+
+/// The change in the size of a key.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Growth {
+    pub(super) bytes: i64,
+    pub(super) cells: i64,
+}

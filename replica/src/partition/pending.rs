@@ -1,0 +1,103 @@
+//! A write in progress: its circumstances, and the events and notes that it has produced so far.
+
+use crdt::{Content, Hlc, Tallies};
+
+use crate::id::Entry;
+use crate::message::Change;
+use crate::operation::Written;
+use crate::partition::noted::{Noted, Notes};
+use crate::partition::open::{OpenCell, OpenKey};
+
+/// The content that a write puts in place of the dots it has seen.
+pub(super) enum Put<'a> {
+    Value(&'a [u8]),
+    Member,
+    Nothing,
+    /// Nothing, and no increment is cancelled: a counter that goes on elsewhere survives whole.
+    Expired,
+    /// Nothing, not even the record of increments that were cancelled before.
+    Evicted,
+}
+
+/// The time and circumstances of a write.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WriteEnv {
+    /// The hybrid clock timestamp that orders writes. It follows other nodes' clocks, and may be ahead.
+    pub(crate) timestamp: Hlc,
+    /// The local wall-clock time in milliseconds since 1970. Writes and reads both use it for TTLs.
+    pub(crate) wall_ms: u64,
+    /// Whether the writer may be missing writes of the owners.
+    pub(crate) is_blind: bool,
+    /// Whether every node understands TTL labels.
+    pub(crate) can_label_ttls: bool,
+    /// Set for an expiry sweep, whose [`Write::RemoveKey`] removes only what has expired by `wall_ms`.
+    pub(crate) sweep: Option<Sweep>,
+}
+
+/// The condition that lets a sweep remove expired entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sweep {
+    /// Every owner has reported since.
+    AllOwnersSeen,
+    /// An owner is silent, and the grace period is over.
+    AfterGrace,
+}
+
+/// The accumulated effects of a write in progress.
+pub(crate) struct PendingWrite {
+    pub(super) env: WriteEnv,
+    pub(crate) changes: Vec<Change>,
+    pub(crate) outcome: Written,
+    pub(super) notes: Notes,
+}
+
+impl PendingWrite {
+    pub(super) fn new(env: WriteEnv) -> Self {
+        Self { env, changes: Vec::new(), outcome: Written::default(), notes: Notes::default() }
+    }
+
+    pub(super) fn with_notes(env: WriteEnv, takes_notes: bool) -> Self {
+        Self { notes: if takes_notes { Notes::enabled() } else { Notes::default() }, ..Self::new(env) }
+    }
+
+    pub(super) fn now_ms(&self) -> u64 {
+        self.env.wall_ms
+    }
+
+    /// Starts another write of the same call, to be added only if it succeeds.
+    pub(super) fn nested(&self) -> Self {
+        Self { notes: self.notes.empty_like(), ..Self::new(self.env) }
+    }
+
+    /// Adds another write of the same call.
+    pub(super) fn add(&mut self, other: PendingWrite) {
+        self.outcome.changed += other.outcome.changed;
+        self.outcome.own.context.union(&other.outcome.own.context);
+        self.outcome.own.seen.extend(other.outcome.own.seen);
+        if self.changes.is_empty() {
+            self.changes = other.changes;
+        } else {
+            self.changes.extend(other.changes);
+        }
+        self.notes.append(other.notes);
+    }
+
+    pub(super) fn note_siblings(&mut self, open: &OpenKey, cell: &OpenCell, before: usize, after: usize) {
+        if before.max(after) > 1 {
+            self.notes.add(&open.key, Noted::Siblings { cell: cell.id.clone(), before, after });
+        }
+    }
+
+    pub(super) fn push_change(&mut self, change: Change) {
+        self.outcome.own.context.insert(change.dot);
+        if let Some(Entry { content: Content::Tally(tally), .. }) = &change.entry {
+            let view = Tallies::new([(&change.dot, tally)], []);
+            self.outcome.own.seen.extend(view.reset());
+        }
+        if self.changes.is_empty() {
+            // Most writes are one event, and the default capacity of four exceeds the allocator's fast size classes.
+            self.changes.reserve_exact(1);
+        }
+        self.changes.push(change);
+    }
+}
