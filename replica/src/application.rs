@@ -5,7 +5,7 @@
 //! handoff, anti-entropy and repair. A [`Service`] tracks the commands in flight. The owner of the
 //! [`Core`](crate::Core), a server or the simulator, passes requests to it and answers back.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 
 use crate::id::PartitionId;
 use crate::operation::RequestId;
@@ -131,6 +131,7 @@ pub struct Service<A: Application> {
     application: A,
     partition_of: fn(&[u8]) -> PartitionId,
     commands_in_flight: BTreeMap<u64, InFlightCommand<A::Command>>,
+    /// For each pending request, the number of its command and the index of its answer.
     request_origins: BTreeMap<RequestId, (u64, usize)>,
     next_request_id: u64,
 }
@@ -139,6 +140,7 @@ pub struct Service<A: Application> {
 struct InFlightCommand<C> {
     command: C,
     quorum: Quorum,
+    /// The answers of the current round, in request order.
     answers: Vec<Option<Answer>>,
     missing_answers: usize,
 }
@@ -159,7 +161,7 @@ impl<A: Application> Service<A> {
     pub fn command(&mut self, number: u64, command: A::Command, quorum: Quorum) -> Step<A::Reply> {
         self.forget(number);
         let asks = self.application.begin(&command);
-        self.issue_requests(number, InFlightCommand { command, quorum, answers: Vec::new(), missing_answers: 0 }, asks)
+        self.issue(number, InFlightCommand { command, quorum, answers: Vec::new(), missing_answers: 0 }, asks)
     }
 
     /// Cancels a command, so that answers to its requests are ignored. O(requests in flight).
@@ -172,32 +174,29 @@ impl<A: Application> Service<A> {
     /// Handles an answer from the core.
     pub fn answered(&mut self, id: RequestId, answer: Answer) -> Step<A::Reply> {
         let Some((number, index)) = self.request_origins.remove(&id) else { return Step::Wait };
-        let Some(in_flight) = self.commands_in_flight.get_mut(&number) else { return Step::Wait };
+        let Entry::Occupied(mut command) = self.commands_in_flight.entry(number) else {
+            unreachable!("the command of a pending request is in flight")
+        };
+        let in_flight = command.get_mut();
+        debug_assert!(in_flight.answers[index].is_none(), "a request is answered once");
         in_flight.answers[index] = Some(answer);
         in_flight.missing_answers -= 1;
         if in_flight.missing_answers > 0 {
             return Step::Wait;
         }
-        match self.commands_in_flight.remove(&number) {
-            Some(done) => self.advance(number, done),
-            None => Step::Wait,
-        }
+        let done = command.remove();
+        self.advance(number, done)
     }
 
     fn advance(&mut self, number: u64, mut done: InFlightCommand<A::Command>) -> Step<A::Reply> {
         let answers = std::mem::take(&mut done.answers).into_iter().flatten().collect();
         match self.application.proceed(&done.command, answers) {
             Next::Reply(reply) => Step::Done(number, reply),
-            Next::Ask(asks) => self.issue_requests(number, done, asks),
+            Next::Ask(asks) => self.issue(number, done, asks),
         }
     }
 
-    fn issue_requests(
-        &mut self,
-        number: u64,
-        mut in_flight: InFlightCommand<A::Command>,
-        asks: Vec<Ask>,
-    ) -> Step<A::Reply> {
+    fn issue(&mut self, number: u64, mut in_flight: InFlightCommand<A::Command>, asks: Vec<Ask>) -> Step<A::Reply> {
         let quorum = in_flight.quorum;
         let mut requests = Vec::new();
         for ask in asks {
@@ -211,14 +210,14 @@ impl<A: Application> Service<A> {
                 self.next_request_id += 1;
                 let id = RequestId(self.next_request_id);
                 self.request_origins.insert(id, (number, requests.len()));
-                let operation = operation.clone();
-                requests.push((id, Request { quorum, ..Request::new(partition, key, operation) }));
+                requests.push((id, Request { quorum, ..Request::new(partition, key, operation.clone()) }));
             }
         }
         if requests.is_empty() {
             return self.advance(number, in_flight);
         }
-        (in_flight.missing_answers, in_flight.answers) = (requests.len(), requests.iter().map(|_| None).collect());
+        in_flight.missing_answers = requests.len();
+        in_flight.answers = vec![None; requests.len()];
         self.commands_in_flight.insert(number, in_flight);
         Step::Ask(requests)
     }

@@ -3,6 +3,8 @@
 //! Nodes of two releases run side by side during a rolling upgrade. An unknown message would make the older node close
 //! the connection, so the sender substitutes an older message or sends nothing.
 
+mod legacy;
+
 use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
@@ -78,35 +80,14 @@ impl Capabilities {
     /// Stores [documents](crate::CellKind::Document), and its application tells other nodes of their changes.
     pub const DOCUMENTS: Self = Self(67_108_864);
     /// All capabilities of this build.
-    pub const OURS: Self = Self(
-        Self::READS_WITH_DIGEST.0
-            | Self::STORED.0
-            | Self::DECISIONS.0
-            | Self::WEIGHTS.0
-            | Self::PLACED_ANSWERS.0
-            | Self::RANGES.0
-            | Self::LOOKS.0
-            | Self::NUMBERED_FRAMES.0
-            | Self::UNREADABLE.0
-            | Self::COUNTS_HOLDERS.0
-            | Self::NOTES.0
-            | Self::WATCHED.0
-            | Self::TIMED.0
-            | Self::RELAYED.0
-            | Self::FORMERS.0
-            | Self::LONG_NAMES.0
-            | Self::WHOLE_COPIES.0
-            | Self::LABELS.0
-            | Self::TURNS.0
-            | Self::NAMESPACES.0
-            | Self::FIELD_TTLS.0
-            | Self::SLOT_BUCKETS.0
-            | Self::STREAM_STATE.0
-            | Self::ZONES.0
-            | Self::COMPRESSED.0
-            | Self::QUIET.0
-            | Self::DOCUMENTS.0,
-    );
+    pub const OURS: Self = Self::DOCUMENTS.with_earlier();
+    /// The capabilities of release 0.1.0, which every node has.
+    pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
+
+    /// Returns this capability and all that were introduced before it.
+    const fn with_earlier(self) -> Self {
+        Self(2 * self.0 - 1)
+    }
 
     /// Returns whether the set contains all of `wanted`.
     #[must_use]
@@ -133,48 +114,19 @@ impl Message {
         {
             return message.understood(theirs).map(|message| Cow::Owned(message.into_owned()));
         }
-        let reads_a_range = |request: &Request| matches!(request.operation, Operation::Read(Read::Within { .. }));
-        let is_read_call = |request: &Request| matches!(request.operation, Operation::Read(Read::Call(_)));
-        let needed = match self {
-            Message::Forward(_, request) | Message::ForwardRead(_, request, _) if reads_a_range(request) => {
-                Capabilities::RANGES
-            }
-            Message::Forward(_, request) | Message::ForwardRead(_, request, _) if is_read_call(request) => {
-                Capabilities::LOOKS
-            }
-            Message::Fetch(_, _, _, Read::Within { .. }, _) => Capabilities::RANGES,
-            Message::ForwardRead(ticket, request, _) if !theirs.has(Capabilities::READS_WITH_DIGEST) => {
-                return Some(Cow::Owned(Message::Forward(*ticket, request.clone())));
-            }
-            Message::ForwardWrite(ticket, request) if !theirs.has(Capabilities::COUNTS_HOLDERS) => {
-                return Some(Cow::Owned(Message::Forward(*ticket, request.clone())));
-            }
-            Message::DeltaFor(_, _, partition, ack_level, changes) if !theirs.has(Capabilities::COUNTS_HOLDERS) => {
-                return Some(Cow::Owned(Message::Delta(Ticket::NOBODY, *partition, *ack_level, changes.clone())));
-            }
-            Message::ForwardedBy(_, ticket, partition, answer) if !theirs.has(Capabilities::RELAYED) => {
-                return Some(Cow::Owned(Message::Forwarded(*ticket, *partition, answer.clone())));
-            }
-            Message::DeltaWritten(..) => Capabilities::COUNTS_HOLDERS,
-            Message::HeldUnder(..) | Message::FetchedAside(..) if !theirs.has(Capabilities::PLACED_ANSWERS) => {
-                return Some(Cow::Owned(self.without_placement()));
-            }
-            Message::InspectStored(..) => Capabilities::STORED,
-            Message::Unreadable(_) => Capabilities::UNREADABLE,
-            Message::WhoMayOwn(_) | Message::MayOwn(..) => Capabilities::FORMERS,
-            Message::Forward(_, request) if request.operation == Operation::ExplainStored => Capabilities::STORED,
-            Message::Forward(_, request) if request.operation == Operation::Weigh => Capabilities::WEIGHTS,
+        let understood =
+            if theirs.has(Capabilities::UNIVERSAL) { Cow::Borrowed(self) } else { self.downgraded(theirs)? };
+        match &*understood {
             Message::Forward(_, request) | Message::ForwardWrite(_, request)
-                if matches!(
-                    request.operation,
-                    Operation::Census { .. } | Operation::Write(Write::ClearNamespace(_))
-                ) =>
+                if !theirs.has(Capabilities::NAMESPACES) =>
             {
-                Capabilities::NAMESPACES
+                let operation = &request.operation;
+                let names_one =
+                    matches!(operation, Operation::Census { .. } | Operation::Write(Write::ClearNamespace(_)));
+                (!names_one).then_some(understood)
             }
-            _ => Capabilities::default(),
-        };
-        theirs.has(needed).then_some(Cow::Borrowed(self))
+            _ => Some(understood),
+        }
     }
 
     /// Returns the substitute for a node that does not know zones, if the message needs one. Anti-entropy makes up for
@@ -246,19 +198,6 @@ impl Message {
                 _ => 0,
             },
             _ => 0,
-        }
-    }
-
-    /// Returns the equivalent message without information about the sender's view.
-    fn without_placement(&self) -> Self {
-        match self.clone() {
-            Message::HeldUnder(ticket, partition, ack_level, _) => Message::DeltaHeld(ticket, partition, ack_level),
-            Message::FetchedAside(ticket, partition, None) => Message::FetchedSame(ticket, partition),
-            Message::FetchedAside(ticket, partition, Some(state)) => {
-                let (state, clock) = *state;
-                Message::FetchedState(ticket, partition, Box::new(state), clock)
-            }
-            other => other,
         }
     }
 }

@@ -35,10 +35,12 @@ pub struct Cluster {
     /// This node replaces the members that had its address in an incarnation before this one.
     join_incarnation: Incarnation,
     members: Members,
+    /// The nodes that this one has heard from, until their connection is lost.
     peer_links: BTreeMap<NodeId, PeerLink>,
     detector: Box<dyn Detector>,
     local_health: Health,
     view: Arc<View>,
+    /// Whether `members` has changed since `view` was computed from it.
     has_member_changes: bool,
     /// Layout changes that an operator has staged and not committed.
     staged_changes: Vec<LayoutChange>,
@@ -67,15 +69,13 @@ impl Cluster {
         }
         members.nodes.insert(me, own);
         let view = Arc::new(View::new(me, members.clone(), BTreeSet::from([me])));
-        let peer_links = BTreeMap::new();
-        let local_health = Health::new();
         Self {
             me,
             join_incarnation,
             members,
-            peer_links,
+            peer_links: BTreeMap::new(),
             detector,
-            local_health,
+            local_health: Health::new(),
             view,
             has_member_changes: false,
             staged_changes: Vec::new(),
@@ -111,7 +111,7 @@ impl Cluster {
             && self.members.layouts.iter().len() == 0
             && let Ok(first) = self.propose()
         {
-            self.members.commit(self.actor(), first.layout);
+            self.members.layouts.commit(self.actor(), first.layout);
             self.view = Arc::new(self.view.followed_by(self.members.clone(), BTreeSet::from([self.me])));
         }
         self
@@ -126,10 +126,17 @@ impl Cluster {
         Self { join_incarnation: self.join_incarnation.max(incarnation), ..self }
     }
 
+    fn own(&self) -> &Member {
+        self.members.nodes.get(&self.me).expect("a node is always in its own member list")
+    }
+
+    fn own_mut(&mut self) -> &mut Member {
+        self.members.nodes.get_mut(&self.me).expect("a node is always in its own member list")
+    }
+
     /// The actor under which this node commits layouts and metadata.
     fn actor(&self) -> Actor {
-        let incarnation = self.members.nodes.get(&self.me).map_or(Incarnation(0), |own| own.incarnation);
-        Actor { node: self.me, incarnation }
+        Actor { node: self.me, incarnation: self.own().incarnation }
     }
 
     /// Returns a digest of the member list and the cluster metadata.
@@ -146,10 +153,9 @@ impl Cluster {
 
     /// Emits the initial actions: the connections to open, the first view and any stored metadata.
     pub fn start(&mut self, out: &mut Vec<ClusterAction>) {
-        if let Some(address) = self.members.nodes.get(&self.me).map(|own| own.peer_address) {
-            let replaced: Vec<_> = self.members.predecessors_at(self.me, address, self.join_incarnation).collect();
-            self.members.nodes.entry(self.me).and_modify(|own| own.replaces.extend(replaced));
-        }
+        let address = self.own().peer_address;
+        let replaced: Vec<_> = self.members.predecessors_at(self.me, address, self.join_incarnation).collect();
+        self.own_mut().replaces.extend(replaced);
         self.connect(out);
         self.has_member_changes = true;
         self.publish(0, out);
@@ -160,7 +166,7 @@ impl Cluster {
 
     /// Records that this node now holds complete copies of these partitions, or has dropped them.
     pub fn set_filled(&mut self, partitions: &[PartitionId], to: Presence, now_ms: u64, out: &mut Vec<ClusterAction>) {
-        let Some(own) = self.members.nodes.get_mut(&self.me) else { return };
+        let own = self.own_mut();
         let changed = partitions.iter().filter(|partition| own.filled.set(**partition, to)).count();
         if to == Presence::In {
             for partition in partitions {
@@ -177,10 +183,13 @@ impl Cluster {
 
     /// Changes the addresses that this node advertises.
     pub fn set_addresses(&mut self, peer: SocketAddr, client: SocketAddr, now_ms: u64, out: &mut Vec<ClusterAction>) {
-        let Some(own) = self.members.nodes.get_mut(&self.me) else { return };
-        (own.peer_address, own.client_address, own.version) = (peer, client, own.version + 1);
+        let own = self.own_mut();
+        own.peer_address = peer;
+        own.client_address = client;
+        own.version += 1;
         // Another member may have had the address, and return at a new one.
-        (self.join_incarnation, self.has_member_changes) = (Incarnation(0), true);
+        self.join_incarnation = Incarnation(0);
+        self.has_member_changes = true;
         self.connect(out);
         self.publish(now_ms, out);
     }
@@ -202,34 +211,29 @@ impl Cluster {
     /// crash. A node that never saw the layout that took the partition away keeps serving: every strict write counted
     /// it all along.
     fn mark_regained_stale(&mut self, before: &View) {
-        let Some(own) = self.members.nodes.get_mut(&self.me) else { return };
         let mut has_lost = false;
         for partition in PartitionId::all() {
             let serves = self.view.replicas(partition).serving.contains(&self.me);
             if serves && !before.replicas(partition).contains(self.me) {
-                has_lost |= own.filled.set(partition, Presence::Out);
+                has_lost |= self.own_mut().filled.set(partition, Presence::Out);
             }
         }
         if has_lost {
-            own.version += 1;
+            self.own_mut().version += 1;
             self.view = Arc::new(self.view.followed_by(self.members.clone(), self.view.alive.clone()));
         }
     }
 
     fn publish(&mut self, now_ms: u64, out: &mut Vec<ClusterAction>) {
-        let is_alive = |node: &&NodeId| {
-            **node == self.me
-                || self
-                    .peer_links
-                    .get(node)
-                    .is_some_and(|contact| contact.peer_hears_us && self.is_recently_seen(**node, *contact, now_ms))
-        };
-        let alive: BTreeSet<NodeId> = self.members.current().map(|(node, _)| node).filter(is_alive).copied().collect();
+        let hears_us = |node: &NodeId| self.peer_links.get(node).is_some_and(|link| link.peer_hears_us);
+        let is_alive = |node: &NodeId| *node == self.me || (hears_us(node) && self.is_receiving_from(*node, now_ms));
+        let alive: BTreeSet<NodeId> = self.members.current().map(|(node, _)| *node).filter(is_alive).collect();
         if std::mem::take(&mut self.has_member_changes) {
             let watched: Vec<_> = self.members.current().map(|(node, member)| (*node, member.incarnation)).collect();
             self.run_detector(out, |detector, out| detector.watch(&mut watched.into_iter(), now_ms, out));
             let before = Arc::clone(&self.view);
             self.view = Arc::new(before.followed_by(self.members.clone(), alive));
+            // Before the view is emitted, so that the driver stores both together.
             self.mark_regained_stale(&before);
             self.choose_neighbours();
         } else if alive != self.view.alive {
@@ -294,10 +298,8 @@ mod tests {
 
     #[test]
     fn with_planned_placement_a_joining_node_owns_nothing_until_a_layout_is_committed() {
-        let mut clusters = [
-            alone(1, PartitionSet::all()).with_planned_placement(),
-            alone(2, PartitionSet::none()).with_planned_placement(),
-        ];
+        let mut clusters =
+            [alone(1, PartitionSet::all()), alone(2, PartitionSet::none())].map(Cluster::with_planned_placement);
         let layouts = |cluster: &Cluster| cluster.view().members.layouts.iter().len();
         assert_eq!([layouts(&clusters[0]), layouts(&clusters[1])], [1, 0], "only who begins a cluster decides");
         for (from, to) in [(0, 1), (1, 0)] {
@@ -358,7 +360,7 @@ mod tests {
             })
         };
         let incarnations = [receive_list(original, of_copy), receive_list(copy, of_original)];
-        assert!(incarnations.iter().all(|run| run.is_some_and(|run| run > Incarnation(1))), "{incarnations:?}");
+        assert!(incarnations.iter().all(|next| *next > Some(Incarnation(1))), "{incarnations:?}");
         assert_ne!(incarnations[0], incarnations[1]);
     }
 
@@ -431,7 +433,7 @@ mod tests {
         let [mut cluster, _] = pair();
         let mut out = Vec::new();
         cluster.receive(node(2), Gossip::Beat { digest: 0, hears_you: false }, 0, &mut out);
-        let is_reply = |action: &ClusterAction| matches!(action, ClusterAction::Send(_, Gossip::Beat { hears_you, .. }) if *hears_you);
+        let is_reply = |it: &ClusterAction| matches!(it, ClusterAction::Send(_, Gossip::Beat { hears_you: true, .. }));
         assert!(out.iter().any(is_reply), "{out:?}");
     }
 }

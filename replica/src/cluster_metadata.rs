@@ -78,15 +78,13 @@ impl Decisions {
 
     /// Iterates over the names that have values, each with its values. Concurrent writes leave several.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], impl Iterator<Item = &[u8]>)> {
-        let has_values = |siblings: &'_ Siblings<Actor, ByteString>| siblings.live().iter().len() > 0;
-        let decided = self.0.iter().filter(move |(_, siblings)| has_values(siblings));
-        decided.map(|(name, siblings)| (name.0.as_slice(), siblings.live().iter().map(|(_, value)| value.0.as_slice())))
+        let decided = self.0.iter().filter(|(_, siblings)| !siblings.is_empty());
+        decided.map(|(name, siblings)| (name.0.as_slice(), siblings.values().map(|value| value.0.as_slice())))
     }
 
     /// Iterates over the values of a name.
     pub fn of(&self, name: &[u8]) -> impl Iterator<Item = &[u8]> {
-        let siblings = self.0.get(&ByteString::from(name)).into_iter();
-        siblings.flat_map(|siblings| siblings.live().iter().map(|(_, value)| value.0.as_slice()))
+        self.declared(name).map(|(_, value)| value)
     }
 
     /// Replaces the known values of a name with `value`, or deletes them if it is `None`.
@@ -145,7 +143,7 @@ impl Decisions {
     pub fn merge(&mut self, other: &Self) -> bool {
         let before = self.digest();
         for (name, theirs) in &other.0 {
-            let is_long = theirs.live().iter().any(|(_, value)| value.0.len() > MAX_DECISION_BYTES);
+            let is_long = theirs.values().any(|value| value.0.len() > MAX_DECISION_BYTES);
             if !is_long && name.0.len() <= MAX_DECISION_NAME_BYTES {
                 // This cannot fail: each writer has its own incarnation, so no dot names two values.
                 let _ = self.0.entry(name.clone()).or_default().sync(theirs);
@@ -173,7 +171,7 @@ impl Decisions {
 
 /// The size of a name and its values.
 fn size(name: &ByteString, siblings: &Siblings<Actor, ByteString>) -> usize {
-    name.0.len() + siblings.live().iter().map(|(_, value)| value.0.len()).sum::<usize>()
+    name.0.len() + siblings.values().map(|value| value.0.len()).sum::<usize>()
 }
 
 #[cfg(test)]

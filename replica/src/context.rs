@@ -19,7 +19,7 @@
 use std::fmt;
 
 use causal::{CausalContext, EventSet, MAX_COUNTER, Run};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use crate::id::{Actor, Dot, Incarnation, NodeId};
 
@@ -44,7 +44,8 @@ pub const MAX_RUN_EVENTS: u64 = (1 << COUNTER_BITS) - 1;
 /// assert!(seen.contains(&Dot::new(run(7), 2)) && !seen.contains(&Dot::new(run(9), 2)));
 /// assert_eq!((seen.len(), seen.max(&run(7)), seen.stretches().count()), (3, 2, 2));
 /// ```
-#[derive(Clone, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct Context(CausalContext<NodeId>);
 
 /// Formats each interval as `actor:first-last`, or as `dot..dot` if it spans incarnations.
@@ -174,6 +175,7 @@ impl Context {
 
     /// Adds an interval after all others.
     pub(crate) fn push(&mut self, node: NodeId, interval: Run) {
+        debug_assert!(self.0.of(&node).is_none_or(|row| row.max() < interval.first), "intervals are pushed in order");
         self.0.insert_run(node, interval);
     }
 
@@ -338,18 +340,6 @@ impl EventSet<Actor> for Context {
 
     fn max(&self, actor: &Actor) -> u64 {
         Context::max(self, actor)
-    }
-}
-
-impl Serialize for Context {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for Context {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        CausalContext::deserialize(deserializer).map(Self)
     }
 }
 

@@ -62,11 +62,12 @@ const MAX_RESULT_BYTES: usize = 64 * 1024 * 1024;
 pub struct Sweep {
     encoded_job: ByteString,
     partition_count: usize,
+    /// The number of partitions whose last page has been reduced.
     done_count: usize,
+    /// The next page of each partition that has no request in flight.
     queued_pages: VecDeque<(PartitionId, KeyHash)>,
     pages_in_flight: BTreeMap<RequestId, (PartitionId, KeyHash)>,
     next_request_id: u64,
-    /// The number of retries left.
     retries_left: u32,
     results: Reduced,
     receipt: Receipt,
@@ -76,17 +77,15 @@ impl Sweep {
     /// Creates a query that runs `job` over these partitions.
     pub fn new(job: impl Into<ByteString>, partitions: impl IntoIterator<Item = PartitionId>) -> Self {
         let queued_pages: VecDeque<_> = partitions.into_iter().map(|partition| (partition, KeyHash(0))).collect();
-        let pages_in_flight = BTreeMap::new();
-        let results = Reduced::default();
         Self {
             encoded_job: job.into(),
             partition_count: queued_pages.len(),
             done_count: 0,
             queued_pages,
-            pages_in_flight,
+            pages_in_flight: BTreeMap::new(),
             next_request_id: 0,
             retries_left: MAX_RETRIES,
-            results,
+            results: Reduced::default(),
             receipt: Receipt::default(),
         }
     }
@@ -136,6 +135,7 @@ impl Sweep {
             Some(next) => self.queued_pages.push_front((partition, next)),
             None => self.done_count += 1,
         }
+        debug_assert!(self.done_count <= self.partition_count, "each partition is completed once");
         Ok(())
     }
 

@@ -28,6 +28,7 @@ pub enum Objection {
 struct ConnectedPeer {
     /// The connection's number, so that an old connection that closes late does not release its successor's id.
     connection_id: u64,
+    /// The address at which it says that it listens.
     address: SocketAddr,
     last_seen_ms: u64,
 }
@@ -60,20 +61,12 @@ impl Callers {
     ///
     /// # Errors
     /// The [`Objection`] if another process now has the id. The connection must then be closed.
-    pub fn hear(
-        &mut self,
-        node: NodeId,
-        address: SocketAddr,
-        connection_id: u64,
-        now_ms: u64,
-    ) -> Result<(), Objection> {
-        match self.objection(node, address, now_ms) {
-            Some(why) => Err(why),
-            None => {
-                self.peers.insert(node, ConnectedPeer { connection_id, address, last_seen_ms: now_ms });
-                Ok(())
-            }
+    pub fn hear(&mut self, node: NodeId, address: SocketAddr, connection: u64, now_ms: u64) -> Result<(), Objection> {
+        if let Some(why) = self.objection(node, address, now_ms) {
+            return Err(why);
         }
+        self.peers.insert(node, ConnectedPeer { connection_id: connection, address, last_seen_ms: now_ms });
+        Ok(())
     }
 
     /// Returns the listening address of the active peer with this id. Messages for it go there, whatever the member

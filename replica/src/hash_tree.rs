@@ -11,6 +11,7 @@ use crate::digest::{hash_of, mix};
 pub const LEAVES: usize = 1_024;
 /// The number of leaves per inner node of a hash tree, and of inner nodes under the root.
 pub const FANOUT: usize = 32;
+const _: () = assert!(LEAVES == FANOUT * FANOUT && LEAVES.is_power_of_two(), "the tree has two full levels");
 
 /// A Merkle tree of the digests of a partition's keys.
 ///
@@ -81,6 +82,7 @@ fn leaf_of_hash(hash: u64) -> usize {
 
 /// The first 48-bit hash of a leaf.
 pub(crate) fn first_hash_of(leaf: usize) -> u64 {
+    debug_assert!(leaf <= LEAVES, "a leaf is in the tree, or marks its end");
     (leaf as u64) << (48 - LEAVES.trailing_zeros())
 }
 

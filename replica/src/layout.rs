@@ -17,11 +17,11 @@ use std::sync::Arc;
 
 use crate::digest::{hash_of, mix};
 use crate::id::{NodeId, PartitionId};
-use crate::quorum::{AckLevel, QuorumCounts, QuorumState, Receipt, Route};
+use crate::quorum::{AckLevel, Locality, QuorumCounts, QuorumState, Receipt, Route};
 pub use decided::{Change as LayoutChange, Layout, Layouts, MAX_REPLICAS, Proposal, Refused};
 pub(crate) use decided::{check_change, equal_shares, propose};
-use members::ranked;
 pub use members::{DEFAULT_REPLICAS, Member, Members, PartitionSet, Presence};
+use members::{distinct, ranked};
 use zones::Zones;
 
 /// The replicas of one partition, in preference order.
@@ -38,6 +38,9 @@ pub struct Replicas {
     /// The zone to which these are limited, if any.
     zone: Option<Arc<str>>,
 }
+
+/// Tells whether a node holds a write.
+type Holds<'a> = &'a dyn Fn(&NodeId) -> bool;
 
 /// The quorum set of one layout.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,28 +72,21 @@ impl Replicas {
     /// Computes the replicas from each layout's targets and replica count, the filled members in rank order, and the
     /// members that are rebuilding a lost copy.
     fn new(layouts: &[(Vec<NodeId>, usize)], filled: &[NodeId], lost: &[NodeId]) -> Self {
-        let of = |(targets, wanted): &(Vec<NodeId>, usize)| -> Vec<NodeId> {
+        let by_layout = |(targets, wanted): &(Vec<NodeId>, usize)| {
+            debug_assert!(distinct(targets.iter().copied()) == *targets, "a layout's owners are distinct");
             let targets_filled = targets.iter().filter(|node| filled.contains(node));
             let others = filled.iter().filter(|node| !targets.contains(node));
-            targets_filled.chain(others).take(*wanted).copied().collect()
-        };
-        let by_layout = |layout: &(Vec<NodeId>, usize)| {
-            let quorum = of(layout);
-            let targets = layout.0.clone();
-            let lost = targets.iter().filter(|node| lost.contains(node)).count().min(layout.1 - quorum.len());
-            LayoutQuorum { serving_owners: quorum, target_owners: targets, lost_copies: lost }
+            let serving_owners: Vec<NodeId> = targets_filled.chain(others).take(*wanted).copied().collect();
+            let vacancies = wanted - serving_owners.len();
+            let lost_copies = targets.iter().filter(|node| lost.contains(node)).count().min(vacancies);
+            LayoutQuorum { serving_owners, target_owners: targets.clone(), lost_copies }
         };
         let mut layout_quorums: Vec<LayoutQuorum> = layouts.iter().map(by_layout).collect();
         layout_quorums.dedup();
-        let mut serving: Vec<NodeId> = Vec::new();
-        serving.extend(layout_quorums.iter().flat_map(|layout| &layout.serving_owners));
-        let mut seen = BTreeSet::new();
-        serving.retain(|node| seen.insert(*node));
+        let serving = distinct(layout_quorums.iter().flat_map(|layout| &layout.serving_owners).copied());
         let targets = layouts.iter().flat_map(|(targets, _)| targets);
-        let mut filling: Vec<NodeId> = targets.clone().filter(|node| !seen.contains(node)).copied().collect();
-        let mut listed = BTreeSet::new();
-        filling.retain(|node| listed.insert(*node));
-        let former = filled.iter().filter(|node| !seen.contains(node)).copied().collect();
+        let filling = distinct(targets.filter(|node| !serving.contains(node)).copied());
+        let former = filled.iter().filter(|node| !serving.contains(node)).copied().collect();
         Self { serving, filling, former, layout_quorums, zone: None }
     }
 
@@ -138,8 +134,8 @@ impl Replicas {
 
     /// The number of copies per layout, including lost ones that are not rebuilt yet.
     pub(crate) fn owners_with_lost(&self) -> u8 {
-        self.layout_quorums.iter().map(|layout| layout.serving_owners.len() + layout.lost_copies).max().unwrap_or(0)
-            as u8
+        let copies = self.layout_quorums.iter().map(|layout| layout.serving_owners.len() + layout.lost_copies);
+        copies.max().unwrap_or(0) as u8
     }
 
     /// Returns whether there is one layout, no copy is lost or moving, and every owner is reachable. Any quorum that the
@@ -166,6 +162,8 @@ impl Replicas {
 
     /// The state of a request's quorum, given the nodes that have answered and those that are `possible`.
     pub(crate) fn verdict(&self, need: QuorumCounts, receipt: &Receipt, possible: &[NodeId]) -> QuorumState {
+        debug_assert!(need.nodes > 0, "a quorum has at least one node");
+        debug_assert!(!need.is_strict || need.owners >= need.nodes, "a strict quorum counts only owners");
         let done = receipt.all();
         let on_disk = usize::from(need.on_disk);
         let holders = receipt.holders.iter().filter(|holder| holder.medium == AckLevel::Disk);
@@ -194,7 +192,7 @@ impl Replicas {
         (alive, previous): (&BTreeSet<NodeId>, &BTreeSet<NodeId>),
     ) -> QuorumState {
         let holds = |node: &NodeId| bootstrapping.contains(node) || receipt.contains(*node);
-        let is_safe = |could: &dyn Fn(&NodeId) -> bool| match need.is_strict {
+        let is_safe = |could: Holds<'_>| match need.is_strict {
             true => self.meets_every_read_quorum(need, previous, could),
             false => self.has_target_quorum(need, alive, could),
         };
@@ -211,19 +209,14 @@ impl Replicas {
     /// Returns whether no read quorum can miss the write during a move, in any node's view. Of the serving,
     /// bootstrapping and previous owners, no more may lack it than a read leaves out. (Model:
     /// `tests/tests/all/models/moves.rs`.)
-    fn meets_every_read_quorum(
-        &self,
-        need: QuorumCounts,
-        previous: &BTreeSet<NodeId>,
-        holds: &dyn Fn(&NodeId) -> bool,
-    ) -> bool {
+    fn meets_every_read_quorum(&self, need: QuorumCounts, previous: &BTreeSet<NodeId>, holds: Holds<'_>) -> bool {
         let has_few_missing =
             |layout: &LayoutQuorum| self.count_missing(layout, previous, holds) <= self.skipped_by_read(layout, need);
         (self.filling.is_empty() && previous.is_empty()) || self.layout_quorums.iter().all(has_few_missing)
     }
 
     /// Returns whether enough target owners hold the write, and no more live replicas lack it than a read leaves out.
-    fn has_target_quorum(&self, need: QuorumCounts, alive: &BTreeSet<NodeId>, holds: &dyn Fn(&NodeId) -> bool) -> bool {
+    fn has_target_quorum(&self, need: QuorumCounts, alive: &BTreeSet<NodeId>, holds: Holds<'_>) -> bool {
         let is_moving = |layout: &&LayoutQuorum| layout.target_owners.iter().any(|node| self.filling.contains(node));
         let holds_or_is_away = |node: &NodeId| holds(node) || !alive.contains(node);
         self.layout_quorums.iter().filter(is_moving).all(|layout| {
@@ -235,15 +228,9 @@ impl Replicas {
     }
 
     /// The number of serving, target and previous owners that lack a write.
-    fn count_missing(
-        &self,
-        layout: &LayoutQuorum,
-        previous: &BTreeSet<NodeId>,
-        holds: &dyn Fn(&NodeId) -> bool,
-    ) -> usize {
-        let involved: BTreeSet<&NodeId> =
-            layout.serving_owners.iter().chain(&layout.target_owners).chain(previous).collect();
-        involved.into_iter().filter(|node| !holds(node)).count()
+    fn count_missing(&self, layout: &LayoutQuorum, previous: &BTreeSet<NodeId>, holds: Holds<'_>) -> usize {
+        let involved = layout.serving_owners.iter().chain(&layout.target_owners).chain(previous);
+        BTreeSet::from_iter(involved).into_iter().filter(|node| !holds(node)).count()
     }
 
     /// The number of owners that a read with the same quorum leaves out.
@@ -278,6 +265,7 @@ pub struct View {
     /// A digest of the layouts and current members. A node's report of what it holds is valid only for nodes with the
     /// same digest. Bootstrap progress does not affect it.
     pub placement: u64,
+    /// The replicas of each partition, by its number. Equal lists are shared.
     replicas: Arc<[Arc<Replicas>]>,
     zones: Zones,
 }
@@ -315,10 +303,10 @@ impl View {
         let place =
             |partition| known(partition).unwrap_or_else(|| Arc::new(members.compute_replicas(&current, partition)));
         // Every request reads its replicas, and few nodes give few distinct lists. Sharing keeps them in the CPU cache.
-        let mut distinct: BTreeSet<Arc<Replicas>> = BTreeSet::new();
+        let mut lists: BTreeSet<Arc<Replicas>> = BTreeSet::new();
         let shared = |replicas: Arc<Replicas>| {
-            distinct.get(&replicas).cloned().unwrap_or_else(|| {
-                distinct.insert(Arc::clone(&replicas));
+            lists.get(&replicas).cloned().unwrap_or_else(|| {
+                lists.insert(Arc::clone(&replicas));
                 replicas
             })
         };
@@ -343,7 +331,7 @@ impl View {
     /// Returns the coordinator of a partition: the first live node of its preference list.
     #[must_use]
     pub fn coordinator(&self, partition: PartitionId) -> Option<NodeId> {
-        self.replicas(partition).serving.iter().copied().find(|node| self.alive.contains(node))
+        self.coordinator_for(partition, Locality::Cluster)
     }
 
     /// The destination of reads and writes: the first live owner, or else the first stand-in.
@@ -403,17 +391,20 @@ mod tests {
     }
 
     fn members(count: u128, filled: u128) -> Members {
-        let member = |n| Member {
-            name: format!("n{n}"),
-            peer_address: ([127, 0, 0, 1], 1).into(),
-            client_address: ([127, 0, 0, 1], 2).into(),
-            incarnation: Incarnation(1),
-            version: 1,
-            filled: if n <= filled { PartitionSet::all() } else { PartitionSet::none() },
-            lost: PartitionSet::none(),
-            replaces: BTreeSet::new(),
-        };
+        let at = |port: u16| ([127, 0, 0, 1], port).into();
+        let held = |n| if n <= filled { PartitionSet::all() } else { PartitionSet::none() };
+        let member = |n: u128| Member::starting(format!("n{n}"), at(1), at(2), Incarnation(1), held(n));
         Members::new(3, (1..=count).map(|n| (node(n), member(n))).collect())
+    }
+
+    fn entry(members: &mut Members, n: u128) -> &mut Member {
+        members.nodes.get_mut(&node(n)).unwrap()
+    }
+
+    /// Adds an empty node that replaces another.
+    fn replace(members: &mut Members, old: u128, new: u128) {
+        let empty = Member { filled: PartitionSet::none(), ..entry(members, old).clone() };
+        members.nodes.insert(node(new), Member { replaces: [node(old)].into(), ..empty });
     }
 
     #[test]
@@ -437,7 +428,7 @@ mod tests {
         for p in PartitionId::all() {
             assert_eq!(joining.replicas(p).serving, before.replicas(p).serving);
         }
-        now.nodes.get_mut(&node(5)).unwrap().filled.set(moved[0], Presence::In);
+        entry(&mut now, 5).filled.set(moved[0], Presence::In);
         let filled = View::new(node(1), now, BTreeSet::new());
         assert!(filled.replicas(moved[0]).serving.contains(&node(5)));
         assert_eq!(filled.replicas(moved[0]).serving.len(), 3);
@@ -450,23 +441,13 @@ mod tests {
         let mut members = members(5, 4);
         let mut view = View::new(node(1), members.clone(), BTreeSet::new());
         let changes: [&dyn Fn(&mut Members); 8] = [
-            &|it| {
-                it.nodes.get_mut(&node(5)).unwrap().filled.set(PartitionId::of_slot(0), Presence::In);
-            },
-            &|it| {
-                it.nodes.get_mut(&node(1)).unwrap().filled.set(PartitionId::of_slot(99), Presence::Out);
-            },
-            &|it| {
-                it.nodes.get_mut(&node(1)).unwrap().lost.set(PartitionId::of_slot(99), Presence::In);
-            },
-            &|it| it.nodes.get_mut(&node(2)).unwrap().version += 1,
+            &|it| _ = entry(it, 5).filled.set(PartitionId::of_slot(0), Presence::In),
+            &|it| _ = entry(it, 1).filled.set(PartitionId::of_slot(99), Presence::Out),
+            &|it| _ = entry(it, 1).lost.set(PartitionId::of_slot(99), Presence::In),
+            &|it| entry(it, 2).version += 1,
             &|it| commit_changes(it, 1, &[LayoutChange::Leave(node(2))]),
-            &|it| {
-                it.nodes.insert(node(6), it.nodes[&node(5)].clone());
-            },
-            &|it| {
-                it.nodes.get_mut(&node(6)).unwrap().replaces.insert(node(3));
-            },
+            &|it| _ = it.nodes.insert(node(6), it.nodes[&node(5)].clone()),
+            &|it| _ = entry(it, 6).replaces.insert(node(3)),
             &|it| commit_changes(it, 1, &[LayoutChange::Remove(node(4)), LayoutChange::Replicas(2)]),
         ];
         for (n, change) in changes.iter().enumerate() {
@@ -479,7 +460,7 @@ mod tests {
 
     fn commit_changes(members: &mut Members, by: u128, changes: &[LayoutChange]) {
         let proposal = super::propose(members, changes).unwrap();
-        members.commit(Actor { node: node(by), incarnation: Incarnation(1) }, proposal.layout);
+        members.layouts.commit(Actor { node: node(by), incarnation: Incarnation(1) }, proposal.layout);
     }
 
     #[test]
@@ -531,12 +512,7 @@ mod tests {
         let role = Role { zone: "attic".to_owned(), capacity: 3 };
         commit_changes(&mut members, 1, &[LayoutChange::Role(node(4), role.clone())]);
         let before = View::new(node(1), members.clone(), BTreeSet::new());
-        let newcomer = Member {
-            replaces: BTreeSet::from([node(4)]),
-            filled: PartitionSet::none(),
-            ..members.nodes[&node(4)].clone()
-        };
-        members.nodes.insert(node(9), newcomer);
+        replace(&mut members, 4, 9);
         assert_eq!((members.decided().get(&node(9)), members.decided().get(&node(4))), (Some(&role), None));
         let view = View::new(node(1), members.clone(), BTreeSet::new());
         for partition in PartitionId::all().filter(|p| before.replicas(*p).serving.contains(&node(4))) {
@@ -551,13 +527,8 @@ mod tests {
     #[test]
     fn lost_copies_count_towards_the_strict_read_majority_until_rebuilt() {
         let mut members = members(3, 3);
-        members.nodes.get_mut(&node(1)).unwrap().filled = PartitionSet::none();
-        let replacement = Member {
-            replaces: BTreeSet::from([node(2)]),
-            filled: PartitionSet::none(),
-            ..members.nodes[&node(2)].clone()
-        };
-        members.nodes.insert(node(4), replacement);
+        entry(&mut members, 1).filled = PartitionSet::none();
+        replace(&mut members, 2, 4);
         let partition = PartitionId::new(0).unwrap();
         let strict_read = |members: &Members, by: &[NodeId]| {
             let view = View::new(node(3), members.clone(), BTreeSet::new());
@@ -567,13 +538,13 @@ mod tests {
             replicas.verdict(need, &Receipt { holders: holders.collect() }, &replicas.serving)
         };
         assert_eq!(strict_read(&members, &[node(3)]), QuorumState::Impossible);
-        members.nodes.get_mut(&node(1)).unwrap().filled = PartitionSet::all();
+        entry(&mut members, 1).filled = PartitionSet::all();
         assert_eq!(strict_read(&members, &[node(3)]), QuorumState::Waiting);
         assert_eq!(strict_read(&members, &[node(1), node(3)]), QuorumState::Reached);
         // If a cluster grows from one node, that node has all writes.
         members.nodes.remove(&node(4));
         for n in [1, 2] {
-            members.nodes.get_mut(&node(n)).unwrap().filled = PartitionSet::none();
+            entry(&mut members, n).filled = PartitionSet::none();
         }
         assert_eq!(strict_read(&members, &[node(3)]), QuorumState::Reached);
     }
@@ -585,7 +556,7 @@ mod tests {
         let mut members = members(6, 6);
         commit_changes(&mut members, 1, &[1, 2, 3].map(|n| LayoutChange::Leave(node(n))));
         for n in 4..=6 {
-            members.nodes.get_mut(&node(n)).unwrap().filled = PartitionSet::none();
+            entry(&mut members, n).filled = PartitionSet::none();
         }
         let partition = PartitionId::new(0).unwrap();
         let all = (1..=6).map(node).collect::<BTreeSet<_>>();
@@ -610,7 +581,7 @@ mod tests {
         let mut members = members(3, 3);
         let refused = |members: &Members, change| super::propose(members, &[change]).map(|it| it.id);
         for n in [1, 2] {
-            members.nodes.get_mut(&node(n)).unwrap().filled = PartitionSet::none();
+            entry(&mut members, n).filled = PartitionSet::none();
         }
         assert_eq!(refused(&members, LayoutChange::Remove(node(3))), Err(Refused::NobodyHolds(1_024)));
         assert_eq!(refused(&members, LayoutChange::Replicas(0)), Err(Refused::Replicas(0)));
@@ -621,7 +592,7 @@ mod tests {
     #[test]
     fn nodes_with_the_same_name_get_distinct_display_names() {
         let mut members = members(3, 3);
-        members.nodes.get_mut(&node(3)).unwrap().name = "n1".to_owned();
+        entry(&mut members, 3).name = "n1".to_owned();
         let names = [1, 2, 3].map(|n| members.name(node(n)));
         assert!(names[0].starts_with("n1~") && names[1] == "n2" && names[2].starts_with("n1~"), "{names:?}");
         assert_eq!(names.each_ref().map(|name| members.by_name(name)), [1, 2, 3].map(|n| Some(node(n))));
@@ -644,10 +615,8 @@ mod tests {
     /// Two clusters whose nodes came to dial each other became one, and gave each other's keys away.
     #[test]
     fn member_list_of_another_cluster_is_ignored_but_an_unjoined_node_adopts_it() {
-        let of = |founder: Option<u128>, count| {
-            let cluster = ClusterId(founder.map(Uuid::from_u128));
-            Members { cluster, ..members(count, count) }
-        };
+        let of =
+            |founder: Option<u128>, n| Members { cluster: ClusterId(founder.map(Uuid::from_u128)), ..members(n, n) };
         let mut ours = of(Some(1), 2);
         let theirs = of(Some(2), 4);
         assert!(!ours.merge(&theirs) && ours == of(Some(1), 2));
@@ -659,7 +628,7 @@ mod tests {
     #[test]
     fn member_lists_merge_to_the_newest_entry_of_each_node() {
         let (mut x, mut y) = (members(2, 2), members(3, 2));
-        y.nodes.get_mut(&node(1)).unwrap().version = 5;
+        entry(&mut y, 1).version = 5;
         let expected = y.clone();
         assert!(x.merge(&y));
         assert!(!y.merge(&x));

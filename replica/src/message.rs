@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::context::{Context, MAX_RUN_EVENTS};
 use crate::id::{Actor, Dot, Entry, NodeId, PartitionId, Seen};
 use crate::model::place::{CellId, Place};
-use crate::operation::{Answer, ByteString, Operation, OwnerReport, Read, Request, Write, Written};
+use crate::operation::{Answer, ByteString, Operation, OwnerReport, Read, Request, Written};
 use crate::quorum::AckLevel;
 use crate::record::CellState;
 use crate::residual::Residual;
@@ -75,11 +75,7 @@ impl Message {
     /// Returns whether the message is well-formed. Packed payloads are validated when they are unpacked.
     pub(crate) fn is_well_formed(&self) -> bool {
         let of_request = |request: &Request| match &request.operation {
-            Operation::Write(
-                Write::PutObserved(_, _, observed)
-                | Write::PutIfCurrent(_, _, observed)
-                | Write::RemoveObserved(_, observed),
-            ) => are_valid_counter_runs(&observed.seen),
+            Operation::Write(write) => write.observed().is_none_or(|observed| are_valid_counter_runs(&observed.seen)),
             _ => true,
         };
         match self {
@@ -410,9 +406,7 @@ mod tests {
         assert_eq!(forwarded(Some(500)).after(200), Some(forwarded(Some(300))));
         assert_eq!(forwarded(Some(500)).after(500), None);
         assert_eq!(forwarded(None).after(u64::MAX), Some(forwarded(None)));
-        assert_eq!(
-            (forwarded(Some(500)).timeout_ms(), Message::Pull(partition, Default::default()).timeout_ms()),
-            (Some(500), None)
-        );
+        assert_eq!(forwarded(Some(500)).timeout_ms(), Some(500));
+        assert_eq!(Message::Pull(partition, Default::default()).timeout_ms(), None);
     }
 }

@@ -191,6 +191,14 @@ impl Write {
         matches!(self, Self::Clear | Self::ClearNamespace(_))
     }
 
+    /// The client's context, if the write replaces exactly that.
+    pub(crate) fn observed(&self) -> Option<&Observed> {
+        match self {
+            Self::PutObserved(_, _, it) | Self::PutIfCurrent(_, _, it) | Self::RemoveObserved(_, it) => Some(it),
+            _ => None,
+        }
+    }
+
     /// The total length of the write's values, members and field names.
     pub(crate) fn size_bytes(&self) -> usize {
         match self {
@@ -317,10 +325,7 @@ impl Read {
                 found.cells.clear();
                 return found;
             }
-            Read::Slice { kind, from, to } => {
-                let count = found.counts.of(*kind);
-                (*kind, index_range(count, *from, *to))
-            }
+            Read::Slice { kind, from, to } => (*kind, index_range(found.counts.of(*kind), *from, *to)),
             Read::After { kind, name, count } => {
                 let is_after = |id: &CellId| name.as_ref().is_none_or(|name| id.name > name.0);
                 found.cells.retain(|(id, _)| id.kind != *kind || is_after(id));

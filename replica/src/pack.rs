@@ -35,6 +35,7 @@ const EPOCH: u64 = 1_735_689_600_000 << 16;
 /// An actor table: actors and their numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ActorTable {
+    /// The actors in the order of their numbers.
     actors: SmallVec<[Actor; RECENT_ACTORS]>,
     number_by_actor: BTreeMap<Actor, u64>,
     /// The number of actors that are already on disk.
@@ -51,9 +52,8 @@ impl ActorTable {
         Self { stored_count: actors.len(), actors: actors.into(), number_by_actor }
     }
 
-    /// Returns whether an actor occurred twice among the `actor_count` given.
-    fn has_duplicates(&self, actor_count: usize) -> bool {
-        self.number_by_actor.len() != actor_count
+    fn has_duplicates(&self) -> bool {
+        self.number_by_actor.len() != self.actors.len()
     }
 
     pub(crate) fn actors(&self) -> &[Actor] {
@@ -65,10 +65,12 @@ impl ActorTable {
         if let Some(back) = self.actors.iter().rev().take(RECENT_ACTORS).position(|known| known == actor) {
             return (self.actors.len() - 1 - back) as u64;
         }
-        *self.number_by_actor.entry(*actor).or_insert_with(|| {
+        let number = *self.number_by_actor.entry(*actor).or_insert_with(|| {
             self.actors.push(*actor);
             self.actors.len() as u64 - 1
-        })
+        });
+        debug_assert_eq!(self.actors[number as usize], *actor, "a number resolves to its actor");
+        number
     }
 
     fn actor(&self, number: u64) -> Result<Actor, StoreError> {
@@ -110,7 +112,9 @@ impl Totals {
 pub(crate) struct Packer<'n> {
     bytes: Vec<u8>,
     actors: &'n mut ActorTable,
+    /// The counter of the previous dot. The next is encoded as a difference from it.
     last_counter: u64,
+    /// The timestamp of the previous entry. The next is encoded as a difference from it.
     last_timestamp: u64,
 }
 
@@ -235,7 +239,9 @@ impl<'n> Packer<'n> {
 pub(crate) struct Unpacker<'b> {
     remaining: &'b [u8],
     actors: &'b ActorTable,
+    /// The counter of the previous dot. The next is encoded as a difference from it.
     last_counter: u64,
+    /// The timestamp of the previous entry. The next is encoded as a difference from it.
     last_timestamp: u64,
 }
 
@@ -314,7 +320,8 @@ impl<'b> Unpacker<'b> {
 
     pub(crate) fn context(&mut self) -> Result<Context, StoreError> {
         // Only the canonical, sorted form is accepted, so that each interval is appended at the end.
-        let (mut context, mut before): (_, Option<(NodeId, u64)>) = (Context::new(), None);
+        let mut context = Context::new();
+        let mut before: Option<(NodeId, u64)> = None;
         for _ in 0..self.count()? {
             let number = self.number()?;
             let first = Dot { actor: self.actors.actor(number)?, counter: self.number()? };
@@ -349,31 +356,29 @@ impl<'b> Unpacker<'b> {
         self.last_timestamp = self.last_timestamp.wrapping_add(self.signed()? as u64);
         let at = Hlc(self.last_timestamp);
         let tag = self.byte()?;
-        let (has_seen, totals) = match tag {
-            0..=7 => (tag & 4 != 0, Totals::Whole),
-            8..=15 => (tag & 4 != 0, Totals::Fractional),
-            _ => return Err(damaged("invalid entry tag")),
-        };
-        let bytes = if tag & 3 == 0 { self.bytes()? } else { Vec::new() };
-        let tally = match tag & 3 {
+        if tag > 15 {
+            return Err(damaged("invalid entry tag"));
+        }
+        let totals = if tag & 8 == 0 { Totals::Whole } else { Totals::Fractional };
+        let mut content = match tag & 3 {
+            0 => Content::Value { bytes: self.bytes()?, seen: Vec::new() },
+            1 => Content::Member,
             2 => {
                 let run = self.number()?;
                 // The run of the dot that was just read.
                 if !(1..=self.last_counter).contains(&run) {
                     return Err(damaged("a counter run begins after its last dot"));
                 }
-                Some(Tally { run, total: self.total(totals)?, reset: self.mark(totals)? })
+                Content::Tally(Tally { run, total: self.total(totals)?, reset: self.mark(totals)? })
             }
-            _ => None,
+            _ => Content::Reset { seen: Vec::new() },
         };
-        let seen = if has_seen { self.seen(totals)? } else { Vec::new() };
-        let content = match (tag & 3, tally) {
-            (0, _) => Content::Value { bytes, seen },
-            (1, _) if !has_seen => Content::Member,
-            (2, Some(tally)) if !has_seen => Content::Tally(tally),
-            (3, _) => Content::Reset { seen },
-            _ => return Err(damaged("invalid entry tag")),
-        };
+        if tag & 4 != 0 {
+            match (&mut content, self.seen(totals)?) {
+                (Content::Value { seen, .. } | Content::Reset { seen }, runs) => *seen = runs,
+                _ => return Err(damaged("invalid entry tag")),
+            }
+        }
         if totals != Totals::of(&content) {
             return Err(damaged("whole counter totals are marked as fractional"));
         }
@@ -387,6 +392,7 @@ impl<'b> Unpacker<'b> {
 
     /// Fills an empty cell.
     pub(crate) fn cell_into(&mut self, cell: &mut CellState) -> Result<(), StoreError> {
+        debug_assert!(cell.is_empty(), "only an empty cell is filled");
         let head = self.byte()?;
         let dots = match head >> 1 {
             few @ 0..=2 => usize::from(few),
@@ -413,7 +419,7 @@ mod tests {
     use super::{ActorTable, Packer, Unpacker};
     use crate::context::Context;
     use crate::id::{Actor, Cell, Dot, Entry, Incarnation, NodeId, Seen};
-    use crate::record::CellState;
+    use crate::record::{CellState, KeyRecord};
     use crdt::{Content, Decimal, Hlc, Mark, Tally};
     use quickcheck::quickcheck;
 
@@ -485,9 +491,9 @@ mod tests {
         assert!(context(&[2, 0, 1, 2, 1, 1, 2]).is_ok());
         assert!(context(&[2, 0, 1, 2, 0, 5, 0]).is_ok());
         assert!(context(&[2, 1, 1, 2, 0, 1, 2]).is_err(), "nodes out of order");
-        assert!(context(&[2, 0, 5, 0, 0, 1, 2]).is_err(), "stretches out of order");
-        assert!(context(&[2, 0, 1, 2, 0, 4, 0]).is_err(), "one stretch in two parts");
-        assert!(context(&[1, 0, 0x80, 0x80, 0x80, 0x80, 4, 0]).is_err(), "a counter that no run comes to");
+        assert!(context(&[2, 0, 5, 0, 0, 1, 2]).is_err(), "intervals out of order");
+        assert!(context(&[2, 0, 1, 2, 0, 4, 0]).is_err(), "one interval in two parts");
+        assert!(context(&[1, 0, 0x80, 0x80, 0x80, 0x80, 4, 0]).is_err(), "a counter out of range");
         let cell = |bytes: &[u8]| Unpacker::new(&actors, bytes).cell();
         let (first, second) = ([0, 2, 0, 1], [0, 2, 0, 1]); // member: actor, counter difference, clock difference, tag
         assert!(cell(&[&[2 << 1][..], &first, &second].concat()).is_ok());
@@ -499,18 +505,10 @@ mod tests {
     #[test]
     fn short_string_record_has_nine_bytes_of_overhead_besides_value_and_timestamp() {
         let mut actors = ActorTable::default();
-        let mut live = Cell::new();
-        let at = Hlc(1_767_225_600_000 << 16);
-        live.insert(
-            dot(1, 999_998),
-            Entry { at, content: Content::Value { bytes: b"abc".to_vec(), seen: Vec::new() } },
-        );
-        let record = crate::record::KeyRecord {
-            digest: crate::model::place::cell_digest(&crate::model::place::CellId::value(), &live),
-            value_digest: crate::model::place::cell_digest(&crate::model::place::CellId::value(), &live),
-            value: CellState { live, residual: crate::Residual::default() },
-            ..crate::record::KeyRecord::default()
-        };
+        let content = Content::Value { bytes: b"abc".to_vec(), seen: Vec::new() };
+        let mut record = KeyRecord::default();
+        record.value.live.insert(dot(1, 999_998), Entry { at: Hlc(1_767_225_600_000 << 16), content });
+        record.add_value_digest();
         let bytes = super::key::pack(&record, &mut actors);
         assert_eq!(bytes.len() - 3 - 8, 9, "{bytes:?}");
     }

@@ -49,6 +49,7 @@ impl Default for Role {
 /// The owners of each partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owners {
+    /// Every node that owns a partition, sorted.
     nodes: Vec<NodeId>,
     replica_count: u8,
     /// Indexes into `nodes`, `replica_count` per partition.
@@ -62,7 +63,7 @@ impl Owners {
         let all: Vec<Vec<NodeId>> = PartitionId::all().map(&mut of).collect();
         let nodes: Vec<NodeId> = all.iter().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect();
         let replica_count = all.iter().map(Vec::len).min().unwrap_or(0);
-        let number = |node: &NodeId| nodes.binary_search(node).unwrap_or(0) as u16;
+        let number = |node: &NodeId| nodes.binary_search(node).expect("every owner is listed") as u16;
         let owner_indexes = all.iter().flat_map(|owners| owners.iter().take(replica_count)).map(number).collect();
         Self { nodes, replica_count: replica_count as u8, owner_indexes }
     }
@@ -151,17 +152,17 @@ pub fn plan(roles: &BTreeMap<NodeId, Role>, replicas: u8, before: &Owners) -> Pl
     if copies == 0 {
         return Plan { owners: Owners::default(), moves: Vec::new(), load: BTreeMap::new(), violations };
     }
-    let zone_of: Vec<usize> =
-        nodes.iter().map(|(_, role)| zones.iter().position(|zone| *zone == role.zone).unwrap_or(0)).collect();
+    let zone_number = |role: &Role| zones.binary_search(&role.zone.as_str()).expect("every zone is listed");
+    let zone_of: Vec<usize> = roles.values().map(zone_number).collect();
     let per_zone = min_per_zone(copies, zones.len(), &zone_of);
-    if per_zone > 1 && zones.len() > 1 {
-        let zones = zones.len();
-        let most = per_zone;
-        violations
-            .push(format!("{zones} zones for {copies} replicas: a zone holds up to {most} replicas of a partition"));
+    let limits = Limits { copies, zones: zones.len(), per_zone, zone_of };
+    if per_zone > 1 && limits.zones > 1 {
+        let shortage = format!("{} zones for {copies} replicas", limits.zones);
+        violations.push(format!("{shortage}: a zone holds up to {per_zone} replicas of a partition"));
     }
-    let fair = fair_shares(&nodes, &zone_of, zones.len(), copies, per_zone);
-    let assigned = assign(&nodes, &zone_of, zones.len(), copies, per_zone, &fair, before);
+    let fair = fair_shares(&nodes, &limits);
+    let assigned = assign(&nodes, &limits, &fair, before);
+    debug_assert!(assigned.iter().all(|owners| owners.len() == copies), "every partition gets all its owners");
     let owners = Owners::from_fn(|partition| {
         assigned[usize::from(partition.number())].iter().map(|number| nodes[*number].0).collect()
     });
@@ -169,6 +170,16 @@ pub fn plan(roles: &BTreeMap<NodeId, Role>, replicas: u8, before: &Owners) -> Pl
     let owned = owners.load();
     let load = nodes.iter().zip(&fair).map(|((node, _), fair)| (*node, (*fair, owned.get(node).copied().unwrap_or(0))));
     Plan { load: load.collect(), owners, moves, violations }
+}
+
+/// The limits within which each partition gets its owners.
+struct Limits {
+    copies: usize,
+    zones: usize,
+    /// The most copies in one zone.
+    per_zone: usize,
+    /// The number of each node's zone.
+    zone_of: Vec<usize>,
 }
 
 /// The least number of replicas of a partition that one zone has to hold.
@@ -179,7 +190,8 @@ fn min_per_zone(copies: usize, zones: usize, zone_of: &[usize]) -> usize {
 }
 
 /// Shares in proportion to capacity. The excess over a node's or a zone's limit goes to the others.
-fn fair_shares(nodes: &[(NodeId, &Role)], zone_of: &[usize], zones: usize, copies: usize, per_zone: usize) -> Vec<f64> {
+fn fair_shares(nodes: &[(NodeId, &Role)], limits: &Limits) -> Vec<f64> {
+    let Limits { copies, zones, per_zone, ref zone_of } = *limits;
     let all = f64::from(PARTITIONS);
     let capacity: Vec<f64> = nodes.iter().map(|(_, role)| f64::from(role.capacity.max(1))).collect();
     // The shares at a fill level: proportional to capacity, capped first per node and then per zone.
@@ -187,16 +199,14 @@ fn fair_shares(nodes: &[(NodeId, &Role)], zone_of: &[usize], zones: usize, copie
         let filled = |zone: usize, level: f64| -> f64 {
             (0..nodes.len()).filter(|n| zone_of[*n] == zone).map(|n| (capacity[n] * level).min(all)).sum()
         };
-        let levels: Vec<f64> = (0..zones)
-            .map(|zone| {
-                let most = all * per_zone as f64;
-                if filled(zone, level) <= most { level } else { bisect(level, |lower| filled(zone, lower) <= most) }
-            })
-            .collect();
+        let most = all * per_zone as f64;
+        let capped =
+            |zone| if filled(zone, level) <= most { level } else { bisect(level, |it| filled(zone, it) <= most) };
+        let levels: Vec<f64> = (0..zones).map(capped).collect();
         (0..nodes.len()).map(|n| (capacity[n] * levels[zone_of[n]]).min(all)).collect()
     };
     let wanted = all * copies as f64;
-    let level = bisect(all * copies as f64, |level| at_level(level).iter().sum::<f64>() <= wanted);
+    let level = bisect(wanted, |level| at_level(level).iter().sum::<f64>() <= wanted);
     at_level(level)
 }
 
@@ -215,15 +225,8 @@ fn bisect(most: f64, is_small_enough: impl Fn(f64) -> bool) -> f64 {
 const SHARED_ZONE_COST: i32 = 16_384;
 
 /// By partition, the numbers of its owners.
-fn assign(
-    nodes: &[(NodeId, &Role)],
-    zone_of: &[usize],
-    zones: usize,
-    copies: usize,
-    per_zone: usize,
-    fair: &[f64],
-    before: &Owners,
-) -> Vec<Vec<usize>> {
+fn assign(nodes: &[(NodeId, &Role)], limits: &Limits, fair: &[f64], before: &Owners) -> Vec<Vec<usize>> {
+    let Limits { copies, zones, per_zone, ref zone_of } = *limits;
     let partitions = usize::from(PARTITIONS);
     let source = 0;
     let sink = 1;
@@ -252,8 +255,8 @@ fn assign(
             used[at * nodes.len() + number] = flow.add_arc(zone_at(at, zone_of[number]), node_at(number), 1, cost);
         }
     }
-    let proof = flow.run(source, sink);
-    debug_assert!(flow.is_cheapest(&proof), "as few moves as can be");
+    flow.run(source, sink);
+    debug_assert!(flow.is_cheapest(), "the plan has the fewest moves");
     let owners = used.chunks(nodes.len()).map(|arcs| {
         let owned = arcs.iter().enumerate().filter(|(_, arc)| flow.flow_through(**arc) > 0);
         owned.map(|(number, _)| number).collect()
@@ -271,10 +274,11 @@ fn shuffled(count: usize, seed: u64) -> Vec<usize> {
 /// The moves that turn one assignment into another.
 fn moves(before: &Owners, after: &Owners) -> Vec<Move> {
     let of = |partition| {
-        let (old, new) = (before.of(partition), after.of(partition));
-        let mut left = old.clone().into_iter().filter(|node| !new.contains(node)).collect::<Vec<_>>().into_iter();
-        let added: Vec<NodeId> = new.into_iter().filter(|node| !old.contains(node)).collect();
-        added.into_iter().map(move |to| Move { partition, from: left.next(), to }).collect::<Vec<_>>()
+        let old = before.of(partition);
+        let new = after.of(partition);
+        let mut left = old.iter().copied().filter(|node| !new.contains(node));
+        let added = new.iter().copied().filter(|node| !old.contains(node));
+        added.map(|to| Move { partition, from: left.next(), to }).collect::<Vec<_>>()
     };
     PartitionId::all().flat_map(of).collect()
 }
@@ -338,8 +342,8 @@ mod tests {
         for place in 0..partitions * zones.len() {
             flow.add_arc(0, 2 + place, per_zone, 0);
         }
-        let proof = flow.run(0, 1);
-        assert!(flow.is_cheapest(&proof));
+        flow.run(0, 1);
+        assert!(flow.is_cheapest());
         partitions * replicas.min(nodes) - kept.iter().map(|arc| flow.flow_through(*arc) as usize).sum::<usize>()
     }
 
@@ -422,10 +426,8 @@ mod tests {
         let grown = (1..=9).fold(Owners::default(), |before, nodes| plan(&roles(nodes, 1, |_| 1), 3, &before).owners);
         for owners in [grown, plan(&roles(9, 1, |_| 1), 3, &Owners::default()).owners] {
             for (one, other) in (0..9).flat_map(|one| (0..one).map(move |other| (node(one), node(other)))) {
-                let shared = PartitionId::all()
-                    .map(|it| owners.of(it))
-                    .filter(|it| it.contains(&one) && it.contains(&other))
-                    .count();
+                let all = PartitionId::all().map(|it| owners.of(it));
+                let shared = all.filter(|it| it.contains(&one) && it.contains(&other)).count();
                 assert!((55..=115).contains(&shared), "{shared}, where a twelfth is 85");
             }
         }

@@ -132,6 +132,7 @@ impl Quorum {
     }
 
     pub(crate) fn need(self, majority: u8) -> QuorumCounts {
+        debug_assert!(majority > 0, "a majority has at least one node");
         let nodes = self.nodes.unwrap_or(majority).max(1);
         let is_strict = self.kind == QuorumKind::Strict;
         let owners = if is_strict { nodes } else { 0 };
@@ -149,11 +150,15 @@ impl Quorum {
 /// A quorum in numbers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct QuorumCounts {
+    /// R or W.
     pub(crate) nodes: u8,
+    /// PR or PW: how many of the nodes must be owners.
     pub(crate) owners: u8,
+    /// DW: how many of the nodes must hold a write on disk.
     pub(crate) on_disk: u8,
     /// Whether only owners count towards `on_disk`.
     pub(crate) is_strict: bool,
+    /// Whether a read repairs a quorum before it answers.
     pub(crate) write_back: bool,
     pub(crate) locality: Locality,
 }

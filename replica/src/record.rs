@@ -18,12 +18,12 @@
 
 use crdt::Content;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize as De, Serialize, Serialize as Ser};
+use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
 use crate::digest::hash_of;
 use crate::error::{DAMAGED, StoreError};
-use crate::id::{Cell, Dot, Entry, PartitionId};
+use crate::id::{Actor, Cell, Dot, Entry, Incarnation, NodeId, PartitionId};
 use crate::model::namespace::KeysByNamespace;
 use crate::model::place::{CellId, CellKind, Counts};
 use crate::residual::Residual;
@@ -51,7 +51,7 @@ pub(crate) struct Meta {
 }
 
 /// A stored cell: its live entries, and the removed dots that the clock does not cover yet.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Ser, De)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CellState {
     /// The live dots with their entries.
     pub live: Cell,
@@ -116,7 +116,7 @@ pub(crate) struct KeyRecord {
     pub(crate) residual: Residual,
     /// The one cell of a string.
     pub(crate) value: CellState,
-    /// How many cells are present.
+    /// The number of present cells of each kind.
     pub(crate) counts: Counts,
     /// Whether the key has a TTL cell.
     pub(crate) has_ttl: bool,
@@ -147,7 +147,7 @@ impl KeyRecord {
 }
 
 /// A scan cursor within a partition: the next key hash to visit, below 2^48.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Ser, De)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct KeyHash(pub u64);
 
 impl KeyHash {
@@ -175,6 +175,13 @@ fn table_prefix(table: u8, partition: PartitionId) -> Vec<u8> {
     key
 }
 
+/// Appends parts to a path.
+#[inline]
+fn extended<const N: usize>(mut path: Vec<u8>, parts: [&[u8]; N]) -> Vec<u8> {
+    parts.into_iter().for_each(|part| path.extend_from_slice(part));
+    path
+}
+
 pub(crate) fn meta(partition: PartitionId) -> Vec<u8> {
     table_prefix(b'M', partition)
 }
@@ -185,9 +192,7 @@ pub(crate) fn actor_table(partition: PartitionId) -> Vec<u8> {
 }
 
 pub(crate) fn actor_entry(partition: PartitionId, number: u32) -> Vec<u8> {
-    let mut out = actor_table(partition);
-    out.extend_from_slice(&number.to_be_bytes());
-    out
+    extended(actor_table(partition), [&number.to_be_bytes()])
 }
 
 pub(crate) fn keys(partition: PartitionId) -> Vec<u8> {
@@ -195,9 +200,7 @@ pub(crate) fn keys(partition: PartitionId) -> Vec<u8> {
 }
 
 pub(crate) fn keys_from(partition: PartitionId, hash: KeyHash) -> Vec<u8> {
-    let mut from = keys(partition);
-    from.extend_from_slice(&hash.0.to_be_bytes()[2..]);
-    from
+    extended(keys(partition), [&hash.0.to_be_bytes()[2..]])
 }
 
 pub(crate) fn all_cells(partition: PartitionId) -> Vec<u8> {
@@ -209,10 +212,7 @@ fn key_path(table: u8, partition: PartitionId, (key, hash): (&[u8], u64), spare_
     let [p, q] = partition.number().to_be_bytes();
     let [a, b, c, d, e, f, ..] = hash.to_be_bytes();
     let [w, x, y, z] = (key.len() as u32).to_be_bytes();
-    let mut out = Vec::with_capacity(13 + key.len() + spare_bytes);
-    out.extend_from_slice(&[table, p, q, a, b, c, d, e, f, w, x, y, z]);
-    out.extend_from_slice(key);
-    out
+    extended(Vec::with_capacity(13 + key.len() + spare_bytes), [&[table, p, q, a, b, c, d, e, f, w, x, y, z], key])
 }
 
 /// As [`key_record`], given the key with its hash.
@@ -222,10 +222,7 @@ pub(crate) fn hashed_key_record(partition: PartitionId, key: (&[u8], u64)) -> Ve
 
 /// As [`cell`], given the key with its hash.
 pub(crate) fn hashed_cell(partition: PartitionId, key: (&[u8], u64), cell: &CellId) -> Vec<u8> {
-    let mut out = key_path(b'C', partition, key, 1 + cell.name.len());
-    out.push(cell.kind.code());
-    out.extend_from_slice(&cell.name);
-    out
+    extended(key_path(b'C', partition, key, 1 + cell.name.len()), [&[cell.kind.code()], &cell.name])
 }
 
 pub(crate) fn key_record(partition: PartitionId, key: &[u8]) -> Vec<u8> {
@@ -238,9 +235,7 @@ pub(crate) fn cells(partition: PartitionId, key: &[u8]) -> Vec<u8> {
 
 /// A key that sorts after all cells of a key and before those of the next.
 pub(crate) fn after_cells(partition: PartitionId, key: &[u8]) -> Vec<u8> {
-    let mut out = cells(partition, key);
-    out.push(u8::MAX);
-    out
+    extended(cells(partition, key), [&[u8::MAX]])
 }
 
 pub(crate) fn cell(partition: PartitionId, key: &[u8], cell: &CellId) -> Vec<u8> {
@@ -292,10 +287,7 @@ pub(crate) fn expiry_index(partition: PartitionId) -> Vec<u8> {
 
 /// An entry of the expiry index.
 pub(crate) fn expiry_entry(partition: PartitionId, at_ms: u64, key: &[u8]) -> Vec<u8> {
-    let mut out = expiry_index(partition);
-    out.extend_from_slice(&at_ms.to_be_bytes());
-    out.extend_from_slice(key);
-    out
+    extended(expiry_index(partition), [&at_ms.to_be_bytes(), key])
 }
 
 /// The expiry time and the key in an entry of the expiry index.
@@ -353,23 +345,21 @@ impl DotTable {
     }
 
     pub(crate) fn record(self, partition: PartitionId, dot: &Dot) -> Vec<u8> {
-        let mut out = self.prefix(partition);
-        out.extend_from_slice(dot.actor.node.0.as_bytes());
-        out.extend_from_slice(&dot.actor.incarnation.0.to_be_bytes());
-        out.extend_from_slice(&dot.counter.to_be_bytes());
-        out
+        let node = dot.actor.node.0.as_bytes().as_slice();
+        let incarnation = dot.actor.incarnation.0.to_be_bytes();
+        let path = extended(self.prefix(partition), [node, &incarnation, &dot.counter.to_be_bytes()]);
+        debug_assert_eq!(path.len(), LOG_KEY_BYTES, "a store knows log records by their length");
+        path
     }
 
     /// The dot inside a key of this table.
     pub(crate) fn dot_in(record: &[u8]) -> Result<Dot, StoreError> {
         let damaged = || StoreError("a log record has a damaged key".to_owned());
-        let bytes: &[u8; 28] = record.get(3..).and_then(|rest| rest.try_into().ok()).ok_or_else(damaged)?;
-        let [node @ .., _, _, _, _, _, _, _, _, _, _, _, _] = *bytes;
-        let number =
-            |range: std::ops::Range<usize>| bytes[range].iter().fold(0u64, |n, byte| n << 8 | u64::from(*byte));
-        let incarnation = crate::id::Incarnation(number(16..20) as u32);
-        let actor = crate::id::Actor { node: crate::id::NodeId(uuid::Uuid::from_bytes(node)), incarnation };
-        Ok(Dot { actor, counter: number(20..28) })
+        let (node, rest) = record.get(3..).and_then(<[u8]>::split_first_chunk).ok_or_else(damaged)?;
+        let (incarnation, counter) = rest.split_first_chunk().ok_or_else(damaged)?;
+        let counter = u64::from_be_bytes(counter.try_into().map_err(|_| damaged())?);
+        let incarnation = Incarnation(u32::from_be_bytes(*incarnation));
+        Ok(Dot { actor: Actor { node: NodeId(uuid::Uuid::from_bytes(*node)), incarnation }, counter })
     }
 }
 
@@ -378,7 +368,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut out = Vec::with_capacity(96);
     out.push(VERSION);
     // Writing into memory fails only for types that no record has (such as maps of unknown length).
-    postcard::to_extend(value, out).unwrap_or_default()
+    postcard::to_extend(value, out).expect("every record can be encoded")
 }
 
 /// A record's value from its bytes.

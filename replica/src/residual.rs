@@ -5,7 +5,7 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::LazyLock;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::context::Context;
 
@@ -20,7 +20,8 @@ static EMPTY: LazyLock<Context> = LazyLock::new(Context::new);
 /// assert!(residual.is_empty());
 /// assert_eq!(std::mem::size_of::<Residual>(), std::mem::size_of::<usize>());
 /// ```
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(from = "Context")]
 pub struct Residual(Option<Box<Context>>);
 
 impl Residual {
@@ -75,11 +76,5 @@ impl Eq for Residual {}
 impl Serialize for Residual {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         Context::serialize(self, serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for Residual {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Context::deserialize(deserializer).map(Self::from)
     }
 }

@@ -57,20 +57,21 @@ pub use scene::Scene;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 
 use uuid::Uuid;
 
 use crate::sim::checks::QuorumCheck;
-use crate::sim::copies::{Connections, Twins};
+use crate::sim::copies::Connections;
 use crate::sim::disk::Disk;
 use crate::sim::faults::ActiveFaults;
-use crate::sim::network::{Network, Packet};
+use crate::sim::network::{Link, Network, Packet};
 use crate::sim::scene::ScenarioState;
 use crate::{
     Actor, Answer, BatchSeq, Callers, Capabilities, Cluster, ClusterId, Contents, Context, Core, DEFAULT_REPLICAS,
     Decisions, Dot, Event, HEARTBEAT_MS, Incarnation, JobResult, Locality, Member, Members, MemoryStore, NoProcedures,
-    NodeId, PartitionId, PartitionSet, Procedures, Request, RequestId, TICK_MS,
+    NodeId, PartitionId, PartitionSet, Procedures, Request, RequestId, TICK_MS, View,
 };
 
 /// The configuration of a simulation run.
@@ -181,56 +182,34 @@ const CONVERGENCE_MS: u64 = 5_000;
 /// The wall clock time at the start of a run, on a machine without clock skew.
 pub const START_WALL_MS: u64 = 1_700_000_000_000;
 
+/// One process lifetime on a machine. Its timers lapse when it crashes.
+#[derive(Clone, Copy, Debug)]
+struct Boot {
+    node: usize,
+    id: u32,
+}
+
+/// An event in the queue. Nodes are given by their indexes. The trace depends on the order of the variants.
 #[derive(Debug)]
 enum SimEvent {
-    Arrive {
-        from: usize,
-        to: usize,
-        packet: Packet,
-    },
-    Tick {
-        node: usize,
-        boot_id: u32,
-    },
-    Heartbeat {
-        node: usize,
-        boot_id: u32,
-    },
-    Sync {
-        node: usize,
-        boot_id: u32,
-        upto: BatchSeq,
-    },
+    Arrive(Link, Packet),
+    Tick(Boot),
+    Heartbeat(Boot),
+    /// The batches up to this one are synced.
+    Sync(Boot, BatchSeq),
     /// A job's thread is done.
-    JobDone {
-        node: usize,
-        boot_id: u32,
-        result: JobResult,
-    },
-    Request {
-        node: usize,
-        id: RequestId,
-    },
+    JobDone(Boot, JobResult),
+    Request(usize, RequestId),
     /// A slow node has handled one event.
-    Wake {
-        node: usize,
-    },
-    Restart {
-        node: usize,
-    },
+    Wake(usize),
+    Restart(usize),
     /// A joining node looks for a member of the cluster.
-    Discover {
-        node: usize,
-        boot_id: u32,
-    },
+    Discover(Boot),
     Client,
     Fault,
-    ClearFaults {
-        node: usize,
-    },
-    Scene {
-        step: usize,
-    },
+    ClearFaults(usize),
+    /// The scenario continues at this step.
+    Scene(usize),
     Heal,
     Join,
     Layout,
@@ -245,12 +224,8 @@ impl SimEvent {
     /// The node that handles this event, if any.
     fn node(&self) -> Option<usize> {
         match self {
-            SimEvent::Arrive { to: node, .. }
-            | SimEvent::Tick { node, .. }
-            | SimEvent::Heartbeat { node, .. }
-            | SimEvent::Sync { node, .. }
-            | SimEvent::JobDone { node, .. }
-            | SimEvent::Request { node, .. } => Some(*node),
+            Self::Arrive((_, node), _) | Self::Request(node, _) => Some(*node),
+            Self::Tick(boot) | Self::Heartbeat(boot) | Self::Sync(boot, _) | Self::JobDone(boot, _) => Some(boot.node),
             _ => None,
         }
     }
@@ -258,6 +233,7 @@ impl SimEvent {
 
 struct Node {
     id: NodeId,
+    /// Grows at every start and crash.
     boot_id: u32,
     incarnation: Incarnation,
     /// Its first incarnation at its address.
@@ -265,6 +241,7 @@ struct Node {
     process: Option<(Core, Cluster)>,
     saved_members: Members,
     disk: Disk,
+    /// An older copy of its disk, from which it may be restored.
     backup: Option<MemoryStore>,
     /// Whether it was ever restored from an old disk, copied, or started as a copy.
     is_restored: bool,
@@ -285,6 +262,17 @@ struct Node {
     /// The dots that other nodes returned for its reads.
     fetched_dots: Context,
     busy_until_ms: u64,
+}
+
+impl Node {
+    fn actor(&self) -> Actor {
+        Actor { node: self.id, incarnation: self.incarnation }
+    }
+
+    /// Its view of the cluster, if it is running.
+    fn view(&self) -> Option<&View> {
+        self.process.as_ref().map(|(_, cluster)| &**cluster.view())
+    }
 }
 
 /// The workload of a simulation run.
@@ -309,12 +297,14 @@ struct World<'c> {
     rng: Dice,
     plan: Plan,
     now_ms: u64,
+    /// Keyed by due time, then by order of scheduling.
     event_queue: BTreeMap<(u64, u64), SimEvent>,
     last_event_seq: u64,
     nodes: Vec<Node>,
     network: Network,
     connections: Connections,
-    twins: Option<Twins>,
+    /// The original and its copy, while two nodes have one id.
+    twins: Option<[usize; 2]>,
     /// The machine on which each actor mints.
     actor_machines: BTreeMap<Actor, usize>,
     /// The events known to the node that is about to clear the partition.
@@ -375,8 +365,7 @@ impl<'c> World<'c> {
             trace: DefaultHasher::new(),
             plan,
         };
-        let members: BTreeMap<NodeId, Member> =
-            (0..world.plan.nodes).map(|n| (id(n), member(n, PartitionSet::all()))).collect();
+        let members = (0..world.plan.nodes).map(|n| (id(n), member(n, PartitionSet::all()))).collect();
         let saved_members = Members { cluster: ClusterId(Some(id(0).0)), ..Members::new(world.plan.replicas, members) };
         for n in 0..world.plan.nodes {
             world.add_node(n, saved_members.clone());
@@ -391,7 +380,7 @@ impl<'c> World<'c> {
             world.schedule(world.plan.troubled_ms + 5_000, SimEvent::Layout);
         }
         if world.plan.scene.is_some() {
-            world.schedule(900, SimEvent::Scene { step: 0 });
+            world.schedule(900, SimEvent::Scene(0));
         }
         if world.plan.rot {
             world.schedule(world.plan.troubled_ms + world.plan.calm_ms * 2 / 5, SimEvent::Rot);
@@ -428,7 +417,7 @@ impl<'c> World<'c> {
             is_restored: false,
             is_decommissioned: false,
             connected_peers: Callers::new(id),
-            capabilities: if self.plan.upgrades { Capabilities::default() } else { Capabilities::OURS },
+            capabilities: if self.plan.upgrades { Capabilities::UNIVERSAL } else { Capabilities::OURS },
             cluster_metadata: Decisions::default(),
             wall_offset_ms: self.rng.between(0, 2_000) as i64 - 1_000,
             faults: ActiveFaults::default(),
@@ -443,6 +432,22 @@ impl<'c> World<'c> {
     fn schedule(&mut self, time_ms: u64, event: SimEvent) {
         self.last_event_seq += 1;
         self.event_queue.insert((time_ms, self.last_event_seq), event);
+    }
+
+    /// Schedules an event after a random delay.
+    fn schedule_in(&mut self, delay_ms: Range<u64>, event: SimEvent) {
+        let time_ms = self.now_ms + self.rng.between(delay_ms.start, delay_ms.end);
+        self.schedule(time_ms, event);
+    }
+
+    fn boot(&self, node: usize) -> Boot {
+        Boot { node, id: self.nodes[node].boot_id }
+    }
+
+    /// The indexes of the nodes that serve the partition in a view.
+    fn owners_in(&self, view: &View) -> Vec<usize> {
+        let serving = &view.replicas(partition()).serving;
+        (0..self.nodes.len()).filter(|n| serving.contains(&self.nodes[*n].id)).collect()
     }
 
     fn run_events(&mut self) {
@@ -461,16 +466,13 @@ impl<'c> World<'c> {
 
     /// Handles an event, or queues it if its node is busy.
     fn dispatch(&mut self, event: SimEvent) {
-        match event {
-            SimEvent::Wake { node } => self.wake(node),
-            event => match event.node() {
-                Some(node) if self.is_busy(node) => self.nodes[node].queued_events.push_back(event),
-                Some(node) => {
-                    self.handle(event);
-                    self.simulate_slowness(node);
-                }
-                None => self.handle(event),
-            },
+        match event.node() {
+            Some(node) if self.is_busy(node) => self.nodes[node].queued_events.push_back(event),
+            Some(node) => {
+                self.handle(event);
+                self.simulate_slowness(node);
+            }
+            None => self.handle(event),
         }
     }
 
@@ -485,7 +487,7 @@ impl<'c> World<'c> {
             let until = self.now_ms + self.rng.between(step_ms / 2, step_ms * 2).max(1);
             self.nodes[n].busy_until_ms = until;
             self.count(Fault::SlowStep);
-            self.schedule(until, SimEvent::Wake { node: n });
+            self.schedule(until, SimEvent::Wake(n));
         }
     }
 
@@ -500,35 +502,31 @@ impl<'c> World<'c> {
 
     fn handle(&mut self, event: SimEvent) {
         match event {
-            SimEvent::Arrive { from, to, packet } => self.arrive(from, to, packet),
-            SimEvent::Tick { node, boot_id } if self.nodes[node].boot_id == boot_id => {
-                self.core_event(node, Event::Tick);
-                self.schedule(self.now_ms + TICK_MS, SimEvent::Tick { node, boot_id });
+            SimEvent::Arrive((from, to), packet) => self.arrive(from, to, packet),
+            SimEvent::Tick(boot) | SimEvent::Heartbeat(boot) | SimEvent::Sync(boot, _) | SimEvent::JobDone(boot, _)
+                if self.nodes[boot.node].boot_id != boot.id => {}
+            SimEvent::Tick(boot) => {
+                self.core_event(boot.node, Event::Tick);
+                self.schedule(self.now_ms + TICK_MS, SimEvent::Tick(boot));
             }
-            SimEvent::Heartbeat { node, boot_id } if self.nodes[node].boot_id == boot_id => {
-                self.on_cluster(node, |cluster, now, out| cluster.tick(now, out));
-                self.schedule(self.now_ms + HEARTBEAT_MS, SimEvent::Heartbeat { node, boot_id });
+            SimEvent::Heartbeat(boot) => {
+                self.on_cluster(boot.node, Cluster::tick);
+                self.schedule(self.now_ms + HEARTBEAT_MS, SimEvent::Heartbeat(boot));
             }
-            SimEvent::Sync { node, boot_id, upto } if self.nodes[node].boot_id == boot_id => self.sync(node, upto),
-            SimEvent::JobDone { node, boot_id, result } if self.nodes[node].boot_id == boot_id => {
-                self.finish_job(node, result)
-            }
-            SimEvent::Tick { .. }
-            | SimEvent::Heartbeat { .. }
-            | SimEvent::Sync { .. }
-            | SimEvent::JobDone { .. }
-            | SimEvent::Wake { .. } => {}
-            SimEvent::Request { node, id } => {
+            SimEvent::Sync(boot, upto) => self.sync(boot.node, upto),
+            SimEvent::JobDone(boot, result) => self.finish_job(boot.node, result),
+            SimEvent::Wake(node) => self.wake(node),
+            SimEvent::Request(node, id) => {
                 if let Some(request) = self.pending_requests.get(&id).cloned() {
                     self.core_event(node, Event::Client(id, request));
                 }
             }
-            SimEvent::Restart { node } => self.start(node),
-            SimEvent::Discover { node, boot_id } => self.discover(node, boot_id),
+            SimEvent::Restart(node) => self.start(node),
+            SimEvent::Discover(boot) => self.discover(boot),
             SimEvent::Client => self.send_request(),
             SimEvent::Fault => self.inject_fault(),
-            SimEvent::ClearFaults { node } => self.nodes[node].clear_faults(),
-            SimEvent::Scene { step } => self.run_scenario(step),
+            SimEvent::ClearFaults(node) => self.nodes[node].clear_faults(),
+            SimEvent::Scene(step) => self.run_scenario(step),
             SimEvent::Heal => self.heal(),
             SimEvent::Layout => self.change_layout(),
             SimEvent::Rot => self.corrupt_record(),
@@ -536,9 +534,7 @@ impl<'c> World<'c> {
             SimEvent::Upgrade => self.upgrade(),
             SimEvent::SetMetadata => self.set_metadata(),
             SimEvent::StopTwin => self.stop_twin(),
-            SimEvent::Join => {
-                self.add_node(self.nodes.len(), unjoined_members());
-            }
+            SimEvent::Join => self.add_node(self.nodes.len(), unjoined_members()),
         }
     }
 
@@ -546,8 +542,7 @@ impl<'c> World<'c> {
         if self.now_ms >= self.plan.troubled_ms {
             return;
         }
-        let pause = self.rng.between(1, 80);
-        self.schedule(self.now_ms + pause, SimEvent::Client);
+        self.schedule_in(1..80, SimEvent::Client);
         if self.scenario.are_clients_paused {
             return;
         }
@@ -560,7 +555,7 @@ impl<'c> World<'c> {
         self.quorum_check.on_request(id, &request);
         self.pending_requests.insert(id, request);
         let node = self.rng.below(self.nodes.len());
-        self.schedule(self.now_ms, SimEvent::Request { node, id });
+        self.schedule(self.now_ms, SimEvent::Request(node, id));
     }
 
     fn on_answer(&mut self, id: RequestId, answer: Answer) {
@@ -579,8 +574,7 @@ impl<'c> World<'c> {
                 if !self.plan.has_moves() {
                     self.oracle.check_concurrent(&found.cells);
                 }
-                let missed =
-                    self.quorum_check.check_read(id, &request, &found, &self.oracle, &mut self.outcome.compared);
+                let missed = self.check_read(id, &request, &found);
                 self.violation = self.violation.take().or(missed);
             }
             _ => {}

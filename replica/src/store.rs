@@ -134,8 +134,7 @@ pub fn merge_scan<'o, E>(
         stopped = flow.is_break();
         flow
     })?;
-    while !stopped {
-        let Some((mine, edit)) = above.next() else { break };
+    while !stopped && let Some((mine, edit)) = above.next() {
         stopped = edit.is_some_and(|value| visit(mine, value).is_break());
     }
     Ok(())
@@ -172,6 +171,7 @@ impl MemoryStore {
 
     /// Applies a batch.
     pub fn apply(&mut self, batch: &Batch) {
+        // Prefix removals sort first, so they spare the records that the same batch puts.
         for (key, edit) in &batch.edits {
             if let Some(prefix) = removed_prefix(key) {
                 self.records.retain(|key, _| !key.starts_with(prefix));
@@ -207,22 +207,16 @@ impl Store for MemoryStore {
 
     fn scan(&self, prefix: &[u8], from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
         let start = from.max(prefix).to_vec();
-        for (key, value) in self.records.range(start..).take_while(|(key, _)| key.starts_with(prefix)) {
-            if visit(key, value).is_break() {
-                break;
-            }
-        }
+        let mut records = self.records.range(start..).take_while(|(key, _)| key.starts_with(prefix));
+        let _ = records.try_for_each(|(key, value)| visit(key, value));
         Ok(())
     }
 
     fn scan_back(&self, prefix: &[u8], before: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         let end = before.map_or_else(|| prefix_end(prefix), |before| Some(before.to_vec()));
         let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        for (key, value) in self.records.range::<[u8], _>((Bound::Included(prefix), end)).rev() {
-            if visit(key, value).is_break() {
-                break;
-            }
-        }
+        let records = self.records.range::<[u8], _>((Bound::Included(prefix), end));
+        let _ = records.rev().try_for_each(|(key, value)| visit(key, value));
         Ok(())
     }
 }

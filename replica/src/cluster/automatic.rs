@@ -106,9 +106,8 @@ mod tests {
             self.nodes.push(Cluster::new(id(at), own, None, 3).with_automatic_layouts());
             self.on_node(at, |node, now_ms, out| node.linked(id(by), now_ms, out));
             self.run_heartbeats(2);
-            self.on_node(at, |node, now_ms, out| {
-                node.set_filled(&[PartitionId::of_slot(0)], Presence::In, now_ms, out)
-            });
+            let partition = PartitionId::of_slot(0);
+            self.on_node(at, |node, now_ms, out| node.set_filled(&[partition], Presence::In, now_ms, out));
         }
 
         fn on_node(&mut self, at: usize, work: impl FnOnce(&mut Cluster, u64, &mut Vec<ClusterAction>)) {

@@ -1,7 +1,5 @@
 //! Merges the member lists and heartbeats that other nodes send.
 
-use std::net::SocketAddr;
-
 use crate::cluster::Cluster;
 use crate::cluster::interface::{ClusterAction, Gossip, MAX_VERSION};
 use crate::digest::hash_of;
@@ -17,12 +15,12 @@ impl Cluster {
         self.heard(from, now_ms, out);
         match gossip {
             Gossip::Beat { digest, hears_you } => {
-                self.on_heartbeat(from, (digest, hears_you), now_ms, out);
+                self.on_heartbeat(from, digest, hears_you, now_ms, out);
                 if !self.watches(from) {
                     out.push(ClusterAction::Send(from, Gossip::Echo { digest: self.digest() }));
                 }
             }
-            Gossip::Echo { digest } => self.on_heartbeat(from, (digest, true), now_ms, out),
+            Gossip::Echo { digest } => self.on_heartbeat(from, digest, true, now_ms, out),
             Gossip::List(mut list) => {
                 // A node that hears of a later incarnation of itself must step past it, so third parties may not use up
                 // the range.
@@ -46,18 +44,11 @@ impl Cluster {
         }
     }
 
-    fn on_heartbeat(
-        &mut self,
-        from: NodeId,
-        (digest, hears_you): (u64, bool),
-        now_ms: u64,
-        out: &mut Vec<ClusterAction>,
-    ) {
+    fn on_heartbeat(&mut self, from: NodeId, digest: u64, hears_you: bool, now_ms: u64, out: &mut Vec<ClusterAction>) {
         // If this node stalled, a peer that did not hear it is no evidence of a failed link.
         let counts = hears_you || !self.local_health.has_stalled(now_ms);
-        let contact = self.peer_links.get_mut(&from).filter(|contact| contact.peer_hears_us != hears_you && counts);
-        if let Some(contact) = contact {
-            contact.peer_hears_us = hears_you;
+        if let Some(link) = self.peer_links.get_mut(&from).filter(|link| link.peer_hears_us != hears_you && counts) {
+            link.peer_hears_us = hears_you;
             self.publish(now_ms, out);
         }
         if digest != self.digest() {
@@ -98,33 +89,32 @@ impl Cluster {
         if !self.members.cluster.may_meet(list.cluster) {
             return;
         }
-        let own = self.members.nodes.get(&self.me).cloned();
-        let their_entry = list.nodes.get(&self.me).map(|member| (member.incarnation, member.peer_address));
-        // A node restored from an old disk may not know every node that it replaced.
-        let replaced = list.nodes.get(&self.me).map(|member| member.replaces.clone()).unwrap_or_default();
+        // Taken before the merge, which may overwrite it with a peer's version.
+        let mut own = self.own().clone();
         let mut changed = self.members.merge(&list);
-        if let Some(mut own) = own {
+        if let Some(theirs) = list.nodes.get(&self.me) {
             // The same incarnation at another address is a copy of this node. The address picks each copy's next
             // incarnation.
-            let is_not_mine = |(incarnation, address): &(Incarnation, SocketAddr)| {
-                *incarnation > own.incarnation || (*incarnation == own.incarnation && *address != own.peer_address)
-            };
-            if let Some((later, _)) = their_entry.filter(is_not_mine) {
+            let is_copy = theirs.incarnation == own.incarnation && theirs.peer_address != own.peer_address;
+            if theirs.incarnation > own.incarnation || is_copy {
                 // The step differs at each meeting, so two addresses that collide once do not keep colliding.
-                let random = hash_of(format!("{} {}", own.peer_address, later.0).as_bytes());
-                own.incarnation = later.next(0, random);
+                let random = hash_of(format!("{} {}", own.peer_address, theirs.incarnation.0).as_bytes());
+                own.incarnation = theirs.incarnation.next(0, random);
+                debug_assert!(own.incarnation > theirs.incarnation, "a sound incarnation has a successor");
                 out.push(ClusterAction::Reincarnate(own.incarnation));
             }
-            own.replaces.extend(replaced);
-            own.replaces.extend(self.members.predecessors_at(self.me, own.peer_address, self.join_incarnation));
-            // A later member at this address is this node's successor, not its predecessor.
-            self.join_incarnation = self.join_incarnation.min(own.incarnation);
-            let known = self.members.nodes.get(&self.me).map_or(0, |member| member.version);
-            if self.members.nodes.get(&self.me) != Some(&own) {
-                own.version = own.version.max(known) + 1;
-                self.members.nodes.insert(self.me, own);
-                changed = true;
-            }
+            // A node restored from an old disk may not know every node that it replaced.
+            own.replaces.extend(&theirs.replaces);
+        }
+        own.replaces.extend(self.members.predecessors_at(self.me, own.peer_address, self.join_incarnation));
+        // A later member at this address is this node's successor, not its predecessor.
+        self.join_incarnation = self.join_incarnation.min(own.incarnation);
+        let merged = self.own_mut();
+        if *merged != own {
+            own.version = own.version.max(merged.version) + 1;
+            debug_assert!(own.is_newer_than(merged), "a node's own incarnation and version only rise");
+            *merged = own;
+            changed = true;
         }
         if changed {
             self.has_member_changes = true;

@@ -19,6 +19,7 @@ const LINK_SILENCE_MS: u64 = 2_500;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PeerLink {
     last_seen_ms: u64,
+    /// Whether its last heartbeat said that it hears this node.
     pub(super) peer_hears_us: bool,
 }
 
@@ -32,9 +33,9 @@ impl Cluster {
     /// Records that a message of any kind has arrived from a node.
     pub fn heard(&mut self, from: NodeId, now_ms: u64, out: &mut Vec<ClusterAction>) {
         let before = self.peer_links.get(&from).copied();
-        let peer_hears_us = before.is_some_and(|contact| contact.peer_hears_us);
+        let peer_hears_us = before.is_some_and(|link| link.peer_hears_us);
         self.peer_links.insert(from, PeerLink { last_seen_ms: now_ms, peer_hears_us });
-        if before.is_none_or(|contact| !self.is_recently_seen(from, contact, now_ms)) {
+        if before.is_none_or(|link| !self.is_recently_seen(from, link, now_ms)) {
             // The peer needs this heartbeat to count this node as alive.
             out.push(ClusterAction::Send(from, self.heartbeat(from, now_ms)));
         }
@@ -64,23 +65,23 @@ impl Cluster {
 
     /// Returns whether the node was heard recently. The timeout is longer if others hear the node, or if this node has
     /// stalled.
-    pub(super) fn is_recently_seen(&self, node: NodeId, contact: PeerLink, now_ms: u64) -> bool {
+    fn is_recently_seen(&self, node: NodeId, link: PeerLink, now_ms: u64) -> bool {
         let timeout_ms = match self.detector.opinion(node) {
             Opinion::Alive => LINK_SILENCE_MS,
             Opinion::Doubtful | Opinion::Down => SILENCE_MS,
         };
-        now_ms.saturating_sub(contact.last_seen_ms) < timeout_ms * self.local_health.timeout_percent() / 100
+        now_ms.saturating_sub(link.last_seen_ms) < timeout_ms * self.local_health.timeout_percent() / 100
     }
 
     /// Sends heartbeats and checks timeouts. Call it every [`HEARTBEAT_MS`](crate::HEARTBEAT_MS).
     pub fn tick(&mut self, now_ms: u64, out: &mut Vec<ClusterAction>) {
         let stall_ms = self.local_health.tick(now_ms);
-        for contact in self.peer_links.values_mut() {
-            contact.last_seen_ms = (contact.last_seen_ms + stall_ms).min(now_ms);
+        for link in self.peer_links.values_mut() {
+            link.last_seen_ms = (link.last_seen_ms + stall_ms).min(now_ms);
         }
         let unwatched: Vec<NodeId> = self.peer_links.keys().copied().filter(|node| !self.watches(*node)).collect();
         for node in unwatched {
-            self.peer_links.entry(node).and_modify(|contact| contact.last_seen_ms = now_ms);
+            self.peer_links.entry(node).and_modify(|link| link.last_seen_ms = now_ms);
         }
         let stretch_percent = self.local_health.timeout_percent();
         self.run_detector(out, |detector, out| detector.tick(now_ms, stretch_percent, out));
@@ -88,10 +89,8 @@ impl Cluster {
         self.commit_equal_shares(now_ms, out);
         let digest = self.digest();
         for (node, _) in self.members.current().filter(|(node, _)| **node != self.me && self.watches(**node)) {
-            out.push(ClusterAction::Send(
-                *node,
-                Gossip::Beat { digest, hears_you: self.is_receiving_from(*node, now_ms) },
-            ));
+            let hears_you = self.is_receiving_from(*node, now_ms);
+            out.push(ClusterAction::Send(*node, Gossip::Beat { digest, hears_you }));
         }
     }
 
@@ -120,8 +119,8 @@ impl Cluster {
         });
     }
 
-    fn is_receiving_from(&self, node: NodeId, now_ms: u64) -> bool {
-        self.peer_links.get(&node).is_some_and(|contact| self.is_recently_seen(node, *contact, now_ms))
+    pub(super) fn is_receiving_from(&self, node: NodeId, now_ms: u64) -> bool {
+        self.peer_links.get(&node).is_some_and(|link| self.is_recently_seen(node, *link, now_ms))
     }
 
     fn heartbeat(&self, to: NodeId, now_ms: u64) -> Gossip {

@@ -46,8 +46,8 @@ impl Cluster {
             let zone = self.zones.get(&node).filter(|zone| role.zone == DEFAULT_ZONE && **zone != role.zone)?;
             Some(LayoutChange::Role(node, Role { zone: zone.clone(), ..role }))
         });
-        let mut proposal =
-            propose(&self.members, &located.chain(self.staged_changes.iter().cloned()).collect::<Vec<_>>())?;
+        let changes: Vec<_> = located.chain(self.staged_changes.iter().cloned()).collect();
+        let mut proposal = propose(&self.members, &changes)?;
         let silent = |node: &NodeId| self.members.nodes.get(node).filter(|_| !self.view.alive.contains(node));
         proposal.plan.violations.extend(self.staged_changes.iter().filter_map(|change| match change {
             LayoutChange::Leave(node) => Some(format!(
@@ -79,7 +79,7 @@ impl Cluster {
 
     /// Replaces the current layouts with this one, and gossips it.
     pub(super) fn apply_layout(&mut self, layout: Layout, now_ms: u64, out: &mut Vec<ClusterAction>) {
-        self.members.commit(self.actor(), layout);
+        self.members.layouts.commit(self.actor(), layout);
         self.has_member_changes = true;
         self.publish(now_ms, out);
         self.broadcast_members(out);

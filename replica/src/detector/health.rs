@@ -14,6 +14,7 @@ const SCALE_STEP_PERCENT: u64 = 25;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Health {
     last_tick_ms: Option<u64>,
+    /// The scale of failure detection timeouts: 100, or more after a stall.
     timeout_percent: u64,
 }
 
@@ -43,6 +44,7 @@ impl Health {
 
     /// The current scale of timeouts, in percent.
     pub(crate) fn timeout_percent(&self) -> u64 {
+        debug_assert!((100..=MAX_STRETCH_PERCENT).contains(&self.timeout_percent), "the scale stays within its limits");
         self.timeout_percent
     }
 }
@@ -59,10 +61,8 @@ mod tests {
         assert_eq!((health.tick(0), health.tick(HEARTBEAT_MS), health.timeout_percent()), (0, 0, 100));
         assert!(!health.has_stalled(HEARTBEAT_MS * 2) && health.has_stalled(HEARTBEAT_MS * 3));
         assert_eq!((health.tick(HEARTBEAT_MS * 4), health.timeout_percent()), (HEARTBEAT_MS * 2, 150));
-        assert_eq!(
-            (health.tick(HEARTBEAT_MS * 1_000), health.timeout_percent()),
-            (HEARTBEAT_MS * 995, MAX_STRETCH_PERCENT)
-        );
+        assert_eq!(health.tick(HEARTBEAT_MS * 1_000), HEARTBEAT_MS * 995);
+        assert_eq!(health.timeout_percent(), MAX_STRETCH_PERCENT);
         assert!(health.has_stalled(HEARTBEAT_MS * 1_000));
         assert!((1_001..1_020).all(|beat| health.tick(HEARTBEAT_MS * beat) == 0));
         assert!(health.timeout_percent() == 100 && !health.has_stalled(HEARTBEAT_MS * 1_020));

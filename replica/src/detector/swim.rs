@@ -88,6 +88,7 @@ impl Runtime<Process> for FocaOutput {
 /// The default failure detector, which uses the SWIM protocol.
 pub struct Swim {
     foca: SwimMachine,
+    /// A copy of foca's configuration, from which the next is made when the suspicion timeout changes.
     config: Config,
     watched_nodes: BTreeMap<NodeId, Incarnation>,
     /// The known processes that are not alive.
@@ -179,13 +180,11 @@ impl Detector for Swim {
         let incarnation = watched.remove(&own.node).filter(|listed| *listed > own.incarnation);
         let before = std::mem::replace(&mut self.watched_nodes, watched);
         let joined = self.watched_nodes.iter().filter(|(node, incarnation)| before.get(node) != Some(incarnation));
-        let joined: Vec<_> = joined
-            .map(|(node, incarnation)| Process { node: *node, incarnation: *incarnation, rejoin_count: 0 })
-            .collect();
+        let joined = joined.map(|(&node, &incarnation)| Member::alive(Process { node, incarnation, rejoin_count: 0 }));
         let is_gone = |node: &NodeId| before.contains_key(node) && !self.watched_nodes.contains_key(node);
         let known = self.foca.iter_membership_state().map(Member::id);
-        let gone: Vec<_> = known.filter(|it| is_gone(&it.node)).cloned().map(Member::down).collect();
-        let updates: Vec<_> = joined.into_iter().map(Member::alive).chain(gone).collect();
+        let gone = known.filter(|it| is_gone(&it.node)).cloned().map(Member::down);
+        let updates: Vec<_> = joined.chain(gone).collect();
         if let Some(incarnation) = incarnation {
             let next = Process { incarnation, rejoin_count: 0, ..own };
             self.run_foca(now_ms, out, |foca, output| foca.change_identity(next, output));
@@ -250,13 +249,7 @@ mod tests {
     }
 
     /// Advances time, delivering messages to the `up` nodes after 25 ms. Returns the number of messages.
-    fn run_with_incarnations(
-        nodes: &mut [Swim],
-        incarnations: [u32; 3],
-        up: &[usize],
-        from_ms: u64,
-        to_ms: u64,
-    ) -> usize {
+    fn run_as(nodes: &mut [Swim], incarnations: [u32; 3], up: &[usize], from_ms: u64, to_ms: u64) -> usize {
         let mut count = 0;
         let mut messages = Vec::<Word>::new();
         for now_ms in (from_ms..to_ms).step_by(25) {
@@ -276,7 +269,7 @@ mod tests {
     }
 
     fn run_for(nodes: &mut [Swim], up: &[usize], from_ms: u64, to_ms: u64) -> usize {
-        run_with_incarnations(nodes, [1; 3], up, from_ms, to_ms)
+        run_as(nodes, [1; 3], up, from_ms, to_ms)
     }
 
     #[test]
@@ -296,7 +289,7 @@ mod tests {
     fn node_with_a_new_incarnation_stays_alive_without_a_message_flood() {
         let mut nodes = three();
         let usual = run_for(&mut nodes, &[0, 1, 2], 0, 10_000);
-        let after = run_with_incarnations(&mut nodes, [7, 1, 1], &[0, 1, 2], 10_000, 20_000);
+        let after = run_as(&mut nodes, [7, 1, 1], &[0, 1, 2], 10_000, 20_000);
         assert!(after < 2 * usual, "{after} words, {usual} before");
         assert!((1..3).all(|at| nodes[at].opinion(node(1)) == Opinion::Alive));
     }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::digest::hash_of;
 use crate::id::{Actor, Dot, NodeId, PartitionId};
-use crate::layout::{Members, PartitionSet};
+use crate::layout::{Member, Members};
 use crate::placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Owners, Plan, Role, plan};
 
 /// The maximum number of replicas of a partition.
@@ -70,7 +70,7 @@ impl Layouts {
     }
 
     /// Replaces the current layouts with this one.
-    pub(super) fn commit(&mut self, actor: Actor, layout: Layout) {
+    pub(crate) fn commit(&mut self, actor: Actor, layout: Layout) {
         let mut context = self.0.context().clone();
         let dot = Dot { actor, counter: context.max(&actor).saturating_add(1) };
         context.insert(dot);
@@ -192,13 +192,9 @@ pub(crate) fn propose(members: &Members, staged: &[Change]) -> Result<Proposal, 
     if roles.is_empty() {
         return Err(Refused::NobodyLeft);
     }
-    let remaining = members.current().filter(|(node, _)| !removed.contains(node));
-    let holders: Vec<&PartitionSet> = remaining.map(|(_, member)| &member.filled).collect();
-    let is_held = |partition: &PartitionId| holders.iter().any(|filled| filled.contains(*partition));
-    let gone = members.current().filter(|(node, _)| removed.contains(node));
-    let gone: Vec<&PartitionSet> = gone.map(|(_, member)| &member.filled).collect();
-    let is_lost = |it: &PartitionId| !is_held(it) && gone.iter().any(|filled| filled.contains(*it));
-    let lost = PartitionId::all().filter(is_lost).count();
+    let (gone, remaining): (Vec<_>, Vec<_>) = members.current().partition(|(node, _)| removed.contains(node));
+    let holds = |nodes: &[(&NodeId, &Member)], it: PartitionId| nodes.iter().any(|(_, own)| own.filled.contains(it));
+    let lost = PartitionId::all().filter(|it| holds(&gone, *it) && !holds(&remaining, *it)).count();
     if lost > 0 && staged.iter().any(|change| matches!(change, Change::Remove(_))) {
         return Err(Refused::NobodyHolds(lost));
     }
@@ -213,16 +209,8 @@ pub(crate) fn propose(members: &Members, staged: &[Change]) -> Result<Proposal, 
 /// The automatic layout for these roles that needs the fewest moves.
 pub(crate) fn equal_shares(members: &Members, roles: BTreeMap<NodeId, Role>, replicas: u8) -> (Layout, Plan) {
     let plan = plan(&roles, replicas, &members.targets());
-    (
-        Layout {
-            replicas,
-            roles,
-            role_versions: [(AUTO_MARKER, 0)].into(),
-            owners: plan.owners.clone(),
-            ..merged_layout(members)
-        },
-        plan,
-    )
+    let role_versions = [(AUTO_MARKER, 0)].into();
+    (Layout { replicas, roles, role_versions, owners: plan.owners.clone(), ..merged_layout(members) }, plan)
 }
 
 /// Merges sibling layouts into one; with no layout, every member gets the default role. A replacement node inherits its
@@ -230,10 +218,9 @@ pub(crate) fn equal_shares(members: &Members, roles: BTreeMap<NodeId, Role>, rep
 pub(super) fn merged_layout(members: &Members) -> Layout {
     let layouts: Vec<&Layout> = members.layouts.iter().map(|(_, layout)| layout).collect();
     let Some((first, others)) = layouts.split_first() else {
-        let roles = members.current().map(|(node, _)| (*node, Role::default())).collect();
         return Layout {
             replicas: members.replicas,
-            roles,
+            roles: members.current().map(|(node, _)| (*node, Role::default())).collect(),
             role_versions: BTreeMap::new(),
             replicas_version: 0,
             removed: BTreeSet::new(),
@@ -293,11 +280,9 @@ pub(crate) fn check_change(change: &Change, members: &Members, alive: &BTreeSet<
     let is_removed = |node: &NodeId| members.layouts.iter().any(|(_, layout)| layout.removed.contains(node));
     match change {
         Change::Role(node, _) | Change::Leave(node) if is_removed(node) => Err(Refused::Removed(*node)),
-        Change::Role(_, role) if role.capacity == 0 || role.capacity > MAX_CAPACITY => {
-            Err(Refused::Capacity(role.capacity))
-        }
-        Change::Role(_, role) if role.zone.is_empty() || role.zone.len() > MAX_ZONE_BYTES => {
-            Err(Refused::Zone(role.zone.clone()))
+        Change::Role(_, role) if !(1..=MAX_CAPACITY).contains(&role.capacity) => Err(Refused::Capacity(role.capacity)),
+        Change::Role(_, Role { zone, .. }) if !(1..=MAX_ZONE_BYTES).contains(&zone.len()) => {
+            Err(Refused::Zone(zone.clone()))
         }
         Change::Remove(node) if alive.contains(node) => Err(Refused::StillThere(*node)),
         Change::Replicas(replicas) if !(1..=MAX_REPLICAS).contains(replicas) => Err(Refused::Replicas(*replicas)),
@@ -330,7 +315,7 @@ mod tests {
         let nodes: BTreeMap<_, _> = (1..=5).map(|n| (node(n), member())).collect();
         let mut members = Members::new(3, nodes);
         let first = propose(&members, &[]).expect("a plan");
-        members.commit(Actor { node: node(1), incarnation: Incarnation(1) }, first.layout);
+        members.layouts.commit(Actor { node: node(1), incarnation: Incarnation(1) }, first.layout);
         members.nodes.insert(node(6), Member { replaces: [node(3)].into(), ..member() });
         let again = propose(&members, &[]).expect("a plan");
         assert_eq!(again.plan.moves.len(), 0);

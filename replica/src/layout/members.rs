@@ -6,13 +6,15 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::digest::{hash_of, mix};
-use crate::id::{Actor, ClusterId, Incarnation, NodeId, PARTITIONS, PartitionId};
+use crate::id::{ClusterId, Incarnation, NodeId, PARTITIONS, PartitionId};
 use crate::layout::Replicas;
 use crate::layout::decided::{self, Layout, Layouts};
 use crate::placement::{Owners, Role, rendezvous_score};
 
 /// The number of replicas of each partition in a new cluster.
 pub const DEFAULT_REPLICAS: u8 = 3;
+
+const _: () = assert!(PARTITIONS.is_multiple_of(64), "a set of partitions fills whole words");
 
 /// A set of partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,10 +132,8 @@ impl Members {
     #[must_use]
     pub fn alone(self, node: NodeId, cluster: ClusterId) -> Self {
         let own = self.nodes.into_iter().filter(|(it, _)| *it == node);
-        let nodes = own.map(|(node, own)| {
-            let (filled, lost) = (PartitionSet::all(), PartitionSet::none());
-            (node, Member { filled, lost, replaces: BTreeSet::new(), ..own })
-        });
+        let whole = |own: Member| Member { filled: PartitionSet::all(), lost: PartitionSet::none(), ..own };
+        let nodes = own.map(|(node, own)| (node, Member { replaces: BTreeSet::new(), ..whole(own) }));
         Self { cluster, ..Self::new(self.replicas, nodes.collect()) }
     }
 
@@ -183,10 +183,8 @@ impl Members {
         let lost: Vec<NodeId> = ranked.iter().filter(is_rebuilding).copied().collect();
         let of = |owners: Vec<NodeId>| {
             let wanted = owners.len().min(current.len());
-            let mut successors: Vec<NodeId> = owners.into_iter().filter_map(|node| self.successor(node)).collect();
-            let mut seen = BTreeSet::new();
-            successors.retain(|node| current.contains(node) && seen.insert(*node));
-            (successors, wanted)
+            let successors = owners.into_iter().filter_map(|node| self.successor(node));
+            (distinct(successors.filter(|node| current.contains(node))), wanted)
         };
         let mut targets: Vec<(Vec<NodeId>, usize)> =
             self.layouts.iter().map(|(_, layout)| of(layout.owners.of(partition))).collect();
@@ -244,11 +242,6 @@ impl Members {
         })
     }
 
-    /// Commits a layout in place of the current ones.
-    pub(crate) fn commit(&mut self, actor: Actor, layout: Layout) {
-        self.layouts.commit(actor, layout);
-    }
-
     /// Returns the version of the list, which grows with every change of an entry and with every commit.
     #[must_use]
     pub fn version(&self) -> u64 {
@@ -263,15 +256,12 @@ impl Members {
         let joins = self.cluster != other.cluster && other.cluster.0.is_some();
         if joins {
             // A joining node adopts the cluster's initial number of replicas.
-            (self.cluster, self.replicas) = (other.cluster, other.replicas);
+            self.replicas = other.replicas;
+            self.cluster = other.cluster;
         }
         let mut changed = self.layouts.merge(&other.layouts) || joins;
         for (node, theirs) in &other.nodes {
-            let newer = self
-                .nodes
-                .get(node)
-                .is_none_or(|ours| (ours.incarnation, ours.version) < (theirs.incarnation, theirs.version));
-            if newer {
+            if self.nodes.get(node).is_none_or(|ours| theirs.is_newer_than(ours)) {
                 self.nodes.insert(*node, theirs.clone());
                 changed = true;
             }
@@ -315,7 +305,18 @@ pub(super) fn ranked(nodes: &[NodeId], partition: PartitionId) -> Vec<NodeId> {
     order.into_iter().map(|(_, node)| node).collect()
 }
 
+/// The nodes in their order, each only once.
+pub(super) fn distinct(nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
+    let mut seen = BTreeSet::new();
+    nodes.filter(|node| seen.insert(*node)).collect()
+}
+
 impl Member {
+    /// Returns whether this entry supersedes another of the same node.
+    pub(crate) fn is_newer_than(&self, other: &Self) -> bool {
+        (self.incarnation, self.version) > (other.incarnation, other.version)
+    }
+
     /// Creates the entry of a starting node.
     #[must_use]
     pub fn starting(

@@ -15,7 +15,7 @@ use crate::quorum::{Locality, Nodes, Route};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Zones {
     /// The zones that nodes have declared. They take precedence over the roles in a layout.
-    pub(super) declared_by_node: Arc<BTreeMap<NodeId, String>>,
+    declared_by_node: Arc<BTreeMap<NodeId, String>>,
     /// The zone of each current member.
     zone_by_node: Arc<BTreeMap<NodeId, Arc<str>>>,
     /// Each partition's replicas for [`Locality::Zone`]; `None` if all members are in one zone.
@@ -27,12 +27,10 @@ impl Replicas {
     fn within_zone(&self, zone: &Arc<str>, is_in: impl Fn(&NodeId) -> bool) -> Self {
         let of = |nodes: &Vec<NodeId>| nodes.iter().copied().filter(&is_in).collect::<Vec<_>>();
         let layout_quorums = self.layout_quorums.iter().map(|layout| {
-            let (quorum, targets) = (of(&layout.serving_owners), of(&layout.target_owners));
-            LayoutQuorum {
-                lost_copies: layout.lost_copies.min(targets.len().saturating_sub(quorum.len())),
-                serving_owners: quorum,
-                target_owners: targets,
-            }
+            let serving_owners = of(&layout.serving_owners);
+            let target_owners = of(&layout.target_owners);
+            let lost_copies = layout.lost_copies.min(target_owners.len().saturating_sub(serving_owners.len()));
+            LayoutQuorum { serving_owners, target_owners, lost_copies }
         });
         Self {
             serving: of(&self.serving),
@@ -72,11 +70,8 @@ impl View {
 
     fn nearest_replicas(&self, all: &Arc<Replicas>) -> Arc<Replicas> {
         let live = || all.serving.iter().filter(|node| self.alive.contains(node));
-        match live()
-            .find(|node| !self.is_remote(**node))
-            .or(live().next())
-            .and_then(|node| self.zones.zone_by_node.get(node))
-        {
+        let nearest = live().find(|node| !self.is_remote(**node)).or(live().next());
+        match nearest.and_then(|node| self.zones.zone_by_node.get(node)) {
             Some(zone) => Arc::new(all.within_zone(zone, |node| self.zone(*node) == &**zone)),
             None => Arc::clone(all),
         }

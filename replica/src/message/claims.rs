@@ -32,6 +32,7 @@ impl Limit for LastEvent {
 /// The latest plausible incarnation of each member. That of a node with a wrong clock is accepted once it is in the
 /// member list.
 pub(crate) struct IncarnationLimit<'r> {
+    /// The latest incarnation that can have started by now.
     wall_clock_limit: Incarnation,
     roster: &'r Roster,
 }
@@ -82,14 +83,7 @@ pub(crate) trait Limit {
 impl Write {
     /// Returns whether the write replaces events beyond the limit.
     pub(crate) fn exceeds(&self, limit: &impl Limit) -> bool {
-        match self {
-            Write::PutObserved(_, _, observed)
-            | Write::PutIfCurrent(_, _, observed)
-            | Write::RemoveObserved(_, observed) => {
-                limit.is_before_context(&observed.context) || limit.is_before_some_of(&observed.seen)
-            }
-            _ => false,
-        }
+        self.observed().is_some_and(|it| limit.is_before_context(&it.context) || limit.is_before_some_of(&it.seen))
     }
 }
 

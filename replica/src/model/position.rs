@@ -92,7 +92,11 @@ impl Position {
                 steps.push(rest.get(full).map_or(0x80, |byte| byte + (u8::MAX - byte).div_ceil(2)));
             }
         }
-        Self::unique(steps, dot)
+        let position = Self::unique(steps, dot);
+        debug_assert!(low < position.0.as_slice(), "a position sorts after its predecessor");
+        // There may be no room below a name that ends in 0, which no position does.
+        debug_assert!(position.0.as_slice() < high || high.ends_with(&[0]), "a position sorts before its successor");
+        position
     }
 
     /// Converts the position to its cell name.
@@ -158,10 +162,7 @@ mod tests {
             let counter = at % (1 << 40) + 1;
             let (x, y) = (Position::only(&dot(1, counter)), Position::only(&dot(2, counter)));
             let (low, high) = if x < y { (x, y) } else { (y, x) };
-            let (x, y) = (
-                Position::between(&low.clone().into_name(), &high.clone().into_name(), &dot(1, counter + 1)),
-                Position::between(&low.clone().into_name(), &high.clone().into_name(), &dot(2, counter + 1)),
-            );
+            let [x, y] = [1, 2].map(|author| Position::between(&low.0, &high.0, &dot(author, counter + 1)));
             low < high && x != y && low < x && x < high && low < y && y < high
         }
     }

@@ -110,20 +110,18 @@ pub(crate) fn pack_meta(meta: &Meta, actors: &mut ActorTable) -> Vec<u8> {
 
 pub(crate) fn unpack_meta(bytes: &[u8], actors: &ActorTable) -> Result<Meta, StoreError> {
     let mut unpacker = open(bytes, actors)?;
-    let (clock, residual) = (unpacker.context()?, unpacker.context()?);
-    let (minted, live_keys, hint_bytes) = (unpacker.number()?, unpacker.number()?, unpacker.number()?);
-    let mut namespaced = KeysByNamespace::default();
-    while !unpacker.is_at_end() && namespaced.0.len() + 1 < Namespace::COUNT {
-        namespaced.0.push(unpacker.number()?);
+    let mut meta = Meta {
+        clock: unpacker.context()?,
+        residual: unpacker.context()?,
+        minted_events: unpacker.number()?,
+        live_keys: unpacker.number()?,
+        hint_bytes: unpacker.number()?,
+        keys_by_namespace: KeysByNamespace::default(),
+    };
+    while !unpacker.is_at_end() && meta.keys_by_namespace.0.len() + 1 < Namespace::COUNT {
+        meta.keys_by_namespace.0.push(unpacker.number()?);
     }
-    unpacker.end().map(|()| Meta {
-        clock,
-        residual,
-        minted_events: minted,
-        live_keys,
-        keys_by_namespace: namespaced,
-        hint_bytes,
-    })
+    unpacker.end().map(|()| meta)
 }
 
 /// The approximate size of a cell in a message.

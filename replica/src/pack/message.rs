@@ -37,7 +37,7 @@ fn with_actor_table(write: impl FnOnce(&mut Packer<'_>)) -> Vec<u8> {
     let mut head = Packer::new(&mut no_actors, Vec::with_capacity(body.len() + 24 * table.actors().len() + 8));
     head.number(table.actors().len() as u64);
     for actor in table.actors() {
-        actor.node.0.as_bytes().iter().for_each(|byte| head.byte(*byte));
+        head.array(actor.node.0.into_bytes());
         head.number(actor.incarnation.0.into());
     }
     let mut bytes = head.into_bytes();
@@ -50,16 +50,12 @@ fn read<T>(bytes: &[u8], body: impl FnOnce(&mut Unpacker<'_>) -> Result<T, Store
     let mut head = Unpacker::new(&no_actors, bytes);
     let mut actors = Vec::new();
     for _ in 0..head.count()? {
-        let mut node = [0; 16];
-        for byte in &mut node {
-            *byte = head.byte()?;
-        }
+        let node = NodeId(uuid::Uuid::from_bytes(head.array()?));
         let incarnation = u32::try_from(head.number()?).map_err(|_| damaged("an incarnation is too large"))?;
-        actors.push(Actor { node: NodeId(uuid::Uuid::from_bytes(node)), incarnation: Incarnation(incarnation) });
+        actors.push(Actor { node, incarnation: Incarnation(incarnation) });
     }
-    let count = actors.len();
     let table = ActorTable::from_actors(actors);
-    if table.has_duplicates(count) {
+    if table.has_duplicates() {
         return Err(damaged("duplicate actor in the actor table"));
     }
     let mut unpacker = Unpacker::new(&table, head.remaining);
@@ -114,12 +110,13 @@ fn write_key(packer: &mut Packer<'_>, key: &KeyState) {
         packer.number(key.events.len() as u64);
         for (dot, place) in &key.events {
             packer.dot(dot);
-            write_place(packer, place, key);
+            write_place(packer, place, Some(key));
         }
     }
 }
 
-fn write_place(packer: &mut Packer<'_>, place: &Place, key: &KeyState) {
+/// Writes a place. A cell of `key` is given by its index.
+fn write_place(packer: &mut Packer<'_>, place: &Place, key: Option<&KeyState>) {
     match place {
         Place::Partition => packer.byte(0),
         Place::Key(name) => {
@@ -127,8 +124,8 @@ fn write_place(packer: &mut Packer<'_>, place: &Place, key: &KeyState) {
             packer.bytes(name);
         }
         Place::Cell(name, id) => {
-            let position = key.cells.iter().position(|(cell, _)| cell == id).filter(|_| *name == key.key.0);
-            if let Some(position) = position {
+            let listed = key.filter(|key| key.key.0 == *name);
+            if let Some(position) = listed.and_then(|key| key.cells.iter().position(|(cell, _)| cell == id)) {
                 packer.byte(3);
                 return packer.number(position as u64);
             }
@@ -163,23 +160,23 @@ fn read_key(unpacker: &mut Unpacker<'_>) -> Result<KeyState, StoreError> {
         }
     } else {
         for _ in 0..unpacker.count()? {
-            let event = (unpacker.dot()?, read_place(unpacker, &state)?);
+            let event = (unpacker.dot()?, read_place(unpacker, Some(&state))?);
             state.events.push(event);
         }
     }
     Ok(state)
 }
 
-fn read_place(unpacker: &mut Unpacker<'_>, key: &KeyState) -> Result<Place, StoreError> {
+fn read_place(unpacker: &mut Unpacker<'_>, key: Option<&KeyState>) -> Result<Place, StoreError> {
     match unpacker.byte()? {
         0 => Ok(Place::Partition),
         1 => Ok(Place::Key(unpacker.bytes()?)),
         2 => Ok(Place::Cell(unpacker.bytes()?, read_cell_id(unpacker)?)),
         3 => {
             let position = usize::try_from(unpacker.number()?).ok();
-            let cell = position.and_then(|position| key.cells.get(position));
-            let (id, _) = cell.ok_or_else(|| damaged("an event refers to a missing cell"))?;
-            Ok(Place::Cell(key.key.0.clone(), id.clone()))
+            let cell = key.zip(position).and_then(|(key, position)| Some((&key.key, &key.cells.get(position)?.0)));
+            let (name, id) = cell.ok_or_else(|| damaged("an event refers to a missing cell"))?;
+            Ok(Place::Cell(name.0.clone(), id.clone()))
         }
         _ => Err(damaged("invalid place tag")),
     }
@@ -195,23 +192,18 @@ fn write_cursor(packer: &mut Packer<'_>, cursor: Option<&Cursor>) {
 }
 
 fn read_cursor(unpacker: &mut Unpacker<'_>) -> Result<Option<Cursor>, StoreError> {
-    let tag = unpacker.byte()?;
-    match tag {
+    match unpacker.byte()? {
         0 => Ok(None),
-        1 | 2 => {
-            let key = ByteString(unpacker.bytes()?);
-            let cell = if tag == 2 { Some(read_cell_id(unpacker)?) } else { None };
-            Ok(Some(Cursor { key, cell }))
-        }
+        1 => Ok(Some(Cursor { key: ByteString(unpacker.bytes()?), cell: None })),
+        2 => Ok(Some(Cursor { key: ByteString(unpacker.bytes()?), cell: Some(read_cell_id(unpacker)?) })),
         _ => Err(damaged("invalid cursor tag")),
     }
 }
 
 fn read_keys(unpacker: &mut Unpacker<'_>) -> Result<Vec<KeyState>, StoreError> {
-    let count = unpacker.count()?;
     let mut parts = 0;
     let mut keys = Vec::new();
-    for _ in 0..count {
+    for _ in 0..unpacker.count()? {
         let key = read_key(unpacker)?;
         // In memory a cell or a key takes much more than in the message.
         parts += 1 + key.cells.len() + key.events.len();
@@ -240,7 +232,9 @@ impl<'de> Deserialize<'de> for MissingKeys {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let bytes: serde_bytes::ByteBuf = Deserialize::deserialize(deserializer)?;
         let missing = read(&bytes, |unpacker| {
-            let (clock, residual, asked_with) = (unpacker.context()?, unpacker.context()?, unpacker.context()?);
+            let clock = unpacker.context()?;
+            let residual = unpacker.context()?;
+            let asked_with = unpacker.context()?;
             let more = match unpacker.byte()? {
                 byte @ (0 | 1) => byte == 1,
                 _ => return Err(damaged("invalid continuation flag")),
@@ -262,32 +256,25 @@ impl Serialize for StreamedRange {
             self.keys.iter().for_each(|key| write_key(packer, key));
             packer.number(self.noted.len() as u64);
             for (place, residual) in &self.noted {
-                write_place(packer, place, &NO_KEY);
+                write_place(packer, place, None);
                 packer.context(residual);
             }
         }))
     }
 }
 
-/// A key without cells, so that no place is encoded as an index into them.
-static NO_KEY: std::sync::LazyLock<KeyState> = std::sync::LazyLock::new(|| KeyState {
-    key: ByteString(Vec::new()),
-    residual: Residual::default(),
-    cells: Vec::new(),
-    whole: false,
-    events: Vec::new(),
-});
-
 impl<'de> Deserialize<'de> for StreamedRange {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let bytes: serde_bytes::ByteBuf = Deserialize::deserialize(deserializer)?;
         let range = read(&bytes, |unpacker| {
-            let (clock, residual) = (unpacker.context()?, unpacker.context()?);
-            let (after, upto) = (read_cursor(unpacker)?, read_cursor(unpacker)?);
+            let clock = unpacker.context()?;
+            let residual = unpacker.context()?;
+            let after = read_cursor(unpacker)?;
+            let upto = read_cursor(unpacker)?;
             let keys = read_keys(unpacker)?;
             let mut noted = Vec::new();
             for _ in 0..unpacker.count()? {
-                noted.push((read_place(unpacker, &NO_KEY)?, unpacker.context()?));
+                noted.push((read_place(unpacker, None)?, unpacker.context()?));
             }
             Ok(StreamedRange { after, upto, keys, clock, residual, noted })
         });

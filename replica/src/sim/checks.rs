@@ -30,22 +30,18 @@ struct FinalCell<'a> {
     owners_clock: &'a Context,
     expected_live: &'a BTreeMap<Dot, Entry>,
     actual: &'a CellState,
+    /// Whether the owner has a record of the cell, even an empty one.
+    is_stored: bool,
 }
 
 impl World<'_> {
     /// Returns the first violation in the final state, if any.
     pub(super) fn final_violation(&mut self) -> Option<String> {
-        let contents = match self.contents_of_owners() {
-            Ok(contents) => contents,
+        let contents: Vec<_> = match self.converged_owners() {
+            Ok(owners) => owners.into_iter().map(|n| self.contents(n)).collect(),
             Err(why) => return Some(why),
         };
         self.oracle.judge(&contents).or_else(|| self.clients.judge(&contents))
-    }
-
-    fn contents_of_owners(&self) -> Result<Vec<Contents>, String> {
-        let owners = self.final_owners()?;
-        self.check_converged(&owners)?;
-        Ok(owners.into_iter().map(|n| self.contents(n)).collect())
     }
 
     pub(super) fn contents(&self, n: usize) -> Contents {
@@ -56,42 +52,27 @@ impl World<'_> {
 }
 
 impl Oracle {
-    /// Checks that a read returned only entries that were written.
-    pub fn shown(&mut self, cells: &[(CellId, CellState)]) {
-        self.check_written(cells);
-    }
-
     /// Checks the owners' contents after convergence, and returns the run's first violation, if any.
     pub fn judge(&mut self, owners: &[Contents]) -> Option<String> {
-        if self.violation.is_none()
-            && let Err(why) = self.compare(owners)
-        {
-            self.violation = Some(why);
-        }
+        self.violation = self.violation.take().or_else(|| self.compare(owners).err());
         self.violation.clone()
     }
 
     fn compare(&self, owners: &[Contents]) -> Result<(), String> {
         let Some(first) = owners.first() else { return Err("no owner is left".to_owned()) };
         Self::check_clocks(owners)?;
-        let known = &first.clock.minus(&self.filled_gaps);
-        self.check_known(known)?;
+        let owners_clock = &first.clock.minus(&self.filled_gaps);
+        self.check_known(owners_clock)?;
         for place in &self.places() {
-            let expected = &self.must_be_live(place, known);
+            let expected_live = &self.must_be_live(place, owners_clock);
+            let key = String::from_utf8_lossy(&place.0);
             for (index, owner) in owners.iter().enumerate() {
-                let state = &owner.cells.get(place).cloned().unwrap_or_default();
-                let cell =
-                    FinalCell { oracle: self, place, owners_clock: known, expected_live: expected, actual: state };
-                let checks = [
-                    FinalCell::check_lost,
-                    FinalCell::check_resurrected,
-                    FinalCell::check_counted,
-                    FinalCell::check_cleared,
-                ];
-                let wrong = checks.into_iter().try_for_each(|check| check(&cell));
-                wrong.map_err(|why| {
-                    format!("owner {index}: {why} in {} {:?}", String::from_utf8_lossy(&place.0), place.1)
-                })?;
+                let actual = &owner.cells.get(place).cloned().unwrap_or_default();
+                let is_stored = owner.cells.contains_key(place);
+                let cell = FinalCell { oracle: self, place, owners_clock, expected_live, actual, is_stored };
+                let entries = cell.check_lost().and(cell.check_resurrected());
+                let checked = entries.and(cell.check_counted()).and(cell.check_cleared());
+                checked.map_err(|why| format!("owner {index}: {why} in {key} {:?}", place.1))?;
             }
         }
         Ok(())

@@ -12,19 +12,6 @@ pub(super) const RECONNECT_MS: u64 = 200;
 /// The minimum interval between liveness updates for a connection.
 const KEEPALIVE_MS: u64 = 100;
 
-/// Two nodes under one id.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Twins {
-    original: usize,
-    copy: usize,
-}
-
-impl Twins {
-    fn contains(&self, n: usize) -> bool {
-        n == self.original || n == self.copy
-    }
-}
-
 /// A connection that one node has dialled to another.
 #[derive(Debug)]
 pub(super) struct Connection {
@@ -55,49 +42,44 @@ impl World<'_> {
                 self.start_copy(original);
             }
         }
-        let next = self.rng.between(1_000, 6_000);
-        self.schedule(self.now_ms + next, SimEvent::Copy);
+        self.schedule_in(1_000..6_000, SimEvent::Copy);
     }
 
     fn start_copy(&mut self, original: usize) {
         self.count(Fault::Copied);
         self.quorum_check.disable();
-        let node = &self.nodes[original];
         let copy = self.nodes.len();
-        let id = node.id;
-        let incarnation = node.incarnation;
-        let members = node.saved_members.clone();
-        let mut disk = Disk::default();
-        disk.restore(node.disk.durable().clone());
+        self.twins = Some([original, copy]);
+        self.add_machine(self.nodes[original].id, self.nodes[original].saved_members.clone());
+        self.nodes[copy].incarnation = self.nodes[original].incarnation;
+        self.nodes[copy].disk = Disk::holding(self.nodes[original].disk.durable().clone());
+        self.nodes[copy].is_restored = true;
         self.nodes[original].is_restored = true;
-        self.twins = Some(Twins { original, copy });
-        self.add_machine(id, members);
-        let node = &mut self.nodes[copy];
-        (node.incarnation, node.disk, node.is_restored) = (incarnation, disk, true);
         if self.rng.percent(30) {
             // It was copied to replace its machine.
             self.crash(original);
         }
         self.start(copy);
-        let seen_after_ms = self.rng.between(300, 9_000);
-        self.schedule(self.now_ms + seen_after_ms, SimEvent::StopTwin);
+        self.schedule_in(300..9_000, SimEvent::StopTwin);
     }
 
     /// Shuts down one of the two copies permanently.
     pub(super) fn stop_twin(&mut self) {
-        let Some(twins) = self.twins.take() else { return };
-        let victim = if self.rng.percent(50) { twins.original } else { twins.copy };
+        let Some([original, copy]) = self.twins.take() else { return };
+        let victim = if self.rng.percent(50) { original } else { copy };
         self.crash(victim);
         let elsewhere = self.durable_union(|other| other != victim);
         self.oracle.gave_up(&self.durable_clock(victim).minus(&elsewhere));
         let node = &mut self.nodes[victim];
-        (node.is_decommissioned, node.id) = (true, placeholder_id(victim));
+        node.is_decommissioned = true;
+        // A placeholder, so that the id resolves to the other machine.
+        node.id = NodeId(uuid::Uuid::from_u128(victim as u128));
         node.disk = Disk::default();
     }
 
     /// Checks that no other machine mints as this machine's actor.
     pub(super) fn check_unique_actor(&mut self, n: usize) {
-        let actor = Actor { node: self.nodes[n].id, incarnation: self.nodes[n].incarnation };
+        let actor = self.nodes[n].actor();
         let by = *self.actor_machines.entry(actor).or_insert(n);
         if by != n {
             self.violation = Some(format!("the machines {by} and {n} both mint as {actor}"));
@@ -109,8 +91,7 @@ impl World<'_> {
         if !self.plan.copies {
             return self.nodes.iter().position(|node| node.id == to);
         }
-        let (_, cluster) = self.nodes[from].process.as_ref()?;
-        let listed = cluster.view().members.nodes.get(&to)?.peer_address;
+        let listed = self.nodes[from].view()?.members.nodes.get(&to)?.peer_address;
         let known = self.nodes[from].connected_peers.address(to, self.now_ms).unwrap_or(listed);
         // Two nodes that know only each other's dead addresses cannot reconnect without an operator's `--join`.
         let has_operator_help = self.now_ms > self.plan.troubled_ms;
@@ -125,7 +106,7 @@ impl World<'_> {
     }
 
     pub(super) fn is_twin(&self, n: usize) -> bool {
-        self.twins.is_some_and(|twins| twins.contains(n))
+        self.twins.is_some_and(|twins| twins.contains(&n))
     }
 
     /// Returns whether a connection exists or can be opened. A node that is refused for too long exits.
@@ -184,23 +165,13 @@ impl World<'_> {
 
     /// A node has stopped: some of the others notice at once.
     pub(super) fn hang_up_all(&mut self, from: usize) {
+        let sender = self.nodes[from].id;
         for to in 0..self.nodes.len() {
-            if self.rng.percent(70) {
-                self.hang_up(from, to);
+            if self.rng.percent(70)
+                && let Some(connection) = self.connections.open.remove(&(from, to))
+            {
+                self.nodes[to].connected_peers.ended(sender, connection.id);
             }
         }
     }
-
-    /// A connection has ended, and the other end has noticed.
-    fn hang_up(&mut self, from: usize, to: usize) {
-        let sender = self.nodes[from].id;
-        if let Some(connection) = self.connections.open.remove(&(from, to)) {
-            self.nodes[to].connected_peers.ended(sender, connection.id);
-        }
-    }
-}
-
-/// The id of a machine that is turned off.
-fn placeholder_id(n: usize) -> NodeId {
-    NodeId(uuid::Uuid::from_u128(n as u128))
 }

@@ -10,6 +10,7 @@ use crate::{Batch, BatchSeq, MemoryStore};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
+    /// The records that the node reads: the durable ones, with the unsynced batches applied.
     pub(crate) visible: MemoryStore,
     durable: MemoryStore,
     unsynced: VecDeque<Batch>,
@@ -20,8 +21,12 @@ pub(crate) struct Disk {
 impl Disk {
     /// Creates an empty disk whose store removes large keys by prefix, or one by one.
     pub(crate) fn new(removes_prefixes: bool) -> Self {
-        let store = if removes_prefixes { MemoryStore::with_prefix_removal() } else { MemoryStore::new() };
-        Self { visible: store.clone(), durable: store, ..Self::default() }
+        Self::holding(if removes_prefixes { MemoryStore::with_prefix_removal() } else { MemoryStore::new() })
+    }
+
+    /// Creates a disk on which these records are durable.
+    pub(crate) fn holding(records: MemoryStore) -> Self {
+        Self { visible: records.clone(), durable: records, ..Self::default() }
     }
 
     pub(crate) fn write(&mut self, batch: Batch) {
@@ -35,14 +40,9 @@ impl Disk {
 
     /// Takes the space for one batch, and returns whether there was any.
     pub(crate) fn reserve_batch(&mut self) -> bool {
-        match &mut self.batches_until_full {
-            Some(0) => false,
-            Some(room) => {
-                *room -= 1;
-                true
-            }
-            None => true,
-        }
+        let has_room = self.batches_until_full != Some(0);
+        self.batches_until_full = self.batches_until_full.map(|room| room.saturating_sub(1));
+        has_room
     }
 
     /// Syncs batches up to `upto`, and returns whether all of them fit.
@@ -64,7 +64,6 @@ impl Disk {
         for batch in self.unsynced.drain(..).take(kept) {
             self.durable.apply(&batch);
         }
-        self.unsynced.clear();
         self.visible = self.durable.clone();
     }
 
@@ -92,10 +91,5 @@ impl Disk {
         let batch = Batch { seq: BatchSeq::default(), edits };
         self.visible.apply(&batch);
         self.durable.apply(&batch);
-    }
-
-    /// The disk is replaced by an older copy of it.
-    pub(crate) fn restore(&mut self, copy: MemoryStore) {
-        *self = Self { visible: copy.clone(), durable: copy, ..Self::default() };
     }
 }

@@ -2,6 +2,7 @@
 
 use uuid::Uuid;
 
+use crate::sim::disk::Disk;
 use crate::sim::{Node, SimEvent, World, partition};
 use crate::{Actor, BatchSeq, Context, Core, Event, Incarnation, NodeId, Settings};
 
@@ -166,8 +167,7 @@ impl World<'_> {
     }
 
     fn schedule_recovery(&mut self, n: usize) {
-        let after_ms = self.rng.between(300, 4_000);
-        self.schedule(self.now_ms + after_ms, SimEvent::ClearFaults { node: n });
+        self.schedule_in(300..4_000, SimEvent::ClearFaults(n));
     }
 
     pub(super) fn netsplit(&mut self, nodes: Vec<usize>) {
@@ -222,9 +222,11 @@ impl World<'_> {
         self.crash(n);
         let node = &mut self.nodes[n];
         node.id = NodeId(Uuid::from_u128(node.id.0.as_u128() + (1 << 32)));
-        (node.incarnation, node.saved_members) = (Incarnation(0), crate::sim::unjoined_members());
-        node.disk.restore(crate::MemoryStore::default());
-        (node.is_restored, node.backup) = (true, None);
+        node.incarnation = Incarnation(0);
+        node.saved_members = crate::sim::unjoined_members();
+        node.disk = Disk::default();
+        node.is_restored = true;
+        node.backup = None;
     }
 
     /// Restarts the node with an old or empty disk, unless that would lose the only durable copy of an event, which no
@@ -236,8 +238,7 @@ impl World<'_> {
         self.count(Fault::Restore);
         self.quorum_check.disable();
         self.crash(n);
-        let copy = self.nodes[n].backup.take().unwrap_or_default();
-        self.nodes[n].disk.restore(copy);
+        self.nodes[n].disk = Disk::holding(self.nodes[n].backup.take().unwrap_or_default());
         self.nodes[n].is_restored = true;
     }
 
@@ -252,9 +253,7 @@ impl World<'_> {
     /// Loses a record at one owner while all owners agree, and starts a scrub. A read or write before the scrub would
     /// unavoidably take a silent loss for a removal.
     pub(super) fn corrupt_record(&mut self) {
-        let Some((_, cluster)) = &self.nodes[0].process else { return };
-        let owners = cluster.view().replicas(partition()).serving.clone();
-        let owners: Vec<usize> = (0..self.nodes.len()).filter(|n| owners.contains(&self.nodes[*n].id)).collect();
+        let Some(owners) = self.nodes[0].view().map(|view| self.owners_in(view)) else { return };
         let victim = owners[self.rng.below(owners.len())];
         let contents: Vec<_> = owners.iter().map(|n| self.contents(*n)).collect();
         if contents.iter().any(|other| *other != contents[0]) {

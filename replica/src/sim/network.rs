@@ -79,7 +79,8 @@ impl World<'_> {
             return self.count(Fault::Loss);
         }
         // No transport duplicates a forwarded request: it travels on one connection.
-        let can_duplicate = !matches!(&packet, Packet::Core(message) if matches!(**message, Message::Forward(..) | Message::ForwardWrite(..)));
+        let is_forward = |message: &Message| matches!(message, Message::Forward(..) | Message::ForwardWrite(..));
+        let can_duplicate = !matches!(&packet, Packet::Core(message) if is_forward(message));
         let doubled = can_duplicate && self.rng.percent(self.network.loss_percent);
         if let Some(held) = self.network.held_packets.get_mut(&(from, to)).filter(|_| packet.is_bulk()) {
             return held.push(packet);
@@ -93,7 +94,7 @@ impl World<'_> {
             let zones = self.plan.zones.max(1);
             let far = if from % zones == to % zones { 0 } else { self.rng.between(30, 150) };
             let arrival = self.now_ms + self.rng.between(1, 30) + slow + far;
-            self.schedule(arrival, SimEvent::Arrive { from, to, packet: packet.clone() });
+            self.schedule(arrival, SimEvent::Arrive((from, to), packet.clone()));
         }
     }
 
@@ -101,16 +102,15 @@ impl World<'_> {
     pub(super) fn release_held(&mut self, link: Link, within_ms: u64) {
         for packet in self.network.held_packets.remove(&link).into_iter().flatten() {
             for _ in 0..=usize::from(self.rng.percent(30)) {
-                let arrival = self.now_ms + self.rng.between(1, within_ms);
-                self.schedule(arrival, SimEvent::Arrive { from: link.0, to: link.1, packet: packet.clone() });
+                self.schedule_in(1..within_ms, SimEvent::Arrive(link, packet.clone()));
             }
         }
     }
 
     /// A node that dials a replaced node reaches its successor at that address.
     fn meet_successor(&mut self, from: usize, before: NodeId) {
-        let Some((_, cluster)) = &self.nodes[from].process else { return };
-        let listed = cluster.view().members.nodes.get(&before).map(|member| member.peer_address);
+        let Some(view) = self.nodes[from].view() else { return };
+        let listed = view.members.nodes.get(&before).map(|member| member.peer_address);
         let is_there = |n: &usize| Some(address(*n)) == listed && self.nodes[*n].process.is_some();
         let successor = (0..self.nodes.len()).find(is_there).filter(|n| !self.network.is_blocked(from, *n));
         if let Some(peer) = successor.map(|n| self.nodes[n].id) {
@@ -126,10 +126,8 @@ impl World<'_> {
             | Message::Relay(.., changes) => {
                 changes.iter().for_each(|change| self.oracle.minted(change));
                 let author = self.nodes[from].id;
-                for change in changes.iter().filter(|change| change.place == Place::Partition) {
-                    if change.dot.actor.node == author {
-                        self.oracle.cleared(change, &self.known_before_clear);
-                    }
+                for clear in changes.iter().filter(|it| it.place == Place::Partition && it.dot.actor.node == author) {
+                    self.oracle.cleared(clear, &self.known_before_clear);
                 }
                 if self.plan.sabotage == Some(Sabotage::DeltaWithoutPast) {
                     changes.iter_mut().for_each(|change| change.seen = Context::new());
@@ -157,9 +155,7 @@ impl World<'_> {
             Packet::Core(message) => self.over_the_wire(&*message).map(|message| Packet::Core(Box::new(message))),
         };
         match arrived {
-            Ok(Packet::Gossip(gossip)) => {
-                self.on_cluster(to, |cluster, now, out| cluster.receive(sender, gossip, now, out));
-            }
+            Ok(Packet::Gossip(gossip)) => self.on_cluster(to, |it, now, out| it.receive(sender, gossip, now, out)),
             Ok(Packet::Core(message)) => {
                 self.on_cluster(to, |cluster, now, out| cluster.heard(sender, now, out));
                 self.core_event(to, Event::Peer(sender, *message));

@@ -4,27 +4,26 @@ use std::sync::Arc;
 
 use crate::sim::copies::RECONNECT_MS;
 use crate::sim::network::Packet;
-use crate::sim::{MANY_EVENTS, Node, START_WALL_MS, Sabotage, SimEvent, World, member, partition};
+use crate::sim::{Boot, MANY_EVENTS, Node, START_WALL_MS, Sabotage, SimEvent, World, member, partition};
 use crate::{
-    Action, Actor, Callers, Capabilities, Cluster, ClusterAction, Contents, Context, Core, DEFAULT_REPLICAS,
-    Durability, Event, HEARTBEAT_MS, Incarnation, JobResult, Member, MemoryStore, Message, Now, Operation, PartitionId,
-    PartitionSet, Presence, Request, Settings, TICK_MS,
+    Action, Callers, Capabilities, Cluster, ClusterAction, Context, Core, DEFAULT_REPLICAS, Durability, Event,
+    HEARTBEAT_MS, Incarnation, JobResult, Member, MemoryStore, Message, Now, Operation, PartitionId, PartitionSet,
+    Presence, Request, Settings, TICK_MS,
 };
 
 impl World<'_> {
     pub(super) fn start(&mut self, n: usize) {
         let (seconds, jitter) = self.seconds_and_jitter();
-        let node = &mut self.nodes[n];
-        if node.process.is_some() || node.is_decommissioned {
+        if self.nodes[n].process.is_some() || self.nodes[n].is_decommissioned {
             return;
         }
         if self.has_just_started_elsewhere(n, seconds) {
-            return self.schedule(self.now_ms + 100, SimEvent::Restart { node: n });
+            return self.schedule(self.now_ms + 100, SimEvent::Restart(n));
         }
         let node = &mut self.nodes[n];
         // Without room for its new incarnation a node does not start.
         if !node.disk.reserve_batch() {
-            return self.schedule(self.now_ms + 300, SimEvent::Restart { node: n });
+            return self.schedule(self.now_ms + 300, SimEvent::Restart(n));
         }
         let must_discover = node.saved_members.are_yet_to_join();
         let joins = node.incarnation.0 == 0 || must_discover;
@@ -35,12 +34,39 @@ impl World<'_> {
             node.first_incarnation = node.incarnation;
         }
         node.boot_id += 1;
-        let actor = Actor { node: node.id, incarnation: node.incarnation };
+        let settings = self.settings(n);
+        let node = &mut self.nodes[n];
+        let core = Core::new(node.actor(), settings, [partition()].into_iter(), &node.disk.visible);
+        let core = core.expect("the simulated disk reads").with_procedures(Arc::clone(&self.procedures));
+        let filled = node.saved_members.nodes.get(&node.id).map_or(PartitionSet::none(), |own| own.filled.clone());
+        let version = node.saved_members.nodes.get(&node.id).map_or(1, |own| own.version + 1);
+        let own = Member { incarnation: node.incarnation, version, ..member(n, filled) };
+        let cluster = Cluster::new(node.id, own, Some(node.saved_members.clone()), DEFAULT_REPLICAS);
+        let cluster = cluster.with_decisions(node.cluster_metadata.clone()).joined_in(node.first_incarnation);
+        let cluster = if self.plan.automatic { cluster.with_automatic_layouts() } else { cluster };
+        node.process = Some((core, cluster));
+        node.connected_peers = Callers::new(node.id);
+        self.check_unique_actor(n);
+        self.schedule_in(1..TICK_MS, SimEvent::Tick(self.boot(n)));
+        self.schedule_in(1..HEARTBEAT_MS, SimEvent::Heartbeat(self.boot(n)));
+        if must_discover {
+            self.schedule_in(1..1_500, SimEvent::Discover(self.boot(n)));
+        }
+        self.on_cluster(n, |cluster, _, out| cluster.start(out));
+        if self.plan.zones > 1 && self.nodes[n].capabilities.has(Capabilities::ZONES) {
+            let zone = format!("zone-{}", n % self.plan.zones);
+            self.on_cluster(n, |cluster, _, out| cluster.set_zone(&zone, out).expect("the metadata has room"));
+        }
+    }
+
+    /// The settings of a node's current boot.
+    fn settings(&self, n: usize) -> Settings {
+        let boots = self.nodes[n].boot_id as usize;
         let durability = match self.plan.sabotage {
             Some(Sabotage::AnswerUnflushed) => Durability::Applied,
             _ => Durability::Flushed,
         };
-        let answer_bytes = [150, 600, 256 * 1024][node.boot_id as usize % 3];
+        let answer_bytes = [150, 600, 256 * 1024][boots % 3];
         // Some nodes have little room for hints.
         let stand_in_bytes = if n % 5 == 4 { 1_000 } else { u64::MAX };
         // Some keep only a short log for absent owners.
@@ -53,56 +79,32 @@ impl World<'_> {
             log_bytes,
             verify_every_ms: 500,
             // After every other boot, all but the smallest requests become jobs.
-            job_records: (node.boot_id as usize / 2 + n).is_multiple_of(2).then_some(8),
+            job_records: (boots / 2 + n).is_multiple_of(2).then_some(8),
             // Copies of a disk may live on longer than the whole run lasts.
             over_after_ms: if self.plan.copies { u64::MAX } else { 0 },
             ..Settings::default()
         };
-        let settings = if self.plan.limits {
-            let Settings { cell_bytes, state_bytes, .. } = settings;
-            // A key of hundreds of cells must not take hundreds of answers, and an answer with the largest cell must
-            // fit a message.
-            let answer_bytes = (answer_bytes * 16).min(64 * 1024);
-            Settings { answer_bytes, cell_bytes: cell_bytes / 1_024, state_bytes: state_bytes / 1_024, ..settings }
-        } else {
-            settings
-        };
-        let core = Core::new(actor, settings, [partition()].into_iter(), &node.disk.visible);
-        let core = core.expect("the simulated disk reads").with_procedures(Arc::clone(&self.procedures));
-        let filled = node.saved_members.nodes.get(&node.id).map_or(PartitionSet::none(), |own| own.filled.clone());
-        let version = node.saved_members.nodes.get(&node.id).map_or(1, |own| own.version + 1);
-        let own = Member { incarnation: node.incarnation, version, ..member(n, filled) };
-        let cluster = Cluster::new(node.id, own, Some(node.saved_members.clone()), DEFAULT_REPLICAS);
-        let cluster = cluster.with_decisions(node.decisions()).joined_in(node.first_incarnation);
-        let cluster = if self.plan.automatic { cluster.with_automatic_layouts() } else { cluster };
-        node.process = Some((core, cluster));
-        node.connected_peers = Callers::new(node.id);
-        let boot_id = node.boot_id;
-        self.check_unique_actor(n);
-        let (tick, beat) = (self.rng.between(1, TICK_MS), self.rng.between(1, HEARTBEAT_MS));
-        self.schedule(self.now_ms + tick, SimEvent::Tick { node: n, boot_id });
-        self.schedule(self.now_ms + beat, SimEvent::Heartbeat { node: n, boot_id });
-        if must_discover {
-            let found = self.rng.between(1, 1_500);
-            self.schedule(self.now_ms + found, SimEvent::Discover { node: n, boot_id });
+        if !self.plan.limits {
+            return settings;
         }
-        self.on_cluster(n, |cluster, _, out| cluster.start(out));
-        if self.plan.zones > 1 && self.nodes[n].capabilities.has(Capabilities::ZONES) {
-            let zone = format!("zone-{}", n % self.plan.zones);
-            self.on_cluster(n, |cluster, _, out| cluster.set_zone(&zone, out).expect("the metadata has room"));
-        }
+        let Settings { cell_bytes, state_bytes, .. } = settings;
+        // A key of hundreds of cells must not take hundreds of answers, and an answer with the largest cell must fit a
+        // message.
+        let answer_bytes = (answer_bytes * 16).min(64 * 1024);
+        Settings { answer_bytes, cell_bytes: cell_bytes / 1_024, state_bytes: state_bytes / 1_024, ..settings }
     }
 
-    pub(super) fn discover(&mut self, n: usize, boot_id: u32) {
-        let belongs = |node: &Node| node.process.as_ref().is_some_and(|(_, it)| !it.view().members.are_yet_to_join());
-        if self.nodes[n].boot_id != boot_id || belongs(&self.nodes[n]) {
+    pub(super) fn discover(&mut self, boot: Boot) {
+        let n = boot.node;
+        let belongs = |node: &Node| node.view().is_some_and(|view| !view.members.are_yet_to_join());
+        if self.nodes[n].boot_id != boot.id || belongs(&self.nodes[n]) {
             return;
         }
         let is_reachable = |other: &usize| belongs(&self.nodes[*other]) && !self.network.is_blocked(n, *other);
         if let Some(peer) = (0..self.nodes.len()).find(is_reachable).map(|other| self.nodes[other].id) {
             self.on_cluster(n, |cluster, now, out| cluster.linked(peer, now, out));
         }
-        self.schedule(self.now_ms + RECONNECT_MS, SimEvent::Discover { node: n, boot_id });
+        self.schedule(self.now_ms + RECONNECT_MS, SimEvent::Discover(boot));
     }
 
     /// The arguments for [`Incarnation::next`].
@@ -131,8 +133,7 @@ impl World<'_> {
         if self.plan.copies {
             self.hang_up_all(n);
         }
-        let back = self.now_ms + self.rng.between(100, 3_000);
-        self.schedule(back, SimEvent::Restart { node: n });
+        self.schedule_in(100..3_000, SimEvent::Restart(n));
     }
 
     pub(super) fn core_event(&mut self, n: usize, event: Event) {
@@ -145,10 +146,8 @@ impl World<'_> {
         // The job may be a clear, and on a slow node it can end after the request's timeout.
         self.known_before_clear = self.known_dots(n);
         self.known_before_clear.union(&self.nodes[n].fetched_dots);
-        let Some(outcome) = self.on_core(n, |core, now, store, actions| core.finish_job(now, result, store, actions))
-        else {
-            return;
-        };
+        let outcome = self.on_core(n, |core, now, store, actions| core.finish_job(now, result, store, actions));
+        let Some(outcome) = outcome else { return };
         self.outcome.jobs += u64::from(outcome.is_committed);
         outcome.waiting.into_iter().for_each(|event| self.core_event(n, event));
     }
@@ -158,11 +157,9 @@ impl World<'_> {
         n: usize,
         work: impl FnOnce(&mut Core, Now, &MemoryStore, &mut Vec<Action>) -> R,
     ) -> Option<R> {
-        let now = Now {
-            mono_ms: self.now_ms,
-            wall_ms: (START_WALL_MS as i64 + self.now_ms as i64 + self.nodes[n].wall_offset_ms) as u64,
-        };
         let node = &mut self.nodes[n];
+        let wall_ms = (START_WALL_MS + self.now_ms).saturating_add_signed(node.wall_offset_ms);
+        let now = Now { mono_ms: self.now_ms, wall_ms };
         let (core, _) = node.process.as_mut()?;
         let mut actions = Vec::new();
         let before = core.clock(partition()).cloned().unwrap_or_default();
@@ -174,7 +171,7 @@ impl World<'_> {
         }
         if new_dots.len() > MANY_EVENTS {
             let of_others = self.durable_union(|other| other != n);
-            let own = Context::everything_of(&Actor { node: self.nodes[n].id, incarnation: self.nodes[n].incarnation });
+            let own = Context::everything_of(&self.nodes[n].actor());
             self.oracle.filled(&new_dots.minus(&of_others).minus(&own));
         }
         for action in actions {
@@ -182,9 +179,7 @@ impl World<'_> {
         }
         while let Some(job) = self.nodes[n].process.as_mut().and_then(|(core, _)| core.take_job()) {
             let result = job.run(&self.nodes[n].disk.visible);
-            let boot_id = self.nodes[n].boot_id;
-            let done = self.now_ms + self.rng.between(1, 30);
-            self.schedule(done, SimEvent::JobDone { node: n, boot_id, result });
+            self.schedule_in(1..30, SimEvent::JobDone(self.boot(n), result));
         }
         Some(result)
     }
@@ -210,20 +205,20 @@ impl World<'_> {
             }
             _ => false,
         };
-        if !is_clear && self.nodes[n].pending_clears.is_empty() && self.now_ms > self.nodes[n].forwarded_clear_until_ms
-        {
+        let node = &self.nodes[n];
+        if !is_clear && node.pending_clears.is_empty() && self.now_ms > node.forwarded_clear_until_ms {
             return Context::new();
         }
         let mut known = self.known_dots(n);
         if !is_clear {
-            known.union(&self.nodes[n].fetched_dots);
+            known.union(&node.fetched_dots);
         }
         known
     }
 
     /// The events in a node's clock, and the live dots in its cells.
     pub(super) fn known_dots(&self, n: usize) -> Context {
-        let contents = if self.nodes[n].process.is_some() { self.contents(n) } else { Contents::default() };
+        let contents = self.contents(n);
         let mut known = contents.clock;
         contents.cells.values().for_each(|cell| known.extend(cell.live.dots().copied()));
         known
@@ -233,19 +228,18 @@ impl World<'_> {
         match action {
             Action::Write(batch) => {
                 self.nodes[n].disk.write(batch);
-                let boot_id = self.nodes[n].boot_id;
                 // A sync takes everything written by the time it begins.
                 if let Some(upto) = self.nodes[n].disk.last_written() {
                     let busy = if self.rng.percent(5) { self.rng.between(50, 1_500) } else { 0 };
                     let start_ms = self.now_ms.max(self.nodes[n].faults.sync_stall_until_ms);
                     let done = start_ms + self.rng.between(1, 20) + busy;
-                    self.schedule(done, SimEvent::Sync { node: n, boot_id, upto });
+                    self.schedule(done, SimEvent::Sync(self.boot(n), upto));
                 }
             }
             Action::Send(to, message) => self.send(n, to, Packet::Core(Box::new(message))),
             Action::Answer(id, answer) => self.on_answer(id, answer),
             Action::Filled(partition, placement) => {
-                if self.nodes[n].process.as_ref().is_some_and(|(_, it)| it.view().placement == placement) {
+                if self.nodes[n].view().is_some_and(|view| view.placement == placement) {
                     self.set_presence(n, partition, Presence::In);
                 }
             }
@@ -254,10 +248,7 @@ impl World<'_> {
                 let (seconds, jitter) = self.seconds_and_jitter();
                 // Not in the second in which a copy has started: see `start`.
                 let seconds = seconds + u32::from(self.has_just_started_elsewhere(n, seconds));
-                let later = self.nodes[n].incarnation.next(seconds, jitter);
-                self.nodes[n].incarnation = later;
-                self.check_unique_actor(n);
-                self.core_event(n, Event::Reincarnate(later));
+                self.reincarnate(n, self.nodes[n].incarnation.next(seconds, jitter));
             }
             // Alarms are expected after injected corruption.
             Action::Alarm(_) if self.plan.rot && self.now_ms > self.plan.troubled_ms => {}
@@ -267,6 +258,12 @@ impl World<'_> {
             Action::Alarm(why) => self.violation = Some(why),
             Action::Merged(_) | Action::ClockAhead(..) | Action::Disbelieved(_) => {}
         }
+    }
+
+    fn reincarnate(&mut self, n: usize, incarnation: Incarnation) {
+        self.nodes[n].incarnation = incarnation;
+        self.check_unique_actor(n);
+        self.core_event(n, Event::Reincarnate(incarnation));
     }
 
     pub(super) fn set_presence(&mut self, n: usize, partition: PartitionId, to: Presence) {
@@ -289,11 +286,7 @@ impl World<'_> {
                     }
                     self.core_event(n, Event::View(view));
                 }
-                ClusterAction::Reincarnate(incarnation) => {
-                    self.nodes[n].incarnation = incarnation;
-                    self.check_unique_actor(n);
-                    self.core_event(n, Event::Reincarnate(incarnation));
-                }
+                ClusterAction::Reincarnate(incarnation) => self.reincarnate(n, incarnation),
             }
         }
     }

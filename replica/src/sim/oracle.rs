@@ -58,10 +58,8 @@ impl Oracle {
 
     /// Returns whether any event replaced or removed this event's entry.
     pub(super) fn has_successor(&self, dot: &Dot) -> bool {
-        let place = match self.events.get(dot).map(|event| &event.place) {
-            Some(Place::Cell(key, cell)) => (key.clone(), cell.clone()),
-            _ => return false,
-        };
+        let Some(Change { place: Place::Cell(key, cell), .. }) = self.events.get(dot) else { return false };
+        let place = (key.clone(), cell.clone());
         self.events.values().any(|other| other.seen.contains(dot) && other.affects(&place))
     }
 

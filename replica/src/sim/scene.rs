@@ -1,8 +1,7 @@
 //! Scripted fault sequences that random faults rarely produce, repeated with varying timing.
 
-use crate::sim::network::{Link, Network};
 use crate::sim::{Fault, SimEvent, World, partition};
-use crate::{Contents, LayoutChange, NodeId};
+use crate::{Contents, LayoutChange};
 
 /// A scripted fault scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +22,7 @@ pub enum Scene {
 pub(super) struct ScenarioState {
     owners: Vec<usize>,
     isolated_node: usize,
+    /// The only node that the isolated one reaches, for part of the scenario.
     bridge_node: usize,
     /// Whether clients pause, so that the nodes converge.
     pub(super) are_clients_paused: bool,
@@ -42,15 +42,13 @@ impl World<'_> {
             None => None,
         };
         let (step, pause_ms) = next.unwrap_or((0, 500));
-        self.schedule(self.now_ms + pause_ms, SimEvent::Scene { step });
+        self.schedule(self.now_ms + pause_ms, SimEvent::Scene(step));
     }
 
     /// The owners, if all nodes are running.
     fn current_owners(&self) -> Option<Vec<usize>> {
         let all_run = self.nodes.iter().all(|node| node.process.is_some());
-        let (_, cluster) = self.nodes[0].process.as_ref().filter(|_| all_run)?;
-        let serving = &cluster.view().replicas(partition()).serving;
-        Some((0..self.nodes.len()).filter(|n| serving.contains(&self.nodes[*n].id)).collect())
+        self.nodes[0].view().filter(|_| all_run).map(|view| self.owners_in(view))
     }
 
     fn hand_over(&mut self, step: usize) -> Option<(usize, u64)> {
@@ -86,14 +84,8 @@ impl World<'_> {
                 Some((1, self.rng.between(1_800, 3_000)))
             }
             1 => {
-                let alone = self.scenario.isolated_node;
-                let owners = self.scenario.owners.clone();
-                self.scenario.bridge_node = owners[self.rng.below(owners.len())];
-                self.network.reconnect();
-                for other in (0..self.nodes.len()).filter(|n| *n != self.scenario.bridge_node && *n != alone) {
-                    self.network.dead_links.extend([(alone, other), (other, alone)]);
-                }
-                self.count(Fault::OneWay);
+                self.scenario.bridge_node = self.scenario.owners[self.rng.below(self.scenario.owners.len())];
+                self.open_bridge();
                 Some((2, self.rng.between(400, 2_500)))
             }
             2 => {
@@ -109,51 +101,43 @@ impl World<'_> {
     }
 
     fn bridge(&mut self, step: usize) -> Option<(usize, u64)> {
+        let ScenarioState { isolated_node: alone, bridge_node: bridge, wait_until_ms, .. } = self.scenario;
+        let may_wait = self.now_ms < wait_until_ms;
         match step {
             0 => {
                 let owners = self.current_owners()?;
-                let departing = self.departing_owner()?;
-                self.scenario.bridge_node = self.nodes.iter().position(|node| node.id == departing)?;
+                self.scenario.bridge_node = self.departing_owner(&owners)?;
                 let others: Vec<usize> = owners.into_iter().filter(|n| *n != self.scenario.bridge_node).collect();
                 self.scenario.isolated_node = *others.get(self.rng.below(others.len()))?;
                 self.netsplit(vec![self.scenario.isolated_node]);
                 Some((1, self.rng.between(1_500, 3_500)))
             }
             1 => {
-                let (alone, bridge) = (self.scenario.isolated_node, self.scenario.bridge_node);
-                self.network.reconnect();
-                for other in (0..self.nodes.len()).filter(|n| *n != bridge && *n != alone) {
-                    self.network.dead_links.extend([(alone, other), (other, alone)]);
-                }
+                self.open_bridge();
                 self.network.held_packets.insert((alone, bridge), Vec::new());
-                self.count(Fault::OneWay);
                 self.scenario.are_clients_paused = true;
                 self.scenario.wait_until_ms = self.now_ms + 2_500;
                 Some((2, 50))
             }
             // Until an answer is under way.
-            2 if self.waits_for(|network, link| network.held_packets.get(&link).is_some_and(Vec::is_empty)) => {
+            2 if may_wait && self.network.held_packets.get(&(alone, bridge)).is_some_and(Vec::is_empty) => {
                 Some((2, 20))
             }
             2 if self.network.held_packets.values().all(Vec::is_empty) => Some((5, 1)),
             2 => {
-                self.commit(self.scenario.bridge_node, &[LayoutChange::Replicas(2)]);
+                self.commit(bridge, &[LayoutChange::Replicas(2)]);
                 self.scenario.wait_until_ms = self.now_ms + 4_000;
                 Some((3, 100))
             }
             // Until it has dropped its copy.
-            3 if self.now_ms < self.scenario.wait_until_ms
-                && self.contents(self.scenario.bridge_node) != Contents::default() =>
-            {
-                Some((3, 20))
-            }
+            3 if may_wait && self.contents(bridge) != Contents::default() => Some((3, 20)),
             3 => {
-                self.network.dead_links.insert((self.scenario.isolated_node, self.scenario.bridge_node));
-                self.commit(self.scenario.bridge_node, &[LayoutChange::Replicas(3)]);
+                self.network.dead_links.insert((alone, bridge));
+                self.commit(bridge, &[LayoutChange::Replicas(3)]);
                 Some((4, self.rng.between(1, 500)))
             }
             4 => {
-                self.release_held((self.scenario.isolated_node, self.scenario.bridge_node), 200);
+                self.release_held((alone, bridge), 200);
                 Some((5, self.rng.between(500, 2_000)))
             }
             _ => {
@@ -164,14 +148,18 @@ impl World<'_> {
         }
     }
 
-    fn waits_for(&self, condition: impl Fn(&Network, Link) -> bool) -> bool {
-        self.now_ms < self.scenario.wait_until_ms
-            && condition(&self.network, (self.scenario.isolated_node, self.scenario.bridge_node))
+    /// Ends the netsplit, but lets the isolated node reach only the bridge node.
+    fn open_bridge(&mut self) {
+        let ScenarioState { isolated_node: alone, bridge_node: bridge, .. } = self.scenario;
+        self.network.reconnect();
+        for other in (0..self.nodes.len()).filter(|n| *n != bridge && *n != alone) {
+            self.network.dead_links.extend([(alone, other), (other, alone)]);
+        }
+        self.count(Fault::OneWay);
     }
 
     /// The node that would lose the partition if there were two replicas.
-    fn departing_owner(&mut self) -> Option<NodeId> {
-        let owners = self.current_owners()?;
+    fn departing_owner(&mut self, owners: &[usize]) -> Option<usize> {
         let mut remaining = None;
         self.on_cluster(0, |cluster, _, _| {
             drop(cluster.stage(LayoutChange::Replicas(2)));
@@ -179,6 +167,6 @@ impl World<'_> {
             cluster.revert();
         });
         let remaining = remaining?;
-        owners.into_iter().map(|n| self.nodes[n].id).find(|node| !remaining.contains(node))
+        owners.iter().copied().find(|n| !remaining.contains(&self.nodes[*n].id))
     }
 }

@@ -1,22 +1,11 @@
 //! Simulates rolling upgrades: each node has the capabilities of its release, and must be sent nothing beyond them.
 
 use crate::sim::network::Packet;
-use crate::sim::{Fault, Node, SimEvent, World};
-use crate::{Capabilities, Decisions, Locality, Message, Operation, Read};
+use crate::sim::{Fault, SimEvent, World};
+use crate::{Capabilities, Locality, Message};
 
 /// The names of the cluster metadata values.
 const NAMES: [&[u8]; 3] = [b"x", b"y", b"z"];
-
-impl Node {
-    /// The node's cluster metadata; empty if its release does not support it.
-    pub(super) fn decisions(&self) -> Decisions {
-        if self.capabilities.has(Capabilities::DECISIONS) {
-            self.cluster_metadata.clone()
-        } else {
-            Decisions::default()
-        }
-    }
-}
 
 impl World<'_> {
     /// Restarts a node as another release, usually a later one. At the end all nodes run the latest.
@@ -24,8 +13,8 @@ impl World<'_> {
         let is_rolling = self.now_ms < self.plan.troubled_ms;
         let n = self.rng.below(self.nodes.len());
         let capabilities = match self.rng.below(4) {
-            0 if is_rolling => Capabilities::default(),
-            1 if is_rolling => Capabilities(self.rng.between(0, Capabilities::OURS.0 + 1)),
+            0 if is_rolling => Capabilities::UNIVERSAL,
+            1 if is_rolling => Capabilities(self.rng.between(0, Capabilities::OURS.0 + 1) | Capabilities::UNIVERSAL.0),
             _ => Capabilities::OURS,
         };
         for n in if is_rolling { n..n + 1 } else { 0..self.nodes.len() } {
@@ -41,13 +30,13 @@ impl World<'_> {
         }
     }
 
-    /// Writes a metadata value at a node that supports it.
+    /// Writes a metadata value at a random node.
     pub(super) fn set_metadata(&mut self) {
         if self.now_ms >= self.plan.troubled_ms {
             return;
         }
         let n = self.rng.below(self.nodes.len());
-        if self.nodes[n].capabilities.has(Capabilities::DECISIONS) && self.nodes[n].process.is_some() {
+        if self.nodes[n].process.is_some() {
             self.count(Fault::Decision);
             let name = NAMES[self.rng.below(NAMES.len())];
             let value = self.now_ms.to_string();
@@ -85,53 +74,23 @@ impl World<'_> {
 }
 
 /// Returns whether a node with these capabilities can decode the packet, judged by its variant number (the first byte).
-/// A node knows the base variants and those that its capabilities add.
+/// A node knows the variants of release 0.1.0 and those that its capabilities add.
 fn can_decode(supported: Capabilities, packet: &Packet) -> bool {
     let bytes = match packet {
         Packet::Core(message) => postcard::to_extend(&**message, Vec::new()),
         Packet::Gossip(gossip) => postcard::to_extend(gossip, Vec::new()),
     };
     if let Packet::Core(message) = packet
-        && !supported.has(required_by(message))
+        && let Message::Forward(_, request) | Message::ForwardRead(_, request, _) | Message::ForwardWrite(_, request) =
+            &**message
+        && request.quorum.locality == Locality::Zone
     {
-        return false;
+        return supported.has(Capabilities::ZONES);
     }
     match (packet, bytes.unwrap_or_default().first()) {
-        (Packet::Core(_), Some(..20)) | (Packet::Gossip(_), Some(..3)) => true,
-        (Packet::Core(_), Some(20)) => supported.has(Capabilities::READS_WITH_DIGEST),
-        (Packet::Core(_), Some(21)) => supported.has(Capabilities::STORED),
-        (Packet::Core(_), Some(22..=23)) => supported.has(Capabilities::PLACED_ANSWERS),
-        (Packet::Core(_), Some(24)) => supported.has(Capabilities::UNREADABLE),
-        (Packet::Core(_), Some(25..=27)) => supported.has(Capabilities::COUNTS_HOLDERS),
-        (Packet::Core(_), Some(28)) => supported.has(Capabilities::RELAYED),
-        (Packet::Core(_), Some(29..=30)) => supported.has(Capabilities::FORMERS),
+        (Packet::Core(_), Some(..31)) | (Packet::Gossip(_), Some(..4)) => true,
         (Packet::Core(_), Some(31)) => supported.has(Capabilities::ZONES),
-        (Packet::Gossip(_), Some(3)) => supported.has(Capabilities::DECISIONS),
         (Packet::Gossip(_), Some(4)) => supported.has(Capabilities::QUIET),
         _ => false,
-    }
-}
-
-/// The capabilities needed to execute the request in a message.
-fn required_by(message: &Message) -> Capabilities {
-    let read = match message {
-        Message::Forward(_, request) | Message::ForwardRead(_, request, _) | Message::ForwardWrite(_, request)
-            if request.quorum.locality == Locality::Zone =>
-        {
-            return Capabilities::ZONES;
-        }
-        Message::Forward(_, request) | Message::ForwardRead(_, request, _) => match &request.operation {
-            Operation::ExplainStored => return Capabilities::STORED,
-            Operation::Weigh => return Capabilities::WEIGHTS,
-            Operation::Read(read) => read,
-            _ => return Capabilities::default(),
-        },
-        Message::Fetch(_, _, _, read, _) => read,
-        _ => return Capabilities::default(),
-    };
-    match read {
-        Read::Within { .. } => Capabilities::RANGES,
-        Read::Call(_) => Capabilities::LOOKS,
-        _ => Capabilities::default(),
     }
 }

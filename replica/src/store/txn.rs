@@ -43,7 +43,8 @@ impl<'s> Txn<'s> {
 
     /// Limits the records that it may read or edit from now on, or lifts the limit.
     pub(crate) fn set_budget(&mut self, records: Option<u64>) {
-        (self.records_left, self.is_over_budget) = (Cell::new(records.unwrap_or(u64::MAX)), Cell::new(false));
+        self.records_left.set(records.unwrap_or(u64::MAX));
+        self.is_over_budget.set(false);
     }
 
     pub(crate) fn is_over_budget(&self) -> bool {
@@ -100,6 +101,7 @@ impl<'s> Txn<'s> {
 
     /// Removes all records with a prefix. The store must accept that.
     pub(crate) fn remove_prefix(&mut self, prefix: &[u8]) {
+        debug_assert!(!prefix.is_empty(), "a prefix removal names at least a table");
         let own: Vec<Vec<u8>> = self.edits_from(prefix, prefix).map(|(key, _)| key.to_vec()).collect();
         own.into_iter().for_each(|key| self.remove(key));
         self.remove([PREFIX_REMOVAL, prefix].concat());
@@ -136,10 +138,12 @@ impl<'s> Txn<'s> {
     /// Rolls back to a savepoint.
     pub(crate) fn roll_back(&mut self, savepoint: &Savepoint) {
         let Some(upto) = savepoint.0 else {
-            (self.edits, self.undo_log) = (Edits::new(), None);
+            self.edits.clear();
+            self.undo_log = None;
             return;
         };
-        for (key, edit) in self.undo_log.iter_mut().flat_map(|replaced| replaced.drain(upto..).rev()) {
+        let undo_log = self.undo_log.as_mut().expect("a savepoint is not used after the rollback of an earlier one");
+        for (key, edit) in undo_log.drain(upto..).rev() {
             match edit {
                 Some(edit) => self.edits.insert(key, edit),
                 None => self.edits.remove(&key),
@@ -193,6 +197,7 @@ impl<'s> Txn<'s> {
     }
 
     pub(crate) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
+        debug_assert!(removed_prefix(&key).is_none(), "no record has the key of a prefix removal");
         self.edit(key, Some(value));
     }
 
@@ -271,10 +276,8 @@ mod tests {
             txn.remove(key(2));
             assert!(txn.has_changed_since(&second));
             txn.roll_back(&second);
-            assert_eq!(
-                (&txn.edits, txn.has_changed_since(&second), txn.has_changed_since(&first)),
-                (&then, false, true)
-            );
+            assert_eq!(txn.edits, then);
+            assert!(!txn.has_changed_since(&second) && txn.has_changed_since(&first));
             txn.roll_back(&first);
             assert_eq!((txn.has_changed_since(&first), txn.into_edits()), (false, edits));
         }

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use crate::sim::checks::FinalCell;
 use crate::sim::{Oracle, World};
 use crate::store::Store as _;
-use crate::{CellState, Contents, Context, NodeId};
+use crate::{Contents, Context, NodeId};
 
 /// Returns whether the clock has one interval per node, however often the node has restarted.
 fn is_compact(clock: &Context) -> bool {
@@ -15,9 +15,12 @@ fn is_compact(clock: &Context) -> bool {
 }
 
 impl World<'_> {
-    pub(super) fn check_converged(&self, owners: &[usize]) -> Result<(), String> {
+    /// The partition's final owners, if all nodes have converged.
+    pub(super) fn converged_owners(&self) -> Result<Vec<usize>, String> {
+        let owners = self.final_owners()?;
         for n in 0..self.nodes.len() {
-            let (contents, logged) = (self.contents(n), self.log_entries(n));
+            let contents = self.contents(n);
+            let logged = self.log_entries(n);
             if !owners.contains(&n) {
                 if contents != Contents::default() {
                     return Err(format!("node {n} owns nothing any more and still holds {contents:?}"));
@@ -28,7 +31,7 @@ impl World<'_> {
                 return Err(format!("a clock still tells earlier runs of nodes apart: {:?}", contents.clock));
             }
         }
-        Ok(())
+        Ok(owners)
     }
 
     pub(in crate::sim) fn log_entries(&self, n: usize) -> usize {
@@ -43,18 +46,13 @@ impl World<'_> {
 
 impl Oracle {
     pub(super) fn check_clocks(owners: &[Contents]) -> Result<(), String> {
-        let differs = |owner: &&(usize, &Contents)| owner.1.clock != owners[0].clock;
-        match owners.iter().enumerate().find(|owner| differs(&owner)) {
-            Some((index, owner)) => {
-                Err(format!("owner {index} has clock {:?}, owner 0 {:?}", owner.clock, owners[0].clock))
-            }
-            None => Ok(()),
-        }
+        let Some(index) = owners.iter().position(|owner| owner.clock != owners[0].clock) else { return Ok(()) };
+        Err(format!("owner {index} has clock {:?}, owner 0 {:?}", owners[index].clock, owners[0].clock))
     }
 }
 
 impl FinalCell<'_> {
-    /// Removed entries leave no residual.
+    /// Removed entries leave no residual, and no empty record.
     pub(super) fn check_cleared(&self) -> Result<(), String> {
         // A machine that was shut down permanently may have an incarnation that no other node knows, and that is never
         // closed.
@@ -64,7 +62,7 @@ impl FinalCell<'_> {
         if !residual.is_empty() && !is_of_lost_machine {
             return Err(format!("what was lost is remembered for ever: {residual:?}"));
         }
-        if self.actual.live.is_empty() && residual.is_empty() && *self.actual != CellState::default() {
+        if self.is_stored && self.actual.is_empty() {
             return Err(format!("nothing is left and it is still stored: {:?}", self.actual));
         }
         Ok(())

@@ -51,9 +51,6 @@ impl Oracle {
 
 /// The last increment of this counter run that the event has seen. An earlier event that removed them may be lost.
 fn reset_upto(event: &Change, run: &Dot) -> Option<u64> {
-    let seen = match &event.entry.as_ref()?.content {
-        Content::Value { seen, .. } | Content::Reset { seen } => seen,
-        _ => return None,
-    };
+    let seen = event.entry.as_ref()?.content.seen();
     seen.iter().filter(|seen| seen.run == *run).map(|seen| seen.mark.upto).max()
 }

@@ -6,11 +6,8 @@ use crate::{Change, Context, Dot, Place};
 impl Oracle {
     /// Records a minted event.
     pub fn minted(&mut self, change: &Change) {
-        match self.events.insert(change.dot, change.clone()) {
-            Some(before) if before != *change => {
-                self.report(format!("dot {} names two writes: {before:?} and {change:?}", change.dot));
-            }
-            _ => {}
+        if let Some(before) = self.events.insert(change.dot, change.clone()).filter(|before| before != change) {
+            self.report(format!("dot {} names two writes: {before:?} and {change:?}", change.dot));
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::sim::{World, partition};
+use crate::sim::{Node, World, partition};
 use crate::{Layout, NodeId, PartitionId, View};
 
 /// Returns a layout's first violation, if any.
@@ -36,11 +36,9 @@ impl World<'_> {
 
     /// The partition's owners after all faults have healed.
     pub(super) fn final_owners(&self) -> Result<Vec<usize>, String> {
-        let Some((_, cluster)) = self.nodes.iter().find_map(|node| node.process.as_ref()) else {
-            return Err("after healing no node runs".to_owned());
-        };
-        let replicas = cluster.view().replicas(partition());
-        let members = &cluster.view().members;
+        let view = self.nodes.iter().find_map(Node::view).ok_or("after healing no node runs")?;
+        let replicas = view.replicas(partition());
+        let members = &view.members;
         let with_role = members.layouts.iter().map(|(_, layout)| layout.roles.len()).max();
         let with_role = with_role.unwrap_or(self.nodes.iter().filter(|node| !node.is_decommissioned).count());
         if !replicas.filling.is_empty() || replicas.serving.len() != with_role.min(members.replicas().into()) {
@@ -49,7 +47,6 @@ impl World<'_> {
         if members.layouts.iter().len() > 1 {
             return Err("after one more commit there are still several layouts".to_owned());
         }
-        let owners = (0..self.nodes.len()).filter(|n| replicas.serving.contains(&self.nodes[*n].id));
-        self.metadata_mismatch().map_or_else(|| Ok(owners.collect()), Err)
+        self.metadata_mismatch().map_or_else(|| Ok(self.owners_in(view)), Err)
     }
 }

@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::sim::Oracle;
+use crdt::Content;
+
+use crate::sim::{Oracle, World};
 use crate::{CellId, CellKind, Context, Dot, Found, Locality, Operation, Place, QuorumKind, Read, Request, RequestId};
 
 #[derive(Debug, Default)]
@@ -36,17 +38,13 @@ impl QuorumCheck {
             self.acked_dots.extend(dots.dots());
         }
     }
+}
 
+impl World<'_> {
     /// Describes a write that the read missed.
-    pub(in crate::sim) fn check_read(
-        &mut self,
-        id: RequestId,
-        request: &Request,
-        found: &Found,
-        oracle: &Oracle,
-        compared: &mut u64,
-    ) -> Option<String> {
-        let acked = self.acked_at_request.remove(&id).filter(|_| !self.is_disabled)?;
+    pub(in crate::sim) fn check_read(&mut self, id: RequestId, request: &Request, found: &Found) -> Option<String> {
+        let Self { quorum_check: check, oracle, outcome, .. } = self;
+        let acked = check.acked_at_request.remove(&id).filter(|_| !check.is_disabled)?;
         let Operation::Read(read) = &request.operation else { return None };
         let is_read = |cell: &CellId| match read {
             Read::All => true,
@@ -57,8 +55,8 @@ impl QuorumCheck {
         if oracle.has_ttl(&request.key) {
             return None;
         }
-        *compared += 1;
-        let missed = self.acked_dots[..acked].iter().find(|dot| match oracle.value_at(dot) {
+        outcome.compared += 1;
+        let missed = check.acked_dots[..acked].iter().find(|dot| match oracle.value_at(dot) {
             Some(Place::Cell(key, cell)) if *key == request.key && is_read(cell) => {
                 let shows = found.cell(cell).is_some_and(|state| state.live.get(dot).is_some());
                 !shows && !oracle.has_successor(dot)
@@ -73,11 +71,7 @@ impl Oracle {
     /// The place of the value or member that this event wrote.
     fn value_at(&self, dot: &Dot) -> Option<&Place> {
         let event = self.events.get(dot)?;
-        let is_value = matches!(
-            event.entry.as_ref().map(|entry| &entry.content),
-            Some(crdt::Content::Value { .. } | crdt::Content::Member)
-        );
-        is_value.then_some(&event.place)
+        matches!(event.entry.as_ref()?.content, Content::Value { .. } | Content::Member).then_some(&event.place)
     }
 
     fn has_ttl(&self, key: &[u8]) -> bool {

@@ -5,7 +5,8 @@ use crate::sim::checks::{FinalCell, is_reset};
 use crate::{CellId, CellState};
 
 impl Oracle {
-    pub(super) fn check_written(&mut self, cells: &[(CellId, CellState)]) {
+    /// Checks that a read returned only entries that were written.
+    pub fn shown(&mut self, cells: &[(CellId, CellState)]) {
         for (dot, entry) in cells.iter().flat_map(|(_, state)| state.live.iter()) {
             if self.events.get(dot).is_none_or(|event| event.entry.as_ref() != Some(entry)) {
                 self.report(format!("a read shows {dot} with {entry:?}, which nobody wrote"));

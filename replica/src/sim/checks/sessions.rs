@@ -50,10 +50,8 @@ impl Session {
         let reappeared =
             |(key, dot, by): &&(Vec<u8>, Dot, Context)| *key == request.key && sent_clock.covers(by) && live(dot);
         if let Some((key, dot, _)) = self.read_as_removed.iter().find(reappeared) {
-            return Some(format!(
-                "a session has read {dot} of {:?} as gone, and then as alive",
-                String::from_utf8_lossy(key)
-            ));
+            let key = String::from_utf8_lossy(key);
+            return Some(format!("a session has read {dot} of {key:?} as gone, and then as alive"));
         }
         let is_read = |cell: &CellId| match &request.operation {
             Operation::Read(Read::Cells(cells)) => cells.contains(cell),

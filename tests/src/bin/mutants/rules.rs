@@ -36,18 +36,15 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "an expiry is not remembered",
         file: "replica/src/partition/ttl.rs",
-        guard: "if sweep != Some(Sweep::AllHeard) && !self.is_alone() {",
+        guard: "if sweep != Some(Sweep::AllOwnersSeen) && !self.is_alone() {",
         replacement: "if false {",
         args: GUARANTEES,
     },
     Mutant {
         name: "a minority removes expired keys",
         file: "replica/src/core/active_expiry.rs",
-        guard: "if self.amnesia",
-        replacement: "if view.alive.len() == 1 && replicas.serving.len() > 1 {
-                return Some((now_ms.saturating_sub(self.settings.expiry_grace_ms), Sweep::AfterGrace));
-            }
-            if self.amnesia",
+        guard: "if self.needs_incarnation",
+        replacement: "if view.alive.len() == 1 && replicas.serving.len() > 1 {\n                return Some((now_ms.saturating_sub(self.settings.expiry_grace_ms), Sweep::AfterGrace));\n            }\n            if self.needs_incarnation",
         args: GUARANTEES,
     },
     Mutant {
@@ -60,7 +57,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "expired keys are counted",
         file: "replica/src/partition/expiry_index.rs",
-        guard: "u64::from(census.expired.insert(hash_of(&key)));",
+        guard: "u64::from(cache.key_hashes.insert(hash_of(&key)));",
         replacement: "0;",
         args: GUARANTEES,
     },
@@ -95,7 +92,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "increments add to a blind value",
         file: "replica/src/core/coordinate/write.rs",
-        guard: "is_blind: !self.may_read(task.route())",
+        guard: "is_blind: !self.is_readable_owner(task.route())",
         replacement: "is_blind: false",
         args: GUARANTEES,
     },
@@ -116,8 +113,8 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a sweep does not see the write of the same event",
         file: "replica/src/core/active_expiry.rs",
-        guard: "self.end_keys(step, &view, partition);",
-        replacement: "self.apart(step, |this, step| this.end_keys(step, &view, partition));",
+        guard: "self.expire_keys(step, &view, partition);",
+        replacement: "self.apart(step, |this, step| this.expire_keys(step, &view, partition));",
         args: GUARANTEES,
     },
 ];
