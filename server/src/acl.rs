@@ -56,18 +56,15 @@ impl Acl {
             definition.set_password(password.as_bytes());
         }
         let default = Arc::new(User::new(DEFAULT, definition.clone()));
-        let users = BTreeMap::from([(DEFAULT.to_owned(), Arc::clone(&default))]);
+        let users = RwLock::new(BTreeMap::from([(DEFAULT.to_owned(), Arc::clone(&default))]));
         let file = options.aclfile.clone();
-        let users = RwLock::new(users);
         let change_lock = Mutex::new(());
         let acl = Self { users, default, default_fallback: definition, change_lock, file, log: AclLog::default() };
         if let Some(path) = &acl.file {
             let loaded = file::read(path).map_err(|why| Error::Acl(path.clone(), why))?;
             acl.apply_file(loaded, path).map_err(|why| Error::Setting(path.display().to_string(), why))?;
-            if options
-                .requirepass
-                .as_ref()
-                .is_some_and(|it| acl.authenticate(DEFAULT.as_bytes(), it.as_bytes()).is_none())
+            if let Some(password) = &options.requirepass
+                && acl.authenticate(DEFAULT.as_bytes(), password.as_bytes()).is_none()
             {
                 tracing::warn!("--requirepass is not a valid password: {} defines the user default", path.display());
             }
@@ -141,11 +138,7 @@ impl Acl {
         loaded.entry(DEFAULT.to_owned()).or_insert_with(|| self.default_fallback.clone());
         let mut changed = Vec::new();
         self.with(|users| {
-            users.retain(|name, _| {
-                let stays = loaded.contains_key(name);
-                changed.extend((!stays).then(|| name.clone()));
-                stays
-            });
+            changed.extend(users.extract_if(.., |name, _| !loaded.contains_key(name)).map(|(name, _)| name));
             for (name, definition) in loaded {
                 match users.get(&name) {
                     Some(user) if *user.definition() == definition => {}
@@ -174,9 +167,8 @@ impl Acl {
     fn apply_file(&self, loaded: BTreeMap<String, Definition>, path: &Path) -> Result<Vec<String>, String> {
         if loaded.get(DEFAULT).unwrap_or(&self.default_fallback).is_open() {
             if !self.default_fallback.is_open() {
-                return Err(
-                    "its user default needs no password, but --requirepass sets one: remove one of the two".to_owned()
-                );
+                let why = "its user default needs no password, but --requirepass sets one: remove one of the two";
+                return Err(why.to_owned());
             }
             tracing::warn!(
                 "{} leaves the user default without a password, so clients need not authenticate: add the line `user default off`, or `user default on >PASSWORD ~* &* +@all`",

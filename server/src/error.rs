@@ -170,9 +170,7 @@ impl fmt::Display for Error {
                 "no node responds at the peer address {address} given with --join (a node's peer port is its client \
                  port + 10000, unless set with --peer-listen)"
             ),
-            Error::Unresolved(place, _) => {
-                write!(f, "cannot resolve {place} (check --join and --advertise)")
-            }
+            Error::Unresolved(place, _) => write!(f, "cannot resolve {place} (check --join and --advertise)"),
             Error::JoinsItself(place) => write!(
                 f,
                 "{place}, given with --join, is this node itself: give the peer address of another node, or omit \

@@ -74,17 +74,12 @@ impl Denied {
 
     /// The error for a client.
     pub(crate) fn to_client(&self) -> String {
-        match self {
-            Denied::Command(_) => {
-                format!("NOPERM this user has no permissions to run the '{}' command", self.object())
-            }
-            Denied::Key(_) => {
-                "NOPERM this user has no permissions to access one of the keys used as arguments".to_owned()
-            }
-            Denied::Channel(_) => {
-                "NOPERM this user has no permissions to access one of the channels used as arguments".to_owned()
-            }
-        }
+        let what = match self {
+            Denied::Command(_) => format!("run the '{}' command", self.object()),
+            Denied::Key(_) => "access one of the keys used as arguments".to_owned(),
+            Denied::Channel(_) => "access one of the channels used as arguments".to_owned(),
+        };
+        format!("NOPERM this user has no permissions to {what}")
     }
 
     /// The error for a script.
@@ -112,11 +107,7 @@ impl Denied {
 
     /// The reply of `ACL DRYRUN`.
     pub(crate) fn to_dry_run(&self) -> String {
-        let object = self.object();
-        match self {
-            Denied::Command(_) => format!("This user has no permissions to run the '{object}' command"),
-            Denied::Key(_) => format!("This user has no permissions to access the '{object}' key"),
-            Denied::Channel(_) => format!("This user has no permissions to access the '{object}' channel"),
-        }
+        let verb = if matches!(self, Denied::Command(_)) { "run" } else { "access" };
+        format!("This user has no permissions to {verb} the '{}' {}", self.object(), self.reason())
     }
 }

@@ -1,6 +1,7 @@
 //! The commands and subcommands that ACL rules can name, each with an id and its categories.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::OnceLock;
 
 /// The categories in the order of `ACL CAT`, which is also their bit order. The last is specific to Dotted.
@@ -44,7 +45,7 @@ pub(crate) struct Catalog {
     names: Vec<String>,
     categories: Vec<u32>,
     /// The id range of each command's subcommands.
-    subcommands: HashMap<CommandId, (CommandId, CommandId)>,
+    subcommands: HashMap<CommandId, Range<CommandId>>,
     ids: HashMap<String, CommandId>,
 }
 
@@ -72,7 +73,7 @@ impl Catalog {
         all.for_each(|(name, categories)| self.add(&format!("{command}|{name}"), &categories));
         let end = self.names.len() as CommandId;
         if end > first {
-            self.subcommands.insert(self.id_of(command), (first, end));
+            self.subcommands.insert(self.id_of(command), first..end);
         }
     }
 
@@ -101,9 +102,8 @@ impl Catalog {
     }
 
     /// Returns the ids of a command's subcommands.
-    pub(crate) fn subcommands(&self, id: CommandId) -> std::ops::Range<CommandId> {
-        let (first, end) = self.subcommands.get(&id).copied().unwrap_or((0, 0));
-        first..end
+    pub(crate) fn subcommands(&self, id: CommandId) -> Range<CommandId> {
+        self.subcommands.get(&id).cloned().unwrap_or_default()
     }
 
     /// Returns the commands in a category. As in Redis, a command with subcommands is represented only by them.

@@ -2,6 +2,10 @@
 
 use super::catalog::{CATEGORIES, Catalog, CommandId, MAX_COMMANDS, category};
 
+/// The errors for invalid rules, worded as in Redis.
+pub(super) const UNKNOWN: &str = "Unknown command or category name in ACL";
+const FIRST_ARGUMENT: &str = "Allowing first-arg of a subcommand is not supported";
+
 /// Redis 7 commands that Dotted lacks. Rules about them are accepted and ignored, so that Redis ACL files load.
 const IN_REDIS_ONLY: [&str; 15] = [
     "debug",
@@ -33,13 +37,6 @@ enum Target {
 pub(super) enum Effect {
     Allow,
     Forbid,
-}
-
-/// The reason a rule is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RuleError {
-    Unknown,
-    FirstArgument,
 }
 
 /// A bit set of allowed commands, and the rules that produced it.
@@ -76,7 +73,7 @@ impl Commands {
     }
 
     /// `@category`, `command` or `command|subcommand`.
-    pub(super) fn apply(&mut self, effect: Effect, text: &str) -> Result<(), RuleError> {
+    pub(super) fn apply(&mut self, effect: Effect, text: &str) -> Result<(), &'static str> {
         let catalog = Catalog::get();
         let text = text.to_ascii_lowercase();
         if text == "@all" {
@@ -84,28 +81,23 @@ impl Commands {
             return Ok(());
         }
         if text.matches('|').count() > 1 {
-            return Err(RuleError::FirstArgument);
+            return Err(FIRST_ARGUMENT);
         }
         if IN_REDIS_ONLY.contains(&text.split('|').next().unwrap_or_default()) {
             return Ok(());
         }
         let target = match text.strip_prefix('@') {
-            Some(name) => Target::Category(category(name).ok_or(RuleError::Unknown)?),
-            None => Target::Command(catalog.find(&text).ok_or(RuleError::Unknown)?),
+            Some(name) => Target::Category(category(name).ok_or(UNKNOWN)?),
+            None => Target::Command(catalog.find(&text).ok_or(UNKNOWN)?),
         };
+        // The new rule supersedes earlier rules about its target, and about a command's subcommands.
+        self.rules.retain(|(_, earlier)| *earlier != target);
         match target {
-            Target::Category(category) => {
-                catalog.of_category(category).for_each(|id| self.set(id, effect));
-                self.rules.retain(|(_, earlier)| *earlier != target);
-            }
+            Target::Category(category) => catalog.of_category(category).for_each(|id| self.set(id, effect)),
             Target::Command(id) => {
-                self.set(id, effect);
-                catalog.subcommands(id).for_each(|sub| self.set(sub, effect));
-                // The new rule supersedes earlier rules about the command and its subcommands.
                 let subs = catalog.subcommands(id);
-                self.rules.retain(|(_, earlier)| {
-                    *earlier != target && !matches!(earlier, Target::Command(sub) if subs.contains(sub))
-                });
+                self.rules.retain(|(_, earlier)| !matches!(earlier, Target::Command(sub) if subs.contains(sub)));
+                subs.chain([id]).for_each(|id| self.set(id, effect));
             }
         }
         self.rules.push((effect, target));
@@ -168,9 +160,9 @@ mod tests {
     fn rule_for_an_unknown_command_or_category_is_rejected() {
         let mut commands = Commands::new(Effect::Forbid);
         for text in ["nothing", "@nothing", "config|nothing", "get|x", ""] {
-            assert_eq!(commands.apply(Effect::Allow, text), Err(RuleError::Unknown), "{text}");
+            assert_eq!(commands.apply(Effect::Allow, text), Err(UNKNOWN), "{text}");
         }
-        assert_eq!(commands.apply(Effect::Allow, "config|get|x"), Err(RuleError::FirstArgument));
+        assert_eq!(commands.apply(Effect::Allow, "config|get|x"), Err(FIRST_ARGUMENT));
         assert_eq!(commands, Commands::new(Effect::Forbid));
     }
 }

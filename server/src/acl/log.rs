@@ -71,8 +71,7 @@ impl AclLog {
         client: String,
         limit_entries: u64,
     ) {
-        let (object, user): (String, String) =
-            (object.chars().take(MAX_NAME_CHARS).collect(), user.chars().take(MAX_NAME_CHARS).collect());
+        let [object, user] = [object, user].map(|name| name.chars().take(MAX_NAME_CHARS).collect::<String>());
         let updated_at = Instant::now();
         let now_ms = wall_ms();
         self.with(|entries| {
@@ -81,8 +80,10 @@ impl AclLog {
                 known == (reason, context, &object, &user) && entry.updated_at.elapsed() < MERGE_WINDOW
             };
             if let Some(entry) = entries.latest.iter_mut().find(is_same) {
-                (entry.count, entry.updated_ms, entry.updated_at, entry.client) =
-                    (entry.count + 1, now_ms, updated_at, client);
+                entry.count += 1;
+                entry.updated_ms = now_ms;
+                entry.updated_at = updated_at;
+                entry.client = client;
                 return;
             }
             let id = entries.next_id;

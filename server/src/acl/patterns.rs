@@ -13,14 +13,6 @@ pub(super) struct Patterns {
     globs: Vec<(Vec<u8>, Access)>,
 }
 
-/// The reason a pattern is rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PatternError {
-    /// Everything is allowed already.
-    Redundant,
-    TooMany,
-}
-
 impl Patterns {
     pub(super) fn all() -> Self {
         Self { is_all: true, globs: Vec::new() }
@@ -30,18 +22,19 @@ impl Patterns {
         self.is_all
     }
 
-    pub(super) fn add(&mut self, pattern: &[u8], access: Access) -> Result<(), PatternError> {
+    /// Grants access to a pattern. Fails with the error `redundant` if everything is allowed already.
+    pub(super) fn add(&mut self, pattern: &[u8], access: Access, redundant: &'static str) -> Result<(), &'static str> {
         if pattern == b"*" && access == Access::BOTH {
             *self = Self::all();
             return Ok(());
         }
         if self.is_all {
-            return Err(PatternError::Redundant);
+            return Err(redundant);
         }
         let is_full = self.globs.len() >= MAX_PATTERNS;
         match self.globs.iter_mut().find(|(known, _)| known == pattern) {
             Some((_, known)) => *known = known.union(access),
-            None if is_full => return Err(PatternError::TooMany),
+            None if is_full => return Err("Too many patterns for one user"),
             None => self.globs.push((pattern.to_vec(), access)),
         }
         Ok(())

@@ -23,14 +23,9 @@ impl Rights {
     pub(crate) fn check(&self, required: &Required<'_>) -> Result<(), Denied> {
         let mut nearest: Option<(usize, Denied)> = None;
         for selector in &self.0 {
-            match selector.check(required) {
-                Ok(()) => return Ok(()),
-                Err((index, denied)) => {
-                    let is_nearer = |known: &(usize, Denied)| (known.1.rank(), known.0) < (denied.rank(), index);
-                    if nearest.as_ref().is_none_or(is_nearer) {
-                        nearest = Some((index, denied));
-                    }
-                }
+            let Err((index, denied)) = selector.check(required) else { return Ok(()) };
+            if nearest.as_ref().is_none_or(|(at, known)| (known.rank(), *at) < (denied.rank(), index)) {
+                nearest = Some((index, denied));
             }
         }
         Err(nearest.map_or(Denied::Command(required.command.unwrap_or(0)), |(_, denied)| denied))

@@ -2,18 +2,15 @@
 //! parentheses. A command is allowed if any of them allows it.
 
 use crate::acl::access::{Access, Denied, Required};
-use crate::acl::commands::{Commands, Effect, RuleError};
-use crate::acl::patterns::{PatternError, Patterns};
+use crate::acl::commands::{Commands, Effect, UNKNOWN};
+use crate::acl::patterns::Patterns;
 
 /// The errors for invalid rules, worded as in Redis.
 pub(super) const SYNTAX: &str = "Syntax error";
-const UNKNOWN: &str = "Unknown command or category name in ACL";
-const FIRST_ARGUMENT: &str = "Allowing first-arg of a subcommand is not supported";
 const REDUNDANT_KEY: &str = "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. \
     Try 'resetkeys' to start with an empty list of patterns";
 const REDUNDANT_CHANNEL: &str = "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
     effect. Try 'resetchannels' to start with an empty list of channels";
-const TOO_MANY: &str = "Too many patterns for one user";
 
 /// The selector.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,11 +55,9 @@ impl Selector {
 
     fn apply_prefixed(&mut self, rule: &[u8]) -> Result<(), &'static str> {
         let (sign, rest) = rule.split_first().ok_or(SYNTAX)?;
-        let key = |why| if why == PatternError::Redundant { REDUNDANT_KEY } else { TOO_MANY };
-        let channel = |why| if why == PatternError::Redundant { REDUNDANT_CHANNEL } else { TOO_MANY };
         match sign {
-            b'~' => self.keys.add(rest, Access::BOTH).map_err(key),
-            b'&' => self.channels.add(rest, Access::BOTH).map_err(channel),
+            b'~' => self.keys.add(rest, Access::BOTH, REDUNDANT_KEY),
+            b'&' => self.channels.add(rest, Access::BOTH, REDUNDANT_CHANNEL),
             b'%' => {
                 let at = rest.iter().position(|byte| *byte == b'~').filter(|at| *at > 0).ok_or(SYNTAX)?;
                 let access = rest[..at].iter().try_fold(Access::NONE, |access, letter| match letter {
@@ -70,15 +65,11 @@ impl Selector {
                     b'W' | b'w' => Ok(access.union(Access::WRITE)),
                     _ => Err(SYNTAX),
                 })?;
-                self.keys.add(&rest[at + 1..], access).map_err(key)
+                self.keys.add(&rest[at + 1..], access, REDUNDANT_KEY)
             }
             b'+' | b'-' => {
                 let effect = if *sign == b'+' { Effect::Allow } else { Effect::Forbid };
-                let text = std::str::from_utf8(rest).map_err(|_| UNKNOWN)?;
-                self.commands.apply(effect, text).map_err(|why| match why {
-                    RuleError::Unknown => UNKNOWN,
-                    RuleError::FirstArgument => FIRST_ARGUMENT,
-                })
+                self.commands.apply(effect, std::str::from_utf8(rest).map_err(|_| UNKNOWN)?)
             }
             _ => Err(SYNTAX),
         }

@@ -114,11 +114,8 @@ pub(crate) struct Verifier {
 
 impl Verifier {
     pub(crate) fn new(options: &SyncOptions) -> Result<Self, Error> {
-        Ok(Self {
-            keys: KeySet::open(options.sync_keys.as_deref())?,
-            options: options.clone(),
-            rules: Rules::new(options)?,
-        })
+        let keys = KeySet::open(options.sync_keys.as_deref())?;
+        Ok(Self { keys, options: options.clone(), rules: Rules::new(options)? })
     }
 
     /// Returns the grant of a token, or the reason for refusing it. A reason must fit in a close frame: 120 bytes.

@@ -50,7 +50,8 @@ impl Definition {
     }
 
     pub(super) fn set_password(&mut self, password: &[u8]) {
-        (self.is_nopass, self.password_hashes) = (false, vec![hash(password)]);
+        self.is_nopass = false;
+        self.password_hashes = vec![hash(password)];
     }
 
     /// Returns whether any client can log in as this user.
@@ -85,8 +86,10 @@ impl Definition {
         match rule.to_ascii_lowercase().as_slice() {
             b"on" => self.is_enabled = true,
             b"off" => self.is_enabled = false,
-            b"nopass" => (self.is_nopass, self.password_hashes) = (true, Vec::new()),
-            b"resetpass" => (self.is_nopass, self.password_hashes) = (false, Vec::new()),
+            flag @ (b"nopass" | b"resetpass") => {
+                self.is_nopass = flag == b"nopass";
+                self.password_hashes.clear();
+            }
             b"reset" => *self = Self { sanitize_flag: Some("sanitize-payload"), ..Self::default() },
             b"clearselectors" => self.rights.0.truncate(1),
             b"sanitize-payload" => self.sanitize_flag = Some("sanitize-payload"),
@@ -112,8 +115,8 @@ impl Definition {
                     return Err("Too many selectors for one user");
                 }
                 let mut selector = Selector::default();
-                let words = rules.split(|byte| *byte == b' ').filter(|word| !word.is_empty());
-                words.into_iter().try_for_each(|rule| selector.apply(rule))?;
+                let mut words = rules.split(|byte| *byte == b' ').filter(|word| !word.is_empty());
+                words.try_for_each(|rule| selector.apply(rule))?;
                 self.rights.0.push(selector);
                 Ok(())
             }
@@ -172,30 +175,18 @@ fn parse_digest(digest: &[u8]) -> Result<String, &'static str> {
 }
 
 /// Joins the rules inside parentheses into one.
-fn join_selectors(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, String> {
-    let (mut merged, mut open): (Vec<Vec<u8>>, Option<Vec<u8>>) = (Vec::new(), None);
-    let mut first_rule: &[u8] = b"";
-    for rule in rules {
-        let whole = match open.take() {
-            Some(before) => [&before[..], b" ", rule].concat(),
-            None if rule.first() == Some(&b'(') => {
-                first_rule = rule;
-                rule.to_vec()
-            }
-            None => {
-                merged.push(rule.to_vec());
-                continue;
-            }
+fn join_selectors(mut rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, String> {
+    let mut joined = Vec::new();
+    while let Some(first) = rules.first() {
+        let last = if first.starts_with(b"(") { rules.iter().position(|rule| rule.ends_with(b")")) } else { Some(0) };
+        let Some(last) = last else {
+            let first = String::from_utf8_lossy(first);
+            return Err(format!("Unmatched parenthesis in acl selector starting at '{first}'."));
         };
-        if whole.ends_with(b")") { merged.push(whole) } else { open = Some(whole) }
+        joined.push(rules[..=last].join(&b' '));
+        rules = &rules[last + 1..];
     }
-    match open {
-        Some(_) => {
-            let first_rule = String::from_utf8_lossy(first_rule);
-            Err(format!("Unmatched parenthesis in acl selector starting at '{first_rule}'."))
-        }
-        None => Ok(merged),
-    }
+    Ok(joined)
 }
 
 /// An ACL user, shared by its sessions. Its permissions can change while they hold it.
@@ -267,12 +258,8 @@ mod tests {
     #[test]
     fn password_works_until_removed_and_only_while_the_user_is_enabled() {
         let mut user = defined("on >one >two").unwrap();
-        assert!(
-            user.accepts_password(b"one")
-                && user.accepts_password(b"two")
-                && !user.accepts_password(b"three")
-                && !user.accepts_password(b"")
-        );
+        assert!(user.accepts_password(b"one") && user.accepts_password(b"two"));
+        assert!(!user.accepts_password(b"three") && !user.accepts_password(b""));
         user.apply(b"<one").unwrap();
         assert!(!user.accepts_password(b"one") && user.accepts_password(b"two"));
         user.apply(b"nopass").unwrap();

@@ -5,10 +5,10 @@
 //! would restart forever.
 
 use std::collections::{HashMap, VecDeque};
-use std::hash::{DefaultHasher, Hasher as _};
 use std::sync::{Mutex, PoisonError};
 
 use replica::{Incarnation, NodeId};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The size limit of the table. Scans whose cursors are evicted restart.
 const MAX_TABLE_BYTES: usize = 64 * 1024 * 1024;
@@ -50,7 +50,7 @@ impl Cursors {
         let table = &mut *self.table.lock().unwrap_or_else(PoisonError::into_inner);
         table.counter = (table.counter + 1) % (1 << COUNTER_BITS);
         let cursor = self.tag | table.counter;
-        table.names.insert(cursor, (hash_of(key), name.to_vec()));
+        table.names.insert(cursor, (xxh3_64(key), name.to_vec()));
         table.oldest_first.push_back(cursor);
         table.bytes += name.len() + ENTRY_BYTES;
         while table.bytes > MAX_TABLE_BYTES
@@ -74,14 +74,8 @@ impl Cursors {
             return Err(Foreign);
         }
         let table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
-        Ok(table.names.get(&cursor).filter(|(key_hash, _)| *key_hash == hash_of(key)).map(|(_, name)| name.clone()))
+        Ok(table.names.get(&cursor).filter(|(key_hash, _)| *key_hash == xxh3_64(key)).map(|(_, name)| name.clone()))
     }
-}
-
-fn hash_of(key: &[u8]) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    hasher.write(key);
-    hasher.finish()
 }
 
 #[cfg(test)]

@@ -66,8 +66,8 @@ pub(crate) fn value_in(found: &Found) -> Option<Value> {
 
 /// Writes a document to a key that does not exist.
 pub(crate) fn create(key: &[u8], text: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
-    let (value, mut document): (Value, Document) =
-        (serde_json::from_slice(text).map_err(failure)?, Document::default());
+    let value: Value = serde_json::from_slice(text).map_err(failure)?;
+    let mut document = Document::default();
     let part = document.hub.edit(&mut Author::default(), keys.now_ms(), |root| root.set(value)).map_err(failure)?;
     document.store(key, part, u64::MAX, keys)?.map_err(failure)
 }
@@ -158,7 +158,8 @@ impl Document {
             is_in_hub: is_included,
         };
         self.parts = live_parts.into_iter().zip(includes).map(stored).collect();
-        (self.lives, self.dead_parts) = (lives, dead_parts);
+        self.lives = lives;
+        self.dead_parts = dead_parts;
         Ok(())
     }
 

@@ -100,47 +100,21 @@ impl Dump {
     /// Builds a dump from a read of a whole key. Returns `None` if the key does not exist.
     #[must_use]
     pub fn of(found: &Found) -> Option<Self> {
-        let owned = |name: &[u8]| ByteString::from(name);
         let kind = found.kind?;
         let cells = found.of(kind);
-        let with_value = |(name, cell): (&[u8], &CellState)| {
-            Some((owned(name), ByteString(reading::winner(&cell.live)?.into_owned())))
-        };
         let contents = match kind {
-            CellKind::Value => {
-                let value = found.cell(&CellId::value()).and_then(|cell| reading::winner(&cell.live))?;
-                Contents::String(ByteString(value.into_owned()))
-            }
-            CellKind::Member => Contents::Set(cells.map(|(name, _)| owned(name)).collect()),
+            CellKind::Value => Contents::String(value_of(found.cell(&CellId::value())?)?),
+            CellKind::Member => Contents::Set(cells.map(|(name, _)| name.into()).collect()),
             CellKind::Field => {
                 // The read has already dropped expired fields.
-                let field = |(name, cell)| {
-                    with_value((name, cell)).map(|(name, value)| (name, value, cell.field_deadline_ms(0)))
-                };
-                Contents::hash(cells.filter_map(field).collect())
+                let all = cells.filter_map(|(name, it)| Some((name.into(), value_of(it)?, it.field_deadline_ms(0))));
+                Contents::hash(all.collect())
             }
-            CellKind::Entry => {
-                let notes = found.of(CellKind::Note).filter(|(name, _)| !document::is_part(name));
-                let notes = notes.filter_map(|(name, cell)| match group::marks_in(name, cell) {
-                    Some(marks) => Some((owned(name), progress_for_copy(&marks, found))),
-                    None => with_value((name, cell)),
-                });
-                let notes = notes.map(|(name, value)| (group::beside_entries(&name.0), value));
-                let entry = |(name, cell)| {
-                    if name == state::NAME {
-                        Some((owned(name), State::of(cell).encode()))
-                    } else {
-                        with_value((name, cell))
-                    }
-                };
-                Contents::Stream(cells.filter_map(entry).chain(notes).collect())
-            }
+            CellKind::Entry => Contents::Stream(stream_cells(found)),
             CellKind::Score => {
-                Contents::Sorted(cells.filter_map(|(name, cell)| Some((owned(name), score_of(&cell.live)?))).collect())
+                Contents::Sorted(cells.filter_map(|(name, cell)| Some((name.into(), score_of(&cell.live)?))).collect())
             }
-            CellKind::Item => Contents::List(
-                cells.filter_map(|(_, cell)| Some(ByteString(reading::winner(&cell.live)?.into_owned()))).collect(),
-            ),
+            CellKind::Item => Contents::List(cells.filter_map(|(_, cell)| value_of(cell)).collect()),
             CellKind::Document => Contents::Json(document::value_in(found)?.to_string().into()),
             CellKind::Deadline | CellKind::Note => return None,
         };
@@ -163,9 +137,7 @@ impl Dump {
             Contents::Hash(fields) => drop(keys.write(key, &Write::Put(CellKind::Field, fields.clone()))?),
             Contents::ExpiringHash(fields) => {
                 let now_ms = keys.now_ms();
-                for (field, value, at_ms) in
-                    fields.iter().filter(|(.., at_ms)| at_ms.is_none_or(|at_ms| at_ms > now_ms))
-                {
+                for (field, value, at_ms) in fields.iter().filter(|(.., at_ms)| at_ms.is_none_or(|ms| ms > now_ms)) {
                     keys.write(key, &Write::Put(CellKind::Field, vec![(field.clone(), value.clone())]))?;
                     if at_ms.is_some() {
                         keys.expire_field(key, &field.0, *at_ms)?;
@@ -224,6 +196,24 @@ impl Dump {
         }
         postcard::from_bytes(body).ok()
     }
+}
+
+/// Returns the value that a plain read of the cell shows.
+fn value_of(cell: &CellState) -> Option<ByteString> {
+    reading::winner(&cell.live).map(|value| ByteString(value.into_owned()))
+}
+
+/// Returns the names and values of a stream's entries, its state and its notes.
+fn stream_cells(stream: &Found) -> Vec<(ByteString, ByteString)> {
+    let entries = stream.of(CellKind::Entry).filter_map(|(name, cell)| {
+        let value = if name == state::NAME { State::of(cell).encode() } else { value_of(cell)? };
+        Some((ByteString::from(name), value))
+    });
+    let notes = stream.of(CellKind::Note).filter(|(name, _)| !document::is_part(name)).filter_map(|(name, cell)| {
+        let progress = group::marks_in(name, cell).map(|marks| progress_for_copy(&marks, stream));
+        Some((group::beside_entries(name), progress.or_else(|| value_of(cell))?))
+    });
+    entries.chain(notes).collect()
 }
 
 /// Encodes a group's progress by the ids of the entries, for a stream whose entries get new dots.

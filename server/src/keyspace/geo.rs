@@ -94,7 +94,7 @@ impl Place {
         if v == 0.0 {
             return self.latitude_distance_m(to);
         }
-        let (from, upto) = (self.latitude.to_radians(), to.latitude.to_radians());
+        let [from, upto] = [self.latitude, to.latitude].map(f64::to_radians);
         let u = ((upto - from) / 2.0).sin();
         2.0 * EARTH_RADIUS_M * (u * u + from.cos() * upto.cos() * v * v).sqrt().asin()
     }
@@ -131,17 +131,7 @@ impl Area {
 
 /// Puts a zero before each of the lower 32 bits.
 fn spread(bits: u64) -> u64 {
-    let mut bits = bits & 0xffff_ffff;
-    for (shift, mask) in [
-        (16, 0x0000_ffff_0000_ffff),
-        (8, 0x00ff_00ff_00ff_00ff),
-        (4, 0x0f0f_0f0f_0f0f_0f0f),
-        (2, 0x3333_3333_3333_3333),
-        (1, 0x5555_5555_5555_5555),
-    ] {
-        bits = (bits | bits << shift) & mask;
-    }
-    bits
+    (0..32).fold(0, |all, at| all | (bits >> at & 1) << (2 * at))
 }
 
 /// Packs the even-numbered bits.

@@ -19,16 +19,12 @@ pub fn describe(report: &MergeReport, view: &View) -> String {
     let (database, key) = replica::Namespace::split(&note.key);
     let database = if database.index() > 0 { format!(",\"db\":{database}") } else { String::new() };
     let mut json = format!("{{\"key\":{}{database}", quoted(key));
-    let part = match &note.cell {
-        CellId {
-            kind: CellKind::Value | CellKind::Deadline | CellKind::Item | CellKind::Note | CellKind::Document,
-            ..
-        } => String::new(),
-        CellId { kind: CellKind::Member | CellKind::Score, name } => format!(",\"member\":{}", quoted(name)),
-        CellId { kind: CellKind::Field, name } => format!(",\"field\":{}", quoted(name)),
-        CellId { kind: CellKind::Entry, name } => {
-            EntryId::from_name(name).map_or_else(String::new, |id| format!(",\"entry\":\"{id}\""))
-        }
+    let CellId { kind, name } = &note.cell;
+    let part = match kind {
+        CellKind::Value | CellKind::Deadline | CellKind::Item | CellKind::Note | CellKind::Document => String::new(),
+        CellKind::Member | CellKind::Score => format!(",\"member\":{}", quoted(name)),
+        CellKind::Field => format!(",\"field\":{}", quoted(name)),
+        CellKind::Entry => EntryId::from_name(name).map_or_else(String::new, |id| format!(",\"entry\":\"{id}\"")),
     };
     let me = quoted(view.name(view.me).as_bytes());
     let from = quoted(view.name(report.from).as_bytes());

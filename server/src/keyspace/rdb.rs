@@ -107,11 +107,9 @@ impl<R: Read> Snapshot<R> {
                 code @ 0xf0.. => return Err(Unreadable::Unknown(format!("the opcode {code}"))),
                 kind => {
                     let key = input.string()?;
+                    let shown = key[..key.len().min(64)].escape_ascii();
                     let contents = contents(kind, self.version, input).map_err(|why| match why {
-                        Unreadable::Unknown(what) => Unreadable::Unknown(format!(
-                            "{what} in the key '{}'",
-                            key[..key.len().min(64)].escape_ascii()
-                        )),
+                        Unreadable::Unknown(what) => Unreadable::Unknown(format!("{what} in the key '{shown}'")),
                         why => why,
                     })?;
                     return Ok(Some(Item::Key(key, contents.map(|contents| Dump { contents, deadline_ms }))));

@@ -82,11 +82,7 @@ pub struct Slots {
 
 impl Slots {
     pub(crate) fn new(is_one_slot: bool) -> Self {
-        Self {
-            is_one_slot: AtomicBool::new(is_one_slot),
-            has_buckets: AtomicBool::new(false),
-            buckets: RwLock::default(),
-        }
+        Self { is_one_slot: is_one_slot.into(), has_buckets: false.into(), buckets: RwLock::default() }
     }
 
     /// Applies the buckets in the cluster metadata, and its mode permanently. Returns whether the mode changed.
@@ -121,10 +117,8 @@ impl Slots {
     fn find<'k>(&self, key: &'k [u8], is_wanted: impl Fn(&BucketSlot) -> bool) -> Option<&'k [u8]> {
         let buckets = self.has_buckets.load(Ordering::Relaxed).then(|| self.buckets.read())?;
         let buckets = buckets.unwrap_or_else(PoisonError::into_inner);
-        buckets
-            .iter()
-            .find(|(prefix, it)| is_wanted(it) && key.starts_with(prefix))
-            .map(|(prefix, _)| &key[..prefix.len()])
+        let (prefix, _) = buckets.iter().find(|(prefix, it)| is_wanted(it) && key.starts_with(prefix))?;
+        Some(&key[..prefix.len()])
     }
 
     /// Returns the prefix of the one-slot bucket that a key is in.

@@ -40,6 +40,10 @@ fn place(key: &[u8], cell: &CellId) -> Vec<u8> {
     [&(key.len() as u32).to_be_bytes(), key, &[kind], &cell.name].concat()
 }
 
+fn refused(why: impl std::fmt::Display) -> Reply {
+    Reply::error(format!("BADCONTEXT {why}"))
+}
+
 /// The keys that seal context tokens. Empty in a cluster that was created before tokens were sealed.
 #[derive(Debug, Default)]
 pub struct Seals(RwLock<Arc<[Seal]>>);
@@ -59,13 +63,11 @@ impl Seals {
     /// Encodes an observed context as a token. Returns an error reply if it has too many actors for one.
     #[must_use]
     pub fn seal(&self, observed: &Observed, key: &[u8], cell: &CellId) -> Reply {
-        let refused = |why: String| Reply::error(format!("BADCONTEXT {why}"));
         let context = match CausalContext::try_from(&observed.context) {
             Ok(context) => context,
             Err(actor) => {
-                return refused(format!(
-                    "the observed context spans more than one incarnation of a node, up to {actor}"
-                ));
+                let why = format!("the observed context spans more than one incarnation of a node, up to {actor}");
+                return refused(why);
             }
         };
         let mut token: Token<Actor> = Token::new(context);
@@ -75,10 +77,7 @@ impl Seals {
         }
         let place = place(key, cell);
         let text = self.all().first().map_or_else(|| token.to_text(&place), |seal| seal.to_text(&token, &place));
-        match text {
-            Ok(text) => Reply::bulk(text),
-            Err(why) => refused(why.to_string()),
-        }
+        text.map_or_else(refused, Reply::bulk)
     }
 
     /// Decodes a token. `-` is the empty context.
@@ -89,15 +88,13 @@ impl Seals {
         if text == b"-" {
             return Ok(Observed::default());
         }
-        let refused = |why: String| Reply::error(format!("BADCONTEXT {why}"));
-        let token = self.read(&place(key, cell), text).map_err(|why| refused(why.to_string()))?;
+        let token = self.read(&place(key, cell), text).map_err(refused)?;
         let seen: Vec<replica::Seen> = match token.note.as_slice() {
             [] => Vec::new(),
-            note => postcard::from_bytes(note)
-                .map_err(|_| refused("cannot decode the context's counter marks".to_owned()))?,
+            note => postcard::from_bytes(note).map_err(|_| refused("cannot decode the context's counter marks"))?,
         };
         if seen.iter().any(|seen| !(1..=MAX_RUN_EVENTS).contains(&seen.run.counter)) {
-            return Err(refused("the context's counter marks name impossible events".to_owned()));
+            return Err(refused("the context's counter marks name impossible events"));
         }
         let context = replica::Context::try_from(&token.context);
         let context = context.map_err(|actor| refused(format!("the context's counter for {actor} is out of range")))?;
@@ -126,10 +123,8 @@ mod tests {
     }
 
     fn observed(count: u128) -> Observed {
-        let actor = |n: u128| Actor {
-            node: NodeId(uuid::Uuid::from_u128(n << 100 | 77)),
-            incarnation: Incarnation(28_000_000),
-        };
+        let node = |n: u128| NodeId(uuid::Uuid::from_u128(n << 100 | 77));
+        let actor = |n: u128| Actor { node: node(n), incarnation: Incarnation(28_000_000) };
         Observed { context: (1..=count).map(|n| Dot::new(actor(n), 3_000)).collect(), seen: Vec::new() }
     }
 

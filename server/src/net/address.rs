@@ -125,7 +125,7 @@ fn retry_lookup<T>(limit: Duration, mut look_up: impl FnMut() -> io::Result<T>) 
 /// # Errors
 /// A message if it is invalid or does not resolve.
 pub(crate) fn resolved(text: &str) -> Result<SocketAddr, String> {
-    let text = &*crate::net::address::with_host(text);
+    let text = &*with_host(text);
     let no_address = match text.parse() {
         Ok(address) => return Ok(address),
         Err(why) if Place::with_port(text).is_err() => {
@@ -133,9 +133,7 @@ pub(crate) fn resolved(text: &str) -> Result<SocketAddr, String> {
         }
         Err(why) => format!("{why}, and it does not resolve as a host name"),
     };
-    let addresses: Vec<SocketAddr> = text.to_socket_addrs().map_err(|_| no_address.clone())?.collect();
-    let by_ipv4 = addresses.iter().find(|address| address.is_ipv4());
-    by_ipv4.or(addresses.first()).copied().ok_or(no_address)
+    text.to_socket_addrs().ok().and_then(|all| all.min_by_key(SocketAddr::is_ipv6)).ok_or(no_address)
 }
 
 #[cfg(test)]

@@ -67,7 +67,7 @@ pub(crate) fn time_in_buffer(socket: &TcpStream) -> Duration {
             _ => None,
         })
     });
-    arrived_at.and_then(|came| came.elapsed().ok()).unwrap_or_default()
+    arrived_at.and_then(|at| at.elapsed().ok()).unwrap_or_default()
 }
 
 /// Other systems do not timestamp TCP data.
@@ -89,25 +89,22 @@ mod tests {
 
     use super::{enable_timestamps, time_in_buffer};
 
-    #[test]
-    fn kernel_timestamp_gives_the_wait_of_unread_data_without_consuming_it() {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
-        runtime.block_on(async {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-            let (server, _) = listener.accept().await.unwrap();
-            enable_timestamps(&server);
-            assert_eq!(time_in_buffer(&server), Duration::ZERO, "there is nothing");
-            let mut client = client.into_std().unwrap();
-            let mut sent = 0;
-            // The kernel starts timestamping shortly after it is enabled.
-            while time_in_buffer(&server) < Duration::from_millis(50) {
-                sent += client.write(b"GET k").unwrap();
-                std::thread::sleep(Duration::from_millis(50));
-            }
-            let mut server = server.into_std().unwrap();
-            let mut read = vec![0; 2 * sent];
-            assert_eq!(server.read(&mut read).unwrap(), sent, "it is still there");
-        });
+    #[tokio::test]
+    async fn kernel_timestamp_gives_the_wait_of_unread_data_without_consuming_it() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (server, _) = listener.accept().await.unwrap();
+        enable_timestamps(&server);
+        assert_eq!(time_in_buffer(&server), Duration::ZERO, "there is nothing");
+        let mut client = client.into_std().unwrap();
+        let mut sent = 0;
+        // The kernel starts timestamping shortly after it is enabled.
+        while time_in_buffer(&server) < Duration::from_millis(50) {
+            sent += client.write(b"GET k").unwrap();
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        let mut server = server.into_std().unwrap();
+        let mut read = vec![0; 2 * sent];
+        assert_eq!(server.read(&mut read).unwrap(), sent, "it is still there");
     }
 }

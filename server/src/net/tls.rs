@@ -89,9 +89,7 @@ impl PeerTls {
         };
         let is_mutual = !options.peer_tls_any_client;
         let acceptor = acceptor(cert, key, is_mutual.then_some(ca))?;
-        let builder = ClientConfig::builder().with_root_certificates(roots(ca)?);
-        let config = builder.with_client_auth_cert(chain(cert)?, private_key(key)?);
-        let config = config.map_err(|why| Error::Tls(cert.clone(), why.to_string()))?;
+        let config = client_config(ca, Some((cert.as_path(), key.as_path())))?;
         Ok(Some(Self { acceptor, connector: TlsConnector::from(Arc::new(config)), is_mutual }))
     }
 
@@ -105,10 +103,8 @@ impl PeerTls {
             let certificate = ParsedCertificate::try_from(presented).map_err(|why| why.to_string())?;
             verify_server_name(&certificate, &name).map_err(|why| why.to_string())
         };
-        let name_error = match presented.map(verify_name) {
-            Some(Err(why)) => Some(format!("its certificate is not valid for the name `{NODE_NAME}` ({why})")),
-            _ => None,
-        };
+        let mismatch = presented.and_then(|presented| verify_name(presented).err());
+        let name_error = mismatch.map(|why| format!("its certificate is not valid for the name `{NODE_NAME}` ({why})"));
         Ok((Box::new(stream), name_error))
     }
 
@@ -118,12 +114,11 @@ impl PeerTls {
     }
 }
 
-/// Builds a tool's client configuration, which trusts this CA and optionally presents a certificate.
+/// Builds a client configuration, which trusts this CA and optionally presents a certificate.
 pub(crate) fn client_config(ca: &Path, own: Option<(&Path, &Path)>) -> Result<ClientConfig, Error> {
     let config = ClientConfig::builder().with_root_certificates(roots(ca)?);
     let Some((cert, key)) = own else { return Ok(config.with_no_client_auth()) };
-    let config = config.with_client_auth_cert(chain(cert)?, private_key(key)?);
-    config.map_err(|why| Error::Tls(cert.to_owned(), why.to_string()))
+    config.with_client_auth_cert(chain(cert)?, private_key(key)?).map_err(|why| unusable(cert, why))
 }
 
 /// Builds the acceptor for TLS and HTTPS clients. Returns `None` if no certificate is configured.
@@ -139,37 +134,37 @@ fn client_acceptor(options: &TlsOptions) -> Result<Option<TlsAcceptor>, Error> {
 
 fn acceptor(cert: &Path, key: &Path, ca_of_clients: Option<&PathBuf>) -> Result<TlsAcceptor, Error> {
     let verifier: Arc<dyn ClientCertVerifier> = match ca_of_clients {
-        Some(ca) => WebPkiClientVerifier::builder(Arc::new(roots(ca)?))
-            .build()
-            .map_err(|why| Error::Tls(ca.clone(), why.to_string()))?,
+        Some(ca) => WebPkiClientVerifier::builder(Arc::new(roots(ca)?)).build().map_err(|why| unusable(ca, why))?,
         None => WebPkiClientVerifier::no_client_auth(),
     };
     let config = ServerConfig::builder().with_client_cert_verifier(verifier);
-    let config = config.with_single_cert(chain(cert)?, private_key(key)?);
-    let config = config.map_err(|why| Error::Tls(cert.to_owned(), why.to_string()))?;
+    let config = config.with_single_cert(chain(cert)?, private_key(key)?).map_err(|why| unusable(cert, why))?;
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
+fn unusable(path: &Path, why: impl std::fmt::Display) -> Error {
+    Error::Tls(path.to_owned(), why.to_string())
+}
+
 fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let failed = |why: String| Error::Tls(path.to_owned(), why);
     let text = pem_text(path)?;
-    let certificates =
-        CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>().map_err(|why| failed(why.to_string()))?;
-    if certificates.is_empty() { Err(failed("it contains no certificate".to_owned())) } else { Ok(certificates) }
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
+    let certificates = certificates.map_err(|why| unusable(path, why))?;
+    if certificates.is_empty() { Err(unusable(path, "it contains no certificate")) } else { Ok(certificates) }
 }
 
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
-    PrivateKeyDer::from_pem_slice(&pem_text(path)?).map_err(|why| Error::Tls(path.to_owned(), why.to_string()))
+    PrivateKeyDer::from_pem_slice(&pem_text(path)?).map_err(|why| unusable(path, why))
 }
 
 fn pem_text(path: &Path) -> Result<Vec<u8>, Error> {
-    crate::os::files::read_text(path).map_err(|why| Error::Tls(path.to_owned(), why.to_string()))
+    crate::os::files::read_text(path).map_err(|why| unusable(path, why))
 }
 
 fn roots(path: &Path) -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();
     for certificate in chain(path)? {
-        roots.add(certificate).map_err(|why| Error::Tls(path.to_owned(), why.to_string()))?;
+        roots.add(certificate).map_err(|why| unusable(path, why))?;
     }
     Ok(roots)
 }

@@ -27,12 +27,10 @@ pub(crate) fn read_text(path: &Path) -> io::Result<Vec<u8>> {
 
 fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<Vec<u8>> {
     let (pairs, odd) = bytes.as_chunks();
+    let why = "it has a UTF-16 byte order mark but is not UTF-16: save it as UTF-8";
     match char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>() {
         Ok(text) if odd.is_empty() => Ok(text.into_bytes()),
-        _ => Err(io::Error::new(
-            ErrorKind::InvalidData,
-            "it has a UTF-16 byte order mark but is not UTF-16: save it as UTF-8",
-        )),
+        _ => Err(io::Error::new(ErrorKind::InvalidData, why)),
     }
 }
 

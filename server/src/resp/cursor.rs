@@ -51,9 +51,7 @@ impl Cursor {
     /// until it is complete.
     pub(super) fn line<'b>(&mut self, bytes: &'b [u8], limit: usize) -> Result<Option<&'b [u8]>, ProtocolError> {
         let line = &bytes[self.offset..];
-        let Some(end) = self.find(b'\n', line, limit, ProtocolError::TooBigInline)? else {
-            return Ok(None);
-        };
+        let Some(end) = self.find(b'\n', line, limit, ProtocolError::TooBigInline)? else { return Ok(None) };
         self.skip_to(self.offset + end + 1);
         let line = &line[..end];
         Ok(Some(line.strip_suffix(b"\r").unwrap_or(line)))
@@ -75,15 +73,12 @@ impl Cursor {
             self.skip_to(self.offset + len);
             return Ok(Some(number));
         }
-        let Some(end) = self.find(b'\r', line, limit, errors.too_big)? else {
-            return Ok(None);
-        };
+        let Some(end) = self.find(b'\r', line, limit, errors.too_big)? else { return Ok(None) };
         match line.get(end + 1) {
             None => Ok(None),
             Some(b'\n') => {
                 self.skip_to(self.offset + end + 2);
-                let number = parse_integer(&line[1..end]).ok_or(errors.invalid)?;
-                Ok(Some(number))
+                parse_integer(&line[1..end]).map(Some).ok_or(errors.invalid)
             }
             Some(_) => Err(errors.invalid),
         }
@@ -134,10 +129,7 @@ mod tests {
 
     fn byte_by_byte(line: &[u8]) -> Option<i64> {
         let mut cursor = Cursor::default();
-        (1..=line.len()).find_map(|len| {
-            let part = &line[..len];
-            cursor.number(part, 64, &COUNT_LINE).ok().flatten()
-        })
+        (1..=line.len()).find_map(|len| cursor.number(&line[..len], 64, &COUNT_LINE).ok().flatten())
     }
 
     #[test]
@@ -155,10 +147,8 @@ mod tests {
 
     #[test]
     fn line_limit_also_applies_to_short_numbers() {
-        let error = ProtocolError::TooBigBulkCount;
-        let mut cursor = Cursor::default();
-        assert_eq!(cursor.number(b"$12\r\n", 2, &LENGTH_LINE), Err(error));
-        let mut cursor = Cursor::default();
-        assert_eq!(cursor.number(b"$12\r\n", 3, &LENGTH_LINE), Ok(Some(12)));
+        let read = |limit| Cursor::default().number(b"$12\r\n", limit, &LENGTH_LINE);
+        assert_eq!(read(2), Err(ProtocolError::TooBigBulkCount));
+        assert_eq!(read(3), Ok(Some(12)));
     }
 }

@@ -11,8 +11,8 @@ use super::integer::{IntegerText, parse_integer};
 /// Room for every text below: at most 24 digits of an integer and a sign.
 const MAX_LEN: usize = 32;
 
-/// No double needs more digits to be told from its neighbours.
-const MAX_DIGITS: usize = 17;
+/// The most zeros that stand between the digits and the decimal point. More take an exponent.
+const ZEROS: &[u8] = b"0000000";
 
 /// Up to here a double without a fraction is written like an `i64`.
 const LARGEST_INTEGER: f64 = (i64::MAX / 2) as f64;
@@ -50,7 +50,7 @@ impl DoubleText {
         } else if magnitude <= LARGEST_INTEGER && magnitude.fract() == 0.0 {
             text.push(IntegerText::new(magnitude as i64).as_bytes());
         } else {
-            text.push_digits(&Digits::of(magnitude));
+            text.push_shortest(magnitude);
         }
         text
     }
@@ -69,49 +69,35 @@ impl DoubleText {
         self.len += bytes.len();
     }
 
-    fn push_zeros(&mut self, count: usize) {
-        for _ in 0..count {
-            self.push(b"0");
-        }
+    fn push_all(&mut self, parts: &[&[u8]]) {
+        parts.iter().for_each(|part| self.push(part));
     }
 
-    /// Picks the layout by the exponent of the last digit, as Redis does.
-    fn push_digits(&mut self, digits: &Digits) {
-        let count = digits.count as i32;
-        let last_exponent = digits.exponent - (count - 1);
-        if last_exponent >= 0 && digits.exponent < count + 7 {
-            self.push(digits.as_bytes());
-            self.push_zeros(last_exponent as usize);
-        } else if last_exponent < 0 && (last_exponent > -7 || digits.exponent.abs() < 4) {
-            self.push_decimal(digits);
+    /// Writes the shortest digits that read back as this positive finite double. It picks the layout by the exponent of
+    /// the last digit, as Redis does.
+    fn push_shortest(&mut self, value: f64) {
+        let mut scientific = Self::empty();
+        let written = write!(scientific, "{value:e}");
+        debug_assert!(written.is_ok(), "17 digits and an exponent fit");
+        let mut parts = scientific.as_bytes().split(|byte| *byte == b'e');
+        // It has the form `d` or `d.ddd`.
+        let mantissa = parts.next().unwrap_or_default();
+        let first = &mantissa[..1];
+        let fraction = mantissa.get(2..).unwrap_or_default();
+        let exponent = parts.next().and_then(parse_integer).unwrap_or_default();
+        let last_exponent = exponent - fraction.len() as i64;
+        let is_decimal = last_exponent < 0 && (last_exponent > -7 || exponent.abs() < 4);
+        if (0..=7).contains(&last_exponent) {
+            self.push_all(&[first, fraction, &ZEROS[..last_exponent as usize]]);
+        } else if is_decimal && exponent < 0 {
+            self.push_all(&[b"0.", &ZEROS[..(-exponent - 1) as usize], first, fraction]);
+        } else if is_decimal {
+            let (before_point, after_point) = fraction.split_at(exponent as usize);
+            self.push_all(&[first, before_point, b".", after_point]);
         } else {
-            self.push_scientific(digits);
+            let mark = if exponent < 0 { b"e-" } else { b"e+" };
+            self.push_all(&[mantissa, mark, IntegerText::new(exponent.abs()).as_bytes()]);
         }
-    }
-
-    fn push_decimal(&mut self, digits: &Digits) {
-        if digits.exponent < 0 {
-            self.push(b"0.");
-            self.push_zeros((-digits.exponent - 1) as usize);
-            self.push(digits.as_bytes());
-        } else {
-            let (whole, fraction) = digits.as_bytes().split_at(digits.exponent as usize + 1);
-            self.push(whole);
-            self.push(b".");
-            self.push(fraction);
-        }
-    }
-
-    fn push_scientific(&mut self, digits: &Digits) {
-        let (first, rest) = digits.as_bytes().split_at(1);
-        self.push(first);
-        if !rest.is_empty() {
-            self.push(b".");
-            self.push(rest);
-        }
-        self.push(if digits.exponent < 0 { b"e-" } else { b"e+" });
-        let exponent = IntegerText::new(i64::from(digits.exponent.abs()));
-        self.push(exponent.as_bytes());
     }
 }
 
@@ -125,49 +111,13 @@ impl Write for DoubleText {
     }
 }
 
-/// The shortest digits `d.ddd` that, times ten to the exponent, read back as
-/// one positive finite double.
-struct Digits {
-    digits: [u8; MAX_DIGITS],
-    count: usize,
-    exponent: i32,
-}
-
-impl Digits {
-    fn of(value: f64) -> Self {
-        let mut text = DoubleText::empty();
-        let written = write!(text, "{value:e}");
-        debug_assert!(written.is_ok(), "17 digits and an exponent fit");
-        let mut digits = Self { digits: [0; MAX_DIGITS], count: 0, exponent: 0 };
-        let mut parts = text.as_bytes().split(|byte| *byte == b'e');
-        for digit in parts.next().unwrap_or_default() {
-            if *digit != b'.' {
-                digits.digits[digits.count] = *digit;
-                digits.count += 1;
-            }
-        }
-        let exponent = parts.next().and_then(parse_integer).unwrap_or_default();
-        digits.exponent = exponent as i32;
-        digits
-    }
-
-    fn as_bytes(&self) -> &[u8] {
-        &self.digits[..self.count]
-    }
-}
-
 /// Parses a double as Redis does: the whole text must be a number for C's `strtod`, without blanks, and not NaN.
 #[must_use]
 pub(crate) fn parse_float(bytes: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(bytes).ok()?;
-    let digits = text.trim_start_matches(['+', '-']);
-    if text.len() - digits.len() > 1 || digits.is_empty() {
-        return None;
-    }
     let number: f64 = text.parse().ok()?;
     // A number that overflows to infinity is refused too.
-    let is_number = !number.is_nan() && (number.is_finite() || digits.as_bytes()[0].eq_ignore_ascii_case(&b'i'));
-    is_number.then_some(number)
+    (number.is_finite() || text.trim_start_matches(['+', '-']).starts_with(['i', 'I'])).then_some(number)
 }
 
 #[cfg(test)]

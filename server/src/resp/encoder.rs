@@ -3,6 +3,7 @@
 //! The one place that knows what both protocols look like; the golden bytes of
 //! each shape are in the tests below.
 
+use super::Protocol::{Resp2, Resp3};
 use super::{DoubleText, IntegerText, Protocol, Reply};
 
 const CRLF: &[u8] = b"\r\n";
@@ -18,24 +19,28 @@ pub(super) struct Encoder<'o> {
 
 impl Encoder<'_> {
     pub(super) fn reply(&mut self, reply: &Reply) {
-        match reply {
-            Reply::Simple(text) => self.simple(text),
-            Reply::Error(text) => self.error(text),
-            Reply::Integer(value) => self.line(b':', IntegerText::new(*value).as_bytes()),
-            Reply::Double(value) => self.double(DoubleText::new(*value).as_bytes()),
-            Reply::Decimal(text) => self.double(text.as_bytes()),
-            Reply::Boolean(value) => self.boolean(*value),
-            Reply::Bulk(bytes) => self.bulk(bytes),
-            Reply::Null => self.null(b"$-1\r\n"),
-            Reply::NullArray => self.null(b"*-1\r\n"),
-            Reply::Array(items) => self.items(b'*', items),
-            Reply::Map(pairs) => self.map(pairs),
-            Reply::Pairs(pairs) => self.pairs(pairs),
-            Reply::Keyed(pairs) => self.keyed(pairs),
-            Reply::Set(items) => self.items(b'~', items),
-            Reply::Push(items) => self.items(b'>', items),
-            Reply::Attribute(pairs) => self.attribute(pairs),
-            Reply::Verbatim(text) => self.verbatim(text.as_bytes()),
+        match (reply, self.protocol) {
+            (Reply::Simple(text), _) => self.simple(text),
+            (Reply::Error(text), _) => self.error(text),
+            (Reply::Integer(value), _) => self.line(b':', IntegerText::new(*value).as_bytes()),
+            (Reply::Double(value), _) => self.double(DoubleText::new(*value).as_bytes()),
+            (Reply::Decimal(text), _) => self.double(text.as_bytes()),
+            (Reply::Boolean(value), Resp2) => self.line(b':', if *value { b"1" } else { b"0" }),
+            (Reply::Boolean(value), Resp3) => self.line(b'#', if *value { b"t" } else { b"f" }),
+            (Reply::Bulk(bytes), _) => self.bulk(bytes),
+            (Reply::Null, Resp2) => self.line(b'$', b"-1"),
+            (Reply::NullArray, Resp2) => self.line(b'*', b"-1"),
+            (Reply::Null | Reply::NullArray, Resp3) => self.line(b'_', b""),
+            (Reply::Array(items), _) | (Reply::Set(items) | Reply::Push(items), Resp2) => self.items(b'*', items),
+            (Reply::Set(items), Resp3) => self.items(b'~', items),
+            (Reply::Push(items), Resp3) => self.items(b'>', items),
+            (Reply::Map(pairs) | Reply::Pairs(pairs), Resp2) => self.flat_pairs(b'*', 2 * pairs.len(), pairs),
+            (Reply::Map(pairs) | Reply::Keyed(pairs), Resp3) => self.flat_pairs(b'%', pairs.len(), pairs),
+            (Reply::Keyed(pairs), Resp2) | (Reply::Pairs(pairs), Resp3) => self.nested_pairs(pairs),
+            (Reply::Attribute(_), Resp2) => {}
+            (Reply::Attribute(pairs), Resp3) => self.flat_pairs(b'|', pairs.len(), pairs),
+            (Reply::Verbatim(text), Resp2) => self.bulk(text.as_bytes()),
+            (Reply::Verbatim(text), Resp3) => self.verbatim(text.as_bytes()),
         }
     }
 
@@ -46,29 +51,15 @@ impl Encoder<'_> {
 
     fn error(&mut self, text: &str) {
         self.out.push(b'-');
-        let one_line = text.bytes().map(|byte| match byte {
-            b'\r' | b'\n' => b' ',
-            other => other,
-        });
-        self.out.extend(one_line);
+        self.out.extend(text.bytes().map(|byte| if CRLF.contains(&byte) { b' ' } else { byte }));
         self.out.extend_from_slice(CRLF);
     }
 
     fn double(&mut self, text: &[u8]) {
         match self.protocol {
-            Protocol::Resp2 => self.bulk(text),
-            Protocol::Resp3 => self.line(b',', text),
+            Resp2 => self.bulk(text),
+            Resp3 => self.line(b',', text),
         }
-    }
-
-    fn boolean(&mut self, value: bool) {
-        let bytes = match (self.protocol, value) {
-            (Protocol::Resp2, false) => b":0\r\n",
-            (Protocol::Resp2, true) => b":1\r\n",
-            (Protocol::Resp3, false) => b"#f\r\n",
-            (Protocol::Resp3, true) => b"#t\r\n",
-        };
-        self.out.extend_from_slice(bytes);
     }
 
     fn bulk(&mut self, bytes: &[u8]) {
@@ -77,85 +68,31 @@ impl Encoder<'_> {
         self.out.extend_from_slice(CRLF);
     }
 
-    fn null(&mut self, resp2: &[u8]) {
-        self.out.extend_from_slice(match self.protocol {
-            Protocol::Resp2 => resp2,
-            Protocol::Resp3 => b"_\r\n",
-        });
+    fn items(&mut self, kind: u8, items: &[Reply]) {
+        self.header(kind, items.len());
+        items.iter().for_each(|item| self.reply(item));
     }
 
-    fn items(&mut self, resp3: u8, items: &[Reply]) {
-        self.header(self.or_array(resp3), items.len());
-        for item in items {
-            self.reply(item);
-        }
-    }
-
-    fn attribute(&mut self, pairs: &[(Reply, Reply)]) {
-        if self.protocol == Protocol::Resp3 {
-            self.header(b'|', pairs.len());
-            for (name, value) in pairs {
-                self.reply(name);
-                self.reply(value);
-            }
-        }
-    }
-
-    fn map(&mut self, pairs: &[(Reply, Reply)]) {
-        let entries = match self.protocol {
-            Protocol::Resp2 => 2 * pairs.len(),
-            Protocol::Resp3 => pairs.len(),
-        };
-        self.header(self.or_array(b'%'), entries);
-        for (key, value) in pairs {
-            self.reply(key);
-            self.reply(value);
-        }
-    }
-
-    fn pairs(&mut self, pairs: &[(Reply, Reply)]) {
-        let entries = match self.protocol {
-            Protocol::Resp2 => 2 * pairs.len(),
-            Protocol::Resp3 => pairs.len(),
-        };
-        self.header(b'*', entries);
+    /// Writes a header with this count, and then both halves of each pair in turn.
+    fn flat_pairs(&mut self, kind: u8, count: usize, pairs: &[(Reply, Reply)]) {
+        self.header(kind, count);
         for (first, second) in pairs {
-            if self.protocol == Protocol::Resp3 {
-                self.header(b'*', 2);
-            }
             self.reply(first);
             self.reply(second);
         }
     }
 
-    fn keyed(&mut self, pairs: &[(Reply, Reply)]) {
-        self.header(self.or_array(b'%'), pairs.len());
-        for (key, value) in pairs {
-            if self.protocol == Protocol::Resp2 {
-                self.header(b'*', 2);
-            }
-            self.reply(key);
-            self.reply(value);
-        }
+    /// Writes an array of arrays of two.
+    fn nested_pairs(&mut self, pairs: &[(Reply, Reply)]) {
+        self.header(b'*', pairs.len());
+        pairs.iter().for_each(|pair| self.flat_pairs(b'*', 2, std::slice::from_ref(pair)));
     }
 
     fn verbatim(&mut self, text: &[u8]) {
-        match self.protocol {
-            Protocol::Resp2 => self.bulk(text),
-            Protocol::Resp3 => {
-                self.header(b'=', PLAIN_TEXT.len() + text.len());
-                self.out.extend_from_slice(PLAIN_TEXT);
-                self.out.extend_from_slice(text);
-                self.out.extend_from_slice(CRLF);
-            }
-        }
-    }
-
-    fn or_array(&self, resp3: u8) -> u8 {
-        match self.protocol {
-            Protocol::Resp2 => b'*',
-            Protocol::Resp3 => resp3,
-        }
+        self.header(b'=', PLAIN_TEXT.len() + text.len());
+        self.out.extend_from_slice(PLAIN_TEXT);
+        self.out.extend_from_slice(text);
+        self.out.extend_from_slice(CRLF);
     }
 
     fn header(&mut self, kind: u8, count: usize) {
@@ -173,15 +110,15 @@ impl Encoder<'_> {
 mod tests {
     use super::*;
 
-    fn encoded(reply: &Reply, protocol: Protocol) -> String {
+    fn encoded(reply: &Reply, protocol: Protocol) -> Vec<u8> {
         let mut out = Vec::new();
         reply.encode(protocol, &mut out);
-        String::from_utf8(out).unwrap()
+        out
     }
 
     fn assert_golden(reply: Reply, resp2: &str, resp3: &str) {
-        assert_eq!(encoded(&reply, Protocol::Resp2), resp2, "{reply:?}");
-        assert_eq!(encoded(&reply, Protocol::Resp3), resp3, "{reply:?}");
+        assert_eq!(String::from_utf8(encoded(&reply, Resp2)).unwrap(), resp2, "{reply:?}");
+        assert_eq!(String::from_utf8(encoded(&reply, Resp3)).unwrap(), resp3, "{reply:?}");
     }
 
     fn assert_golden_in_both(reply: Reply, bytes: &str) {
@@ -202,10 +139,8 @@ mod tests {
 
     #[test]
     fn line_breaks_in_an_error_become_spaces() {
-        assert_golden_in_both(
-            Reply::error("ERR unknown command 'a\r\n+OK\r\n'"),
-            "-ERR unknown command 'a  +OK  '\r\n",
-        );
+        let error = Reply::error("ERR unknown command 'a\r\n+OK\r\n'");
+        assert_golden_in_both(error, "-ERR unknown command 'a  +OK  '\r\n");
     }
 
     #[test]
@@ -231,11 +166,8 @@ mod tests {
 
     #[test]
     fn a_map_is_a_flat_array_in_resp2() {
-        assert_golden(
-            Reply::map([(Reply::bulk("a"), 1), (Reply::bulk("b"), 2)]),
-            "*4\r\n$1\r\na\r\n:1\r\n$1\r\nb\r\n:2\r\n",
-            "%2\r\n$1\r\na\r\n:1\r\n$1\r\nb\r\n:2\r\n",
-        );
+        let map = Reply::map([(Reply::bulk("a"), 1), (Reply::bulk("b"), 2)]);
+        assert_golden(map, "*4\r\n$1\r\na\r\n:1\r\n$1\r\nb\r\n:2\r\n", "%2\r\n$1\r\na\r\n:1\r\n$1\r\nb\r\n:2\r\n");
         assert_golden(Reply::Map(Vec::new()), "*0\r\n", "%0\r\n");
         let pairs = Reply::Pairs(vec![(Reply::copied(b"m"), Reply::Double(1.5))]);
         assert_golden(pairs, "*2\r\n$1\r\nm\r\n$3\r\n1.5\r\n", "*1\r\n*2\r\n$1\r\nm\r\n,1.5\r\n");
@@ -261,17 +193,14 @@ mod tests {
 
     #[test]
     fn nested_replies_also_fall_back_to_resp2_types() {
-        assert_golden(
-            Reply::array([Reply::set([0.5]), Reply::Null]),
-            "*2\r\n*1\r\n$3\r\n0.5\r\n$-1\r\n",
-            "*2\r\n~1\r\n,0.5\r\n_\r\n",
-        );
+        let nested = Reply::array([Reply::set([0.5]), Reply::Null]);
+        assert_golden(nested, "*2\r\n*1\r\n$3\r\n0.5\r\n$-1\r\n", "*2\r\n~1\r\n,0.5\r\n_\r\n");
     }
 
     #[test]
     fn encode_appends_to_the_buffer() {
         let mut out = b"+OK\r\n".to_vec();
-        Reply::Null.encode(Protocol::Resp2, &mut out);
+        Reply::Null.encode(Resp2, &mut out);
         assert_eq!(out, b"+OK\r\n$-1\r\n");
     }
 
@@ -305,8 +234,7 @@ mod tests {
         use redis_protocol::resp2::types::OwnedFrame;
 
         for reply in every_shape() {
-            let mut out = Vec::new();
-            reply.encode(Protocol::Resp2, &mut out);
+            let out = encoded(&reply, Resp2);
             let (frame, len) = decode(&out).unwrap().unwrap();
             assert_eq!(len, out.len(), "{reply:?}");
             let is_match = match (&reply, &frame) {
@@ -334,8 +262,7 @@ mod tests {
         use redis_protocol::resp3::types::OwnedFrame;
 
         for reply in every_shape() {
-            let mut out = Vec::new();
-            reply.encode(Protocol::Resp3, &mut out);
+            let out = encoded(&reply, Resp3);
             let (frame, len) = decode(&out).unwrap().unwrap();
             assert_eq!(len, out.len(), "{reply:?}");
             let is_match = match (&reply, &frame) {

@@ -34,15 +34,13 @@ fn skip_space(line: &[u8]) -> &[u8] {
     &line[space..]
 }
 
-fn word<'l>(line: &'l [u8], out: &mut Vec<u8>) -> Result<&'l [u8], ProtocolError> {
-    let mut rest = line;
+fn word<'l>(mut rest: &'l [u8], out: &mut Vec<u8>) -> Result<&'l [u8], ProtocolError> {
     loop {
         match rest {
             // Not all white space ends a word: Redis keeps form feeds and
             // vertical tabs inside one.
             [] | [b' ' | b'\t' | b'\n' | b'\r', ..] => return Ok(rest),
-            [b'"', tail @ ..] => return end_of_word(double_quoted(tail, out)?),
-            [b'\'', tail @ ..] => return end_of_word(single_quoted(tail, out)?),
+            [quote @ (b'"' | b'\''), tail @ ..] => return end_of_word(quoted(*quote, tail, out)?),
             [byte, tail @ ..] => {
                 out.push(*byte);
                 rest = tail;
@@ -58,13 +56,14 @@ fn end_of_word(rest: &[u8]) -> Result<&[u8], ProtocolError> {
     }
 }
 
-fn double_quoted<'l>(line: &'l [u8], out: &mut Vec<u8>) -> Result<&'l [u8], ProtocolError> {
-    let mut rest = line;
+/// Reads the text after an opening quote, and returns what follows the closing one.
+fn quoted<'l>(quote: u8, mut rest: &'l [u8], out: &mut Vec<u8>) -> Result<&'l [u8], ProtocolError> {
     loop {
         let (byte, tail) = match rest {
             [] => return Err(ProtocolError::UnbalancedQuotes),
-            [b'"', tail @ ..] => return Ok(tail),
-            [b'\\', tail @ ..] => escaped(tail),
+            [byte, tail @ ..] if *byte == quote => return Ok(tail),
+            [b'\\', tail @ ..] if quote == b'"' => escaped(tail),
+            [b'\\', b'\'', tail @ ..] => (b'\'', tail),
             [byte, tail @ ..] => (*byte, tail),
         };
         out.push(byte);
@@ -76,8 +75,8 @@ fn double_quoted<'l>(line: &'l [u8], out: &mut Vec<u8>) -> Result<&'l [u8], Prot
 fn escaped(line: &[u8]) -> (u8, &[u8]) {
     match line {
         [] => (b'\\', line),
-        [b'x', high, low, tail @ ..] => match (hex(*high), hex(*low)) {
-            (Some(high), Some(low)) => (high << 4 | low, tail),
+        [b'x', high, low, tail @ ..] => match [high, low].map(|digit| char::from(*digit).to_digit(16)) {
+            [Some(high), Some(low)] => ((high << 4 | low) as u8, tail),
             _ => (b'x', &line[1..]),
         },
         [b'n', tail @ ..] => (b'\n', tail),
@@ -89,35 +88,13 @@ fn escaped(line: &[u8]) -> (u8, &[u8]) {
     }
 }
 
-fn hex(digit: u8) -> Option<u8> {
-    match digit {
-        b'0'..=b'9' => Some(digit - b'0'),
-        b'a'..=b'f' => Some(digit - b'a' + 10),
-        b'A'..=b'F' => Some(digit - b'A' + 10),
-        _ => None,
-    }
-}
-
-fn single_quoted<'l>(line: &'l [u8], out: &mut Vec<u8>) -> Result<&'l [u8], ProtocolError> {
-    let mut rest = line;
-    loop {
-        let (byte, tail) = match rest {
-            [] => return Err(ProtocolError::UnbalancedQuotes),
-            [b'\'', tail @ ..] => return Ok(tail),
-            [b'\\', b'\'', tail @ ..] => (b'\'', tail),
-            [byte, tail @ ..] => (*byte, tail),
-        };
-        out.push(byte);
-        rest = tail;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, ProtocolError> {
-        let (mut out, mut words) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut words = Vec::new();
         split_line(line, &mut out, &mut words)?;
         Ok(words.into_iter().map(|word| out[word].to_vec()).collect())
     }

@@ -63,8 +63,7 @@ impl Limits {
         if count <= 0 {
             return Ok(0);
         }
-        let arguments = admit(count, self.arguments);
-        let arguments = arguments.ok_or(ProtocolError::InvalidMultibulkLength)?;
+        let arguments = admit(count, self.arguments).ok_or(ProtocolError::InvalidMultibulkLength)?;
         if access == Access::Unauthenticated && count > UNAUTHENTICATED_ARGUMENTS {
             return Err(ProtocolError::UnauthenticatedMultibulkLength);
         }

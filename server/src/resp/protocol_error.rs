@@ -50,7 +50,9 @@ impl fmt::Display for ProtocolError {
         match self {
             Self::InvalidMultibulkLength => f.write_str("invalid multibulk length"),
             Self::InvalidBulkLength => f.write_str("invalid bulk length"),
-            Self::ExpectedBulk { got } => write!(f, "expected '$', got '{}'", Printable(*got)),
+            Self::ExpectedBulk { got: got @ b' '..=b'~' } => write!(f, "expected '$', got '{}'", char::from(*got)),
+            // Redis sends any byte as it is, but the text also goes to the log, which must get no control codes.
+            Self::ExpectedBulk { got } => write!(f, "expected '$', got '{}'", got.escape_ascii()),
             Self::UnbalancedQuotes => f.write_str("unbalanced quotes in request"),
             Self::TooBigInline => f.write_str("too big inline request"),
             Self::TooBigMultibulkCount => f.write_str("too big mbulk count string"),
@@ -63,19 +65,6 @@ impl fmt::Display for ProtocolError {
 }
 
 impl Error for ProtocolError {}
-
-/// A byte from a peer, safe to show: Redis sends it as it is, but the text
-/// also goes to our log, which no peer should write control codes into.
-struct Printable(u8);
-
-impl fmt::Display for Printable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            b' '..=b'~' => write!(f, "{}", char::from(self.0)),
-            other => write!(f, "{}", other.escape_ascii()),
-        }
-    }
-}
 
 #[cfg(test)]
 mod tests {

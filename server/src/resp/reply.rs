@@ -181,8 +181,7 @@ impl Reply {
 
     /// Pairs of a key and a value.
     pub fn map<K: Into<Self>, V: Into<Self>>(pairs: impl IntoIterator<Item = (K, V)>) -> Self {
-        let pairs = pairs.into_iter();
-        Self::Map(pairs.map(|(k, v)| (k.into(), v.into())).collect())
+        Self::Map(pairs.into_iter().map(|(k, v)| (k.into(), v.into())).collect())
     }
 
     /// Whether this is an error.

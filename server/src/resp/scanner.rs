@@ -124,7 +124,7 @@ impl Scanner {
     /// Returns the bytes that it holds besides the caller's buffer.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
-        self.args.capacity() * size_of::<Range<usize>>() + self.words.capacity()
+        self.heap_bytes()
     }
 
     /// Creates a scanner for a new connection.
@@ -158,11 +158,7 @@ impl Scanner {
             _ => {}
         }
         assert!(self.cursor.examined() <= bytes.len(), "the buffer of a partial command only grows");
-        let scan = self.advance(bytes);
-        if let Err(error) = scan {
-            self.state = State::Failed(error);
-        }
-        scan
+        self.advance(bytes).inspect_err(|error| self.state = State::Failed(*error))
     }
 
     /// The number of arguments, the command's name included; zero unless the
@@ -263,8 +259,7 @@ impl Scanner {
     }
 
     fn count(&mut self, bytes: &[u8]) -> Result<Step, ProtocolError> {
-        let line_limit = self.limits.inline_bytes;
-        let Some(count) = self.cursor.number(bytes, line_limit, &COUNT_LINE)? else {
+        let Some(count) = self.cursor.number(bytes, self.limits.inline_bytes, &COUNT_LINE)? else {
             return Ok(wait_for_one_more(bytes));
         };
         self.remaining_args = self.limits.admit_count(count, self.access)?;
@@ -277,8 +272,7 @@ impl Scanner {
             Some(b'$') => {}
             Some(got) => return Err(ProtocolError::ExpectedBulk { got: *got }),
         }
-        let line_limit = self.limits.inline_bytes;
-        let Some(length) = self.cursor.number(bytes, line_limit, &LENGTH_LINE)? else {
+        let Some(length) = self.cursor.number(bytes, self.limits.inline_bytes, &LENGTH_LINE)? else {
             return Ok(wait_for_one_more(bytes));
         };
         let bytes = self.limits.admit_bulk(length, self.access)?;

@@ -14,6 +14,8 @@ mod batch_number;
 mod checked;
 pub(crate) mod checkpoint;
 mod envelope;
+#[cfg(test)]
+pub(crate) mod fake;
 mod fjall;
 mod high_water;
 pub(crate) mod log;
@@ -35,9 +37,9 @@ use replica::StoreError;
 
 use crate::error::Error;
 use crate::storage::engine::checked::Checked;
-use crate::storage::engine::high_water::Ledger;
+use crate::storage::engine::high_water::{Entry, Ledger};
 use crate::storage::engine::logged::Logged;
-use crate::storage::generation::{Direction, Generation, Span};
+use crate::storage::generation::{Direction, Span};
 
 pub use repair::{Complete, Mended, Wanted, mend};
 pub use salvage::Loss;
@@ -58,15 +60,6 @@ pub enum EngineKind {
 const ON_DISK: [EngineKind; 2] = [EngineKind::Fjall, EngineKind::Redb];
 
 impl EngineKind {
-    /// Returns its folder in the data directory, if it has one.
-    fn folder(self) -> Option<&'static str> {
-        match self {
-            EngineKind::Fjall => Some("records"),
-            EngineKind::Redb => Some("records.redb"),
-            EngineKind::Memory => None,
-        }
-    }
-
     /// Returns its name in flags and messages.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -76,8 +69,13 @@ impl EngineKind {
         }
     }
 
+    /// Returns its folder in the data directory, if it has one.
     fn path(self, directory: &Path) -> Option<PathBuf> {
-        self.folder().map(|folder| directory.join(folder))
+        match self {
+            EngineKind::Fjall => Some(directory.join("records")),
+            EngineKind::Redb => Some(directory.join("records.redb")),
+            EngineKind::Memory => None,
+        }
     }
 
     fn has_records(self, directory: &Path) -> bool {
@@ -313,47 +311,22 @@ pub(crate) fn finish_bootstrap(kind: EngineKind, directory: &Path) -> Result<(),
 fn open_logged(kind: EngineKind, path: &Path, ledger: Ledger) -> Result<Logged, EngineError> {
     let ledger = Arc::new(ledger);
     if !ledger.entry().has_log {
-        migrate(kind, path, &ledger)?;
+        fjall::legacy::migrate(kind, path, &ledger)?;
     }
-    let (engine, _) = open_checked(kind, path, &ledger)?;
+    let engine = Checked::open(open_raw(kind, path, &ledger.entry())?, Arc::clone(&ledger), path)?;
     Logged::open(engine, ledger, path)
 }
 
-/// Gives a store of the first release a log. Everything in fjall's journal goes into a table before the ledger says so,
-/// and the journal is removed only afterwards, so an interrupted migration is simply repeated.
-fn migrate(kind: EngineKind, path: &Path, ledger: &Arc<Ledger>) -> Result<(), EngineError> {
-    let (engine, groups) = open_checked(kind, path, ledger)?;
-    let last = engine.batch_info().number;
-    let required = ledger.entry().last_required_for(&engine);
-    if last < required {
-        return Err(EngineError::Damaged(format!("the last stored batch is {last}, but batch {required} was written")));
-    }
-    engine.write(&mut groups.edits(), Sync::Disk)?;
-    Ok(ledger.mark_synced(last)?)
-}
-
-/// Verifies and opens an engine. For a store without a log, it also returns the changes that its migration needs.
-fn open_checked(kind: EngineKind, path: &Path, ledger: &Arc<Ledger>) -> Result<(Checked, Generation), EngineError> {
-    let entry = ledger.entry();
-    let mut groups = Generation::default();
-    let raw: Box<dyn Engine> = if kind == EngineKind::Fjall {
-        fjall::check(path, &entry)?;
-        let opened = fjall::Fjall::open(path)?;
-        if !entry.has_log {
-            groups = opened.unpack_groups(&mut Err)?;
-        }
-        Box::new(opened)
+/// Verifies an engine's own files, and opens it.
+fn open_raw(kind: EngineKind, path: &Path, entry: &Entry) -> Result<Box<dyn Engine>, EngineError> {
+    if kind == EngineKind::Fjall {
+        fjall::check(path, entry)?;
+        Ok(Box::new(fjall::Fjall::open(path)?))
     } else if entry.written > 0 && !redb::file(path).exists() {
-        return Err(missing_records());
+        Err(missing_records())
     } else {
-        Box::new(redb::Redb::open(path)?)
-    };
-    let engine = Checked::open(raw, Arc::clone(ledger), path)?;
-    if entry.is_suspect {
-        tracing::warn!("a damaged record was found when {} was last in use: verifying all records", path.display());
-        engine.read_all()?;
+        Ok(Box::new(redb::Redb::open(path)?))
     }
-    Ok((engine, groups))
 }
 
 /// Scans a span of an engine's keys.

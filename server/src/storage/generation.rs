@@ -48,8 +48,9 @@ pub(crate) enum Direction {
 }
 
 impl Direction {
-    fn arrange<'a, T>(self, ascending: impl DoubleEndedIterator<Item = T> + 'a) -> Box<dyn Iterator<Item = T> + 'a> {
-        if self == Direction::Ascending { Box::new(ascending) } else { Box::new(ascending.rev()) }
+    /// Iterates over ascending items in this order.
+    pub(crate) fn arrange<I: DoubleEndedIterator>(self, mut ascending: I) -> impl Iterator<Item = I::Item> {
+        std::iter::from_fn(move || if self == Direction::Ascending { ascending.next() } else { ascending.next_back() })
     }
 }
 
@@ -106,7 +107,8 @@ impl Record {
         let from = self.key_end();
         let new = value.unwrap_or_default();
         if self.0.len() - from == new.len() {
-            (self.0[4], self.0[5]) = (origin as u8, u8::from(value.is_some()));
+            self.0[4] = origin as u8;
+            self.0[5] = u8::from(value.is_some());
             self.0[from..].copy_from_slice(new);
         } else {
             *self = Self::new(self.key(), value, origin);
@@ -182,7 +184,8 @@ impl Shard {
     fn remove_prefix(&mut self, prefix: &[u8]) {
         self.records.retain(|record| !record.key().starts_with(prefix));
         self.sorted_keys.get_mut().into_iter().for_each(|sorted| sorted.retain(|key| !key.starts_with(prefix)));
-        (self.edit_count, self.record_bytes) = (self.edited().count(), self.records.iter().map(Record::bytes).sum());
+        self.edit_count = self.edited().count();
+        self.record_bytes = self.records.iter().map(Record::bytes).sum();
     }
 }
 
@@ -253,6 +256,7 @@ impl Generation {
 
     /// Caches a record that [`Generation::get`] did not know, unless its shard would have to be copied.
     pub(crate) fn cache(&mut self, record: Edit<'_>) {
+        debug_assert!(self.get(record.0).is_none(), "a cached copy replaces nothing");
         if self.shards.get(&shard_of(record.0)).is_none_or(|shard| Arc::strong_count(shard) == 1) {
             self.put(record, Origin::Cached);
         }
@@ -273,11 +277,8 @@ impl Generation {
             self.bytes += shard.bytes();
         }
         if !self.hides(prefix) {
-            let longer =
-                self.removed_prefixes.range::<[u8], _>((Included(prefix), end.as_deref().map_or(Unbounded, Excluded)));
-            for longer in longer.cloned().collect::<Vec<_>>() {
-                self.removed_prefixes.remove(&longer);
-            }
+            let longer = (Included(prefix.to_vec()), end.map_or(Unbounded, Excluded));
+            self.removed_prefixes.extract_if(longer, |_| true).for_each(drop);
             self.removed_prefixes.insert(prefix.to_vec());
             self.bytes += RECORD_BYTES + prefix.len();
         }
@@ -432,7 +433,8 @@ mod tests {
                 let limit = random.usize(1..40);
                 let within = model.iter().filter(|(key, _)| **key >= one && end.is_none_or(|end| &key[..] < end));
                 for direction in [Direction::Ascending, Direction::Descending] {
-                    let (layers, mut seen): (Vec<_>, _) = (stack.iter().collect(), Vec::new());
+                    let layers: Vec<_> = stack.iter().collect();
+                    let mut seen = Vec::new();
                     let scanned = scan::<()>(&layers, (&one, end), direction, &|_, _| Ok(()), &mut |key, value| {
                         seen.push((key.to_vec(), value.to_vec()));
                         if seen.len() == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

@@ -5,12 +5,12 @@
 
 use std::fs::{File, TryLockError};
 use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use replica::{Incarnation, Members, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
+use crate::os::clock::wall;
 
 /// The keys of the node's own records.
 pub(crate) const IDENTITY: &[u8] = b"N/identity";
@@ -37,11 +37,7 @@ impl Identity {
     /// Returns this identity with its next incarnation.
     #[must_use]
     pub fn next(self) -> Self {
-        let seconds = SystemTime::now()
-            .duration_since(UNIX_EPOCH + Duration::from_secs(Incarnation::FROM_S))
-            .unwrap_or_default()
-            .as_secs();
-        let seconds = u32::try_from(seconds).unwrap_or(0);
+        let seconds = u32::try_from(wall().as_secs().saturating_sub(Incarnation::FROM_S)).unwrap_or(0);
         let random = uuid::Uuid::new_v4().as_u64_pair().1;
         Self { incarnation: self.incarnation.next(seconds, random), ..self }
     }
@@ -91,9 +87,7 @@ mod tests {
         let copy = Identity::fresh();
         let first = copy.next();
         assert!(first.next().incarnation > first.incarnation);
-        assert!(
-            copy.next().incarnation.0 > 24_000_000,
-            "the seconds since 2026 keep a copy ahead of what was used before"
-        );
+        let restored = copy.next().incarnation;
+        assert!(restored.0 > 24_000_000, "the seconds since 2026 keep a copy ahead of what was used before");
     }
 }

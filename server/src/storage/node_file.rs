@@ -85,12 +85,9 @@ impl NodeFile {
     pub fn joined_in(&self, joins: bool, moves: bool) -> io::Result<Incarnation> {
         let path = self.directory.join("joined");
         if joins || moves {
-            let incarnation = if joins {
-                self.metadata.lock().unwrap_or_else(PoisonError::into_inner).identity.incarnation.0
-            } else {
-                0
-            };
-            self.replace("joined", incarnation.to_string().as_bytes())?;
+            let current = self.metadata.lock().unwrap_or_else(PoisonError::into_inner).identity.incarnation;
+            let joined = if joins { current.0 } else { 0 };
+            replace_durably(&path, joined.to_string().as_bytes())?;
         }
         // A missing or damaged file counts as 0.
         Ok(Incarnation(std::fs::read_to_string(path).ok().and_then(|text| text.parse().ok()).unwrap_or(0)))
@@ -115,17 +112,13 @@ impl NodeFile {
     /// # Errors
     /// If it cannot be written.
     pub fn keep_one_slot(&self) -> io::Result<()> {
-        self.replace(ONE_SLOT, b"")
+        replace_durably(&self.directory.join(ONE_SLOT), b"")
     }
 
     fn save(&self, metadata: &NodeMetadata) -> io::Result<()> {
         let mut bytes = identity::encode(metadata);
         bytes.extend(crc32fast::hash(&bytes).to_be_bytes());
-        self.replace("node", &bytes)
-    }
-
-    fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        replace_durably(&self.directory.join(name), bytes)
+        replace_durably(&self.directory.join("node"), &bytes)
     }
 }
 

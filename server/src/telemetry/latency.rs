@@ -33,23 +33,25 @@ impl Histogram {
     pub fn note(&self, took: Duration) {
         let nanos = took.as_nanos() as u64;
         let bucket = BOUNDS_MICROS.partition_point(|bound| *bound * 1_000 < nanos);
-        if let Some(bucket) = self.buckets.get(bucket) {
-            bucket.fetch_add(1, Ordering::Relaxed);
-        }
+        self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
         self.sum_nanos.fetch_add(nanos, Ordering::Relaxed);
     }
 
     /// Returns the number of samples.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
+        self.counts().sum()
+    }
+
+    /// Iterates over the number of samples in each bucket.
+    fn counts(&self) -> impl Iterator<Item = u64> {
+        self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed))
     }
 
     /// Takes a snapshot.
     fn snapshot(&self) -> Snapshot {
         let bounds = BOUNDS_MICROS.iter().map(|micros| *micros as f64 / 1e6).chain([f64::INFINITY]);
-        let buckets: Vec<(f64, u64)> =
-            bounds.zip(&self.buckets).map(|(bound, bucket)| (bound, bucket.load(Ordering::Relaxed))).collect();
+        let buckets: Vec<(f64, u64)> = bounds.zip(self.counts()).collect();
         // Derived from the snapshot, so that concurrent samples cannot make the two disagree.
         let count = buckets.iter().map(|(_, count)| count).sum();
         (self.sum_nanos.load(Ordering::Relaxed) as f64 / 1e9, count, buckets)
@@ -119,24 +121,18 @@ pub struct Latencies([Histogram; FAMILIES.len()]);
 impl Latencies {
     /// Records a command's latency, from reading it until its reply was ready.
     pub fn note(&self, family: Family, took: Duration) {
-        if let Some(histogram) = self.0.get(usize::from(family.0)) {
-            histogram.note(took);
-        }
+        self.0[usize::from(family.0)].note(took);
     }
-}
 
-impl Latencies {
     /// Returns each used family's count, and the cumulative counts at its non-empty buckets.
     pub(crate) fn histograms(&self) -> Vec<(&'static str, u64, CumulativeCounts)> {
         let of = |(family, histogram): (&&'static str, &Histogram)| {
             let mut sum = 0;
             let mut cumulative = Vec::new();
-            for (bound, bucket) in BOUNDS_MICROS.iter().chain([&u64::MAX]).zip(&histogram.buckets) {
-                let count = bucket.load(Ordering::Relaxed);
+            let buckets = BOUNDS_MICROS.into_iter().chain([u64::MAX]).zip(histogram.counts());
+            for (bound, count) in buckets.filter(|(_, count)| *count > 0) {
                 sum += count;
-                if count > 0 {
-                    cumulative.push((*bound, sum));
-                }
+                cumulative.push((bound, sum));
             }
             (sum > 0).then_some((*family, sum, cumulative))
         };
@@ -147,9 +143,7 @@ impl Latencies {
     pub(crate) fn counts(&self) -> Counts {
         let mut counts = Counts::default();
         for histogram in &self.0 {
-            for (count, bucket) in counts.0.iter_mut().zip(&histogram.buckets) {
-                *count += bucket.load(Ordering::Relaxed);
-            }
+            counts.0.iter_mut().zip(histogram.counts()).for_each(|(total, count)| *total += count);
         }
         counts
     }

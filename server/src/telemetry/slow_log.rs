@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use crate::os::clock::wall;
 use crate::resp::Reply;
 
 /// The maximum number of entries.
@@ -19,17 +20,8 @@ pub struct SlowLog(Mutex<Log>);
 #[derive(Debug, Default)]
 struct Log {
     next_id: u64,
-    entries: VecDeque<Entry>,
-}
-
-#[derive(Clone, Debug)]
-struct Entry {
-    id: u64,
-    at_s: u64,
-    duration: Duration,
-    command: Vec<Vec<u8>>,
-    address: String,
-    client_name: String,
+    /// The fields of each entry, as `SLOWLOG GET` shows them.
+    entries: VecDeque<[Reply; 6]>,
 }
 
 impl SlowLog {
@@ -40,17 +32,12 @@ impl SlowLog {
     /// Records a slow command.
     pub fn note(&self, duration: Duration, command: &[Vec<u8>], address: &str, client_name: String) {
         let truncate = |argument: &Vec<u8>| argument[..argument.len().min(MAX_ARGUMENT_BYTES)].to_vec();
-        let command = command.iter().take(MAX_ARGUMENTS).map(truncate).collect();
+        let command = Reply::array(command.iter().take(MAX_ARGUMENTS).map(truncate));
+        let micros = Reply::Integer(duration.as_micros() as i64);
         self.with(|log| {
-            let at_s = crate::os::clock::wall_ms() / 1_000;
-            log.entries.push_front(Entry {
-                id: log.next_id,
-                at_s,
-                duration,
-                command,
-                address: address.to_owned(),
-                client_name,
-            });
+            let id = Reply::Integer(log.next_id as i64);
+            let at_s = Reply::Integer(wall().as_secs() as i64);
+            log.entries.push_front([id, at_s, micros, command, Reply::copied(address.as_bytes()), client_name.into()]);
             log.next_id += 1;
             log.entries.truncate(MAX_ENTRIES);
         });
@@ -59,18 +46,7 @@ impl SlowLog {
     /// Returns the newest entries, as `SLOWLOG GET` shows them.
     #[must_use]
     pub fn latest(&self, count: usize) -> Vec<Reply> {
-        let entries: Vec<Entry> = self.with(|log| log.entries.iter().take(count).cloned().collect());
-        let shown = entries.into_iter().map(|entry| {
-            Reply::Array(vec![
-                Reply::Integer(entry.id as i64),
-                Reply::Integer(entry.at_s as i64),
-                Reply::Integer(entry.duration.as_micros() as i64),
-                Reply::array(entry.command),
-                Reply::bulk(entry.address),
-                Reply::bulk(entry.client_name),
-            ])
-        });
-        shown.collect()
+        self.with(|log| log.entries.iter().take(count).map(|fields| Reply::Array(fields.to_vec())).collect())
     }
 
     /// Returns the number of entries ever recorded.

@@ -144,8 +144,8 @@ impl Stats {
     /// Updates the command rate. Call once a second.
     pub(crate) fn update_rate(&self) {
         let now = self.commands();
-        self.per_second
-            .store(now.saturating_sub(self.previous_commands.swap(now, Ordering::Relaxed)), Ordering::Relaxed);
+        let before = self.previous_commands.swap(now, Ordering::Relaxed);
+        self.per_second.store(now.saturating_sub(before), Ordering::Relaxed);
     }
 
     /// Returns the number of commands.

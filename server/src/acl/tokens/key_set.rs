@@ -128,12 +128,10 @@ impl KeySet {
         let set = Self::default();
         let Some(path) = path else { return Ok(set) };
         set.load(path)?;
-        let is_empty = set.state.borrow().keys.is_empty() && !set.has_url();
-        if is_empty {
-            Err(invalid_source(path, "the JWK set has no key for signatures of a known type"))
-        } else {
-            Ok(set)
+        if !set.has_url() && set.state.borrow().keys.is_empty() {
+            return Err(invalid_source(path, "the JWK set has no key for signatures of a known type"));
         }
+        Ok(set)
     }
 
     /// Reads the source again. The keys of a URL are fetched later.

@@ -146,7 +146,8 @@ impl OpenDocument<'_> {
 
 impl Drop for OpenDocument<'_> {
     fn drop(&mut self) {
-        let (name, document) = (std::mem::take(&mut self.name), std::mem::take(&mut self.document));
+        let name = std::mem::take(&mut self.name);
+        let document = std::mem::take(&mut self.document);
         if !document.exists() {
             return;
         }

@@ -58,12 +58,10 @@ pub(super) fn read<R: Read>(kind: u8, input: &mut Input<R>) -> Parsed<Contents> 
         })?;
         input.skip_lengths(2)?;
     }
-    let needs_state = !state.is_implied_by(top);
+    let state_cell = (!state.is_implied_by(top)).then(|| (ByteString::from(state::NAME), state.encode()));
     let entries = entries.into_iter().map(|(id, fields)| (id.name(), fields));
     let notes = notes.into_cells().into_iter().map(|(name, value)| (beside_entries(&name.0), value));
-    Ok(Contents::Stream(
-        entries.chain(needs_state.then(|| (state::NAME.into(), state.encode()))).chain(notes).collect(),
-    ))
+    Ok(Contents::Stream(entries.chain(state_cell).chain(notes).collect()))
 }
 
 /// Reads the entries of one node. Their ids are relative to the node's, and most share its field names.
@@ -74,15 +72,16 @@ fn node(input: &mut Input<impl Read>) -> Parsed<Vec<(EntryId, ByteString)>> {
     let number = |rest: &mut &[ByteString]| packed::integer(rest.split_off_first().ok_or(INVALID)?);
     let size = |number: i64| usize::try_from(number).map_err(|_| INVALID);
     // The numbers of live and deleted entries, the shared names, and a 0.
-    let (_, _, count) = (number(rest)?, number(rest)?, size(number(rest)?)?);
-    let (names, _) = (rest.split_off(..count).ok_or(INVALID)?, number(rest)?);
+    number(rest)?;
+    number(rest)?;
+    let count = size(number(rest)?)?;
+    let names = rest.split_off(..count).ok_or(INVALID)?;
+    number(rest)?;
     let mut entries = Vec::new();
     while !rest.is_empty() {
         let flags = number(rest)?;
-        let id = EntryId {
-            ms: base.ms.wrapping_add_signed(number(rest)?),
-            seq: base.seq.wrapping_add_signed(number(rest)?),
-        };
+        let ms = base.ms.wrapping_add_signed(number(rest)?);
+        let id = EntryId { ms, seq: base.seq.wrapping_add_signed(number(rest)?) };
         let fields: Vec<ByteString> = if flags & SAME_FIELDS > 0 {
             let values = rest.split_off(..names.len()).ok_or(INVALID)?;
             input.charge(names.iter().map(|name| name.0.len() as u64).sum())?;
@@ -105,14 +104,13 @@ fn group<R: Read>(kind: u8, input: &mut Input<R>, notes: &mut Notes) -> Parsed<(
     // An entry that no consumer holds goes to one with an empty name.
     let delivery = |input: &mut Input<R>| {
         input.charge(name.len() as u64)?;
-        Ok((
-            raw_id(input)?,
-            Delivery { at_ms: input.u64_le()?, times: input.length()?, consumer: ByteString::default() },
-        ))
+        let id = raw_id(input)?;
+        Ok((id, Delivery { at_ms: input.u64_le()?, times: input.length()?, consumer: ByteString::default() }))
     };
     let mut pending: BTreeMap<EntryId, Delivery> = input.repeated(delivery)?.into_iter().collect();
     input.repeated(|input| {
-        let (consumer, seen_ms) = (input.string()?, input.u64_le()?);
+        let consumer = input.string()?;
+        let seen_ms = input.u64_le()?;
         let active_ms = Some(if kind >= ACTIVE_TIMES { input.u64_le()? } else { seen_ms }).filter(|ms| *ms != u64::MAX);
         notes.activity(&name, &consumer, Activity { seen_ms, active_ms });
         input.charge(name.len() as u64)?;

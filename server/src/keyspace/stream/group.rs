@@ -82,9 +82,7 @@ const MAX_NOTE_NAME_BYTES: usize = 2 * MAX_NAME_BYTES as usize + 32;
 /// # Errors
 /// [`StoreError`] if a record cannot be read.
 pub fn last_given(key: &[u8], keys: &Keys<'_, '_>) -> Result<Option<EntryId>, StoreError> {
-    let any = CellId { kind: CellKind::Note, name: HAS_GROUPS.to_vec() };
-    let has_any = keys.read(key, &Read::Cells(vec![any.clone()]))?.cell(&any).is_some_and(|cell| !cell.live.is_empty());
-    if !has_any {
+    if read_note(key, HAS_GROUPS.to_vec(), keys, |cell| Some(!cell.live.is_empty()))? != Some(true) {
         return Ok(None);
     }
     let last = groups(key, keys)?.into_iter().map(|(_, progress)| progress.last).max();
@@ -109,6 +107,17 @@ pub(crate) fn marks_in(name: &[u8], cell: &CellState) -> Option<Marks> {
 /// Returns the value of a note for a copied stream, after its entries are written.
 pub(crate) fn copied_note(name: &[u8], value: &ByteString, keys: &Keys<'_, '_>) -> ByteString {
     name.starts_with(b"g").then(|| Marks::rebind_copy(&value.0, keys)).flatten().unwrap_or_else(|| value.clone())
+}
+
+/// Reads one note of a stream, and decodes it if it exists.
+fn read_note<T>(
+    key: &[u8],
+    name: Vec<u8>,
+    keys: &Keys<'_, '_>,
+    decode: impl FnOnce(&CellState) -> Option<T>,
+) -> Result<Option<T>, StoreError> {
+    let id = CellId { kind: CellKind::Note, name };
+    Ok(keys.read(key, &Read::Cells(vec![id.clone()]))?.cell(&id).and_then(decode))
 }
 
 /// Returns the greatest sibling, which is the latest.
@@ -203,13 +212,12 @@ impl Group<'_> {
     /// # Errors
     /// [`StoreError`] if a record cannot be read.
     pub fn progress(&self, keys: &Keys<'_, '_>) -> Result<Option<Progress>, StoreError> {
-        self.get(progress_name(self.name), keys)
+        read_note(self.key, progress_name(self.name), keys, latest)
     }
 
     /// Returns which entries it has read, if the group exists.
     pub(crate) fn marks(&self, keys: &Keys<'_, '_>) -> Result<Option<Marks>, StoreError> {
-        let id = CellId { kind: CellKind::Note, name: progress_name(self.name) };
-        Ok(keys.read(self.key, &Read::Cells(vec![id.clone()]))?.cell(&id).and_then(Marks::of))
+        read_note(self.key, progress_name(self.name), keys, Marks::of)
     }
 
     /// Returns one of the group's consumers.
@@ -217,13 +225,12 @@ impl Group<'_> {
     /// # Errors
     /// As [`Group::progress`].
     pub fn consumer(&self, name: &[u8], keys: &Keys<'_, '_>) -> Result<Option<Consumer>, StoreError> {
-        self.get(note_name(b'c', self.name, name), keys)
+        read_note(self.key, note_name(b'c', self.name, name), keys, latest)
     }
 
     /// Returns the times of one of the group's consumers.
     pub(crate) fn activity(&self, name: &[u8], keys: &Keys<'_, '_>) -> Result<Option<Activity>, StoreError> {
-        let id = CellId { kind: CellKind::Note, name: note_name(b'c', self.name, name) };
-        Ok(keys.read(self.key, &Read::Cells(vec![id.clone()]))?.cell(&id).and_then(Activity::of))
+        read_note(self.key, note_name(b'c', self.name, name), keys, Activity::of)
     }
 
     /// Returns the delivery of a pending entry.
@@ -231,13 +238,7 @@ impl Group<'_> {
     /// # Errors
     /// As [`Group::progress`].
     pub fn delivery(&self, id: EntryId, keys: &Keys<'_, '_>) -> Result<Option<Delivery>, StoreError> {
-        self.get(note_name(b'p', self.name, &id.name().0), keys)
-    }
-
-    fn get<T: DeserializeOwned + Ord>(&self, name: Vec<u8>, keys: &Keys<'_, '_>) -> Result<Option<T>, StoreError> {
-        let id = CellId { kind: CellKind::Note, name };
-        let found = keys.read(self.key, &Read::Cells(vec![id.clone()]))?;
-        Ok(found.cell(&id).and_then(latest))
+        read_note(self.key, note_name(b'p', self.name, &id.name().0), keys, latest)
     }
 
     /// Adds the removal of the group and all its notes to `notes`.

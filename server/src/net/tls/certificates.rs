@@ -95,7 +95,8 @@ impl Certificates {
         let reloaded = self.reload();
         if let Err(why) = &reloaded {
             let mut loaded = self.loaded.write().unwrap_or_else(PoisonError::into_inner);
-            (loaded.stamps, loaded.error) = (stamps, Some(why.to_string()));
+            loaded.stamps = stamps;
+            loaded.error = Some(why.to_string());
         }
         reloaded
     }
@@ -153,10 +154,8 @@ fn expiry_of(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
 }
 
 /// Returns the warning for a certificate that expires soon.
-pub(crate) fn expiry_warning(
-    CertificateExpiry { audience: shown_to, path, expires_at: at }: &CertificateExpiry,
-) -> Option<String> {
-    let left = at.duration_since(SystemTime::now()).unwrap_or_default();
+pub(crate) fn expiry_warning(CertificateExpiry { audience, path, expires_at }: &CertificateExpiry) -> Option<String> {
+    let left = expires_at.duration_since(SystemTime::now()).unwrap_or_default();
     let when = match left.as_secs() / DAY.as_secs() {
         _ if left.is_zero() => "has expired".to_owned(),
         0 => "expires within a day".to_owned(),
@@ -164,7 +163,7 @@ pub(crate) fn expiry_warning(
     };
     (left < WARNING_PERIOD).then(|| {
         let path = path.display();
-        format!("the certificate for {shown_to} ({path}) {when}: replace it, or the CA's; the node reloads the file without a restart")
+        format!("the certificate for {audience} ({path}) {when}: replace it, or the CA's; the node reloads the file without a restart")
     })
 }
 
@@ -190,10 +189,6 @@ mod tests {
         ca.not_after = date_time_ymd(year, 1, 1);
         let pem = ca.self_signed(&key).expect("a certificate").pem();
         (Issuer::new(ca, key), pem)
-    }
-
-    fn since_1970(at: SystemTime) -> u64 {
-        at.duration_since(UNIX_EPOCH).expect("it is later").as_secs()
     }
 
     #[test]
@@ -222,7 +217,7 @@ mod tests {
             let [CertificateExpiry { audience: "nodes", expires_at: at, .. }] = certificates.expiries()[..] else {
                 panic!("one is shown")
             };
-            assert_eq!(since_1970(at), expected);
+            assert_eq!(at, UNIX_EPOCH + Duration::from_secs(expected));
 
             write(directory.path(), "node.pem", "half a file");
             assert!(certificates.reload_if_changed().is_err() && certificates.error().is_some());

@@ -46,6 +46,7 @@ impl Checkpointer {
                 let started_at = Instant::now();
                 engine.checkpoint(&frozen.generation, pin).unwrap_or_else(|why| exit_on_failure(&why));
                 engine.count_checkpoint(started_at.elapsed());
+                // Only now may the worker drop the generation, or scan the engine in its place.
                 frozen.is_checkpointed.store(true, Ordering::Release);
                 queued.fetch_sub(frozen.generation.bytes() + 1, Ordering::Relaxed);
             }
@@ -68,6 +69,7 @@ impl Checkpointer {
         node_edits: &mut Edits<'_>,
         sync: Sync,
     ) -> Result<(), EngineError> {
+        // The pins come before the batch, or a checkpoint in between would cover it.
         for worker in workers {
             self.pins.entry(worker).or_insert_with(|| self.records.pin());
             self.written_at = Instant::now();
@@ -81,6 +83,8 @@ impl Checkpointer {
             std::thread::sleep(Duration::from_millis(1));
         }
         let pin = self.pins.remove(&worker);
+        debug_assert!(pin.is_some(), "a generation's frames are logged before its checkpoint");
+        debug_assert!(!frozen.is_checkpointed.load(Ordering::Relaxed), "a generation is checkpointed once");
         self.enqueue(frozen, pin);
     }
 

@@ -91,8 +91,9 @@ impl Range {
         Self { end: next.end, record_bytes, last_scan, ..self }
     }
 
-    /// Drops all but about `end_bytes` at each end. The range must hold more than twice that.
+    /// Drops all but about `end_bytes` at each end.
     fn into_ends(mut self, end_bytes: usize) -> [Self; 2] {
+        debug_assert!(self.record_bytes > 2 * end_bytes, "the ends of an oversized range do not meet");
         let mut head = Self { start: self.start, last_scan: self.last_scan, ..Self::default() };
         let mut tail = Self { end: self.end, last_scan: self.last_scan, ..Self::default() };
         while let Some((key, value)) = self.records.pop_first() {
@@ -117,11 +118,10 @@ impl Range {
 
     /// Visits its records between two keys.
     fn visit(&self, scan: &mut Scan<'_, '_>, from: &[u8], end: &[u8]) -> Result<ControlFlow<()>, StoreError> {
-        let mut records = self.records.range::<[u8], _>((Included(from), Excluded(end)));
         let mut flow = ControlFlow::Continue(());
+        let mut records = scan.direction.arrange(self.records.range::<[u8], _>((Included(from), Excluded(end))));
         while flow.is_continue() {
-            let next = if scan.direction == Direction::Ascending { records.next() } else { records.next_back() };
-            match next {
+            match records.next() {
                 Some((key, Some(value))) => flow = (scan.visit)(key, value),
                 Some((key, None)) => (scan.source)(key, &successor(key), &mut |key, value| {
                     flow = (scan.visit)(key, value);
@@ -307,9 +307,11 @@ impl RangeCache {
             if self.bytes <= self.limits.bytes / 4 * 3 && last_scan > dropped_upto {
                 break;
             }
-            (dropped_upto, self.bytes) = (last_scan, self.bytes - bytes);
+            dropped_upto = last_scan;
+            self.bytes -= bytes;
         }
         self.ranges.retain(|_, range| range.last_scan > dropped_upto);
+        debug_assert_eq!(self.bytes, self.ranges.values().map(Range::bytes).sum::<usize>(), "every range is counted");
     }
 
     fn containing(&self, key: &[u8]) -> Option<&Range> {
@@ -358,10 +360,8 @@ mod tests {
         /// Returns the first `count` records, through the cache or from the store alone.
         fn scan(&mut self, range: (&[u8], &[u8]), direction: Direction, count: usize, mode: ScanMode) -> Option<Found> {
             let source = |from: &[u8], end: &[u8], visit: &mut Visit<'_>| {
-                let mut records = self.store.range::<[u8], _>((Included(from), Excluded(end)));
                 self.seeks.set(self.seeks.get() + 1);
-                let ascends = direction == Direction::Ascending;
-                while let Some((key, value)) = if ascends { records.next() } else { records.next_back() } {
+                for (key, value) in direction.arrange(self.store.range::<[u8], _>((Included(from), Excluded(end)))) {
                     self.steps.set(self.steps.get() + 1);
                     if mode == ScanMode::Failing && self.steps.get().is_multiple_of(3) {
                         return Err(StoreError("unreadable".to_owned()));
@@ -426,10 +426,8 @@ mod tests {
                         let mode = if kind == 9 { ScanMode::Failing } else { ScanMode::Cached };
                         let found = cached.scan(range, direction, count, mode);
                         let expected = cached.scan(range, direction, count, ScanMode::Uncached);
-                        assert!(
-                            found == expected || (mode == ScanMode::Failing && found.is_none()),
-                            "seed {seed}, {step}"
-                        );
+                        let has_failed = mode == ScanMode::Failing && found.is_none();
+                        assert!(found == expected || has_failed, "seed {seed}, {step}");
                     }
                 }
                 cached.check();
@@ -439,14 +437,11 @@ mod tests {
 
     #[test]
     fn queue_pop_costs_constant_store_steps_regardless_of_backlog_and_tombstones() {
-        for (direction, backlog) in [Direction::Ascending, Direction::Descending]
-            .into_iter()
-            .zip([0, 0])
-            .chain([(Direction::Ascending, 500), (Direction::Descending, 500)])
-        {
+        use Direction::{Ascending, Descending};
+        for (direction, backlog) in [(Ascending, 0), (Descending, 0), (Ascending, 500), (Descending, 500)] {
             let mut cached = Cached::small();
             for job in 0..3_000_u32 {
-                let position = if direction == Direction::Ascending { job } else { u32::MAX - job };
+                let position = if direction == Ascending { job } else { u32::MAX - job };
                 cached.edit(&[&[1], &position.to_be_bytes()[..]].concat(), Some(b"job"));
                 if job >= backlog {
                     let first = cached.scan((&[1], &[2]), direction, 1, ScanMode::Cached).unwrap();

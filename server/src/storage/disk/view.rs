@@ -143,6 +143,7 @@ pub struct DiskView {
 impl DiskView {
     /// Stages a batch. It is visible at once, and part of the [next piece](DiskView::next_piece).
     pub fn stage(&mut self, batch: Batch) {
+        debug_assert!(self.staged_seq <= batch.seq, "batches are staged in order");
         let removed = || batch.edits.keys().map_while(|key| removed_prefix(key));
         if removed().next().is_some() {
             if removed().any(|prefix| self.current.get_mut().shard_len(prefix) > MAX_SWEPT_RECORDS) {
@@ -167,8 +168,11 @@ impl DiskView {
 
     /// Stages a batch as a generation of its own.
     pub(crate) fn stage_prepared(&mut self, seq: BatchSeq, Prepared(frame, generation): Prepared) {
+        debug_assert!(self.staged_seq <= seq, "batches are staged in order");
         self.freeze();
-        (self.staged_seq, self.frame, *self.current.get_mut()) = (seq, frame, generation);
+        self.staged_seq = seq;
+        self.frame = frame;
+        *self.current.get_mut() = generation;
         self.freeze();
         free_in_background(self.ranges.take());
         self.limit_memory(self.budget_bytes);
@@ -215,6 +219,7 @@ impl DiskView {
 
     /// Records that the disk thread has written the batches up to this one.
     pub fn readable(&mut self, upto: BatchSeq) {
+        debug_assert!(upto <= self.staged_seq, "the disk thread writes only staged batches");
         while let Some((_, bytes)) = self.in_flight.pop_front_if(|(seq, _)| *seq <= upto) {
             self.in_flight_bytes -= bytes;
         }
@@ -319,14 +324,11 @@ impl DiskView {
         direction: Direction,
         visit: &mut Visit<'_>,
     ) -> Result<(), StoreError> {
+        let source =
+            |from: &[u8], end: &[u8], visit: &mut Visit<'_>| self.scan_stack((from, Some(end)), direction, visit);
         // The cache is in use if this scan is inside another.
         match (end.filter(|end| is_single_key_prefix(prefix) && end.starts_with(b"C")), self.ranges.try_borrow_mut()) {
-            (Some(end), Ok(mut ranges)) => ranges.scan(
-                (from, end),
-                direction,
-                &|from, end, visit| self.scan_stack((from, Some(end)), direction, visit),
-                visit,
-            ),
+            (Some(end), Ok(mut ranges)) => ranges.scan((from, end), direction, &source, visit),
             _ => self.scan_stack((from, end), direction, visit),
         }
     }

@@ -86,19 +86,15 @@ impl Writer {
         let mut checkpoint = None;
         let mut next = Some(first);
         while let Some(job) = next {
+            let mut add = |(worker, seq, frame): (usize, BatchSeq, Frame)| {
+                let earlier = last_seqs.insert(worker, seq);
+                debug_assert!(earlier <= Some(seq), "a worker's batches arrive in order");
+                bytes += frame.bytes();
+                frames.push(frame);
+            };
             match job {
-                Job::Batch { worker, seq, frame } => {
-                    bytes += frame.bytes();
-                    last_seqs.insert(worker, seq);
-                    frames.push(frame);
-                }
-                Job::AtomicBatches(batches) => {
-                    for (worker, seq, frame) in batches {
-                        bytes += frame.bytes();
-                        last_seqs.insert(worker, seq);
-                        frames.push(frame);
-                    }
-                }
+                Job::Batch { worker, seq, frame } => add((worker, seq, frame)),
+                Job::AtomicBatches(batches) => batches.into_iter().for_each(add),
                 Job::Checkpoint { worker, frozen } => checkpoint = Some((worker, frozen)),
                 Job::Record { key, value, done } => {
                     own.insert(key, value);
@@ -109,11 +105,11 @@ impl Writer {
         }
         let is_synced = self.durability == Durability::Always || !waiting.is_empty();
         if !frames.is_empty() || !own.is_empty() {
-            let began = Instant::now();
+            let started_at = Instant::now();
             let sync = if is_synced { Sync::Disk } else { Sync::Later };
             self.commit(&last_seqs, frames, &own, sync).unwrap_or_else(|why| exit_on_failure(&why));
             if is_synced {
-                self.syncs.note(began.elapsed());
+                self.syncs.note(started_at.elapsed());
             }
         }
         self.has_unsynced_records |= !is_synced && !own.is_empty();
@@ -122,6 +118,7 @@ impl Writer {
             // The caller may be gone.
             let _ = done.send(());
         }
+        // The checkpoint follows the commit, which has the last frames of its generation.
         match (checkpoint, &mut self.checkpointer) {
             (Some((worker, frozen)), Some(checkpointer)) => checkpointer.checkpoint(worker, frozen),
             (Some((_, frozen)), None) => frozen.is_checkpointed.store(true, Ordering::Release),
@@ -176,59 +173,14 @@ impl Writer {
 #[cfg(test)]
 mod tests {
     use std::ops::Bound;
-    use std::sync::Mutex;
     use std::sync::mpsc::channel;
 
     use replica::Store as _;
 
     use super::*;
     use crate::storage::disk::Disk;
+    use crate::storage::engine::fake::FakeEngine;
     use crate::storage::engine::log::format::Change;
-    use crate::storage::engine::{Edits as EngineEdits, KeyRange, VisitRecord};
-
-    type ScannedRange = (Bound<Vec<u8>>, Bound<Vec<u8>>);
-
-    /// Records its scans and syncs.
-    #[derive(Default)]
-    struct SpyEngine {
-        scans: Mutex<Vec<ScannedRange>>,
-        syncs: Mutex<usize>,
-    }
-
-    impl SpyEngine {
-        fn record_scan(&self, (from, upto): KeyRange<'_>) {
-            self.scans.lock().unwrap().push((from.map(<[u8]>::to_vec), upto.map(<[u8]>::to_vec)));
-        }
-    }
-
-    impl Engine for SpyEngine {
-        fn get(&self, _: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
-            Ok(None)
-        }
-
-        fn scan(&self, range: KeyRange<'_>, _: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-            self.record_scan(range);
-            Ok(())
-        }
-
-        fn scan_back(&self, range: KeyRange<'_>, _: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-            self.record_scan(range);
-            Ok(())
-        }
-
-        fn write(&self, _: &mut EngineEdits<'_>, _: Sync) -> Result<(), EngineError> {
-            Ok(())
-        }
-
-        fn sync(&self) -> Result<(), EngineError> {
-            *self.syncs.lock().unwrap() += 1;
-            Ok(())
-        }
-
-        fn wants_syncs(&self) -> bool {
-            false
-        }
-    }
 
     fn writer(records: Arc<dyn Engine>, durability: Durability) -> Writer {
         Writer::new(records, None, durability, Box::new(|_, _| {}))
@@ -237,7 +189,7 @@ mod tests {
     /// Beyond the prefix there may be any number of tombstones.
     #[test]
     fn engine_scans_stay_within_the_prefix() {
-        let spy = Arc::new(SpyEngine::default());
+        let spy = Arc::new(FakeEngine::default());
         let view = Disk::read_only(Arc::clone(&spy) as Arc<dyn Engine>);
         let mut visit = |_: &[u8], _: &[u8]| std::ops::ControlFlow::Continue(());
         view.scan(b"ab", b"", &mut visit).unwrap();
@@ -253,7 +205,7 @@ mod tests {
 
     #[test]
     fn repeated_cell_scan_uses_the_range_cache_and_uncached_scan_bypasses_it() {
-        let spy = Arc::new(SpyEngine::default());
+        let spy = Arc::new(FakeEngine::default());
         let mut view = Disk::read_only(Arc::clone(&spy) as Arc<dyn Engine>);
         let mut found = Vec::new();
         let mut visit = |key: &[u8], _: &[u8]| {
@@ -272,7 +224,7 @@ mod tests {
     /// Otherwise a node without data could lose its member list in a power loss, and start a cluster of its own.
     #[test]
     fn node_metadata_record_is_synced_once_without_client_writes() {
-        let spy = Arc::new(SpyEngine::default());
+        let spy = Arc::new(FakeEngine::default());
         let (jobs, queue) = channel();
         let mut writer = writer(Arc::clone(&spy) as Arc<dyn Engine>, Durability::Interval);
         drop(jobs);

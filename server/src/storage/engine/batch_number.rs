@@ -50,7 +50,7 @@ impl BatchInfo {
             ControlFlow::Break(())
         })?;
         let unreadable = || EngineError::Damaged("the number of the last batch cannot be read".to_owned());
-        info.map(|note| note.ok_or_else(unreadable)).transpose()
+        info.map(|info| info.ok_or_else(unreadable)).transpose()
     }
 
     /// Decodes a stored record. Returns `None` if it is invalid.

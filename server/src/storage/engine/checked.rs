@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::storage::engine::batch_number::{BATCH_KEY, BatchInfo};
-use crate::storage::engine::high_water::Ledger;
+use crate::storage::engine::high_water::{Entry, Ledger};
 use crate::storage::engine::{
     EVERYTHING, Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, envelope, probe_disk_full,
 };
@@ -19,17 +19,23 @@ pub(super) struct Checked {
 }
 
 impl Checked {
-    /// Puts an engine behind checks.
+    /// Puts an engine behind checks. If damage was found in its last use, it verifies every record.
     ///
     /// # Errors
-    /// [`EngineError::Damaged`] if its info is unreadable, or that of another store.
+    /// [`EngineError::Damaged`] if its info or such a record is unreadable, or the info is that of another store.
     pub(super) fn open(raw: Box<dyn Engine>, ledger: Arc<Ledger>, folder: &Path) -> Result<Self, EngineError> {
-        let store_id = ledger.entry().store_id;
+        let Entry { store_id, is_suspect, .. } = ledger.entry();
         let info = BatchInfo::read(raw.as_ref())?.unwrap_or(BatchInfo { store_id, ..BatchInfo::default() });
         if info.store_id != store_id {
             return Err(EngineError::Damaged("the ledger belongs to other records".to_owned()));
         }
-        Ok(Self { raw, ledger, folder: folder.to_owned(), next_info: Mutex::new(info) })
+        let engine = Self { raw, ledger, folder: folder.to_owned(), next_info: Mutex::new(info) };
+        if is_suspect {
+            let folder = folder.display();
+            tracing::warn!("a damaged record was found when {folder} was last in use: verifying all records");
+            engine.read_all()?;
+        }
+        Ok(engine)
     }
 
     fn lock_info(&self) -> MutexGuard<'_, BatchInfo> {
@@ -42,15 +48,13 @@ impl Checked {
 
     /// Declares that with the next write the engine holds every batch up to this one.
     pub(super) fn set_checkpointed(&self, number: u64) {
-        self.lock_info().number = number;
+        let before = std::mem::replace(&mut self.lock_info().number, number);
+        assert!(before <= number, "the checkpoint's number only rises");
     }
 
     /// Reads every record, both by scan and by lookup, because only lookups read an engine's filters. Call it only
     /// while opening: with a concurrent writer, a lookup inside a scan could deadlock.
-    ///
-    /// # Errors
-    /// [`EngineError::Damaged`] if one cannot be read.
-    pub(super) fn read_all(&self) -> Result<(), EngineError> {
+    fn read_all(&self) -> Result<(), EngineError> {
         let mut read = Ok(());
         self.scan(EVERYTHING, &mut |key, _| {
             read = self.get(key).map(drop);

@@ -35,7 +35,9 @@ pub(crate) fn purge(generation: &Generation, engine: &dyn Engine, chunk_bytes: u
                 break;
             }
             remove(&keys)?;
-            (from, keys, bytes) = (Excluded(keys.pop().unwrap_or_default()), Vec::new(), 0);
+            from = Excluded(keys.pop().expect("a full chunk has a key"));
+            keys.clear();
+            bytes = 0;
         }
     }
     if keys.is_empty() { Ok(()) } else { remove(&keys) }
@@ -65,5 +67,6 @@ pub(super) fn write_all_but_last<'g>(
         bytes += EDIT_BYTES + key.len() + value.map_or(0, <[u8]>::len);
         chunk.push((key, value));
     }
+    debug_assert!(chunk.is_sorted_by(|one, next| one.0 < next.0), "edits are in key order, each key once");
     Ok(chunk)
 }

@@ -2,14 +2,12 @@
 //! journal stay empty.
 //!
 //! fjall verifies a table block's checksum at every read. It does not verify its manifests ([`Manifest`]), nor the
-//! journals ([`Journals`]) of a store that has no log yet, so [`check`] does that before opening.
+//! journals of a [`legacy`] store, so [`check`] does that before opening.
 
-mod groups;
-mod journal;
+pub(super) mod legacy;
 mod manifest;
 pub(super) mod rescue;
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,19 +17,19 @@ use std::time::Duration;
 use fjall::compaction::Leveled;
 use fjall::{AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions};
 
-use crate::storage::engine::fjall::groups::{GROUPS, is_group};
-use crate::storage::engine::fjall::journal::{Journals, journals_in};
 use crate::storage::engine::fjall::manifest::Manifest;
 use crate::storage::engine::high_water::Entry;
 use crate::storage::engine::{
     Edits, Engine, EngineError, KeyRange, Sync, VisitRecord, is_system_error, missing_records,
 };
-use crate::storage::generation::Generation;
 
 /// With this many uncompacted writes, the next waits for a compaction. A lookup may have to try each of them.
 const MAX_L0_RUNS: usize = 16;
 /// The size of the tables that a full compaction writes.
 const TABLE_BYTES: u64 = 64_000_000;
+
+/// The key prefix of the groups of a [`legacy`] store. Scans skip them.
+const GROUPS: &[u8] = b"G";
 
 /// The size from which a value is large. The file `LARGE_MARKER` shows that one exists.
 const LARGE_BYTES: usize = 512 * 1024;
@@ -103,17 +101,12 @@ impl Tree {
     }
 }
 
-/// A callback that tolerates or returns damage.
-pub(super) type OnDamage<'a> = dyn FnMut(EngineError) -> Result<(), EngineError> + 'a;
-
 impl Fjall {
     pub(super) fn open(path: &Path) -> Result<Self, EngineError> {
         let has_large = path.join(LARGE_MARKER).exists();
         let tree = RwLock::new(Some(Tree::open(path, has_large)?));
         let has_large = AtomicBool::new(has_large);
-        let needs_reopen = AtomicBool::new(false);
-        let compacting = Mutex::new(());
-        Ok(Self { tree, folder: path.to_owned(), has_large, needs_reopen, compacting })
+        Ok(Self { tree, folder: path.to_owned(), has_large, needs_reopen: false.into(), compacting: Mutex::new(()) })
     }
 
     fn on_tree<T>(&self, work: impl FnOnce(&Tree) -> Result<T, EngineError>) -> Result<T, EngineError> {
@@ -130,26 +123,6 @@ impl Fjall {
         drop(tree.take());
         *tree = Some(Tree::open(&self.folder, true)?);
         Ok(())
-    }
-
-    /// Returns the changes that unpack the [`groups`]. It reads them from both ends if a block is unreadable.
-    ///
-    /// # Errors
-    /// Those of `on_damage`.
-    pub(super) fn unpack_groups(&self, on_damage: &mut OnDamage<'_>) -> Result<Generation, EngineError> {
-        let mut found = BTreeMap::new();
-        let mut damage = None;
-        self.on_tree(|tree| {
-            let read = |item: fjall::Guard| item.into_inner().map(|(key, group)| (key.to_vec(), group.to_vec()));
-            let items = || tree.records.prefix(GROUPS).map(read);
-            found.extend(items().map_while(|item| item.map_err(|why| damage = Some(engine_error(why))).ok()));
-            if damage.is_some() {
-                found.extend(items().rev().map_while(Result::ok));
-            }
-            Ok(())
-        })?;
-        damage.map_or(Ok(()), &mut *on_damage)?;
-        groups::unpack(&found, on_damage)
     }
 
     /// Returns whether all records have the sequence number 0. The manifest holds that of an ingested table.
@@ -192,13 +165,32 @@ pub(super) fn check(path: &Path, entry: &Entry) -> Result<(), EngineError> {
         return if entry.written == 0 { Ok(()) } else { Err(missing_records()) };
     }
     for keyspace in std::fs::read_dir(path.join("keyspaces"))? {
-        Manifest::of(&keyspace?.path()).check(entry)?;
+        Manifest { keyspace: keyspace?.path() }.check(entry)?;
     }
-    if entry.has_log {
-        return journals_in(path)?.into_iter().try_for_each(|(_, journal)| Ok(std::fs::remove_file(journal)?));
+    if entry.has_log { remove_journals(path) } else { legacy::check_journals(path, entry) }
+}
+
+/// The journals below a folder, in order, with their numbers.
+fn journals_in(records: &Path) -> Result<Vec<(u64, PathBuf)>, EngineError> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(records)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|ending| ending == "jnl") {
+            let invalid = || EngineError::Damaged(format!("{} is not a valid journal name", path.display()));
+            let id = path.file_stem().and_then(|id| id.to_str()?.parse::<u64>().ok()).ok_or_else(invalid)?;
+            found.push((id, path));
+        }
     }
-    let journals = Journals::examine(path, entry)?;
-    journals.damage(entry).map_or_else(|| journals.truncate_torn(), |why| Err(EngineError::Damaged(why)))
+    found.sort();
+    Ok(found)
+}
+
+fn remove_journals(records: &Path) -> Result<(), EngineError> {
+    journals_in(records)?.into_iter().try_for_each(|(_, journal)| Ok(std::fs::remove_file(journal)?))
+}
+
+fn is_group(key: &[u8]) -> bool {
+    key.len() == 9 && key.starts_with(GROUPS)
 }
 
 fn visit_all(items: impl Iterator<Item = fjall::Guard>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {

@@ -87,18 +87,9 @@ impl Entry {
         let [store_id, turn, written, synced, min_seqno] = numbers else { return Err(Unreadable::Damaged) };
         let [store_id, turn, written, synced, min_seqno] =
             [store_id, turn, written, synced, min_seqno].map(|bytes| u64::from_be_bytes(*bytes));
-        Ok((
-            turn,
-            Self {
-                store_id,
-                written,
-                synced,
-                min_seqno,
-                has_log: head[4] == VERSION,
-                is_suspect: head[5] != 0,
-                boot_id: *boot_id,
-            },
-        ))
+        let has_log = head[4] == VERSION;
+        let is_suspect = head[5] != 0;
+        Ok((turn, Self { store_id, written, synced, min_seqno, has_log, is_suspect, boot_id: *boot_id }))
     }
 }
 
@@ -159,6 +150,7 @@ impl Ledger {
     /// [`Error::OtherVersion`] if it is missing or from another release; [`Error::DamagedData`] if it is unreadable.
     pub(super) fn open(records: &Path) -> Result<Self, Error> {
         let path = records.join("ledger");
+        let damaged = |why: &str| Error::DamagedData { path: records.to_owned(), why: why.to_owned() };
         let file = match File::options().read(true).write(true).open(&path) {
             Ok(file) => file,
             Err(why) if matches!(why.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
@@ -167,20 +159,15 @@ impl Ledger {
                 if has_only_drafts(records) {
                     return Self::create(records);
                 }
-                return Err(if has_batches(records) {
-                    Error::DamagedData { path: records.to_owned(), why: "its ledger is gone".to_owned() }
-                } else {
-                    Error::OtherVersion(records.to_owned())
-                });
+                let is_lost = has_batches(records);
+                return Err(if is_lost { damaged("its ledger is gone") } else { Error::OtherVersion(records.into()) });
             }
             Err(why) => return Err(Error::Directory(path, why)),
         };
         let slots = [0, 1].map(|slot| {
             let mut bytes = [0; ENTRY_BYTES];
-            match file.read_exact_at(&mut bytes, slot * SLOT_BYTES) {
-                Ok(()) => Entry::decode(&bytes),
-                Err(_) => Err(Unreadable::Damaged),
-            }
+            file.read_exact_at(&mut bytes, slot * SLOT_BYTES).map_err(|_| Unreadable::Damaged)?;
+            Entry::decode(&bytes)
         });
         let is_other_release = slots.iter().all(|slot| matches!(slot, Err(Unreadable::OtherVersion)));
         match slots.into_iter().filter_map(Result::ok).max_by_key(|(turn, _)| *turn) {
@@ -188,7 +175,7 @@ impl Ledger {
                 Ok(Self { file, state: Mutex::new(State { turn, entry, synced_at: Instant::now() }) })
             }
             None if is_other_release => Err(Error::OtherVersion(records.to_owned())),
-            None => Err(Error::DamagedData { path: records.to_owned(), why: "its ledger cannot be read".to_owned() }),
+            None => Err(damaged("its ledger cannot be read")),
         }
     }
 
@@ -203,7 +190,13 @@ impl Ledger {
     /// If it cannot be written.
     pub(super) fn update(&self, edit: impl FnOnce(&mut Entry)) -> io::Result<()> {
         let state = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = state.entry;
         edit(&mut state.entry);
+        // The numbers of a store without a log were written by another release.
+        if before.has_log {
+            debug_assert!(before.synced <= state.entry.synced, "a synced batch stays synced");
+            debug_assert!(state.entry.synced <= state.entry.written, "only a written batch is synced");
+        }
         state.turn += 1;
         self.file.write_all_at(&state.entry.encode(state.turn), state.turn % 2 * SLOT_BYTES)?;
         if state.synced_at.elapsed() >= SYNC_INTERVAL {
@@ -245,8 +238,8 @@ fn has_batches(records: &Path) -> bool {
         None
     };
     let is_log = |path: &Path| path.extension().is_some_and(|ending| ending == "log");
-    let paths = std::fs::read_dir(records).into_iter().flatten().flatten().map(|entry| entry.path());
-    paths.into_iter().any(|path| is_log(&path) || find_batch_key(path).is_some())
+    let mut paths = std::fs::read_dir(records).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.any(|path| is_log(&path) || find_batch_key(path).is_some())
 }
 
 #[cfg(test)]
@@ -280,15 +273,16 @@ mod tests {
         let path = records.join("ledger");
         let whole = std::fs::read(&path).unwrap();
         assert_eq!(Ledger::open(&records).unwrap().entry().written, 5);
-        for (broken, left) in [(vec![0], 4), (vec![4096], 5), (vec![20], 4)].map(|(at, left)| (at, left)) {
+        for (broken, left) in [(0, 4), (4096, 5), (20, 4)] {
             let mut bytes = whole.clone();
             // The fifth change is turn 6, in the first slot.
-            broken.iter().for_each(|at: &usize| bytes[*at] ^= 1);
+            bytes[broken] ^= 1;
             std::fs::write(&path, bytes).unwrap();
-            assert_eq!(Ledger::open(&records).unwrap().entry().written, left, "{broken:?}");
+            assert_eq!(Ledger::open(&records).unwrap().entry().written, left, "{broken}");
         }
         let mut bytes = whole;
-        (bytes[10], bytes[4106]) = (bytes[10] ^ 1, bytes[4106] ^ 1);
+        bytes[10] ^= 1;
+        bytes[4106] ^= 1;
         std::fs::write(&path, bytes).unwrap();
         assert!(Ledger::open(&records).err().unwrap().to_string().contains("ledger cannot be read"));
     }

@@ -15,6 +15,7 @@ use std::sync::{Arc, Weak};
 use crate::storage::engine::high_water::Ledger;
 use crate::storage::engine::log::format::{Frame, Item, items};
 use crate::storage::engine::log::replay::{Replayed, replay};
+use crate::storage::engine::unreadable::used_bytes;
 use crate::storage::engine::{EngineError, Sync};
 use crate::storage::generation::Generation;
 
@@ -73,12 +74,13 @@ impl Segment {
         let file = File::options().read(true).write(true).open(&path)?;
         let mut rest = vec![0; file.metadata()?.len().saturating_sub(self.bytes) as usize];
         file.read_exact_at(&mut rest, self.bytes)?;
-        if let Some(last) = rest.iter().rposition(|byte| *byte != 0) {
+        rest.truncate(used_bytes(&rest));
+        if !rest.is_empty() {
             let saved = path.with_extension(format!("torn-{}", self.bytes));
-            std::fs::write(&saved, &rest[..=last])?;
+            std::fs::write(&saved, &rest)?;
             tracing::warn!(
                 "the log's last write was torn and never acknowledged: its {} bytes were cut off and saved in {}",
-                last + 1,
+                rest.len(),
                 saved.display()
             );
         }
@@ -112,7 +114,7 @@ pub(super) struct Log {
     folder: PathBuf,
     ledger: Arc<Ledger>,
     /// The full segments, oldest first.
-    full_segments: Vec<Segment>,
+    full: Vec<Segment>,
     active: Segment,
     file: File,
     /// The end of the zeros ahead of the active segment's batches.
@@ -133,41 +135,32 @@ impl Log {
         (checkpointed, required): (u64, u64),
     ) -> Result<(Self, Generation), EngineError> {
         let store_id = ledger.entry().store_id;
-        let Replayed { segments: mut full, changes, last } = replay(folder, store_id, checkpointed, required)?;
-        let (active, file) = match full.pop() {
+        let Replayed { mut segments, changes, last: last_batch } = replay(folder, store_id, checkpointed, required)?;
+        let (active, file) = match segments.pop() {
             Some(active) => (active, active.truncate_torn(folder)?),
             None => {
-                let active = Segment { first: last + 1, store_id, bytes: 0 };
+                let active = Segment { first: last_batch + 1, store_id, bytes: 0 };
                 (active, active.create(folder)?)
             }
         };
-        ledger.mark_synced(last)?;
+        debug_assert!(active.first <= last_batch + 1, "the replay has reached the active segment");
+        // Only now are the replayed batches synced: they may have been in the page cache alone.
+        ledger.mark_synced(last_batch)?;
         let folder = folder.to_owned();
+        let last_synced = last_batch;
         let pins = Vec::new();
-        Ok((
-            Self {
-                folder,
-                ledger,
-                full_segments: full,
-                active,
-                file,
-                zeroed_bytes: 0,
-                last_batch: last,
-                last_synced: last,
-                pins,
-            },
-            changes,
-        ))
+        let log = Self { folder, ledger, full: segments, active, file, zeroed_bytes: 0, last_batch, last_synced, pins };
+        Ok((log, changes))
     }
 
     /// Lists the segments.
     pub(super) fn segments(&self) -> Vec<Segment> {
-        self.full_segments.iter().copied().chain([self.active]).collect()
+        self.full.iter().copied().chain([self.active]).collect()
     }
 
     /// Returns the size of all segments.
     pub(super) fn bytes(&self) -> u64 {
-        self.active.bytes + self.full_segments.iter().map(|segment| segment.bytes).sum::<u64>()
+        self.active.bytes + self.full.iter().map(|segment| segment.bytes).sum::<u64>()
     }
 
     /// Pins the batches from the next one on.
@@ -219,6 +212,7 @@ impl Log {
         if self.last_synced < self.last_batch {
             self.file.sync_data()?;
             self.last_synced = self.last_batch;
+            // The ledger follows the sync, so that it never requires a batch that a power loss can take.
             self.ledger.update(|entry| (entry.written, entry.synced) = (self.last_batch, self.last_batch))?;
         }
         Ok(())
@@ -227,21 +221,33 @@ impl Log {
     /// Syncs the active segment and starts another, unless it is empty.
     pub(super) fn start_segment(&mut self) -> io::Result<()> {
         if self.active.first <= self.last_batch {
+            // A replay takes a broken batch for damage unless it is in the last segment, so the sync comes first.
             self.sync()?;
             self.file.set_len(self.active.bytes)?;
             let next = Segment { first: self.last_batch + 1, bytes: 0, ..self.active };
-            (self.file, self.zeroed_bytes) = (next.create(&self.folder)?, 0);
-            self.full_segments.push(std::mem::replace(&mut self.active, next));
+            self.file = next.create(&self.folder)?;
+            self.zeroed_bytes = 0;
+            self.full.push(std::mem::replace(&mut self.active, next));
         }
+        assert_eq!(self.last_synced, self.last_batch, "every batch before an empty segment is synced");
         Ok(())
     }
 
     /// Forgets the segments that a checkpoint covers, and returns the number of the first batch that stays.
     pub(super) fn release(&mut self, checkpointed: u64) -> u64 {
-        let covered = self.segments().iter().skip(1).take_while(|next| next.first <= checkpointed + 1).count();
-        self.full_segments.drain(..covered);
-        self.full_segments.first().unwrap_or(&self.active).first
+        assert!(checkpointed <= self.last_synced, "a checkpoint covers only synced batches");
+        assert!(checkpointed <= self.last_unpinned(), "a checkpoint covers no pinned batch");
+        let covered = count_covered(&self.segments(), checkpointed);
+        self.full.drain(..covered);
+        let first = self.full.first().unwrap_or(&self.active).first;
+        assert!(first <= self.last_unpinned() + 1, "no pinned batch is in a deleted segment");
+        first
     }
+}
+
+/// Returns how many of these segments hold only checkpointed batches. The last never counts.
+fn count_covered(segments: &[Segment], checkpointed: u64) -> usize {
+    segments.iter().skip(1).take_while(|next| next.first <= checkpointed + 1).count()
 }
 
 /// Deletes the segments that start before a batch.

@@ -19,7 +19,7 @@ use crate::storage::engine::log::format::{Change, Frame};
 use crate::storage::engine::log::{Log, Pin, delete_before};
 use crate::storage::engine::long_keys::LongKeys;
 use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, scan_span};
-use crate::storage::generation::{self, Direction, Generation, Origin};
+use crate::storage::generation::{self, Direction, Generation, Origin, Span};
 
 /// The size of the log at which a checkpoint is due. A start reads this much.
 pub(crate) const MAX_LOG_BYTES: u64 = 128 * 1024 * 1024;
@@ -124,6 +124,7 @@ impl Logged {
         let mut log = self.log();
         log.append(frames, sync).map_err(|error| self.engine_error(error))?;
         self.lock_stats().bytes = log.bytes();
+        // The log stays locked, so that no checkpoint covers the batch before its edits are among the recent changes.
         if !edits.is_empty() {
             self.change_recent(|[latest, _]| {
                 let latest = Arc::make_mut(latest);
@@ -140,51 +141,65 @@ impl Logged {
     /// As [`Engine::write`].
     pub(crate) fn checkpoint(&self, generation: &Generation, pin: Option<Pin>) -> Result<(), EngineError> {
         let _only_one = self.checkpointing.lock().unwrap_or_else(PoisonError::into_inner);
+        // The pin goes only under this lock, or another checkpoint could cover the generation without writing it. It
+        // goes before the unpinned number is read, so that this one does cover it.
         drop(pin);
-        let (covered, recent) = {
-            let mut log = self.log();
-            log.start_segment().map_err(|error| self.engine_error(error))?;
-            let frozen = self.change_recent(|[latest, frozen]| {
-                // After a failed checkpoint, its changes are still to be written.
-                if frozen.is_edited() {
-                    return Err(EngineError::Failed("an earlier checkpoint failed".to_owned()));
-                }
-                *frozen = std::mem::take(latest);
-                Ok(Arc::clone(frozen))
-            })?;
-            (log.last_unpinned(), frozen)
-        };
+        let (covered, recent) = self.begin_checkpoint()?;
+        // The recent changes come first: those that were replayed are older than the generation's.
         let mut last = write_all_but_last(&recent, self.tables.as_ref())?;
         if generation.is_edited() {
-            // The generation's changes are later, and its purge must find these records.
+            // The generation's purge must find these records.
             if !last.is_empty() {
                 self.tables.write(&mut last.drain(..), Sync::Disk)?;
             }
             last = write_all_but_last(generation, self.tables.as_ref())?;
         }
+        // The number is stored atomically with the next write. With any but the last, a crash would leave it claiming
+        // changes that the engine lacks.
         self.checked.set_checkpointed(covered);
         self.tables.write(&mut last.into_iter(), Sync::Disk)?;
+        // Readers need the frozen changes until the engine has them. Kept longer, they would hide the generation's.
         self.change_recent(|[_, frozen]| *frozen = Arc::default());
+        // Segments go only once the number is on disk, or a replay would need them. The log forgets them first,
+        // because the scrub takes a listed segment without a file for damage.
         let first = self.log().release(covered);
         delete_before(&self.folder, first).map_err(|error| self.engine_error(error))
     }
 
+    /// Freezes the recent changes, and returns them with the number of the last batch that the checkpoint covers.
+    fn begin_checkpoint(&self) -> Result<(u64, Arc<Generation>), EngineError> {
+        // The lock spans all steps: a batch in between could be covered without being synced or frozen.
+        let mut log = self.log();
+        // This syncs the log, so that the engine gets no change that a power loss could take from the log. It also ends
+        // the segment, so that it can be deleted.
+        log.start_segment().map_err(|error| self.engine_error(error))?;
+        // Later changes go into a new generation, which the end of the checkpoint does not clear.
+        let frozen = self.change_recent(|[latest, frozen]| {
+            // After a failed checkpoint, its changes are still to be written.
+            if frozen.is_edited() {
+                return Err(EngineError::Failed("an earlier checkpoint failed".to_owned()));
+            }
+            *frozen = std::mem::take(latest);
+            Ok(Arc::clone(frozen))
+        })?;
+        // A pinned batch has changes that only the log and a worker's memory hold.
+        Ok((log.last_unpinned(), frozen))
+    }
+
     fn walk(&self, range: KeyRange<'_>, direction: Direction, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
         let after = |key: &[u8]| [key, &[0]].concat();
-        let (from, end) = match range {
-            (Included(from), end) => (from.to_vec(), end),
-            (Excluded(from), end) => (after(from), end),
-            (Unbounded, end) => (Vec::new(), end),
+        let from = match range.0 {
+            Included(from) => from.to_vec(),
+            Excluded(from) => after(from),
+            Unbounded => Vec::new(),
         };
-        let end = match end {
+        let end = match range.1 {
             Included(end) => Some(after(end)),
             Excluded(end) => Some(end.to_vec()),
             Unbounded => None,
         };
         let [latest, frozen] = self.recent.read().unwrap_or_else(PoisonError::into_inner).clone();
-        let below = |span: generation::Span<'_>, visit: &mut VisitRecord<'_>| {
-            scan_span(self.tables.as_ref(), span, direction, visit)
-        };
+        let below = |span: Span<'_>, visit: &mut VisitRecord<'_>| scan_span(&*self.tables, span, direction, visit);
         generation::scan(&[&latest, &frozen], (&from, end.as_deref()), direction, &below, visit)
     }
 }

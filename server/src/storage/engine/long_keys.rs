@@ -17,6 +17,7 @@ use std::sync::Arc;
 use sha2::{Digest as _, Sha256};
 
 use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord};
+use crate::storage::generation::Direction;
 
 /// The longest key that is stored as it is. It is part of the format, and above the longest key of a record that has no
 /// long member or field (49,198 bytes: a consumer of a group of a stream).
@@ -25,12 +26,6 @@ const HASH_BYTES: usize = 32;
 
 /// An engine that takes keys of any length.
 pub(super) struct LongKeys(Arc<dyn Engine>);
-
-impl LongKeys {
-    pub(super) fn wrap(engine: Arc<dyn Engine>) -> Arc<dyn Engine> {
-        Arc::new(Self(engine))
-    }
-}
 
 /// Head and tail of a long key.
 fn split(key: &[u8]) -> Option<(&[u8], &[u8])> {
@@ -63,12 +58,6 @@ fn widened(bound: Bound<&[u8]>, hash: u8) -> Bound<Cow<'_, [u8]>> {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Direction {
-    Ascending,
-    Descending,
-}
-
 /// The records of a group that a scan has collected and not visited yet, under their whole keys.
 #[derive(Default)]
 struct Group(Vec<(Vec<u8>, Vec<u8>)>);
@@ -82,14 +71,15 @@ impl Group {
         }
         let mut records = std::mem::take(&mut self.0);
         records.sort_unstable_by(|(one, _), (other, _)| one[HEAD_BYTES..].cmp(&other[HEAD_BYTES..]));
-        if direction == Direction::Descending {
-            records.reverse();
-        }
-        records.iter().try_for_each(|(key, value)| visit(key, value))
+        direction.arrange(records.iter()).try_for_each(|(key, value)| visit(key, value))
     }
 }
 
 impl LongKeys {
+    pub(super) fn wrap(engine: Arc<dyn Engine>) -> Arc<dyn Engine> {
+        Arc::new(Self(engine))
+    }
+
     fn walk(&self, range: KeyRange<'_>, direction: Direction, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
         let from = widened(range.0, u8::MIN);
         let to = widened(range.1, u8::MAX);
@@ -208,9 +198,8 @@ mod tests {
                 for round in 0..30_u8 {
                     let edits: BTreeMap<_, _> =
                         (0..4).map(|_| (key(&mut rng), (rng.u8(..4) > 0).then(|| vec![round]))).collect();
-                    engine
-                        .write(&mut edits.iter().map(|(key, edit)| (&key[..], edit.as_deref())), Sync::Later)
-                        .unwrap();
+                    let mut batch = edits.iter().map(|(key, edit)| (&key[..], edit.as_deref()));
+                    engine.write(&mut batch, Sync::Later).unwrap();
                     for (key, edit) in edits {
                         model.remove(&key);
                         model.extend(edit.map(|value| (key, value)));

@@ -1,10 +1,11 @@
 //! The in-memory engine. Its records are lost when the process exits.
 
 use std::collections::BTreeMap;
-use std::ops::{Bound, ControlFlow};
+use std::ops::Bound;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Sync, VisitRecord};
+use crate::storage::generation::Direction;
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -15,6 +16,14 @@ pub(super) struct Memory(RwLock<Records>);
 impl Memory {
     fn records(&self) -> RwLockReadGuard<'_, Records> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn walk(&self, range: KeyRange<'_>, direction: Direction, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
+        if !is_empty(range) {
+            let records = self.records();
+            let _ = direction.arrange(records.range::<[u8], _>(range)).try_for_each(|(key, value)| visit(key, value));
+        }
+        Ok(())
     }
 }
 
@@ -27,29 +36,17 @@ fn is_empty((from, upto): KeyRange<'_>) -> bool {
     }
 }
 
-fn visit_all<'r>(
-    records: impl Iterator<Item = (&'r Vec<u8>, &'r Vec<u8>)>,
-    visit: &mut VisitRecord<'_>,
-) -> Result<(), EngineError> {
-    for (key, value) in records {
-        if let ControlFlow::Break(()) = visit(key, value) {
-            break;
-        }
-    }
-    Ok(())
-}
-
 impl Engine for Memory {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
         Ok(self.records().get(key).cloned())
     }
 
     fn scan(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        if is_empty(range) { Ok(()) } else { visit_all(self.records().range::<[u8], _>(range), visit) }
+        self.walk(range, Direction::Ascending, visit)
     }
 
     fn scan_back(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        if is_empty(range) { Ok(()) } else { visit_all(self.records().range::<[u8], _>(range).rev(), visit) }
+        self.walk(range, Direction::Descending, visit)
     }
 
     fn write(&self, edits: &mut Edits<'_>, _: Sync) -> Result<(), EngineError> {

@@ -18,6 +18,7 @@ use redb::{
 
 use crate::storage::engine::redb::pages::Pages;
 use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, is_system_error};
+use crate::storage::generation::Direction::{self, Ascending, Descending};
 
 const RECORDS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("records");
 /// The cache size.
@@ -96,32 +97,16 @@ impl<D: ReadableDatabase> Redb<D> {
         Ok(found.map(|value| value.value().to_vec()))
     }
 
-    fn walk(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
+    fn walk(&self, range: KeyRange<'_>, direction: Direction, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
         let txn = self.database.begin_read().map_err(engine_error)?;
         let records = txn.open_table(RECORDS).map_err(engine_error)?;
-        for item in records.range::<&[u8]>(range).map_err(engine_error)? {
+        for item in direction.arrange(records.range::<&[u8]>(range).map_err(engine_error)?) {
             let (key, value) = item.map_err(engine_error)?;
             if visit(key.value(), value.value()).is_break() {
                 break;
             }
         }
         Ok(())
-    }
-
-    fn walk_back(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        let txn = self.database.begin_read().map_err(engine_error)?;
-        let records = txn.open_table(RECORDS).map_err(engine_error)?;
-        for item in records.range::<&[u8]>(range).map_err(engine_error)?.rev() {
-            let (key, value) = item.map_err(engine_error)?;
-            if visit(key.value(), value.value()).is_break() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    fn len(&self) -> Option<u64> {
-        self.database.begin_read().ok()?.open_table(RECORDS).ok()?.len().ok()
     }
 }
 
@@ -131,11 +116,11 @@ impl Engine for Redb {
     }
 
     fn scan(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        self.walk(range, visit)
+        self.walk(range, Ascending, visit)
     }
 
     fn scan_back(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        self.walk_back(range, visit)
+        self.walk(range, Descending, visit)
     }
 
     fn write(&self, edits: &mut Edits<'_>, sync: Sync) -> Result<(), EngineError> {
@@ -208,11 +193,11 @@ impl Engine for Redb<ReadOnlyDatabase> {
     }
 
     fn scan(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        catching_panics(|| self.walk(range, &mut |key, record| without_catching(|| visit(key, record))))
+        catching_panics(|| self.walk(range, Ascending, &mut |key, record| without_catching(|| visit(key, record))))
     }
 
     fn scan_back(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        catching_panics(|| self.walk_back(range, &mut |key, record| without_catching(|| visit(key, record))))
+        catching_panics(|| self.walk(range, Descending, &mut |key, record| without_catching(|| visit(key, record))))
     }
 
     fn write(&self, _: &mut Edits<'_>, _: Sync) -> Result<(), EngineError> {
@@ -228,6 +213,7 @@ impl Engine for Redb<ReadOnlyDatabase> {
     }
 
     fn count(&self) -> Option<u64> {
-        catching_panics(|| Ok(self.len())).ok()?
+        let count = || self.database.begin_read().ok()?.open_table(RECORDS).ok()?.len().ok();
+        catching_panics(|| Ok(count())).ok()?
     }
 }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use crate::error::Error;
 use crate::storage::engine::batch_number::{BatchInfo, MissingBatches};
 use crate::storage::engine::checkpoint::CHUNK_BYTES;
+use crate::storage::engine::fjall::legacy;
 use crate::storage::engine::fjall::rescue::{self, Tables};
 use crate::storage::engine::high_water::{Entry, Ledger};
 use crate::storage::engine::log::replay;
@@ -23,7 +24,7 @@ use crate::storage::engine::logged::Logged;
 use crate::storage::engine::salvage::{salvage, salvage_keys};
 use crate::storage::engine::unreadable::{copy_lossy, remove_folder};
 use crate::storage::engine::{
-    BOOTSTRAP_MARKER, Edits, Engine, EngineError, EngineKind, Loss, Sync, open_logged, redb, with_suffix,
+    BOOTSTRAP_MARKER, Engine, EngineError, EngineKind, Loss, Sync, open_logged, redb, with_suffix,
 };
 use crate::storage::generation::{Generation, Origin};
 
@@ -60,8 +61,7 @@ pub fn mend(
         let why = "in-memory records cannot be repaired".to_owned();
         return Err(Error::of_records(directory, EngineError::Failed(why)));
     };
-    let (mending, mended, scratch) =
-        (with_suffix(&path, ".mending"), with_suffix(&path, ".mended"), with_suffix(&path, ".scratch"));
+    let [mending, mended, scratch] = [".mending", ".mended", ".scratch"].map(|suffix| with_suffix(&path, suffix));
     let io_failed = |why| Error::of_records(&path, EngineError::from(why));
     remove_folder(&mending).and_then(|()| remove_folder(&scratch)).map_err(io_failed)?;
     let ledger = Ledger::create(&mending)?;
@@ -119,7 +119,7 @@ fn copy_readable(
     let (old, tables): (Box<dyn Engine>, _) = if kind == EngineKind::Fjall {
         let (opened, tables) = rescue::open_readable(path, scratch, &entry, loss)?;
         if !entry.has_log {
-            let groups = opened.unpack_groups(&mut |why| {
+            let groups = legacy::unpack_groups(&opened, &mut |why| {
                 loss.other.push(why.to_string());
                 Ok(())
             })?;
@@ -131,7 +131,7 @@ fn copy_readable(
         copy_lossy(&redb::file(path), &mut File::create(redb::file(scratch))?)?;
         (Box::new(redb::Redb::open_unchecked(scratch)?), None)
     };
-    let checkpointed = BatchInfo::read(old.as_ref()).ok().map(|info| info.map_or(0, |note| note.number));
+    let checkpointed = BatchInfo::read(old.as_ref()).ok().map(|info| info.map_or(0, |info| info.number));
     let required = entry.last_required_for(old.as_ref());
     if let Some(last) = checkpointed.filter(|last| !entry.has_log && *last < required) {
         loss.other.push(format!("{} at the end", MissingBatches::between(last, required)));
@@ -149,12 +149,10 @@ fn copy(
     wanted: &Wanted<'_>,
     loss: &mut Loss,
 ) -> Result<(), EngineError> {
-    let mut batch = BTreeMap::new();
+    let mut batch = BTreeMap::<Vec<u8>, Vec<u8>>::new();
     let mut bytes = 0;
-    let write = |batch: &mut BTreeMap<Vec<u8>, Vec<u8>>| {
-        let mut edits = batch.iter().map(|(key, value)| (key.as_slice(), Some(value.as_slice())));
-        let edits: &mut Edits<'_> = &mut edits;
-        new.write(edits, Sync::Later)
+    let write = |batch: &BTreeMap<Vec<u8>, Vec<u8>>| {
+        new.write(&mut batch.iter().map(|(key, value)| (key.as_slice(), Some(value.as_slice()))), Sync::Later)
     };
     let mut keep = |key: &[u8], value: &[u8]| {
         if wanted(key) {
@@ -162,8 +160,9 @@ fn copy(
             batch.insert(key.to_vec(), value.to_vec());
         }
         if bytes >= CHUNK_BYTES {
-            write(&mut batch)?;
-            (batch, bytes) = (BTreeMap::new(), 0);
+            write(&batch)?;
+            batch.clear();
+            bytes = 0;
         }
         Ok(())
     };
@@ -172,7 +171,7 @@ fn copy(
         let keys = tables.keys_within(&loss.ranges)?;
         salvage_keys(old, keys, loss, &mut keep)?;
     }
-    write(&mut batch)
+    write(&batch)
 }
 
 #[cfg(test)]

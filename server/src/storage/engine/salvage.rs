@@ -170,29 +170,19 @@ fn next_readable(from: &dyn Engine, last: &[u8]) -> Option<Vec<u8>> {
     };
     let mut is_readable = |key: &[u8]| scan_in_order(from, &Bound::Included(key.to_vec()), &mut until_intact).is_ok();
     // Probe ever farther: increment the last byte of the whole key, then of ever shorter prefixes.
+    let probes_at = |at: usize| {
+        let raised = (0..8).map_while(move |power| last[at].checked_add(1 << power));
+        raised.map(move |byte| [&last[..at], &[byte]].concat())
+    };
+    let mut probes = (0..last.len()).rev().flat_map(probes_at).chain([vec![0xff]]);
     let mut unreadable = last.to_vec();
-    let mut readable = None;
-    for len in (0..=last.len()).rev() {
-        for power in 0..8 {
-            let mut key = last.get(..len).unwrap_or_default().to_vec();
-            match key.last_mut() {
-                Some(byte) => match byte.checked_add(1 << power) {
-                    Some(next) => *byte = next,
-                    None => break,
-                },
-                None => key.push(0xff),
-            }
-            if is_readable(&key) {
-                readable = Some(key);
-                break;
-            }
-            unreadable = key;
+    let mut readable = loop {
+        let key: Vec<u8> = probes.next()?;
+        if is_readable(&key) {
+            break key;
         }
-        if readable.is_some() {
-            break;
-        }
-    }
-    let mut readable = readable?;
+        unreadable = key;
+    };
     let shared = unreadable.iter().zip(&readable).take_while(|(one, other)| one == other).count();
     for _ in 0..STEP_BYTES * 8 {
         let between = midpoint(&unreadable, &readable, shared + STEP_BYTES);
@@ -230,79 +220,40 @@ fn midpoint(low: &[u8], high: &[u8], len: usize) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::ops::RangeInclusive;
 
     use super::*;
-    use crate::storage::engine::{Edits, KeyRange, Sync, VisitRecord};
+    use crate::storage::engine::fake::FakeEngine;
 
-    /// Cannot read some of its records.
-    struct DamagedEngine {
-        records: BTreeMap<Vec<u8>, Vec<u8>>,
-        holes: Vec<RangeInclusive<Vec<u8>>>,
-        /// A scan restarts at this key.
-        cycles_at: Option<Vec<u8>>,
+    fn sealed(key: Vec<u8>, value: &[u8]) -> (Vec<u8>, Vec<u8>) {
+        let mut record = Vec::new();
+        envelope::seal(&key, value, &mut record);
+        (key, record)
     }
 
-    impl Engine for DamagedEngine {
-        fn get(&self, _: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
-            Ok(None)
-        }
-
-        fn scan(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-            for (key, record) in self.records.range::<[u8], _>(range) {
-                if self.holes.iter().any(|hole| hole.contains(key)) {
-                    return Err(EngineError::Damaged("a hole".to_owned()));
-                }
-                if self.cycles_at.as_ref() == Some(key) {
-                    return self.scan((Bound::Unbounded, Bound::Unbounded), visit);
-                }
-                if visit(key, record).is_break() {
-                    break;
-                }
-            }
+    /// Returns the number of records that a salvage passes on, and its losses.
+    fn salvaged(engine: &FakeEngine) -> (u64, Loss) {
+        let mut loss = Loss::default();
+        let mut kept = 0;
+        let keep = |_: &[u8], _: &[u8]| {
+            kept += 1;
             Ok(())
-        }
-
-        fn scan_back(&self, _: KeyRange<'_>, _: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-            Ok(())
-        }
-
-        fn write(&self, _: &mut Edits<'_>, _: Sync) -> Result<(), EngineError> {
-            Ok(())
-        }
-
-        fn sync(&self) -> Result<(), EngineError> {
-            Ok(())
-        }
-
-        fn wants_syncs(&self) -> bool {
-            false
-        }
+        };
+        salvage(engine, &mut loss, keep).unwrap();
+        (kept, loss)
     }
 
     #[test]
     fn salvage_keeps_all_readable_records_and_reports_unreadable_ranges() {
         let key = |n: u32| [b"K\0".as_slice(), &n.wrapping_mul(0x9e37_79b9).to_be_bytes(), b"user"].concat();
-        let mut records = BTreeMap::new();
-        for n in 0..5_000 {
-            let mut record = Vec::new();
-            envelope::seal(&key(n), &n.to_be_bytes(), &mut record);
-            records.insert(key(n), record);
-        }
+        let mut records: BTreeMap<_, _> = (0..5_000_u32).map(|n| sealed(key(n), &n.to_be_bytes())).collect();
         let keys: Vec<_> = records.keys().cloned().collect();
         records.insert(keys[7].clone(), b"something else".to_vec());
         let hole = |from: usize, upto: usize| keys[from].clone()..=keys[upto].clone();
         let holes = vec![hole(0, 3), hole(100, 130), hole(140, 140), hole(4_990, 4_999)];
-        let engine = DamagedEngine { records, holes, cycles_at: Some(keys[2_000].clone()) };
-        let mut loss = Loss::default();
-        let mut kept = Vec::new();
-        salvage(&engine, &mut loss, |key, _| {
-            kept.push(key.to_vec());
-            Ok(())
-        })
-        .unwrap();
+        let cycles_at = Some(keys[2_000].clone());
+        let (kept, loss) = salvaged(&FakeEngine { records, holes, cycles_at, ..FakeEngine::default() });
         let lost = 4 + 1 + 31 + 1 + 1 + 10;
-        assert_eq!((kept.len(), loss.kept, loss.records, loss.ranges.len()), (5_000 - lost, 5_000 - lost as u64, 1, 5));
+        assert_eq!((kept, loss.kept, loss.records, loss.ranges.len()), (5_000 - lost, 5_000 - lost, 1, 5));
         assert_eq!(loss.keys, [keys[7].clone()]);
         assert!(loss.to_string().matches("the records between").count() == 5);
     }
@@ -311,20 +262,9 @@ mod tests {
     #[test]
     fn salvage_resumes_after_corrupt_records_followed_by_an_unreadable_range() {
         let key = |n: u32| [b"K".as_slice(), &n.to_be_bytes()].concat();
-        let mut records = BTreeMap::new();
-        for n in 0..100 {
-            let mut record = Vec::new();
-            envelope::seal(&key(n), b"value", &mut record);
-            records.insert(key(n), if (40..50).contains(&n) { b"no record".to_vec() } else { record });
-        }
-        let engine = DamagedEngine { records, holes: vec![key(50)..=key(60)], cycles_at: None };
-        let mut loss = Loss::default();
-        let mut kept = 0;
-        salvage(&engine, &mut loss, |_, _| {
-            kept += 1;
-            Ok(())
-        })
-        .unwrap();
+        let mut records: BTreeMap<_, _> = (0..100).map(|n| sealed(key(n), b"value")).collect();
+        records.extend((40..50).map(|n| (key(n), b"no record".to_vec())));
+        let (kept, loss) = salvaged(&FakeEngine { records, holes: vec![key(50)..=key(60)], ..FakeEngine::default() });
         assert_eq!((kept, loss.records, loss.ranges.len()), (100 - 21, 10, 1));
     }
 

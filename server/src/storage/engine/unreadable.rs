@@ -67,6 +67,11 @@ fn read_sectors(file: &File, chunk: &mut [u8], at: u64) -> io::Result<()> {
     Ok(())
 }
 
+/// Returns the length without the zeros at the end: space that was never written.
+pub(super) fn used_bytes(bytes: &[u8]) -> usize {
+    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
+}
+
 /// Removes a folder, if it exists.
 pub(super) fn remove_folder(path: &Path) -> io::Result<()> {
     match std::fs::remove_dir_all(path) {

@@ -36,10 +36,8 @@ struct Stream {
 }
 
 fn actor(site: Site) -> Actor {
-    Actor {
-        node: NodeId(uuid::Uuid::from_u128(site.replica.into())),
-        incarnation: Incarnation(u32::from(site.life) + 1),
-    }
+    let node = NodeId(uuid::Uuid::from_u128(site.replica.into()));
+    Actor { node, incarnation: Incarnation(u32::from(site.life) + 1) }
 }
 
 fn id(number: u8) -> EntryId {

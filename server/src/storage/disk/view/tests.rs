@@ -129,10 +129,11 @@ fn crash_recovers_to_a_batch_boundary_at_or_after_the_last_sync() {
             let found = scanned(|visit| Ok(records.scan(EVERYTHING, visit)?));
             let is_match = |model: &MemoryStore| scanned(|visit| model.scan(b"", b"", visit)) == found;
             let mut model =
-                possible.into_iter().find(is_match).unwrap_or_else(|| panic!("seed {seed}, life {restart}"));
+                possible.into_iter().find(is_match).unwrap_or_else(|| panic!("seed {seed}, restart {restart}"));
             let mut views = [0, 1].map(|worker| {
                 let mut view = Disk::read_only(Arc::clone(&records) as Arc<dyn Engine>);
-                (view.worker, view.disk.checkpoint_requests) = (worker, Some(Arc::default()));
+                view.worker = worker;
+                view.disk.checkpoint_requests = Some(Arc::default());
                 view.limit_memory(4_000);
                 view
             });
@@ -151,7 +152,8 @@ fn crash_recovers_to_a_batch_boundary_at_or_after_the_last_sync() {
                 if let Some((frozen, pin)) = threads.checkpoints.pop_front_if(|_| random.u8(..4) == 0) {
                     records.checkpoint(&frozen.generation, pin).unwrap();
                     frozen.is_checkpointed.store(true, Ordering::Release);
-                    (possible, synced) = (vec![model.clone()], durable(&folder));
+                    possible = vec![model.clone()];
+                    synced = durable(&folder);
                 }
             }
             drop((views, records));

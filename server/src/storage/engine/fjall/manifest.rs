@@ -8,8 +8,8 @@
 //! ```
 
 use std::fs::File;
-use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::io::{ErrorKind, Write as _};
+use std::path::PathBuf;
 
 use crate::storage::engine::EngineError;
 use crate::storage::engine::high_water::Entry;
@@ -21,20 +21,11 @@ const MAX_RUNS: usize = 255;
 
 /// The manifest of one keyspace.
 pub(crate) struct Manifest {
-    keyspace: PathBuf,
+    /// Its folder.
+    pub(crate) keyspace: PathBuf,
 }
 
 impl Manifest {
-    /// The manifest in a folder.
-    pub(crate) fn of(keyspace: &Path) -> Self {
-        Self { keyspace: keyspace.to_owned() }
-    }
-
-    /// The folder.
-    pub(crate) fn keyspace(&self) -> &Path {
-        &self.keyspace
-    }
-
     /// Verifies its checksum.
     ///
     /// # Errors
@@ -44,15 +35,15 @@ impl Manifest {
         let current = match std::fs::read(self.keyspace.join("current")) {
             Ok(current) => current,
             // fjall removes a keyspace that was never finished.
-            Err(why) if why.kind() == std::io::ErrorKind::NotFound && entry.written == 0 => return Ok(()),
-            Err(why) if why.kind() == std::io::ErrorKind::NotFound => return Err(damaged("is gone")),
+            Err(why) if why.kind() == ErrorKind::NotFound && entry.written == 0 => return Ok(()),
+            Err(why) if why.kind() == ErrorKind::NotFound => return Err(damaged("is gone")),
             Err(why) => return Err(why.into()),
         };
         let (id, rest) = current.split_first_chunk().ok_or_else(|| damaged("is cut short"))?;
         let (checksum, _) = rest.split_first_chunk().ok_or_else(|| damaged("is cut short"))?;
         let version = self.keyspace.join(format!("v{}", u64::from_le_bytes(*id)));
         let version = match std::fs::read(version) {
-            Err(why) if why.kind() == std::io::ErrorKind::NotFound => {
+            Err(why) if why.kind() == ErrorKind::NotFound => {
                 return Err(damaged("names a version that is gone"));
             }
             read => read?,

@@ -13,9 +13,9 @@ use std::ops::{Bound, ControlFlow};
 use std::path::{Path, PathBuf};
 
 use crate::storage::engine::batch_number::BatchInfo;
-use crate::storage::engine::fjall::Fjall;
-use crate::storage::engine::fjall::journal::Journals;
+use crate::storage::engine::fjall::legacy::Journals;
 use crate::storage::engine::fjall::manifest::Manifest;
+use crate::storage::engine::fjall::{Fjall, remove_journals};
 use crate::storage::engine::high_water::Entry;
 use crate::storage::engine::unreadable::remove_folder;
 use crate::storage::engine::{EVERYTHING, Engine as _, EngineError, Loss, with_suffix};
@@ -44,8 +44,7 @@ impl Tables {
         let tables: Vec<_> = self.damaged.tables()?.into_iter().map(|table| (table, 0)).collect();
         let each = tables.iter().map(|table| (std::slice::from_ref(table), None));
         for (tables, journals) in each.chain([(&[][..], Some(&self.journals))]) {
-            let opened = open_tables(&self.damaged, tables, journals, &self.probe);
-            let Ok(store) = opened else { continue };
+            let Ok(store) = open_tables(&self.damaged, tables, journals, &self.probe) else { continue };
             for (from, upto) in ranges {
                 let range = (Bound::Excluded(from.as_slice()), Bound::Excluded(upto.as_slice()));
                 let mut collect = |key: &[u8], _: &[u8]| {
@@ -79,25 +78,22 @@ pub(crate) fn open_readable(
 ) -> Result<(Fjall, Option<Tables>), EngineError> {
     let journals = Journals::examine(path, entry)?;
     journals.report_loss(loss);
-    let damaged = Manifest::of(&path.join(KEYSPACE));
+    let damaged = Manifest { keyspace: path.join(KEYSPACE) };
+    let probe = with_suffix(into, ".probe");
     let is_trusted = damaged.check(entry).is_ok();
     if is_trusted
         && let Ok(opened) = open_with_manifest(&damaged, &journals, into)
         && is_readable(&opened)
     {
-        return Ok((opened, Some(Tables { damaged, journals, probe: with_suffix(into, ".probe") })));
+        return Ok((opened, Some(Tables { damaged, journals, probe })));
     }
     let mut readable = Vec::new();
-    let probe = with_suffix(into, ".probe");
     let tables = damaged.tables()?;
     for table in &tables {
         match open_tables(&damaged, &[(*table, 0)], None, &probe) {
             Ok(store) if is_readable(&store) => {
-                let read_info = || BatchInfo::read(&store).ok().flatten();
-                readable.push((
-                    *table,
-                    store.lacks_sequence_numbers().then(read_info).flatten().map_or(0, |note| note.min_seqno),
-                ));
+                let info = store.lacks_sequence_numbers().then(|| BatchInfo::read(&store).ok().flatten());
+                readable.push((*table, info.flatten().map_or(0, |info| info.min_seqno)));
             }
             _ => loss.other.push(format!("table {table} of {}, which cannot be read", tables.len())),
         }
@@ -119,7 +115,7 @@ fn open_with_manifest(damaged: &Manifest, journals: &Journals, into: &Path) -> R
     new_database(into)?;
     let keyspace = into.join(KEYSPACE);
     std::fs::remove_dir_all(&keyspace)?;
-    copy_or_link(damaged.keyspace(), &keyspace)?;
+    copy_or_link(&damaged.keyspace, &keyspace)?;
     journals.write_repaired(into)?;
     Fjall::open(into)
 }
@@ -131,9 +127,9 @@ fn open_tables(
     into: &Path,
 ) -> Result<Fjall, EngineError> {
     new_database(into)?;
-    let new = Manifest::of(&into.join(KEYSPACE));
+    let new = Manifest { keyspace: into.join(KEYSPACE) };
     for (table, _) in tables {
-        let [from, to] = [damaged, &new].map(|manifest| manifest.keyspace().join("tables").join(table.to_string()));
+        let [from, to] = [damaged, &new].map(|manifest| manifest.keyspace.join("tables").join(table.to_string()));
         link(&from, &to)?;
     }
     new.write(tables)?;
@@ -145,13 +141,7 @@ fn open_tables(
 fn new_database(into: &Path) -> Result<(), EngineError> {
     remove_folder(into)?;
     drop(Fjall::open(into)?);
-    for journal in std::fs::read_dir(into)? {
-        let journal = journal?.path();
-        if journal.extension().is_some_and(|ending| ending == "jnl") {
-            std::fs::remove_file(journal)?;
-        }
-    }
-    Ok(())
+    remove_journals(into)
 }
 
 /// Tables are never written again: they are linked, everything else is copied.

@@ -12,6 +12,7 @@
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::storage::engine::unreadable::used_bytes;
 use crate::storage::generation::{Edit, Generation, Origin};
 
 const PUT: u8 = 1;
@@ -64,7 +65,8 @@ impl Frame {
     }
 
     fn push_record(&mut self, kind: u8, key: &[u8], value: &[u8]) {
-        let ([a, b, c, d], [e, f, g, h]) = ((key.len() as u32).to_le_bytes(), (value.len() as u32).to_le_bytes());
+        let [a, b, c, d] = (key.len() as u32).to_le_bytes();
+        let [e, f, g, h] = (value.len() as u32).to_le_bytes();
         self.0.reserve(HEADER_BYTES + key.len() + value.len() + CHECKSUM_BYTES);
         self.0.extend_from_slice(&[kind, a, b, c, d, e, f, g, h]);
         self.0.extend_from_slice(key);
@@ -91,6 +93,7 @@ impl Frame {
             stored.copy_from_slice(&checksum(record, seed.wrapping_add(offset), at));
             at = end;
         }
+        debug_assert_eq!(at, self.0.len(), "a frame holds only whole records");
         &self.0
     }
 }
@@ -142,7 +145,7 @@ pub(super) fn items(bytes: &[u8], seed: u64) -> impl Iterator<Item = (Item<'_>, 
         (*stored == checksum(record, seed, at)).then_some((item, end))
     };
     let mut at = 0;
-    let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    let used = used_bytes(bytes);
     std::iter::from_fn(move || {
         let (item, end) = (at < used).then(|| intact(at))?.unwrap_or_else(|| {
             // Searching a long value costs a checksum for every likely header in it, so try its stated length first.

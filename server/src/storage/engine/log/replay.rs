@@ -6,8 +6,8 @@
 use std::path::Path;
 
 use crate::storage::engine::batch_number::MissingBatches;
-use crate::storage::engine::log::Segment;
 use crate::storage::engine::log::format::{Change, Item, items};
+use crate::storage::engine::log::{Segment, count_covered};
 use crate::storage::engine::unreadable::read_lossy;
 use crate::storage::engine::{EngineError, Loss, Wanted};
 use crate::storage::generation::Generation;
@@ -25,8 +25,7 @@ pub(super) struct Replayed {
 /// Lists the segments, without those that the checkpoint covers.
 fn needed_segments(folder: &Path, checkpointed: u64) -> Result<Vec<Segment>, EngineError> {
     let mut segments = Segment::all_in(folder)?;
-    let covered = segments.iter().skip(1).take_while(|next| next.first <= checkpointed + 1).count();
-    Ok(segments.split_off(covered))
+    Ok(segments.split_off(count_covered(&segments, checkpointed)))
 }
 
 /// Replays the batches after `checkpointed`. It changes no file.

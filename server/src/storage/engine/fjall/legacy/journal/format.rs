@@ -78,6 +78,6 @@ pub(super) fn batch_at(bytes: &[u8], at: usize, store_id: u64) -> Option<Batch> 
     let checksum = reader.number(8)?;
     let is_intact = checksum == hasher.digest() && reader.take(TRAILER.len())? == TRAILER;
     // 0: the store id was lost with the high-water file.
-    let info = info.filter(|note| is_intact && (note.store_id == store_id || store_id == 0))?;
+    let info = info.filter(|info| is_intact && (info.store_id == store_id || store_id == 0))?;
     Some(Batch { seqno, info, end: reader.at })
 }

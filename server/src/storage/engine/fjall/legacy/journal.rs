@@ -16,13 +16,15 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use crate::storage::engine::batch_number::{BATCH_KEY, MissingBatches};
-use crate::storage::engine::fjall::journal::format::{Batch, SEQNO, batch_at};
-use crate::storage::engine::fjall::journal::fragments::Fragments;
+use crate::storage::engine::fjall::journals_in;
+use crate::storage::engine::fjall::legacy::journal::format::{Batch, SEQNO, batch_at};
+use crate::storage::engine::fjall::legacy::journal::fragments::Fragments;
 use crate::storage::engine::high_water::Entry;
-use crate::storage::engine::unreadable::read_lossy;
+use crate::storage::engine::unreadable::{read_lossy, used_bytes};
 use crate::storage::engine::{EngineError, Loss};
 
 /// One journal, examined.
+#[derive(Default)]
 struct Journal {
     path: PathBuf,
     /// The bytes up to the zeros at its end.
@@ -36,8 +38,11 @@ struct Journal {
 }
 
 /// The result of examining a store's journals.
+#[derive(Default)]
 pub(crate) struct Journals {
     files: Vec<Journal>,
+    /// The intact batch that was read last, with the index of its file and its offset there.
+    previous: Option<(Batch, usize, usize)>,
     /// Detected gaps in the batch numbers, and whether some of their records were salvaged.
     missing: Vec<(MissingBatches, bool)>,
     /// The keys of lost records or edits, and the number of lost bytes.
@@ -63,30 +68,15 @@ impl Journals {
     /// # Errors
     /// If a file cannot be read at all.
     pub(crate) fn examine(records: &Path, entry: &Entry) -> Result<Self, EngineError> {
-        let mut all = Self {
-            files: Vec::new(),
-            missing: Vec::new(),
-            lost_keys: Vec::new(),
-            lost_bytes: 0,
-            unverified_removals: 0,
-            wrong_seqnos: 0,
-            torn_at: None,
-            last_intact: None,
-            torn_batch: None,
-            synced: 0,
-            is_damaged: false,
-        };
+        let mut all = Self::default();
         let paths = journals_in(records)?;
-        let mut before: Option<(Batch, usize)> = None;
         for (index, (_, path)) in paths.iter().enumerate() {
             let is_last = index + 1 == paths.len();
-            all.read(path.clone(), is_last, entry, &mut before)?;
+            all.read(path, is_last, entry.store_id)?;
         }
-        if let Some((last, at)) = before {
-            // The next sequence number is known only if the high-water mark names this batch.
-            let next = if last.info.number == entry.written { entry.min_seqno } else { u64::MAX };
-            all.check_seqno(&last, at, next);
-        }
+        // The next sequence number is known only if the high-water mark names the last batch.
+        let is_named = all.previous.as_ref().is_some_and(|(last, ..)| last.info.number == entry.written);
+        all.check_previous_seqno(if is_named { entry.min_seqno } else { u64::MAX });
         if all.torn_at.is_some() {
             let required = entry.last_required().max(all.synced);
             // With no batch before it, use the torn batch's own number, if readable.
@@ -96,41 +86,23 @@ impl Journals {
         Ok(all)
     }
 
-    fn read(
-        &mut self,
-        path: PathBuf,
-        is_last: bool,
-        entry: &Entry,
-        before: &mut Option<(Batch, usize)>,
-    ) -> Result<(), EngineError> {
-        let (bytes, is_readable) = read_lossy(&path)?;
+    fn read(&mut self, path: &Path, is_last: bool, store_id: u64) -> Result<(), EngineError> {
+        let (bytes, is_readable) = read_lossy(path)?;
         // An unreadable sector is damage, not a torn write.
         self.is_damaged |= !is_readable;
         let used = used_bytes(&bytes);
-        self.files.push(Journal {
-            path,
-            used_bytes: used,
-            intact_spans: Vec::new(),
-            seqno_fixes: Vec::new(),
-            rebuilt: Vec::new(),
-        });
+        self.files.push(Journal { path: path.to_owned(), used_bytes: used, ..Journal::default() });
         let mut at = 0;
-        let mut is_rebuilt = false;
-        while at < bytes.len() {
-            let (found, from) = match batch_at(&bytes, at, entry.store_id) {
-                Some(batch) => (Some(batch), at),
-                None if at >= used => break,
-                None => {
-                    let next =
-                        (at + 1..bytes.len()).find_map(|from| Some((batch_at(&bytes, from, entry.store_id)?, from)));
-                    self.handle_bad_bytes(at, is_last, next.is_some());
-                    is_rebuilt = self.rebuild(&bytes, at, next.as_ref(), before.as_ref().map(|(batch, _)| batch));
-                    next.map_or((None, bytes.len()), |(batch, from)| (Some(batch), from))
-                }
-            };
-            let Some(batch) = found else { break };
-            self.add_batch(batch.clone(), from, before, std::mem::take(&mut is_rebuilt));
+        while at < used {
+            let next = (at..used).find_map(|from| Some((batch_at(&bytes, from, store_id)?, from)));
+            let mut is_rebuilt = false;
+            if next.as_ref().is_none_or(|(_, from)| *from > at) {
+                self.handle_bad_bytes(at, is_last, next.is_some());
+                is_rebuilt = self.rebuild(&bytes, at, next.as_ref());
+            }
+            let Some((batch, from)) = next else { break };
             at = batch.end;
+            self.add_batch(batch, from, is_rebuilt);
         }
         Ok(())
     }
@@ -144,38 +116,38 @@ impl Journals {
     }
 
     /// Salvages the fragments up to the next intact batch. Returns whether there are any.
-    fn rebuild(&mut self, bytes: &[u8], at: usize, next: Option<&(Batch, usize)>, before: Option<&Batch>) -> bool {
+    fn rebuild(&mut self, bytes: &[u8], at: usize, next: Option<&(Batch, usize)>) -> bool {
         let Some(file) = self.files.last_mut() else { return false };
         let end = next.map_or(file.used_bytes, |(_, from)| *from).max(at);
         let fragments = Fragments::of(&bytes[at..end]);
-        self.torn_batch = self.torn_batch.or(fragments.batch_info().map(|note| note.number));
+        self.torn_batch = self.torn_batch.or(fragments.batch_info().map(|info| info.number));
         self.lost_keys.extend(fragments.lost_keys.iter().cloned());
         self.lost_bytes += fragments.lost_bytes;
         self.unverified_removals += fragments.unverified_removals;
-        let has_records = fragments.has(|key| key != BATCH_KEY);
+        let has_records = fragments.has_records();
         if has_records {
             // Use a sequence number between its neighbours', which no other batch had.
-            let seqno = match (next, before) {
+            let seqno = match (next, &self.previous) {
                 (Some((next, _)), _) => next.info.min_seqno.saturating_sub(1),
-                (None, Some(before)) => before.seqno.max(before.info.min_seqno) + 1,
-                (None, None) => fragments.batch_info().map_or(0, |note| note.min_seqno),
+                (None, Some((before, ..))) => before.seqno.max(before.info.min_seqno) + 1,
+                (None, None) => fragments.batch_info().map_or(0, |info| info.min_seqno),
             };
             file.rebuilt.push((at, fragments.to_batch(seqno)));
         }
         has_records
     }
 
-    fn add_batch(&mut self, batch: Batch, from: usize, before: &mut Option<(Batch, usize)>, is_rebuilt: bool) {
+    fn add_batch(&mut self, batch: Batch, from: usize, is_rebuilt: bool) {
         let file = self.files.len() - 1;
-        if let Some((last, at)) = before.take() {
+        if let Some((last, ..)) = &self.previous {
             let expected = last.info.number + 1;
             if batch.info.number > expected {
                 self.missing.push((MissingBatches::between(last.info.number, batch.info.number - 1), is_rebuilt));
             }
             // After a torn write, later batches need not be in order.
             self.is_damaged |= batch.info.number != expected && self.torn_at.is_none();
-            self.check_seqno(&last, at, batch.info.min_seqno);
         }
+        self.check_previous_seqno(batch.info.min_seqno);
         self.synced = self.synced.max(batch.info.synced);
         if self.torn_at.is_none() {
             self.last_intact = Some(batch.info.number);
@@ -185,17 +157,16 @@ impl Journals {
             Some(span) => span.end = batch.end,
             None => spans.push(from..batch.end),
         }
-        // Its sequence number is checked once the next batch is known, so remember its file and offset.
-        *before = Some((batch, file << 40 | from));
+        self.previous = Some((batch, file, from));
     }
 
-    fn check_seqno(&mut self, batch: &Batch, at: usize, next: u64) {
+    /// Checks the sequence number of the previous batch, once the lower bound of the next is known.
+    fn check_previous_seqno(&mut self, next: u64) {
+        let Some((batch, file, at)) = &self.previous else { return };
         if !(batch.info.min_seqno..next).contains(&batch.seqno) {
             self.wrong_seqnos += 1;
             self.is_damaged = true;
-            let file = at >> 40;
-            let from = at & ((1 << 40) - 1);
-            self.files[file].seqno_fixes.push((from, batch.info.min_seqno));
+            self.files[*file].seqno_fixes.push((*at, batch.info.min_seqno));
         }
     }
 
@@ -269,27 +240,6 @@ impl Journals {
     }
 }
 
-/// Returns the length without the zeros at the end.
-fn used_bytes(bytes: &[u8]) -> usize {
-    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
-}
-
-/// The journals below a folder, in order, with their numbers.
-pub(super) fn journals_in(records: &Path) -> Result<Vec<(u64, PathBuf)>, EngineError> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(records)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|ending| ending == "jnl") {
-            let id = path.file_stem().and_then(|id| id.to_str()).and_then(|id| id.parse::<u64>().ok());
-            let id =
-                id.ok_or_else(|| EngineError::Damaged(format!("{} is not a valid journal name", path.display())))?;
-            found.push((id, path));
-        }
-    }
-    found.sort();
-    Ok(found)
-}
-
 #[cfg(test)]
 mod tests {
     use std::path::Path;
@@ -304,19 +254,14 @@ mod tests {
 
     type Batch<'a> = Vec<(&'a [u8], Option<&'a [u8]>)>;
 
-    /// Writes batches through the journal `records/1.jnl`, as the first release did. Returns its bytes and the ledger.
-    fn journalled(folder: &Path, batches: &[Batch<'_>]) -> (Vec<u8>, Entry) {
-        let records = folder.join("records");
+    /// Writes batches through a journal, as release 0.1.0 did, and removes it. Returns its bytes and the ledger.
+    fn journalled(records: &Path, batches: &[Batch<'_>]) -> (Vec<u8>, Entry) {
         let mut entry = Entry { store_id: 7, ..Entry::default() };
-        let database = fjall::Database::builder(&records).open().unwrap();
+        let database = fjall::Database::builder(records).open().unwrap();
         let keyspace = database.keyspace("records", fjall::KeyspaceCreateOptions::default).unwrap();
         for edits in batches {
-            let info = BatchInfo {
-                store_id: 7,
-                number: entry.written + 1,
-                min_seqno: database.seqno(),
-                synced: entry.written,
-            };
+            let number = entry.written + 1;
+            let info = BatchInfo { store_id: 7, number, min_seqno: database.seqno(), synced: entry.written };
             let mut batch = database.batch();
             let encoded = info.encode();
             for (key, edit) in edits.iter().copied().chain([(BATCH_KEY, Some(encoded.as_slice()))]) {
@@ -327,15 +272,20 @@ mod tests {
                 }
             }
             batch.commit().unwrap();
-            entry = Entry { written: info.number, synced: info.number, min_seqno: database.seqno(), ..entry };
+            entry = Entry { written: number, synced: number, min_seqno: database.seqno(), ..entry };
         }
         drop((keyspace, database));
-        let (_, journal) = journals_in(&records).unwrap().pop().unwrap();
+        let (_, journal) = journals_in(records).unwrap().pop().unwrap();
         let mut bytes = std::fs::read(&journal).unwrap();
         bytes.truncate(used_bytes(&bytes));
         std::fs::remove_file(journal).unwrap();
-        std::fs::write(records.join("1.jnl"), &bytes).unwrap();
         (bytes, entry)
+    }
+
+    /// Makes these bytes the store's only journal, and examines it.
+    fn examine(records: &Path, journal: &[u8], entry: &Entry) -> Journals {
+        std::fs::write(records.join("1.jnl"), journal).unwrap();
+        Journals::examine(records, entry).unwrap()
     }
 
     fn ten_batches(folder: &Path) -> (Vec<u8>, Entry) {
@@ -360,7 +310,7 @@ mod tests {
         let last = batch_at(&bytes, starts[9], entry.store_id).unwrap();
         assert_eq!(last.info, BatchInfo { store_id: entry.store_id, number: 10, min_seqno: last.seqno, synced: 9 });
         assert!(batch_at(&bytes, starts[9], entry.store_id + 1).is_none(), "another store's batch is none");
-        let journals = Journals::examine(&folder.path().join("records"), &entry).unwrap();
+        let journals = examine(folder.path(), &bytes, &entry);
         assert!(journals.damage(&entry).is_none() && journals.torn_at.is_none());
     }
 
@@ -368,12 +318,10 @@ mod tests {
     fn flipped_bit_anywhere_in_a_journal_is_reported_as_damage() {
         let folder = tempfile::tempdir().unwrap();
         let (bytes, entry) = ten_batches(folder.path());
-        let (records, journal) = (folder.path().join("records"), folder.path().join("records/1.jnl"));
         for bit in (0..bytes.len() * 8).step_by(7) {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            std::fs::write(&journal, flipped).unwrap();
-            let journals = Journals::examine(&records, &entry).unwrap();
+            let journals = examine(folder.path(), &flipped, &entry);
             assert!(journals.damage(&entry).is_some(), "bit {bit} of {}", bytes.len() * 8);
         }
     }
@@ -382,36 +330,31 @@ mod tests {
     fn broken_tail_is_a_torn_write_only_if_it_was_never_acknowledged() {
         let folder = tempfile::tempdir().unwrap();
         let (bytes, entry) = ten_batches(folder.path());
-        let (records, journal) = (folder.path().join("records"), folder.path().join("records/1.jnl"));
         let starts = starts(&bytes, entry.store_id);
         let behind = Entry { written: 9, synced: 9, ..entry };
         for cut in starts[9] + 1..starts[10] {
-            std::fs::write(&journal, &bytes[..cut]).unwrap();
-            assert!(Journals::examine(&records, &entry).unwrap().damage(&entry).is_some(), "cut at {cut}");
-            let journals = Journals::examine(&records, &behind).unwrap();
+            assert!(examine(folder.path(), &bytes[..cut], &entry).damage(&entry).is_some(), "cut at {cut}");
+            let journals = examine(folder.path(), &bytes[..cut], &behind);
             assert_eq!((journals.damage(&behind), journals.torn_at), (None, Some(starts[9])), "cut at {cut}");
         }
         // The ledger knows of two batches only; the ninth says that the eighth was synced.
         let mut holed = bytes.clone();
         holed[starts[7] + 40] ^= 1;
-        std::fs::write(&journal, &holed).unwrap();
         let old = Entry { written: 2, synced: 2, ..entry };
-        assert!(Journals::examine(&records, &old).unwrap().damage(&old).is_some_and(|why| why.contains("batch 8")));
+        assert!(examine(folder.path(), &holed, &old).damage(&old).is_some_and(|why| why.contains("batch 8")));
     }
 
     #[test]
     fn repair_fixes_a_corrupt_sequence_number_and_drops_only_the_damaged_batch() {
         let folder = tempfile::tempdir().unwrap();
         let (bytes, entry) = ten_batches(folder.path());
-        let (records, journal) = (folder.path().join("records"), folder.path().join("records/1.jnl"));
         let starts = starts(&bytes, entry.store_id);
         let mut flipped = bytes.clone();
         flipped[starts[9] + SEQNO.start] ^= 0x80;
         flipped[starts[3] + 60] ^= 1;
-        std::fs::write(&journal, flipped).unwrap();
         let into = tempfile::tempdir().unwrap();
         let mut loss = Loss::default();
-        let journals = Journals::examine(&records, &entry).unwrap();
+        let journals = examine(folder.path(), &flipped, &entry);
         journals.write_repaired(into.path()).unwrap();
         journals.report_loss(&mut loss);
         assert!(loss.to_string().contains("batch 4"), "{loss}");
@@ -431,29 +374,21 @@ mod tests {
         let all = || pairs.iter().map(|(key, value)| (key.as_slice(), Some(value.as_slice())));
         let removals = pairs[40..].iter().map(|(key, _)| (key.as_slice(), None)).collect();
         let (bytes, entry) = journalled(folder.path(), &[all().collect(), removals]);
-        let records = folder.path().join("records");
-        let whole = (0..40).collect::<Vec<_>>();
-        let journal = records.join("1.jnl");
         for at in (0..bytes.len()).step_by(17) {
             let mut flipped = bytes.clone();
             flipped[at] ^= 1 << (at % 8);
-            std::fs::write(&journal, flipped).unwrap();
+            std::fs::write(folder.path().join("1.jnl"), flipped).unwrap();
             let into = tempfile::tempdir().unwrap();
             let mut loss = Loss::default();
-            let (old, _) = open_readable(&records, into.path(), &entry, &mut loss).unwrap();
+            let (old, _) = open_readable(folder.path(), into.path(), &entry, &mut loss).unwrap();
             let left: Vec<usize> = (0..50).filter(|n| old.get(&key(*n)).unwrap().is_some()).collect();
-            let lost: Vec<usize> = whole.iter().copied().filter(|n| !left.contains(n)).collect();
+            let lost: Vec<usize> = (0..40).filter(|n| !left.contains(n)).collect();
             assert!(lost.len() <= 1, "bit at {at} of {}: {lost:?} {loss}", bytes.len());
             let resurrected: Vec<usize> = left.iter().copied().filter(|n| *n >= 40).collect();
             let is_reported = |n: &usize| loss.keys.contains(&key(*n)) || !loss.is_nothing();
-            assert!(
-                resurrected.iter().chain(&lost).all(is_reported),
-                "bit at {at}: {lost:?} lost, {resurrected:?} back, {loss:?}"
-            );
-            assert!(
-                resurrected.len() <= 1 || loss.keys.len() >= resurrected.len(),
-                "bit at {at}: {resurrected:?} back, {loss:?}"
-            );
+            let outcome = format!("bit at {at}: {lost:?} lost, {resurrected:?} back, {loss:?}");
+            assert!(resurrected.iter().chain(&lost).all(is_reported), "{outcome}");
+            assert!(resurrected.len() <= 1 || loss.keys.len() >= resurrected.len(), "{outcome}");
         }
     }
 
@@ -461,20 +396,15 @@ mod tests {
     fn corrupt_sole_batch_is_damage_only_if_it_was_acknowledged() {
         let folder = tempfile::tempdir().unwrap();
         let (mut bytes, entry) = journalled(folder.path(), &[vec![(b"K", Some(b"v")), (b"Ka", Some(b"w"))]]);
-        let (records, journal) = (folder.path().join("records"), folder.path().join("records/1.jnl"));
         let at = bytes.iter().position(|byte| *byte == b'w').unwrap();
         bytes[at] ^= 1;
-        std::fs::write(&journal, bytes).unwrap();
-        assert!(Journals::examine(&records, &entry).unwrap().damage(&entry).is_some());
+        assert!(examine(folder.path(), &bytes, &entry).damage(&entry).is_some());
         let into = tempfile::tempdir().unwrap();
         let mut loss = Loss::default();
-        let (old, _) = open_readable(&records, into.path(), &entry, &mut loss).unwrap();
+        let (old, _) = open_readable(folder.path(), into.path(), &entry, &mut loss).unwrap();
         assert_eq!((old.get(b"K").unwrap().is_some(), old.get(b"Ka").unwrap().is_some()), (true, false));
         let unwritten = Entry { written: 0, synced: 0, ..entry };
-        assert!(
-            Journals::examine(&records, &unwritten).unwrap().damage(&unwritten).is_none(),
-            "nobody was promised it"
-        );
+        assert!(examine(folder.path(), &bytes, &unwritten).damage(&unwritten).is_none(), "it was never acknowledged");
     }
 
     #[test]

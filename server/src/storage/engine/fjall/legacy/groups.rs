@@ -9,21 +9,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::storage::engine::fjall::OnDamage;
+use crate::storage::engine::fjall::GROUPS;
+use crate::storage::engine::fjall::legacy::OnDamage;
 use crate::storage::engine::{EngineError, envelope};
 use crate::storage::generation::{Edit, Generation, Origin};
 
 const VERSION: u8 = 1;
 /// The value length that marks a removal.
 const REMOVED: u32 = u32::MAX;
-
-/// The key prefix of groups.
-pub(super) const GROUPS: &[u8] = b"G";
-
-/// Returns whether this is the key of a group.
-pub(super) fn is_group(key: &[u8]) -> bool {
-    key.len() == 9 && key.starts_with(GROUPS)
-}
 
 /// Returns whether a record is an intact group.
 pub(super) fn is_intact_group(key: &[u8], group: &[u8]) -> bool {

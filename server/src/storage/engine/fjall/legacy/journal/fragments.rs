@@ -11,8 +11,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::storage::engine::batch_number::{BATCH_KEY, BatchInfo};
 use crate::storage::engine::envelope;
-use crate::storage::engine::fjall::groups::{is_group, is_intact_group};
-use crate::storage::engine::fjall::journal::format::{END, ITEM, Reader, SEQNO, START, TRAILER};
+use crate::storage::engine::fjall::is_group;
+use crate::storage::engine::fjall::legacy::groups::is_intact_group;
+use crate::storage::engine::fjall::legacy::journal::format::{END, ITEM, Reader, SEQNO, START, TRAILER};
 
 /// The keyspace of the records. No other is written.
 const KEYSPACE: u64 = 1;
@@ -60,13 +61,11 @@ fn item_at(bytes: &[u8], at: usize) -> Option<Item<'_>> {
     let (key, stored) = (reader.take(key)?, reader.take(stored)?);
     // Check the ratio first, so that a damaged length cannot cause a huge allocation.
     let is_possible = len <= stored.len().saturating_mul(LZ4_MAX_RATIO);
-    let decompress = || lz4_flex::decompress(stored, len).ok().filter(|value| value.len() == len);
+    let decompress = || lz4_flex::decompress(stored, len).ok().filter(|value| value.len() == len).map(Cow::Owned);
     let kind = match (value_type, compression) {
         _ if keyspace != KEYSPACE || key.is_empty() => ItemKind::Invalid,
         (VALUE, PLAIN) if stored.len() == len => ItemKind::Record(Cow::Borrowed(stored)),
-        (VALUE, LZ4) if is_possible => {
-            decompress().map_or(ItemKind::Invalid, |value| ItemKind::Record(Cow::Owned(value)))
-        }
+        (VALUE, LZ4) if is_possible => decompress().map_or(ItemKind::Invalid, ItemKind::Record),
         (1 | 2, _) if stored.is_empty() && len == 0 => ItemKind::Removal,
         _ => ItemKind::Invalid,
     };
@@ -103,8 +102,8 @@ impl<'b> Fragments<'b> {
     pub(crate) fn of(bytes: &'b [u8]) -> Self {
         let mut fragments = Self::default();
         let mut removals = Vec::new();
-        // `is_aligned`: an item certainly starts at `at`.
         let mut at = SEQNO.end;
+        // Whether an item certainly starts at `at`.
         let mut is_aligned = true;
         let mut from = SEQNO.end;
         while at < bytes.len() {
@@ -125,12 +124,14 @@ impl<'b> Fragments<'b> {
             match &item {
                 Some(Item { key, kind: ItemKind::Record(record), end }) if is_intact(key, record) => {
                     fragments.items.insert(key, &bytes[at..*end]);
-                    (at, is_aligned) = (*end, true);
+                    at = *end;
+                    is_aligned = true;
                 }
                 // Nothing else looks like a removal: a keyspace number among so many zeros.
                 Some(Item { key, kind: ItemKind::Removal, end }) => {
                     removals.push((*key, &bytes[at..*end]));
-                    (at, is_aligned) = (*end, true);
+                    at = *end;
+                    is_aligned = true;
                 }
                 _ => {
                     let from = at;
@@ -170,9 +171,9 @@ impl<'b> Fragments<'b> {
         BatchInfo::unseal(&record)
     }
 
-    /// Returns whether any wanted item survived.
-    pub(crate) fn has(&self, is_wanted: impl Fn(&[u8]) -> bool) -> bool {
-        self.items.keys().any(|key| is_wanted(key))
+    /// Returns whether any item other than the batch's info survived.
+    pub(crate) fn has_records(&self) -> bool {
+        self.items.keys().any(|key| *key != BATCH_KEY)
     }
 
     /// Encodes the surviving items as a batch with this sequence number.
