@@ -6,6 +6,7 @@ mod resolve;
 mod settings;
 pub mod sources;
 mod sync;
+mod table;
 pub(crate) mod units;
 pub(crate) mod zones;
 
@@ -19,7 +20,9 @@ use replica::{Evictable, Locality};
 
 use crate::config::notify_flags::Flags;
 use crate::config::sources::InForce;
-use crate::config::units::{MICROSECONDS, MILLISECONDS, NEVER, SECONDS, Unit};
+use crate::config::table::{declare_flags, with_table};
+use crate::config::units::Unit::{Bytes, Count, Switch};
+use crate::config::units::{MICROSECONDS, MILLISECONDS, NEVER, SECONDS};
 use crate::net::address::{Place, resolved};
 use crate::net::tls::TlsOptions;
 use crate::os::logging::{self, LogFormat};
@@ -148,6 +151,7 @@ impl TypedValueParser for Label {
     }
 }
 
+with_table!(declare_flags! { with node:
 /// The flags of `dotted serve`. Each can also be set in the environment or the configuration file: see [`sources`].
 #[derive(Args, Clone, Debug)]
 pub struct ServeOptions {
@@ -222,18 +226,9 @@ pub struct ServeOptions {
     /// Sets --durability by the names that Redis uses.
     #[arg(long, value_enum, ignore_case = true)]
     pub appendfsync: Option<AppendFsync>,
-    /// The limit on the memory that this node's keys take, or would take if all were in memory. 0: no limit.
-    #[arg(long, default_value_t = 0, value_name = "BYTES", value_parser = Unit::Bytes.within(settings::DATA_BYTES))]
-    pub maxmemory: u64,
-    /// The limit on the size of this node's keys on disk, without the log and space that awaits compaction. 0: no limit.
-    #[arg(long, default_value_t = 0, value_name = "BYTES", value_parser = Unit::Bytes.within(settings::DATA_BYTES))]
-    pub maxdisk: u64,
     /// The keys to evict when the node is over --maxmemory or --maxdisk.
     #[arg(long, value_enum, ignore_case = true, default_value_t = EvictionPolicy::Noeviction)]
     pub maxmemory_policy: EvictionPolicy,
-    /// Disconnect a client that has been idle for this many seconds, unless it is subscribed or blocked. 0: never.
-    #[arg(long, default_value_t = 0, value_name = "SECONDS", value_parser = SECONDS.within(settings::IDLE_S))]
-    pub timeout: u64,
     /// The names under which SENTINEL MASTERS lists this node, separated by commas.
     #[arg(long, default_value = "mymaster", value_name = "NAMES", value_parser = Label)]
     pub sentinel_master: String,
@@ -274,92 +269,10 @@ pub struct ServeOptions {
     /// The number of worker threads. Each handles a share of the partitions [default: half the cores].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub workers: Option<u16>,
-    /// The maximum size of a value, member or field, in bytes.
-    #[arg(long, default_value_t = 16 * 1024 * 1024, value_name = "BYTES", value_parser = Unit::Bytes.within(settings::VALUE_BYTES))]
-    pub max_value_bytes: u64,
-    /// The maximum length of a key, channel, consumer group or consumer name, in bytes.
-    #[arg(long, default_value_t = MAX_NAME_BYTES, value_name = "BYTES", value_parser = Unit::Bytes.within(settings::KEY_BYTES))]
-    pub max_key_bytes: u64,
-    /// The number of nodes that must respond to a read. 0: a majority of the owners.
-    #[arg(long, default_value_t = 0, value_name = "NODES", value_parser = Unit::Count.within(settings::QUORUM))]
-    pub read_quorum: u64,
-    /// The number of nodes that must acknowledge a write. 0: a majority of the owners.
-    #[arg(long, default_value_t = 0, value_name = "NODES", value_parser = Unit::Count.within(settings::QUORUM))]
-    pub write_quorum: u64,
-    /// 1: only owners count towards a quorum. 0: stand-ins count too (sloppy quorum).
-    #[arg(long, default_value_t = 0, value_name = "0|1", value_parser = Unit::Switch.within(settings::SWITCH))]
-    pub strict_quorum: u64,
-    /// 1: conditional commands (SET NX, scripts, transactions) first read from a majority of owners, and fail without
-    /// one. 0: they use the coordinator's copy.
-    #[arg(long, default_value_t = 0, value_name = "0|1", value_parser = Unit::Switch.within(settings::SWITCH))]
-    pub conditional_quorum: u64,
-    /// Resend a forwarded plain write to the next owner if its coordinator fails. 0: never. 1: if the coordinator's
-    /// process has exited. 2: also if it is unresponsive or cut off, although it may come back with the first copy of
-    /// the write.
-    #[arg(long, default_value_t = 1, value_name = "0|1|2", value_parser = Unit::Count.within(settings::RETRY))]
-    pub retry_writes: u64,
-    /// 1: a transaction with keys in several slots runs as one batch per partition. 0: it is rejected.
-    #[arg(long, default_value_t = 1, value_name = "0|1", value_parser = Unit::Switch.within(settings::SWITCH))]
-    pub cross_slot_transactions: u64,
-    /// 1: INFO reports cluster_enabled:1, which redis-cli --cluster check requires but standalone clients may reject.
-    /// 0: it reports cluster_enabled:0.
-    #[arg(long, default_value_t = 0, value_name = "0|1", value_parser = Unit::Switch.within(settings::SWITCH))]
-    pub announce_cluster: u64,
-    /// The maximum number of bytes that this node holds as a stand-in for unreachable owners.
-    #[arg(long, default_value_t = 256 * 1024 * 1024, value_name = "BYTES", value_parser = Unit::Bytes.within(settings::STAND_IN_BYTES))]
-    pub stand_in_bytes: u64,
-    /// The maximum size, in bytes, of this node's log of writes that unreachable owners have missed. Beyond it, those
-    /// owners get a full copy instead.
-    #[arg(long, default_value_t = 256 * 1024 * 1024, value_name = "BYTES", value_parser = Unit::Bytes.within(settings::LOG_BYTES))]
-    pub log_max_bytes: u64,
-    /// Fail a request that has not reached its quorum after this many milliseconds.
-    #[arg(long, default_value_t = 2_000, value_name = "MS", value_parser = MILLISECONDS.within(settings::TIMEOUT_MS))]
-    pub timeout_ms: u64,
-    /// The maximum number of bytes that one command, transaction or script may read for its reply, and the maximum that
-    /// it may write. One that needs more is rejected and changes nothing.
-    #[arg(long, default_value_t = 256 * 1024 * 1024, value_name = "BYTES", value_parser = Unit::Bytes.within(settings::COMMAND_BYTES))]
-    pub command_memory_bytes: u64,
-    /// While an owner of a key is unreachable, the other owners remove the key once it has been expired for this many
-    /// milliseconds. 0: never.
-    #[arg(long, default_value_t = 3_600_000, value_name = "MS", value_parser = MILLISECONDS.within(settings::GRACE_MS))]
-    pub expiry_grace_ms: u64,
-    /// Stop a script that runs longer than this many milliseconds, and roll back its writes.
-    #[arg(long, default_value_t = 5_000, value_name = "MS", value_parser = MILLISECONDS.within(settings::SCRIPT_MS))]
-    pub lua_time_limit: u64,
-    /// Record commands that take at least this many microseconds in the slow log. -1: record none.
-    #[arg(long, default_value_t = 10_000, value_name = "MICROSECONDS", allow_hyphen_values = true, value_parser = MICROSECONDS.within(0..=NEVER))]
-    pub slowlog_log_slower_than: u64,
     /// The keyspace events to publish. Ag$lshzxeKEtmdn are as in Redis. D adds the events sibling, merged and resolved.
     /// C also sends events to subscribers on other nodes.
     #[arg(long, default_value = "", value_name = "FLAGS")]
     pub notify_keyspace_events: Flags,
-    /// The maximum number of entries in ACL LOG.
-    #[arg(long, default_value_t = 128, value_name = "ENTRIES", value_parser = Unit::Count.within(settings::ACL_LOG_ENTRIES))]
-    pub acllog_max_len: u64,
-    /// The maximum number of keys tracked for CLIENT TRACKING. Beyond it, some keys are invalidated early.
-    #[arg(long, default_value_t = 1_000_000, value_name = "KEYS", value_parser = Unit::Count.within(settings::TRACKED_KEYS))]
-    pub tracking_table_max_keys: u64,
-    /// The maximum number of connected clients. Further clients get an error and are disconnected.
-    #[arg(long, default_value_t = 10_000, value_name = "CLIENTS", value_parser = Unit::Count.within(settings::CLIENTS))]
-    pub maxclients: u64,
-    /// The maximum total size, in bytes, of client buffers (incomplete commands and unread replies). Beyond it, the
-    /// client with the largest buffers is disconnected. 0: no limit.
-    #[arg(long, default_value_t = 1024 * 1024 * 1024, value_name = "BYTES", value_parser = Unit::Bytes.within(settings::CLIENTS_BYTES))]
-    pub maxmemory_clients: u64,
-    /// The maximum number of bytes waiting to be written to disk. Beyond it, writes fail with BUSY until the disk
-    /// catches up.
-    #[arg(long, default_value_t = 256 * 1024 * 1024, value_name = "BYTES", value_parser = Unit::Bytes.within(settings::BACKLOG_BYTES))]
-    pub backlog_bytes: u64,
-    /// The memory for hot records, shared equally by the workers; 0 for 96 MiB per worker, or less under
-    /// --maxmemory. Other records are read from disk.
-    #[arg(long, default_value_t = 0, value_name = "BYTES", value_parser = Unit::Bytes.within(settings::CACHE_BYTES))]
-    pub cache_bytes: u64,
-    /// The maximum rate at which this node sends partitions to bootstrapping nodes, in bytes per second.
-    #[arg(long, default_value_t = 128 * 1024 * 1024, value_name = "BYTES", value_parser = Unit::Bytes.within(settings::STREAM_BYTES_PER_S))]
-    pub stream_bytes_per_s: u64,
-    /// Throttle partition transfers while p99 command latency exceeds this many milliseconds.
-    #[arg(long, default_value_t = 25, value_name = "MS", value_parser = MILLISECONDS.within(settings::STREAM_LATENCY_MS))]
-    pub stream_latency_ms: u64,
     /// The time that in-flight commands get to finish at shutdown, in milliseconds.
     #[arg(long, default_value_t = 5_000, value_name = "MS", value_parser = MILLISECONDS.within(0..=600_000))]
     pub drain_ms: u64,
@@ -405,6 +318,7 @@ pub struct ServeOptions {
     #[arg(skip)]
     pub ignored: Vec<(String, String)>,
 }
+});
 
 impl ServeOptions {
     /// Returns the storage engine, taking `--in-memory` into account.

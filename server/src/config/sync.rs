@@ -5,12 +5,14 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
-use crate::config::settings;
-use crate::config::units::Unit;
+use crate::config::MAX_VALUE_BYTES;
+use crate::config::table::{declare_flags, with_table};
+use crate::config::units::Unit::{Bytes, Count};
 
 /// The claim that holds a token's prefixes, unless `--sync-claim` names another.
 pub(crate) const DEFAULT_CLAIM: &str = "dotted";
 
+with_table!(declare_flags! { with sync:
 /// The settings of documents and devices.
 #[derive(Args, Clone, Debug)]
 #[non_exhaustive]
@@ -40,17 +42,8 @@ pub struct SyncOptions {
     /// of this machine].
     #[arg(long, value_name = "ORIGINS", value_parser = origins)]
     pub sync_origins: Option<String>,
-    /// The number of messages that one device may send each second. A message counts once more for each 16 KiB. A device
-    /// that sends more is slowed down.
-    #[arg(long, default_value_t = 500, value_name = "MESSAGES", value_parser = Unit::Count.within(settings::SYNC_RATE))]
-    pub sync_rate: u64,
-    /// The maximum size of a stored JSON document, with its metadata, in bytes.
-    #[arg(long, default_value_t = 4 * 1024 * 1024, value_name = "BYTES", value_parser = Unit::Bytes.within(settings::DOCUMENT_BYTES))]
-    pub max_document_bytes: u64,
-    /// The memory for decoded documents, in bytes. The last one used always stays.
-    #[arg(long, default_value_t = 256 * 1024 * 1024, value_name = "BYTES", value_parser = Unit::Bytes.within(settings::CACHE_BYTES))]
-    pub document_cache_bytes: u64,
 }
+});
 
 /// Checks a list of origins, which browsers send without a path.
 fn origins(list: &str) -> Result<String, String> {
