@@ -7,8 +7,8 @@ use replica::ByteString;
 use crate::acl::{Access, Catalog, Denied, LogContext, Required, User};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::find;
-use crate::command::spec::subcommands::find_sub;
-use crate::command::spec::{Command, access, matches_arity};
+use crate::command::spec::subcommands::{self, find_sub};
+use crate::command::spec::{Command, access};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::options;
@@ -17,19 +17,17 @@ use crate::resp::Reply;
 
 /// Checks a command against the session's user. A denial is returned as the reply and recorded in `ACL LOG`.
 pub(super) fn check(command: &Command, arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<(), Reply> {
-    if let Some(refused) = unknown_subcommand(command, arguments) {
-        return Err(refused);
-    }
+    check_subcommand(command, arguments)?;
     let Err(denied) = check_quietly(&session.user, command, arguments) else {
         return Ok(());
     };
     // A command on the coordinator was permitted when it was queued, so this denial has a different text.
-    let (occasion, text) = match (session.has_connection(), &session.transaction) {
+    let (context, text) = match (session.has_connection(), &session.transaction) {
         (true, None) => (LogContext::TopLevel, denied.to_client()),
         (true, Some(_)) => (LogContext::Transaction, denied.to_client()),
         (false, _) => (LogContext::Transaction, denied.to_transaction()),
     };
-    log(node, session, denied.reason(), occasion, &denied.object(), session.user.name());
+    log(node, session, denied.reason(), context, &denied.object(), session.user.name());
     Err(Reply::error(text))
 }
 
@@ -38,9 +36,7 @@ pub(super) fn check_in_script(arguments: &Arguments<'_>, user: &Arc<User>, node:
     let Some(command) = find(arguments.get(0)).filter(|command| command.accepts_count(arguments.len())) else {
         return Ok(());
     };
-    if let Some(refused) = unknown_subcommand(command, arguments) {
-        return Err(refused);
-    }
+    check_subcommand(command, arguments)?;
     let Err(denied) = check_quietly(user, command, arguments) else {
         return Ok(());
     };
@@ -75,37 +71,19 @@ pub(super) fn may_read_all(user: &User) -> bool {
 }
 
 /// Records a denial in `ACL LOG`.
-pub(super) fn log(
-    node: &Node,
-    session: &Session,
-    reason: &'static str,
-    occasion: LogContext,
-    object: &str,
-    user: &str,
-) {
+pub(super) fn log(node: &Node, session: &Session, reason: &'static str, context: LogContext, object: &str, user: &str) {
     let limit = node.config.acl_log_entries.get();
-    node.acl.log.record(reason, occasion, object, user, session.client.line(), limit);
+    node.acl.log.record(reason, context, object, user, session.client.line(), limit);
 }
 
-/// Returns the error for an unknown subcommand. It comes before the ACL check, because rules cannot name one.
-fn unknown_subcommand(command: &Command, arguments: &Arguments<'_>) -> Option<Reply> {
-    let is_unknown = arguments.len() > 1 && !command.subcommands.is_empty() && find_sub(command, arguments).is_none();
-    let name = arguments.text(1);
-    is_unknown.then(|| Reply::error(format!("ERR unknown subcommand '{name}'. Try {} HELP.", command.name)))
-}
-
-/// Returns the name of the command or subcommand, if it has the wrong number of arguments.
-pub(super) fn name_if_wrong_arity(command: &Command, arguments: &Arguments<'_>) -> Option<String> {
-    if !command.accepts_count(arguments.len()) {
-        return Some(command.name.to_ascii_lowercase());
-    }
-    let sub = find_sub(command, arguments).filter(|sub| !matches_arity(sub.arity, arguments.len()));
-    sub.map(|sub| format!("{}|{}", command.name, sub.name).to_ascii_lowercase())
+/// Refuses an unknown subcommand. This comes before the ACL check, because rules cannot name one.
+fn check_subcommand(command: &Command, arguments: &Arguments<'_>) -> Result<(), Reply> {
+    if is_known_sub(command, arguments) { Ok(()) } else { Err(subcommands::unknown(arguments)) }
 }
 
 /// Returns whether the subcommand, if there is one, exists.
 pub(super) fn is_known_sub(command: &Command, arguments: &Arguments<'_>) -> bool {
-    unknown_subcommand(command, arguments).is_none()
+    arguments.len() < 2 || command.subcommands.is_empty() || find_sub(command, arguments).is_some()
 }
 
 fn required_permissions<'a>(command: &Command, arguments: &Arguments<'a>) -> Required<'a> {

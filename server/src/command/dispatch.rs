@@ -52,7 +52,8 @@ pub fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 /// Like [`run`], but without showing the command to monitors. `DOT.WITH` uses it for its inner command.
 pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     node.stats.command();
-    (session.family, session.stats_index) = (Family::NONE, None);
+    session.family = Family::NONE;
+    session.stats_index = None;
     if is_http(arguments.get(0)) {
         session.closing = true;
         return Reply::error("ERR HTTP request on the RESP port, possibly from a web page: closing the connection")
@@ -115,6 +116,7 @@ fn check(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<&'
 }
 
 pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    debug_assert!(resolve(arguments).is_ok(), "a handler gets only known subcommands and valid arities");
     if arguments.len() == 2 && arguments.is(1, "HELP") && !command.subcommands.is_empty() {
         let lines = [format!("{} subcommand ..", command.name), command.summary.to_owned()];
         return Reply::array(lines).into();
@@ -172,7 +174,7 @@ pub(crate) fn execute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: 
             None => session,
         }
     };
-    let is_restricted = arguments.restricted_user().is_some_and(|asker| !asker.is_unrestricted());
+    let is_restricted = arguments.restricted_user().is_some_and(|caller| !caller.is_unrestricted());
     let permitted = |command: &'static Command| match is_restricted {
         true => authorize::check(command, arguments, &session(), node).map(|_| command),
         false => Ok(command),

@@ -14,3 +14,14 @@ pub(crate) mod modes;
 mod slot_buckets;
 pub(super) mod status;
 pub(crate) mod with;
+
+use crate::resp::Reply;
+
+fn text(text: impl Into<String>) -> Reply {
+    Reply::bulk(text.into())
+}
+
+/// Builds a map of named fields.
+fn named<const N: usize>(fields: [(&'static str, Reply); N]) -> Reply {
+    Reply::map(fields.map(|(name, value)| (Reply::bulk(name), value)))
+}

@@ -23,7 +23,8 @@ pub(crate) type Candidate = (u64, ByteString);
 pub(crate) fn sample_request(partition: PartitionId, count: u32, policy: EvictionPolicy) -> Request {
     let call = Call::Sample(count, policy.name());
     let mut request = Request::new(partition, "", Operation::Read(Read::Call(call.encode())));
-    (request.quorum.nodes, request.timeout_ms) = (Some(1), Some(TIMEOUT_MS));
+    request.quorum.nodes = Some(1);
+    request.timeout_ms = Some(TIMEOUT_MS);
     request
 }
 

@@ -100,8 +100,9 @@ impl Dump {
     /// # Errors
     /// The error reply for the client.
     pub fn check(&self, key: &[u8], node: &Node) -> Result<(), Reply> {
+        let check_field =
+            |field: &[u8], value: &[u8]| check_member(node, field).and_then(|()| check_value(node, value));
         let mut cells = 1;
-        let mut scores_are_numbers = true;
         match &self.contents {
             Contents::String(value) => check_value(node, &value.0)?,
             Contents::Set(members) => {
@@ -110,22 +111,19 @@ impl Dump {
             }
             Contents::Hash(fields) => {
                 cells = fields.len();
-                let both = |(field, value): &(ByteString, ByteString)| {
-                    check_member(node, &field.0).and_then(|()| check_value(node, &value.0))
-                };
-                fields.iter().try_for_each(both)?;
+                fields.iter().try_for_each(|(field, value)| check_field(&field.0, &value.0))?;
             }
             Contents::ExpiringHash(fields) => {
                 cells = fields.len();
                 node.require(Capabilities::FIELD_TTLS, "has no TTLs of fields")?;
-                fields
-                    .iter()
-                    .try_for_each(|(field, value, _)| check_member(node, &field.0).and(check_value(node, &value.0)))?;
+                fields.iter().try_for_each(|(field, value, _)| check_field(&field.0, &value.0))?;
             }
             Contents::Sorted(members) => {
                 cells = members.len();
-                scores_are_numbers = members.iter().all(|(_, score)| !score.is_nan());
                 members.iter().try_for_each(|(member, _)| check_member(node, &member.0))?;
+                if members.iter().any(|(_, score)| score.is_nan()) {
+                    return Err(Reply::error("ERR a score is not a number"));
+                }
             }
             Contents::List(elements) => {
                 cells = elements.len();
@@ -148,9 +146,6 @@ impl Dump {
                 }
                 entries.iter().try_for_each(|(_, fields)| check_value(node, &fields.0))?;
             }
-        }
-        if !scores_are_numbers {
-            return Err(Reply::error("ERR a score is not a number"));
         }
         check_cells_of(key, cells)
     }

@@ -63,6 +63,7 @@ fn redacted<'a>(arguments: &Arguments<'a>) -> Vec<&'a [u8]> {
 
 /// Redacts the credentials of a `HELLO`, and everything from the first argument that does not parse.
 fn redact_hello(hello: &Arguments<'_>, words: &mut [&[u8]]) {
+    debug_assert_eq!(words.len(), hello.len(), "the words are the arguments of the HELLO");
     let mut at = if hello.get(1).iter().all(u8::is_ascii_digit) { 2 } else { 1 };
     while at < words.len() {
         let (from, next) = match () {

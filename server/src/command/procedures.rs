@@ -73,11 +73,7 @@ impl Procedures for Commands {
     }
 
     fn may_be_repeated(&self, call: &[u8]) -> bool {
-        let call = match postcard::from_bytes(call::strip_envelopes(call).1) {
-            Ok(Call::OnBehalfOf { call, .. }) => postcard::from_bytes(&call.0),
-            call => call,
-        };
-        call.is_ok_and(|call: Call| call.is_idempotent())
+        Call::decode_inner(call).is_some_and(|call| call.is_idempotent())
     }
 
     fn may_become_job(&self, call: &[u8]) -> bool {
@@ -155,14 +151,14 @@ fn execute(
             replies.collect::<Result<_, _>>().map(Reply::Array).map_err(as_execabort)
         }
         Call::Watch(key) => Ok(Reply::Integer(within(None, keys, |keys| keys.digest(&key.0))? as i64)),
-        Call::Store(key, dump, conditions) => store(key, dump, *conditions, keys, node),
-        Call::Forget(key, cells) => remove(key, cells, keys),
+        Call::Store(key, dump, conditions) => store(&key.0, dump, *conditions, keys, node),
+        Call::Forget(key, cells) => remove(&key.0, cells, keys),
         Call::StoreAs(event, key, dump, conditions) => {
-            events::around_call(event, &key.0, keys, |keys| store(key, dump, *conditions, keys, node))
+            events::around_call(event, &key.0, keys, |keys| store(&key.0, dump, *conditions, keys, node))
         }
         Call::AllKeys(from, count) => key_pages::page_of_all_keys(*from, *count, keys),
-        Call::Ranged(command) => zrange_members(&Arguments::kept(command), keys, node),
-        Call::ForgetAs(event, key, cells) => events::around_call(event, &key.0, keys, |keys| remove(key, cells, keys)),
+        Call::Ranged(command) => sorted::members(&Arguments::kept(command), keys).or_else(|it| it.into_reply(node)),
+        Call::ForgetAs(event, key, cells) => events::around_call(event, &key.0, keys, |it| remove(&key.0, cells, it)),
         Call::Sample(count, policy) => within(None, keys, |keys| eviction::sample(*count, policy, keys, node)),
         Call::Flush(database) => flush(*database, keys),
         Call::ConfirmBucket(prefix, bits) => confirm_bucket(&prefix.0, *bits, keys, node),
@@ -202,12 +198,12 @@ fn as_execabort(failure: Failure) -> Failure {
     Failure::Application([b"EXECABORT Transaction rolled back because of: ", why].concat().into())
 }
 
-pub(crate) fn store(
-    ByteString(key): &ByteString,
+fn store(
+    key: &[u8],
     dump: &Dump,
     conditions: Conditions,
     keys: &mut Keys<'_, '_>,
-    node: &Arc<Node>,
+    node: &Node,
 ) -> Result<Reply, Failure> {
     if conditions.absent_only && keys.read(key, &Read::Summary)?.kind.is_some() {
         return Ok(Reply::Integer(0));
@@ -219,11 +215,7 @@ pub(crate) fn store(
     Ok(Reply::Integer(1))
 }
 
-fn remove(
-    ByteString(key): &ByteString,
-    cells: &[(CellId, Observed)],
-    keys: &mut Keys<'_, '_>,
-) -> Result<Reply, Failure> {
+fn remove(key: &[u8], cells: &[(CellId, Observed)], keys: &mut Keys<'_, '_>) -> Result<Reply, Failure> {
     for (cell, observed) in cells {
         keys.write(key, &Write::RemoveObserved(cell.clone(), Box::new(observed.clone())))?;
     }
@@ -293,12 +285,4 @@ impl Node {
         }
         Ok(sweep)
     }
-}
-
-/// Returns the members and scores that a `ZRANGE` with these arguments selects.
-///
-/// # Errors
-/// As [`execute`].
-pub(crate) fn zrange_members(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, node: &Node) -> Result<Reply, Failure> {
-    sorted::members(arguments, keys).or_else(|refused| refused.into_reply(node))
 }

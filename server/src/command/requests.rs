@@ -4,22 +4,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use replica::{
-    Answer, ByteString, CellId, CellKind, Context, Exposure, Failure, Found, Namespace, Operation, Part, PartitionId,
-    Quorum, QuorumKind, Read, Request, Write, Written,
+    Answer, ByteString, CellKind, Context, Exposure, Failure, Found, Namespace, Operation, Part, PartitionId, Quorum,
+    QuorumKind, Read, Request, Write, Written,
 };
 
 use crate::command::limits::{check_cells, check_name, check_value};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::on_connection;
 use crate::command::spec::registry::find;
-use crate::command::spec::{Command, KeySpec, NO_KEYS, OnCoordinator, PAIRS, effects};
+use crate::command::spec::{Command, FlagNames, KeySpec, NO_KEYS, OnCoordinator, PAIRS, effects};
 use crate::config::Setting;
+use crate::keyspace::dump::Contents;
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::background::{Background, LARGE_CELLS};
 use crate::request::call::{self, Call, CrossSlot, encode_command};
-use crate::request::error::refusal;
+use crate::request::error::{first_refusal, refusal};
 use crate::request::session::{LastWrite, Scope, Session};
 use crate::request::step::{Finish, Step};
 use crate::resp::Reply;
@@ -59,6 +60,21 @@ pub(super) fn request_with(scope: Scope, node: &Node, key: &[u8], mut operation:
     };
     let timeout_ms = chosen.timeout_ms;
     Request { quorum, timeout_ms, ..Request::new(node.slots.partition_of(key), scope.database.stored(key), operation) }
+}
+
+/// Sends requests, and continues with their answers.
+pub(super) fn ask(requests: Vec<Request>, then: impl FnOnce(Vec<Answer>, &Arc<Node>) -> Step + 'static) -> Step {
+    Step::Ask(requests, Box::new(then))
+}
+
+/// Like [`ask`], but replies with the first failure among the answers, if there is one.
+pub(super) fn try_ask(requests: Vec<Request>, then: impl FnOnce(Vec<Answer>, &Arc<Node>) -> Step + 'static) -> Step {
+    ask(requests, move |answers, node| first_refusal(&answers, node).map_or_else(|| then(answers, node), Step::Reply))
+}
+
+/// Iterates over the answers to reads.
+pub(super) fn found_in(answers: &[Answer]) -> impl Iterator<Item = &Found> {
+    answers.iter().filter_map(|answer| if let Answer::Found(found) = answer { Some(found) } else { None })
 }
 
 /// Lets the call in a request use these keys and any others, if the node is alone.
@@ -122,22 +138,19 @@ pub(super) fn call(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
     let checked = keys_checked.and_then(|()| arguments.skip(1).try_for_each(|argument| check_value(node, argument)));
     // A script's first argument is its source, not a key.
     let is_script = key_spec == KeySpec::Scripted;
-    match checked.and_then(|()| if is_script { Ok(()) } else { check_cells(arguments) }) {
-        Ok(()) => {
-            // Permissions were already checked, except for the commands that a script will call.
-            let encoded = if is_script {
-                Call::Command(arguments.to_kept()).on_behalf_of(&session.user).encode()
-            } else {
-                encode_command(arguments)
-            };
-            // A script may use keys that it has not declared.
-            if !are_together || (is_script && node.spans_slots()) {
-                return call_across(&keys, encoded, command.is_some_and(|it| it.has(Flags::WRITE)), session, node);
-            }
-            call_on(&keys, first, Write::Call(encoded), &RequestOptions::of(session), node)
-        }
-        Err(refused) => refused.into(),
+    if let Err(refused) = checked.and_then(|()| if is_script { Ok(()) } else { check_cells(arguments) }) {
+        return refused.into();
     }
+    // Permissions were already checked, except for the commands that a script will call.
+    let encoded = match is_script {
+        true => Call::Command(arguments.to_kept()).on_behalf_of(&session.user).encode(),
+        false => encode_command(arguments),
+    };
+    // A script may use keys that it has not declared.
+    if !are_together || (is_script && node.spans_slots()) {
+        return call_across(&keys, encoded, command.is_some_and(|it| it.has(Flags::WRITE)), session, node);
+    }
+    call_on(&keys, first, Write::Call(encoded), &RequestOptions::of(session), node)
 }
 
 /// Runs a read-only command on its key's coordinator, against the merged state of a read quorum. Only the reply travels
@@ -216,25 +229,21 @@ pub(super) fn send_conditional(calls: Vec<Conditional>, node: &Node, finish: Fin
     let mut pre_reads = Vec::new();
     let mut indexes = Vec::new();
     for (index, Conditional { mut request, keys, read_quorum }) in calls.into_iter().enumerate() {
-        let is_blind = matches!(&request.operation, Operation::Write(write) if effects::is_blind(write));
-        pre_reads.extend(build_pre_reads(&mut request, &keys, (is_blind, read_quorum), node));
+        pre_reads.extend(build_pre_reads(&mut request, &keys, read_quorum, node));
         indexes.resize(pre_reads.len(), index);
         requests.push(request);
     }
     if pre_reads.is_empty() {
         return Step::Ask(requests, finish);
     }
-    Step::Ask(
-        pre_reads,
-        Box::new(move |found, node| {
-            for (index, answer) in indexes.into_iter().zip(found) {
-                if let Some(refused) = require_seen(&mut requests[index], answer, node) {
-                    return finish(vec![refused; requests.len()], node);
-                }
+    ask(pre_reads, move |found, node| {
+        for (index, answer) in indexes.into_iter().zip(found) {
+            if let Some(refused) = require_seen(&mut requests[index], answer, node) {
+                return finish(vec![refused; requests.len()], node);
             }
-            Step::Ask(requests, finish)
-        }),
-    )
+        }
+        Step::Ask(requests, finish)
+    })
 }
 
 /// Requires the request's coordinator, which may change meanwhile, to have all events that the read found. Returns a
@@ -256,48 +265,31 @@ pub(super) fn no_owner(partition: PartitionId, node: &Node) -> Answer {
 }
 
 /// Returns the reads that must precede a conditional request: one for each key, or none.
-fn build_pre_reads(
-    request: &mut Request,
-    keys: &[Vec<u8>],
-    (is_blind, reads): (bool, Option<Quorum>),
-    node: &Node,
-) -> Vec<Request> {
-    let keys: BTreeSet<&Vec<u8>> = keys.iter().collect();
+fn build_pre_reads(request: &mut Request, keys: &[Vec<u8>], reads: Option<Quorum>, node: &Node) -> Vec<Request> {
     let partition = request.partition;
     let locality = request.quorum.locality;
-    if node.config.conditional_quorum.get() == 0 {
-        let reads = reads.filter(|_| !is_blind);
-        let can_skip = is_blind || (reads.is_none() && node.sees_owner(partition));
-        let pre_read = |key: &Vec<u8>| {
-            let summary = Request::new(partition, key.as_slice(), Operation::Read(Read::Summary));
-            let session = reads.map(|_| Box::default());
-            Request {
-                timeout_ms: request.timeout_ms,
-                quorum: Quorum { locality, ..reads.unwrap_or_default() },
-                session,
-                ..summary
-            }
-        };
-        return keys.into_iter().filter(|_| !can_skip).map(pre_read).collect();
-    }
-    // The write quorum must consist of owners and be at least a majority, or the next conditional read could miss it.
-    request.quorum.owners = request.quorum.owners.max(request.quorum.nodes.take());
-    request.quorum.kind = QuorumKind::Strict;
-    let quorum = Quorum {
-        nodes: None,
-        owners: reads.and_then(|reads| reads.nodes.max(reads.owners)),
-        on_disk: None,
-        kind: QuorumKind::Strict,
-        write_back: reads.is_some_and(|reads| reads.write_back),
-        locality,
+    let needs_majority = node.config.conditional_quorum.get() > 0;
+    let quorum = if needs_majority {
+        // The write quorum must be at least a majority of owners, or the next conditional read could miss it.
+        request.quorum.owners = request.quorum.owners.max(request.quorum.nodes.take());
+        request.quorum.kind = QuorumKind::Strict;
+        let owners = reads.and_then(|reads| reads.nodes.max(reads.owners));
+        let write_back = reads.is_some_and(|reads| reads.write_back);
+        Quorum { nodes: None, owners, on_disk: None, kind: QuorumKind::Strict, write_back, locality }
+    } else {
+        let is_blind = matches!(&request.operation, Operation::Write(write) if effects::is_blind(write));
+        if is_blind || (reads.is_none() && node.sees_owner(partition)) {
+            return Vec::new();
+        }
+        Quorum { locality, ..reads.unwrap_or_default() }
     };
     let pre_read = |key: &Vec<u8>| Request {
         timeout_ms: request.timeout_ms,
         quorum,
-        session: Some(Box::default()),
+        session: (needs_majority || reads.is_some()).then(Box::default),
         ..Request::new(partition, key.as_slice(), Operation::Read(Read::Summary))
     };
-    keys.into_iter().map(pre_read).collect()
+    keys.iter().collect::<BTreeSet<_>>().into_iter().map(pre_read).collect()
 }
 
 /// Records the requests on the keys with these stored names as the connection's last write.
@@ -306,12 +298,8 @@ pub(super) fn record_last_write(last: &LastWrite, keys: Vec<Vec<u8>>, answers: &
         Answer::Written(written) => written.own.context.clone(),
         _ => Context::new(),
     };
-    last.note(
-        keys.into_iter()
-            .zip(answers)
-            .map(|(key, answer)| (Namespace::split(&key).1.to_vec(), own(answer)))
-            .collect::<Vec<_>>(),
-    );
+    let events = keys.into_iter().zip(answers).map(|(key, answer)| (Namespace::split(&key).1.to_vec(), own(answer)));
+    last.note(events.collect::<Vec<_>>());
 }
 
 /// The parts of a session that a command's later steps need.
@@ -324,6 +312,14 @@ pub(super) struct RequestOptions {
 impl RequestOptions {
     pub(super) fn of(session: &Session) -> Self {
         Self { scope: session.scope(), last_write: session.last_write.clone() }
+    }
+
+    /// Replaces the key `to` with a command's result, notifies `event`, and replies with `size`.
+    pub(super) fn store(&self, to: &[u8], event: &str, result: Contents, size: usize, node: &Node) -> Step {
+        call_at(to, &Call::store(event, to, result), self, node).map_reply(move |reply| match reply {
+            Reply::Integer(_) => Reply::count(size),
+            refused => refused,
+        })
     }
 }
 
@@ -417,17 +413,11 @@ pub(super) fn read_kind(
     })
 }
 
-/// Returns the value of a cell's winning sibling as a reply.
-pub(super) fn winner_reply(found: &Found, cell: &CellId) -> Reply {
-    let value = found.cell(cell).and_then(|state| crdt::reading::winner(&state.live));
-    value.map_or(Reply::Null, |value| Reply::bulk(value.into_owned()))
-}
-
 /// Builds the row of a read-only command that runs on its key's coordinator.
 pub(super) const fn read_on_coordinator(
     name: &'static str,
     arity: i64,
-    flags: &'static [&'static str],
+    flags: FlagNames,
     keys: KeySpec,
     group: &'static str,
     summary: &'static str,

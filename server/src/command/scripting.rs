@@ -135,8 +135,8 @@ pub(crate) fn source_bytes(arguments: &Arguments<'_>, node: &Node) -> usize {
     // A nested `DOT.WITH` is refused, so one level is enough.
     let inner = options::inner(arguments);
     let arguments = inner.as_ref().unwrap_or(arguments);
-    let (name, sha_or_name) = (arguments.get(0), arguments.get(1));
-    let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
+    let sha_or_name = arguments.get(1);
+    let is = |name: &str| arguments.is(0, name);
     if is("EVALSHA") || is("EVALSHA_RO") {
         let script = node.scripts.get(&String::from_utf8_lossy(sha_or_name).to_ascii_lowercase());
         return script.map_or(0, |source| source.len());
@@ -177,10 +177,8 @@ fn script_reply(arguments: &Arguments<'_>, node: &Node) -> Reply {
             Reply::ok()
         }
         ("KILL", 2) => Reply::error("NOTBUSY No scripts in execution right now."),
-        ("LOAD" | "EXISTS" | "FLUSH" | "KILL", _) => {
-            Reply::wrong_number_of_arguments(&format!("script|{}", arguments.text(1).to_ascii_lowercase()))
-        }
-        _ => Reply::error(format!("ERR unknown subcommand '{}'. Try SCRIPT HELP.", arguments.text(1))),
+        ("FLUSH", _) => subcommands::wrong_arity(arguments),
+        _ => subcommands::unknown(arguments),
     }
 }
 
@@ -204,14 +202,8 @@ fn eval_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node:
     let is_read_only = arguments.is(0, "EVAL_RO") || declares("no-writes");
     let function = header.split(' ').find_map(|word| word.strip_prefix("call="));
     let allowed = if is_read_only { Allowed::ReadOnly } else { Allowed::All };
-    let script = Script {
-        source,
-        caller: arguments.restricted_user(),
-        allowed,
-        function,
-        limit,
-        allows_oom: !header.is_empty(),
-    };
+    let caller = arguments.restricted_user();
+    let script = Script { source, caller, allowed, function, limit, allows_oom: !header.is_empty() };
     within(keys.namespace(), keys, |keys| execute_script(&script, (&key_names, &argv), Some(keys), node))
         .map_err(Refused::Abort)
 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use replica::Keys;
 
+use crate::acl::Access;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
@@ -28,10 +29,13 @@ use crate::resp::Reply;
 use crate::telemetry::latency::Family;
 
 /// A handler that runs on the connection's node, and sends one or more rounds of requests to the replicas.
-type OnConnection = fn(&Arguments<'_>, &mut Session, &Arc<Node>) -> Step;
+pub(super) type OnConnection = fn(&Arguments<'_>, &mut Session, &Arc<Node>) -> Step;
 
 /// A handler that runs on the coordinator of its keys, all in one slot. It reads and writes in one atomic batch.
 pub(super) type OnCoordinator = fn(&Arguments<'_>, &mut Keys<'_, '_>, &Arc<Node>) -> Done;
+
+/// The flags of a row, by name.
+pub(super) type FlagNames = &'static [&'static str];
 
 type Destination = for<'a> fn(&Arguments<'a>) -> Option<&'a [u8]>;
 
@@ -99,7 +103,8 @@ impl KeySpec {
             }
             KeySpec::Fixed(0, ..) => Ok(Vec::new()),
             KeySpec::Fixed(first, 0, step) => {
-                let (first, step) = (first as usize, step as usize);
+                let first = first as usize;
+                let step = step as usize;
                 let count = crate::resp::parse_integer(arguments.get(first - 1)).and_then(|it| i32::try_from(it).ok());
                 let count = count.filter(|count| *count > 0);
                 let count = count.ok_or_else(|| Reply::error("ERR invalid numkeys value or out of range"))? as usize;
@@ -253,7 +258,7 @@ impl Command {
 pub(super) const fn on_connection(
     name: &'static str,
     arity: i64,
-    flags: &'static [&'static str],
+    flags: FlagNames,
     keys: KeySpec,
     group: &'static str,
     summary: &'static str,
@@ -265,7 +270,7 @@ pub(super) const fn on_connection(
 pub(super) const fn on_coordinator(
     name: &'static str,
     arity: i64,
-    flags: &'static [&'static str],
+    flags: FlagNames,
     keys: KeySpec,
     group: &'static str,
     summary: &'static str,
@@ -274,11 +279,24 @@ pub(super) const fn on_coordinator(
     row(name, arity, flags, keys, group, summary).and_on_coordinator(run)
 }
 
+/// Builds the row of a command that reads keys, and stores its result in the first key.
+pub(super) const fn storing(
+    name: &'static str,
+    arity: i64,
+    keys: KeySpec,
+    group: &'static str,
+    summary: &'static str,
+    run: OnConnection,
+) -> Command {
+    on_connection(name, arity, WRITE_IN_TURN, keys, group, summary, run)
+        .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ))
+}
+
 /// A row without a handler.
 const fn row(
     name: &'static str,
     arity: i64,
-    flags: &'static [&'static str],
+    flags: FlagNames,
     keys: KeySpec,
     group: &'static str,
     summary: &'static str,

@@ -203,6 +203,7 @@ fn finish(
 
 fn interleave(mut all: Vec<Reply>, mut others: IntoIter<Reply>, mut steps: IntoIter<(usize, Step)>) -> Step {
     while let Some((index, step)) = steps.next() {
+        debug_assert!(index >= all.len(), "the steps are in the order of the transaction");
         all.extend(others.by_ref().take(index - all.len()));
         match step {
             Step::Reply(reply) => all.push(reply),

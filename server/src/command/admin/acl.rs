@@ -8,6 +8,7 @@ use rustls::crypto::ring;
 use crate::acl::{CATEGORIES, Catalog, Required, User};
 use crate::clients::pubsub::Topic;
 use crate::command::authorize;
+use crate::command::spec::registry::find;
 use crate::command::spec::subcommands;
 use crate::command::spec::subcommands::record_subcommand;
 use crate::command::spec::{Command, NO_KEYS, on_connection};
@@ -47,15 +48,12 @@ fn acl(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
         ("GENPASS", 2 | 3) => generate_password(arguments),
         ("LOG", 2 | 3) => log(arguments, node),
         ("DRYRUN", 4..) => dry_run(arguments, node),
-        ("SAVE", 2) => node.acl.save().map_or_else(|why| Reply::error(format!("ERR {why}")), |()| Reply::ok()),
-        ("LOAD", 2) => load(session, node),
-        ("SETUSER" | "GETUSER" | "DELUSER" | "LIST" | "USERS" | "WHOAMI" | "DRYRUN" | "SAVE" | "LOAD", _) => {
-            Reply::wrong_number_of_arguments(&format!("acl|{}", sub.to_ascii_lowercase()))
-        }
+        ("SAVE", 2) => ok_or_error(node.acl.save()),
+        ("LOAD", 2) => ok_or_error(load_for(session, node, true)),
         ("CAT" | "GENPASS" | "LOG", _) => {
             Reply::error(format!("ERR unknown subcommand or wrong number of arguments for '{sub}'. Try ACL HELP."))
         }
-        _ => Reply::error(format!("ERR unknown subcommand '{}'. Try ACL HELP.", arguments.text(1))),
+        _ => subcommands::unknown(arguments),
     };
     reply.into()
 }
@@ -68,13 +66,8 @@ fn set_user(arguments: &Arguments<'_>, session: &mut Session, node: &Node) -> Re
     let Ok(name) = std::str::from_utf8(arguments.get(2)) else {
         return Reply::error("ERR Usernames must be valid UTF-8");
     };
-    match node.acl.set(name, &arguments.skip(3).collect::<Vec<_>>()) {
-        Ok(user) => {
-            end_forbidden_subscriptions(&user, session, node);
-            Reply::ok()
-        }
-        Err(why) => Reply::error(format!("ERR {why}")),
-    }
+    let user = node.acl.set(name, &arguments.skip(3).collect::<Vec<_>>());
+    ok_or_error(user.map(|user| end_forbidden_subscriptions(&user, session, node)))
 }
 
 /// Disconnects the user's clients that subscribe to a channel that is now forbidden.
@@ -122,8 +115,8 @@ fn delete_users(arguments: &Arguments<'_>, session: &mut Session, node: &Node) -
     Reply::count(removed.len())
 }
 
-fn load(session: &mut Session, node: &Node) -> Reply {
-    load_for(session, node, true).map_or_else(|why| Reply::error(format!("ERR {why}")), |()| Reply::ok())
+fn ok_or_error(outcome: Result<(), impl std::fmt::Display>) -> Reply {
+    outcome.map_or_else(|why| Reply::error(format!("ERR {why}")), |()| Reply::ok())
 }
 
 /// Reads the ACL file again, as `ACL LOAD` does, and disconnects the users that it changes.
@@ -200,13 +193,14 @@ fn dry_run(arguments: &Arguments<'_>, node: &Node) -> Reply {
         return Reply::error(format!("ERR User '{name}' not found"));
     };
     let inner = arguments.after(3);
-    let Some(command) =
-        crate::command::spec::registry::find(inner.get(0)).filter(|command| authorize::is_known_sub(command, &inner))
-    else {
+    let Some(command) = find(inner.get(0)).filter(|command| authorize::is_known_sub(command, &inner)) else {
         return Reply::error(format!("ERR Command '{}' not found", inner.text(0)));
     };
-    if let Some(name) = authorize::name_if_wrong_arity(command, &inner) {
-        return Reply::wrong_number_of_arguments(&name);
+    if !command.accepts_count(inner.len()) {
+        return Reply::wrong_number_of_arguments(command.name);
+    }
+    if let Err(refused) = subcommands::check(command, &inner) {
+        return refused;
     }
     match authorize::check_quietly(&user, command, &inner) {
         Ok(()) => Reply::ok(),

@@ -10,7 +10,7 @@ use replica::{Member, NodeId, Operation, PartitionId, View};
 use crate::command::requests::partition_request;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::subcommands;
-use crate::command::spec::{Command, NO_KEYS, READ_FAST, on_connection};
+use crate::command::spec::{Command, NO_KEYS, OnConnection, READ_FAST, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::refusal;
@@ -19,6 +19,11 @@ use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "cluster";
+
+/// Builds the row of a command that cluster clients send to set up a connection.
+const fn routing(name: &'static str, summary: &'static str, run: OnConnection) -> Command {
+    on_connection(name, 1, READ_FAST, NO_KEYS, GROUP, summary, run).categories(&["connection", "fast"])
+}
 
 pub(crate) static COMMANDS: &[Command] = &[
     on_connection(
@@ -32,28 +37,9 @@ pub(crate) static COMMANDS: &[Command] = &[
     )
     .with(Flags::DESCRIBES_NODE)
     .subcommands(subcommands::CLUSTER),
-    on_connection(
-        "READONLY",
-        1,
-        READ_FAST,
-        NO_KEYS,
-        GROUP,
-        "Sets this connection's read quorum to one replica.",
-        readonly,
-    )
-    .categories(&["connection", "fast"]),
-    on_connection(
-        "READWRITE",
-        1,
-        READ_FAST,
-        NO_KEYS,
-        GROUP,
-        "Restores this connection's default read quorum.",
-        readwrite,
-    )
-    .categories(&["connection", "fast"]),
-    on_connection("ASKING", 1, READ_FAST, NO_KEYS, GROUP, "Does nothing: any node accepts any key.", asking)
-        .categories(&["connection", "fast"]),
+    routing("READONLY", "Sets this connection's read quorum to one replica.", readonly),
+    routing("READWRITE", "Restores this connection's default read quorum.", readwrite),
+    routing("ASKING", "Does nothing: any node accepts any key.", asking),
 ];
 
 /// An inclusive range of slots, and its coordinator.
@@ -129,21 +115,7 @@ fn cluster(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
                 "ERR this subcommand is not supported: assign owners with DOT.LAYOUT, and add nodes with --join",
             )
         }
-        (
-            "SLOTS"
-            | "SHARDS"
-            | "NODES"
-            | "INFO"
-            | "MYID"
-            | "KEYSLOT"
-            | "COUNTKEYSINSLOT"
-            | "GETKEYSINSLOT"
-            | "REPLICAS"
-            | "SLAVES"
-            | "COUNT-FAILURE-REPORTS",
-            _,
-        ) => Reply::wrong_number_of_arguments(&format!("cluster|{}", sub.to_ascii_lowercase())),
-        _ => Reply::error(format!("ERR unknown subcommand '{}'. Try CLUSTER HELP.", arguments.text(1))),
+        _ => subcommands::unknown(arguments),
     };
     reply.into()
 }
@@ -172,18 +144,16 @@ fn shards(ranges: &[SlotRange], view: &View) -> Reply {
         let own = ranges.iter().filter(|range| range.coordinator == *id);
         let slots = own.flat_map(|range| [Reply::Integer(range.first.into()), Reply::Integer(range.last.into())]);
         let health = if view.alive.contains(id) { "online" } else { "failed" };
-        let node = Reply::map(
-            [
-                ("id", Reply::bulk(id_of(*id))),
-                ("port", Reply::Integer(member.client_address.port().into())),
-                ("ip", Reply::bulk(host(member))),
-                ("endpoint", Reply::bulk(host(member))),
-                ("role", Reply::bulk("master")),
-                ("replication-offset", Reply::Integer(0)),
-                ("health", Reply::bulk(health)),
-            ]
-            .map(|(name, value)| (Reply::bulk(name), value)),
-        );
+        let fields = [
+            ("id", Reply::bulk(id_of(*id))),
+            ("port", Reply::Integer(member.client_address.port().into())),
+            ("ip", Reply::bulk(host(member))),
+            ("endpoint", Reply::bulk(host(member))),
+            ("role", Reply::bulk("master")),
+            ("replication-offset", Reply::Integer(0)),
+            ("health", Reply::bulk(health)),
+        ];
+        let node = Reply::map(fields.map(|(name, value)| (Reply::bulk(name), value)));
         Reply::map([
             (Reply::bulk("slots"), Reply::Array(slots.collect())),
             (Reply::bulk("nodes"), Reply::Array(vec![node])),
@@ -207,7 +177,7 @@ fn nodes(node: &Node, ranges: &[SlotRange], view: &View) -> String {
             member.peer_address.port(),
             member.incarnation.0
         );
-        for range in ranges.iter().filter(|stretch| stretch.coordinator == *id) {
+        for range in ranges.iter().filter(|range| range.coordinator == *id) {
             let _ = write!(text, " {}-{}", range.first, range.last);
         }
         text.push('\n');

@@ -8,6 +8,7 @@ use crate::clients::ClientType;
 use crate::clients::pause::Paused;
 use crate::command::admin::tracking;
 use crate::command::authorize;
+use crate::command::data::blocking::parse_timeout_ms;
 use crate::command::spec::subcommands;
 use crate::command::spec::subcommands::record_subcommand;
 use crate::command::spec::{ANYWHERE, Command, NO_KEYS, on_connection};
@@ -126,10 +127,8 @@ fn hello(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
 }
 
 fn select(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    arguments
-        .database(1, node)
-        .map(|database| session.select(database))
-        .map_or_else(Into::into, |()| Reply::ok().into())
+    let selected = arguments.database(1, node).map(|database| session.select(database));
+    selected.err().unwrap_or_else(Reply::ok).into()
 }
 
 fn select_on_coordinator(arguments: &Arguments<'_>, keys: &mut replica::Keys<'_, '_>, node: &Arc<Node>) -> Done {
@@ -187,15 +186,12 @@ fn client(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
             name if name.is_empty() => Reply::Null,
             name => Reply::bulk(name),
         },
-        ("SETNAME", 3) => match set_name(arguments.get(2), session) {
-            Ok(()) => Reply::ok(),
-            Err(refused) => refused,
-        },
+        ("SETNAME", 3) => set_name(arguments.get(2), session).err().unwrap_or_else(Reply::ok),
         ("SETINFO", 4) if one_of(&["LIB-NAME", "LIB-VER"]) => set_library(arguments, session),
         ("SETINFO", 4) => Reply::error(format!("ERR Unrecognized option '{}'", arguments.text(2))),
         ("INFO", 2) => Reply::Verbatim(session.client.line() + "\n"),
-        ("LIST", _) => list(arguments, node),
-        ("KILL", 3..) => kill(arguments, session, node),
+        ("LIST", _) => list(arguments, node).unwrap_or_else(|refused| refused),
+        ("KILL", 3..) => kill(arguments, session, node).unwrap_or_else(|refused| refused),
         ("UNBLOCK", 3 | 4) => unblock(arguments, node),
         ("NO-EVICT", 3) if one_of(&["ON", "OFF"]) => {
             session.client.spare(arguments.is(2, "ON"));
@@ -211,48 +207,37 @@ fn client(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
             node.pause.end();
             Reply::ok()
         }
-        ("TRACKING", 3..) => tracking::tracking(arguments, session, node),
+        ("TRACKING", 3..) => tracking::set(arguments, session, node).err().unwrap_or_else(Reply::ok),
         ("TRACKINGINFO", 2) => tracking::info(session),
         ("CACHING", 3) => tracking::caching(arguments, session),
         ("GETREDIR", 2) => tracking::redirection(session),
-        ("TRACKING" | "TRACKINGINFO" | "CACHING" | "GETREDIR", _) => {
-            Reply::wrong_number_of_arguments(&format!("client|{}", sub.to_ascii_lowercase()))
-        }
-        (
-            "ID" | "GETNAME" | "SETNAME" | "SETINFO" | "INFO" | "KILL" | "UNBLOCK" | "NO-EVICT" | "NO-TOUCH" | "REPLY"
-            | "PAUSE" | "UNPAUSE",
-            _,
-        ) => Reply::wrong_number_of_arguments(&format!("client|{}", sub.to_ascii_lowercase())),
-        _ => Reply::error(format!("ERR unknown subcommand '{}'. Try CLIENT HELP.", arguments.text(1))),
+        ("UNBLOCK" | "NO-EVICT" | "NO-TOUCH" | "PAUSE", _) => subcommands::wrong_arity(arguments),
+        _ => subcommands::unknown(arguments),
     };
     reply.into()
 }
 
-fn list(arguments: &Arguments<'_>, node: &Node) -> Reply {
+fn list(arguments: &Arguments<'_>, node: &Node) -> Result<Reply, Reply> {
     let mut kind = None;
-    let ids: Option<Vec<u64>> = match arguments.len() {
-        2 => None,
+    let mut ids: Option<Vec<u64>> = None;
+    match arguments.len() {
+        2 => {}
         4.. if arguments.is(2, "ID") => {
-            let ids = arguments.skip(3).map(|id| parse_integer(id).and_then(|id| u64::try_from(id).ok()));
-            match ids.collect() {
-                Some(ids) => Some(ids),
-                None => return Reply::error("ERR Invalid client ID"),
-            }
+            let given: Option<Vec<u64>> = arguments.skip(3).map(parse_id).collect();
+            ids = Some(given.ok_or_else(|| Reply::error("ERR Invalid client ID"))?);
         }
-        4 if arguments.is(2, "TYPE") => match client_type(arguments, 3) {
-            Ok(wanted) => {
-                kind = Some(wanted);
-                None
-            }
-            Err(refused) => return refused,
-        },
-        _ => return Reply::syntax_error(),
-    };
+        4 if arguments.is(2, "TYPE") => kind = Some(client_type(arguments, 3)?),
+        _ => return Err(Reply::syntax_error()),
+    }
     let clients = node.clients.all();
     let wanted = clients.iter().filter(|client| {
         ids.as_ref().is_none_or(|ids| ids.contains(&client.id)) && kind.is_none_or(|kind| client.is_of(kind))
     });
-    Reply::Verbatim(wanted.map(|client| client.line() + "\n").collect())
+    Ok(Reply::Verbatim(wanted.map(|client| client.line() + "\n").collect()))
+}
+
+fn parse_id(text: &[u8]) -> Option<u64> {
+    parse_integer(text).and_then(|id| u64::try_from(id).ok())
 }
 
 fn client_type(arguments: &Arguments<'_>, at: usize) -> Result<ClientType, Reply> {
@@ -262,44 +247,33 @@ fn client_type(arguments: &Arguments<'_>, at: usize) -> Result<ClientType, Reply
 
 /// `KILL address`, or `KILL [ID n] [TYPE t] [ADDR a] [LADDR a] [USER u] [SKIPME yes | no]`, which returns the number of
 /// clients closed.
-fn kill(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Reply {
+fn kill(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<Reply, Reply> {
+    let is_old_syntax = arguments.len() == 3;
     let mut id = None;
     let mut kind = None;
-    let mut address = None;
+    let mut address = is_old_syntax.then(|| arguments.text(2));
     let mut local = None;
     let mut user = None;
-    let mut skips_me = true;
-    let is_old_syntax = arguments.len() == 3;
-    if is_old_syntax {
-        (address, skips_me) = (Some(arguments.text(2)), false);
-    }
-    let mut at = if is_old_syntax { arguments.len() } else { 2 };
-    while at < arguments.len() {
-        if at + 1 >= arguments.len() {
-            return Reply::syntax_error();
-        }
+    let mut skips_me = !is_old_syntax;
+    let first_option = if is_old_syntax { 3 } else { 2 };
+    for at in (first_option..arguments.len()).step_by(2) {
         match arguments.keyword(at).as_str() {
+            _ if at + 1 == arguments.len() => return Err(Reply::syntax_error()),
             "ID" => {
-                match parse_integer(arguments.get(at + 1)).and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0) {
-                    Some(wanted) => id = Some(wanted),
-                    None => return Reply::error("ERR client-id should be greater than 0"),
-                }
+                let given = parse_id(arguments.get(at + 1)).filter(|id| *id > 0);
+                id = Some(given.ok_or_else(|| Reply::error("ERR client-id should be greater than 0"))?);
             }
-            "TYPE" => match client_type(arguments, at + 1) {
-                Ok(wanted) => kind = Some(wanted),
-                Err(refused) => return refused,
-            },
+            "TYPE" => kind = Some(client_type(arguments, at + 1)?),
             "ADDR" => address = Some(arguments.text(at + 1)),
             "LADDR" => local = Some(arguments.text(at + 1)),
-            "USER" => match node.acl.user(&arguments.text(at + 1)) {
-                Some(known) => user = Some(known),
-                None => return Reply::error(format!("ERR No such user '{}'", arguments.text(at + 1))),
-            },
+            "USER" => {
+                let name = arguments.text(at + 1);
+                user = Some(node.acl.user(&name).ok_or_else(|| Reply::error(format!("ERR No such user '{name}'")))?);
+            }
             "SKIPME" if arguments.is(at + 1, "YES") => skips_me = true,
             "SKIPME" if arguments.is(at + 1, "NO") => skips_me = false,
-            _ => return Reply::syntax_error(),
+            _ => return Err(Reply::syntax_error()),
         }
-        at += 2;
     }
     let clients = node.clients.all();
     let matching = clients.iter().filter(|client| {
@@ -312,9 +286,9 @@ fn kill(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Reply {
     });
     let count = matching.map(|client| client.kill.notify_one()).count();
     match (is_old_syntax, count) {
-        (true, 0) => Reply::error("ERR No such client"),
-        (true, _) => Reply::ok(),
-        (false, count) => Reply::count(count),
+        (true, 0) => Err(Reply::error("ERR No such client")),
+        (true, _) => Ok(Reply::ok()),
+        (false, count) => Ok(Reply::count(count)),
     }
 }
 
@@ -326,13 +300,9 @@ fn unblock(arguments: &Arguments<'_>, node: &Node) -> Reply {
         _ if arguments.is(3, "ERROR") => true,
         _ => return Reply::error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"),
     };
-    match arguments.integer(2) {
-        Ok(id) => {
-            let was_blocked = u64::try_from(id).is_ok_and(|id| node.waiting_clients.let_go(id, with_error));
-            Reply::Integer(was_blocked.into())
-        }
-        Err(_) => Reply::not_an_integer(),
-    }
+    let Some(id) = parse_integer(arguments.get(2)) else { return Reply::not_an_integer() };
+    let was_blocked = u64::try_from(id).is_ok_and(|id| node.waiting_clients.let_go(id, with_error));
+    Reply::Integer(was_blocked.into())
 }
 
 /// `REPLY ON | OFF | SKIP`: sets the reply mode. Only `ON` is itself answered.
@@ -353,9 +323,7 @@ fn pause(arguments: &Arguments<'_>, node: &Node) -> Result<Reply, Reply> {
         "WRITE" => Paused::Writes,
         _ => return Err(Reply::error("ERR CLIENT PAUSE mode must be WRITE or ALL")),
     };
-    let ms = parse_integer(arguments.get(2));
-    let ms = ms.ok_or_else(|| Reply::error("ERR timeout is not an integer or out of range"))?;
-    let ms = u64::try_from(ms).map_err(|_| Reply::error("ERR timeout is negative"))?;
+    let ms = parse_timeout_ms(arguments.get(2))?;
     node.pause.begin(Duration::from_millis(ms), scope);
     Ok(Reply::ok())
 }

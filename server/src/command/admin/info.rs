@@ -48,10 +48,9 @@ fn info(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
 fn databases(answers: &[Answer]) -> BTreeMap<Namespace, KeyCount> {
     let mut all = BTreeMap::<_, KeyCount>::new();
     if !answers.contains(&Answer::Failed(Failure::NotOfOneKey)) {
-        answers
-            .iter()
-            .flat_map(Answer::census)
-            .for_each(|(database, count)| *all.entry(database).or_default() += count);
+        for (database, count) in answers.iter().flat_map(Answer::census) {
+            *all.entry(database).or_default() += count;
+        }
     }
     all
 }
@@ -63,12 +62,6 @@ fn is_wanted(section: &str, wanted: &[String]) -> bool {
 }
 
 fn describe(node: &Node, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[String]) -> String {
-    let view = node.view();
-    let serving = PartitionId::all().filter(|p| view.replicas(*p).serving.contains(&node.id)).count();
-    let bootstrapping = PartitionId::all().filter(|p| view.replicas(*p).filling.contains(&node.id)).count();
-    let alive: Vec<String> = view.alive.iter().map(|other| view.name(*other)).collect();
-    let now_s = crate::os::clock::wall_ms() / 1_000;
-    let uptime_s = node.started.elapsed().as_secs();
     let mut text = String::new();
     let mut section = |name: &str, lines: &[(&str, String)]| {
         if !is_wanted(name, wanted) {
@@ -81,93 +74,12 @@ fn describe(node: &Node, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[St
         }
         text.push_str("\r\n");
     };
-    section(
-        "Server",
-        &[
-            ("redis_version", REDIS_VERSION.to_owned()),
-            ("dotted_version", env!("CARGO_PKG_VERSION").to_owned()),
-            ("dotted_commit", env!("BUILD_COMMIT").to_owned()),
-            ("redis_mode", "standalone".to_owned()),
-            ("os", std::env::consts::OS.to_owned()),
-            ("arch_bits", usize::BITS.to_string()),
-            ("process_id", std::process::id().to_string()),
-            ("run_id", node.id.to_string()),
-            ("tcp_port", node.options.listen.port().to_string()),
-            ("server_time_usec", crate::os::clock::wall().as_micros().to_string()),
-            ("uptime_in_seconds", uptime_s.to_string()),
-            ("uptime_in_days", (uptime_s / 86_400).to_string()),
-        ],
-    );
-    section(
-        "Clients",
-        &[
-            ("connected_clients", node.clients.count().to_string()),
-            ("blocked_clients", node.waiting_clients.count().to_string()),
-            ("tracking_clients", node.tracking.count().to_string()),
-            ("maxclients", node.config.max_clients.get().to_string()),
-        ],
-    );
-    let used = node.memory.used_bytes();
-    let max_memory = node.config.max_memory.get();
-    let (resident, peak) = resident_bytes();
-    let (hits, misses) = node.stats.reads();
-    let (read, sent) = node.stats.bytes();
+    section("Server", &server(node));
+    section("Clients", &clients(node));
+    section("Memory", &memory(node));
+    section("Persistence", &persistence(node));
     let errors = node.stats.errors();
-    section(
-        "Memory",
-        &[
-            ("used_memory", used.to_string()),
-            ("used_memory_human", human_size(used)),
-            ("used_memory_rss", resident.to_string()),
-            ("used_memory_rss_human", human_size(resident)),
-            ("used_memory_peak", peak.to_string()),
-            ("used_memory_peak_human", human_size(peak)),
-            ("used_memory_dataset", node.memory.dataset_bytes().to_string()),
-            ("maxmemory", max_memory.to_string()),
-            ("maxmemory_human", human_size(max_memory)),
-            ("maxmemory_policy", node.config.eviction().name()),
-            ("used_disk", node.memory.stored_bytes().to_string()),
-            ("maxdisk", node.config.max_disk.get().to_string()),
-            ("mem_clients_normal", node.clients.buffered_bytes().to_string()),
-            ("mem_fragmentation_ratio", format!("{:.2}", resident as f64 / used as f64)),
-        ],
-    );
-    section(
-        "Persistence",
-        &[
-            ("loading", "0".to_owned()),
-            ("rdb_changes_since_last_save", "0".to_owned()),
-            ("rdb_bgsave_in_progress", "0".to_owned()),
-            ("rdb_last_save_time", now_s.to_string()),
-            ("rdb_last_bgsave_status", "ok".to_owned()),
-            ("aof_enabled", u8::from(!node.options.is_in_memory()).to_string()),
-            ("aof_rewrite_in_progress", "0".to_owned()),
-            ("aof_last_write_status", "ok".to_owned()),
-            ("durability", durability(node).to_owned()),
-            ("damage_met", u8::from(node.disk.has_met_damage()).to_string()),
-            ("unacknowledged_losses", node.losses.all().len().to_string()),
-        ],
-    );
-    section(
-        "Stats",
-        &[
-            ("total_connections_received", (node.next_client.load(Ordering::Relaxed) - 1).to_string()),
-            ("total_commands_processed", node.stats.commands().to_string()),
-            ("instantaneous_ops_per_sec", node.stats.commands_per_second().to_string()),
-            ("total_net_input_bytes", read.to_string()),
-            ("total_net_output_bytes", sent.to_string()),
-            ("total_error_replies", errors.values().sum::<u64>().to_string()),
-            ("rejected_connections", node.stats.refused_clients().to_string()),
-            ("expired_keys", node.stats.ended_keys().to_string()),
-            ("evicted_keys", node.stats.evicted_keys().to_string()),
-            ("evicted_clients", node.stats.evicted_clients().to_string()),
-            ("keyspace_hits", hits.to_string()),
-            ("keyspace_misses", misses.to_string()),
-            ("pubsub_channels", node.pubsub.channels(Topic::Channel).len().to_string()),
-            ("pubsub_patterns", node.pubsub.patterns().to_string()),
-            ("tracking_total_keys", node.tracking.keys().to_string()),
-        ],
-    );
+    section("Stats", &stats(node, &errors));
     section("Replication", &[("role", "master".to_owned()), ("connected_slaves", "0".to_owned())]);
     let [user, system] = cpu_times();
     section("CPU", &[("used_cpu_sys", format!("{system:.2}")), ("used_cpu_user", format!("{user:.2}"))]);
@@ -181,45 +93,137 @@ fn describe(node: &Node, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[St
     let errors = errors.iter().map(|(code, count)| (format!("errorstat_{code}"), format!("count={count}")));
     section("Errorstats", &borrowed(&errors.collect::<Vec<_>>()));
     section("Cluster", &[("cluster_enabled", node.config.announce_cluster.to_string())]);
-    section(
-        "Dotted",
-        &[
-            ("node", view.name(node.id)),
-            ("node_id", node.id.to_string()),
-            (
-                "peer_address",
-                view.members.nodes.get(&node.id).map_or(String::new(), |own| own.peer_address.to_string()),
-            ),
-            ("http_address", node.http_address.map_or(String::new(), |address| address.to_string())),
-            ("tls_address", node.tls_address.map_or(String::new(), |address| address.to_string())),
-            ("https_address", node.https_address.map_or(String::new(), |address| address.to_string())),
-            ("incarnation", node.incarnation().0.to_string()),
-            ("layout_version", view.members.version().to_string()),
-            ("replicas", view.members.replicas.to_string()),
-            ("one_slot", u8::from(node.slots.are_one()).to_string()),
-            ("cross_slot_prefixes", node.cross_slot_prefixes().join(",")),
-            ("members", view.members.current().count().to_string()),
-            ("alive", alive.join(",")),
-            ("partitions", PARTITIONS.to_string()),
-            ("partitions_serving", serving.to_string()),
-            ("partitions_filling", bootstrapping.to_string()),
-            ("workers", node.workers().to_string()),
-            ("cluster", view.members.cluster.to_string()),
-            ("peer_protocol", Versions::OURS.newest.to_string()),
-            ("peer_queue_bytes", node.peers.queued_bytes().to_string()),
-            ("standing_bytes", node.peers.counters.standing_bytes().to_string()),
-        ],
-    );
+    section("Dotted", &dotted(node));
     let counted = node.peers.counters.all().map(|(name, _, value)| (name, value.to_string()));
     section("Peers", &counted);
     let keys = databases.iter().map(|(database, KeyCount { keys, expiring, ttl_ms, .. })| {
-        (
-            format!("db{database}"),
-            format!("keys={keys},expires={expiring},avg_ttl={}", ttl_ms / u128::from(*expiring).max(1)),
-        )
+        let avg_ttl = ttl_ms / u128::from(*expiring).max(1);
+        (format!("db{database}"), format!("keys={keys},expires={expiring},avg_ttl={avg_ttl}"))
     });
     section("Keyspace", &borrowed(&keys.collect::<Vec<_>>()));
     text
+}
+
+/// The names and values of a section.
+type Lines = Vec<(&'static str, String)>;
+
+fn server(node: &Node) -> Lines {
+    let uptime_s = node.started.elapsed().as_secs();
+    vec![
+        ("redis_version", REDIS_VERSION.to_owned()),
+        ("dotted_version", env!("CARGO_PKG_VERSION").to_owned()),
+        ("dotted_commit", env!("BUILD_COMMIT").to_owned()),
+        ("redis_mode", "standalone".to_owned()),
+        ("os", std::env::consts::OS.to_owned()),
+        ("arch_bits", usize::BITS.to_string()),
+        ("process_id", std::process::id().to_string()),
+        ("run_id", node.id.to_string()),
+        ("tcp_port", node.options.listen.port().to_string()),
+        ("server_time_usec", crate::os::clock::wall().as_micros().to_string()),
+        ("uptime_in_seconds", uptime_s.to_string()),
+        ("uptime_in_days", (uptime_s / 86_400).to_string()),
+    ]
+}
+
+fn clients(node: &Node) -> Lines {
+    vec![
+        ("connected_clients", node.clients.count().to_string()),
+        ("blocked_clients", node.waiting_clients.count().to_string()),
+        ("tracking_clients", node.tracking.count().to_string()),
+        ("maxclients", node.config.max_clients.get().to_string()),
+    ]
+}
+
+fn memory(node: &Node) -> Lines {
+    let used = node.memory.used_bytes();
+    let max_memory = node.config.max_memory.get();
+    let (resident, peak) = resident_bytes();
+    vec![
+        ("used_memory", used.to_string()),
+        ("used_memory_human", human_size(used)),
+        ("used_memory_rss", resident.to_string()),
+        ("used_memory_rss_human", human_size(resident)),
+        ("used_memory_peak", peak.to_string()),
+        ("used_memory_peak_human", human_size(peak)),
+        ("used_memory_dataset", node.memory.dataset_bytes().to_string()),
+        ("maxmemory", max_memory.to_string()),
+        ("maxmemory_human", human_size(max_memory)),
+        ("maxmemory_policy", node.config.eviction().name()),
+        ("used_disk", node.memory.stored_bytes().to_string()),
+        ("maxdisk", node.config.max_disk.get().to_string()),
+        ("mem_clients_normal", node.clients.buffered_bytes().to_string()),
+        ("mem_fragmentation_ratio", format!("{:.2}", resident as f64 / used as f64)),
+    ]
+}
+
+fn persistence(node: &Node) -> Lines {
+    let now_s = crate::os::clock::wall_ms() / 1_000;
+    vec![
+        ("loading", "0".to_owned()),
+        ("rdb_changes_since_last_save", "0".to_owned()),
+        ("rdb_bgsave_in_progress", "0".to_owned()),
+        ("rdb_last_save_time", now_s.to_string()),
+        ("rdb_last_bgsave_status", "ok".to_owned()),
+        ("aof_enabled", u8::from(!node.options.is_in_memory()).to_string()),
+        ("aof_rewrite_in_progress", "0".to_owned()),
+        ("aof_last_write_status", "ok".to_owned()),
+        ("durability", durability(node).to_owned()),
+        ("damage_met", u8::from(node.disk.has_met_damage()).to_string()),
+        ("unacknowledged_losses", node.losses.all().len().to_string()),
+    ]
+}
+
+fn stats(node: &Node, errors: &BTreeMap<String, u64>) -> Lines {
+    let (hits, misses) = node.stats.reads();
+    let (read, sent) = node.stats.bytes();
+    vec![
+        ("total_connections_received", (node.next_client.load(Ordering::Relaxed) - 1).to_string()),
+        ("total_commands_processed", node.stats.commands().to_string()),
+        ("instantaneous_ops_per_sec", node.stats.commands_per_second().to_string()),
+        ("total_net_input_bytes", read.to_string()),
+        ("total_net_output_bytes", sent.to_string()),
+        ("total_error_replies", errors.values().sum::<u64>().to_string()),
+        ("rejected_connections", node.stats.refused_clients().to_string()),
+        ("expired_keys", node.stats.ended_keys().to_string()),
+        ("evicted_keys", node.stats.evicted_keys().to_string()),
+        ("evicted_clients", node.stats.evicted_clients().to_string()),
+        ("keyspace_hits", hits.to_string()),
+        ("keyspace_misses", misses.to_string()),
+        ("pubsub_channels", node.pubsub.channels(Topic::Channel).len().to_string()),
+        ("pubsub_patterns", node.pubsub.patterns().to_string()),
+        ("tracking_total_keys", node.tracking.keys().to_string()),
+    ]
+}
+
+fn dotted(node: &Node) -> Lines {
+    let view = node.view();
+    let serving = PartitionId::all().filter(|p| view.replicas(*p).serving.contains(&node.id)).count();
+    let bootstrapping = PartitionId::all().filter(|p| view.replicas(*p).filling.contains(&node.id)).count();
+    let alive: Vec<String> = view.alive.iter().map(|other| view.name(*other)).collect();
+    let own = view.members.nodes.get(&node.id);
+    vec![
+        ("node", view.name(node.id)),
+        ("node_id", node.id.to_string()),
+        ("peer_address", own.map_or(String::new(), |own| own.peer_address.to_string())),
+        ("http_address", node.http_address.map_or(String::new(), |address| address.to_string())),
+        ("tls_address", node.tls_address.map_or(String::new(), |address| address.to_string())),
+        ("https_address", node.https_address.map_or(String::new(), |address| address.to_string())),
+        ("incarnation", node.incarnation().0.to_string()),
+        ("layout_version", view.members.version().to_string()),
+        ("replicas", view.members.replicas.to_string()),
+        ("one_slot", u8::from(node.slots.are_one()).to_string()),
+        ("cross_slot_prefixes", node.cross_slot_prefixes().join(",")),
+        ("members", view.members.current().count().to_string()),
+        ("alive", alive.join(",")),
+        ("partitions", PARTITIONS.to_string()),
+        ("partitions_serving", serving.to_string()),
+        ("partitions_filling", bootstrapping.to_string()),
+        ("workers", node.workers().to_string()),
+        ("cluster", view.members.cluster.to_string()),
+        ("peer_protocol", Versions::OURS.newest.to_string()),
+        ("peer_queue_bytes", node.peers.queued_bytes().to_string()),
+        ("standing_bytes", node.peers.counters.standing_bytes().to_string()),
+    ]
 }
 
 fn borrowed(lines: &[(String, String)]) -> Vec<(&str, String)> {

@@ -7,7 +7,9 @@ use crate::clients::pubsub::Topic;
 use crate::command::limits::check_name;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::subcommands;
-use crate::command::spec::{ALL_KEYS, ANYWHERE, Command, IN_TURN, NO_KEYS, ONE_KEY, on_connection};
+use crate::command::spec::{
+    ALL_KEYS, ANYWHERE, Command, IN_TURN, KeySpec, NO_KEYS, ONE_KEY, OnConnection, on_connection,
+};
 use crate::glob;
 use crate::keyspace::merge_report;
 use crate::node::Node;
@@ -16,45 +18,23 @@ use crate::request::session::{Session, table_entry_bytes};
 use crate::request::step::Step;
 use crate::resp::Reply;
 
+const SUBSCRIPTION: &[&str] = &["pubsub", "pubsub-mode", IN_TURN];
+
+/// Builds the row of a command that subscribes.
+const fn subscribing(name: &'static str, keys: KeySpec, summary: &'static str, run: OnConnection) -> Command {
+    on_connection(name, -2, SUBSCRIPTION, keys, "pubsub", summary, run).with(Flags::SUBSCRIBES)
+}
+
+/// Builds the row of a command that unsubscribes.
+const fn unsubscribing(name: &'static str, keys: KeySpec, summary: &'static str, run: OnConnection) -> Command {
+    on_connection(name, -1, SUBSCRIPTION, keys, "pubsub", summary, run)
+}
+
 pub(crate) static COMMANDS: &[Command] = &[
-    on_connection(
-        "SUBSCRIBE",
-        -2,
-        &["pubsub", "pubsub-mode", IN_TURN],
-        NO_KEYS,
-        "pubsub",
-        "Subscribes to channels; __dot__:merges reports this node's merges.",
-        subscribe,
-    )
-    .with(Flags::SUBSCRIBES),
-    on_connection(
-        "PSUBSCRIBE",
-        -2,
-        &["pubsub", "pubsub-mode", IN_TURN],
-        NO_KEYS,
-        "pubsub",
-        "Subscribes to channel patterns, such as __dot__:merges:user:*.",
-        psubscribe,
-    )
-    .with(Flags::SUBSCRIBES),
-    on_connection(
-        "UNSUBSCRIBE",
-        -1,
-        &["pubsub", "pubsub-mode", IN_TURN],
-        NO_KEYS,
-        "pubsub",
-        "Unsubscribes from channels.",
-        unsubscribe,
-    ),
-    on_connection(
-        "PUNSUBSCRIBE",
-        -1,
-        &["pubsub", "pubsub-mode", IN_TURN],
-        NO_KEYS,
-        "pubsub",
-        "Unsubscribes from channel patterns.",
-        punsubscribe,
-    ),
+    subscribing("SUBSCRIBE", NO_KEYS, "Subscribes to channels; __dot__:merges reports this node's merges.", subscribe),
+    subscribing("PSUBSCRIBE", NO_KEYS, "Subscribes to channel patterns, such as __dot__:merges:user:*.", psubscribe),
+    unsubscribing("UNSUBSCRIBE", NO_KEYS, "Unsubscribes from channels.", unsubscribe),
+    unsubscribing("PUNSUBSCRIBE", NO_KEYS, "Unsubscribes from channel patterns.", punsubscribe),
     on_connection(
         "PUBLISH",
         3,
@@ -65,25 +45,13 @@ pub(crate) static COMMANDS: &[Command] = &[
         publish,
     )
     .with(Flags::PUBLISHES),
-    on_connection(
+    subscribing(
         "SSUBSCRIBE",
-        -2,
-        &["pubsub", "pubsub-mode", IN_TURN],
         ALL_KEYS,
-        "pubsub",
         "Subscribes to shard channels, whose messages reach all nodes like any others.",
         ssubscribe,
-    )
-    .with(Flags::SUBSCRIBES),
-    on_connection(
-        "SUNSUBSCRIBE",
-        -1,
-        &["pubsub", "pubsub-mode", IN_TURN],
-        ALL_KEYS,
-        "pubsub",
-        "Unsubscribes from shard channels.",
-        sunsubscribe,
     ),
+    unsubscribing("SUNSUBSCRIBE", ALL_KEYS, "Unsubscribes from shard channels.", sunsubscribe),
     on_connection(
         "SPUBLISH",
         3,
@@ -121,10 +89,8 @@ fn pubsub(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step 
             Reply::Array(arguments.skip(2).flat_map(|name| [Reply::copied(name), Reply::count(count(name))]).collect())
         }
         ("NUMPAT", 2) => Reply::count(node.pubsub.patterns()),
-        ("CHANNELS" | "SHARDCHANNELS" | "NUMPAT", _) => {
-            Reply::wrong_number_of_arguments(&format!("pubsub|{}", sub.to_ascii_lowercase()))
-        }
-        _ => Reply::error(format!("ERR unknown subcommand '{}'. Try PUBSUB HELP.", arguments.text(1))),
+        ("CHANNELS" | "SHARDCHANNELS", _) => subcommands::wrong_arity(arguments),
+        _ => subcommands::unknown(arguments),
     };
     reply.into()
 }

@@ -34,10 +34,7 @@ fn command(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step
     let reply = match sub.as_str() {
         "" => Reply::Array(visible().map(|command| entry(command, None)).collect()),
         "COUNT" => Reply::count(visible().count()),
-        "LIST" => match list_names(arguments) {
-            Ok(names) => Reply::array(names),
-            Err(refused) => refused,
-        },
+        "LIST" => list_names(arguments).map_or_else(|refused| refused, Reply::array),
         "INFO" if arguments.len() == 2 => Reply::Array(visible().map(|command| entry(command, None)).collect()),
         "INFO" => {
             let known = |(command, sub): (&Command, _)| entry(command, sub);
@@ -50,7 +47,7 @@ fn command(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step
             Budget::of(node).collect(entries, |(_, docs)| docs.size_bytes()).map_or_else(|refused| refused, Reply::Map)
         }
         "GETKEYS" | "GETKEYSANDFLAGS" => keys_of(&arguments.after(2), sub != "GETKEYS"),
-        _ => Reply::error(format!("ERR unknown subcommand '{}'. Try COMMAND HELP.", arguments.text(1))),
+        _ => subcommands::unknown(arguments),
     };
     reply.into()
 }
@@ -121,10 +118,7 @@ fn entry(command: &Command, sub: Option<&Subcommand>) -> Reply {
 
 fn documentation(command: &Command, sub: Option<&Subcommand>) -> (Reply, Reply) {
     let pairs = [("summary", command.summary), ("since", "0.1.0"), ("group", command.group)];
-    let mut pairs: Vec<(Reply, Reply)> = pairs
-        .into_iter()
-        .map(|(key, value)| (Reply::copied(key.as_bytes()), Reply::copied(value.as_bytes())))
-        .collect();
+    let mut pairs = Vec::from(pairs.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))));
     if sub.is_none() && !command.subcommands.is_empty() {
         let children = command.subcommands.iter().map(|sub| documentation(command, Some(sub)));
         pairs.push((Reply::copied(b"subcommands"), Reply::Map(children.collect())));

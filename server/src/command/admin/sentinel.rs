@@ -69,12 +69,11 @@ fn describe<const N: usize>(
     role: &str,
     counts: [(&'static str, usize); N],
 ) -> Reply {
-    let (ip, port) = (address.ip().to_string(), address.port().to_string());
+    let ip = address.ip().to_string();
+    let port = address.port().to_string();
     let fields =
         [("name", name), ("ip", &ip), ("port", &port), ("runid", id), ("flags", role), ("role-reported", role)];
-    let fields = fields
-        .map(|(name, value)| (name, value.to_owned()))
-        .into_iter()
-        .chain(counts.map(|(name, count)| (name, count.to_string())));
+    let counts = counts.map(|(name, count)| (name, count.to_string()));
+    let fields = fields.map(|(name, value)| (name, value.to_owned())).into_iter().chain(counts);
     Reply::Map(fields.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect())
 }

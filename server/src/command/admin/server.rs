@@ -114,15 +114,12 @@ fn slowlog(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step
     let reply = match (arguments.keyword(1).as_str(), count) {
         ("GET", Some(count)) => Reply::Array(node.slow_log.latest(count)),
         ("GET", None) => Reply::error("ERR count should be greater than or equal to -1"),
-        ("LEN" | "RESET", _) if arguments.len() > 2 => {
-            Reply::wrong_number_of_arguments(&format!("slowlog|{}", arguments.text(1).to_ascii_lowercase()))
-        }
         ("LEN", _) => Reply::count(node.slow_log.len()),
         ("RESET", _) => {
             node.slow_log.clear();
             Reply::ok()
         }
-        _ => Reply::error(format!("ERR unknown subcommand '{}'. Try SLOWLOG HELP.", arguments.text(1))),
+        _ => subcommands::unknown(arguments),
     };
     reply.into()
 }
@@ -133,7 +130,7 @@ fn latency(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step
         "LATEST" | "HISTORY" => Reply::Array(Vec::new()),
         "RESET" => Reply::Integer(0),
         "DOCTOR" => Reply::Verbatim("No latency events are recorded; SLOWLOG GET lists slow commands.".to_owned()),
-        _ => Reply::error(format!("ERR unknown subcommand '{}'. Try LATENCY HELP.", arguments.text(1))),
+        _ => subcommands::unknown(arguments),
     };
     reply.into()
 }
@@ -144,22 +141,18 @@ fn histograms(arguments: &Arguments<'_>, node: &Node) -> Reply {
         |family: &str| arguments.len() == 2 || arguments.skip(2).any(|it| it.eq_ignore_ascii_case(family.as_bytes()));
     let integer = |number: u64| Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX));
     let all = node.latencies.histograms().into_iter().filter(|(family, ..)| is_wanted(family));
-    Reply::Map(
-        all.map(|(family, calls, buckets)| {
-            let buckets = buckets.into_iter().map(|(micros, count)| (integer(micros), integer(count))).collect();
-            let fields =
-                [(Reply::copied(b"calls"), integer(calls)), (Reply::copied(b"histogram_usec"), Reply::Map(buckets))];
-            (Reply::copied(family.as_bytes()), Reply::map(fields))
-        })
-        .collect(),
-    )
+    Reply::map(all.map(|(family, calls, buckets)| {
+        let buckets = Reply::map(buckets.into_iter().map(|(micros, count)| (integer(micros), integer(count))));
+        let fields = [(Reply::copied(b"calls"), integer(calls)), (Reply::copied(b"histogram_usec"), buckets)];
+        (Reply::copied(family.as_bytes()), Reply::map(fields))
+    }))
 }
 
 fn module(arguments: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
     match (arguments.keyword(1).as_str(), arguments.len()) {
         ("LIST", 2) => Reply::Array(Vec::new()).into(),
         ("LOAD" | "LOADEX" | "UNLOAD", _) => Reply::error("ERR this server has no modules").into(),
-        _ => Reply::error(format!("ERR unknown subcommand '{}'. Try MODULE HELP.", arguments.text(1))).into(),
+        _ => subcommands::unknown(arguments).into(),
     }
 }
 

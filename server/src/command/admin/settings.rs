@@ -46,27 +46,20 @@ pub(crate) fn durability(node: &Node) -> &'static str {
 }
 
 fn config(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    if arguments.is(1, "GET") && arguments.len() > 2 {
-        return config_get(arguments, node).into();
-    }
-    if arguments.is(1, "SET") && arguments.len() > 3 && arguments.len().is_multiple_of(2) {
-        return config_set(arguments, node).into();
-    }
-    if (arguments.is(1, "RESETSTAT") || arguments.is(1, "REWRITE")) && arguments.len() == 2 {
-        // `REWRITE` always fails: changed settings do not outlive the process.
-        return if arguments.is(1, "RESETSTAT") {
+    let reply = match arguments.keyword(1).as_str() {
+        "GET" => config_get(arguments, node),
+        "SET" if arguments.len().is_multiple_of(2) => config_set(arguments, node),
+        "SET" => subcommands::wrong_arity(arguments),
+        "RESETSTAT" => {
             node.stats.reset();
-            Reply::ok().into()
-        } else if node.options.config.is_some() {
-            Reply::error("ERR the server never rewrites its configuration file: edit it by hand").into()
-        } else {
-            Reply::error("ERR The server is running without a config file").into()
-        };
-    }
-    if arguments.is(1, "GET") || arguments.is(1, "SET") {
-        return Reply::wrong_number_of_arguments(&format!("config|{}", arguments.text(1).to_ascii_lowercase())).into();
-    }
-    Reply::error(format!("ERR unknown subcommand '{}'. Try CONFIG HELP.", arguments.text(1))).into()
+            Reply::ok()
+        }
+        // `REWRITE` always fails: changed settings do not outlive the process.
+        "REWRITE" if node.options.config.is_none() => Reply::error("ERR The server is running without a config file"),
+        "REWRITE" => Reply::error("ERR the server never rewrites its configuration file: edit it by hand"),
+        _ => subcommands::unknown(arguments),
+    };
+    reply.into()
 }
 
 fn config_get(arguments: &Arguments<'_>, node: &Node) -> Reply {
@@ -101,12 +94,8 @@ fn config_get(arguments: &Arguments<'_>, node: &Node) -> Reply {
     values.retain(|(name, _)| seen.insert(*name));
     let wanted =
         |name: &str| arguments.skip(2).any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()));
-    Reply::map(
-        values
-            .into_iter()
-            .filter(|(name, _)| wanted(name))
-            .map(|(name, value)| (Reply::copied(name.as_bytes()), Reply::bulk(value))),
-    )
+    values.retain(|(name, _)| wanted(name));
+    Reply::map(values.into_iter().map(|(name, value)| (Reply::copied(name.as_bytes()), Reply::bulk(value))))
 }
 
 /// Returns the absolute path of the data directory, or an empty string for an in-memory node.

@@ -14,20 +14,8 @@ use crate::request::session::{Choice, Session, TrackingMode};
 use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
-const SWITCH_BROADCAST: &str = "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then \
-    re-enabling it with a different mode.";
-const SWITCH_OPT: &str = "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and then \
-    re-enabling it with a different mode.";
-
 /// `TRACKING ON | OFF [REDIRECT id] [PREFIX p ..] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`
-pub(crate) fn tracking(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Reply {
-    match set(arguments, session, node) {
-        Ok(()) => Reply::ok(),
-        Err(refused) => refused,
-    }
-}
-
-fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Result<(), Reply> {
+pub(crate) fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Result<(), Reply> {
     // An HTTP client is gone before any invalidation could be sent, and its registration would never be removed.
     if node.clients.find(session.id).is_none() {
         return Err(Reply::error("ERR CLIENT TRACKING needs a connection of its own to receive invalidation messages"));
@@ -81,14 +69,7 @@ fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Re
         return Err(Reply::error("ERR PREFIX option requires BCAST mode to be enabled"));
     }
     if let Some(before) = &session.tracking {
-        let is_broadcast = |which| which == TrackingMode::Broadcast;
-        if is_broadcast(before.mode) != is_broadcast(mode) {
-            return Err(Reply::error(SWITCH_BROADCAST));
-        }
-        let is_other = |which| matches!(which, TrackingMode::OptIn | TrackingMode::OptOut) && before.mode != which;
-        if is_other(mode) && matches!(before.mode, TrackingMode::OptIn | TrackingMode::OptOut) {
-            return Err(Reply::error(SWITCH_OPT));
-        }
+        check_switch(before.mode, mode)?;
         check_overlap(&prefixes, &before.prefixes, "an existing")?;
     }
     for (at, prefix) in prefixes.iter().enumerate() {
@@ -107,6 +88,20 @@ fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Re
     session.client.track(Some(redirect));
     node.tracking.enter(&session.client, inbox, broadcast_prefixes, own);
     Ok(())
+}
+
+/// Refuses a change of mode that needs tracking to be turned off in between.
+fn check_switch(before: TrackingMode, after: TrackingMode) -> Result<(), Reply> {
+    let switched = match (before, after) {
+        _ if before == after => return Ok(()),
+        (TrackingMode::Broadcast, _) | (_, TrackingMode::Broadcast) => "BCAST mode on/off",
+        (TrackingMode::Read, _) | (_, TrackingMode::Read) => return Ok(()),
+        _ => "OPTIN/OPTOUT mode",
+    };
+    Err(Reply::error(format!(
+        "ERR You can't switch {switched} before disabling tracking for this client, and then re-enabling it with a \
+         different mode."
+    )))
 }
 
 /// Refuses overlapping prefixes, which would invalidate a key twice.
@@ -151,16 +146,14 @@ pub(crate) fn disable(session: &mut Session, node: &Node) {
 
 /// `CACHING YES | NO`
 pub(crate) fn caching(arguments: &Arguments<'_>, session: &mut Session) -> Reply {
-    let which = session.tracking.as_ref().map(|choice| choice.mode);
-    let Some(choice) =
-        session.tracking.as_mut().filter(|choice| matches!(choice.mode, TrackingMode::OptIn | TrackingMode::OptOut))
-    else {
+    let is_optional = |mode: TrackingMode| matches!(mode, TrackingMode::OptIn | TrackingMode::OptOut);
+    let Some(choice) = session.tracking.as_mut().filter(|choice| is_optional(choice.mode)) else {
         return Reply::error(
             "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
         );
     };
-    match (arguments.keyword(2).as_str(), which) {
-        ("YES", Some(TrackingMode::OptIn)) | ("NO", Some(TrackingMode::OptOut)) => {
+    match (arguments.keyword(2).as_str(), choice.mode) {
+        ("YES", TrackingMode::OptIn) | ("NO", TrackingMode::OptOut) => {
             choice.has_caching_flag = true;
             Reply::ok()
         }
@@ -253,11 +246,8 @@ fn read_keys_of_transaction(session: &Session) -> Vec<Vec<u8>> {
     let commands = session.transaction.iter().flat_map(|transaction| &transaction.commands);
     let read = commands.filter_map(|words| {
         let arguments = Arguments::kept(words);
-        let (command, arguments) = match crate::request::options::inner(&arguments) {
-            Some(inner) => (find(inner.get(0))?, inner),
-            None => (find(arguments.get(0))?, arguments),
-        };
-        Some(read_keys(command, &arguments))
+        let arguments = crate::request::options::inner(&arguments).unwrap_or(arguments);
+        Some(read_keys(find(arguments.get(0))?, &arguments))
     });
     read.flatten().collect()
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use replica::{Answer, Context, NodeId, Operation, Part, PartitionId, Request};
 use tokio::time::{Instant, sleep};
 
+use crate::command::data::blocking::parse_timeout_ms;
 use crate::command::requests::request;
 use crate::command::spec::{ANYWHERE, Command, IN_TURN, NO_KEYS, on_connection};
 use crate::node::Node;
@@ -49,11 +50,9 @@ struct WaitTarget {
 
 fn wait(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let Some(wanted) = parse_integer(arguments.get(1)) else { return Reply::not_an_integer().into() };
-    let Some(timeout_ms) = parse_integer(arguments.get(2)) else {
-        return Reply::error("ERR timeout is not an integer or out of range").into();
-    };
-    let Ok(timeout_ms) = u64::try_from(timeout_ms) else {
-        return Reply::error("ERR timeout is negative").into();
+    let timeout_ms = match parse_timeout_ms(arguments.get(2)) {
+        Ok(timeout_ms) => timeout_ms,
+        Err(refused) => return refused.into(),
     };
     let holders = usize::try_from(wanted).map_or(0, |others| others.saturating_add(1));
     let target = WaitTarget { operation: Operation::Explain, holders, timeout_ms };
@@ -94,7 +93,8 @@ impl WaitTarget {
         }
         let deadline = (self.timeout_ms > 0).then(|| Instant::now() + Duration::from_millis(self.timeout_ms));
         let poll = |(key, own): (Vec<u8>, Context)| (request(session, node, &key, self.operation.clone()), own);
-        let (polls, node): (Vec<(Request, Context)>, _) = (written.into_iter().map(poll).collect(), Arc::clone(node));
+        let polls: Vec<(Request, Context)> = written.into_iter().map(poll).collect();
+        let node = Arc::clone(node);
         let can_block = session.has_connection();
         let wanted = self.holders;
         Step::Wait(Box::pin(async move {
@@ -103,15 +103,14 @@ impl WaitTarget {
             loop {
                 // An owner that has not confirmed by the timeout is not counted.
                 let left_ms = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()).as_millis());
-                let in_flight: Vec<_> = polls
-                    .iter()
-                    .map(|(request, own)| {
-                        let default_ms = request.timeout_ms.map_or(node.config.timeout_ms.get(), u64::from);
-                        let limit_ms = left_ms.map_or(default_ms, |left_ms| default_ms.min(left_ms as u64)).max(1);
-                        let timeout_ms = u32::try_from(limit_ms).ok();
-                        (node.ask(Request { timeout_ms, ..request.clone() }), own)
-                    })
-                    .collect();
+                let in_flight = polls.iter().map(|(request, own)| {
+                    let default_ms = request.timeout_ms.map_or(node.config.timeout_ms.get(), u64::from);
+                    let limit_ms = left_ms.map_or(default_ms, |left_ms| default_ms.min(left_ms as u64)).max(1);
+                    let timeout_ms = u32::try_from(limit_ms).ok();
+                    (node.ask(Request { timeout_ms, ..request.clone() }), own)
+                });
+                // Send all polls before awaiting any.
+                let in_flight: Vec<_> = in_flight.collect();
                 let mut holders = usize::MAX;
                 for (answer, own) in in_flight {
                     holders = holders.min(holders_of(answer.await, own));

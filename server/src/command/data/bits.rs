@@ -3,24 +3,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use replica::{Answer, ByteString, CellId, CellKind, Keys, Operation, Read};
+use replica::{ByteString, CellId, CellKind, Keys, Operation, Read};
 
 use crate::acl::Access;
-use crate::command::data::strings::{clamp_range, range_of, replace};
+use crate::command::data::strings::{clamp_range, range_of, replace, with_value};
 use crate::command::limits::check_name;
-use crate::command::requests::{RequestOptions, call_at, read_kind, request};
+use crate::command::requests::{RequestOptions, found_in, request, try_ask};
 use crate::command::spec::access;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
-use crate::command::spec::{
-    Command, KeySpec, ONE_KEY, READ, READ_FAST, WRITE, WRITE_IN_TURN, on_connection, on_coordinator,
-};
+use crate::command::spec::{Command, KeySpec, ONE_KEY, READ, READ_FAST, WRITE, on_connection, on_coordinator, storing};
 use crate::keyspace::dump::Contents;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::call::Call;
-use crate::request::error::{Done, Refused, first_refusal};
+use crate::request::error::{Done, Refused};
 use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::request::values::{string, winner};
@@ -36,16 +33,14 @@ pub(crate) static COMMANDS: &[Command] = &[
     on_connection("GETBIT", 3, READ_FAST, ONE_KEY, GROUP, "Returns one bit.", getbit),
     on_connection("BITCOUNT", -2, READ, ONE_KEY, GROUP, "Returns the number of set bits.", bitcount),
     on_connection("BITPOS", -3, READ, ONE_KEY, GROUP, "Returns the offset of the first 1 or 0 bit.", bitpos),
-    on_connection(
+    storing(
         "BITOP",
         -4,
-        WRITE_IN_TURN,
         KeySpec::Fixed(2, -1, 1),
         GROUP,
         "Combines strings bit by bit and stores the result; not atomic.",
         bitop,
-    )
-    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
+    ),
     on_coordinator("BITFIELD", -2, WRITE, ONE_KEY, GROUP, "Reads and writes integers at bit offsets.", bitfield)
         .with(Flags::READS_STRING)
         .access(KeyAccess::ByArguments(access::of_bitfield))
@@ -99,17 +94,6 @@ fn setbit(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     Ok(Reply::Integer(before.into()))
 }
 
-/// Reads the value.
-fn with_value(
-    arguments: &Arguments<'_>,
-    session: &Session,
-    node: &Arc<Node>,
-    reply: impl FnOnce(Option<Vec<u8>>) -> Reply + Send + 'static,
-) -> Step {
-    let read = Read::Cells(vec![CellId::value()]);
-    read_kind(session, node, arguments.get(1), read, CellKind::Value, |found| reply(winner(&found, &CellId::value())))
-}
-
 fn getbit(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     match offset(arguments, 2, max_bits(node).max(REDIS_MAX_BITS)) {
         Ok(at) => with_value(arguments, session, node, move |value| {
@@ -128,14 +112,16 @@ struct Span {
 }
 
 impl Span {
-    /// `start end [BYTE | BIT]`, from this argument on.
+    /// `[start [end [BYTE | BIT]]]`, from this argument on.
     fn parse(arguments: &Arguments<'_>, at: usize) -> Result<Self, Refused> {
         let in_bits = match (arguments.len() - at, arguments.keyword(at + 2).as_str()) {
-            (2, _) | (3, "BYTE") => false,
+            (0..=2, _) | (3, "BYTE") => false,
             (3, "BIT") => true,
             _ => return Err(Reply::syntax_error().into()),
         };
-        Ok(Self { from: arguments.integer(at)?, to: arguments.integer(at + 1)?, in_bits })
+        let integer_or =
+            |at: usize, default: i64| if at < arguments.len() { arguments.integer(at) } else { Ok(default) };
+        Ok(Self { from: integer_or(at, 0)?, to: integer_or(at + 1, -1)?, in_bits })
     }
 
     /// Converts the range into bit offsets, limited to the value by `clamp`.
@@ -149,12 +135,7 @@ impl Span {
 }
 
 fn bitcount(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let span = match arguments.len() {
-        2 => Ok(Span { from: 0, to: -1, in_bits: false }),
-        3 => arguments.integer(2).map(|from| Span { from, to: -1, in_bits: false }),
-        _ => Span::parse(arguments, 2),
-    };
-    match span {
+    match Span::parse(arguments, 2) {
         Ok(span) => with_value(arguments, session, node, move |value| {
             let value = value.unwrap_or_default();
             let bits = span.bits(&value, range_of);
@@ -179,12 +160,7 @@ fn bitpos(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
         None => return Reply::not_an_integer().into(),
     };
     let has_end = arguments.len() > 4;
-    let span = match arguments.len() {
-        3 => Ok(Span { from: 0, to: -1, in_bits: false }),
-        4 => arguments.integer(3).map(|from| Span { from, to: -1, in_bits: false }),
-        _ => Span::parse(arguments, 3),
-    };
-    match span {
+    match Span::parse(arguments, 3) {
         Ok(span) => with_value(arguments, session, node, move |value| {
             let Some(value) = value else { return Reply::Integer(if wanted { -1 } else { 0 }) };
             let bits = span.bits(&value, clamp_range);
@@ -234,39 +210,24 @@ fn bitop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
     let (requests, counts): (_, Vec<bool>) = distinct.into_iter().map(|(key, counts)| (read(key), counts)).unzip();
     let to = arguments.get(2).to_vec();
     let options = RequestOptions::of(session);
-    Step::Ask(
-        requests,
-        Box::new(move |answers, node| {
-            if let Some(refused) = first_refusal(&answers, node) {
-                return refused.into();
-            }
-            let mut values = Vec::new();
-            for answer in &answers {
-                let Answer::Found(found) = answer else { continue };
-                if found.kind.is_some_and(|kind| kind != CellKind::Value) {
-                    return Reply::wrong_type().into();
-                }
-                values.push(winner(found, &CellId::value()).unwrap_or_default());
-            }
-            let len = values.iter().map(Vec::len).max().unwrap_or(0);
-            let values: Vec<&Vec<u8>> =
-                values.iter().zip(counts).filter_map(|(it, counts)| counts.then_some(it)).collect();
-            let at = |value: &Vec<u8>, index: usize| value.get(index).copied().unwrap_or(0);
-            let result = (0..len).map(|index| {
-                let mut bytes = values.iter().map(|value| at(value, index));
-                let first = bytes.next().unwrap_or(0);
-                if operation == "NOT" { fold(0, first) } else { bytes.fold(first, fold) }
-            });
-            let result: Vec<u8> = result.collect();
-            // An empty result removes the key.
-            let contents = if len == 0 { Contents::Set(Vec::new()) } else { Contents::String(ByteString(result)) };
-            let put = Call::store("set", &to, contents);
-            call_at(&to, &put, &options, node).map_reply(move |reply| match reply {
-                Reply::Integer(_) => Reply::count(len),
-                refused => refused,
-            })
-        }),
-    )
+    try_ask(requests, move |answers, node| {
+        if found_in(&answers).any(|found| found.kind.is_some_and(|kind| kind != CellKind::Value)) {
+            return Reply::wrong_type().into();
+        }
+        let values = found_in(&answers).map(|found| winner(found, &CellId::value()).unwrap_or_default());
+        let values: Vec<Vec<u8>> = values.collect();
+        let len = values.iter().map(Vec::len).max().unwrap_or(0);
+        let values: Vec<&Vec<u8>> = values.iter().zip(counts).filter_map(|(it, counts)| counts.then_some(it)).collect();
+        let result = (0..len).map(|index| {
+            let mut bytes = values.iter().map(|value| value.get(index).copied().unwrap_or(0));
+            let first = bytes.next().unwrap_or(0);
+            if operation == "NOT" { fold(0, first) } else { bytes.fold(first, fold) }
+        });
+        let result: Vec<u8> = result.collect();
+        // An empty result removes the key.
+        let contents = if len == 0 { Contents::Set(Vec::new()) } else { Contents::String(ByteString(result)) };
+        options.store(&to, "set", contents, len, node)
+    })
 }
 
 /// The handling of an integer that does not fit its width.
@@ -300,12 +261,10 @@ impl Field {
         let mut at = 2;
         while at < arguments.len() {
             let word = arguments.keyword(at);
-            let arity = if word == "OVERFLOW" {
-                1
-            } else if word == "GET" {
-                2
-            } else {
-                3
+            let arity = match word.as_str() {
+                "OVERFLOW" => 1,
+                "GET" => 2,
+                _ => 3,
             };
             if at + arity >= arguments.len() {
                 return Err(Reply::syntax_error().into());
@@ -376,6 +335,7 @@ impl Field {
     }
 
     fn range(self) -> (i128, i128) {
+        debug_assert!((1..=64).contains(&self.width), "a field has 1 to 64 bits");
         let values = 1_i128 << self.width;
         if self.signed { (-(values / 2), values / 2 - 1) } else { (0, values - 1) }
     }

@@ -9,22 +9,23 @@ use std::time::Duration;
 use replica::{Answer, ByteString, CellKind, Namespace, Operation, Read, Request};
 use tokio::time::{Instant, timeout_at};
 
+use crate::clients::blocked::Waiting;
 use crate::command::limits::check_name;
-use crate::command::requests::{Conditional, call, request, send_conditional, with_cross_slot};
-use crate::command::spec::{COUNTED, COUNTED_LATER};
+use crate::command::requests::{Conditional, ask, call, request, send_conditional, with_cross_slot};
+use crate::command::spec::COUNTED;
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::call::{self, Call};
 use crate::request::error::{Refused, refusal};
 use crate::request::session::{LastWrite, Session};
 use crate::request::session_clock::Seen;
-use crate::request::step::Step;
-use crate::resp::Reply;
+use crate::request::step::{Finish, Step};
+use crate::resp::{Reply, parse_integer};
 
 /// The polling interval of a blocked command.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The polling interval if this node owns all the keys, and so sees their changes.
-pub(crate) const OWNER_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const OWNER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A non-blocking pop or move on one key.
 struct Attempt {
@@ -43,6 +44,20 @@ struct Attempt {
 }
 
 impl Attempt {
+    /// Builds an attempt that pops one element of `key` with this command.
+    fn new(command: &[&[u8]], key: &[u8], session: &Session, node: &Node) -> Self {
+        let call = Call::Command(command.iter().copied().map(ByteString::from).collect());
+        Self {
+            request: request(session, node, key, Operation::Write(call.to_write())),
+            probe: request(session, node, key, Operation::Read(Read::Summary)),
+            reply_key: None,
+            kind: if matches!(command[0], [b'Z' | b'z', ..]) { CellKind::Score } else { CellKind::Item },
+            can_pop_many: false,
+            is_move: false,
+            last_write: session.last_write.clone(),
+        }
+    }
+
     /// Returns the attempt's reply, or `None` if there was nothing to pop.
     fn reply_to(&self, answer: &Answer, node: &Node) -> Option<Reply> {
         let reply = match answer {
@@ -83,124 +98,102 @@ impl Attempt {
 pub(crate) fn block_on_pop(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, command: &str) -> Step {
     let last = arguments.len() - 1;
     let keys: Vec<&[u8]> = (1..last).map(|at| arguments.get(at)).collect();
-    let attempt = |key: &&[u8]| Attempt {
-        request: call_for(&[command.as_bytes(), key], key, session, node),
-        probe: probe_request(key, session, node),
+    let attempt = |key: &[u8]| Attempt {
         reply_key: Some(key.to_vec()),
-        kind: popped_kind(command.as_bytes()),
-        can_pop_many: false,
-        is_move: false,
-        last_write: session.last_write.clone(),
+        ..Attempt::new(&[command.as_bytes(), key], key, session, node)
     };
-    let attempts = keys.iter().map(attempt).collect();
-    begin(attempts, arguments.get(last), &keys, session, node)
+    begin(keys.iter().copied().map(attempt).collect(), arguments.get(last), &keys, session, node)
 }
 
-/// Validates a command's arguments before it blocks.
-type Check = fn(&Arguments<'_>) -> Result<(), Refused>;
+/// The keywords for the first and the last end of a collection, such as `LEFT` and `RIGHT`.
+pub(crate) type Ends = [&'static str; 2];
+
+/// The arguments of `LMPOP` and `ZMPOP`.
+pub(crate) struct MultiPop<'a> {
+    pub(crate) sources: Vec<&'a [u8]>,
+    /// Whether it pops from the last end.
+    pub(crate) is_last: bool,
+    pub(crate) count: u64,
+}
+
+impl<'a> MultiPop<'a> {
+    /// Parses `numkeys key .. end [COUNT n]`.
+    pub(crate) fn parse(arguments: &Arguments<'a>, ends: Ends) -> Result<Self, Refused> {
+        arguments.non_negative(1, "ERR numkeys should be greater than 0")?;
+        let sources = COUNTED.of(arguments)?;
+        let at = 2 + sources.len();
+        let end = ends.iter().position(|end| arguments.is(at, end)).ok_or_else(Reply::syntax_error)?;
+        let bad_count = "ERR count should be greater than 0";
+        let count = match arguments.len() - at {
+            1 => 1,
+            3 if arguments.is(at + 1, "COUNT") => arguments.non_negative(at + 2, bad_count)?,
+            _ => return Err(Reply::syntax_error().into()),
+        };
+        if count == 0 {
+            return Err(Reply::error(bad_count).into());
+        }
+        Ok(Self { sources, is_last: end == 1, count })
+    }
+}
 
 /// `LMPOP` and `ZMPOP`: pops from the first non-empty key.
-pub(crate) fn multi_pop(check: Check, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
-    if let Err(refused) = check(arguments) {
-        return refused.into_step(node);
-    }
-    let keys = match COUNTED.of(arguments) {
-        Ok(keys) if node.slots.are_together(keys.iter().copied()) => return call(arguments, session, node),
-        Ok(keys) => keys,
-        Err(refused) => return refused.into(),
+pub(crate) fn multi_pop(ends: Ends, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
+    let keys = match MultiPop::parse(arguments, ends) {
+        Ok(pop) if node.slots.are_together(pop.sources.iter().copied()) => return call(arguments, session, node),
+        Ok(pop) => pop.sources,
+        Err(refused) => return refused.into_step(node),
     };
     if let Some(refused) = keys.iter().find_map(|key| check_name(node, key).err()) {
         return refused.into();
     }
     let command: Vec<&[u8]> = arguments.skip(0).collect();
-    match attempts_per_key(&command, &keys, session, node) {
-        Ok(attempts) => try_next((0..attempts.len()).rev().collect(), attempts, node, |_, _| Reply::NullArray.into()),
-        Err(refused) => refused.into(),
-    }
+    let attempts = attempts_per_key(&command, &keys, session, node);
+    try_next((0..attempts.len()).rev().collect(), attempts, node, |_, _| Reply::NullArray.into())
 }
 
-/// `BLMPOP` and `BZMPOP`: pops from the first non-empty key, or blocks.
+/// `BLMPOP` and `BZMPOP`: runs the command `name` on the first non-empty key, or blocks.
 pub(crate) fn block_on_multi_pop(
-    (name, check): (&[u8], Check),
+    name: &str,
+    ends: Ends,
     arguments: &Arguments<'_>,
     session: &Session,
     node: &Arc<Node>,
 ) -> Step {
-    let command: Vec<&[u8]> = std::iter::once(name).chain(arguments.skip(2)).collect();
+    let command: Vec<&[u8]> = std::iter::once(name.as_bytes()).chain(arguments.skip(2)).collect();
     let words: Vec<ByteString> = command.iter().copied().map(ByteString::from).collect();
-    if let Err(refused) = check(&Arguments::kept(&words)) {
-        return refused.into_step(node);
-    }
-    match COUNTED_LATER.of(arguments) {
-        // Try each key separately, even within a slot: one key of the wrong type must not hide the others.
-        Ok(keys) => match attempts_per_key(&command, &keys, session, node) {
-            Ok(attempts) => begin(attempts, arguments.get(1), &keys, session, node),
-            Err(refused) => refused.into(),
-        },
-        Err(refused) => refused.into(),
-    }
+    let keys = match MultiPop::parse(&Arguments::kept(&words), ends) {
+        Ok(pop) => pop.sources,
+        Err(refused) => return refused.into_step(node),
+    };
+    // Try each key separately, even within a slot: one key of the wrong type must not hide the others.
+    begin(attempts_per_key(&command, &keys, session, node), arguments.get(1), &keys, session, node)
 }
 
-/// Splits `name numkeys key .. rest` into one command for each key.
-fn attempts_per_key(command: &[&[u8]], keys: &[&[u8]], session: &Session, node: &Node) -> Result<Vec<Attempt>, Reply> {
-    let rest = command.get(2 + keys.len()..).filter(|rest| !rest.is_empty()).ok_or_else(Reply::syntax_error)?;
+/// Splits `name numkeys key .. end [COUNT n]` into one command for each key.
+fn attempts_per_key(command: &[&[u8]], keys: &[&[u8]], session: &Session, node: &Node) -> Vec<Attempt> {
+    let rest = &command[2 + keys.len()..];
+    debug_assert!(!rest.is_empty(), "a parsed command names an end");
     let attempt = |key: &&[u8]| Attempt {
-        request: call_for(&[&[command[0], b"1", key], rest].concat(), key, session, node),
-        probe: probe_request(key, session, node),
-        reply_key: None,
-        kind: popped_kind(command[0]),
         can_pop_many: rest.len() > 1,
-        is_move: false,
-        last_write: session.last_write.clone(),
+        ..Attempt::new(&[&[command[0], b"1", key], rest].concat(), key, session, node)
     };
-    Ok(keys.iter().map(attempt).collect())
+    keys.iter().map(attempt).collect()
 }
 
-/// `BLMOVE` and `BRPOPLPUSH`: moves an element of `source` to another key.
-pub(crate) fn block_on_move(
-    command: &[&[u8]],
-    timeout: &[u8],
-    source: &[u8],
-    session: &Session,
-    node: &Arc<Node>,
-) -> Step {
-    let words: Vec<ByteString> = command.iter().copied().map(ByteString::from).collect();
-    let inner = Arguments::kept(&words);
-    let Some(spec) = crate::command::spec::registry::find(inner.get(0)) else { return Reply::syntax_error().into() };
-    let keys = spec.keys.of(&inner).unwrap_or_default();
-    let plain = call_for(command, source, session, node);
-    let request = match node.slots.are_together(keys.iter().copied()) {
-        true => plain,
-        false if node.spans_slots() => with_cross_slot(plain, &keys, true, node),
+/// `BLMOVE` and `BRPOPLPUSH`: runs `name source destination ..`, or blocks while the source is empty.
+pub(crate) fn block_on_move(command: &[&[u8]], timeout: &[u8], session: &Session, node: &Arc<Node>) -> Step {
+    let keys = &command[1..3];
+    let mut attempt = Attempt { is_move: true, ..Attempt::new(command, keys[0], session, node) };
+    match node.slots.are_together(keys.iter().copied()) {
+        true => {}
+        false if node.spans_slots() => attempt.request = with_cross_slot(attempt.request, keys, true, node),
         false => return Reply::cross_slot().into(),
-    };
-    let attempts = vec![Attempt {
-        request,
-        probe: probe_request(source, session, node),
-        reply_key: None,
-        kind: CellKind::Item,
-        can_pop_many: false,
-        is_move: true,
-        last_write: session.last_write.clone(),
-    }];
-    begin(attempts, timeout, &[source], session, node)
-}
-
-/// Returns the kind of cell that the named command pops.
-fn popped_kind(name: &[u8]) -> CellKind {
-    if matches!(name.first(), Some(b'Z' | b'z')) { CellKind::Score } else { CellKind::Item }
-}
-
-fn call_for(command: &[&[u8]], key: &[u8], session: &Session, node: &Node) -> Request {
-    let call = Call::Command(command.iter().copied().map(ByteString::from).collect());
-    request(session, node, key, Operation::Write(call.to_write()))
-}
-
-fn probe_request(key: &[u8], session: &Session, node: &Node) -> Request {
-    request(session, node, key, Operation::Read(Read::Summary))
+    }
+    begin(vec![attempt], timeout, &keys[..1], session, node)
 }
 
 fn begin(attempts: Vec<Attempt>, timeout: &[u8], keys: &[&[u8]], session: &Session, node: &Arc<Node>) -> Step {
+    debug_assert_eq!(attempts.len(), keys.len(), "each key has one attempt");
     let seconds = match parse_float(timeout) {
         Some(seconds) if seconds < 0.0 => return Reply::error("ERR timeout is negative").into(),
         Some(seconds) if seconds < 1e9 => seconds,
@@ -226,18 +219,15 @@ fn begin(attempts: Vec<Attempt>, timeout: &[u8], keys: &[&[u8]], session: &Sessi
         false if attempts.iter().any(|attempt| attempt.is_move) => Reply::Null.into(),
         false => Reply::NullArray.into(),
     };
-    Step::Ask(
-        probes,
-        Box::new(move |found, node| {
-            let is_promising = |index: &usize| {
-                let attempt @ Attempt { probe, kind, .. } = &attempts[*index];
-                let has_turn = |elements| !can_block || node.waiting_clients.leave_one(&probe.key, *kind, elements);
-                attempt.is_promising(&found[*index], has_turn)
-            };
-            let promising = (0..found.len()).rev().filter(is_promising).collect();
-            try_next(promising, attempts, node, wait_or_nil)
-        }),
-    )
+    ask(probes, move |found, node| {
+        let is_promising = |index: &usize| {
+            let attempt @ Attempt { probe, kind, .. } = &attempts[*index];
+            let has_turn = |elements| !can_block || node.waiting_clients.leave_one(&probe.key, *kind, elements);
+            attempt.is_promising(&found[*index], has_turn)
+        };
+        let promising = (0..found.len()).rev().filter(is_promising).collect();
+        try_next(promising, attempts, node, wait_or_nil)
+    })
 }
 
 /// Makes the attempts at these indexes in turn, last index first, without blocking.
@@ -248,21 +238,16 @@ fn try_next(
     otherwise: impl FnOnce(Vec<Attempt>, &Arc<Node>) -> Step + 'static,
 ) -> Step {
     let Some(index) = promising.pop() else {
-        return Step::Ask(Vec::new(), Box::new(move |_, node| otherwise(attempts, node)));
+        return ask(Vec::new(), move |_, node| otherwise(attempts, node));
     };
     let tried = &attempts[index];
     let keys = vec![tried.probe.key.clone()];
     let conditional = Conditional { request: tried.request.clone(), keys, read_quorum: None };
-    send_conditional(
-        vec![conditional],
-        node,
-        Box::new(move |answers, node| {
-            match answers.first().and_then(|answer| attempts[index].reply_to(answer, node)) {
-                Some(reply) => reply.into(),
-                None => try_next(promising, attempts, node, otherwise),
-            }
-        }),
-    )
+    let finish: Finish = Box::new(move |answers, node| {
+        let reply = answers.first().and_then(|answer| attempts[index].reply_to(answer, node));
+        reply.map_or_else(|| try_next(promising, attempts, node, otherwise), Step::Reply)
+    });
+    send_conditional(vec![conditional], node, finish)
 }
 
 async fn wait(
@@ -273,7 +258,6 @@ async fn wait(
     seen: Option<&Seen>,
 ) -> Reply {
     let waiting = node.waiting_clients.enter(keys, client, attempts.first().map(|attempt| attempt.kind));
-    let has_timed_out = || deadline.is_some_and(|deadline| Instant::now() >= deadline);
     loop {
         let probes: Vec<_> = attempts.iter().map(|attempt| Seen::ask(seen, node, attempt.probe.clone())).collect();
         let mut found = Vec::with_capacity(probes.len());
@@ -292,21 +276,38 @@ async fn wait(
                 None => {}
             }
         }
-        if let Some(reply) = waiting.is_let_go(Reply::NullArray) {
+        if let Some(reply) = pause(&waiting, deadline, poll_interval(keys, node), Reply::NullArray).await {
             return reply;
         }
-        if has_timed_out() {
-            return Reply::NullArray;
-        }
-        let next_poll_at = Instant::now() + if owns_all(keys, node) { OWNER_POLL_INTERVAL } else { POLL_INTERVAL };
-        let until = deadline.map_or(next_poll_at, |deadline| deadline.min(next_poll_at));
-        // The loop tries once more, even after the timeout.
-        let _ = timeout_at(until, waiting.changed()).await;
     }
 }
 
-/// Returns whether this node owns the keys with these stored names, and so sees every change to them.
-pub(crate) fn owns_all(keys: &[Vec<u8>], node: &Node) -> bool {
+/// Waits until a key changes, `interval` has passed or the deadline has come, so that the caller tries once more even
+/// then. Returns the reply instead if the client was unblocked or has timed out: `nil`, or an error.
+pub(crate) async fn pause(
+    client: &Waiting<'_>,
+    deadline: Option<Instant>,
+    interval: Duration,
+    nil: Reply,
+) -> Option<Reply> {
+    let has_timed_out = deadline.is_some_and(|deadline| Instant::now() >= deadline);
+    let reply = client.is_let_go(nil.clone()).or(has_timed_out.then_some(nil));
+    if reply.is_none() {
+        let poll_at = Instant::now() + interval;
+        let _ = timeout_at(deadline.map_or(poll_at, |deadline| deadline.min(poll_at)), client.changed()).await;
+    }
+    reply
+}
+
+/// Returns the polling interval for the keys with these stored names.
+pub(crate) fn poll_interval(keys: &[Vec<u8>], node: &Node) -> Duration {
     let view = node.view();
-    keys.iter().all(|key| view.replicas(node.slots.partition_of(Namespace::split(key).1)).serving.contains(&node.id))
+    let owns = |key: &[u8]| view.replicas(node.slots.partition_of(key)).serving.contains(&node.id);
+    if keys.iter().all(|key| owns(Namespace::split(key).1)) { OWNER_POLL_INTERVAL } else { POLL_INTERVAL }
+}
+
+/// Parses a timeout in milliseconds.
+pub(crate) fn parse_timeout_ms(text: &[u8]) -> Result<u64, Reply> {
+    let ms = parse_integer(text).ok_or_else(|| Reply::error("ERR timeout is not an integer or out of range"))?;
+    u64::try_from(ms).map_err(|_| Reply::error("ERR timeout is negative"))
 }

@@ -14,8 +14,8 @@ use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::subcommands;
 use crate::command::spec::{
-    Command, ONE_KEY, READ, REMOVE_FAST, REMOVE_IN_TURN, SECOND, TWO_KEYS, WRITE, WRITE_IN_TURN, on_connection,
-    on_coordinator,
+    Command, ONE_KEY, OnConnection, READ, REMOVE_FAST, REMOVE_IN_TURN, SECOND, TWO_KEYS, WRITE, WRITE_IN_TURN,
+    on_connection, on_coordinator,
 };
 use crate::keyspace::dump::Dump;
 use crate::keyspace::rdb;
@@ -32,24 +32,19 @@ use crate::resp::Reply;
 
 const GROUP: &str = "generic";
 
-pub(crate) static COMMANDS: &[Command] = &[
-    on_connection(
-        "RENAME",
-        3,
-        REMOVE_IN_TURN,
-        TWO_KEYS,
-        GROUP,
-        "Renames a key; in a cluster, atomic within a slot.",
-        rename,
-    )
-    .and_on_coordinator(rename_on_coordinator)
-    .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
-    .notifies(Events::Custom(events::rename)),
-    on_connection("RENAMENX", 3, REMOVE_IN_TURN, TWO_KEYS, GROUP, "Renames a key if the new name is free.", renamenx)
-        .and_on_coordinator(renamenx_on_coordinator)
+/// Builds the row of a command that renames a key.
+const fn renaming(name: &'static str, summary: &'static str, run: OnConnection) -> Command {
+    on_connection(name, 3, REMOVE_IN_TURN, TWO_KEYS, GROUP, summary, run)
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
-        .categories(&["keyspace", "write", "fast"])
-        .notifies(Events::Custom(events::rename)),
+        .notifies(Events::Custom(events::rename))
+}
+
+pub(crate) static COMMANDS: &[Command] = &[
+    renaming("RENAME", "Renames a key; in a cluster, atomic within a slot.", rename)
+        .and_on_coordinator(rename_on_coordinator),
+    renaming("RENAMENX", "Renames a key if the new name is free.", renamenx)
+        .and_on_coordinator(renamenx_on_coordinator)
+        .categories(&["keyspace", "write", "fast"]),
     on_connection(
         "COPY",
         -3,
@@ -121,20 +116,9 @@ const RENAME: Transfer = Transfer {
     done_reply: Reply::ok,
     missing_reply: no_such_key,
 };
-const RENAMENX: Transfer = Transfer {
-    conditions: Conditions { absent_only: true },
-    database: None,
-    is_move: true,
-    done_reply: || Reply::Integer(1),
-    missing_reply: no_such_key,
-};
-const COPY: Transfer = Transfer {
-    conditions: Conditions { absent_only: true },
-    database: None,
-    is_move: false,
-    done_reply: || Reply::Integer(1),
-    missing_reply: || Reply::Integer(0),
-};
+const RENAMENX: Transfer =
+    Transfer { conditions: Conditions { absent_only: true }, done_reply: || Reply::Integer(1), ..RENAME };
+const COPY: Transfer = Transfer { is_move: false, missing_reply: || Reply::Integer(0), ..RENAMENX };
 
 fn rename(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     transfer(arguments, session, node, RENAME)
@@ -230,31 +214,7 @@ impl Transfer {
         let removed = found.cells.into_iter().filter(|_| self.is_move).map(|(id, cell)| (id, Observed::of(&cell)));
         Some((put.to_write(), Call::ForgetAs("rename_from".to_owned(), from.into(), removed.collect()).to_write()))
     }
-}
 
-fn rename_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    RENAME.execute((arguments.get(1), arguments.get(2)), None, keys, node)
-}
-
-fn renamenx_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    RENAMENX.execute((arguments.get(1), arguments.get(2)), None, keys, node)
-}
-
-fn copy_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let copy = copy_of(arguments, keys.namespace().unwrap_or_default(), node)?;
-    copy.execute((arguments.get(1), arguments.get(2)), Some("copy_to"), keys, node)
-}
-
-fn move_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let key = arguments.get(1);
-    let database = Some(arguments.database(2, node)?);
-    if database == keys.namespace() {
-        return Err(same_key().into());
-    }
-    Transfer { database, is_move: true, ..COPY }.execute((key, key), Some("move_to"), keys, node)
-}
-
-impl Transfer {
     /// Executes it on the coordinator. Given the event of the destination, it records all events.
     fn execute(
         self,
@@ -285,6 +245,28 @@ impl Transfer {
         }
         Ok((self.done_reply)())
     }
+}
+
+fn rename_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    RENAME.execute((arguments.get(1), arguments.get(2)), None, keys, node)
+}
+
+fn renamenx_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    RENAMENX.execute((arguments.get(1), arguments.get(2)), None, keys, node)
+}
+
+fn copy_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let copy = copy_of(arguments, keys.namespace().unwrap_or_default(), node)?;
+    copy.execute((arguments.get(1), arguments.get(2)), Some("copy_to"), keys, node)
+}
+
+fn move_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let key = arguments.get(1);
+    let database = Some(arguments.database(2, node)?);
+    if database == keys.namespace() {
+        return Err(same_key().into());
+    }
+    Transfer { database, is_move: true, ..COPY }.execute((key, key), Some("move_to"), keys, node)
 }
 
 fn dump(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -328,31 +310,26 @@ fn restore(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
 
 fn object(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let sub = arguments.keyword(1);
-    match (sub.as_str(), arguments.len()) {
-        ("ENCODING" | "REFCOUNT" | "IDLETIME" | "FREQ", 3) => {
-            let policy = node.config.eviction();
-            let used = node.idle_or_frequency(arguments.get(2)).min(node.started.elapsed().as_millis() as u64 + 255);
-            read(session, node, arguments.get(2), Read::All, move |found| {
-                let Some(dump) = Dump::of(&found) else { return Reply::Null };
-                match sub.as_str() {
-                    "ENCODING" => Reply::copied(dump.contents.encoding().as_bytes()),
-                    "REFCOUNT" => Reply::Integer(1),
-                    "IDLETIME" if policy.is_lfu() => Reply::error(
-                        "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
-                    ),
-                    "IDLETIME" => Reply::Integer((used / 1_000) as i64),
-                    _ if policy.is_lfu() => Reply::Integer(used as i64),
-                    _ => Reply::error(
-                        "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
-                    ),
-                }
-            })
-        }
-        ("ENCODING" | "REFCOUNT" | "IDLETIME" | "FREQ", _) => {
-            Reply::wrong_number_of_arguments(&format!("object|{}", sub.to_ascii_lowercase())).into()
-        }
-        _ => Reply::error(format!("ERR unknown subcommand '{}'. Try OBJECT HELP.", arguments.text(1))).into(),
+    if !matches!(sub.as_str(), "ENCODING" | "REFCOUNT" | "IDLETIME" | "FREQ") {
+        return subcommands::unknown(arguments).into();
     }
+    let policy = node.config.eviction();
+    let used = node.idle_or_frequency(arguments.get(2)).min(node.started.elapsed().as_millis() as u64 + 255);
+    read(session, node, arguments.get(2), Read::All, move |found| {
+        let Some(dump) = Dump::of(&found) else { return Reply::Null };
+        match sub.as_str() {
+            "ENCODING" => Reply::copied(dump.contents.encoding().as_bytes()),
+            "REFCOUNT" => Reply::Integer(1),
+            "IDLETIME" if policy.is_lfu() => Reply::error(
+                "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
+            ),
+            "IDLETIME" => Reply::Integer((used / 1_000) as i64),
+            _ if policy.is_lfu() => Reply::Integer(used as i64),
+            _ => Reply::error(
+                "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
+            ),
+        }
+    })
 }
 
 fn memory(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -378,8 +355,8 @@ fn memory(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
                 }
             })
         }
-        _ if is_usage => Reply::wrong_number_of_arguments("memory|usage").into(),
-        _ => Reply::error(format!("ERR unknown subcommand '{}'. Try MEMORY HELP.", arguments.text(1))).into(),
+        _ if is_usage => subcommands::wrong_arity(arguments).into(),
+        _ => subcommands::unknown(arguments).into(),
     }
 }
 

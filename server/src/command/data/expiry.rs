@@ -8,7 +8,9 @@ use crate::command::requests::read;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
-use crate::command::spec::{Command, ONE_KEY, READ_FAST, REMOVE_FAST, on_connection, on_coordinator};
+use crate::command::spec::{
+    Command, ONE_KEY, OnConnection, OnCoordinator, READ_FAST, REMOVE_FAST, on_connection, on_coordinator,
+};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
@@ -19,45 +21,30 @@ use crate::resp::Reply;
 
 const GROUP: &str = "generic";
 
+/// Builds the row of a command that sets a key's TTL.
+const fn setting(name: &'static str, summary: &'static str, run: OnCoordinator) -> Command {
+    on_coordinator(name, -3, REMOVE_FAST, ONE_KEY, GROUP, summary, run)
+        .with(Flags::SETS_TTL)
+        .notifies(Events::Custom(events::expire))
+}
+
+/// Builds the row of a command that reads a key's TTL.
+const fn reading(name: &'static str, summary: &'static str, run: OnConnection) -> Command {
+    on_connection(name, 2, READ_FAST, ONE_KEY, GROUP, summary, run).with(Flags::NO_TOUCH)
+}
+
 pub(crate) static COMMANDS: &[Command] = &[
-    on_coordinator("EXPIRE", -3, REMOVE_FAST, ONE_KEY, GROUP, "Sets a key's TTL in seconds.", expire)
-        .with(Flags::SETS_TTL)
-        .notifies(Events::Custom(events::expire)),
-    on_coordinator("PEXPIRE", -3, REMOVE_FAST, ONE_KEY, GROUP, "Sets a key's TTL in milliseconds.", pexpire)
-        .with(Flags::SETS_TTL)
-        .notifies(Events::Custom(events::expire)),
-    on_coordinator("EXPIREAT", -3, REMOVE_FAST, ONE_KEY, GROUP, "Expires a key at a Unix time in seconds.", expireat)
-        .with(Flags::SETS_TTL)
-        .notifies(Events::Custom(events::expire)),
-    on_coordinator(
-        "PEXPIREAT",
-        -3,
-        REMOVE_FAST,
-        ONE_KEY,
-        GROUP,
-        "Expires a key at a Unix time in milliseconds.",
-        pexpireat,
-    )
-    .with(Flags::SETS_TTL)
-    .notifies(Events::Custom(events::expire)),
+    setting("EXPIRE", "Sets a key's TTL in seconds.", expire),
+    setting("PEXPIRE", "Sets a key's TTL in milliseconds.", pexpire),
+    setting("EXPIREAT", "Expires a key at a Unix time in seconds.", expireat),
+    setting("PEXPIREAT", "Expires a key at a Unix time in milliseconds.", pexpireat),
     on_coordinator("PERSIST", 2, REMOVE_FAST, ONE_KEY, GROUP, "Removes a key's TTL.", persist)
         .with(Flags::IDEMPOTENT)
         .notifies(Events::IfPositive("persist")),
-    on_connection("TTL", 2, READ_FAST, ONE_KEY, GROUP, "Returns a key's TTL in seconds.", ttl).with(Flags::NO_TOUCH),
-    on_connection("PTTL", 2, READ_FAST, ONE_KEY, GROUP, "Returns a key's TTL in milliseconds.", pttl)
-        .with(Flags::NO_TOUCH),
-    on_connection("EXPIRETIME", 2, READ_FAST, ONE_KEY, GROUP, "Returns the expiry time in Unix seconds.", expiretime)
-        .with(Flags::NO_TOUCH),
-    on_connection(
-        "PEXPIRETIME",
-        2,
-        READ_FAST,
-        ONE_KEY,
-        GROUP,
-        "Returns the expiry time in Unix milliseconds.",
-        pexpiretime,
-    )
-    .with(Flags::NO_TOUCH),
+    reading("TTL", "Returns a key's TTL in seconds.", ttl),
+    reading("PTTL", "Returns a key's TTL in milliseconds.", pttl),
+    reading("EXPIRETIME", "Returns the expiry time in Unix seconds.", expiretime),
+    reading("PEXPIRETIME", "Returns the expiry time in Unix milliseconds.", pexpiretime),
 ];
 
 /// The unit and origin of an expiry time that a client gives.
@@ -96,7 +83,8 @@ impl ExpiryUnit {
         let number = arguments.integer(at)?;
         let invalid = || Reply::error(format!("ERR invalid expire time in '{command}' command"));
         let at_ms = self.to_ms(number, now_ms).filter(|_| number > 0).ok_or_else(invalid)?;
-        Ok(u64::try_from(at_ms).unwrap_or(0))
+        debug_assert!(at_ms > 0, "a positive number gives a time after 1970");
+        Ok(at_ms.unsigned_abs())
     }
 
     pub(crate) fn to_ms(self, number: i64, now_ms: u64) -> Option<i64> {

@@ -14,7 +14,9 @@ use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
-use crate::command::spec::{Command, ONE_KEY, READ, TWO_KEYS, WRITE, WRITE_IN_TURN, on_connection};
+use crate::command::spec::{
+    Command, ONE_KEY, OnConnection, READ, TWO_KEYS, WRITE, WRITE_IN_TURN, on_connection, storing,
+};
 use crate::keyspace::dump::score_of;
 use crate::keyspace::geo::{Area, Place};
 use crate::node::Node;
@@ -26,6 +28,13 @@ use crate::resp::Reply;
 
 const GROUP: &str = "geo";
 
+/// Builds the row of a search that can store its result.
+const fn radius_row(name: &'static str, arity: i64, summary: &'static str, run: OnConnection) -> Command {
+    on_connection(name, arity, WRITE_IN_TURN, ONE_KEY, GROUP, summary, run)
+        .with(Flags::MOVABLE_KEYS)
+        .access(KeyAccess::All(Access::READ))
+}
+
 pub(crate) static COMMANDS: &[Command] = &[
     on_connection("GEOADD", -5, WRITE, ONE_KEY, GROUP, "Adds members with their coordinates.", add)
         .and_on_coordinator(add_on_coordinator)
@@ -34,40 +43,23 @@ pub(crate) static COMMANDS: &[Command] = &[
     on_connection("GEODIST", -4, READ, ONE_KEY, GROUP, "Returns the distance between two members.", distance),
     on_connection("GEOHASH", -2, READ, ONE_KEY, GROUP, "Returns the geohashes of members.", hashes),
     on_connection("GEOSEARCH", -7, READ, ONE_KEY, GROUP, "Returns the members within a circle or box.", search),
-    on_connection(
+    storing(
         "GEOSEARCHSTORE",
         -8,
-        WRITE_IN_TURN,
         TWO_KEYS,
         GROUP,
         "Stores the members within a circle or box; not atomic.",
         search_and_store,
-    )
-    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
-    on_connection(
-        "GEORADIUS",
-        -6,
-        WRITE_IN_TURN,
-        ONE_KEY,
-        GROUP,
-        "Returns or stores the members within a circle.",
-        radius,
-    )
-    .with(Flags::MOVABLE_KEYS)
-    .access(KeyAccess::All(Access::READ))
-    .destination(access::stored_by_radius::<6>),
+    ),
+    radius_row("GEORADIUS", -6, "Returns or stores the members within a circle.", radius)
+        .destination(access::stored_by_radius::<6>),
     on_connection("GEORADIUS_RO", -6, READ, ONE_KEY, GROUP, "Returns the members within a circle.", radius_ro),
-    on_connection(
+    radius_row(
         "GEORADIUSBYMEMBER",
         -5,
-        WRITE_IN_TURN,
-        ONE_KEY,
-        GROUP,
         "Returns or stores the members within a circle around a member.",
         radius_of_member,
     )
-    .with(Flags::MOVABLE_KEYS)
-    .access(KeyAccess::All(Access::READ))
     .destination(access::stored_by_radius::<5>),
     on_connection(
         "GEORADIUSBYMEMBER_RO",
@@ -206,12 +198,6 @@ enum Form {
     RadiusReadOnly,
 }
 
-impl Form {
-    fn is_search(self) -> bool {
-        matches!(self, Form::Search | Form::SearchAndStore)
-    }
-}
-
 /// The centre of a search.
 enum Centre {
     Location(Place),
@@ -277,13 +263,14 @@ fn rectangle(arguments: &Arguments<'_>, at: usize) -> Result<(Area, f64), Refuse
 }
 
 impl Search {
-    fn parse(arguments: &Arguments<'_>, form: Form, given: Positional, from: usize) -> Result<Self, Refused> {
+    fn parse(arguments: &Arguments<'_>, form: Form, given: Positional, mut at: usize) -> Result<Self, Refused> {
         let Positional { mut centre, mut area } = given;
-        let (mut with_coordinates, mut with_distance, mut with_score) = (false, false, false);
+        let mut with_coordinates = false;
+        let mut with_distance = false;
+        let mut with_score = false;
         let mut order = Order::None;
         let mut count = None;
         let mut any = false;
-        let mut at = from;
         let mut target = (form == Form::SearchAndStore).then(|| Target {
             key: arguments.get(1).to_vec(),
             event: "geosearchstore",
@@ -291,7 +278,7 @@ impl Search {
         });
         while at < arguments.len() {
             let remaining = arguments.len() - at - 1;
-            let is_search = form.is_search();
+            let is_search = matches!(form, Form::Search | Form::SearchAndStore);
             match arguments.keyword(at).as_str() {
                 "WITHDIST" => with_distance = true,
                 "WITHHASH" => with_score = true,
@@ -354,21 +341,15 @@ impl Search {
     }
 
     fn run(self, key: &[u8], session: &Session, node: &Arc<Node>) -> Step {
-        let checked = check_name(node, key).and_then(|()| match &self.target {
-            Some(target) => check_name(node, &target.key),
-            None => Ok(()),
-        });
-        if let Err(refused) = checked {
+        let check_target = || self.target.iter().try_for_each(|target| check_name(node, &target.key));
+        if let Err(refused) = check_name(node, key).and_then(|()| check_target()) {
             return refused.into();
         }
         let options = RequestOptions::of(session);
         let all = request(session, node, key, Operation::Read(Read::All));
-        Step::ask_one(all, move |answer, node| match answer {
-            Answer::Found(found) => match self.hits(&found) {
-                Ok(hits) => self.finish(hits, &options, node),
-                Err(refused) => refused.into(),
-            },
-            other => refusal(&other, node).into(),
+        Step::ask_one(all, move |answer, node| {
+            let Answer::Found(found) = answer else { return refusal(&answer, node).into() };
+            self.hits(&found).map_or_else(Step::Reply, |hits| self.finish(hits, &options, node))
         })
     }
 

@@ -9,9 +9,11 @@ use replica::{ByteString, CellId, CellKind, Found, Keys, Read, Write, Written};
 
 use crate::acl::Access;
 use crate::command::data::scan::{Collection, scan};
-use crate::command::data::sets::{Draws, draw_random, parse_draws};
+use crate::command::data::sets::{
+    Draws, changed, draw_random, has_last_option, parse_draws, read_members, remove_members,
+};
 use crate::command::data::strings::add_float;
-use crate::command::limits::{check_cells, check_member, check_value, checked_members};
+use crate::command::limits::{check_cells, check_member, check_value};
 use crate::command::requests::{read_kind, read_on_coordinator, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
@@ -19,7 +21,7 @@ use crate::command::spec::flags::Flags;
 use crate::command::spec::{Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, WRITE_FAST, on_connection, on_coordinator};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
-use crate::request::error::Done;
+use crate::request::error::{Done, Refused};
 use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::request::values::{of_kind, winner};
@@ -73,20 +75,14 @@ pub(crate) static COMMANDS: &[Command] = &[
 ];
 
 fn hset(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    put(arguments, session, node, "hset", |written| Reply::Integer(written.changed as i64))
+    put(arguments, session, node, "hset", changed)
 }
 
 fn hmset(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     put(arguments, session, node, "hmset", |_| Reply::ok())
 }
 
-fn put(
-    arguments: &Arguments<'_>,
-    session: &Session,
-    node: &Arc<Node>,
-    command: &str,
-    reply: fn(Written) -> Reply,
-) -> Step {
+fn put(arguments: &Arguments<'_>, session: &Session, node: &Node, command: &str, reply: fn(Written) -> Reply) -> Step {
     if arguments.len() % 2 == 1 {
         return Reply::wrong_number_of_arguments(command).into();
     }
@@ -106,7 +102,7 @@ fn put(
 }
 
 /// Returns a field's value on the coordinator.
-fn field_of(keys: &Keys<'_, '_>, key: &[u8], field: &[u8]) -> Result<Option<Vec<u8>>, crate::request::error::Refused> {
+fn field_of(keys: &Keys<'_, '_>, key: &[u8], field: &[u8]) -> Result<Option<Vec<u8>>, Refused> {
     let cell = CellId::field(field);
     let found = of_kind(keys, key, CellKind::Field, &Read::Cells(vec![cell.clone()]))?;
     Ok(winner(&found, &cell))
@@ -152,14 +148,7 @@ fn hstrlen(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 }
 
 fn hmget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let fields: Vec<CellId> = match checked_members(arguments, 2, node) {
-        Ok(fields) => fields.into_iter().map(|field| CellId::field(field.0)).collect(),
-        Err(refused) => return refused.into(),
-    };
-    let mut distinct = fields.clone();
-    distinct.sort_unstable();
-    distinct.dedup();
-    read_kind(session, node, arguments.get(1), Read::Cells(distinct), CellKind::Field, move |found| {
+    read_members(arguments, session, node, CellKind::Field, |fields, found| {
         // A field that is named again shares its value.
         let values = found.of(CellKind::Field).map(|(name, cell)| (name, reading::winner(&cell.live)));
         let values: HashMap<&[u8], Reply> =
@@ -169,13 +158,7 @@ fn hmget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
 }
 
 fn hdel(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let fields = match checked_members(arguments, 2, node) {
-        Ok(fields) => fields,
-        Err(refused) => return refused.into(),
-    };
-    write(session, node, arguments.get(1), Write::Remove(CellKind::Field, fields), |written| {
-        Reply::Integer(written.changed as i64)
-    })
+    remove_members(arguments, session, node, CellKind::Field)
 }
 
 /// A field and its value.
@@ -232,11 +215,7 @@ fn hincrbyfloat(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<N
 }
 
 fn hrandfield(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let with_values = match arguments.len() {
-        2 | 3 => false,
-        4 if arguments.is(3, "WITHVALUES") => true,
-        _ => return Err(Reply::syntax_error().into()),
-    };
+    let with_values = has_last_option(arguments, 3, "WITHVALUES")?;
     let key = arguments.get(1);
     let draws = parse_draws(arguments)?;
     let chosen = draw_random(keys, key, CellKind::Field, draws, &mut fastrand::Rng::new())?;

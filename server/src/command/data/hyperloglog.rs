@@ -5,12 +5,12 @@ mod sketch;
 use std::sync::Arc;
 
 use crdt::reading;
-use replica::{Answer, CellId, CellKind, Found, Keys, Operation, Read};
+use replica::{CellId, CellKind, Found, Keys, Operation, Read};
 
 use crate::acl::Access;
 use crate::command::data::hyperloglog::sketch::Sketch;
 use crate::command::limits::check_name;
-use crate::command::requests::{RequestOptions, call_at, no_owner, request};
+use crate::command::requests::{RequestOptions, call_at, found_in, no_owner, request, try_ask};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
@@ -20,7 +20,7 @@ use crate::command::spec::{
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::call::Call;
-use crate::request::error::{Done, Refused, first_refusal, refusal};
+use crate::request::error::{Done, Refused, refusal};
 use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::request::values::of_kind;
@@ -127,51 +127,37 @@ fn with_union(
     arguments: &Arguments<'_>,
     session: &Session,
     node: &Arc<Node>,
-    then: impl FnOnce(Sketch) -> Step + 'static,
+    then: impl FnOnce(Sketch, &Node) -> Step + 'static,
 ) -> Step {
     if let Some(refused) = arguments.skip(1).find_map(|key| check_name(node, key).err()) {
         return refused.into();
     }
     // A stand-in has only what was added during the netsplit.
-    if let Some(partition) = arguments.skip(1).map(|key| node.slots.partition_of(key)).find(|it| !node.sees_owner(*it))
-    {
+    let mut partitions = arguments.skip(1).map(|key| node.slots.partition_of(key));
+    if let Some(partition) = partitions.find(|it| !node.sees_owner(*it)) {
         return refusal(&no_owner(partition, node), node).into();
     }
     let read = |key| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()])));
-    let requests = arguments.skip(1).map(read).collect();
-    Step::Ask(
-        requests,
-        Box::new(move |answers, node| {
-            if let Some(refused) = first_refusal(&answers, node) {
-                return refused.into();
-            }
-            let mut all = Sketch::default();
-            for answer in &answers {
-                let Answer::Found(found) = answer else { continue };
-                if found.kind.is_some_and(|kind| kind != CellKind::Value) {
-                    return Reply::wrong_type().into();
-                }
-                if let Err(refused) = merged(found).and_then(|one| one.map_or(Ok(()), |(one, _)| unite(&mut all, &one)))
-                {
-                    return refused.into_step(node);
-                }
-            }
-            then(all)
-        }),
-    )
+    try_ask(arguments.skip(1).map(read).collect(), move |answers, node| {
+        let mut all = Sketch::default();
+        let united = found_in(&answers).try_for_each(|found| match found.kind {
+            Some(kind) if kind != CellKind::Value => Err(Refused::Reply(Reply::wrong_type())),
+            _ => merged(found).and_then(|one| one.map_or(Ok(()), |(one, _)| unite(&mut all, &one))),
+        });
+        united.map_or_else(|refused| refused.into_step(node), |()| then(all, node))
+    })
 }
 
 fn pfcount(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    with_union(arguments, session, node, |all| Reply::Integer(all.estimate() as i64).into())
+    with_union(arguments, session, node, |all, _| Reply::Integer(all.estimate() as i64).into())
 }
 
 fn pfmerge(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let to = arguments.get(1).to_vec();
     let options = RequestOptions::of(session);
-    let owned_node = Arc::clone(node);
-    with_union(arguments, session, node, move |all| {
+    with_union(arguments, session, node, move |all, node| {
         let put = [b"DOT.PFJOIN".to_vec(), to.clone(), all.to_bytes()].map(replica::ByteString);
-        call_at(&to, &Call::Command(put.into()), &options, &owned_node)
+        call_at(&to, &Call::Command(put.into()), &options, node)
     })
 }
 

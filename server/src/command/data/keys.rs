@@ -9,11 +9,14 @@ use replica::{
 use crate::acl::Access;
 use crate::command::data::key_pages;
 use crate::command::limits::check_name;
-use crate::command::requests::{notify_misses, partition_request, per_partition, read, record_last_write, request};
+use crate::command::requests::{
+    ask, notify_misses, partition_request, per_partition, read, record_last_write, request, try_ask,
+};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
-    ALL, ALL_KEYS, ANYWHERE, Command, IN_TURN, NO_KEYS, ONE_KEY, READ_FAST, REMOVE, REMOVE_FAST, on_connection,
+    ALL, ALL_KEYS, ANYWHERE, Command, IN_TURN, NO_KEYS, ONE_KEY, OnConnection, READ_FAST, REMOVE, REMOVE_FAST,
+    on_connection,
 };
 use crate::glob;
 use crate::keyspace::merge_report::type_name;
@@ -44,6 +47,12 @@ const GROUP: &str = "generic";
 const READ_ALL: &[&str] = &["readonly", IN_TURN, ALL];
 const REMOVE_ALL: &[&str] = &["write", IN_TURN, ALL];
 
+/// Builds the row of a command that removes all keys.
+const fn flushing(name: &'static str, summary: &'static str, run: OnConnection) -> Command {
+    let row = on_connection(name, -1, REMOVE_ALL, NO_KEYS, "server", summary, run);
+    row.categories(&["keyspace", "write", "dangerous", "slow"])
+}
+
 pub(crate) static COMMANDS: &[Command] = &[
     on_connection("DEL", -2, REMOVE, ALL_KEYS, GROUP, "Removes keys; a concurrent write survives.", del)
         .with(Flags::IDEMPOTENT),
@@ -62,26 +71,8 @@ pub(crate) static COMMANDS: &[Command] = &[
     on_connection("RANDOMKEY", 1, READ_ALL, NO_KEYS, GROUP, "Returns a random key.", randomkey),
     on_connection("DBSIZE", 1, READ_ALL, NO_KEYS, "server", "Returns the number of keys in the database.", dbsize)
         .categories(&["keyspace", "read", "fast"]),
-    on_connection(
-        "FLUSHALL",
-        -1,
-        REMOVE_ALL,
-        NO_KEYS,
-        "server",
-        "Removes the keys of all databases; concurrent writes survive.",
-        flushall,
-    )
-    .categories(&["keyspace", "write", "dangerous", "slow"]),
-    on_connection(
-        "FLUSHDB",
-        -1,
-        REMOVE_ALL,
-        NO_KEYS,
-        "server",
-        "Removes the keys of the database; concurrent writes survive.",
-        flushdb,
-    )
-    .categories(&["keyspace", "write", "dangerous", "slow"]),
+    flushing("FLUSHALL", "Removes the keys of all databases; concurrent writes survive.", flushall),
+    flushing("FLUSHDB", "Removes the keys of the database; concurrent writes survive.", flushdb),
     on_connection(
         "SWAPDB",
         3,
@@ -191,13 +182,10 @@ impl Listing {
             return Background::reply(is_long, node, || Reply::Array(self.matches.into_iter().flatten().collect()));
         }
         let pages = self.pending_pages.split_off(self.pending_pages.len().saturating_sub(PAGES_PER_ROUND));
-        Step::Ask(
-            pages.clone(),
-            Box::new(move |answers, node| {
-                let taken = pages.into_iter().zip(answers).try_for_each(|(page, answer)| self.add(page, answer, node));
-                taken.map_or_else(Step::Reply, |()| self.step(node))
-            }),
-        )
+        ask(pages.clone(), move |answers, node| {
+            let taken = pages.into_iter().zip(answers).try_for_each(|(page, answer)| self.add(page, answer, node));
+            taken.map_or_else(Step::Reply, |()| self.step(node))
+        })
     }
 
     fn add(&mut self, page: Request, answer: Answer, node: &Node) -> Result<(), Reply> {
@@ -213,17 +201,11 @@ impl Listing {
 fn randomkey(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let template = partition_request(session, node, Operation::Count);
     let database = session.database;
-    Step::Ask(
-        per_partition(session, node, &census(false, node)),
-        Box::new(move |answers, node| {
-            if let Some(refused) = first_refusal(&answers, node) {
-                return refused.into();
-            }
-            let counts = answers.iter().map(|answer| key_count_in(database, answer));
-            let counts = PartitionId::all().zip(counts).filter(|(_, count)| *count > 0).collect();
-            RandomKey { counts, template, database }.pick_partition()
-        }),
-    )
+    try_ask(per_partition(session, node, &census(false, node)), move |answers, _| {
+        let counts = answers.iter().map(|answer| key_count_in(database, answer));
+        let counts = PartitionId::all().zip(counts).filter(|(_, count)| *count > 0).collect();
+        RandomKey { counts, template, database }.pick_partition()
+    })
 }
 
 /// `RANDOMKEY` in progress.
@@ -277,14 +259,11 @@ fn flushdb(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
     let mut own = per_partition(session, node, &Operation::Census { with_ttls: false });
     own.retain(|request| node.view().coordinator(request.partition) == Some(node.id));
     let all = flush(Write::Clear, arguments, session, node);
-    Step::Ask(
-        own,
-        Box::new(|answers, node| {
-            let has_others = answers.iter().flat_map(Answer::census).any(|(of, _)| of != Namespace::default());
-            let refused = node.require(Capabilities::NAMESPACES, "cannot flush a single database").err();
-            refused.filter(|_| has_others).map_or(all, Step::Reply)
-        }),
-    )
+    ask(own, |answers, node| {
+        let has_others = answers.iter().flat_map(Answer::census).any(|(of, _)| of != Namespace::default());
+        let refused = node.require(Capabilities::NAMESPACES, "cannot flush a single database").err();
+        refused.filter(|_| has_others).map_or(all, Step::Reply)
+    })
 }
 
 /// Tells tracking clients of a flush when it is dropped.
@@ -322,19 +301,16 @@ fn clear_atomically(write: &Write, session: &Session, node: &Node) -> Step {
 
 /// Clears a few partitions per round. If all were sent at once, the last requests would time out.
 fn clear(mut partitions: Vec<Request>, at_once: u64) -> Step {
+    debug_assert!(at_once > 0, "every round clears a partition");
     let round = partitions.split_off(partitions.len().saturating_sub(at_once as usize));
-    Step::Ask(
-        round,
-        Box::new(move |answers, node| match first_refusal(&answers, node) {
-            Some(refused) => refused.into(),
-            None if partitions.is_empty() => Reply::ok().into(),
-            None => {
-                let removed = |answer: &Answer| if let Answer::Written(written) = answer { written.changed } else { 0 };
-                let keys = answers.iter().map(removed).fold(1, u64::saturating_add);
-                clear(partitions, (at_once * FLUSH_ROUND_KEYS / keys).clamp(1, FLUSH_ROUND_PARTITIONS))
-            }
-        }),
-    )
+    try_ask(round, move |answers, _| {
+        if partitions.is_empty() {
+            return Reply::ok().into();
+        }
+        let removed = |answer: &Answer| if let Answer::Written(written) = answer { written.changed } else { 0 };
+        let keys = answers.iter().map(removed).fold(1, u64::saturating_add);
+        clear(partitions, (at_once * FLUSH_ROUND_KEYS / keys).clamp(1, FLUSH_ROUND_PARTITIONS))
+    })
 }
 
 /// The keys that a scan lists.
@@ -349,8 +325,8 @@ pub(crate) enum KeyFilter {
 }
 
 /// A scan over the partitions. The cursor is one decimal number that holds a partition and a position in it.
-pub(crate) struct KeyScan {
-    pub(crate) cursor: u64,
+struct KeyScan {
+    cursor: u64,
     database: Namespace,
     /// The number of partitions that can hold keys.
     partition_count: u16,
@@ -362,28 +338,26 @@ pub(crate) struct KeyScan {
 }
 
 fn scan(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    match KeyScan::parse(arguments, KeyFilter::Present, session, node) {
-        Ok(walk) => walk.step(1, partition_request(session, node, Operation::Count)),
+    scan_keys(arguments, KeyFilter::Present, session, node)
+}
+
+/// Replies with a page of the keys that pass the filter.
+pub(crate) fn scan_keys(arguments: &Arguments<'_>, filter: KeyFilter, session: &Session, node: &Node) -> Step {
+    match KeyScan::parse(arguments, filter, session, node) {
+        Ok(scan) => scan.step(1, partition_request(session, node, Operation::Count)),
         Err(refused) => refused.into(),
     }
 }
 
 impl KeyScan {
     /// From `cursor [MATCH pattern] [COUNT n] [TYPE t]`.
-    pub(crate) fn parse(
-        arguments: &Arguments<'_>,
-        filter: KeyFilter,
-        session: &Session,
-        node: &Node,
-    ) -> Result<Self, Reply> {
+    fn parse(arguments: &Arguments<'_>, filter: KeyFilter, session: &Session, node: &Node) -> Result<Self, Reply> {
         let from = std::str::from_utf8(arguments.get(1)).ok().and_then(|text| text.parse().ok());
-        let from =
-            from.filter(|from| partition_at(*from).is_some()).ok_or_else(|| Reply::error("ERR invalid cursor"))?;
-        let partitions = node.slots.partitions();
-        let mut walk = Self {
-            cursor: from,
+        let cursor = from.filter(|at| partition_at(*at).is_some()).ok_or_else(|| Reply::error("ERR invalid cursor"))?;
+        let mut scan = Self {
+            cursor,
             database: session.database,
-            partition_count: partitions,
+            partition_count: node.slots.partitions(),
             pattern: None,
             kind: None,
             count: 10,
@@ -395,22 +369,22 @@ impl KeyScan {
                 return Err(Reply::syntax_error());
             }
             if arguments.is(at, "MATCH") {
-                walk.pattern = Some(arguments.get(at + 1).to_vec());
+                scan.pattern = Some(arguments.get(at + 1).to_vec());
             } else if arguments.is(at, "COUNT") {
                 let count = parse_integer(arguments.get(at + 1)).ok_or_else(Reply::not_an_integer)?;
                 let count = u64::try_from(count).ok().filter(|count| *count > 0).ok_or_else(Reply::syntax_error)?;
-                walk.count = count.min(100_000) as u32;
+                scan.count = count.min(100_000) as u32;
             } else if arguments.is(at, "TYPE") && filter == KeyFilter::Present {
-                walk.kind = Some(arguments.text(at + 1).to_ascii_lowercase());
+                scan.kind = Some(arguments.text(at + 1).to_ascii_lowercase());
             } else {
                 return Err(Reply::syntax_error());
             }
         }
-        Ok(walk)
+        Ok(scan)
     }
 
     /// Scans this many partitions at once, and doubles that each round until the page is full.
-    pub(crate) fn step(mut self, partitions: usize, template: Request) -> Step {
+    fn step(mut self, partitions: usize, template: Request) -> Step {
         let Some(first) = self.partition() else { return self.reply(0).into() };
         let all = PartitionId::all().take(self.partition_count.into());
         let ids: Vec<PartitionId> = all.skip(usize::from(first.number())).take(partitions).collect();
@@ -425,38 +399,35 @@ impl KeyScan {
             Request { partition: *partition, operation, ..template.clone() }
         });
         let requests = requests.collect();
-        Step::Ask(
-            requests,
-            Box::new(move |answers, node| {
-                for (partition, answer) in ids.iter().zip(answers) {
-                    let (keys, next) = match answer {
-                        Answer::Page(keys, next, _) => (keys, next),
-                        Answer::Found(found) => match key_pages::decode_page(&found) {
-                            Ok(page) => page,
-                            Err(refused) => return refused.into(),
-                        },
-                        other => return refusal(&other, node).into(),
-                    };
-                    self.add(keys);
-                    if let Some(KeyHash(hash)) = next {
-                        let position = hash >> KeyHash::PAGE_BITS;
-                        return self.reply(u64::from(partition.number()) << POSITION_BITS | position).into();
-                    }
-                    self.cursor = (u64::from(partition.number()) + 1) << POSITION_BITS;
-                    if self.matches.len() >= self.count as usize {
-                        break;
-                    }
+        ask(requests, move |answers, node| {
+            for (partition, answer) in ids.iter().zip(answers) {
+                let (keys, next) = match answer {
+                    Answer::Page(keys, next, _) => (keys, next),
+                    Answer::Found(found) => match key_pages::decode_page(&found) {
+                        Ok(page) => page,
+                        Err(refused) => return refused.into(),
+                    },
+                    other => return refusal(&other, node).into(),
+                };
+                self.add(keys);
+                if let Some(KeyHash(hash)) = next {
+                    let position = hash >> KeyHash::PAGE_BITS;
+                    return self.reply(u64::from(partition.number()) << POSITION_BITS | position).into();
                 }
-                if self.partition().is_none() {
-                    return self.reply(0).into();
-                }
+                self.cursor = (u64::from(partition.number()) + 1) << POSITION_BITS;
                 if self.matches.len() >= self.count as usize {
-                    let cursor = self.cursor;
-                    return self.reply(cursor).into();
+                    break;
                 }
-                self.step(partitions * 2, template)
-            }),
-        )
+            }
+            if self.partition().is_none() {
+                return self.reply(0).into();
+            }
+            if self.matches.len() >= self.count as usize {
+                let cursor = self.cursor;
+                return self.reply(cursor).into();
+            }
+            self.step(partitions * 2, template)
+        })
     }
 
     /// Returns the next partition to scan, if any is left.

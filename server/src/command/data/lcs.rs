@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use replica::{Answer, CellId, CellKind, Operation, Read};
 
-use crate::command::requests::request;
+use crate::command::requests::{ask, request};
 use crate::command::spec::{Command, READ, TWO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -70,29 +70,24 @@ impl Options {
             let ends = [run[0].0, run[0].1].map(|last| Reply::array([last + 1 - run.len(), last].map(Reply::count)));
             Reply::Array(ends.into_iter().chain(self.with_match_len.then(|| Reply::count(run.len()))).collect())
         });
-        Reply::map(
-            [("matches", Reply::Array(ranges.collect())), ("len", Reply::count(matches.len()))]
-                .map(|(name, it)| (Reply::bulk(name), it)),
-        )
+        let fields = [("matches", Reply::Array(ranges.collect())), ("len", Reply::count(matches.len()))];
+        Reply::map(fields.map(|(name, it)| (Reply::bulk(name), it)))
     }
 }
 
 fn lcs(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let options = Options::parse(arguments);
     let read = |at| request(session, node, arguments.get(at), Operation::Read(Read::Cells(vec![CellId::value()])));
-    Step::Ask(
-        [1, 2].map(read).into(),
-        Box::new(move |answers, node| {
-            let [Answer::Found(x), Answer::Found(y)] = &answers[..] else {
-                return first_refusal(&answers, node).unwrap_or(Reply::Null).into();
-            };
-            if [x, y].iter().any(|found| found.kind.is_some_and(|kind| kind != CellKind::Value)) {
-                return Reply::error("ERR The specified keys must contain string values").into();
-            }
-            let [x, y] = [x, y].map(|found| winner(found, &CellId::value()).unwrap_or_default());
-            options.map_or_else(|refused| refused.into_step(node), |wanted| wanted.reply(&x, &y).into())
-        }),
-    )
+    ask([1, 2].map(read).into(), move |answers, node| {
+        let [Answer::Found(x), Answer::Found(y)] = &answers[..] else {
+            return first_refusal(&answers, node).unwrap_or(Reply::Null).into();
+        };
+        if [x, y].iter().any(|found| found.kind.is_some_and(|kind| kind != CellKind::Value)) {
+            return Reply::error("ERR The specified keys must contain string values").into();
+        }
+        let [x, y] = [x, y].map(|found| winner(found, &CellId::value()).unwrap_or_default());
+        options.map_or_else(|refused| refused.into_step(node), |wanted| wanted.reply(&x, &y).into())
+    })
 }
 
 /// Returns the positions of the subsequence's bytes in both strings, last first. O(product of the lengths) in time and

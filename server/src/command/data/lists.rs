@@ -7,7 +7,7 @@ use crdt::reading;
 use replica::{ByteString, CellKind, CellState, Keys, Position, Read, Start, Write};
 
 use crate::acl::Access;
-use crate::command::data::blocking;
+use crate::command::data::blocking::{self, Ends, MultiPop};
 use crate::command::limits::check_name;
 use crate::command::requests::{read_kind, read_on_coordinator};
 use crate::command::spec::access::KeyAccess;
@@ -15,8 +15,8 @@ use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
-    ALL_BUT_LAST, COUNTED, COUNTED_LATER, Command, IN_TURN, ONE_KEY, READ, READ_FAST, REMOVE, REMOVE_FAST,
-    REMOVE_IN_TURN, TWO_KEYS, WRITE, WRITE_FAST, on_connection, on_coordinator,
+    ALL_BUT_LAST, COUNTED, COUNTED_LATER, Command, IN_TURN, ONE_KEY, OnConnection, OnCoordinator, READ, READ_FAST,
+    REMOVE, REMOVE_FAST, REMOVE_IN_TURN, TWO_KEYS, WRITE, WRITE_FAST, on_connection, on_coordinator,
 };
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -27,8 +27,25 @@ use crate::request::values::{exists, index_range, of_kind};
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "list";
+const ENDS: Ends = ["LEFT", "RIGHT"];
 const BLOCKING: &[&str] = &["write", "blocking", IN_TURN];
 const BLOCKING_MOVE: &[&str] = &["write", "denyoom", "blocking", IN_TURN];
+
+/// Builds the row of a command that pops from one list.
+const fn popping(name: &'static str, summary: &'static str, run: OnCoordinator) -> Command {
+    on_coordinator(name, -2, REMOVE_FAST, ONE_KEY, GROUP, summary, run).access(KeyAccess::All(Access::BOTH))
+}
+
+/// Builds the row of a command that pops from several lists, or blocks.
+const fn blocking_pop(name: &'static str, summary: &'static str, run: OnConnection) -> Command {
+    on_connection(name, -3, BLOCKING, ALL_BUT_LAST, GROUP, summary, run).access(KeyAccess::All(Access::BOTH))
+}
+
+/// Builds the row of a command that moves an element, or blocks.
+const fn blocking_move(name: &'static str, arity: i64, summary: &'static str, run: OnConnection) -> Command {
+    on_connection(name, arity, BLOCKING_MOVE, TWO_KEYS, GROUP, summary, run)
+        .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
+}
 
 pub(crate) static COMMANDS: &[Command] = &[
     on_coordinator("LPUSH", -3, WRITE_FAST, ONE_KEY, GROUP, "Inserts elements at the head of a list.", lpush)
@@ -41,28 +58,10 @@ pub(crate) static COMMANDS: &[Command] = &[
         .notifies(Events::IfPositive("lpush")),
     on_coordinator("RPUSHX", -3, WRITE_FAST, ONE_KEY, GROUP, "Inserts at the tail of an existing list.", rpushx)
         .notifies(Events::IfPositive("rpush")),
-    on_coordinator(
-        "LPOP",
-        -2,
-        REMOVE_FAST,
-        ONE_KEY,
-        GROUP,
-        "Pops from the head; both sides of a netsplit may pop the same element.",
-        lpop,
-    )
-    .access(KeyAccess::All(Access::BOTH))
-    .notifies(Events::IfWritten("lpop")),
-    on_coordinator(
-        "RPOP",
-        -2,
-        REMOVE_FAST,
-        ONE_KEY,
-        GROUP,
-        "Pops from the tail; both sides of a netsplit may pop the same element.",
-        rpop,
-    )
-    .access(KeyAccess::All(Access::BOTH))
-    .notifies(Events::IfWritten("rpop")),
+    popping("LPOP", "Pops from the head; both sides of a netsplit may pop the same element.", lpop)
+        .notifies(Events::IfWritten("lpop")),
+    popping("RPOP", "Pops from the tail; both sides of a netsplit may pop the same element.", rpop)
+        .notifies(Events::IfWritten("rpop")),
     on_connection("LLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of elements.", llen)
         .access(KeyAccess::All(Access::NONE)),
     on_connection("LRANGE", 4, READ, ONE_KEY, GROUP, "Returns the elements in a range of indexes.", lrange),
@@ -94,38 +93,10 @@ pub(crate) static COMMANDS: &[Command] = &[
         .and_on_coordinator(lmpop_on_coordinator)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Custom(events::lmpop)),
-    on_connection(
-        "BLPOP",
-        -3,
-        BLOCKING,
-        ALL_BUT_LAST,
-        GROUP,
-        "Pops the head of the first non-empty list, waiting if all are empty.",
-        blpop,
-    )
-    .access(KeyAccess::All(Access::BOTH)),
-    on_connection(
-        "BRPOP",
-        -3,
-        BLOCKING,
-        ALL_BUT_LAST,
-        GROUP,
-        "Pops the tail of the first non-empty list, waiting if all are empty.",
-        brpop,
-    )
-    .access(KeyAccess::All(Access::BOTH)),
-    on_connection("BLMOVE", 6, BLOCKING_MOVE, TWO_KEYS, GROUP, "Runs LMOVE, waiting for an element.", blmove)
-        .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE)),
-    on_connection(
-        "BRPOPLPUSH",
-        4,
-        BLOCKING_MOVE,
-        TWO_KEYS,
-        GROUP,
-        "Runs RPOPLPUSH, waiting for an element.",
-        brpoplpush,
-    )
-    .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE)),
+    blocking_pop("BLPOP", "Pops the head of the first non-empty list, waiting if all are empty.", blpop),
+    blocking_pop("BRPOP", "Pops the tail of the first non-empty list, waiting if all are empty.", brpop),
+    blocking_move("BLMOVE", 6, "Runs LMOVE, waiting for an element.", blmove),
+    blocking_move("BRPOPLPUSH", 4, "Runs RPOPLPUSH, waiting for an element.", brpoplpush),
     on_connection("BLMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "Runs LMPOP, waiting for an element.", blmpop)
         .access(KeyAccess::All(Access::BOTH)),
 ];
@@ -349,11 +320,8 @@ fn lpos(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
                 true => found.push(if rank > 0 { looked_at - 1 } else { length - looked_at } as i64),
                 false => {}
             }
-            if found.len() as u64 == wanted || looked_at == max_len {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
+            let is_done = found.len() as u64 == wanted || looked_at == max_len;
+            if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
     }
     Ok(if count.is_some() { Reply::array(found) } else { found.pop().into() })
@@ -405,11 +373,8 @@ fn linsert(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     };
     let name = position.into_name();
     // The position is the cell's name, and it grows with repeated insertions at one spot.
-    check_name(node, &name).map_err(|_| {
-        Reply::error(
-            "ERR too many insertions at this position of the list: rewrite the list (COPY, or LRANGE and RPUSH)",
-        )
-    })?;
+    let why = "ERR too many insertions at this position of the list: rewrite the list (COPY, or LRANGE and RPUSH)";
+    check_name(node, &name).map_err(|_| Reply::error(why))?;
     keys.write(key, &Write::Put(CellKind::Item, vec![(ByteString(name), ByteString::from(element))]))?;
     Ok(Reply::Integer(count as i64 + 1))
 }
@@ -473,28 +438,10 @@ fn move_element(keys: &mut Keys<'_, '_>, from: (&[u8], End), to: (&[u8], End)) -
     Ok(taken.into_iter().next().map(|(_, element)| element).into())
 }
 
-/// The keys of `LMPOP`, from which end it takes, and how many.
-fn lmpop_options<'a>(arguments: &Arguments<'a>) -> Result<(Vec<&'a [u8]>, End, u64), Refused> {
-    arguments.non_negative(1, "ERR numkeys should be greater than 0")?;
-    let sources = COUNTED.of(arguments)?;
-    let mut at = 2 + sources.len();
-    let end = End::parse(arguments, at)?;
-    at += 1;
-    let count = match arguments.len() - at {
-        0 => 1,
-        2 if arguments.is(at, "COUNT") => arguments.non_negative(at + 1, "ERR count should be greater than 0")?,
-        _ => return Err(Reply::syntax_error().into()),
-    };
-    if count == 0 {
-        return Err(Reply::error("ERR count should be greater than 0").into());
-    }
-    Ok((sources, end, count))
-}
-
 fn lmpop_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let (sources, end, count) = lmpop_options(arguments)?;
+    let MultiPop { sources, is_last, count } = MultiPop::parse(arguments, ENDS)?;
     for key in sources {
-        let taken = pop(keys, key, end, count)?;
+        let taken = pop(keys, key, if is_last { End::Right } else { End::Left }, count)?;
         if !taken.is_empty() {
             return Ok(Reply::Array(vec![Reply::copied(key), Reply::array(taken)]));
         }
@@ -515,18 +462,18 @@ fn blmove(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
         return refused.into_step(node);
     }
     let inner = [b"LMOVE".as_slice(), arguments.get(1), arguments.get(2), arguments.get(3), arguments.get(4)];
-    blocking::block_on_move(&inner, arguments.get(5), arguments.get(1), session, node)
+    blocking::block_on_move(&inner, arguments.get(5), session, node)
 }
 
 fn brpoplpush(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let inner = [b"RPOPLPUSH".as_slice(), arguments.get(1), arguments.get(2)];
-    blocking::block_on_move(&inner, arguments.get(3), arguments.get(1), session, node)
+    blocking::block_on_move(&inner, arguments.get(3), session, node)
 }
 
 fn lmpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    blocking::multi_pop(|it| lmpop_options(it).map(drop), arguments, session, node)
+    blocking::multi_pop(ENDS, arguments, session, node)
 }
 
 fn blmpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    blocking::block_on_multi_pop((b"LMPOP", |it| lmpop_options(it).map(drop)), arguments, session, node)
+    blocking::block_on_multi_pop("LMPOP", ENDS, arguments, session, node)
 }

@@ -4,25 +4,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crdt::reading;
-use replica::{Answer, ByteString, CellId, CellKind, CellState, Found, Keys, Operation, Read, Write};
+use replica::{ByteString, CellId, CellKind, CellState, Found, Keys, Operation, Read, Write};
 
 use crate::acl::Access;
 use crate::command::data::scan::{Collection, scan};
 use crate::command::limits::{check_member, check_name, checked_members};
-use crate::command::requests::{RequestOptions, call_at, read_kind, read_on_coordinator, request, write};
+use crate::command::requests::{RequestOptions, found_in, read_kind, read_on_coordinator, request, try_ask, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
-    ALL_KEYS, COUNTED, Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, TWO_KEYS, WRITE_FAST, WRITE_IN_TURN,
-    on_connection, on_coordinator,
+    ALL_KEYS, COUNTED, Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, TWO_KEYS, WRITE_FAST, on_connection,
+    on_coordinator, storing,
 };
 use crate::keyspace::dump::Contents;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::call::Call;
-use crate::request::error::{Done, Refused, first_refusal};
+use crate::request::error::{Done, Refused};
 use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::request::values::of_kind;
@@ -64,39 +63,20 @@ pub(crate) static COMMANDS: &[Command] = &[
     on_connection("SUNION", -2, READ, ALL_KEYS, GROUP, "Returns the union of sets.", sunion),
     on_connection("SDIFF", -2, READ, ALL_KEYS, GROUP, "Returns the members that only the first set has.", sdiff),
     on_connection("SINTERCARD", -3, READ, COUNTED, GROUP, "Returns the size of an intersection of sets.", sintercard),
-    on_connection(
-        "SINTERSTORE",
-        -3,
-        WRITE_IN_TURN,
-        ALL_KEYS,
-        GROUP,
-        "Stores the intersection of sets; not atomic.",
-        sinterstore,
-    )
-    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
-    on_connection(
-        "SUNIONSTORE",
-        -3,
-        WRITE_IN_TURN,
-        ALL_KEYS,
-        GROUP,
-        "Stores the union of sets; not atomic.",
-        sunionstore,
-    )
-    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
-    on_connection(
+    storing("SINTERSTORE", -3, ALL_KEYS, GROUP, "Stores the intersection of sets; not atomic.", sinterstore),
+    storing("SUNIONSTORE", -3, ALL_KEYS, GROUP, "Stores the union of sets; not atomic.", sunionstore),
+    storing(
         "SDIFFSTORE",
         -3,
-        WRITE_IN_TURN,
         ALL_KEYS,
         GROUP,
         "Stores the members that only the first set has; not atomic.",
         sdiffstore,
-    )
-    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
+    ),
 ];
 
-fn changed(written: replica::Written) -> Reply {
+/// Replies with the number of cells that a write has added or removed.
+pub(super) fn changed(written: replica::Written) -> Reply {
     Reply::Integer(written.changed as i64)
 }
 
@@ -108,8 +88,13 @@ fn sadd(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
 }
 
 fn srem(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    remove_members(arguments, session, node, CellKind::Member)
+}
+
+/// Executes `name key member ..`, which removes cells of this kind.
+pub(super) fn remove_members(arguments: &Arguments<'_>, session: &Session, node: &Node, kind: CellKind) -> Step {
     match checked_members(arguments, 2, node) {
-        Ok(members) => write(session, node, arguments.get(1), Write::Remove(CellKind::Member, members), changed),
+        Ok(members) => write(session, node, arguments.get(1), Write::Remove(kind, members), changed),
         Err(refused) => refused.into(),
     }
 }
@@ -136,15 +121,28 @@ fn sismember(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>)
 }
 
 fn smismember(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let members: Vec<CellId> = match checked_members(arguments, 2, node) {
-        Ok(members) => members.into_iter().map(|member| CellId::member(member.0)).collect(),
-        Err(refused) => return refused.into(),
-    };
-    let read = Read::Cells(members.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect());
-    read_kind(session, node, arguments.get(1), read, CellKind::Member, move |found| {
+    read_members(arguments, session, node, CellKind::Member, |members, found| {
         let cells = found.by_id();
         Reply::Array(members.iter().map(|member| is_member(cells.get(member).copied())).collect())
     })
+}
+
+/// Executes `name key member ..`, which reads cells of this kind, each once. `reply` gets them as they were named.
+pub(super) fn read_members(
+    arguments: &Arguments<'_>,
+    session: &Session,
+    node: &Node,
+    kind: CellKind,
+    reply: impl FnOnce(&[CellId], &Found) -> Reply + Send + 'static,
+) -> Step {
+    let members: Vec<CellId> = match checked_members(arguments, 2, node) {
+        Ok(names) => names.into_iter().map(|ByteString(name)| CellId { kind, name }).collect(),
+        Err(refused) => return refused.into(),
+    };
+    let mut distinct = members.clone();
+    distinct.sort_unstable();
+    distinct.dedup();
+    read_kind(session, node, arguments.get(1), Read::Cells(distinct), kind, move |found| reply(&members, &found))
 }
 
 fn scard(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -155,14 +153,10 @@ fn scard(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
 
 fn spop(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let key = arguments.get(1);
-    let count = match arguments.len() {
-        2 => None,
-        3 => Some(arguments.non_negative(2, "ERR value is out of range, must be positive")?),
+    let draws = match arguments.len() {
+        2 => Draws::One,
+        3 => Draws::Distinct(arguments.non_negative(2, "ERR value is out of range, must be positive")?),
         _ => return Err(Reply::syntax_error().into()),
-    };
-    let draws = match count {
-        None => Draws::One,
-        Some(count) => Draws::Distinct(count),
     };
     // Seed from the batch, so that the choice is deterministic.
     let mut rng = fastrand::Rng::with_seed(keys.next_dot().counter ^ keys.now_ms().rotate_left(32));
@@ -172,10 +166,7 @@ fn spop(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
         let names = found.iter().cloned().map(ByteString).collect();
         keys.write(key, &Write::Remove(CellKind::Member, names))?;
     }
-    match count {
-        None => Ok(found.pop().into()),
-        Some(_) => Ok(Reply::set(found)),
-    }
+    Ok(if draws == Draws::One { found.pop().into() } else { Reply::set(found) })
 }
 
 fn srandmember(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
@@ -236,7 +227,7 @@ pub(crate) fn draw_random(
     Ok(keys.at_each(key, kind, &indexes, usize::MAX)?)
 }
 
-/// Draws up to `count` distinct indexes below `there`.
+/// Draws up to `count` distinct indexes below `len`.
 fn distinct(count: u64, len: u64, rng: &mut fastrand::Rng) -> Vec<u64> {
     // For more than half of them, shuffling is faster than rejection sampling.
     if count > len / 2 {
@@ -281,7 +272,7 @@ fn sscan(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
 
 /// An operation that combines sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SetOp {
+pub(super) enum SetOp {
     Intersection,
     Union,
     Difference,
@@ -304,7 +295,7 @@ fn combine(
     op: SetOp,
     session: &Session,
     node: &Arc<Node>,
-    then: impl FnOnce(BTreeSet<Vec<u8>>) -> Step + 'static,
+    then: impl FnOnce(BTreeSet<Vec<u8>>, &Node) -> Step + 'static,
 ) -> Step {
     if let Some(refused) = sources.iter().find_map(|key| check_name(node, key).err()) {
         return refused.into();
@@ -316,26 +307,17 @@ fn combine(
         is_minuend || seen.insert(**key)
     });
     let requests = sources.map(|(_, key)| request(session, node, key, Operation::Read(Read::All))).collect();
-    Step::Ask(
-        requests,
-        Box::new(move |answers, node| {
-            if let Some(refused) = first_refusal(&answers, node) {
-                return refused.into();
-            }
-            let found = || {
-                answers.iter().filter_map(|answer| if let Answer::Found(found) = answer { Some(found) } else { None })
-            };
-            if found().any(|found| found.kind.is_some_and(|kind| kind != CellKind::Member)) {
-                return Reply::wrong_type().into();
-            }
-            then(op.apply(found().map(|found| members(found).into_iter().collect())))
-        }),
-    )
+    try_ask(requests, move |answers, node| {
+        if found_in(&answers).any(|found| found.kind.is_some_and(|kind| kind != CellKind::Member)) {
+            return Reply::wrong_type().into();
+        }
+        then(op.apply(found_in(&answers).map(|found| members(found).into_iter().collect())), node)
+    })
 }
 
 fn reply_with(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, op: SetOp) -> Step {
     let sources: Vec<&[u8]> = arguments.skip(1).collect();
-    combine(&sources, op, session, node, |members| Reply::set(members).into())
+    combine(&sources, op, session, node, |members, _| Reply::set(members).into())
 }
 
 fn sinter(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -358,27 +340,33 @@ fn sintercard(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
         Some(count) if count > 0 => {}
         _ => return Reply::error("ERR numkeys should be greater than 0").into(),
     }
-    let sources = match COUNTED.of(arguments) {
-        Ok(sources) => sources,
+    let (sources, limit) = match keys_and_limit(arguments) {
+        Ok(parsed) => parsed,
         Err(refused) => return refused.into(),
     };
-    let rest = 2 + sources.len();
-    let limit = match limit(arguments, rest) {
-        Ok(limit) => limit,
-        Err(refused) => return refused.into(),
-    };
-    combine(&sources, SetOp::Intersection, session, node, move |members| Reply::count(members.len().min(limit)).into())
+    combine(&sources, SetOp::Intersection, session, node, move |all, _| Reply::count(all.len().min(limit)).into())
 }
 
-/// Parses `[LIMIT n]` at position `from` into the maximum to count.
-pub(crate) fn limit(arguments: &Arguments<'_>, from: usize) -> Result<usize, Reply> {
-    match arguments.len() - from {
-        0 => Ok(usize::MAX),
-        2 if arguments.is(from, "LIMIT") => match parse_integer(arguments.get(from + 1)) {
-            Some(0) => Ok(usize::MAX),
-            Some(limit) if limit > 0 => Ok(limit as usize),
+/// Parses `numkeys key .. [LIMIT n]` into the keys and the maximum to count.
+pub(super) fn keys_and_limit<'a>(arguments: &Arguments<'a>) -> Result<(Vec<&'a [u8]>, usize), Reply> {
+    let keys = COUNTED.of(arguments)?;
+    let at = 2 + keys.len();
+    match arguments.len() - at {
+        0 => Ok((keys, usize::MAX)),
+        2 if arguments.is(at, "LIMIT") => match parse_integer(arguments.get(at + 1)) {
+            Some(0) => Ok((keys, usize::MAX)),
+            Some(limit) if limit > 0 => Ok((keys, limit as usize)),
             _ => Err(Reply::error("ERR LIMIT can't be negative")),
         },
+        _ => Err(Reply::syntax_error()),
+    }
+}
+
+/// Returns whether the arguments end with `option` at position `at`. Anything else there is a syntax error.
+pub(super) fn has_last_option(arguments: &Arguments<'_>, at: usize, option: &str) -> Result<bool, Reply> {
+    match arguments.len().saturating_sub(at) {
+        0 => Ok(false),
+        1 if arguments.is(at, option) => Ok(true),
         _ => Err(Reply::syntax_error()),
     }
 }
@@ -390,19 +378,14 @@ fn store(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, op: Set
     let sources: Vec<&[u8]> = arguments.skip(2).collect();
     let to = arguments.get(1).to_vec();
     let options = RequestOptions::of(session);
-    let owned_node = Arc::clone(node);
     let event = match op {
         SetOp::Intersection => "sinterstore",
         SetOp::Union => "sunionstore",
         SetOp::Difference => "sdiffstore",
     };
-    combine(&sources, op, session, node, move |members| {
+    combine(&sources, op, session, node, move |members, node| {
         let count = members.len();
-        let put = Call::store(event, &to, Contents::Set(members.into_iter().map(ByteString).collect()));
-        call_at(&to, &put, &options, &owned_node).map_reply(move |reply| match reply {
-            Reply::Integer(_) => Reply::count(count),
-            refused => refused,
-        })
+        options.store(&to, event, Contents::Set(members.into_iter().map(ByteString).collect()), count, node)
     })
 }
 

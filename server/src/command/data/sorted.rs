@@ -12,20 +12,23 @@ use crdt::rules::Label;
 use replica::{ByteString, CellId, CellKind, Found, Keys, Read, Write};
 
 use crate::acl::Access;
-use crate::command::data::blocking;
+use crate::command::data::blocking::{self, Ends, MultiPop};
 use crate::command::data::scan::{Collection, scan};
-use crate::command::data::sets::{Draws, draw_random, parse_draws};
+use crate::command::data::sets::{
+    Draws, changed, draw_random, has_last_option, parse_draws, read_members, remove_members,
+};
+use crate::command::data::sorted::algebra::{zdiffstore, zinterstore, zrangestore, zunionstore};
 use crate::command::data::sorted::range::{Range, RangeQuery};
 use crate::command::data::strings::increment;
-use crate::command::limits::{check_cells, check_member, checked_members};
+use crate::command::limits::{check_cells, check_member};
 use crate::command::requests::{call, read_kind, read_on_coordinator, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
-    ALL_BUT_LAST, COUNTED, COUNTED_LATER, Command, IN_TURN, KeySpec, ONE_KEY, READ, READ_FAST, REMOVE, REMOVE_FAST,
-    REMOVE_IN_TURN, TWO_KEYS, WRITE_FAST, WRITE_IN_TURN, on_connection, on_coordinator,
+    ALL_BUT_LAST, COUNTED, COUNTED_LATER, Command, FlagNames, IN_TURN, KeySpec, ONE_KEY, OnConnection, OnCoordinator,
+    READ, READ_FAST, REMOVE, REMOVE_FAST, REMOVE_IN_TURN, TWO_KEYS, WRITE_FAST, on_connection, on_coordinator, storing,
 };
 use crate::keyspace::dump::{score_of, score_text};
 use crate::node::Node;
@@ -40,7 +43,30 @@ pub(crate) use algebra::{members, put};
 
 const GROUP: &str = "sorted-set";
 const STORE_KEYS: KeySpec = KeySpec::Counted { number: 2, first: true };
+const ENDS: Ends = ["MIN", "MAX"];
 const BLOCKING: &[&str] = &["write", "blocking", IN_TURN];
+
+/// Builds the row of a command that reads one sorted set on its coordinator.
+const fn query(name: &'static str, arity: i64, flags: FlagNames, summary: &'static str, run: OnCoordinator) -> Command {
+    read_on_coordinator(name, arity, flags, ONE_KEY, GROUP, summary, run)
+}
+
+/// Builds the row of a command that combines sorted sets.
+const fn combining(name: &'static str, summary: &'static str, run: OnConnection) -> Command {
+    on_connection(name, -3, READ, COUNTED, GROUP, summary, run)
+}
+
+/// Builds the row of a command that pops from one sorted set.
+const fn popping(name: &'static str, summary: &'static str, run: OnCoordinator) -> Command {
+    on_coordinator(name, -2, REMOVE_FAST, ONE_KEY, GROUP, summary, run).access(KeyAccess::All(Access::BOTH))
+}
+
+/// Builds the row of a command that pops from several sorted sets, or blocks.
+const fn blocking_pop(name: &'static str, summary: &'static str, run: OnConnection) -> Command {
+    on_connection(name, -3, BLOCKING, ALL_BUT_LAST, GROUP, summary, run)
+        .access(KeyAccess::All(Access::BOTH))
+        .categories(&["write", "sortedset", "blocking", "fast"])
+}
 
 pub(crate) static COMMANDS: &[Command] = &[
     on_connection(
@@ -67,174 +93,51 @@ pub(crate) static COMMANDS: &[Command] = &[
     on_connection("ZMSCORE", -3, READ_FAST, ONE_KEY, GROUP, "Returns the scores of several members.", zmscore),
     on_connection("ZCARD", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of members.", zcard)
         .access(KeyAccess::All(Access::NONE)),
-    read_on_coordinator("ZCOUNT", 4, READ_FAST, ONE_KEY, GROUP, "Counts the members in a range of scores.", zcount),
-    read_on_coordinator(
-        "ZLEXCOUNT",
-        4,
-        READ_FAST,
-        ONE_KEY,
-        GROUP,
-        "Counts the members in a range of names.",
-        zlexcount,
-    ),
-    read_on_coordinator(
-        "ZRANK",
-        -3,
-        READ_FAST,
-        ONE_KEY,
-        GROUP,
-        "Returns the rank of a member, lowest score first.",
-        zrank,
-    ),
-    read_on_coordinator(
-        "ZREVRANK",
-        -3,
-        READ_FAST,
-        ONE_KEY,
-        GROUP,
-        "Returns the rank of a member, highest score first.",
-        zrevrank,
-    ),
-    read_on_coordinator("ZRANGE", -4, READ, ONE_KEY, GROUP, "Returns members by rank, score or name.", zrange),
-    read_on_coordinator("ZREVRANGE", -4, READ, ONE_KEY, GROUP, "Returns members by rank, highest first.", zrevrange),
-    read_on_coordinator("ZRANGEBYSCORE", -4, READ, ONE_KEY, GROUP, "Returns members by score.", zrangebyscore),
-    read_on_coordinator(
-        "ZREVRANGEBYSCORE",
-        -4,
-        READ,
-        ONE_KEY,
-        GROUP,
-        "Returns members by score, highest first.",
-        zrevrangebyscore,
-    ),
-    read_on_coordinator("ZRANGEBYLEX", -4, READ, ONE_KEY, GROUP, "Returns members by name.", zrangebylex),
-    read_on_coordinator(
-        "ZREVRANGEBYLEX",
-        -4,
-        READ,
-        ONE_KEY,
-        GROUP,
-        "Returns members by name, last first.",
-        zrevrangebylex,
-    ),
-    on_connection(
-        "ZRANGESTORE",
-        -5,
-        WRITE_IN_TURN,
-        TWO_KEYS,
-        GROUP,
-        "Stores a range of members; not atomic.",
-        algebra::zrangestore,
-    )
-    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
+    query("ZCOUNT", 4, READ_FAST, "Counts the members in a range of scores.", zcount),
+    query("ZLEXCOUNT", 4, READ_FAST, "Counts the members in a range of names.", zlexcount),
+    query("ZRANK", -3, READ_FAST, "Returns the rank of a member, lowest score first.", zrank),
+    query("ZREVRANK", -3, READ_FAST, "Returns the rank of a member, highest score first.", zrevrank),
+    query("ZRANGE", -4, READ, "Returns members by rank, score or name.", zrange),
+    query("ZREVRANGE", -4, READ, "Returns members by rank, highest first.", zrevrange),
+    query("ZRANGEBYSCORE", -4, READ, "Returns members by score.", zrangebyscore),
+    query("ZREVRANGEBYSCORE", -4, READ, "Returns members by score, highest first.", zrevrangebyscore),
+    query("ZRANGEBYLEX", -4, READ, "Returns members by name.", zrangebylex),
+    query("ZREVRANGEBYLEX", -4, READ, "Returns members by name, last first.", zrevrangebylex),
+    storing("ZRANGESTORE", -5, TWO_KEYS, GROUP, "Stores a range of members; not atomic.", zrangestore),
     on_coordinator("ZREMRANGEBYRANK", 4, REMOVE, ONE_KEY, GROUP, "Removes members by rank.", zremrangebyrank)
         .notifies(Events::IfPositive("zremrangebyrank")),
     on_coordinator("ZREMRANGEBYSCORE", 4, REMOVE, ONE_KEY, GROUP, "Removes members by score.", zremrangebyscore)
         .notifies(Events::IfPositive("zremrangebyscore")),
     on_coordinator("ZREMRANGEBYLEX", 4, REMOVE, ONE_KEY, GROUP, "Removes members by name.", zremrangebylex)
         .notifies(Events::IfPositive("zremrangebylex")),
-    on_coordinator(
-        "ZPOPMIN",
-        -2,
-        REMOVE_FAST,
-        ONE_KEY,
-        GROUP,
-        "Pops the lowest-scored members; both sides of a netsplit may pop the same one.",
-        zpopmin,
-    )
-    .access(KeyAccess::All(Access::BOTH))
-    .notifies(Events::IfWritten("zpopmin")),
-    on_coordinator(
-        "ZPOPMAX",
-        -2,
-        REMOVE_FAST,
-        ONE_KEY,
-        GROUP,
-        "Pops the highest-scored members; both sides of a netsplit may pop the same one.",
-        zpopmax,
-    )
-    .access(KeyAccess::All(Access::BOTH))
-    .notifies(Events::IfWritten("zpopmax")),
+    popping("ZPOPMIN", "Pops the lowest-scored members; both sides of a netsplit may pop the same one.", zpopmin)
+        .notifies(Events::IfWritten("zpopmin")),
+    popping("ZPOPMAX", "Pops the highest-scored members; both sides of a netsplit may pop the same one.", zpopmax)
+        .notifies(Events::IfWritten("zpopmax")),
     on_connection("ZMPOP", -4, REMOVE_IN_TURN, COUNTED, GROUP, "Pops from the first non-empty sorted set.", zmpop)
         .and_on_coordinator(zmpop_on_coordinator)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Custom(events::zmpop)),
-    on_connection(
-        "BZPOPMIN",
-        -3,
-        BLOCKING,
-        ALL_BUT_LAST,
-        GROUP,
-        "Runs ZPOPMIN on the first non-empty sorted set, waiting if all are empty.",
-        bzpopmin,
-    )
-    .access(KeyAccess::All(Access::BOTH))
-    .categories(&["write", "sortedset", "blocking", "fast"]),
-    on_connection(
-        "BZPOPMAX",
-        -3,
-        BLOCKING,
-        ALL_BUT_LAST,
-        GROUP,
-        "Runs ZPOPMAX on the first non-empty sorted set, waiting if all are empty.",
-        bzpopmax,
-    )
-    .access(KeyAccess::All(Access::BOTH))
-    .categories(&["write", "sortedset", "blocking", "fast"]),
+    blocking_pop("BZPOPMIN", "Runs ZPOPMIN on the first non-empty sorted set, waiting if all are empty.", bzpopmin),
+    blocking_pop("BZPOPMAX", "Runs ZPOPMAX on the first non-empty sorted set, waiting if all are empty.", bzpopmax),
     on_connection("BZMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "Runs ZMPOP, waiting for a member.", bzmpop)
         .access(KeyAccess::All(Access::BOTH)),
-    read_on_coordinator("ZRANDMEMBER", -2, READ, ONE_KEY, GROUP, "Returns random members.", zrandmember),
+    query("ZRANDMEMBER", -2, READ, "Returns random members.", zrandmember),
     on_connection("ZSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of members and scores.", zscan),
-    on_connection("ZUNION", -3, READ, COUNTED, GROUP, "Returns a union, with combined scores.", algebra::zunion),
-    on_connection(
-        "ZINTER",
-        -3,
-        READ,
-        COUNTED,
-        GROUP,
-        "Returns an intersection, with combined scores.",
-        algebra::zinter,
-    ),
-    on_connection(
-        "ZDIFF",
-        -3,
-        READ,
-        COUNTED,
-        GROUP,
-        "Returns the members that only the first set has.",
-        algebra::zdiff,
-    ),
-    on_connection("ZINTERCARD", -3, READ, COUNTED, GROUP, "Returns the size of an intersection.", algebra::zintercard),
-    on_connection(
-        "ZUNIONSTORE",
-        -4,
-        WRITE_IN_TURN,
-        STORE_KEYS,
-        GROUP,
-        "Stores the union of sorted sets; not atomic.",
-        algebra::zunionstore,
-    )
-    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
-    on_connection(
-        "ZINTERSTORE",
-        -4,
-        WRITE_IN_TURN,
-        STORE_KEYS,
-        GROUP,
-        "Stores the intersection of sorted sets; not atomic.",
-        algebra::zinterstore,
-    )
-    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
-    on_connection(
+    combining("ZUNION", "Returns a union, with combined scores.", algebra::zunion),
+    combining("ZINTER", "Returns an intersection, with combined scores.", algebra::zinter),
+    combining("ZDIFF", "Returns the members that only the first set has.", algebra::zdiff),
+    combining("ZINTERCARD", "Returns the size of an intersection.", algebra::zintercard),
+    storing("ZUNIONSTORE", -4, STORE_KEYS, GROUP, "Stores the union of sorted sets; not atomic.", zunionstore),
+    storing("ZINTERSTORE", -4, STORE_KEYS, GROUP, "Stores the intersection of sorted sets; not atomic.", zinterstore),
+    storing(
         "ZDIFFSTORE",
         -4,
-        WRITE_IN_TURN,
         STORE_KEYS,
         GROUP,
         "Stores the members that only the first sorted set has; not atomic.",
-        algebra::zdiffstore,
-    )
-    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
+        zdiffstore,
+    ),
 ];
 
 /// A member and its score.
@@ -329,9 +232,7 @@ pub(crate) fn zadd(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<
     match pairs {
         Ok(pairs) => {
             let cells = pairs.into_iter().map(|(member, score)| (member, score_text(score))).collect();
-            write(session, node, arguments.get(1), Write::Put(CellKind::Score, cells), |written| {
-                Reply::Integer(written.changed as i64)
-            })
+            write(session, node, arguments.get(1), Write::Put(CellKind::Score, cells), changed)
         }
         Err(refused) => refused.into_step(node),
     }
@@ -343,7 +244,7 @@ pub(crate) fn zadd_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_,
     let pairs = options.pairs(arguments, node)?;
     of_kind(keys, key, CellKind::Score, &Read::Summary)?;
     let mut added = 0;
-    let mut changed = 0;
+    let mut updated = 0;
     let mut last = None;
     for (member, score) in pairs {
         let before = score_at(keys, key, &member.0)?;
@@ -364,7 +265,7 @@ pub(crate) fn zadd_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_,
         last = Some(to);
         added += i64::from(before.is_none());
         if before != Some(to) {
-            changed += 1;
+            updated += 1;
             if options.increments {
                 last = Some(add_score(keys, node, (key, &member.0), before, score)?);
             } else if options.greater || options.less {
@@ -377,7 +278,7 @@ pub(crate) fn zadd_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_,
     }
     Ok(match (options.increments, options.counts_changed) {
         (true, _) => last.into(),
-        (false, true) => Reply::Integer(changed),
+        (false, true) => Reply::Integer(updated),
         (false, false) => Reply::Integer(added),
     })
 }
@@ -418,28 +319,11 @@ fn zincrby(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
 }
 
 fn zrem(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    match checked_members(arguments, 2, node) {
-        Ok(members) => write(session, node, arguments.get(1), Write::Remove(CellKind::Score, members), |written| {
-            Reply::Integer(written.changed as i64)
-        }),
-        Err(refused) => refused.into(),
-    }
+    remove_members(arguments, session, node, CellKind::Score)
 }
 
-fn scores(
-    arguments: &Arguments<'_>,
-    session: &Session,
-    node: &Arc<Node>,
-    reply: fn(Vec<Option<f64>>) -> Reply,
-) -> Step {
-    let members: Vec<CellId> = match checked_members(arguments, 2, node) {
-        Ok(members) => members.into_iter().map(|member| CellId::score(member.0)).collect(),
-        Err(refused) => return refused.into(),
-    };
-    let mut distinct = members.clone();
-    distinct.sort_unstable();
-    distinct.dedup();
-    read_kind(session, node, arguments.get(1), Read::Cells(distinct), CellKind::Score, move |found| {
+fn scores(arguments: &Arguments<'_>, session: &Session, node: &Node, reply: fn(Vec<Option<f64>>) -> Reply) -> Step {
+    read_members(arguments, session, node, CellKind::Score, move |members, found| {
         let cells = found.by_id();
         reply(members.iter().map(|member| cells.get(member).and_then(|state| score_of(&state.live))).collect())
     })
@@ -478,11 +362,7 @@ fn zrevrank(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -
 }
 
 fn rank(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, reverse: bool) -> Done {
-    let with_score = match arguments.len() {
-        3 => false,
-        4 if arguments.is(3, "WITHSCORE") => true,
-        _ => return Err(Reply::syntax_error().into()),
-    };
+    let with_score = has_last_option(arguments, 3, "WITHSCORE")?;
     let (key, member) = (arguments.get(1), arguments.get(2));
     let Some(score) = score_at(keys, key, member)? else {
         return Ok(if with_score { Reply::NullArray } else { Reply::Null });
@@ -503,37 +383,36 @@ fn member_count(keys: &Keys<'_, '_>, key: &[u8]) -> Result<u64, Refused> {
     Ok(keys.places(key, CellKind::Score)?)
 }
 
-fn range_reply(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, ranged: Result<RangeQuery, Refused>) -> Done {
-    let ranged = ranged?;
-    Ok(to_reply(ranged.find(keys, arguments.get(1))?, ranged.with_scores))
+fn range_reply(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, query: RangeQuery) -> Done {
+    Ok(to_reply(query.find(keys, arguments.get(1))?, query.with_scores))
 }
 
 fn zrange(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    range_reply(arguments, keys, RangeQuery::parse(arguments, 2, true))
+    range_reply(arguments, keys, RangeQuery::parse(arguments, 2, true)?)
 }
 
 fn zrevrange(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    range_reply(arguments, keys, RangeQuery::by_rank_reversed(arguments))
+    range_reply(arguments, keys, RangeQuery::by_rank_reversed(arguments)?)
 }
 
 fn zrangebyscore(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let range = Range::by_score(arguments.get(2), arguments.get(3));
-    range_reply(arguments, keys, RangeQuery::of(arguments, range, false, true))
+    let range = Range::by_score(arguments.get(2), arguments.get(3))?;
+    range_reply(arguments, keys, RangeQuery::of(arguments, range, false, true)?)
 }
 
 fn zrevrangebyscore(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let range = Range::by_score(arguments.get(3), arguments.get(2));
-    range_reply(arguments, keys, RangeQuery::of(arguments, range, true, true))
+    let range = Range::by_score(arguments.get(3), arguments.get(2))?;
+    range_reply(arguments, keys, RangeQuery::of(arguments, range, true, true)?)
 }
 
 fn zrangebylex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let range = Range::by_name(arguments.get(2), arguments.get(3));
-    range_reply(arguments, keys, RangeQuery::of(arguments, range, false, false))
+    let range = Range::by_name(arguments.get(2), arguments.get(3))?;
+    range_reply(arguments, keys, RangeQuery::of(arguments, range, false, false)?)
 }
 
 fn zrevrangebylex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let range = Range::by_name(arguments.get(3), arguments.get(2));
-    range_reply(arguments, keys, RangeQuery::of(arguments, range, true, false))
+    let range = Range::by_name(arguments.get(3), arguments.get(2))?;
+    range_reply(arguments, keys, RangeQuery::of(arguments, range, true, false)?)
 }
 
 fn remove(keys: &mut Keys<'_, '_>, key: &[u8], gone: &[Scored]) -> Result<(), Refused> {
@@ -598,29 +477,8 @@ fn pop_some(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, highest: bool) -
     }
 }
 
-/// The keys of `ZMPOP`, whether it takes the highest, and how many.
-fn zmpop_options<'a>(arguments: &Arguments<'a>) -> Result<(Vec<&'a [u8]>, bool, u64), Refused> {
-    arguments.non_negative(1, "ERR numkeys should be greater than 0")?;
-    let sources = COUNTED.of(arguments)?;
-    let at = 2 + sources.len();
-    let highest = match arguments.keyword(at).as_str() {
-        "MIN" => false,
-        "MAX" => true,
-        _ => return Err(Reply::syntax_error().into()),
-    };
-    let count = match arguments.len() - at {
-        1 => 1,
-        3 if arguments.is(at + 1, "COUNT") => arguments.non_negative(at + 2, "ERR count should be greater than 0")?,
-        _ => return Err(Reply::syntax_error().into()),
-    };
-    if count == 0 {
-        return Err(Reply::error("ERR count should be greater than 0").into());
-    }
-    Ok((sources, highest, count))
-}
-
 fn zmpop_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let (sources, highest, count) = zmpop_options(arguments)?;
+    let MultiPop { sources, is_last: highest, count } = MultiPop::parse(arguments, ENDS)?;
     for key in sources {
         let taken = pop(keys, key, highest, count)?;
         if !taken.is_empty() {
@@ -640,19 +498,15 @@ fn bzpopmax(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
 }
 
 fn zmpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    blocking::multi_pop(|it| zmpop_options(it).map(drop), arguments, session, node)
+    blocking::multi_pop(ENDS, arguments, session, node)
 }
 
 fn bzmpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    blocking::block_on_multi_pop((b"ZMPOP", |it| zmpop_options(it).map(drop)), arguments, session, node)
+    blocking::block_on_multi_pop("ZMPOP", ENDS, arguments, session, node)
 }
 
 fn zrandmember(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let with_scores = match arguments.len() {
-        2 | 3 => false,
-        4 if arguments.is(3, "WITHSCORES") => true,
-        _ => return Err(Reply::syntax_error().into()),
-    };
+    let with_scores = has_last_option(arguments, 3, "WITHSCORES")?;
     let draws = parse_draws(arguments)?;
     let chosen = draw_random(keys, arguments.get(1), CellKind::Score, draws, &mut fastrand::Rng::new())?;
     Ok(match draws {

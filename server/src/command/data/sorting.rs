@@ -8,7 +8,7 @@ use replica::{Answer, ByteString, CellId, CellKind, Found, Operation, Read, Requ
 use crate::acl::Access;
 use crate::command::authorize::may_read_all;
 use crate::command::limits::check_name;
-use crate::command::requests::{RequestOptions, call_at, request_with};
+use crate::command::requests::{RequestOptions, request_with, try_ask};
 use crate::command::spec::access;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::flags::Flags;
@@ -17,8 +17,7 @@ use crate::keyspace::dump::{Contents, Dump};
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::{Arguments, parse_float};
-use crate::request::call::Call;
-use crate::request::error::{Refused, first_refusal, refusal};
+use crate::request::error::{Refused, refusal};
 use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::request::values::winner;
@@ -173,6 +172,7 @@ impl Sorting {
 
     /// Sorts the elements by their weights, and applies the limit.
     fn order(&self, elements: Vec<Vec<u8>>, weights: &[Option<Vec<u8>>]) -> Result<Vec<Vec<u8>>, Reply> {
+        debug_assert_eq!(elements.len(), weights.len(), "each element has a weight");
         let mut weighed = Vec::with_capacity(elements.len());
         for (element, weight) in elements.into_iter().zip(weights) {
             let number = match weight {
@@ -210,11 +210,7 @@ impl Sorting {
         let Some(to) = self.store else { return Reply::array(values).into() };
         let count = values.len();
         let contents = Contents::List(values.into_iter().map(|value| ByteString(value.unwrap_or_default())).collect());
-        let put = Call::store("sortstore", &to, contents);
-        call_at(&to, &put, &self.options, node).map_reply(move |reply| match reply {
-            Reply::Integer(_) => Reply::count(count),
-            refused => refused,
-        })
+        self.options.store(&to, "sortstore", contents, count, node)
     }
 }
 
@@ -240,26 +236,19 @@ fn run(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, may_store
         return refused.into();
     }
     let all = request_with(session.scope(), node, key, Operation::Read(Read::All));
-    Step::ask_one(all, move |answer, node| match answer {
-        Answer::Found(found) => match elements(&found) {
-            Some(mut elements) => {
-                // `DESC` reverses a list or sorted set even without sorting.
-                if sorting.by == Pattern::Nothing && sorting.descending {
-                    elements.reverse();
-                }
-                sort_by_weights(elements, sorting, node)
-            }
-            None => Reply::wrong_type().into(),
-        },
-        other => refusal(&other, node).into(),
+    Step::ask_one(all, move |answer, node| {
+        let Answer::Found(found) = answer else { return refusal(&answer, node).into() };
+        let Some(mut elements) = elements(&found) else { return Reply::wrong_type().into() };
+        // `DESC` reverses a list or sorted set even without sorting.
+        if sorting.by == Pattern::Nothing && sorting.descending {
+            elements.reverse();
+        }
+        sort_by_weights(elements, sorting, node)
     })
 }
 
 fn elements(found: &Found) -> Option<Vec<Vec<u8>>> {
-    let dump = match Dump::of(found) {
-        None => return Some(Vec::new()),
-        Some(dump) => dump,
-    };
+    let Some(dump) = Dump::of(found) else { return Some(Vec::new()) };
     match dump.contents {
         Contents::Set(all) | Contents::List(all) => Some(all.into_iter().map(|element| element.0).collect()),
         Contents::Sorted(mut all) => {
@@ -296,26 +285,15 @@ fn sort_by_weights(elements: Vec<Vec<u8>>, sorting: Sorting, node: &Arc<Node>) -
         return refused.into();
     }
     let requests = elements.iter().filter_map(|element| sorting.by.request(element, &sorting.options, node)).collect();
-    Step::Ask(
-        requests,
-        Box::new(move |answers, node| {
-            if let Some(refused) = first_refusal(&answers, node) {
-                return refused.into();
-            }
-            let mut answers = answers.iter();
-            let weights: Vec<_> = elements
-                .iter()
-                .map(|element| {
-                    let was_read = sorting.by.request(element, &sorting.options, node).is_some();
-                    sorting.by.value(element, if was_read { answers.next() } else { None })
-                })
-                .collect();
-            match sorting.order(elements, &weights) {
-                Ok(ordered) => read_gets(ordered, sorting, node),
-                Err(refused) => refused.into(),
-            }
-        }),
-    )
+    try_ask(requests, move |answers, node| {
+        let mut answers = answers.iter();
+        let weights = elements.iter().map(|element| {
+            let was_read = sorting.by.request(element, &sorting.options, node).is_some();
+            sorting.by.value(element, if was_read { answers.next() } else { None })
+        });
+        let weights: Vec<_> = weights.collect();
+        sorting.order(elements, &weights).map_or_else(Step::Reply, |ordered| read_gets(ordered, sorting, node))
+    })
 }
 
 fn read_gets(ordered: Vec<Vec<u8>>, sorting: Sorting, node: &Arc<Node>) -> Step {
@@ -334,20 +312,14 @@ fn read_gets(ordered: Vec<Vec<u8>>, sorting: Sorting, node: &Arc<Node>) -> Step 
     let wanted: Vec<Vec<Option<Request>>> = ordered.iter().map(wanted).collect();
     let was_read: Vec<Vec<bool>> = wanted.iter().map(|of_one| of_one.iter().map(Option::is_some).collect()).collect();
     let requests = wanted.into_iter().flatten().flatten().collect();
-    Step::Ask(
-        requests,
-        Box::new(move |answers, node| {
-            if let Some(refused) = first_refusal(&answers, node) {
-                return refused.into();
+    try_ask(requests, move |answers, node| {
+        let mut answers = answers.iter();
+        let mut values = Vec::new();
+        for (element, was_read) in ordered.iter().zip(was_read) {
+            for (get, was_read) in sorting.gets.iter().zip(was_read) {
+                values.push(get.value(element, if was_read { answers.next() } else { None }));
             }
-            let mut answers = answers.iter();
-            let mut values = Vec::new();
-            for (element, was_read) in ordered.iter().zip(was_read) {
-                for (get, was_read) in sorting.gets.iter().zip(was_read) {
-                    values.push(get.value(element, if was_read { answers.next() } else { None }));
-                }
-            }
-            sorting.finish(values, node)
-        }),
-    )
+        }
+        sorting.finish(values, node)
+    })
 }

@@ -14,13 +14,13 @@ use std::time::Duration;
 
 use crdt::reading;
 use replica::{Answer, CellKind, CellState, Context, Found, Keys, Operation, Read, Request, Start};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use crate::acl::Access;
-use crate::command::data::blocking::{OWNER_POLL_INTERVAL, POLL_INTERVAL, owns_all};
+use crate::command::data::blocking::{parse_timeout_ms, pause, poll_interval};
 use crate::command::data::streams::writes::{xadd, xdel, xsetid, xtrim};
 use crate::command::limits::check_name;
-use crate::command::requests::{read_kind, request, request_with};
+use crate::command::requests::{ask, read_kind, request, request_with};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
@@ -39,7 +39,7 @@ use crate::request::session::{Scope, Session};
 use crate::request::session_clock::Seen;
 use crate::request::step::Step;
 use crate::request::values::of_kind;
-use crate::resp::{Reply, parse_integer};
+use crate::resp::Reply;
 
 const GROUP: &str = "stream";
 /// The number of entries in one read.
@@ -127,7 +127,8 @@ fn stream(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Stream, Refused> {
     let mut stream = Stream::of(&of_kind(keys, key, CellKind::Entry, &state::last_cells())?);
     if !stream.exists {
         let last = group::groups(key, keys)?.into_iter().map(|(_, progress)| progress.last).max();
-        (stream.exists, stream.state.last) = (last.is_some(), last.unwrap_or(EntryId::MIN));
+        stream.exists = last.is_some();
+        stream.state.last = last.unwrap_or(EntryId::MIN);
     }
     Ok(stream)
 }
@@ -351,24 +352,15 @@ fn begin_for(
 ) -> Step {
     let deadline = block_ms.filter(|ms| *ms > 0).map(|ms| Instant::now() + Duration::from_millis(ms));
     let can_block = block_ms.is_some() && client > 0;
-    Step::Ask(
-        reading.requests(node),
-        Box::new(move |answers, node| match reading.take(&answers, node) {
-            Err(refused) => refused.into(),
-            Ok(read) if !read.is_empty() => Reply::Keyed(read).into(),
-            Ok(_) if can_block => {
-                let node = Arc::clone(node);
-                Step::Wait(Box::pin(async move { wait(reading, deadline, (client, seen.as_ref()), &node).await }))
-            }
-            Ok(_) => Reply::NullArray.into(),
-        }),
-    )
-}
-
-/// Parses the timeout of `BLOCK`, in milliseconds.
-fn block_ms(text: &[u8]) -> Result<u64, Refused> {
-    let ms = parse_integer(text).ok_or_else(|| Reply::error("ERR timeout is not an integer or out of range"))?;
-    Ok(u64::try_from(ms).map_err(|_| Reply::error("ERR timeout is negative"))?)
+    ask(reading.requests(node), move |answers, node| match reading.take(&answers, node) {
+        Err(refused) => refused.into(),
+        Ok(read) if !read.is_empty() => Reply::Keyed(read).into(),
+        Ok(_) if can_block => {
+            let node = Arc::clone(node);
+            Step::Wait(Box::pin(async move { wait(reading, deadline, (client, seen.as_ref()), &node).await }))
+        }
+        Ok(_) => Reply::NullArray.into(),
+    })
 }
 
 /// A stream and an id, as they were given.
@@ -408,7 +400,7 @@ fn parse_xread(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Res
             let given = arguments.integer(at + 1)?;
             count = u32::try_from(given).ok().filter(|count| *count > 0).unwrap_or(u32::MAX);
         } else if arguments.is(at, "BLOCK") {
-            block = Some(block_ms(arguments.get(at + 1))?);
+            block = Some(parse_timeout_ms(arguments.get(at + 1))?);
         } else {
             return Err(Reply::syntax_error().into());
         }
@@ -450,15 +442,9 @@ async fn wait(
             Ok(read) if !read.is_empty() => return Reply::Keyed(read),
             Ok(_) => {}
         }
-        if let Some(reply) = waiting.is_let_go(Reply::NullArray) {
+        if let Some(reply) = pause(&waiting, deadline, poll_interval(&keys, node), Reply::NullArray).await {
             return reply;
         }
-        if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-            return Reply::NullArray;
-        }
-        let poll_at = Instant::now() + if owns_all(&keys, node) { OWNER_POLL_INTERVAL } else { POLL_INTERVAL };
-        // The loop reads once more, even after the timeout.
-        let _ = timeout_at(deadline.map_or(poll_at, |deadline| deadline.min(poll_at)), waiting.changed()).await;
     }
 }
 

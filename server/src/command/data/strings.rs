@@ -1,5 +1,6 @@
 //! String and counter commands. Each key is one cell.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -8,17 +9,17 @@ use crdt::{Decimal, reading};
 use replica::{Answer, ByteString, Capabilities, CellId, CellKind, Keys, Operation, Read, Write};
 
 use crate::acl::Access;
-use crate::command::data::expiry::{ExpiryUnit, expiry_of, put_expiry};
+use crate::command::data::expiry::{ExpiryUnit, expiry_of, put_expiry, remove_expiry};
 use crate::command::limits::{check_name, check_value};
-use crate::command::requests::{call, notify_misses, read_kind, record_last_write, request, winner_reply, write};
+use crate::command::requests::{call, notify_misses, read_kind, record_last_write, request, write};
 use crate::command::spec::access;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
-    ALL_KEYS, COUNTED_PAIRS, Command, ONE_KEY, PAIRS, READ, READ_FAST, REMOVE_FAST, WRITE, WRITE_FAST, on_connection,
-    on_coordinator,
+    ALL_KEYS, COUNTED_PAIRS, Command, ONE_KEY, OnConnection, PAIRS, READ, READ_FAST, REMOVE_FAST, WRITE, WRITE_FAST,
+    on_connection, on_coordinator,
 };
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
@@ -29,6 +30,14 @@ use crate::request::values::{exists, string, winner};
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "string";
+
+/// Builds the row of a command that adds an integer to a key.
+const fn counting(name: &'static str, arity: i64, summary: &'static str, run: OnConnection) -> Command {
+    on_connection(name, arity, WRITE_FAST, ONE_KEY, GROUP, summary, run)
+        .with(Flags::BLIND_WRITE)
+        .access(KeyAccess::All(Access::BOTH))
+        .notifies(Events::Always("incrby"))
+}
 
 pub(crate) static COMMANDS: &[Command] = &[
     on_connection(
@@ -116,22 +125,10 @@ pub(crate) static COMMANDS: &[Command] = &[
     on_coordinator("SETRANGE", 4, WRITE, ONE_KEY, GROUP, "Overwrites part of the coordinator's value.", setrange)
         .with(Flags::READS_STRING)
         .notifies(Events::IfWritten("setrange")),
-    on_connection("INCR", 2, WRITE_FAST, ONE_KEY, GROUP, "Adds 1; concurrent increments add up.", incr)
-        .with(Flags::BLIND_WRITE)
-        .access(KeyAccess::All(Access::BOTH))
-        .notifies(Events::Always("incrby")),
-    on_connection("DECR", 2, WRITE_FAST, ONE_KEY, GROUP, "Subtracts 1; concurrent increments add up.", decr)
-        .with(Flags::BLIND_WRITE)
-        .access(KeyAccess::All(Access::BOTH))
-        .notifies(Events::Always("incrby")),
-    on_connection("INCRBY", 3, WRITE_FAST, ONE_KEY, GROUP, "Adds a number; concurrent increments add up.", incrby)
-        .with(Flags::BLIND_WRITE)
-        .access(KeyAccess::All(Access::BOTH))
-        .notifies(Events::Always("incrby")),
-    on_connection("DECRBY", 3, WRITE_FAST, ONE_KEY, GROUP, "Subtracts a number; concurrent increments add up.", decrby)
-        .with(Flags::BLIND_WRITE)
-        .access(KeyAccess::All(Access::BOTH))
-        .notifies(Events::Always("incrby")),
+    counting("INCR", 2, "Adds 1; concurrent increments add up.", incr),
+    counting("DECR", 2, "Subtracts 1; concurrent increments add up.", decr),
+    counting("INCRBY", 3, "Adds a number; concurrent increments add up.", incrby),
+    counting("DECRBY", 3, "Subtracts a number; concurrent increments add up.", decrby),
     on_coordinator(
         "INCRBYFLOAT",
         3,
@@ -146,17 +143,24 @@ pub(crate) static COMMANDS: &[Command] = &[
     .notifies(Events::Always("incrbyfloat")),
 ];
 
+/// Reads the value of the first key, and builds the reply from it.
+pub(super) fn with_value(
+    arguments: &Arguments<'_>,
+    session: &Session,
+    node: &Node,
+    reply: impl FnOnce(Option<Cow<'_, [u8]>>) -> Reply + Send + 'static,
+) -> Step {
+    read_kind(session, node, arguments.get(1), Read::Cells(vec![CellId::value()]), CellKind::Value, move |found| {
+        reply(found.cell(&CellId::value()).and_then(|state| reading::winner(&state.live)))
+    })
+}
+
 fn get(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let read = Read::Cells(vec![CellId::value()]);
-    read_kind(session, node, arguments.get(1), read, CellKind::Value, |found| winner_reply(&found, &CellId::value()))
+    with_value(arguments, session, node, |value| value.map(Cow::into_owned).into())
 }
 
 fn strlen(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let read = Read::Cells(vec![CellId::value()]);
-    read_kind(session, node, arguments.get(1), read, CellKind::Value, |found| {
-        let cell = found.cell(&CellId::value());
-        Reply::count(cell.and_then(|state| reading::winner(&state.live)).map_or(0, |value| value.len()))
-    })
+    with_value(arguments, session, node, |value| Reply::count(value.map_or(0, |value| value.len())))
 }
 
 /// Sends a plain `SET` as one write. With options, it is forwarded to the coordinator.
@@ -191,15 +195,11 @@ impl SetOptions {
         let mut options = Self::default();
         while at < arguments.len() {
             let word = arguments.keyword(at);
+            let is_conditional = options.absent_only || options.present_only || options.ifeq_arg.is_some();
             match word.as_str() {
                 "NX" if !options.present_only && options.ifeq_arg.is_none() => options.absent_only = true,
                 "XX" if !options.absent_only && options.ifeq_arg.is_none() => options.present_only = true,
-                "IFEQ"
-                    if !options.absent_only
-                        && !options.present_only
-                        && options.ifeq_arg.is_none()
-                        && at + 1 < arguments.len() =>
-                {
+                "IFEQ" if !is_conditional && at + 1 < arguments.len() => {
                     at += 1;
                     options.ifeq_arg = Some(at);
                 }
@@ -226,12 +226,7 @@ impl SetOptions {
         Ok((self.absent_only || self.present_only) && exists(keys, key)? == self.absent_only)
     }
 
-    fn set(
-        &self,
-        keys: &mut Keys<'_, '_>,
-        (key, value): (&[u8], &[u8]),
-        expiry_ms: Option<u64>,
-    ) -> Result<(), Refused> {
+    fn set(&self, keys: &mut Keys<'_, '_>, key: &[u8], value: &[u8], expiry_ms: Option<u64>) -> Result<(), Refused> {
         let kept_ms = if self.keeps_ttl { expiry_of(keys, key)? } else { None };
         match expiry_ms.or(kept_ms) {
             Some(at_ms) if at_ms <= keys.now_ms() => Ok(keys.write(key, &Write::RemoveKey).map(drop)?),
@@ -252,7 +247,7 @@ pub(crate) fn set_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, 
     let is_refused =
         options.refuses(keys, key)? || options.ifeq_arg.is_some_and(|at| before.as_deref() != Some(arguments.get(at)));
     if !is_refused {
-        options.set(keys, (key, value), expiry_ms)?;
+        options.set(keys, key, value, expiry_ms)?;
     }
     Ok(match (options.returns_old, is_refused) {
         (true, _) => before.into(),
@@ -273,8 +268,8 @@ fn msetex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> 
             return Ok(Reply::Integer(0));
         }
     }
-    for pair in key_names.into_iter().zip(arguments.skip(3).step_by(2)) {
-        options.set(keys, pair, expiry_ms)?;
+    for (key, value) in key_names.into_iter().zip(arguments.skip(3).step_by(2)) {
+        options.set(keys, key, value, expiry_ms)?;
     }
     Ok(Reply::Integer(1))
 }
@@ -337,13 +332,11 @@ fn getex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
         _ => return Err(Reply::syntax_error().into()),
     };
     let value = string(keys, key)?;
-    match expiry {
-        Some(to_ms) if value.is_some() => match to_ms {
-            Some(at_ms) if at_ms <= keys.now_ms() => drop(keys.write(key, &Write::RemoveKey)?),
-            Some(at_ms) => put_expiry(keys, key, at_ms)?,
-            None => drop(crate::command::data::expiry::remove_expiry(keys, key, node)?),
-        },
-        _ => {}
+    match expiry.filter(|_| value.is_some()) {
+        Some(Some(at_ms)) if at_ms <= keys.now_ms() => drop(keys.write(key, &Write::RemoveKey)?),
+        Some(Some(at_ms)) => put_expiry(keys, key, at_ms)?,
+        Some(None) => drop(remove_expiry(keys, key, node)?),
+        None => {}
     }
     Ok(value.into())
 }
@@ -368,7 +361,7 @@ fn mget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
         notify_misses(&keys, indexes.iter().map(|index| &answers[*index]), node);
         first_refusal(&answers, node).unwrap_or_else(|| {
             let value = |answer: Answer| match answer {
-                Answer::Found(found) if found.kind == Some(CellKind::Value) => winner_reply(&found, &CellId::value()),
+                Answer::Found(found) if found.kind == Some(CellKind::Value) => winner(&found, &CellId::value()).into(),
                 _ => Reply::Null,
             };
             let values: Vec<Reply> = answers.into_iter().map(value).collect();
@@ -431,9 +424,8 @@ fn getrange(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
     let (Some(from), Some(to)) = (parse_integer(arguments.get(2)), parse_integer(arguments.get(3))) else {
         return Reply::not_an_integer().into();
     };
-    let read = Read::Cells(vec![CellId::value()]);
-    read_kind(session, node, arguments.get(1), read, CellKind::Value, move |found| {
-        let value = found.cell(&CellId::value()).and_then(|state| reading::winner(&state.live)).unwrap_or_default();
+    with_value(arguments, session, node, move |value| {
+        let value = value.unwrap_or_default();
         Reply::copied(&value[range_of(value.len(), from, to)])
     })
 }

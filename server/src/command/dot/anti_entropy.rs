@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use replica::{Answer, NodeId, Operation};
 
+use crate::command::dot::named;
 use crate::command::requests::per_partition;
 use crate::command::spec::{Command, NO_KEYS, on_connection};
 use crate::node::Node;
@@ -66,11 +67,11 @@ fn entropy(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     Step::ask_all(per_partition(session, node, &Operation::Entropy), |answers, node| {
         let view = node.view();
         let described = lags(&answers).into_iter().map(|(other, Lag { missing_there, missing_here, differing })| {
-            Reply::map([
-                (Reply::copied(b"node"), Reply::bulk(view.name(other))),
-                (Reply::copied(b"missing-there"), Reply::Integer(missing_there as i64)),
-                (Reply::copied(b"missing-here"), Reply::Integer(missing_here as i64)),
-                (Reply::copied(b"partitions-differing"), Reply::Integer(differing as i64)),
+            named([
+                ("node", Reply::bulk(view.name(other))),
+                ("missing-there", Reply::Integer(missing_there as i64)),
+                ("missing-here", Reply::Integer(missing_here as i64)),
+                ("partitions-differing", Reply::Integer(differing as i64)),
             ])
         });
         Reply::Array(described.collect())

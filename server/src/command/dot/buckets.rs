@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use replica::{ByteString, Capabilities, QuorumKind, Undecided};
 
-use crate::command::dot::slot_buckets;
+use crate::command::dot::{named, slot_buckets};
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::config::zones;
@@ -127,18 +127,17 @@ fn describe(bucket: &Bucket, node: &Node) -> Reply {
         settings.extend(nodes.map(|nodes| (text(name), Reply::Integer(nodes.into()))));
     }
     settings.extend(timeout_ms.map(|ms| (text("TIMEOUT"), Reply::Integer(ms.into()))));
-    let kind = match kind {
-        Some(QuorumKind::Strict) => Some("STRICT"),
-        Some(QuorumKind::Sloppy) => Some("SLOPPY"),
-        None => None,
-    };
+    let kind = kind.map(|kind| match kind {
+        QuorumKind::Strict => "STRICT",
+        QuorumKind::Sloppy => "SLOPPY",
+    });
     settings.extend(kind.map(|kind| (text(kind), Reply::Integer(1))));
     settings.extend(write_back.then(|| (text("MONOTONIC"), Reply::Integer(1))));
     settings.extend(locality.map(|it| (text("LOCALITY"), text(zones::name_of(it)))));
     settings.extend(node.slots.bucket(&bucket.prefix).is_one_slot.then(|| (text("ONESLOT"), Reply::Integer(1))));
-    Reply::map([
-        (text("prefix"), Reply::copied(&bucket.prefix)),
-        (text("settings"), Reply::Map(settings)),
-        (text("siblings"), Reply::count(bucket.siblings)),
+    named([
+        ("prefix", Reply::copied(&bucket.prefix)),
+        ("settings", Reply::Map(settings)),
+        ("siblings", Reply::count(bucket.siblings)),
     ])
 }

@@ -6,16 +6,15 @@ use std::time::Duration;
 use crdt::reading;
 use crdt::rules::Ttls;
 use replica::{Answer, ByteString, CellId, CellKind, CellState, Found, Keys, Observed, Operation, Read, Write};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use crate::acl::Access;
-use crate::command::data::blocking::POLL_INTERVAL;
+use crate::command::data::blocking::{POLL_INTERVAL, pause};
 use crate::command::data::expiry::ExpiryUnit;
 use crate::command::data::json;
-use crate::command::data::keys::{KeyFilter, KeyScan};
-use crate::command::dot::{explain, modes};
+use crate::command::data::keys::{KeyFilter, scan_keys};
+use crate::command::dot::{explain, modes, named};
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_member, check_name, check_value};
-use crate::command::requests::partition_request;
 use crate::command::requests::{call, read, read_then, request};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
@@ -228,17 +227,17 @@ pub(crate) fn siblings_reply(found: &Found, key: &[u8], cell: &CellId, node: &No
 }
 
 fn answer(context: Reply, siblings: Vec<Reply>) -> Reply {
-    Reply::map([(Reply::copied(b"context"), context), (Reply::copied(b"siblings"), Reply::Array(siblings))])
+    named([("context", context), ("siblings", Reply::Array(siblings))])
 }
 
 fn siblings(live: &replica::Cell, cell: &CellId, node: &Node) -> Vec<Reply> {
     let view = node.view();
     let describe = |value: Reply, dot: &replica::Dot, at: crdt::Hlc| {
-        Reply::map([
-            (Reply::copied(b"value"), value),
-            (Reply::copied(b"dot"), Reply::bulk(dot_name(dot, &view))),
-            (Reply::copied(b"node"), Reply::bulk(view.name(dot.actor.node))),
-            (Reply::copied(b"at"), Reply::Integer(at.millis() as i64)),
+        named([
+            ("value", value),
+            ("dot", Reply::bulk(dot_name(dot, &view))),
+            ("node", Reply::bulk(view.name(dot.actor.node))),
+            ("at", Reply::Integer(at.millis() as i64)),
         ])
     };
     if cell.kind == CellKind::Member {
@@ -302,10 +301,7 @@ impl DotSet {
 fn set_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let key = arguments.get(1);
     let DotSet { cell, write, expires, if_present } = DotSet::parse(arguments, node)?;
-    let expiry_ms = match expires {
-        Some((unit, at)) => Some(unit.parse(arguments, at, keys.now_ms(), "dot.set")?),
-        None => None,
-    };
+    let expiry_ms = expires.map(|(unit, at)| unit.parse(arguments, at, keys.now_ms(), "dot.set")).transpose()?;
     if if_present && of_kind(keys, key, cell.kind, &Read::Cells(vec![cell.clone()]))?.of(cell.kind).next().is_none() {
         return Ok(Reply::Null);
     }
@@ -373,8 +369,8 @@ fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
         "MIN" => siblings.iter().min(),
         "MAX" => siblings.iter().max(),
         "PICK" => {
-            let index = usize::try_from(arguments.integer(3)?).ok().and_then(|place| place.checked_sub(1));
-            let chosen = index.and_then(|place| siblings.get(place));
+            let index = usize::try_from(arguments.integer(3)?).ok().and_then(|number| number.checked_sub(1));
+            let chosen = index.and_then(|index| siblings.get(index));
             let why =
                 || Reply::error(format!("ERR PICK takes a number from 1 to {}, as DOT.GET lists them", siblings.len()));
             Some(chosen.ok_or_else(why)?)
@@ -414,13 +410,11 @@ fn keep_type(key: &[u8], wanted: &str, keys: &mut Keys<'_, '_>) -> Done {
     let found = keys.read(key, &Read::All)?;
     let types = Vec::from_iter(found.kinds().map(type_name));
     let mut cells = found.cells;
-    let Some(kept) = types.iter().find(|name| name.eq_ignore_ascii_case(wanted)) else {
-        return Err(match types.join(", ") {
-            none if none.is_empty() => nothing_to_resolve(),
-            types => Reply::error(format!("ERR TYPE takes one of the types that the key has: {types}")),
-        }
-        .into());
-    };
+    if types.is_empty() {
+        return Err(nothing_to_resolve().into());
+    }
+    let unknown = || Reply::error(format!("ERR TYPE takes one of the types that the key has: {}", types.join(", ")));
+    let kept = types.iter().find(|name| name.eq_ignore_ascii_case(wanted)).ok_or_else(unknown)?;
     cells.retain(|(id, cell)| id.kind.makes_key() && type_name(id.kind) != *kept && reading::is_present(&cell.live));
     if cells.iter().map(|(id, _)| REMOVAL_BYTES + key.len() + id.name.len()).sum::<usize>() > CELLS_TIMES_KEY_BYTES {
         let why = format!(
@@ -447,7 +441,6 @@ fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
         Err(refused) => return refused.into(),
     };
     let key = arguments.get(1).to_vec();
-    let can_block = session.has_connection();
     let observed = match check_name(node, &key).and_then(|()| unseal_member(arguments, cell.clone(), node)) {
         Ok((_, observed)) => observed,
         Err(refused) => return refused.into(),
@@ -456,7 +449,11 @@ fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
     let Some(ms) = ms else {
         return Reply::error("ERR DOT.POLL takes a timeout of 0 (no limit) to 86400000 milliseconds").into();
     };
-    let deadline = (ms > 0).then(|| Instant::now() + Duration::from_millis(ms as u64));
+    let deadline = match session.has_connection() {
+        true => (ms > 0).then(|| Instant::now() + Duration::from_millis(ms as u64)),
+        // Without a connection the command does not block.
+        false => Some(Instant::now()),
+    };
     let probe = request(session, node, &key, Operation::Read(Read::Cells(either_member(&cell))));
     let node = Arc::clone(node);
     let session_clock = session.seen.clone();
@@ -476,25 +473,16 @@ fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
             if !observed.context.is_empty() && found.cell(&target).is_none_or(|state| state.live.is_empty()) {
                 return answer(Reply::Null, Vec::new());
             }
-            if let Some(reply) = waiting.is_let_go(Reply::Null) {
+            if let Some(reply) = pause(&waiting, deadline, POLL_INTERVAL, Reply::Null).await {
                 return reply;
             }
-            if !can_block || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-                return Reply::Null;
-            }
-            let poll_at = Instant::now() + POLL_INTERVAL;
-            // The loop reads once more, even after the timeout.
-            let _ = timeout_at(deadline.map_or(poll_at, |deadline| deadline.min(poll_at)), waiting.changed()).await;
         }
     }))
 }
 
 fn del(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let cell = match options(arguments, 3, node).and_then(Options::only_cell) {
-        Ok(cell) => cell,
-        Err(refused) => return refused.into(),
-    };
-    match unseal_member(arguments, cell, node) {
+    let cell = options(arguments, 3, node).and_then(Options::only_cell);
+    match cell.and_then(|cell| unseal_member(arguments, cell, node)) {
         Ok((cell, observed)) => {
             let write = Write::RemoveObserved(cell.clone(), Box::new(observed));
             write_cell(arguments.get(1), cell, write, session, node)
@@ -531,8 +519,5 @@ fn write_cell(key: &[u8], cell: CellId, write: Write, session: &Session, node: &
 }
 
 fn conflicts(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    match KeyScan::parse(arguments, KeyFilter::Conflicts, session, node) {
-        Ok(walk) => walk.step(1, partition_request(session, node, Operation::Count)),
-        Err(refused) => refused.into(),
-    }
+    scan_keys(arguments, KeyFilter::Conflicts, session, node)
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use replica::{Answer, ByteString, Sweep};
 use tokio::time::timeout;
 
+use crate::command::dot::named;
 use crate::command::map_reduce::{Job, What};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{Command, NO_KEYS, on_connection};
@@ -42,45 +43,37 @@ pub(crate) static COMMANDS: &[Command] = &[
     .categories(&["dot", "keyspace", "read", "scripting", "dangerous", "slow"]),
 ];
 
-/// Parses `[MATCH pattern]` at position `at`.
-fn pattern(arguments: &Arguments<'_>, at: usize) -> Result<Option<ByteString>, Reply> {
-    match arguments.len() - at {
-        0 => Ok(None),
-        2 if arguments.is(at, "MATCH") => Ok(Some(arguments.get(at + 1).into())),
-        _ => Err(Reply::syntax_error()),
-    }
-}
-
 fn count(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let pattern = match pattern(arguments, 1) {
-        Ok(pattern) => pattern,
-        Err(refused) => return refused.into(),
-    };
-    sweep(Job { pattern, what: What::Count }, session, node, |sweep| {
+    sweep(What::Count, &arguments.after(1), session, node, |sweep| {
         let number = |text: &ByteString| parse_integer(&text.0).unwrap_or(0);
         let total = sweep.results().map(|(_, count)| number(count)).sum();
         let by_type = sweep.results().map(|(name, count)| (Reply::bulk(name.0.clone()), Reply::Integer(number(count))));
-        Reply::map([
-            (Reply::copied(b"keys"), Reply::Integer(total)),
-            (Reply::copied(b"types"), Reply::Map(by_type.collect())),
-        ])
+        named([("keys", Reply::Integer(total)), ("types", Reply::Map(by_type.collect()))])
     })
 }
 
 fn map_reduce(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let pattern = match pattern(arguments, 3) {
-        Ok(pattern) => pattern,
-        Err(refused) => return refused.into(),
-    };
     let what = What::Scripts { map: arguments.get(1).into(), reduce: arguments.get(2).into() };
-    sweep(Job { pattern, what }, session, node, |sweep| {
+    sweep(what, &arguments.after(3), session, node, |sweep| {
         let results = sweep.results().map(|(name, value)| (Reply::bulk(name.0.clone()), Reply::bulk(value.0.clone())));
         Reply::Map(results.collect())
     })
 }
 
-/// Runs a job over all keys. Other clients are served between its pages, and it stops when its client disconnects.
-fn sweep(job: Job, session: &Session, node: &Arc<Node>, finish: impl FnOnce(&Sweep) -> Reply + 'static) -> Step {
+/// Runs a job over the keys that `[MATCH pattern]` selects. Other clients are served between its pages, and it stops
+/// when its client disconnects.
+fn sweep(
+    what: What,
+    options: &Arguments<'_>,
+    session: &Session,
+    node: &Arc<Node>,
+    finish: fn(&Sweep) -> Reply,
+) -> Step {
+    let job = match options.len() {
+        0 => Job { pattern: None, what },
+        2 if options.is(0, "MATCH") => Job { pattern: Some(options.get(1).into()), what },
+        _ => return Reply::syntax_error().into(),
+    };
     let node = Arc::clone(node);
     let timeout_ms = session.quorums.timeout_ms;
     let coverage = session.coverage.clone();

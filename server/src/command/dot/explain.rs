@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use replica::{Answer, CellId, CellKind, Context, NodeId, Operation, OwnerReport, Part, PartitionId, View};
 
+use crate::command::dot::{named, text};
 use crate::command::limits::check_name;
 use crate::command::requests::request;
 use crate::keyspace::document;
@@ -28,10 +29,6 @@ pub(crate) fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<N
     })
 }
 
-fn text(value: impl Into<String>) -> Reply {
-    Reply::bulk(value.into())
-}
-
 fn describe(slot: u16, reports: &[(NodeId, Part, Option<OwnerReport>)], view: &View) -> Reply {
     let partition = PartitionId::of_slot(slot);
     let serving = &view.replicas(partition).serving;
@@ -43,12 +40,12 @@ fn describe(slot: u16, reports: &[(NodeId, Part, Option<OwnerReport>)], view: &V
         let reports = reports.iter().filter(move |(_, part, _)| *part == wanted);
         Reply::Array(reports.map(|(node, _, report)| owner(*node, report.as_ref(), &known, view)).collect())
     };
-    Reply::map([
-        (text("slot"), Reply::Integer(slot.into())),
-        (text("partition"), Reply::Integer(partition.number().into())),
-        (text("preference-list"), Reply::Array(serving.iter().map(|node| text(view.name(*node))).collect())),
-        (text("stand-ins"), of(Part::StandIn)),
-        (text("owners"), of(Part::Owner)),
+    named([
+        ("slot", Reply::Integer(slot.into())),
+        ("partition", Reply::Integer(partition.number().into())),
+        ("preference-list", Reply::Array(serving.iter().map(|node| text(view.name(*node))).collect())),
+        ("stand-ins", of(Part::StandIn)),
+        ("owners", of(Part::Owner)),
     ])
 }
 
@@ -58,7 +55,7 @@ fn owner(node: NodeId, report: Option<&OwnerReport>, known: &Context, view: &Vie
     if let Some(report) = report {
         let cells = report.cells.iter().map(|(id, dots)| {
             let dots = dots.iter().map(|dot| text(dot_name(dot, view))).collect();
-            Reply::map([(text("cell"), Reply::bulk(cell_name(id))), (text("dots"), Reply::Array(dots))])
+            named([("cell", Reply::bulk(cell_name(id))), ("dots", Reply::Array(dots))])
         });
         pairs.extend([
             (text("filling"), Reply::Integer(report.filling.into())),

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use crdt::reading;
 use crdt::rules::Ttls;
-use replica::{ByteString, Capabilities, CellId, CellKind, Found, Keys, Operation, Position, Read, Start};
+use replica::{ByteString, Capabilities, CellId, CellKind, Found, Keys, Position, Read, Start};
 
-use crate::command::data::keys::{KeyFilter, KeyScan};
+use crate::command::data::keys::{KeyFilter, scan_keys};
+use crate::command::dot::named;
 use crate::command::limits::{check_member, require_documents};
-use crate::command::requests::partition_request;
 use crate::command::requests::read_on_coordinator;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, READ, WRITE, on_connection, on_coordinator};
 use crate::keyspace::document;
@@ -79,20 +79,13 @@ pub(crate) static COMMANDS: &[Command] = &[
 
 /// Returns the kind of cell that has this name in `DOT.EXPORT`.
 pub(crate) fn kind_named(name: &[u8]) -> Option<CellKind> {
-    KINDS
-        .iter()
-        .chain(&[(CellKind::Field, FIELD_TTL)])
-        .find(|(_, known)| name.eq_ignore_ascii_case(known.as_bytes()))
-        .map(|(kind, _)| *kind)
+    let mut all = KINDS.into_iter().chain([(CellKind::Field, FIELD_TTL)]);
+    all.find(|(_, known)| name.eq_ignore_ascii_case(known.as_bytes())).map(|(kind, _)| kind)
 }
 
 fn kind_at(arguments: &Arguments<'_>, at: usize) -> Result<CellKind, Reply> {
-    let unknown = || {
-        Reply::error(
-            "ERR the type must be one of string, set, hash, zset, list, stream, groups, json, ttls and field-ttl",
-        )
-    };
-    kind_named(arguments.get(at)).ok_or_else(unknown)
+    let why = "ERR the type must be one of string, set, hash, zset, list, stream, groups, json, ttls and field-ttl";
+    kind_named(arguments.get(at)).ok_or_else(|| Reply::error(why))
 }
 
 pub(crate) fn keys(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -100,10 +93,7 @@ pub(crate) fn keys(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<
         return Reply::error("ERR a node of this cluster runs an earlier release without DOT.KEYS: upgrade it first")
             .into();
     }
-    match KeyScan::parse(arguments, KeyFilter::All, session, node) {
-        Ok(walk) => walk.step(1, partition_request(session, node, Operation::Count)),
-        Err(refused) => refused.into(),
-    }
+    scan_keys(arguments, KeyFilter::All, session, node)
 }
 
 /// Replies with `more` (1 if cells may follow), `expires` (Unix time in ms, or nil) and `cells`: type, name, and the
@@ -178,11 +168,7 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     }
     failed.map_or(Ok(()), Err)?;
     let expires = found.deadline_ms.filter(|_| ttls.is_none()).map(|at_ms| i64::try_from(at_ms).unwrap_or(i64::MAX));
-    Ok(Reply::map([
-        (Reply::bulk("more"), Reply::Integer(is_full.into())),
-        (Reply::bulk("expires"), expires.into()),
-        (Reply::bulk("cells"), Reply::Array(cells)),
-    ]))
+    Ok(named([("more", Reply::Integer(is_full.into())), ("expires", expires.into()), ("cells", Reply::Array(cells))]))
 }
 
 /// Returns the expiry times of a string's values, the winner last, and then that of the rest of the key; 0 for none.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::command::dot::layout::unknown_node;
+use crate::command::dot::named;
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, NO_KEYS, on_connection};
 use crate::node::{Node, faults};
@@ -39,12 +40,9 @@ fn fault(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
         ("CUT", 3..) => {
             let view = node.view();
             let mut isolated = std::collections::BTreeSet::new();
-            for name in arguments.skip(2) {
-                let name = String::from_utf8_lossy(name);
-                match view.members.by_name(&name) {
-                    Some(other) => isolated.insert(other),
-                    None => return unknown_node(&name, &view).into(),
-                };
+            for name in arguments.skip(2).map(String::from_utf8_lossy) {
+                let Some(other) = view.members.by_name(&name) else { return unknown_node(&name, &view).into() };
+                isolated.insert(other);
             }
             faults.cut = isolated;
         }
@@ -68,9 +66,9 @@ fn fault(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
 fn list(faults: &Faults, node: &Node) -> Reply {
     let view = node.view();
     let isolated = faults.cut.iter().map(|other| Reply::bulk(view.name(*other))).collect();
-    Reply::map([
-        (Reply::copied(b"cut"), Reply::Array(isolated)),
-        (Reply::copied(b"delay-ms"), Reply::Integer(faults.delay_ms.into())),
-        (Reply::copied(b"drop-percent"), Reply::Integer(faults.drop_percent.into())),
+    named([
+        ("cut", Reply::Array(isolated)),
+        ("delay-ms", Reply::Integer(faults.delay_ms.into())),
+        ("drop-percent", Reply::Integer(faults.drop_percent.into())),
     ])
 }

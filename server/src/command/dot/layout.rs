@@ -8,6 +8,7 @@ use replica::{
     View,
 };
 
+use crate::command::dot::{named, text};
 use crate::command::requests::request;
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
@@ -132,14 +133,6 @@ fn commit(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> {
     Ok(Reply::ok())
 }
 
-fn text(text: impl Into<String>) -> Reply {
-    Reply::bulk(text.into())
-}
-
-fn named<const N: usize>(pairs: [(&str, Reply); N]) -> Reply {
-    Reply::map(pairs.map(|(name, reply)| (text(name), reply)))
-}
-
 fn show(node: &Node) -> Reply {
     let (view, staged) = node.cluster(|cluster| (Arc::clone(cluster.view()), cluster.staged().to_vec()));
     let members = &view.members;
@@ -163,21 +156,14 @@ fn show(node: &Node) -> Reply {
             Reply::count(PartitionId::all().filter(|it| of(view.replicas(*it)).contains(id)).count())
         };
         let role = roles.get(id);
+        let owned = loads.iter().map(|load| Reply::Integer(load.get(id).copied().unwrap_or(0).into()));
         named([
             ("node", text(view.name(*id))),
             ("id", text(id.to_string())),
             ("alive", Reply::Integer(view.alive.contains(id).into())),
             ("zone", text(role.map_or(String::new(), |_| role_of(*id, &[], &view).zone))),
             ("capacity", Reply::Integer(role.map_or(0, |role| role.capacity).into())),
-            (
-                "owns",
-                match loads.as_slice() {
-                    [] => count(|replicas| &replicas.serving),
-                    loads => Reply::Array(
-                        loads.iter().map(|load| Reply::Integer(load.get(id).copied().unwrap_or(0).into())).collect(),
-                    ),
-                },
-            ),
+            ("owns", if loads.is_empty() { count(|replicas| &replicas.serving) } else { Reply::array(owned) }),
             ("serving", count(|replicas| &replicas.serving)),
             ("filling", count(|replicas| &replicas.filling)),
             ("giving-away", count(|replicas| &replicas.former)),
@@ -215,10 +201,8 @@ fn plan(session: &Session, node: &Arc<Node>) -> Step {
         return describe_plan(&proposal, &view, &Sizes::new()).into();
     }
     let template = request(session, node, b"", Operation::Weigh);
-    let requests = moving
-        .iter()
-        .map(|it| Request { partition: *it, timeout_ms: Some(SIZE_TIMEOUT_MS), ..template.clone() })
-        .collect();
+    let weigh = |it: &PartitionId| Request { partition: *it, timeout_ms: Some(SIZE_TIMEOUT_MS), ..template.clone() };
+    let requests = moving.iter().map(weigh).collect();
     Step::ask_all(requests, move |answers, _| {
         let sizes = moving.into_iter().zip(answers).filter_map(|(partition, answer)| match answer {
             Answer::Weighed(Some(bytes)) => Some((partition, bytes)),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crdt::reading;
 use replica::{Answer, CellId, Context, Observed, Operation, Read};
 
-use crate::command::requests::request;
+use crate::command::requests::{ask, request};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::find;
 use crate::command::spec::{Command, ONE_KEY};
@@ -82,19 +82,16 @@ pub(crate) fn around(
     match session.mode {
         Mode::Strict if !read.is_empty() => {
             let probes = read.iter().map(|key| probe_for(key)).collect();
-            Step::Ask(
-                probes,
-                Box::new(move |answers, node| {
-                    for (key, answer) in read.iter().zip(&answers) {
-                        match context_of(answer, key, node) {
-                            Ok((token, siblings @ 2..)) => return siblings_error(&token, siblings).into(),
-                            Ok(_) => {}
-                            Err(()) => return refusal(answer, node).into(),
-                        }
+            ask(probes, move |answers, node| {
+                for (key, answer) in read.iter().zip(&answers) {
+                    match context_of(answer, key, node) {
+                        Ok((token, siblings @ 2..)) => return siblings_error(&token, siblings).into(),
+                        Ok(_) => {}
+                        Err(()) => return refusal(answer, node).into(),
                     }
-                    step
-                }),
-            )
+                }
+                step
+            })
         }
         Mode::Push | Mode::Attr if is_on_one_string(command, arguments) => {
             let mode = session.mode;

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use replica::{Answer, NodeId, Operation, PARTITIONS, PartitionId, View};
 
 use crate::command::dot::anti_entropy::{BEHIND_EVENTS, Lag, lags};
+use crate::command::dot::{named, text};
 use crate::command::requests::{per_partition, per_partition_r1};
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::config::zones;
@@ -26,14 +27,6 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     "Returns this node's health, members, layout, partitions, replication lag, merges and disk state.",
     status,
 )];
-
-fn text(text: impl Into<String>) -> Reply {
-    Reply::bulk(text.into())
-}
-
-fn named<const N: usize>(pairs: [(&str, Reply); N]) -> Reply {
-    Reply::map(pairs.map(|(name, reply)| (text(name), reply)))
-}
 
 fn number(number: u64) -> Reply {
     Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
@@ -62,6 +55,7 @@ fn plural(count: usize, one: &str, several: &str) -> String {
 }
 
 /// Counts of this node's partitions by state, and of all partitions without a reachable majority.
+#[derive(Default)]
 struct Partitions {
     serving: usize,
     bootstrapping: usize,
@@ -71,7 +65,7 @@ struct Partitions {
 
 impl Partitions {
     fn of(node: NodeId, view: &View) -> Self {
-        let mut all = Self { serving: 0, bootstrapping: 0, handing_off: 0, without_majority: 0 };
+        let mut all = Self::default();
         for replicas in PartitionId::all().map(|partition| view.replicas(partition)) {
             let alive = replicas.serving.iter().filter(|owner| view.alive.contains(owner)).count();
             all.serving += usize::from(replicas.serving.contains(&node));
@@ -89,6 +83,12 @@ fn describe(node: &Node, counts: &[Option<u64>], lags: &BTreeMap<NodeId, Lag>) -
     let silent = view.members.current().filter(|(id, _)| !view.alive.contains(id)).count();
     let others = lags.iter().filter(|(id, lag)| lag.missing_there >= BEHIND_EVENTS && view.alive.contains(id)).count();
     let behind = others + usize::from(lags.values().any(|lag| lag.missing_here >= BEHIND_EVENTS));
+    let partitions = named([
+        ("serving", Reply::count(own.serving)),
+        ("filling", Reply::count(own.bootstrapping)),
+        ("giving-away", Reply::count(own.handing_off)),
+        ("without-majority", Reply::count(own.without_majority)),
+    ]);
     named([
         ("node", text(view.name(node.id))),
         ("health", text(health(node, &own, (silent, behind)))),
@@ -100,15 +100,7 @@ fn describe(node: &Node, counts: &[Option<u64>], lags: &BTreeMap<NodeId, Lag>) -
         ("merges", number(node.merges.load(Ordering::Relaxed))),
         ("keys", total_keys(counts.iter().copied())),
         ("layout", layout(&view)),
-        (
-            "partitions",
-            named([
-                ("serving", Reply::count(own.serving)),
-                ("filling", Reply::count(own.bootstrapping)),
-                ("giving-away", Reply::count(own.handing_off)),
-                ("without-majority", Reply::count(own.without_majority)),
-            ]),
-        ),
+        ("partitions", partitions),
         ("members", members(&view, counts, lags)),
         ("disk", disk(node)),
         ("scrub", scrub(node)),
@@ -124,6 +116,7 @@ fn describe(node: &Node, counts: &[Option<u64>], lags: &BTreeMap<NodeId, Lag>) -
 /// Describes the most severe problem in one sentence.
 fn health(node: &Node, own: &Partitions, (silent, behind): (usize, usize)) -> String {
     let losses = node.losses.all();
+    let absent = plural(silent, "one member does not answer", "members do not answer");
     match () {
         () if node.drain.has_begun() => "ending: shutting down after the commands in flight".to_owned(),
         () if own.without_majority > 0 && !Readiness::of(node).serves_its_zone => {
@@ -139,28 +132,18 @@ fn health(node: &Node, own: &Partitions, (silent, behind): (usize, usize)) -> St
             "bad: the disk backlog is over its limit (backlog-bytes), and writes are refused".to_owned()
         }
         () if own.without_majority > 0 => {
-            let silent = plural(silent, "one member does not answer", "members do not answer");
             format!(
-                "fair: {silent}: this zone serves its local requests, and those that need a majority of all owners fail"
+                "fair: {absent}: this zone serves its local requests, and those that need a majority of all owners fail"
             )
         }
         () if silent > 0 => {
-            let silent = plural(silent, "one member does not answer", "members do not answer");
-            format!("fair: {silent}, but a majority of every partition's owners does")
+            format!("fair: {absent}, but a majority of every partition's owners does")
         }
         () if own.bootstrapping > 0 => {
-            format!(
-                "fair: {}",
-                plural(own.bootstrapping, "one partition is bootstrapping", "partitions are bootstrapping")
-            )
+            format!("fair: {} bootstrapping", plural(own.bootstrapping, "one partition is", "partitions are"))
         }
         () if behind > 0 => {
-            let behind = plural(
-                behind,
-                "one member is catching up on missed writes",
-                "members are catching up on missed writes",
-            );
-            format!("fair: {behind}")
+            format!("fair: {} catching up on missed writes", plural(behind, "one member is", "members are"))
         }
         () => "good".to_owned(),
     }

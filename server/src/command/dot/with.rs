@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use replica::{AckLevel, Answer, Operation, Part, Read, Receipt, View};
 
+use crate::command::dot::named;
 use crate::command::spec::registry::reentry;
 use crate::command::spec::{Command, IN_TURN, KeySpec, NO_KEYS, on_connection};
 use crate::node::Node;
@@ -54,7 +55,8 @@ pub(crate) fn with(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<
     session.coverage = receipt.then(Coverage::default);
     let coverage = session.coverage.clone();
     let step = (reentry().run_inner)(&arguments.after(inner), session, node);
-    (session.quorums, session.coverage) = (before, None);
+    session.quorums = before;
+    session.coverage = None;
     match coverage {
         Some(coverage) => {
             session.continuation = session.continuation.take().map(before_receipts);
@@ -150,9 +152,9 @@ fn describe_receipt(receipt: &Receipt, view: &View) -> Reply {
         Reply::Array(nodes.map(|node| Reply::bulk(view.name(node))).collect())
     };
     let on_disk = receipt.holders.iter().filter(|holder| holder.medium == AckLevel::Disk).map(|holder| holder.node);
-    Reply::map([
-        (Reply::copied(b"owners"), names(&mut receipt.nodes(Part::Owner))),
-        (Reply::copied(b"stand-ins"), names(&mut receipt.nodes(Part::StandIn))),
-        (Reply::copied(b"on-disk"), names(&mut on_disk.into_iter())),
+    named([
+        ("owners", names(&mut receipt.nodes(Part::Owner))),
+        ("stand-ins", names(&mut receipt.nodes(Part::StandIn))),
+        ("on-disk", names(&mut on_disk.into_iter())),
     ])
 }

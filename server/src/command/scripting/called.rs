@@ -20,7 +20,8 @@ pub(super) struct CallStats {
 impl CallStats {
     pub(super) fn record(&mut self, command: u16, took: Duration, has_failed: bool) {
         let (count, time) = self.calls.entry((command, has_failed)).or_default();
-        (*count, *time) = (*count + 1, *time + took);
+        *count += 1;
+        *time += took;
     }
 
     /// Records those of a command's keys that are not in the slot of the script's first.

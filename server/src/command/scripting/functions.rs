@@ -106,10 +106,8 @@ fn function(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Ste
         ("DUMP" | "RESTORE", _) => Err(Reply::error(
             "ERR FUNCTION DUMP and RESTORE are not supported: copy libraries with FUNCTION LIST WITHCODE and FUNCTION LOAD",
         )),
-        ("LOAD" | "DELETE" | "STATS" | "KILL", _) => {
-            Err(Reply::wrong_number_of_arguments(&format!("function|{}", sub.to_ascii_lowercase())))
-        }
-        _ => Err(Reply::error(format!("ERR unknown subcommand '{}'. Try FUNCTION HELP.", arguments.text(1)))),
+        ("LOAD", _) => Err(subcommands::wrong_arity(arguments)),
+        _ => Err(subcommands::unknown(arguments)),
     };
     reply.unwrap_or_else(|refused| refused).into()
 }

@@ -21,7 +21,7 @@ use crate::command::scripting::values::{Budget, from_lua, located, to_lua};
 use crate::command::scripting::{json, libraries};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{find, reentry, resolve};
-use crate::command::spec::{NO_KEYS, REDIS_VERSION, REDIS_VERSION_NUMBER};
+use crate::command::spec::{Command, NO_KEYS, REDIS_VERSION, REDIS_VERSION_NUMBER};
 use crate::keyspace::functions::Function;
 use crate::keyspace::scripts::sha1_hex;
 use crate::node::Node;
@@ -50,15 +50,7 @@ thread_local! {
 pub(super) fn check_source(source: &[u8]) -> Result<(), Reply> {
     shebang::check(source)?;
     let compiled = interpreter().and_then(|lua| compile(&lua, source, "@user_script").map(drop));
-    let script = Script {
-        source,
-        caller: None,
-        allowed: Allowed::Keyed,
-        function: None,
-        limit: Duration::ZERO,
-        allows_oom: false,
-    };
-    compiled.map_err(|why| Reply::error(error_text(&why, &script)))
+    compiled.map_err(|why| Reply::error(error_text(&why, source, None)))
 }
 
 /// A script to run, with its restrictions.
@@ -112,11 +104,12 @@ pub(crate) fn execute_script(
     let is_out_of_memory = result.as_ref().is_err_and(is_memory_error);
     if let Some(why) = limits::stopped(&lua).or(is_out_of_memory.then_some(Stop::Memory)) {
         let why = format!("{}; it was stopped, and nothing was changed;", caught_message(&limits::stop(&lua, why)));
-        return Err(Failure::Application(error_text(&mlua::Error::runtime(why), script).into()));
+        let why = error_text(&mlua::Error::runtime(why), script.source, script.function);
+        return Err(Failure::Application(why.into()));
     }
     match result {
         // After a failure the interpreter may be full or inconsistent, so the next script gets a new one.
-        Err(why) => Ok(Reply::error(error_text(&why, script))),
+        Err(why) => Ok(Reply::error(error_text(&why, script.source, script.function))),
         Ok(reply) => {
             if lua.used_memory() > MEMORY_BYTES / 8 {
                 drop(lua.gc_collect());
@@ -254,34 +247,17 @@ fn run(
     let called = RefCell::new(CallStats::default());
     let execute_one = |(list, count): (Table, usize)| -> mlua::Result<Reply> {
         let list = arguments(lua, &list, count)?;
-        if list.is_empty() {
-            return Err(mlua::Error::runtime("Please specify at least one argument for this redis lib call"));
-        }
         let arguments = Arguments::kept(&list).on_behalf_of(*caller);
-        let Some(command) = find(arguments.get(0)) else {
-            return Ok(Reply::error("ERR Unknown Redis command called from script"));
+        let command = match check_call(&arguments, *allowed, node) {
+            Ok(command) => command,
+            Err(refused) => return Ok(refused),
         };
-        if !command.accepts_count(arguments.len()) {
-            return Ok(Reply::error("ERR Wrong number of args calling Redis command from script"));
-        }
-        if command.has(Flags::NO_SCRIPT) {
-            return Ok(Reply::error("ERR This Redis command is not allowed from script"));
-        }
-        if *allowed == Allowed::Keyed && command.keys == NO_KEYS {
-            return Ok(Reply::error("ERR a map or reduce script cannot call commands that have no key"));
-        }
-        if *allowed == Allowed::ReadOnly && command.writes_or_publishes() {
-            return Ok(Reply::error("ERR Write commands are not allowed from read-only scripts."));
-        }
-        if let Some(refused) = arguments.skip(1).find_map(|argument| check_value(node, argument).err()) {
-            return Ok(refused);
-        }
         let mut keys = keys.borrow_mut();
         let Some(keys) = keys.as_deref_mut() else {
             return Err(mlua::Error::runtime("a reduce script cannot call commands"));
         };
         monitoring::show_from_script(&arguments, keys.namespace().unwrap_or_default(), node);
-        if let Some(Err(refused)) = caller.map(|asker| check_in_script(&arguments, asker, node)) {
+        if let Some(Err(refused)) = caller.map(|user| check_in_script(&arguments, user, node)) {
             return Ok(refused);
         }
         let is_denied =
@@ -301,32 +277,58 @@ fn run(
         let held_bytes = keys.charged_bytes();
         let reply = (reentry().execute)(&arguments, keys, node);
         let reply = reply.and_then(|reply| Ok(keys.set_charged_bytes(held_bytes).map(|()| reply)?));
-        called.borrow_mut().record(
-            command.stats_index_for(&arguments),
-            started.elapsed(),
-            reply.as_ref().is_ok_and(Reply::is_error),
-        );
+        let has_failed = reply.as_ref().is_ok_and(Reply::is_error);
+        called.borrow_mut().record(command.stats_index_for(&arguments), started.elapsed(), has_failed);
         reply.map_err(|failure| {
             failed.borrow_mut().replace(failure);
             limits::stop(lua, Stop::Call)
         })
     };
-    let may_call = |lua: &Lua, (list, count): (Table, usize)| {
+    let reply = invoke(lua, script, &redis, *caller, execute_one);
+    let called = called.take();
+    let owned_node = Arc::clone(node);
+    on_commit(node, move |_| called.report(&owned_node));
+    reply
+}
+
+/// Finds the command that a script calls, and checks that the script may call it.
+fn check_call(arguments: &Arguments<'_>, allowed: Allowed, node: &Node) -> Result<&'static Command, Reply> {
+    let command = find(arguments.get(0)).ok_or_else(|| Reply::error("ERR Unknown Redis command called from script"))?;
+    let why = if !command.accepts_count(arguments.len()) {
+        "ERR Wrong number of args calling Redis command from script"
+    } else if command.has(Flags::NO_SCRIPT) {
+        "ERR This Redis command is not allowed from script"
+    } else if allowed == Allowed::Keyed && command.keys == NO_KEYS {
+        "ERR a map or reduce script cannot call commands that have no key"
+    } else if allowed == Allowed::ReadOnly && command.writes_or_publishes() {
+        "ERR Write commands are not allowed from read-only scripts."
+    } else {
+        return arguments.skip(1).try_for_each(|argument| check_value(node, argument)).map(|()| command);
+    };
+    Err(Reply::error(why))
+}
+
+/// Runs a compiled script. Its `redis.call` and `redis.pcall` pass their arguments and their count to `execute`.
+fn invoke(
+    lua: &Lua,
+    script: mlua::Function,
+    redis: &Table,
+    caller: Option<&Arc<User>>,
+    execute: impl Fn((Table, usize)) -> mlua::Result<Reply>,
+) -> mlua::Result<Reply> {
+    let may_call = |lua: &Lua, (list, count): (Table, usize)| -> mlua::Result<bool> {
         let list = arguments(lua, &list, count)?;
-        if list.is_empty() {
-            return Err(mlua::Error::runtime("Please specify at least one argument for this redis lib call"));
-        }
         let arguments = Arguments::kept(&list);
         find(arguments.get(0))
             .ok_or_else(|| mlua::Error::runtime("Invalid command passed to redis.acl_check_cmd()"))?;
         let command =
             resolve(&arguments).map_err(|_| mlua::Error::runtime("Wrong number of args for redis.acl_check_cmd()"))?;
-        Ok(caller.is_none_or(|asker| authorize::check_quietly(asker, command, &arguments).is_ok()))
+        Ok(caller.is_none_or(|user| authorize::check_quietly(user, command, &arguments).is_ok()))
     };
-    let reply = lua.scope(|scope| {
+    lua.scope(|scope| {
         let pcall = scope.create_function(|lua, list: (Table, usize)| {
             limits::check(lua)?;
-            let reply = execute_one(list).unwrap_or_else(|why| Reply::error(format!("ERR {}", message(&why))));
+            let reply = execute(list).unwrap_or_else(|why| Reply::error(format!("ERR {}", message(&why))));
             let reply = to_lua(lua, &reply)?;
             limits::check(lua).map(|()| reply)
         })?;
@@ -341,17 +343,12 @@ fn run(
             (_, Some(why), location) => Err(mlua::Error::external(Raised(why.to_string_lossy(), location))),
             (value, ..) => from_lua(lua, &value, &mut Budget::default()),
         }
-    });
-    let called = called.take();
-    let owned_node = Arc::clone(node);
-    on_commit(node, move |_| called.report(&owned_node));
-    reply
+    })
 }
 
 /// Wraps a library's function as a script without arguments.
 fn bind_function(lua: &Lua, source: &[u8], environment: &Table, name: &str) -> mlua::Result<mlua::Function> {
-    let given = ["KEYS", "ARGV"].map(|list| environment.raw_get::<Value>(list));
-    let [keys, others] = given;
+    let [keys, others] = ["KEYS", "ARGV"].map(|list| environment.raw_get::<Value>(list));
     ["KEYS", "ARGV"].into_iter().try_for_each(|list| environment.raw_set(list, Value::Nil))?;
     let registered = register(lua, source, environment)?;
     let called = registered.into_iter().find(|(function, _)| function.name == name);
@@ -472,7 +469,7 @@ fn compile(lua: &Lua, source: &[u8], name: &str) -> mlua::Result<mlua::Function>
 
 /// Builds a script's own environment: `KEYS`, `ARGV`, `redis` and copies of the safe globals.
 fn environment(lua: &Lua, key_names: &[&[u8]], argv: &[&[u8]]) -> mlua::Result<Table> {
-    let (environment, redis, guard) = (lua.create_table()?, lua.create_table()?, lua.create_table()?);
+    let environment = lua.create_table()?;
     // Insert one by one: each value that Rust holds takes a stack slot.
     let list = |words: &[&[u8]]| -> mlua::Result<Table> {
         let table = lua.create_table_with_capacity(words.len(), 0)?;
@@ -483,59 +480,8 @@ fn environment(lua: &Lua, key_names: &[&[u8]], argv: &[&[u8]]) -> mlua::Result<T
     };
     environment.raw_set("KEYS", list(key_names)?)?;
     environment.raw_set("ARGV", list(argv)?)?;
-    // A single word is a message without an error code.
-    let refusal = |lua: &Lua, text: mlua::String| {
-        let table = lua.create_table()?;
-        let text = text.as_bytes();
-        let text = text.strip_prefix(b"-").unwrap_or(&text);
-        let code: &[u8] = if text.contains(&b' ') { b"" } else { b"ERR " };
-        table.raw_set("err", lua.create_string([code, text].concat())?)?;
-        Ok(table)
-    };
-    redis.raw_set("error_reply", lua.create_function(refusal)?)?;
-    let status = |lua: &Lua, text: mlua::String| {
-        let table = lua.create_table()?;
-        table.raw_set("ok", text)?;
-        Ok(table)
-    };
-    redis.raw_set("status_reply", lua.create_function(status)?)?;
-    redis.raw_set("sha1hex", lua.create_function(|_, text: mlua::String| Ok(sha1_hex(&text.as_bytes())))?)?;
-    let log = |_: &Lua, (level, text): (Option<Value>, Option<Value>)| match (
-        level.map(|it| it.as_f64().or(it.as_i64().map(|it| it as f64))),
-        text,
-    ) {
-        (None, _) | (_, None) => Err(mlua::Error::runtime("redis.log() requires two arguments or more.")),
-        (Some(None), _) => Err(mlua::Error::runtime("First argument must be a number (log level).")),
-        (Some(Some(0.0..=3.0)), _) => Ok(()),
-        _ => Err(mlua::Error::runtime("Invalid debug level.")),
-    };
-    redis.raw_set("log", lua.create_function(log)?)?;
-    redis.raw_set("REDIS_VERSION", REDIS_VERSION)?;
-    redis.raw_set("REDIS_VERSION_NUM", REDIS_VERSION_NUMBER)?;
-    // Writes are always replicated, whatever the script sets.
-    redis.raw_set("set_repl", lua.create_function(|_, _: Value| Ok(()))?)?;
-    for (name, which) in [("REPL_NONE", 0), ("REPL_AOF", 1), ("REPL_SLAVE", 2), ("REPL_REPLICA", 2), ("REPL_ALL", 3)] {
-        redis.raw_set(name, which)?;
-    }
-    redis.raw_set("replicate_commands", lua.create_function(|_, ()| Ok(true))?)?;
+    let redis = redis_library(lua)?;
     lua.set_app_data(Protocol::Resp2);
-    let set_resp = |lua: &Lua, versions: (Option<Value>, Option<Value>)| match &versions {
-        (Some(version), None) => {
-            let chosen = match version {
-                Value::Integer(version) => Protocol::from_version(*version),
-                Value::Number(version) => Protocol::from_version(*version as i64),
-                _ => None,
-            };
-            let chosen = chosen.ok_or_else(|| mlua::Error::runtime("RESP version must be 2 or 3."))?;
-            lua.set_app_data(chosen);
-            Ok(())
-        }
-        _ => Err(mlua::Error::runtime("redis.setresp() requires one argument.")),
-    };
-    redis.raw_set("setresp", lua.create_function(set_resp)?)?;
-    for (level, name) in ["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"].into_iter().enumerate() {
-        redis.raw_set(name, level)?;
-    }
     lua.set_app_data(json::Settings::default());
     environment.raw_set("server", &redis)?;
     environment.raw_set("redis", redis)?;
@@ -562,11 +508,62 @@ fn environment(lua: &Lua, key_names: &[&[u8]], argv: &[&[u8]]) -> mlua::Result<T
         let why = format!("Script attempted to access nonexistent global variable '{}'", name.to_string_lossy());
         Err::<(), _>(located(lua, mlua::Error::runtime(why)))
     };
+    let guard = lua.create_table()?;
     guard.raw_set("__newindex", lua.create_function(create)?)?;
     guard.raw_set("__index", lua.create_function(access)?)?;
     guard.raw_set("__metatable", false)?;
     environment.set_metatable(Some(guard))?;
     Ok(environment)
+}
+
+/// Builds the `redis` table, without the functions that call commands.
+fn redis_library(lua: &Lua) -> mlua::Result<Table> {
+    let redis = lua.create_table()?;
+    // A single word is a message without an error code.
+    let refusal = |lua: &Lua, text: mlua::String| {
+        let text = text.as_bytes();
+        let text = text.strip_prefix(b"-").unwrap_or(&text);
+        let code: &[u8] = if text.contains(&b' ') { b"" } else { b"ERR " };
+        lua.create_table_from([("err", lua.create_string([code, text].concat())?)])
+    };
+    redis.raw_set("error_reply", lua.create_function(refusal)?)?;
+    let status = |lua: &Lua, text: mlua::String| lua.create_table_from([("ok", text)]);
+    redis.raw_set("status_reply", lua.create_function(status)?)?;
+    redis.raw_set("sha1hex", lua.create_function(|_, text: mlua::String| Ok(sha1_hex(&text.as_bytes())))?)?;
+    let number = |level: Value| level.as_f64().or(level.as_i64().map(|it| it as f64));
+    let log = move |_: &Lua, (level, text): (Option<Value>, Option<Value>)| match (level.map(number), text) {
+        (None, _) | (_, None) => Err(mlua::Error::runtime("redis.log() requires two arguments or more.")),
+        (Some(None), _) => Err(mlua::Error::runtime("First argument must be a number (log level).")),
+        (Some(Some(0.0..=3.0)), _) => Ok(()),
+        _ => Err(mlua::Error::runtime("Invalid debug level.")),
+    };
+    redis.raw_set("log", lua.create_function(log)?)?;
+    redis.raw_set("REDIS_VERSION", REDIS_VERSION)?;
+    redis.raw_set("REDIS_VERSION_NUM", REDIS_VERSION_NUMBER)?;
+    // Writes are always replicated, whatever the script sets.
+    redis.raw_set("set_repl", lua.create_function(|_, _: Value| Ok(()))?)?;
+    for (name, which) in [("REPL_NONE", 0), ("REPL_AOF", 1), ("REPL_SLAVE", 2), ("REPL_REPLICA", 2), ("REPL_ALL", 3)] {
+        redis.raw_set(name, which)?;
+    }
+    redis.raw_set("replicate_commands", lua.create_function(|_, ()| Ok(true))?)?;
+    let set_resp = |lua: &Lua, versions: (Option<Value>, Option<Value>)| match &versions {
+        (Some(version), None) => {
+            let chosen = match version {
+                Value::Integer(version) => Protocol::from_version(*version),
+                Value::Number(version) => Protocol::from_version(*version as i64),
+                _ => None,
+            };
+            let chosen = chosen.ok_or_else(|| mlua::Error::runtime("RESP version must be 2 or 3."))?;
+            lua.set_app_data(chosen);
+            Ok(())
+        }
+        _ => Err(mlua::Error::runtime("redis.setresp() requires one argument.")),
+    };
+    redis.raw_set("setresp", lua.create_function(set_resp)?)?;
+    for (level, name) in ["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"].into_iter().enumerate() {
+        redis.raw_set(name, level)?;
+    }
+    Ok(redis)
 }
 
 /// Returns whether the interpreter failed to allocate.
@@ -607,7 +604,7 @@ impl fmt::Display for Raised {
 }
 
 /// Returns the error reply for a failed script. If a command failed, it starts with that command's error.
-fn error_text(why: &mlua::Error, Script { source, function, .. }: &Script<'_>) -> String {
+fn error_text(why: &mlua::Error, source: &[u8], function: Option<&str>) -> String {
     if let mlua::Error::SyntaxError { message, .. } = why {
         return format!("ERR Error compiling script (new function): {}", message.lines().next().unwrap_or_default());
     }
@@ -623,6 +620,9 @@ fn error_text(why: &mlua::Error, Script { source, function, .. }: &Script<'_>) -
 /// Converts the arguments that a script passes to a command. Their total size is checked, because a script can pass one
 /// long string thousands of times.
 fn arguments(lua: &Lua, list: &Table, count: usize) -> mlua::Result<Vec<ByteString>> {
+    if count == 0 {
+        return Err(mlua::Error::runtime("Please specify at least one argument for this redis lib call"));
+    }
     let mut bytes = 0;
     let each = (1..=count).map(|at| {
         let one = argument(&list.raw_get(at)?)?;

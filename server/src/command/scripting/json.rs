@@ -70,11 +70,8 @@ impl Param {
             (Param::Word(_), Value::Boolean(is_on)) => Ok(is_on.into()),
             (Param::Word(count), given) => {
                 let word = given.to_string()?;
-                WORDS[..count]
-                    .iter()
-                    .position(|it| *it == word)
-                    .map(|at| at as i64)
-                    .ok_or(format!("invalid option '{word}'"))
+                let at = WORDS[..count].iter().position(|it| *it == word);
+                at.map(|at| at as i64).ok_or(format!("invalid option '{word}'"))
             }
             (Param::Between(min, max), given) => {
                 let number =
@@ -108,12 +105,10 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     };
     let json = lua.create_table()?;
     json.set("encode", lua.create_function(encode)?)?;
-    json.set(
-        "decode",
-        lua.create_function(|lua, text: mlua::String| {
-            decode::decode(lua, &text.as_bytes(), settings(lua)).map_err(|why| located(lua, why))
-        })?,
-    )?;
+    let decode = |lua: &Lua, text: mlua::String| {
+        decode::decode(lua, &text.as_bytes(), settings(lua)).map_err(|why| located(lua, why))
+    };
+    json.set("decode", lua.create_function(decode)?)?;
     json.set("null", Value::NULL)?;
     for (name, params, values) in SETTINGS {
         let set = move |lua: &Lua, given: (Value, Value, Value)| {
@@ -210,7 +205,8 @@ impl Encoder<'_> {
     /// Returns a table's length, if it is an array.
     #[inline(never)]
     fn length(&mut self, table: &Table) -> mlua::Result<Option<i64>> {
-        let (mut items, mut last) = (0, 0);
+        let mut items = 0;
+        let mut last = 0;
         for pair in table.pairs::<Value, Value>() {
             self.budget.take(self.lua, 0)?;
             let index = match pair?.0 {
@@ -221,7 +217,8 @@ impl Encoder<'_> {
             if index < 1.0 || index.fract() != 0.0 {
                 return Ok(None);
             }
-            (items, last) = (items + 1, last.max(index as i64));
+            items += 1;
+            last = last.max(index as i64);
         }
         let [converts, ratio, safe] = self.settings.sparse_array;
         match ratio > 0 && last > safe.max(items * ratio) {

@@ -30,22 +30,20 @@ fn message_pack(lua: &Lua, limit_args: &Function) -> mlua::Result<Table> {
         lua.create_string(out)
     })?;
     library.set("pack", limit_args.call::<Function>(pack_all)?)?;
-    library.set(
-        "unpack",
-        lua.create_function(|lua, text: mlua::String| {
-            let text = text.as_bytes();
-            let mut budget = Budget::default();
-            let mut values = Variadic::new();
-            let mut rest = &text[..];
-            while !rest.is_empty() {
-                if values.len() as i64 >= MAX_RESULTS {
-                    return Err(mlua::Error::runtime(format!("too many values to unpack: the limit is {MAX_RESULTS}")));
-                }
-                values.push(unpack(lua, &mut rest, &mut budget)?);
+    let unpack_all = lua.create_function(|lua, text: mlua::String| {
+        let text = text.as_bytes();
+        let mut budget = Budget::default();
+        let mut values = Variadic::new();
+        let mut rest = &text[..];
+        while !rest.is_empty() {
+            if values.len() as i64 >= MAX_RESULTS {
+                return Err(mlua::Error::runtime(format!("too many values to unpack: the limit is {MAX_RESULTS}")));
             }
-            Ok(values)
-        })?,
-    )?;
+            values.push(unpack(lua, &mut rest, &mut budget)?);
+        }
+        Ok(values)
+    })?;
+    library.set("unpack", unpack_all)?;
     Ok(library)
 }
 

@@ -60,6 +60,7 @@ pub(super) fn search(
     let pattern = anchored.unwrap_or(pattern);
     let mut matcher = Matcher { text, pattern, captures: Vec::new(), depth: 0, until_check: CHECK_BYTES, timed_out };
     for start in from..=text.len() {
+        debug_assert_eq!(matcher.depth, 0, "a failed match has unwound");
         matcher.captures.clear();
         if let Some(end) = matcher.matches(start, 0)? {
             let captures = matcher.captures.iter().map(|(from, len)| match len {

@@ -16,11 +16,7 @@ fn speaks_resp3(lua: &Lua) -> bool {
 /// Converts the reply types that only RESP3 distinguishes, mostly into tagged tables.
 fn to_lua_resp3(lua: &Lua, reply: &Reply) -> mlua::Result<Option<Value>> {
     let to_lua = |reply: &Reply| to_lua_of(Protocol::Resp3, lua, reply);
-    let named = |name: &str, value: Value| -> mlua::Result<Option<Value>> {
-        let table = lua.create_table()?;
-        table.raw_set(name, value)?;
-        Ok(Some(Value::Table(table)))
-    };
+    let named = |name: &str, value: Value| lua.create_table_from([(name, value)]).map(Value::Table).map(Some);
     match reply {
         Reply::Null | Reply::NullArray => Ok(Some(Value::Nil)),
         Reply::Boolean(value) => Ok(Some(Value::Boolean(*value))),
@@ -58,9 +54,7 @@ fn to_lua_of(protocol: Protocol, lua: &Lua, reply: &Reply) -> mlua::Result<Value
         return Ok(value);
     }
     let field = |name: &str, text: &str| -> mlua::Result<Value> {
-        let table = lua.create_table()?;
-        table.raw_set(name, lua.create_string(text)?)?;
-        Ok(Value::Table(table))
+        lua.create_table_from([(name, lua.create_string(text)?)]).map(Value::Table)
     };
     let list = |items: &mut dyn Iterator<Item = &Reply>| -> mlua::Result<Value> {
         let table = lua.create_table()?;
@@ -103,7 +97,8 @@ pub(super) struct Budget {
 
 impl Budget {
     pub(super) fn take(&mut self, lua: &Lua, bytes: usize) -> mlua::Result<()> {
-        (self.values, self.bytes) = (self.values + 1, self.bytes.saturating_add(bytes));
+        self.values += 1;
+        self.bytes = self.bytes.saturating_add(bytes);
         if self.depth > MAX_DEPTH {
             return Err(mlua::Error::runtime(format!("the script's value is nested more than {MAX_DEPTH} deep")));
         }

@@ -55,11 +55,8 @@ pub(super) fn accesses(command: &Command, arguments: &Arguments<'_>) -> (Access,
 
 /// `SET` reads its key only with the option `GET` or `IFEQ`.
 pub(crate) fn of_set(arguments: &Arguments<'_>) -> Access {
-    if (3..arguments.len()).any(|at| arguments.is(at, "GET") || arguments.is(at, "IFEQ")) {
-        Access::BOTH
-    } else {
-        Access::WRITE
-    }
+    let reads = (3..arguments.len()).any(|at| arguments.is(at, "GET") || arguments.is(at, "IFEQ"));
+    if reads { Access::BOTH } else { Access::WRITE }
 }
 
 /// `BITFIELD` writes its key unless it only has `GET`s.

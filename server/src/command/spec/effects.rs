@@ -8,6 +8,14 @@ use crate::request::arguments::Arguments;
 use crate::request::call::{self, Call};
 
 impl Call {
+    /// Decodes a call, without its envelopes and its user.
+    pub(crate) fn decode_inner(call: &[u8]) -> Option<Self> {
+        match postcard::from_bytes(call::strip_envelopes(call).1).ok()? {
+            Call::OnBehalfOf { call, .. } => postcard::from_bytes(&call.0).ok(),
+            call => Some(call),
+        }
+    }
+
     /// Returns whether the call is idempotent, and so safe to retry.
     pub(crate) fn is_idempotent(&self) -> bool {
         match self {
@@ -43,21 +51,14 @@ pub(crate) fn is_blind(write: &Write) -> bool {
 /// Returns whether an operation is refused while the keys exceed their limit.
 pub(crate) fn adds_data(operation: &Operation) -> bool {
     use Write::{Add, Increment, IncrementBy, Put, PutIfCurrent, PutObserved, Set};
-    let Operation::Write(Write::Call(call)) = operation else {
-        let Operation::Write(write) = operation else { return false };
-        return matches!(
-            write,
-            Set(_) | Put(..) | PutObserved(..) | PutIfCurrent(..) | Add(_) | Increment(..) | IncrementBy(..)
-        );
-    };
-    let call = match postcard::from_bytes(call::strip_envelopes(&call.0).1) {
-        Ok(Call::OnBehalfOf { call, .. }) => postcard::from_bytes(&call.0),
-        call => call,
-    };
-    match call {
-        Ok(Call::Command(words)) => any_adds_data(&[words]),
-        Ok(Call::Transaction { commands, .. }) => any_adds_data(&commands),
-        Ok(Call::Store(..) | Call::StoreAs(..)) => true,
+    let Operation::Write(write) = operation else { return false };
+    match write {
+        Write::Call(call) => match Call::decode_inner(&call.0) {
+            Some(Call::Command(words)) => any_adds_data(&[words]),
+            Some(Call::Transaction { commands, .. }) => any_adds_data(&commands),
+            call => matches!(call, Some(Call::Store(..) | Call::StoreAs(..))),
+        },
+        Set(_) | Put(..) | PutObserved(..) | PutIfCurrent(..) | Add(_) | Increment(..) | IncrementBy(..) => true,
         _ => false,
     }
 }

@@ -121,10 +121,8 @@ pub(crate) fn describe(command: &Command, sub: Option<&Subcommand>) -> Reply {
         _ => {}
     }
     let spec = |(flags, begin, find)| {
-        Reply::map(
-            [("flags", set(flags)), ("begin_search", begin), ("find_keys", find)]
-                .map(|(name, it)| (Reply::bulk(name), it)),
-        )
+        let fields = [("flags", set(flags)), ("begin_search", begin), ("find_keys", find)];
+        Reply::map(fields.map(|(name, it)| (Reply::bulk(name), it)))
     };
     Reply::Set(specs.into_iter().map(spec).collect())
 }

@@ -60,7 +60,8 @@ pub(crate) fn fill(commands: Vec<&'static Command>, reentry: Reentry) {
         Box::leak(Box::new(Command { stats_index: number, ..*command }))
     };
     let commands: Vec<_> = commands.into_iter().map(numbered).collect();
-    let by_name = commands.iter().filter_map(|it| Some((name_of(it.name.as_bytes())?, *it))).collect();
+    let by_name: Table = commands.iter().filter_map(|it| Some((name_of(it.name.as_bytes())?, *it))).collect();
+    assert_eq!(by_name.len(), commands.len(), "command names are distinct, and short enough to pack");
     REGISTRY.get_or_init(|| Registry { commands, by_name, reentry });
 }
 

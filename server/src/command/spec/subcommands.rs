@@ -207,13 +207,19 @@ pub(crate) fn check(command: &Command, arguments: &Arguments<'_>) -> Result<(), 
     }
     match find_sub(command, arguments) {
         Some(sub) if matches_arity(sub.arity, arguments.len()) => Ok(()),
-        Some(sub) => {
-            Err(Reply::wrong_number_of_arguments(&format!("{}|{}", command.name, sub.name).to_ascii_lowercase()))
-        }
-        None => {
-            Err(Reply::error(format!("ERR unknown subcommand '{}'. Try {} HELP.", arguments.text(1), command.name)))
-        }
+        Some(_) => Err(wrong_arity(arguments)),
+        None => Err(unknown(arguments)),
     }
+}
+
+/// Returns the error for an unknown subcommand. Handlers give it for a `HELP` in a script or on the coordinator.
+pub(crate) fn unknown(arguments: &Arguments<'_>) -> Reply {
+    Reply::error(format!("ERR unknown subcommand '{}'. Try {} HELP.", arguments.text(1), arguments.keyword(0)))
+}
+
+/// Returns the error for a subcommand with the wrong number of arguments.
+pub(crate) fn wrong_arity(arguments: &Arguments<'_>) -> Reply {
+    Reply::wrong_number_of_arguments(&format!("{}|{}", arguments.text(0), arguments.text(1)))
 }
 
 /// Records the current subcommand for `CLIENT LIST`, if it is a known one.

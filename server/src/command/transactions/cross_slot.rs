@@ -20,7 +20,7 @@ use crate::request::arguments::Arguments;
 use crate::request::call::{self, Call};
 use crate::request::error::refusal;
 use crate::request::session::{LastWrite, Session};
-use crate::request::step::Step;
+use crate::request::step::{Finish, Step};
 use crate::resp::Reply;
 
 /// The maximum number of commands whose own keys span partitions. They run one after the other.
@@ -76,9 +76,11 @@ pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: 
                 )));
             }
             // Commands do not block inside a transaction.
-            let before = (std::mem::take(&mut session.id), std::mem::replace(&mut session.database, database));
+            let id = std::mem::take(&mut session.id);
+            let selected = std::mem::replace(&mut session.database, database);
             let step = (reentry().start)(command, &arguments, session, node);
-            (session.id, session.database) = before;
+            session.id = id;
+            session.database = selected;
             match &step {
                 // Refuse an unsupported command before anything has run.
                 Step::Reply(Reply::Error(why)) if why.starts_with("CROSSSLOT") => return Err(Reply::cross_slot()),
@@ -110,6 +112,7 @@ pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: 
 impl Stage {
     fn of(batches: BTreeMap<PartitionId, Batch>, session: &Session, node: &Node) -> Self {
         let calls = batches.into_iter().map(|(partition, Batch { keys, positions, commands, .. })| {
+            debug_assert_eq!(positions.len(), commands.len(), "each command of a batch has a position");
             let call = Call::Transaction { watched: Vec::new(), commands }.on_behalf_of(&session.user);
             let key = keys.first().map_or(&b""[..], |name| Namespace::split(name).1);
             let plain = request(session, node, key, Operation::Write(call.to_write()));
@@ -133,28 +136,25 @@ fn run_stages(mut stages: VecDeque<Stage>, mut replies: Vec<Reply>, last: LastWr
         Some(Stage::Batches(batches)) => {
             let (requests, positions): (Vec<_>, Vec<Positions>) = batches.into_iter().unzip();
             let keys = requests.iter().map(|it| it.request.key.clone()).collect();
-            send_conditional(
-                requests,
-                node,
-                Box::new(move |answers, node| {
-                    record_last_write(&last, keys, &answers);
-                    for (positions, answer) in positions.iter().zip(answers) {
-                        let result = match answer {
-                            Answer::Written(written) => call::decode_reply(&written.said.0),
-                            other => refusal(&other, node),
-                        };
-                        match result {
-                            Reply::Array(all) if all.len() == positions.len() => {
-                                let placed = positions.iter().zip(all).filter_map(|(at, reply)| Some(((*at)?, reply)));
-                                placed.for_each(|(at, reply)| replies[at] = reply);
-                            }
-                            // The whole batch failed.
-                            other => positions.iter().flatten().for_each(|at| replies[*at] = other.clone()),
+            let finish: Finish = Box::new(move |answers, node| {
+                record_last_write(&last, keys, &answers);
+                for (positions, answer) in positions.iter().zip(answers) {
+                    let result = match answer {
+                        Answer::Written(written) => call::decode_reply(&written.said.0),
+                        other => refusal(&other, node),
+                    };
+                    match result {
+                        Reply::Array(all) if all.len() == positions.len() => {
+                            let placed = positions.iter().zip(all).filter_map(|(at, reply)| Some(((*at)?, reply)));
+                            placed.for_each(|(at, reply)| replies[at] = reply);
                         }
+                        // The whole batch failed.
+                        other => positions.iter().flatten().for_each(|at| replies[*at] = other.clone()),
                     }
-                    run_stages(stages, replies, last, node)
-                }),
-            )
+                }
+                run_stages(stages, replies, last, node)
+            });
+            send_conditional(requests, node, finish)
         }
     }
 }

@@ -7,12 +7,11 @@ use replica::Keys;
 use serde_json::Value;
 
 use crate::command::data::json::path::Path;
-use crate::command::data::json::reads::inspect;
+use crate::command::data::json::reads::{inspect, reading};
 use crate::command::data::json::writes::editing;
 use crate::command::data::json::{Change, child, update};
 use crate::command::limits::parse_json;
-use crate::command::requests::read_on_coordinator;
-use crate::command::spec::{Command, ONE_KEY, READ, REMOVE, WRITE};
+use crate::command::spec::{Command, REMOVE, WRITE};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
@@ -20,13 +19,10 @@ use crate::request::values::index_range;
 use crate::resp::Reply;
 
 pub(crate) static COMMANDS: &[Command] = &[
-    read_on_coordinator("JSON.ARRLEN", -2, READ, ONE_KEY, "json", "key [path]: returns the lengths of arrays.", length),
-    read_on_coordinator(
+    reading("JSON.ARRLEN", -2, "key [path]: returns the lengths of arrays.", length),
+    reading(
         "JSON.ARRINDEX",
         -4,
-        READ,
-        ONE_KEY,
-        "json",
         "key path json [start [stop]]: returns the first index of a value in arrays, or -1.",
         index,
     ),

@@ -80,10 +80,11 @@ fn nesting(text: &str) -> usize {
             (Some(_), '\\') => drop(characters.next()),
             (Some(open), _) => quote = quote.filter(|_| character != open),
             (None, '"' | '\'') => quote = Some(character),
-            (None, '(' | '[') => (depth, deepest) = (depth + 1, deepest.max(depth + 1)),
+            (None, '(' | '[') => depth += 1,
             (None, ')' | ']') => depth = depth.saturating_sub(1),
             (None, _) => {}
         }
+        deepest = deepest.max(depth);
     }
     deepest
 }

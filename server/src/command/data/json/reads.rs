@@ -10,7 +10,7 @@ use crate::command::data::json::path::{Path, text_of};
 use crate::command::data::json::{by_protocol, is_resp3, no_such_key, open, primitive, type_of};
 use crate::command::limits::check_name;
 use crate::command::requests::{read_on_coordinator, read_then, request_with};
-use crate::command::spec::{ALL_BUT_LAST, Command, ONE_KEY, READ, on_connection};
+use crate::command::spec::{ALL_BUT_LAST, Command, ONE_KEY, OnCoordinator, READ, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::call::{Call, decode_reply};
@@ -22,16 +22,13 @@ use crate::resp::Reply;
 /// The longest string that `JSON.GET` puts between the parts of its reply.
 const MAX_SPACING_BYTES: usize = 16;
 
+/// Builds the row of a command that reads one document.
+pub(super) const fn reading(name: &'static str, arity: i64, summary: &'static str, run: OnCoordinator) -> Command {
+    read_on_coordinator(name, arity, READ, ONE_KEY, "json", summary, run)
+}
+
 pub(crate) static COMMANDS: &[Command] = &[
-    read_on_coordinator(
-        "JSON.GET",
-        -2,
-        READ,
-        ONE_KEY,
-        "json",
-        "key [INDENT s] [NEWLINE s] [SPACE s] [path ..]: returns values as JSON.",
-        get,
-    ),
+    reading("JSON.GET", -2, "key [INDENT s] [NEWLINE s] [SPACE s] [path ..]: returns values as JSON.", get),
     on_connection(
         "JSON.MGET",
         -3,
@@ -43,39 +40,12 @@ pub(crate) static COMMANDS: &[Command] = &[
     ),
     on_connection("JSON.TYPE", -2, READ, ONE_KEY, "json", "key [path]: returns the types of values.", by_protocol)
         .and_on_coordinator(types),
-    read_on_coordinator(
-        "JSON.STRLEN",
-        -2,
-        READ,
-        ONE_KEY,
-        "json",
-        "key [path]: returns the lengths of strings, in bytes.",
-        strlen,
-    ),
-    read_on_coordinator(
-        "JSON.OBJLEN",
-        -2,
-        READ,
-        ONE_KEY,
-        "json",
-        "key [path]: returns the numbers of members of objects.",
-        objlen,
-    ),
-    read_on_coordinator(
-        "JSON.OBJKEYS",
-        -2,
-        READ,
-        ONE_KEY,
-        "json",
-        "key [path]: returns the sorted keys of objects.",
-        objkeys,
-    ),
-    read_on_coordinator(
+    reading("JSON.STRLEN", -2, "key [path]: returns the lengths of strings, in bytes.", strlen),
+    reading("JSON.OBJLEN", -2, "key [path]: returns the numbers of members of objects.", objlen),
+    reading("JSON.OBJKEYS", -2, "key [path]: returns the sorted keys of objects.", objkeys),
+    reading(
         "JSON.SIBLINGS",
         -2,
-        READ,
-        ONE_KEY,
-        "json",
         "key [path]: returns the concurrent values at a path, the winner first; without one, of every place that has several.",
         siblings,
     ),
@@ -150,7 +120,10 @@ fn get(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
             _ => None,
         };
         match option.filter(|_| at + 1 < arguments.len()) {
-            Some(option) => (*option, at) = (arguments.get(at + 1), at + 1),
+            Some(option) => {
+                at += 1;
+                *option = arguments.get(at);
+            }
             None if arguments.is(at, "NOESCAPE") => {}
             None => paths.push((arguments.text(at), Path::parse(arguments.get(at))?)),
         }
@@ -254,14 +227,10 @@ fn siblings(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
     let path = Path::optional(arguments, 0)?;
     let document = open(arguments.get(1), keys, node)?;
     let root = document.json();
+    let is_shown = |json: &Json| path.is_singular() || json.has_conflict();
     let places = match arguments.len() {
         2 => root.paths_with_conflicts(),
-        _ => path
-            .find(root)
-            .into_iter()
-            .filter(|(_, json)| path.is_singular() || json.has_conflict())
-            .map(|it| it.0)
-            .collect(),
+        _ => path.find(root).into_iter().filter(|(_, json)| is_shown(json)).map(|(place, _)| place).collect(),
     };
     let describe = |place: &[_], value: Value| {
         Reply::map([

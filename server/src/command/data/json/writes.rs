@@ -12,7 +12,9 @@ use crate::command::data::json::{Change, Plan, by_protocol, child, existing, is_
 use crate::command::limits::parse_json;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::{self, Events};
-use crate::command::spec::{Command, KeySpec, ONE_KEY, OnCoordinator, REMOVE, WRITE, on_connection, on_coordinator};
+use crate::command::spec::{
+    Command, FlagNames, KeySpec, ONE_KEY, OnCoordinator, REMOVE, WRITE, on_connection, on_coordinator,
+};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
@@ -22,7 +24,7 @@ use crate::resp::Reply;
 pub(super) const fn editing(
     (name, event): (&'static str, &'static str),
     arity: i64,
-    flags: &'static [&'static str],
+    flags: FlagNames,
     summary: &'static str,
     run: OnCoordinator,
 ) -> Command {
@@ -268,10 +270,8 @@ fn strappend(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node
     update((arguments.get(1), &path, "a string"), keys, node, |place, json, plan| {
         let Some(Value::String(head)) = primitive(json) else { return Ok(None) };
         let len = head.len() + tail.len();
-        plan.add(
-            place,
-            if json.is_text() { Change::Append(tail.clone()) } else { Change::Set((head + &tail).into()) },
-        )?;
+        let change = if json.is_text() { Change::Append(tail.clone()) } else { Change::Set((head + &tail).into()) };
+        plan.add(place, change)?;
         Ok(Some(Reply::count(len)))
     })
 }
@@ -302,7 +302,8 @@ pub(in crate::command) fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_,
     };
     for (place, json) in found.iter().filter(|(_, json)| json.has_conflict() || (path.is_singular() && how == "VALUE"))
     {
-        let (mut siblings, count) = (json.conflicts().into_iter(), json.conflicts().len());
+        let mut siblings = json.conflicts().into_iter();
+        let count = siblings.len();
         let chosen = match how.as_str() {
             "LWW" => siblings.next(),
             "MIN" => siblings.min_by(order),

@@ -5,27 +5,20 @@ use std::sync::Arc;
 
 use replica::{Answer, ByteString, CellKind, Keys, Operation, Read};
 
-use crate::command::data::sets::limit;
+use crate::command::data::sets::{SetOp, keys_and_limit};
 use crate::command::data::sorted::range::RangeQuery;
 use crate::command::data::sorted::{STORE_KEYS, Scored, in_order, sort, to_reply};
 use crate::command::limits::check_name;
-use crate::command::requests::{RequestOptions, call_at, request};
+use crate::command::requests::{RequestOptions, found_in, request, try_ask};
 use crate::command::spec::COUNTED;
 use crate::keyspace::dump::Contents;
 use crate::node::Node;
-use crate::request::arguments::Arguments;
+use crate::request::arguments::{Arguments, parse_float};
 use crate::request::call::{Call, decode_reply};
-use crate::request::error::{Done, Refused, first_refusal, refusal};
+use crate::request::error::{Done, Refused, refusal};
 use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SetOp {
-    Union,
-    Intersection,
-    Difference,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Aggregate {
@@ -37,18 +30,25 @@ enum Aggregate {
 impl Aggregate {
     fn apply(self, x: f64, y: f64) -> f64 {
         match self {
-            // Opposite infinities sum to 0, as in Redis.
-            Aggregate::Sum => {
-                if (x + y).is_nan() {
-                    0.0
-                } else {
-                    x + y
-                }
-            }
+            Aggregate::Sum => zero_if_nan(x + y),
             Aggregate::Least => x.min(y),
             Aggregate::Greatest => x.max(y),
         }
     }
+}
+
+/// Opposite infinities sum to 0, as in Redis, and so does an infinity times 0.
+fn zero_if_nan(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}
+
+/// Refuses a number of keys below 1 at position `at`.
+fn check_key_count(arguments: &Arguments<'_>, at: usize) -> Result<(), Reply> {
+    if parse_integer(arguments.get(at)).is_some_and(|count| count <= 0) {
+        let command = arguments.text(0).to_ascii_lowercase();
+        return Err(Reply::error(format!("ERR at least 1 input key is needed for '{command}' command")));
+    }
+    Ok(())
 }
 
 /// The keys and options of a union, intersection or difference.
@@ -61,17 +61,16 @@ struct Combination {
 }
 
 impl Combination {
+    fn new(op: SetOp, keys: &[&[u8]]) -> Self {
+        let keys: Vec<Vec<u8>> = keys.iter().map(|key| key.to_vec()).collect();
+        Self { op, weights: vec![1.0; keys.len()], keys, aggregate: Aggregate::Sum, with_scores: false }
+    }
+
     /// `numkeys key .. [WEIGHTS w ..] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`
     fn parse(arguments: &Arguments<'_>, number: usize, op: SetOp) -> Result<Self, Refused> {
         let key_spec = if number == 1 { COUNTED } else { STORE_KEYS };
-        let command = arguments.text(0).to_ascii_lowercase();
-        if parse_integer(arguments.get(number)).is_some_and(|count| count <= 0) {
-            let why = format!("ERR at least 1 input key is needed for '{command}' command");
-            return Err(Reply::error(why).into());
-        }
-        let keys: Vec<Vec<u8>> = key_spec.of(arguments)?.into_iter().skip(number - 1).map(<[u8]>::to_vec).collect();
-        let mut parsed =
-            Self { op, weights: vec![1.0; keys.len()], keys, aggregate: Aggregate::Sum, with_scores: false };
+        check_key_count(arguments, number)?;
+        let mut parsed = Self::new(op, &key_spec.of(arguments)?[number - 1..]);
         let mut at = number + 1 + parsed.keys.len();
         while at < arguments.len() {
             let remaining = arguments.len() - at - 1;
@@ -80,7 +79,7 @@ impl Combination {
                 "WITHSCORES" if number == 1 => at += 1,
                 "WEIGHTS" if has_weights && remaining >= parsed.keys.len() => {
                     for (index, weight) in parsed.weights.iter_mut().enumerate() {
-                        let given = crate::request::arguments::parse_float(arguments.get(at + 1 + index));
+                        let given = parse_float(arguments.get(at + 1 + index));
                         *weight = given.ok_or_else(|| Reply::error("ERR weight value is not a float"))?;
                     }
                     at += 1 + parsed.keys.len();
@@ -103,9 +102,9 @@ impl Combination {
 
     /// Combines the sets. `indexes` gives the index in `sets` of each key.
     fn combine(&self, sets: &[Vec<Scored>], indexes: &[usize]) -> Vec<Scored> {
-        let weigh = |score: f64, weight: f64| if (score * weight).is_nan() { 0.0 } else { score * weight };
+        debug_assert_eq!(indexes.len(), self.weights.len(), "each key has a weight");
         let mut sets = indexes.iter().zip(&self.weights).map(|(index, weight)| {
-            let weighed = sets[*index].iter().map(|(member, score)| (member.clone(), weigh(*score, *weight)));
+            let weighed = sets[*index].iter().map(|(member, score)| (member.clone(), zero_if_nan(*score * *weight)));
             weighed.collect::<BTreeMap<_, _>>()
         });
         let first = sets.next().unwrap_or_default();
@@ -113,10 +112,7 @@ impl Combination {
             match self.op {
                 SetOp::Union => {
                     for (member, score) in set {
-                        result
-                            .entry(member)
-                            .and_modify(|before| *before = self.aggregate.apply(*before, score))
-                            .or_insert(score);
+                        result.entry(member).and_modify(|it| *it = self.aggregate.apply(*it, score)).or_insert(score);
                     }
                 }
                 SetOp::Intersection => {
@@ -133,7 +129,7 @@ impl Combination {
     }
 
     /// Reads all the sets, and continues with their combination.
-    fn run(self, session: &Session, node: &Arc<Node>, then: impl FnOnce(Vec<Scored>, bool) -> Step + 'static) -> Step {
+    fn run(self, session: &Session, node: &Node, then: impl FnOnce(Vec<Scored>, &Arc<Node>) -> Step + 'static) -> Step {
         if let Some(refused) = self.keys.iter().find_map(|key| check_name(node, key).err()) {
             return refused.into();
         }
@@ -147,32 +143,28 @@ impl Combination {
         let mut keys: Vec<_> = distinct.into_iter().collect();
         keys.sort_by_key(|(_, index)| *index);
         let requests = keys.iter().map(|(key, _)| request(session, node, key, Operation::Read(Read::All))).collect();
-        Step::Ask(
-            requests,
-            Box::new(move |answers, node| {
-                if let Some(refused) = first_refusal(&answers, node) {
-                    return refused.into();
-                }
-                let mut sets = Vec::with_capacity(answers.len());
-                for answer in &answers {
-                    let Answer::Found(found) = answer else { continue };
-                    sets.push(match found.kind {
-                        None | Some(CellKind::Score) => in_order(found),
-                        Some(CellKind::Member) => {
-                            found.of(CellKind::Member).map(|(name, _)| (name.to_vec(), 1.0)).collect()
-                        }
-                        Some(_) => return Reply::wrong_type().into(),
-                    });
-                }
-                then(self.combine(&sets, &indexes), self.with_scores)
-            }),
-        )
+        try_ask(requests, move |answers, node| {
+            let mut sets = Vec::with_capacity(answers.len());
+            for found in found_in(&answers) {
+                sets.push(match found.kind {
+                    None | Some(CellKind::Score) => in_order(found),
+                    Some(CellKind::Member) => {
+                        found.of(CellKind::Member).map(|(name, _)| (name.to_vec(), 1.0)).collect()
+                    }
+                    Some(_) => return Reply::wrong_type().into(),
+                });
+            }
+            then(self.combine(&sets, &indexes), node)
+        })
     }
 }
 
 fn reply_with(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, op: SetOp) -> Step {
     match Combination::parse(arguments, 1, op) {
-        Ok(parsed) => parsed.run(session, node, |all, with_scores| to_reply(all, with_scores).into()),
+        Ok(parsed) => {
+            let with_scores = parsed.with_scores;
+            parsed.run(session, node, move |all, _| to_reply(all, with_scores).into())
+        }
         Err(refused) => refused.into_step(node),
     }
 }
@@ -190,25 +182,11 @@ pub(super) fn zdiff(arguments: &Arguments<'_>, session: &mut Session, node: &Arc
 }
 
 pub(super) fn zintercard(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let keys = match COUNTED.of(arguments) {
-        Ok(keys) => keys,
-        Err(_) if parse_integer(arguments.get(1)).is_some_and(|count| count <= 0) => {
-            return Reply::error("ERR at least 1 input key is needed for 'zintercard' command").into();
-        }
+    let (keys, limit) = match check_key_count(arguments, 1).and_then(|()| keys_and_limit(arguments)) {
+        Ok(parsed) => parsed,
         Err(refused) => return refused.into(),
     };
-    let rest = 2 + keys.len();
-    let limit = match limit(arguments, rest) {
-        Ok(limit) => limit,
-        Err(refused) => return refused.into(),
-    };
-    let combination = Combination {
-        op: SetOp::Intersection,
-        weights: vec![1.0; keys.len()],
-        keys: keys.into_iter().map(<[u8]>::to_vec).collect(),
-        aggregate: Aggregate::Sum,
-        with_scores: false,
-    };
+    let combination = Combination::new(SetOp::Intersection, &keys);
     combination.run(session, node, move |all, _| Reply::count(all.len().min(limit)).into())
 }
 
@@ -216,16 +194,12 @@ pub(super) fn zintercard(arguments: &Arguments<'_>, session: &mut Session, node:
 pub(crate) fn put(to: &[u8], all: Vec<Scored>, event: &str, options: &RequestOptions, node: &Arc<Node>) -> Step {
     let count = all.len();
     let contents = Contents::Sorted(all.into_iter().map(|(member, score)| (ByteString(member), score)).collect());
-    call_at(to, &Call::store(event, to, contents), options, node).map_reply(move |reply| match reply {
-        Reply::Integer(_) => Reply::count(count),
-        refused => refused,
-    })
+    options.store(to, event, contents, count, node)
 }
 
 fn store(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, op: SetOp) -> Step {
     let to = arguments.get(1).to_vec();
     let options = RequestOptions::of(session);
-    let owned_node = Arc::clone(node);
     if let Err(refused) = check_name(node, &to) {
         return refused.into();
     }
@@ -235,7 +209,7 @@ fn store(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, op: Set
         SetOp::Difference => "zdiffstore",
     };
     match Combination::parse(arguments, 2, op) {
-        Ok(parsed) => parsed.run(session, node, move |all, _| put(&to, all, event, &options, &owned_node)),
+        Ok(parsed) => parsed.run(session, node, move |all, node| put(&to, all, event, &options, node)),
         Err(refused) => refused.into_step(node),
     }
 }
@@ -262,13 +236,12 @@ pub(super) fn zrangestore(arguments: &Arguments<'_>, session: &mut Session, node
     if let Err(refused) = check_name(node, &to).and_then(|()| check_name(node, from)) {
         return refused.into();
     }
-    let owned_node = Arc::clone(node);
     let words = std::iter::once(&b"ZRANGE"[..]).chain(arguments.skip(2)).map(ByteString::from).collect();
     let ranged = Read::Call(Call::Ranged(words).encode());
     Step::ask_one(request(session, node, from, Operation::Read(ranged)), move |answer, node| match answer {
         Answer::Found(found) => match decode_reply(&found.said.0) {
             Reply::Pairs(pairs) => {
-                put(&to, pairs.into_iter().filter_map(scored).collect(), "zrangestore", &options, &owned_node)
+                put(&to, pairs.into_iter().filter_map(scored).collect(), "zrangestore", &options, node)
             }
             refused => refused.into(),
         },

@@ -4,6 +4,7 @@ use std::ops::{Bound, RangeBounds as _};
 
 use replica::{CellKind, Keys, Read};
 
+use crate::command::data::sets::has_last_option;
 use crate::command::data::sorted::Scored;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::error::Refused;
@@ -140,22 +141,18 @@ impl RangeQuery {
     /// `ZREVRANGE key start stop [WITHSCORES]`
     pub(super) fn by_rank_reversed(arguments: &Arguments<'_>) -> Result<Self, Refused> {
         let range = Range::Rank(arguments.integer(2)?, arguments.integer(3)?);
-        let with_scores = match arguments.len() {
-            4 => false,
-            5 if arguments.is(4, "WITHSCORES") => true,
-            _ => return Err(Reply::syntax_error().into()),
-        };
+        let with_scores = has_last_option(arguments, 4, "WITHSCORES")?;
         Ok(Self { range, reverse: true, limit: None, with_scores })
     }
 
     /// Parses `.. [WITHSCORES] [LIMIT offset count]`, for commands whose name gives the kind of range.
     pub(super) fn of(
         arguments: &Arguments<'_>,
-        range: Result<Range, Refused>,
+        range: Range,
         reverse: bool,
         may_show_scores: bool,
     ) -> Result<Self, Refused> {
-        let mut query = Self { range: range?, reverse, limit: None, with_scores: false };
+        let mut query = Self { reverse, ..Self::all_of(range) };
         let mut at = 4;
         while at < arguments.len() {
             if arguments.is(at, "WITHSCORES") && may_show_scores {
@@ -178,13 +175,8 @@ impl RangeQuery {
 
     /// Returns the offset and count of the `LIMIT`.
     fn limits(&self) -> (u64, u64) {
-        match self.limit {
-            None => (0, u64::MAX),
-            Some((offset, count)) => match u64::try_from(offset) {
-                Ok(offset) => (offset, u64::try_from(count).unwrap_or(u64::MAX)),
-                Err(_) => (0, 0),
-            },
-        }
+        let Some((offset, count)) = self.limit else { return (0, u64::MAX) };
+        u64::try_from(offset).map_or((0, 0), |offset| (offset, u64::try_from(count).unwrap_or(u64::MAX)))
     }
 
     /// Returns the selected members, in the requested direction.

@@ -8,8 +8,10 @@ use std::sync::Arc;
 use replica::{Answer, ByteString, CellId, CellKind, Context, Keys, Operation, Read, Request};
 
 use crate::acl::Access;
+use crate::command::data::blocking::parse_timeout_ms;
 use crate::command::data::streams::{
     BlockingRead, GROUP, begin, begin_for, check_kind, entry_replies, first_id, invalid_id, keeps_state, stream,
+    streams_after,
 };
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_name};
 use crate::command::requests::request_with;
@@ -56,9 +58,9 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
     .access(KeyAccess::All(Access::BOTH)),
 ];
 
-pub(super) fn no_such_group(group: &Group<'_>) -> Refused {
+fn no_such_group(group: &Group<'_>) -> String {
     let [key, name] = [group.key, group.name].map(String::from_utf8_lossy);
-    Reply::error(format!("NOGROUP No such key '{key}' or consumer group '{name}'")).into()
+    format!("NOGROUP No such key '{key}' or consumer group '{name}'")
 }
 
 /// Returns the group that the first two arguments name, if it exists.
@@ -73,6 +75,16 @@ pub(super) fn group_of<'a>(
     Ok(group.progress(keys)?.map(|_| group))
 }
 
+/// Like [`group_of`], but a missing group is an error.
+pub(super) fn existing_group<'a>(
+    arguments: &Arguments<'a>,
+    keys: &Keys<'_, '_>,
+    node: &Node,
+) -> Result<Group<'a>, Refused> {
+    let named = Group { key: arguments.get(1), name: arguments.get(2) };
+    group_of(arguments, keys, node)?.ok_or_else(|| Reply::error(no_such_group(&named)).into())
+}
+
 /// Returns an entry as a reply, or `None` if it was removed.
 pub(super) fn entry(id: EntryId, key: &[u8], keys: &Keys<'_, '_>) -> Result<Option<Reply>, Refused> {
     let cell = CellId { kind: CellKind::Entry, name: id.name().0 };
@@ -84,59 +96,20 @@ pub(super) fn entry(id: EntryId, key: &[u8], keys: &Keys<'_, '_>) -> Result<Opti
 
 fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let sub = arguments.keyword(1);
-    let len = arguments.len();
-    let has_valid_arity = match sub.as_str() {
-        "CREATE" | "SETID" => len >= 5,
-        "DESTROY" => len == 4,
-        "CREATECONSUMER" | "DELCONSUMER" => len == 5,
-        _ => {
-            return Err(
-                Reply::error(format!("ERR unknown subcommand '{}'. Try XGROUP HELP.", arguments.text(1))).into()
-            );
-        }
-    };
-    if !has_valid_arity {
-        return Err(Reply::wrong_number_of_arguments(&format!("xgroup|{}", sub.to_ascii_lowercase())).into());
+    if !matches!(sub.as_str(), "CREATE" | "SETID" | "DESTROY" | "CREATECONSUMER" | "DELCONSUMER") {
+        return Err(subcommands::unknown(arguments).into());
     }
     let group = Group { key: arguments.get(2), name: arguments.get(3) };
     check_name(node, group.name)?;
     if sub.ends_with("CONSUMER") {
         check_name(node, arguments.get(4))?;
     }
-    let mut mkstream = false;
-    let mut read = None;
-    let mut at = 5;
-    if matches!(sub.as_str(), "CREATE" | "SETID") {
-        while at < len {
-            at += match () {
-                () if arguments.is(at, "MKSTREAM") && sub == "CREATE" => {
-                    mkstream = true;
-                    1
-                }
-                () if arguments.is(at, "ENTRIESREAD") && at + 1 < len => match arguments.integer(at + 1)? {
-                    given @ -1.. => {
-                        read = u64::try_from(given).ok();
-                        2
-                    }
-                    _ => return Err(Reply::error("ERR value for ENTRIESREAD must be positive or -1").into()),
-                },
-                () => {
-                    let text = format!(
-                        "ERR unknown subcommand or wrong number of arguments for '{}'. Try XGROUP HELP.",
-                        arguments.text(1)
-                    );
-                    return Err(Reply::error(text).into());
-                }
-            };
-        }
-    }
+    let (mkstream, read) = xgroup_options(arguments)?;
     let stream = stream(keys, group.key)?;
-    let read = EntriesRead::Counted(read);
     if !stream.exists && !mkstream {
-        return Err(Reply::error(
-            "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an empty stream automatically.",
-        )
-        .into());
+        let why = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the \
+                   MKSTREAM option to create an empty stream automatically.";
+        return Err(Reply::error(why).into());
     }
     let from = || match arguments.get(4) {
         b"$" => Ok(stream.state.last),
@@ -146,34 +119,35 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     };
     let progress = group.progress(keys)?;
     let mut notes = Notes::default();
-    match sub.as_str() {
+    let reply = match sub.as_str() {
         "CREATE" => {
             let from = from()?;
             if progress.is_some() {
                 return Err(Reply::error("BUSYGROUP Consumer Group name already exists").into());
             }
-            node.require(replica::Capabilities::NOTES, "has no consumer groups")?;
             if !stream.exists && keeps_state(node) {
                 State::NONE.write(group.key, keys)?;
             }
             notes.marks(group.name, Marks::note_skipping_to(from, read, keys));
             notes.has_groups();
+            Reply::ok()
         }
         "DESTROY" if progress.is_none() => return Ok(Reply::Integer(0)),
         _ if progress.is_none() => return Err(no_consumer_group(&group).into()),
-        "SETID" => notes.marks(group.name, Marks::note_skipping_to(from()?, read, keys)),
+        "SETID" => {
+            notes.marks(group.name, Marks::note_skipping_to(from()?, read, keys));
+            Reply::ok()
+        }
         "DESTROY" => {
             group.forget(keys, &mut notes)?;
-            notes.write(group.key, keys)?;
-            return Ok(Reply::Integer(1));
+            Reply::Integer(1)
         }
         "CREATECONSUMER" => {
             if group.consumer(arguments.get(4), keys)?.is_some() {
                 return Ok(Reply::Integer(0));
             }
             notes.activity(group.name, arguments.get(4), Activity { seen_ms: keys.now_ms(), active_ms: None });
-            notes.write(group.key, keys)?;
-            return Ok(Reply::Integer(1));
+            Reply::Integer(1)
         }
         _ => {
             let mut held = 0;
@@ -185,12 +159,35 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
                 ControlFlow::Continue(())
             })?;
             notes.no_consumer(group.name, arguments.get(4));
-            notes.write(group.key, keys)?;
-            return Ok(Reply::Integer(held));
+            Reply::Integer(held)
         }
-    }
+    };
     notes.write(group.key, keys)?;
-    Ok(Reply::ok())
+    Ok(reply)
+}
+
+/// Parses `[MKSTREAM] [ENTRIESREAD n]`. Only the arities of `CREATE` and `SETID` leave room for them.
+fn xgroup_options(arguments: &Arguments<'_>) -> Result<(bool, EntriesRead), Refused> {
+    let mut mkstream = false;
+    let mut read = None;
+    let mut at = 5;
+    while at < arguments.len() {
+        if arguments.is(at, "MKSTREAM") && arguments.is(1, "CREATE") {
+            mkstream = true;
+        } else if arguments.is(at, "ENTRIESREAD") && at + 1 < arguments.len() {
+            at += 1;
+            read = match arguments.integer(at)? {
+                given @ -1.. => u64::try_from(given).ok(),
+                _ => return Err(Reply::error("ERR value for ENTRIESREAD must be positive or -1").into()),
+            };
+        } else {
+            let sub = arguments.text(1);
+            let why = format!("ERR unknown subcommand or wrong number of arguments for '{sub}'. Try XGROUP HELP.");
+            return Err(Reply::error(why).into());
+        }
+        at += 1;
+    }
+    Ok((mkstream, EntriesRead::Counted(read)))
 }
 
 /// Returns the error of `XGROUP` and `XINFO` for a missing group.
@@ -202,7 +199,7 @@ pub(super) fn no_consumer_group(group: &Group<'_>) -> Reply {
 // Reading
 
 /// The arguments of an `XREADGROUP`.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct ReadOptions {
     group: ByteString,
     consumer: ByteString,
@@ -215,41 +212,30 @@ struct ReadOptions {
 
 impl ReadOptions {
     fn parse(arguments: &Arguments<'_>) -> Result<Self, Refused> {
-        let mut options = Self {
-            group: ByteString::default(),
-            consumer: ByteString::default(),
-            count: u64::MAX,
-            is_noack: false,
-            block_ms: None,
-            streams: Vec::new(),
-        };
+        let mut options = Self { count: u64::MAX, ..Self::default() };
         let mut at = 1;
         let mut has_group = false;
         while at < arguments.len() && !arguments.is(at, "STREAMS") {
             let left = arguments.len() - at - 1;
-            at += match () {
-                () if arguments.is(at, "NOACK") => {
-                    options.is_noack = true;
-                    1
-                }
-                () if arguments.is(at, "GROUP") && left >= 2 => {
-                    (options.group, options.consumer) = (arguments.get(at + 1).into(), arguments.get(at + 2).into());
-                    has_group = true;
-                    3
-                }
-                () if arguments.is(at, "COUNT") && left >= 1 => {
-                    options.count = u64::try_from(arguments.integer(at + 1)?).unwrap_or(0);
-                    options.count = if options.count == 0 { u64::MAX } else { options.count };
-                    2
-                }
-                () if arguments.is(at, "BLOCK") && left >= 1 => {
-                    options.block_ms = Some(crate::command::data::streams::block_ms(arguments.get(at + 1))?);
-                    2
-                }
-                () => return Err(Reply::syntax_error().into()),
-            };
+            if arguments.is(at, "NOACK") {
+                options.is_noack = true;
+                at += 1;
+            } else if arguments.is(at, "GROUP") && left >= 2 {
+                options.group = arguments.get(at + 1).into();
+                options.consumer = arguments.get(at + 2).into();
+                has_group = true;
+                at += 3;
+            } else if arguments.is(at, "COUNT") && left >= 1 {
+                options.count = u64::try_from(arguments.integer(at + 1)?).ok().filter(|it| *it > 0).unwrap_or(u64::MAX);
+                at += 2;
+            } else if arguments.is(at, "BLOCK") && left >= 1 {
+                options.block_ms = Some(parse_timeout_ms(arguments.get(at + 1))?);
+                at += 2;
+            } else {
+                return Err(Reply::syntax_error().into());
+            }
         }
-        let streams = crate::command::data::streams::streams_after(arguments, at)?;
+        let streams = streams_after(arguments, at)?;
         if !has_group {
             return Err(Reply::error("ERR Missing GROUP option for XREADGROUP").into());
         }
@@ -273,11 +259,8 @@ impl ReadOptions {
     fn command_for(&self, (key, id): &(ByteString, Option<EntryId>), is_repeated: bool) -> Vec<ByteString> {
         let word = |word: &str| ByteString::from(word.as_bytes());
         let mut words = vec![word("XREADGROUP"), word("GROUP"), self.group.clone(), self.consumer.clone()];
-        if self.count < u64::MAX {
-            words.extend([word("COUNT"), word(&self.count.to_string())]);
-        } else {
-            words.extend([word("COUNT"), word("0")]);
-        }
+        let count = if self.count < u64::MAX { self.count } else { 0 };
+        words.extend([word("COUNT"), word(&count.to_string())]);
         if self.is_noack {
             words.push(word("NOACK"));
         }
@@ -366,9 +349,8 @@ fn xreadgroup(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
         return refused.into();
     }
     // The request for each stream repeats both names.
-    if let Err(refused) =
-        Budget::of(node).charge(options.streams.len() * (options.group.0.len() + options.consumer.0.len()))
-    {
+    let names_bytes = options.group.0.len() + options.consumer.0.len();
+    if let Err(refused) = Budget::of(node).charge(options.streams.len() * names_bytes) {
         return refused.into();
     }
     let block_ms = options.block_ms;
@@ -396,12 +378,8 @@ fn xreadgroup_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>,
     let mut all_marks = Vec::with_capacity(groups.len());
     for (group, _) in &groups {
         check_kind(keys, group.key)?;
-        all_marks.push(group.marks(keys)?.ok_or_else(|| {
-            let [key, name] = [group.key, group.name].map(String::from_utf8_lossy);
-            let text =
-                format!("NOGROUP No such key '{key}' or consumer group '{name}' in XREADGROUP with GROUP option");
-            Refused::from(Reply::error(text))
-        })?);
+        let missing = || Reply::error(no_such_group(group) + " in XREADGROUP with GROUP option");
+        all_marks.push(group.marks(keys)?.ok_or_else(missing)?);
     }
     let mut read = Vec::new();
     for ((group, from), marks) in groups.into_iter().zip(all_marks) {
@@ -435,11 +413,8 @@ fn deliver_new(
         let bytes: usize = replies.as_slice().iter().map(Reply::size_bytes).sum();
         entries.extend(replies);
         charged = keys.set_charged_bytes(keys.charged_bytes() + bytes);
-        if charged.is_err() || ids.len() as u64 >= options.count {
-            ControlFlow::Break(())
-        } else {
-            ControlFlow::Continue(())
-        }
+        let is_done = charged.is_err() || ids.len() as u64 >= options.count;
+        if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
     charged?;
     let mut notes = Notes::default();
@@ -463,7 +438,8 @@ fn read_after(marks: &Marks, ids: &[EntryId], key: &[u8], keys: &Keys<'_, '_>) -
     let (EntriesRead::Counted(read), true) = (marks.entries_read, ids.first() > Some(&marks.last)) else {
         return Ok(EntriesRead::Derived);
     };
-    let (stream, first) = (stream(keys, key)?, first_id(keys, key)?);
+    let stream = stream(keys, key)?;
+    let first = first_id(keys, key)?;
     let next = |(read, last): (Option<u64>, EntryId), id: &EntryId| {
         let counted = read.filter(|_| last >= first && !stream.has_gap_from(last, first));
         (counted.map(|read| read + 1).or_else(|| stream.added_up_to(*id, first)), *id)

@@ -37,19 +37,10 @@ pub(in crate::command) static COMMANDS: &[Command] = &[on_connection(
 fn xinfo(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let sub = arguments.keyword(1);
     let key = arguments.get(2);
-    let arity = match sub.as_str() {
+    match sub.as_str() {
         "STREAM" if arguments.len() > 3 => return full(arguments, keys, node),
-        "STREAM" | "GROUPS" => 3,
-        "CONSUMERS" => 4,
-        _ => {
-            return Err(Reply::error(format!("ERR unknown subcommand '{}'. Try XINFO HELP.", arguments.text(1))).into());
-        }
-    };
-    if arguments.len() < arity {
-        return Err(Reply::wrong_number_of_arguments(&format!("xinfo|{}", sub.to_ascii_lowercase())).into());
-    }
-    if arguments.len() > arity {
-        return Err(Reply::syntax_error().into());
+        "STREAM" | "GROUPS" | "CONSUMERS" => {}
+        _ => return Err(subcommands::unknown(arguments).into()),
     }
     check_name(node, arguments.get(3))?;
     let (whole, groups) = read_stream(key, keys)?;
@@ -139,7 +130,8 @@ fn full_group(
         let at = Reply::Integer(at_ms as i64);
         let times = Reply::Integer(times as i64);
         let (own_count, own) = held.entry(consumer.0.clone()).or_default();
-        (count, *own_count) = (count + 1, *own_count + 1);
+        count += 1;
+        *own_count += 1;
         if own.len() < limit {
             own.push(Reply::Array(vec![id.clone(), at.clone(), times.clone()]));
         }

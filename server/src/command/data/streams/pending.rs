@@ -6,14 +6,15 @@ use std::sync::Arc;
 use replica::Keys;
 
 use crate::acl::Access;
-use crate::command::data::streams::groups::{entry, group_of, no_such_group, record_attempt};
-use crate::command::data::streams::{GROUP, invalid_id};
+use crate::command::data::streams::groups::{entry, existing_group, group_of, record_attempt};
+use crate::command::data::streams::{GROUP, bound, invalid_id};
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_cells_of, check_name};
 use crate::command::requests::read_on_coordinator;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::{Command, ONE_KEY, READ, REMOVE_FAST, on_coordinator};
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::group::{Delivery, Group, Notes};
+use crate::keyspace::stream::progress::Marks;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
@@ -60,24 +61,21 @@ pub(super) fn idle(now_ms: u64, at_ms: u64) -> Reply {
 }
 
 fn xpending(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let mut at = 3;
-    let mut min_idle_ms = 0;
     let len = arguments.len();
-    if len > 3 && arguments.is(3, "IDLE") {
-        (min_idle_ms, at) = (arguments.integer(4)?, 5);
-    }
+    let has_idle = arguments.is(3, "IDLE");
+    let min_idle_ms = if has_idle { arguments.integer(4)? } else { 0 };
+    let at = if has_idle { 5 } else { 3 };
     let page = match len - at.min(len) {
         0 if at == 3 => None,
         3 | 4 => {
             let count = arguments.integer(at + 2)?;
-            let from = crate::command::data::streams::bound(arguments.get(at), 0)?;
-            let upto = crate::command::data::streams::bound(arguments.get(at + 1), u64::MAX)?;
+            let from = bound(arguments.get(at), 0)?;
+            let upto = bound(arguments.get(at + 1), u64::MAX)?;
             Some((from, upto, usize::try_from(count).unwrap_or(0)))
         }
         _ => return Err(Reply::syntax_error().into()),
     };
-    let named = Group { key: arguments.get(1), name: arguments.get(2) };
-    let group = group_of(arguments, keys, node)?.ok_or_else(|| no_such_group(&named))?;
+    let group = existing_group(arguments, keys, node)?;
     let Some((from, upto, count)) = page else { return summary(&group, keys) };
     let mut pending = Vec::new();
     let now_ms = keys.now_ms();
@@ -120,7 +118,9 @@ fn summary(group: &Group<'_>, keys: &Keys<'_, '_>) -> Done {
 }
 
 /// The options for transferring a pending entry.
-struct Claim {
+struct Claim<'a> {
+    group: &'a [u8],
+    consumer: &'a [u8],
     at_ms: u64,
     /// The new delivery count. With `None` it grows by one, or stays the same for `JUSTID`.
     deliveries: Option<u64>,
@@ -128,6 +128,50 @@ struct Claim {
     force: bool,
     /// `JUSTID`: return only ids, and do not count a delivery.
     ids_only: bool,
+}
+
+impl<'a> Claim<'a> {
+    /// Returns the claim of `name key group consumer ..` without any option.
+    fn new(arguments: &Arguments<'a>, at_ms: u64) -> Self {
+        let (group, consumer) = (arguments.get(2), arguments.get(3));
+        Self { group, consumer, at_ms, deliveries: None, force: false, ids_only: false }
+    }
+
+    /// Parses the options of `XCLAIM` from position `at` on. Also returns the `LASTID`.
+    fn parse(arguments: &Arguments<'a>, mut at: usize, now_ms: u64) -> Result<(Self, Option<EntryId>), Refused> {
+        let mut claim = Self::new(arguments, now_ms);
+        let mut last = None;
+        while at < arguments.len() {
+            let is_given = |option: &str| arguments.is(at, option) && at + 1 < arguments.len();
+            let value = |otherwise: &str| arguments.non_negative(at + 1, otherwise);
+            let is_flag = arguments.is(at, "FORCE") || arguments.is(at, "JUSTID");
+            if arguments.is(at, "FORCE") {
+                claim.force = true;
+            } else if arguments.is(at, "JUSTID") {
+                claim.ids_only = true;
+            } else if is_given("IDLE") {
+                claim.at_ms = now_ms.saturating_sub(value("ERR Invalid IDLE option argument for XCLAIM")?);
+            } else if is_given("TIME") {
+                claim.at_ms = value("ERR Invalid TIME option argument for XCLAIM")?.min(now_ms);
+            } else if is_given("RETRYCOUNT") {
+                claim.deliveries = Some(value("ERR Invalid RETRYCOUNT option argument for XCLAIM")?);
+            } else if is_given("LASTID") {
+                last = Some(EntryId::parse(arguments.get(at + 1), 0).ok_or_else(invalid_id)?);
+            } else {
+                return Err(Reply::error(format!("ERR Unrecognized XCLAIM option '{}'", arguments.text(at))).into());
+            }
+            at += if is_flag { 1 } else { 2 };
+        }
+        Ok((claim, last))
+    }
+
+    /// Records that an entry now belongs to the consumer, and returns its part of the reply.
+    fn take_over(&self, id: EntryId, entry: Reply, delivery: Option<Delivery>, notes: &mut Notes) -> Reply {
+        let before = delivery.map_or(1, |delivery| delivery.times);
+        let times = self.deliveries.unwrap_or(if self.ids_only { before } else { before + 1 });
+        notes.delivery(self.group, id, &Delivery { at_ms: self.at_ms, times, consumer: self.consumer.into() });
+        if self.ids_only { Reply::bulk(id.to_string()) } else { entry }
+    }
 }
 
 /// Parses `min-idle-time`, in milliseconds.
@@ -138,52 +182,13 @@ fn parse_min_idle(arguments: &Arguments<'_>, command: &str) -> Result<u64, Refus
 }
 
 fn xclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let named = Group { key: arguments.get(1), name: arguments.get(2) };
-    let group = group_of(arguments, keys, node)?.ok_or_else(|| no_such_group(&named))?;
+    let group = existing_group(arguments, keys, node)?;
     check_name(node, arguments.get(3))?;
     check_cells_of(&[group.key, group.name, arguments.get(3)].concat(), arguments.len())?;
     let min_idle_ms = parse_min_idle(arguments, "XCLAIM")?;
     let now_ms = keys.now_ms();
-    let len = arguments.len();
     let ids: Vec<EntryId> = arguments.skip(5).map_while(|id| EntryId::parse(id, 0)).collect();
-    let mut claim = Claim { at_ms: now_ms, deliveries: None, force: false, ids_only: false };
-    let mut last = None;
-    let mut at = 5 + ids.len();
-    while at < len {
-        let remaining = len - at - 1;
-        at += match () {
-            () if arguments.is(at, "FORCE") => {
-                claim.force = true;
-                1
-            }
-            () if arguments.is(at, "JUSTID") => {
-                claim.ids_only = true;
-                1
-            }
-            () if arguments.is(at, "IDLE") && remaining >= 1 => {
-                let idle = arguments.non_negative(at + 1, "ERR Invalid IDLE option argument for XCLAIM")?;
-                claim.at_ms = now_ms.saturating_sub(idle);
-                2
-            }
-            () if arguments.is(at, "TIME") && remaining >= 1 => {
-                claim.at_ms =
-                    arguments.non_negative(at + 1, "ERR Invalid TIME option argument for XCLAIM")?.min(now_ms);
-                2
-            }
-            () if arguments.is(at, "RETRYCOUNT") && remaining >= 1 => {
-                claim.deliveries =
-                    Some(arguments.non_negative(at + 1, "ERR Invalid RETRYCOUNT option argument for XCLAIM")?);
-                2
-            }
-            () if arguments.is(at, "LASTID") && remaining >= 1 => {
-                last = Some(EntryId::parse(arguments.get(at + 1), 0).ok_or_else(invalid_id)?);
-                2
-            }
-            () => {
-                return Err(Reply::error(format!("ERR Unrecognized XCLAIM option '{}'", arguments.text(at))).into());
-            }
-        };
-    }
+    let (claim, last) = Claim::parse(arguments, 5 + ids.len(), now_ms)?;
     let mut notes = Notes::default();
     let mut claimed = Vec::new();
     for id in ids {
@@ -197,64 +202,42 @@ fn xclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
             continue;
         };
         if delivery.as_ref().map_or(claim.force, is_idle_enough) {
-            claimed.push(take_over(id, entry, delivery, arguments.get(3), &claim, (&group, &mut notes)));
+            claimed.push(claim.take_over(id, entry, delivery, &mut notes));
         }
     }
     if let Some(last) = last
         && let Some(marks) = group.marks(keys)?.filter(|marks| marks.last < last)
     {
-        notes.marks(
-            group.name,
-            crate::keyspace::stream::progress::Marks::note_skipping_to(last, marks.entries_read, keys),
-        );
+        notes.marks(group.name, Marks::note_skipping_to(last, marks.entries_read, keys));
     }
     record_attempt(&group, arguments.get(3), !claimed.is_empty(), &mut notes, keys)?;
     notes.write(group.key, keys)?;
     Ok(Reply::Array(claimed))
 }
 
-/// Records that an entry now belongs to `consumer`, and returns its part of the reply.
-fn take_over(
-    id: EntryId,
-    entry: Reply,
-    delivery: Option<Delivery>,
-    consumer: &[u8],
-    claim: &Claim,
-    (group, notes): (&Group<'_>, &mut Notes),
-) -> Reply {
-    let before = delivery.map_or(1, |delivery| delivery.times);
-    let times = claim.deliveries.unwrap_or(if claim.ids_only { before } else { before + 1 });
-    notes.delivery(group.name, id, &Delivery { at_ms: claim.at_ms, times, consumer: consumer.into() });
-    if claim.ids_only { Reply::bulk(id.to_string()) } else { entry }
-}
-
 fn xautoclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     check_name(node, arguments.get(3))?;
     let min_idle_ms = parse_min_idle(arguments, "XAUTOCLAIM")?;
     let now_ms = keys.now_ms();
-    let from = crate::command::data::streams::bound(arguments.get(5), 0)?;
+    let from = bound(arguments.get(5), 0)?;
     let mut count = 100;
-    let mut ids_only = false;
+    let mut claim = Claim::new(arguments, now_ms);
     let mut at = 6;
     while at < arguments.len() {
-        at += match () {
-            () if arguments.is(at, "COUNT") && at + 1 < arguments.len() => {
-                let given = arguments.non_negative(at + 1, "ERR COUNT must be > 0")?;
-                count = usize::try_from(given).unwrap_or(usize::MAX);
-                2
-            }
-            () if arguments.is(at, "JUSTID") => {
-                ids_only = true;
-                1
-            }
-            () => return Err(Reply::syntax_error().into()),
-        };
+        if arguments.is(at, "COUNT") && at + 1 < arguments.len() {
+            at += 1;
+            count = usize::try_from(arguments.non_negative(at, "ERR COUNT must be > 0")?).unwrap_or(usize::MAX);
+        } else if arguments.is(at, "JUSTID") {
+            claim.ids_only = true;
+        } else {
+            return Err(Reply::syntax_error().into());
+        }
+        at += 1;
     }
     if count == 0 {
         return Err(Reply::error("ERR COUNT must be > 0").into());
     }
-    let named = Group { key: arguments.get(1), name: arguments.get(2) };
-    let group = group_of(arguments, keys, node)?.ok_or_else(|| no_such_group(&named))?;
+    let group = existing_group(arguments, keys, node)?;
     let names = group.key.len() + group.name.len() + arguments.get(3).len();
     count = count.min(CELLS_TIMES_KEY_BYTES / names.max(1)).max(1);
     // Examine at most ten times `count` entries, as Redis does, however few are idle.
@@ -268,7 +251,6 @@ fn xautoclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Nod
         seen.push((id, delivery));
         ControlFlow::Continue(())
     })?;
-    let claim = Claim { at_ms: now_ms, deliveries: None, force: false, ids_only };
     let mut notes = Notes::default();
     let mut claimed = Vec::new();
     let mut gone = Vec::new();
@@ -283,7 +265,7 @@ fn xautoclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Nod
                 gone.push(Reply::bulk(id.to_string()));
             }
             Some(entry) if now_ms.saturating_sub(delivery.at_ms) >= min_idle_ms => {
-                claimed.push(take_over(id, entry, Some(delivery), arguments.get(3), &claim, (&group, &mut notes)));
+                claimed.push(claim.take_over(id, entry, Some(delivery), &mut notes));
             }
             Some(_) => {}
         }

@@ -121,14 +121,16 @@ pub(super) fn xadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Ar
     let mut trimming = None;
     while at < arguments.len() {
         if arguments.is(at, "NOMKSTREAM") {
-            (mkstream, at) = (false, at + 1);
+            mkstream = false;
+            at += 1;
         } else if arguments.is(at, "MAXLEN") || arguments.is(at, "MINID") {
             if trimming.is_some() {
                 let text = "ERR syntax error, MAXLEN and MINID options at the same time are not compatible";
                 return Err(Reply::error(text).into());
             }
             let (strategy, limit, next) = trim_options(arguments, at)?;
-            (trimming, at) = (Some((strategy, limit)), next);
+            trimming = Some((strategy, limit));
+            at = next;
         } else {
             break;
         }
@@ -167,7 +169,8 @@ pub(super) fn xadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Ar
     }
     keys.write(key, &Write::Put(CellKind::Entry, vec![(id.name(), ByteString(packed))]))?;
     if let Some(trimming) = trimming {
-        (stream.length, stream.state.last) = (stream.length + 1, id);
+        stream.length += 1;
+        stream.state.last = id;
         trim(keys, key, &stream, trimming, node)?;
     }
     Ok(Reply::bulk(id.to_string()))
@@ -213,10 +216,8 @@ pub(super) fn xsetid(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &
     for at in (3..arguments.len()).step_by(2) {
         match arguments.keyword(at).as_str() {
             "ENTRIESADDED" if at + 1 < arguments.len() => {
-                added = Some(
-                    u64::try_from(arguments.integer(at + 1)?)
-                        .map_err(|_| Reply::error("ERR entries_added must be positive"))?,
-                );
+                let given = u64::try_from(arguments.integer(at + 1)?);
+                added = Some(given.map_err(|_| Reply::error("ERR entries_added must be positive"))?);
             }
             "MAXDELETEDID" if at + 1 < arguments.len() => match id_at(at + 1)? {
                 id if id > last => return too_small("ID", "the provided max_deleted_entry_id"),
