@@ -63,12 +63,13 @@ impl Drop for BlockedGuard {
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct ClientState {
     name: String,
     user: String,
     command: &'static str,
-    at: Instant,
+    /// The start time of the last command, if there was one.
+    at: Option<Instant>,
     /// The current subcommand.
     sub: &'static str,
     protocol: i64,
@@ -92,33 +93,13 @@ impl Client {
     /// Creates the state of a new connection.
     #[must_use]
     pub fn new(id: u64, address: String, local_address: String, inbox: Subscriber) -> Self {
-        let since = Instant::now();
-        let name = String::new();
-        let sub = "";
-        let lib_info = <[String; 2]>::default();
         let user = DEFAULT.to_owned();
-        let state = ClientState {
-            name,
-            user,
-            command: "NULL",
-            at: since,
-            sub,
-            protocol: 2,
-            subscriptions: [0; 3],
-            role: "",
-            lib_info,
-            redirect: None,
-            database: Namespace::default(),
-            socket: Some(-1),
-            buffers: [0; 4],
-            watched: 0,
-            commands: 0,
-        };
+        let state = ClientState { user, command: "NULL", protocol: 2, socket: Some(-1), ..ClientState::default() };
         Self {
             id,
             address,
             local_address,
-            since,
+            since: Instant::now(),
             kill: Notify::new(),
             inbox,
             state: Mutex::new(state),
@@ -191,7 +172,10 @@ impl Client {
     /// Records the start of a command.
     pub fn begin(&self, command: &'static str, at: Instant) {
         self.with(|state| {
-            (state.command, state.at, state.sub, state.commands) = (command, at, "", state.commands + 1);
+            state.command = command;
+            state.at = Some(at);
+            state.sub = "";
+            state.commands += 1;
         });
     }
 
@@ -240,7 +224,11 @@ impl Client {
 
     /// Records the protocol version, the subscription counts and the role flag (`O` for a monitor).
     pub fn describe(&self, protocol: i64, subscriptions: [usize; 3], role: &'static str) {
-        self.with(|state| (state.protocol, state.subscriptions, state.role) = (protocol, subscriptions, role));
+        self.with(|state| {
+            state.protocol = protocol;
+            state.subscriptions = subscriptions;
+            state.role = role;
+        });
     }
 
     /// Returns whether the client has this type in `CLIENT LIST` and `CLIENT KILL`. No client is a Redis replica.
@@ -257,34 +245,21 @@ impl Client {
     /// A line of CLIENT LIST.
     #[must_use]
     pub fn line(&self) -> String {
-        let state = self.with(|now| now.clone());
-        let ClientState {
-            name,
-            user,
-            command,
-            at,
-            sub,
-            protocol,
-            subscriptions,
-            role,
-            redirect,
-            database,
-            watched,
-            commands,
-            ..
-        } = state;
-        let ([library, version], [unread, room, queued, unsent]) = (state.lib_info, state.buffers);
+        let state = self.with(|state| state.clone());
+        let ClientState { name, user, sub, protocol, subscriptions, redirect, database, watched, commands, .. } = state;
+        let [library, version] = state.lib_info;
+        let [unread, room, queued, unsent] = state.buffers;
         let (descriptor, unix) = state.socket.map_or((-1, "U"), |descriptor| (descriptor, ""));
         let [channels, patterns, shards] = subscriptions;
         let age = self.since.elapsed().as_secs();
-        let idle = at.elapsed().as_secs();
+        let idle = state.at.unwrap_or(self.since).elapsed().as_secs();
         let pubsub = if subscriptions.iter().sum::<usize>() > 0 { "P" } else { "" };
         let tracks = if redirect.is_some() { "t" } else { "" };
         let no_evict = if self.is_no_evict.load(Ordering::Relaxed) { "e" } else { "" };
         let multi = self.queued_commands.load(Ordering::Relaxed);
         let in_multi = if multi >= 0 { "x" } else { "" };
         let blocked = if self.is_blocked.load(Ordering::Relaxed) { "b" } else { "" };
-        let flags = [role, pubsub, in_multi, blocked, tracks, unix, no_evict].concat();
+        let flags = [state.role, pubsub, in_multi, blocked, tracks, unix, no_evict].concat();
         let flags = if flags.is_empty() { "N" } else { &flags };
         let omem = unsent as u64 + self.inbox.queued_bytes();
         let redirect = redirect.map_or(-1, |id| id as i64);
@@ -298,7 +273,7 @@ impl Client {
             self.address,
             self.local_address,
             self.buffered_bytes.load(Ordering::Relaxed),
-            command.to_ascii_lowercase()
+            state.command.to_ascii_lowercase()
         )
     }
 }
@@ -390,19 +365,16 @@ impl Clients {
         }
         let each = self.all().into_iter().map(|client| (client.held_bytes(), client)).collect::<Vec<_>>();
         let all_bytes = each.iter().map(|(bytes, _)| bytes).sum::<u64>();
-        let victims =
-            each.into_iter().filter(|(bytes, client)| *bytes > 0 && !client.is_no_evict.load(Ordering::Relaxed));
-        let Some((own_bytes, largest)) = victims.max_by_key(|(bytes, _)| *bytes).filter(|_| all_bytes > limit_bytes)
-        else {
-            return false;
-        };
+        let victims = each.iter().filter(|(bytes, client)| *bytes > 0 && !client.is_no_evict.load(Ordering::Relaxed));
+        let victim = victims.max_by_key(|(bytes, _)| *bytes).filter(|_| all_bytes > limit_bytes);
+        let Some((own_bytes, largest)) = victim else { return false };
         tracing::warn!(
             "evicting client {} at {}: it holds {own_bytes} of the {all_bytes} bytes in client buffers (maxmemory-clients)",
             largest.id,
             largest.address,
         );
         // Stop counting it at once, so that no other client is evicted for its memory.
-        self.set_buffered(&largest, 0);
+        self.set_buffered(largest, 0);
         largest.is_evicted.store(true, Ordering::Relaxed);
         largest.kill.notify_one();
         true

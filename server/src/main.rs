@@ -130,7 +130,8 @@ fn main() -> ExitCode {
     match parse().and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let (mut text, mut cause) = (error.to_string(), error.source());
+            let mut text = error.to_string();
+            let mut cause = error.source();
             while let Some(why) = cause {
                 text = format!("{text}: {why}");
                 cause = why.source();
@@ -174,11 +175,10 @@ fn parse() -> Result<Task, Error> {
 }
 
 fn run(task: Task) -> Result<(), Error> {
-    let (level, format) = match &task {
-        Task::Serve(options) => (options.log_level.as_deref(), options.log_format),
-        _ => (None, LogFormat::Text),
-    };
-    logging::start(level, format);
+    match &task {
+        Task::Serve(options) => logging::start(options.log_level.as_deref(), options.log_format),
+        _ => logging::start(None, LogFormat::Text),
+    }
     match task {
         Task::Serve(options) if options.print_config => {
             // Standard output may be closed.

@@ -18,7 +18,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError, RwLock};
+use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
 use replica::{Callers, Cluster, FULL_MESH_NODES, Message, NodeId, REFUSED_MS, SILENCE_MS, View};
@@ -140,6 +140,10 @@ impl Peers {
         }
     }
 
+    fn links(&self) -> RwLockReadGuard<'_, BTreeMap<NodeId, Link>> {
+        self.links.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Records whether a peer objects to this node's membership.
     pub(crate) fn note_objection(&self, by: NodeId, objects: bool) {
         let mut objectors = self.objectors.lock().unwrap_or_else(PoisonError::into_inner);
@@ -158,15 +162,14 @@ impl Peers {
     /// Keeps a link to a node. If the node is connected to this one, its advertised address replaces `address`.
     pub(crate) fn connect(&self, node: NodeId, address: SocketAddr, now_ms: u64) {
         let address = self.with_callers(|callers| callers.address(node, now_ms)).unwrap_or(address);
-        let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
-        if links.get(&node).is_none_or(|link| link.address != address) {
+        if self.links().get(&node).is_none_or(|link| link.address != address) {
             let _ = self.link_requests.send((node, address));
         }
     }
 
     /// Tells each link whether it leads to another zone, and whether it may go quiet.
     pub(crate) fn classify(&self, cluster: &Cluster) {
-        for (node, link) in self.links.read().unwrap_or_else(PoisonError::into_inner).iter() {
+        for (node, link) in self.links().iter() {
             let is_remote = cluster.view().is_remote(*node);
             let may_be_quiet = !cluster.is_neighbour(*node);
             Lane::ALL.into_iter().for_each(|lane| link.lane(lane).classify(is_remote, may_be_quiet));
@@ -175,8 +178,7 @@ impl Peers {
 
     /// Moves the link to a node to the address that it now advertises.
     pub(crate) fn update_address(&self, node: NodeId, address: SocketAddr) {
-        let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
-        if links.get(&node).is_some_and(|link| link.address != address) {
+        if self.links().get(&node).is_some_and(|link| link.address != address) {
             let _ = self.link_requests.send((node, address));
         }
     }
@@ -220,7 +222,7 @@ impl Peers {
         if let PeerFrame::Core(message) = frame {
             return self.enqueue_messages(to, std::iter::once(message.as_ref()), delay);
         }
-        let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
+        let links = self.links();
         let Some(link) = links.get(&to) else { return };
         // Without a connection the peer's capabilities are unknown, and nothing is sent.
         let bytes = match frame {
@@ -238,10 +240,9 @@ impl Peers {
 
     fn enqueue_messages<'m>(&self, to: NodeId, messages: impl ExactSizeIterator<Item = &'m Message>, delay: Duration) {
         // A large message takes long to encode, so the links are not locked meanwhile.
-        let links = || self.links.read().unwrap_or_else(PoisonError::into_inner);
-        let Some(theirs) = links().get(&to).map(|link| link.requests.capabilities()) else { return };
+        let Some(theirs) = self.links().get(&to).map(|link| link.requests.capabilities()) else { return };
         turn::pack(messages, theirs, |lane, frame| {
-            if let Some(link) = links().get(&to) {
+            if let Some(link) = self.links().get(&to) {
                 self.queue_frame(to, link.lane(lane), frame, delay);
             }
         });
@@ -253,22 +254,20 @@ impl Peers {
             // The peer would close the link at every attempt.
             tracing::error!("a message of {len} bytes to {to} is over the limit of {MAX_FRAME_BYTES} and was not sent");
         } else if !lane.send(frame, if lane.is_remote() { delay + self.zone_delay } else { delay }) {
-            self.counters.count_dropped_full();
+            self.counters.dropped_full.add(1);
         }
     }
 
     /// Sends a frame on every link, ignoring injected faults. Returns the number of links.
     pub(crate) fn send_all(&self, frame: &PeerFrame) -> usize {
-        let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
-        let nodes: Vec<NodeId> = links.keys().copied().collect();
-        drop(links);
+        let nodes: Vec<NodeId> = self.links().keys().copied().collect();
         nodes.iter().for_each(|node| self.send_ignoring_faults(*node, frame));
         nodes.len()
     }
 
     /// Returns whether every connected node has these capabilities.
     pub(crate) fn all_have(&self, wanted: Capabilities) -> bool {
-        let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
+        let links = self.links();
         let mut known = links.values().map(|link| link.requests.capabilities());
         known.all(|theirs| theirs == Capabilities::default() || theirs.has(wanted))
     }
@@ -276,8 +275,7 @@ impl Peers {
     /// Returns the bytes queued for all peers.
     #[must_use]
     pub fn queued_bytes(&self) -> usize {
-        let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
-        links.values().map(|link| link.requests.queued_bytes() + link.bulk.queued_bytes()).sum()
+        self.links().values().map(|link| link.requests.queued_bytes() + link.bulk.queued_bytes()).sum()
     }
 
     /// The faults in force.

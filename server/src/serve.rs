@@ -2,6 +2,7 @@
 
 mod embed;
 mod eviction;
+mod membership;
 pub(crate) mod network;
 pub mod recovery;
 mod reload;

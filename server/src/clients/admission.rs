@@ -87,7 +87,8 @@ impl Admission {
     /// Waits until there may be room. Each waiter wakes the next, because it may have no command to start.
     pub async fn room(&self) {
         {
-            let _waiter = WaiterGuard::new(&self.waiters);
+            self.waiters.set(self.waiters.get() + 1);
+            let _waiter = WaiterGuard(&self.waiters);
             self.room_freed.notified().await;
         }
         self.wake_next();
@@ -122,13 +123,6 @@ impl Turn {
 /// Counts one waiting connection until dropped.
 struct WaiterGuard<'c>(&'c Cell<usize>);
 
-impl<'c> WaiterGuard<'c> {
-    fn new(waiters: &'c Cell<usize>) -> Self {
-        waiters.set(waiters.get() + 1);
-        Self(waiters)
-    }
-}
-
 impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.set(self.0.get() - 1);
@@ -139,33 +133,27 @@ impl Drop for WaiterGuard<'_> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn no_command_is_admitted_while_pending_reads_hold_the_byte_limit() {
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    #[tokio::test]
+    async fn no_command_is_admitted_while_pending_reads_hold_the_byte_limit() {
         let admission = Admission::default();
         admission.holds(HELD_BYTES);
         assert!(!admission.has_room(0));
-        runtime.block_on(async {
-            tokio::join!(admission.room(), admission.room(), async {
-                tokio::task::yield_now().await;
-                admission.holds(HELD_BYTES - 1);
-            });
+        tokio::join!(admission.room(), admission.room(), async {
+            tokio::task::yield_now().await;
+            admission.holds(HELD_BYTES - 1);
         });
         assert!(admission.has_room(0));
     }
 
-    #[test]
-    fn waiters_at_the_in_flight_limit_resume_when_a_command_ends() {
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    #[tokio::test]
+    async fn waiters_at_the_in_flight_limit_resume_when_a_command_ends() {
         let admission = Rc::new(Admission::default());
         let mut turns: Vec<Turn> = std::iter::from_fn(|| admission.has_room(0).then(|| admission.enter())).collect();
         assert_eq!(turns.len(), MAX_IN_FLIGHT);
         // The first waiter starts nothing.
-        runtime.block_on(async {
-            tokio::join!(admission.room(), admission.room(), async {
-                tokio::task::yield_now().await;
-                turns.pop();
-            });
+        tokio::join!(admission.room(), admission.room(), async {
+            tokio::task::yield_now().await;
+            turns.pop();
         });
     }
 }

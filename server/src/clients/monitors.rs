@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use replica::Namespace;
 
 use crate::clients::Client;
-use crate::clients::pubsub::Subscriber;
+use crate::clients::pubsub::{Kind, Subscriber};
 
 /// Arguments are truncated to this length. Escaping makes a large value several times larger, which would overflow the
 /// monitor's queue.
@@ -56,16 +57,11 @@ impl Monitors {
 
     /// Sends a command to all monitors. A monitor whose queue is full is disconnected, so that none misses a command
     /// silently.
-    pub(crate) fn broadcast<'a>(
-        &self,
-        database: replica::Namespace,
-        from: &str,
-        arguments: impl Iterator<Item = &'a [u8]>,
-    ) {
+    pub(crate) fn broadcast<'a>(&self, database: Namespace, from: &str, arguments: impl Iterator<Item = &'a [u8]>) {
         let line = Bytes::from(line(database, from, arguments));
         self.with(|all| {
             all.retain(|monitor| {
-                let is_queued = monitor.subscriber.deliver_line(line.clone());
+                let is_queued = monitor.subscriber.send(Kind::MonitorLine(line.clone()));
                 if !is_queued {
                     monitor.client.kill.notify_one();
                 }
@@ -76,7 +72,7 @@ impl Monitors {
 }
 
 /// `1339518083.107412 [0 127.0.0.1:60866] "keys" "*"`
-fn line<'a>(database: replica::Namespace, from: &str, arguments: impl Iterator<Item = &'a [u8]>) -> String {
+fn line<'a>(database: Namespace, from: &str, arguments: impl Iterator<Item = &'a [u8]>) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut line = format!("{}.{:06} [{database} {from}]", now.as_secs(), now.subsec_micros());
     for argument in arguments {
@@ -105,18 +101,15 @@ mod tests {
 
     #[test]
     fn arguments_are_escaped_as_in_redis() {
-        let shown = line(
-            replica::Namespace::default(),
-            "127.0.0.1:1",
-            [&b"SET"[..], b"a\"b\\ \x01\n\r\t\x07\x08\xff"].into_iter(),
-        );
+        let command = [&b"SET"[..], b"a\"b\\ \x01\n\r\t\x07\x08\xff"];
+        let shown = line(Namespace::default(), "127.0.0.1:1", command.into_iter());
         let (_, arguments) = shown.split_once(" [0 127.0.0.1:1] ").expect("where it comes from");
         assert_eq!(arguments, r#""SET" "a\"b\\ \x01\n\r\t\a\b\xff""#);
     }
 
     #[test]
     fn large_argument_is_truncated() {
-        let shown = |bytes: usize| line(replica::Namespace::default(), "", [vec![b'x'; bytes].as_slice()].into_iter());
+        let shown = |bytes: usize| line(Namespace::default(), "", [vec![b'x'; bytes].as_slice()].into_iter());
         assert!(shown(MAX_ARGUMENT_BYTES).ends_with(&format!(" \"{}\"", "x".repeat(MAX_ARGUMENT_BYTES))));
         assert!(shown(16 * 1024 * 1024).ends_with(&format!(" \"{}..\"", "x".repeat(MAX_ARGUMENT_BYTES))));
     }

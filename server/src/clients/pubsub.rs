@@ -24,8 +24,9 @@ pub struct Delivery {
     queued_bytes: Arc<AtomicUsize>,
 }
 
+/// The content of a push message.
 #[derive(Clone, Debug)]
-enum Kind {
+pub(super) enum Kind {
     /// A pub/sub message.
     Message { topic: Topic, pattern: Option<Bytes>, channel: Bytes, payload: Bytes },
     /// Invalidates a cached key, or all keys.
@@ -37,19 +38,6 @@ enum Kind {
 }
 
 impl Delivery {
-    /// Creates an invalidation of some keys, or of all.
-    pub(crate) fn invalidation(keys: Option<&[&[u8]]>, queued_bytes: Arc<AtomicUsize>) -> Self {
-        Self {
-            kind: Kind::Invalidate(keys.map(|keys| keys.iter().copied().map(Bytes::copy_from_slice).collect())),
-            queued_bytes,
-        }
-    }
-
-    /// Creates the notice that client `to`, the target of invalidations, has disconnected.
-    pub(crate) fn redirection_broken(to: u64, queued_bytes: Arc<AtomicUsize>) -> Self {
-        Self { kind: Kind::RedirectionBroken(to), queued_bytes }
-    }
-
     fn bytes(&self) -> usize {
         match &self.kind {
             Kind::Message { pattern, channel, payload, .. } => {
@@ -119,14 +107,9 @@ impl Subscriber {
         self.queued_bytes.load(Ordering::Relaxed) as u64
     }
 
-    /// Queues a `MONITOR` line and returns whether there was room.
-    pub(crate) fn deliver_line(&self, line: Bytes) -> bool {
-        self.send(|queued_bytes| Delivery { kind: Kind::MonitorLine(line), queued_bytes })
-    }
-
     /// Queues a message and returns whether there was room.
-    pub(crate) fn send(&self, make: impl FnOnce(Arc<AtomicUsize>) -> Delivery) -> bool {
-        let delivery = make(Arc::clone(&self.queued_bytes));
+    pub(super) fn send(&self, kind: Kind) -> bool {
+        let delivery = Delivery { kind, queued_bytes: Arc::clone(&self.queued_bytes) };
         let bytes = delivery.bytes();
         let fits = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= BACKLOG_BYTES;
         let is_sent = fits && self.queue.try_send(delivery).is_ok();
@@ -234,8 +217,7 @@ impl PubSub {
         self.with(|tables| {
             let delivered = tables.subscribers(topic, channel).filter(|(subscriber, pattern)| {
                 let pattern = pattern.map(Bytes::copy_from_slice);
-                let kind = Kind::Message { topic, pattern, channel: name.clone(), payload: payload.clone() };
-                subscriber.send(|queued_bytes| Delivery { kind, queued_bytes })
+                subscriber.send(Kind::Message { topic, pattern, channel: name.clone(), payload: payload.clone() })
             });
             delivered.count()
         })
@@ -244,11 +226,7 @@ impl PubSub {
 
 impl Tables {
     /// The subscribers of a channel, each with the pattern that it matched. A pattern matches no channel of a slot.
-    pub(crate) fn subscribers(
-        &self,
-        topic: Topic,
-        channel: &[u8],
-    ) -> impl Iterator<Item = (&Subscriber, Option<&[u8]>)> {
+    fn subscribers(&self, topic: Topic, channel: &[u8]) -> impl Iterator<Item = (&Subscriber, Option<&[u8]>)> {
         let table = if topic == Topic::Shard { &self.shards } else { &self.channels };
         let direct = table.get(channel).into_iter().flatten().map(|subscriber| (subscriber, None));
         let patterns = self.patterns.iter();

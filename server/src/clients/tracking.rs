@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use bytes::Bytes;
 use replica::{Batch, Namespace, NodeId, PartitionId, View};
 
 use crate::clients::Client;
-use crate::clients::pubsub::Delivery;
+use crate::clients::pubsub::Kind;
 
 /// The maximum number of prefixes per client.
 pub(crate) const MAX_PREFIXES: usize = 1_024;
@@ -101,8 +102,7 @@ impl Tracking {
         own: OwnWrites,
     ) {
         self.with(|tables| {
-            let tracker = Tracker { client: Arc::clone(client), target, prefixes, own };
-            tables.clients.insert(client.id, tracker);
+            tables.clients.insert(client.id, Tracker { client: Arc::clone(client), target, prefixes, own });
             self.count.store(tables.clients.len(), Ordering::SeqCst);
         });
     }
@@ -274,7 +274,7 @@ impl Tables {
         for _ in 0..SWEPT_KEYS.min(self.unswept) {
             self.unswept -= 1;
             let next = self.by_arrival.range(self.sweep_cursor..).next().or_else(|| self.by_arrival.first_key_value());
-            let Some((arrival, key)) = next.map(|(turn, key)| (*turn, Arc::clone(key))) else { return };
+            let Some((arrival, key)) = next.map(|(arrival, key)| (*arrival, Arc::clone(key))) else { return };
             self.sweep_cursor = arrival + 1;
             self.keep_readers(&key, |reader, clients| clients.contains_key(&reader));
         }
@@ -283,7 +283,8 @@ impl Tables {
     fn clear(&mut self) {
         self.keys.clear();
         self.by_arrival.clear();
-        (self.bytes, self.unswept) = (0, 0);
+        self.bytes = 0;
+        self.unswept = 0;
     }
 
     fn invalidate(&mut self, key: &[u8]) {
@@ -298,11 +299,11 @@ impl Tables {
 impl Tracker {
     /// Sends an invalidation. A client that cannot be notified is disconnected, because its cache would go stale.
     fn send_invalidation(&self, keys: Option<&[&[u8]]>) {
-        if self.target.inbox.send(|waiting| Delivery::invalidation(keys, waiting)) {
+        let keys = keys.map(|keys| keys.iter().copied().map(Bytes::copy_from_slice).collect());
+        if self.target.inbox.send(Kind::Invalidate(keys)) {
             return;
         }
-        let broken = |waiting| Delivery::redirection_broken(self.target.id, waiting);
-        if self.target.id == self.client.id || !self.client.inbox.send(broken) {
+        if self.target.id == self.client.id || !self.client.inbox.send(Kind::RedirectionBroken(self.target.id)) {
             self.client.kill.notify_one();
         }
     }
@@ -311,12 +312,15 @@ impl Tracker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clients::pubsub::{Messages, Subscriber};
+    use crate::clients::pubsub::{Delivery, Messages, Subscriber};
     use crate::resp::Reply;
 
-    fn client(id: u64) -> (Arc<Client>, Messages) {
+    /// Enables tracking for a new client, and returns its push messages.
+    fn enter(tracking: &Tracking, id: u64, prefixes: Option<Vec<Vec<u8>>>) -> Messages {
         let (inbox, messages) = Subscriber::new(id);
-        (Arc::new(Client::new(id, String::new(), String::new(), inbox)), messages)
+        let client = Arc::new(Client::new(id, String::new(), String::new(), inbox));
+        tracking.enter(&client, Arc::clone(&client), prefixes, OwnWrites::Notified);
+        messages
     }
 
     fn received(messages: &mut Messages) -> Vec<Reply> {
@@ -330,8 +334,7 @@ mod tests {
     #[test]
     fn keys_evicted_from_a_full_table_are_invalidated() {
         let tracking = Tracking::default();
-        let (client, mut messages) = client(1);
-        tracking.enter(&client, Arc::clone(&client), None, OwnWrites::Notified);
+        let mut messages = enter(&tracking, 1, None);
         for n in 0..100 {
             tracking.track(1, format!("k{n}").as_bytes(), 10);
         }
@@ -344,8 +347,7 @@ mod tests {
     #[test]
     fn table_evicts_the_oldest_key_at_the_key_or_byte_limit() {
         let tracking = Tracking::default();
-        let (client, mut messages) = client(1);
-        tracking.enter(&client, Arc::clone(&client), None, OwnWrites::Notified);
+        let mut messages = enter(&tracking, 1, None);
         ["a", "b", "a", "c"].iter().for_each(|key| tracking.track(1, key.as_bytes(), 2));
         assert_eq!(received(&mut messages), [invalidation("a")]);
         const KEY_BYTES: usize = 1024 * 1024;
@@ -363,10 +365,8 @@ mod tests {
     #[test]
     fn keys_of_disconnected_clients_are_swept_as_others_read() {
         let tracking = Tracking::default();
-        let (gone, _) = client(1);
-        let (stays, mut messages) = client(2);
-        tracking.enter(&gone, Arc::clone(&gone), None, OwnWrites::Notified);
-        tracking.enter(&stays, Arc::clone(&stays), None, OwnWrites::Notified);
+        drop(enter(&tracking, 1, None));
+        let mut messages = enter(&tracking, 2, None);
         let key = |n: usize| format!("k{n:03}");
         (0..100).for_each(|n| tracking.track(1, key(n).as_bytes(), 1_000));
         tracking.track(2, key(0).as_bytes(), 1_000);
@@ -380,10 +380,8 @@ mod tests {
     #[test]
     fn change_invalidates_once_for_readers_and_every_time_for_bcast_prefixes() {
         let tracking = Tracking::default();
-        let (reader, mut read) = client(1);
-        let (follower, mut followed) = client(2);
-        tracking.enter(&reader, Arc::clone(&reader), None, OwnWrites::Notified);
-        tracking.enter(&follower, Arc::clone(&follower), Some(vec![b"a".to_vec()]), OwnWrites::Notified);
+        let mut read = enter(&tracking, 1, None);
+        let mut followed = enter(&tracking, 2, Some(vec![b"a".to_vec()]));
         tracking.track(1, b"a1", 10);
         tracking.with(|tables| {
             ["a1", "a1", "b1"].iter().for_each(|key| tables.invalidate_changed(&[key.as_bytes()], None))

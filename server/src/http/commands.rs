@@ -1,7 +1,7 @@
 //! Executes the commands of an HTTP request in order, on a session of their own.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use replica::ByteString;
 use tokio::sync::mpsc::{Sender, channel};
@@ -108,11 +108,8 @@ async fn execute(
         if let Some(rest) = session.continuation.take() {
             reply = run_steps(rest(reply, &mut session, node), node, caller).await;
         }
-        node.stats.calls.record(
-            session.stats_index,
-            if is_blocking { std::time::Duration::ZERO } else { began.elapsed() },
-            reply.is_error(),
-        );
+        let took = if is_blocking { Duration::ZERO } else { began.elapsed() };
+        node.stats.calls.record(session.stats_index, took, reply.is_error());
         replies.push(reply);
         if !is_blocking {
             node.latencies.note(session.family, began.elapsed());
@@ -125,7 +122,7 @@ async fn execute(
     node.pubsub.forget(session.id);
     node.monitors.forget(session.id);
     if session.has_chosen()
-        && let Some(last) = replies.last_mut().filter(|last| !matches!(last, Reply::Error(_)))
+        && let Some(last) = replies.last_mut().filter(|last| !last.is_error())
     {
         *last = Reply::error("ERR this command sets connection state, which does not persist between HTTP requests");
     }
@@ -133,21 +130,25 @@ async fn execute(
 }
 
 /// Runs a command to completion even if the client disconnects. Only a blocked command is abandoned.
-async fn run_steps(mut step: Step, node: &Arc<Node>, caller: &mut oneshot::Sender<Vec<Reply>>) -> Reply {
-    let mut budget = Budget::of(node);
-    loop {
-        step = match step {
-            Step::Reply(reply) => return budget.finish(reply),
-            Step::Replies(_) => return Reply::error("ERR this command needs a connection of its own"),
-            Step::Wait(outcome) => tokio::select! {
-                reply = outcome => return reply,
-                () = caller.closed() => return Reply::Null,
-            },
-            Step::Ask(requests, finish) => {
-                let answers;
-                (answers, budget) = budget.ask_all(None, node, requests).await;
-                finish(answers, node)
-            }
-        };
+async fn run_steps(step: Step, node: &Arc<Node>, caller: &mut oneshot::Sender<Vec<Reply>>) -> Reply {
+    match ask_replicas(step, node).await {
+        (Step::Reply(reply), budget) => budget.finish(reply),
+        (Step::Replies(_), _) => Reply::error("ERR this command needs a connection of its own"),
+        (Step::Wait(outcome), _) => tokio::select! {
+            reply = outcome => reply,
+            () = caller.closed() => Reply::Null,
+        },
+        (Step::Ask(..), _) => unreachable!("the command has no requests left"),
     }
+}
+
+/// Sends all rounds of a command's requests. Returns the step after them, and the budget that is left.
+pub(super) async fn ask_replicas(mut step: Step, node: &Arc<Node>) -> (Step, Budget) {
+    let mut budget = Budget::of(node);
+    while let Step::Ask(requests, finish) = step {
+        let answers;
+        (answers, budget) = budget.ask_all(None, node, requests).await;
+        step = finish(answers, node);
+    }
+    (step, budget)
 }

@@ -14,7 +14,7 @@ use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use futures_util::StreamExt as _;
 use hyper::body::{Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -57,7 +57,8 @@ impl Default for ConcurrencyLimit {
 impl ConcurrencyLimit {
     /// Starts admitting requests.
     pub(super) fn start(&self) {
-        self.is_started.store(true, Ordering::Relaxed);
+        let was_started = self.is_started.swap(true, Ordering::Relaxed);
+        assert!(!was_started, "the request permits are added once");
         self.requests.add_permits(MAX_REQUESTS);
     }
 
@@ -73,29 +74,24 @@ impl ConcurrencyLimit {
     }
 }
 
-pub(super) async fn wait(State(app): State<App>, request: Request, next: Next) -> Response {
+pub(super) async fn wait(State(app): State<App>, request: Request, next: Next) -> Result<Response, Problem> {
     if ["/health", "/ready", sync::PATH].contains(&request.uri().path()) {
-        return next.run(request).await;
+        return Ok(next.run(request).await);
     }
     let (head, body) = request.into_parts();
     // Read the body before taking a permit, so that a slow sender does not block others.
-    let (body, _memory) = match read_body(body, &app.limit.body_chunks).await {
-        Ok(taken) => taken,
-        Err(refused) => return refused.into_response(),
-    };
-    let refused = |code, why: &str| problem(StatusCode::SERVICE_UNAVAILABLE, code, why).into_response();
-    let Ok(permit) = Arc::clone(&app.limit.requests).acquire_owned().await else {
-        return refused("TRYAGAIN", "the node is shutting down");
-    };
+    let (body, _memory) = read_body(body, &app.limit.body_chunks).await?;
+    let refused = |code, why: &str| problem(StatusCode::SERVICE_UNAVAILABLE, code, why);
+    let permit = Arc::clone(&app.limit.requests).acquire_owned().await;
+    let permit = permit.map_err(|_| refused("TRYAGAIN", "the node is shutting down"))?;
     let permit = match head.uri.path() {
-        "/merges" => match Arc::clone(&app.limit.streams).try_acquire_owned() {
-            Ok(stream_permit) => stream_permit,
-            Err(_) => return refused("BUSY", "too many /merges streams are open (limit 256): try another node"),
-        },
+        "/merges" => Arc::clone(&app.limit.streams)
+            .try_acquire_owned()
+            .map_err(|_| refused("BUSY", "too many /merges streams are open (limit 256): try another node"))?,
         _ => permit,
     };
     let response = next.run(Request::from_parts(head, body)).await;
-    response.map(|body| Body::new(PermitBody { body, is_sending: false, _permit: Some(permit) }))
+    Ok(response.map(|body| Body::new(PermitBody { body, is_sending: false, _permit: Some(permit) })))
 }
 
 /// Reads a body. The bytes received so far count against the budget until the handler returns.

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::commands::USER;
-use super::problem::problem;
+use super::problem::{Problem, problem};
 use super::{App, headers, sync};
 use crate::acl::{LogContext, User};
 use crate::config::MAX_VALUE_BYTES;
@@ -21,53 +21,39 @@ use crate::config::MAX_VALUE_BYTES;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) async fn check(State(app): State<App>, request: Request, next: Next) -> Response {
-    let mut response = serve(app, request, next).await;
+    let mut response = serve(app, request, next).await.into_response();
     headers::add_defaults(response.headers_mut());
     response
 }
 
-async fn serve(app: App, request: Request, next: Next) -> Response {
+async fn serve(app: App, request: Request, next: Next) -> Result<Response, Problem> {
     // Devices have tokens of their own.
     if request.uri().path() == sync::PATH {
-        return next.run(request).await;
+        return Ok(next.run(request).await);
     }
     if is_cross_site(request.headers(), !app.node.acl.is_open()) {
-        return problem(
-            StatusCode::FORBIDDEN,
-            "DENIED",
-            "cross-site requests are not allowed; without a password, Host must be an IP address or localhost",
-        )
-        .into_response();
+        let why = "cross-site requests are not allowed; without a password, Host must be an IP address or localhost";
+        return Err(problem(StatusCode::FORBIDDEN, "DENIED", why));
     }
     // `/health` needs no authentication.
     let user = user_of(&app, request.headers());
     if request.uri().path() != "/health" && user.is_none() {
-        let refused = problem(
-            StatusCode::UNAUTHORIZED,
-            "NOAUTH",
-            "authentication required: give a valid user and password (HTTP Basic)",
-        );
-        let mut refused = refused.into_response();
-        let challenge = HeaderValue::from_static("Basic realm=\"dotted\"");
-        refused.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
-        return refused;
+        let why = "authentication required: give a valid user and password (HTTP Basic)";
+        let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"dotted\"")];
+        return Ok((challenge, problem(StatusCode::UNAUTHORIZED, "NOAUTH", why)).into_response());
     }
     if request.uri().path() != "/health" && app.node.pause.is_stopped() {
         let why = "this node has stopped serving because another node rejected it: see its log";
-        return problem(StatusCode::SERVICE_UNAVAILABLE, "TRYAGAIN", why).into_response();
+        return Err(problem(StatusCode::SERVICE_UNAVAILABLE, "TRYAGAIN", why));
     }
     if content_length(request.headers()).is_some_and(|bytes| bytes > MAX_VALUE_BYTES) {
         let why = format!("the request body exceeds the limit of {MAX_VALUE_BYTES} bytes");
-        return problem(StatusCode::PAYLOAD_TOO_LARGE, "ERR", &why).into_response();
+        return Err(problem(StatusCode::PAYLOAD_TOO_LARGE, "ERR", &why));
     }
-    if let Err(refused) = headers::check(request.method(), request.uri().path(), request.headers()) {
-        return refused.into_response();
-    }
+    headers::check(request.method(), request.uri().path(), request.headers())?;
     let user = user.unwrap_or_else(|| app.node.acl.default_user());
     let served = USER.scope(user, tokio::time::timeout(REQUEST_TIMEOUT, next.run(request))).await;
-    served.unwrap_or_else(|_| {
-        problem(StatusCode::GATEWAY_TIMEOUT, "TIMEOUT", "the request took more than two minutes").into_response()
-    })
+    served.map_err(|_| problem(StatusCode::GATEWAY_TIMEOUT, "TIMEOUT", "the request took more than two minutes"))
 }
 
 fn content_length(headers: &HeaderMap) -> Option<u64> {

@@ -63,11 +63,15 @@ pub(super) fn add_defaults(headers: &mut HeaderMap) {
 /// Returns whether a conditional header names the current context or `*`, or `None` if the header is absent. `If-Match`
 /// compares strongly, so a weak tag matches in `If-None-Match` only.
 pub(super) fn matches_etag(headers: &HeaderMap, name: &HeaderName, context: &str) -> Option<bool> {
-    let lines = headers.get_all(name).iter().filter_map(|line| line.to_str().ok());
-    let mut tags = lines.flat_map(|line| line.split(',')).map(str::trim);
     let is_current = |tag: &str| {
         let tag = if name == header::IF_NONE_MATCH { tag.trim_start_matches("W/") } else { tag };
         tag == "*" || tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"')) == Some(context)
     };
-    headers.contains_key(name).then(|| tags.any(is_current))
+    headers.contains_key(name).then(|| header_items(headers, name.clone()).any(is_current))
+}
+
+/// Returns the items of a header that is a list.
+pub(super) fn header_items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+    let lines = headers.get_all(name).into_iter().filter_map(|line| line.to_str().ok());
+    lines.flat_map(|line| line.split(',')).map(str::trim)
 }

@@ -12,20 +12,21 @@
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::rejection::{BytesRejection, QueryRejection};
+use axum::extract::rejection::BytesRejection;
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use percent_encoding::percent_decode_str;
 use replica::Capabilities;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::App;
 use super::commands::{Argv, argv};
 use super::headers::{CONTEXT, matches_etag};
 use super::json;
-use super::problem::{Problem, bad_request, problem, refused};
+use super::problem::{Problem, bad_request, not_found, problem, refused, unless_error};
 use crate::resp::Reply;
 
 /// Carries the number of siblings after a write.
@@ -81,42 +82,65 @@ impl QueryOptions {
         })
     }
 
-    /// Rejects all parameters except the quorum options and the timeout.
-    pub(super) fn allow_only_quorums(&self) -> Result<(), Problem> {
-        self.field.as_ref().map_or(Ok(()), |_| Err(bad_request("field applies only to /kv/<key>")))?;
-        self.receipt.map_or(Ok(()), |_| Err(bad_request("receipt applies only to /kv/<key>")))?;
-        self.reject_ttl()
+    /// Parses the parameters of a route that takes only the quorum options and the timeout.
+    pub(super) fn only_quorums(uri: &Uri) -> Result<Self, Problem> {
+        let options: Self = parse_query(uri)?;
+        options.field.as_ref().map_or(Ok(()), |_| Err(bad_request("field applies only to /kv/<key>")))?;
+        options.receipt.map_or(Ok(()), |_| Err(bad_request("receipt applies only to /kv/<key>")))?;
+        options.reject_ttl().map(|()| options)
     }
 
     fn with_field(&self, command: Argv) -> Argv {
         let field = self.field.iter().flat_map(|field| ["FIELD", field.as_str()]);
         command.into_iter().chain(argv(field)).collect()
     }
+
+    /// Builds the Redis command for a write without a context.
+    fn plain_write(&self, key: &[u8], value: &[u8], condition: &Condition) -> Argv {
+        let must_be_new = matches!(condition, Condition::IfAbsent);
+        match &self.field {
+            Some(field) if must_be_new => argv([b"HSETNX", key, field.as_bytes(), value]),
+            Some(field) => argv([b"HSET", key, field.as_bytes(), value]),
+            None => {
+                let expiry = self.ttl_ms.into_iter().flat_map(|ms| [String::from("PX"), ms.to_string()]);
+                let must_exist = matches!(condition, Condition::IfExists).then_some("XX");
+                let options = expiry.chain(must_be_new.then_some("NX").or(must_exist).map(str::to_owned));
+                argv([b"SET", key, value]).into_iter().chain(argv(options)).collect()
+            }
+        }
+    }
 }
 
 /// A request in progress, with its parameters and its receipt.
 struct KeyRequest {
     app: App,
+    key: Vec<u8>,
     options: QueryOptions,
     receipt: HeaderMap,
 }
 
 impl KeyRequest {
-    fn new(app: App, query: QueryResult<QueryOptions>) -> Result<Self, Problem> {
-        Ok(Self { app, options: parse_query(query)?, receipt: HeaderMap::new() })
+    fn new(app: App, uri: &Uri) -> Result<Self, Problem> {
+        Ok(Self { app, key: key_in(uri, "/kv/"), options: parse_query(uri)?, receipt: HeaderMap::new() })
     }
 
-    async fn run(&mut self, command: Argv) -> Reply {
-        let reply = self.app.commands.run(self.options.wrap(command)).await;
-        match reply {
+    /// Executes a command and keeps its receipt. An error reply becomes a problem.
+    async fn run(&mut self, command: Argv) -> Result<Reply, Problem> {
+        match self.app.commands.run(self.options.wrap(command)).await {
             Reply::Array(mut parts) if self.options.receipt == Some(true) && parts.len() == 2 => {
                 if let Some(Reply::Array(receipts)) = parts.pop() {
                     receipts.into_iter().for_each(|receipt| self.set_receipt(receipt));
                 }
-                parts.pop().unwrap_or(Reply::Null)
+                unless_error(parts.remove(0))
             }
-            other => other,
+            other => unless_error(other),
         }
+    }
+
+    /// Reads the context and the siblings of the key or its field.
+    async fn siblings(&mut self) -> Result<(Option<String>, Vec<Reply>), Problem> {
+        let command = self.options.with_field(argv([b"DOT.GET", &self.key[..]]));
+        siblings_of(self.run(command).await?)
     }
 
     fn set_receipt(&mut self, receipt: Reply) {
@@ -133,17 +157,14 @@ impl KeyRequest {
         }
     }
 
-    async fn read(&mut self, uri: &Uri, headers: &HeaderMap) -> Result<Response, Problem> {
+    async fn read(&mut self, headers: &HeaderMap) -> Result<Response, Problem> {
         self.options.reject_ttl()?;
-        let command = self.options.with_field(argv([b"DOT.GET", &key_in(uri, "/kv/")[..]]));
-        let reply = self.run(command).await;
-        let (context, siblings) = siblings_of(reply)?;
+        let (context, siblings) = self.siblings().await?;
         let Some(context) = context else {
             return Err(if headers.contains_key(header::IF_MATCH) { precondition_failed() } else { not_found() });
         };
-        if matches_etag(headers, &header::IF_MATCH, &context)
-            .is_some_and(|is_current| !is_current || siblings.is_empty())
-        {
+        let is_current = matches_etag(headers, &header::IF_MATCH, &context);
+        if is_current.is_some_and(|is_current| !is_current || siblings.is_empty()) {
             return Err(precondition_failed());
         }
         let etag_headers = context_headers(&context);
@@ -164,13 +185,10 @@ impl KeyRequest {
         Ok((StatusCode::MULTIPLE_CHOICES, etag_headers, Json(body)).into_response())
     }
 
-    async fn write(&mut self, uri: &Uri, headers: &HeaderMap, body: &[u8]) -> Result<Response, Problem> {
-        let key = key_in(uri, "/kv/");
+    async fn write(&mut self, headers: &HeaderMap, body: &[u8]) -> Result<Response, Problem> {
         let condition = Condition::from_headers(headers)?;
         let options = &self.options;
-        if options.ttl_ms.is_some()
-            && (options.field.is_some() || matches!(condition, Condition::Context(_) | Condition::IfMatch(_)))
-        {
+        if options.field.is_some() || matches!(condition, Condition::Context(_) | Condition::IfMatch(_)) {
             options.reject_ttl()?;
         }
         // A coordinator of an earlier release does not know XX.
@@ -183,15 +201,13 @@ impl KeyRequest {
             }
             // There is no HSET for existing fields only, so this replaces the siblings that a read finds.
             Condition::IfExists if options.field.is_some() => {
-                let read = options.with_field(argv([b"DOT.GET", &key[..]]));
-                let (context, siblings) = siblings_of(self.run(read).await)?;
+                let (context, siblings) = self.siblings().await?;
                 let context = context.filter(|_| !siblings.is_empty()).ok_or_else(precondition_failed)?;
                 (context.into_bytes(), [None, must_exist])
             }
             Condition::Unconditional | Condition::IfExists | Condition::IfAbsent => {
-                let reply = self.run(options.plain_write(&key, body, &condition)).await;
-                return match (reply, condition) {
-                    (Reply::Error(why), _) => Err(refused(&why)),
+                let command = options.plain_write(&self.key, body, &condition);
+                return match (self.run(command).await?, condition) {
                     (Reply::Null | Reply::Integer(0), Condition::IfAbsent) => {
                         Err(problem(StatusCode::PRECONDITION_FAILED, "ERR", "the key or field already exists"))
                     }
@@ -201,29 +217,26 @@ impl KeyRequest {
             }
         };
         let conditions = conditions.into_iter().flatten().map(str::as_bytes);
-        let command =
-            self.options.with_field(argv([b"DOT.SET", &key[..], &context, body].into_iter().chain(conditions)));
-        write_response(self.run(command).await)
+        let command = argv([b"DOT.SET", &self.key[..], &context, body].into_iter().chain(conditions));
+        write_response(self.run(self.options.with_field(command)).await?)
     }
 
-    async fn remove(&mut self, uri: &Uri, headers: &HeaderMap) -> Result<Response, Problem> {
+    async fn remove(&mut self, headers: &HeaderMap) -> Result<Response, Problem> {
         self.options.reject_ttl()?;
-        let key = key_in(uri, "/kv/");
         match Condition::from_headers(headers)? {
             Condition::Unconditional => {
                 let command = match &self.options.field {
-                    Some(field) => argv([b"HDEL", &key[..], field.as_bytes()]),
-                    None => argv([b"DEL", &key[..]]),
+                    Some(field) => argv([b"HDEL", &self.key[..], field.as_bytes()]),
+                    None => argv([b"DEL", &self.key[..]]),
                 };
-                match self.run(command).await {
-                    Reply::Error(why) => Err(refused(&why)),
+                match self.run(command).await? {
                     Reply::Integer(0) => Err(not_found()),
                     _ => Ok(StatusCode::NO_CONTENT.into_response()),
                 }
             }
             Condition::Context(context) => {
-                let command = self.options.with_field(argv([b"DOT.DEL", &key[..], &context]));
-                write_response(self.run(command).await)
+                let command = self.options.with_field(argv([b"DOT.DEL", &self.key[..], &context]));
+                write_response(self.run(command).await?)
             }
             Condition::IfMatch(_) | Condition::IfExists | Condition::IfAbsent => {
                 Err(bad_request("DELETE supports X-Dotted-Context, but not If-Match or If-None-Match"))
@@ -243,17 +256,13 @@ pub(super) fn key_in(uri: &Uri, prefix: &str) -> Vec<u8> {
     percent_decode_str(uri.path().strip_prefix(prefix).unwrap_or_default()).collect()
 }
 
-/// Query parameters or their rejection, which handlers turn into a JSON error.
-pub(super) type QueryResult<T> = Result<Query<T>, QueryRejection>;
-
-pub(super) fn parse_query<T>(query: QueryResult<T>) -> Result<T, Problem> {
-    query.map(|Query(parsed)| parsed).map_err(|why| bad_request(&why.body_text()))
+fn parse_query<T: DeserializeOwned>(uri: &Uri) -> Result<T, Problem> {
+    Query::<T>::try_from_uri(uri).map(|Query(parsed)| parsed).map_err(|why| bad_request(&why.body_text()))
 }
 
 /// Context and siblings, as DOT.GET and DOT.SET give them.
 fn siblings_of(reply: Reply) -> Result<(Option<String>, Vec<Reply>), Problem> {
     match reply {
-        Reply::Error(why) => Err(refused(&why)),
         Reply::Map(pairs) => {
             let mut parts = pairs.into_iter().map(|(_, part)| part);
             let context = match parts.next() {
@@ -286,18 +295,9 @@ fn precondition_failed() -> Problem {
     problem(StatusCode::PRECONDITION_FAILED, "ERR", why)
 }
 
-fn not_found() -> Problem {
-    problem(StatusCode::NOT_FOUND, "ERR", "no such key")
-}
-
-pub(super) async fn read(
-    State(app): State<App>,
-    uri: Uri,
-    query: QueryResult<QueryOptions>,
-    headers: HeaderMap,
-) -> Result<Response, Problem> {
-    let mut request = KeyRequest::new(app, query)?;
-    let response = request.read(&uri, &headers).await;
+pub(super) async fn read(State(app): State<App>, uri: Uri, headers: HeaderMap) -> Result<Response, Problem> {
+    let mut request = KeyRequest::new(app, &uri)?;
+    let response = request.read(&headers).await;
     Ok(request.add_receipt(response))
 }
 
@@ -348,37 +348,18 @@ impl Condition {
 pub(super) async fn write(
     State(app): State<App>,
     uri: Uri,
-    query: QueryResult<QueryOptions>,
     headers: HeaderMap,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Problem> {
-    let mut request = KeyRequest::new(app, query)?;
+    let mut request = KeyRequest::new(app, &uri)?;
     let body = body.map_err(|why| problem(why.status(), "ERR", &why.body_text()))?;
-    let response = request.write(&uri, &headers, &body).await;
+    let response = request.write(&headers, &body).await;
     Ok(request.add_receipt(response))
-}
-
-impl QueryOptions {
-    /// Builds the Redis command for a write without a context.
-    fn plain_write(&self, key: &[u8], value: &[u8], condition: &Condition) -> Argv {
-        let must_be_new = matches!(condition, Condition::IfAbsent);
-        match &self.field {
-            Some(field) if must_be_new => argv([b"HSETNX", key, field.as_bytes(), value]),
-            Some(field) => argv([b"HSET", key, field.as_bytes(), value]),
-            None => {
-                let expiry = self.ttl_ms.into_iter().flat_map(|ms| [String::from("PX"), ms.to_string()]);
-                let must_exist = matches!(condition, Condition::IfExists).then_some("XX");
-                let options = expiry.chain(must_be_new.then_some("NX").or(must_exist).map(str::to_owned));
-                argv([b"SET", key, value]).into_iter().chain(argv(options)).collect()
-            }
-        }
-    }
 }
 
 /// Builds the response with the written context and the sibling count.
 fn write_response(reply: Reply) -> Result<Response, Problem> {
     match reply {
-        Reply::Error(why) => Err(refused(&why)),
         Reply::Null | Reply::NullArray => Err(precondition_failed()),
         Reply::Array(parts) => match parts.as_slice() {
             [Reply::Bulk(context), Reply::Integer(siblings)] => {
@@ -392,14 +373,9 @@ fn write_response(reply: Reply) -> Result<Response, Problem> {
     }
 }
 
-pub(super) async fn remove(
-    State(app): State<App>,
-    uri: Uri,
-    query: QueryResult<QueryOptions>,
-    headers: HeaderMap,
-) -> Result<Response, Problem> {
-    let mut request = KeyRequest::new(app, query)?;
-    let response = request.remove(&uri, &headers).await;
+pub(super) async fn remove(State(app): State<App>, uri: Uri, headers: HeaderMap) -> Result<Response, Problem> {
+    let mut request = KeyRequest::new(app, &uri)?;
+    let response = request.remove(&headers).await;
     Ok(request.add_receipt(response))
 }
 
@@ -414,19 +390,15 @@ pub(super) struct Listing {
 }
 
 /// Lists a page of keys with the next cursor, which is `"0"` after the last page.
-pub(super) async fn list(State(app): State<App>, query: QueryResult<Listing>) -> Result<Response, Problem> {
-    let listing = parse_query(query)?;
+pub(super) async fn list(State(app): State<App>, uri: Uri) -> Result<Response, Problem> {
+    let listing: Listing = parse_query(&uri)?;
     let name = if listing.conflicts == Some(true) { "DOT.CONFLICTS" } else { "SCAN" };
     let mut command = vec![name.to_owned(), listing.cursor.unwrap_or(0).to_string()];
     command.extend(listing.matching.into_iter().flat_map(|pattern| ["MATCH".to_owned(), pattern]));
     command.extend(["COUNT".to_owned(), listing.count.unwrap_or(100).clamp(1, 10_000).to_string()]);
-    match app.commands.run(argv(command)).await {
-        Reply::Error(why) => Err(refused(&why)),
-        reply => match json::of(&reply) {
-            Value::Array(parts) if parts.len() == 2 => {
-                Ok(Json(json!({ "cursor": parts[0], "keys": parts[1] })).into_response())
-            }
-            other => Ok(Json(other).into_response()),
-        },
-    }
+    let page = match json::of(&unless_error(app.commands.run(argv(command)).await)?) {
+        Value::Array(parts) if parts.len() == 2 => json!({ "cursor": parts[0], "keys": parts[1] }),
+        other => other,
+    };
+    Ok(Json(page).into_response())
 }

@@ -3,13 +3,12 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::UNIX_EPOCH;
 
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::{Registry, Unit};
-use replica::PartitionId;
+use replica::{PartitionId, View};
 
 use crate::net::tls::certificates::CertificateExpiry;
 use crate::node::Node;
@@ -28,37 +27,28 @@ pub struct Lack {
     pub here: i64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Between {
-    peer: String,
-    missing: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Partitions {
-    state: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ShownTo {
-    shown_to: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Zone {
-    zone: String,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Code {
-    code: String,
-}
+/// The names and values of a metric's labels.
+type Labels<const N: usize> = [(&'static str, String); N];
 
 /// Renders the node's metrics in the OpenMetrics text format.
 #[must_use]
 pub fn render(node: &Node, keys: Option<i64>, lags: &[Lack]) -> String {
     let view = node.view();
     let mut registry = Registry::with_prefix("dotted");
+    register_counters(&mut registry, node);
+    register_gauges(&mut registry, node, &view, keys);
+    register_replication(&mut registry, node, &view, lags);
+    register_latencies(&mut registry, node);
+    register_storage(&mut registry, node);
+    register_devices(&mut registry, node);
+    register_health(&mut registry, node);
+    let mut text = String::new();
+    // Writing into a string does not fail.
+    let _ = encode(&mut text, &registry);
+    text
+}
+
+fn register_counters(registry: &mut Registry, node: &Node) {
     let mut counter = |name: &str, help: &str, value: u64| registry.register(name, help, ConstCounter::new(value));
     counter("commands", "Commands executed", node.stats.commands());
     counter("connections", "Connections accepted, plus HTTP requests", node.next_client.load(Ordering::Relaxed) - 1);
@@ -71,11 +61,14 @@ pub fn render(node: &Node, keys: Option<i64>, lags: &[Lack]) -> String {
     for (name, help, value) in node.peers.counters.all() {
         counter(name, help, value);
     }
-    let errors = Family::<Code, Counter>::default();
+    let errors = Family::<Labels<1>, Counter>::default();
     for (code, count) in node.stats.errors() {
-        errors.get_or_create(&Code { code }).inc_by(count);
+        errors.get_or_create(&[("code", code)]).inc_by(count);
     }
     registry.register("errors", "Error replies sent to clients, by error code", errors);
+}
+
+fn register_gauges(registry: &mut Registry, node: &Node, view: &View, keys: Option<i64>) {
     let mut gauge = |name: &str, help: &str, value: i64| registry.register(name, help, ConstGauge::new(value));
     if let Some(keys) = keys {
         gauge("keys", "Distinct keys in the whole cluster; the same on every node, so do not sum it", keys);
@@ -91,32 +84,35 @@ pub fn render(node: &Node, keys: Option<i64>, lags: &[Lack]) -> String {
     registry.register_with_unit("uptime", "Time since the node started", Unit::Seconds, uptime);
     let resident = ConstGauge::new(resident_bytes().0 as i64);
     registry.register_with_unit("resident", "Resident memory of the process", Unit::Bytes, resident);
-    let certificates = Family::<ShownTo, Gauge>::default();
-    for CertificateExpiry { audience: shown_to, expires_at: at, .. } in node.certificates.expiries() {
+    let certificates = Family::<Labels<1>, Gauge>::default();
+    for CertificateExpiry { audience, expires_at: at, .. } in node.certificates.expiries() {
         let at = at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        certificates.get_or_create(&ShownTo { shown_to }).set(at as i64);
+        certificates.get_or_create(&[("shown_to", audience.to_owned())]).set(at as i64);
     }
     let help = "Expiry time of the certificate presented to clients or nodes, as Unix time";
     registry.register_with_unit("certificate_expiry", help, Unit::Seconds, certificates);
-    let partitions = Family::<Partitions, Gauge>::default();
+}
+
+fn register_replication(registry: &mut Registry, node: &Node, view: &View, lags: &[Lack]) {
+    let partitions = Family::<Labels<1>, Gauge>::default();
     let count = |of: fn(&replica::Replicas) -> &Vec<replica::NodeId>| {
         PartitionId::all().filter(|partition| of(view.replicas(*partition)).contains(&node.id)).count() as i64
     };
-    partitions.get_or_create(&Partitions { state: "serving" }).set(count(|replicas| &replicas.serving));
-    partitions.get_or_create(&Partitions { state: "filling" }).set(count(|replicas| &replicas.filling));
-    partitions.get_or_create(&Partitions { state: "giving_away" }).set(count(|replicas| &replicas.former));
+    partitions.get_or_create(&[("state", "serving".to_owned())]).set(count(|replicas| &replicas.serving));
+    partitions.get_or_create(&[("state", "filling".to_owned())]).set(count(|replicas| &replicas.filling));
+    partitions.get_or_create(&[("state", "giving_away".to_owned())]).set(count(|replicas| &replicas.former));
     registry.register("partitions", "Partitions on this node, by state", partitions);
-    let missing = Family::<Between, Gauge>::default();
+    let missing = Family::<Labels<2>, Gauge>::default();
     for peer_lag in lags {
-        let between = |missing| Between { peer: peer_lag.node.clone(), missing };
+        let between = |missing: &str| [("peer", peer_lag.node.clone()), ("missing", missing.to_owned())];
         missing.get_or_create(&between("there")).set(peer_lag.there);
         missing.get_or_create(&between("here")).set(peer_lag.here);
     }
     registry.register("missing_events", "Events missing on the peer (there) or on this node (here)", missing);
-    let seconds = Family::<Zone, Gauge<f64, AtomicU64>>::default();
-    let bytes = Family::<Zone, Gauge>::default();
-    for (zone, lag) in node.zone_lags.all(&view).into_iter().filter(|(zone, _)| *zone != view.zone(node.id)) {
-        let zone = Zone { zone: zone.to_owned() };
+    let seconds = Family::<Labels<1>, Gauge<f64, AtomicU64>>::default();
+    let bytes = Family::<Labels<1>, Gauge>::default();
+    for (zone, lag) in node.membership.zone_lags.all(view).into_iter().filter(|(zone, _)| *zone != view.zone(node.id)) {
+        let zone = [("zone", zone.to_owned())];
         seconds.get_or_create(&zone).set(lag.ms as f64 / 1_000.0);
         bytes.get_or_create(&zone).set(i64::try_from(lag.bytes).unwrap_or(i64::MAX));
     }
@@ -124,21 +120,14 @@ pub fn render(node: &Node, keys: Option<i64>, lags: &[Lack]) -> String {
     registry.register_with_unit("zone_lag", help, Unit::Seconds, seconds);
     let help = "Estimated size of the writes that another zone has not confirmed";
     registry.register_with_unit("zone_lag", help, Unit::Bytes, bytes);
-    let took = HistogramCollector::families(
-        "command_duration",
-        "Time from reading a command until its reply is ready, excluding blocked commands",
-        &node.latencies,
-    );
+}
+
+fn register_latencies(registry: &mut Registry, node: &Node) {
+    let help = "Time from reading a command until its reply is ready, excluding blocked commands";
+    let took = HistogramCollector::families("command_duration", help, &node.latencies);
     registry.register_collector(Box::new(took));
     let took = HistogramCollector::one("sync_duration", "Time to write a batch and sync it to disk", &node.disk.syncs);
     registry.register_collector(Box::new(took));
-    register_storage(&mut registry, node);
-    register_devices(&mut registry, node);
-    register_health(&mut registry, node);
-    let mut text = String::new();
-    // Writing into a string does not fail.
-    let _ = encode(&mut text, &registry);
-    text
 }
 
 fn gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
@@ -147,14 +136,11 @@ fn gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
 
 fn register_storage(registry: &mut Registry, node: &Node) {
     let memory = &node.memory;
+    let coordinated = memory.coordinated_keys();
     let log = node.disk.log_stats();
     for (name, help, value) in [
         ("stored_keys", "Keys that this node stores, as one of their replicas", memory.keys()),
-        (
-            "coordinated_keys",
-            "Stored keys that this node coordinates; sums to the cluster's",
-            memory.coordinated_keys(),
-        ),
+        ("coordinated_keys", "Stored keys that this node coordinates; sums to the cluster's", coordinated),
         ("memory_used_bytes", "Estimated memory of this node's keys, which maxmemory limits", memory.used_bytes()),
         ("memory_limit_bytes", "The setting maxmemory; 0 for no limit", node.config.max_memory.get()),
         ("disk_used_bytes", "Size of this node's records, which maxdisk limits", memory.stored_bytes()),
@@ -181,10 +167,10 @@ fn register_storage(registry: &mut Registry, node: &Node) {
 }
 
 fn register_devices(registry: &mut Registry, node: &Node) {
-    let documents = node.rooms.with(|all| all.values().filter(|room| !room.members.is_empty()).count());
-    gauge(registry, "devices", "Devices connected to this node", node.devices.connected.load(Ordering::Relaxed));
+    let documents = node.sync.rooms.with(|all| all.values().filter(|room| !room.members.is_empty()).count());
+    gauge(registry, "devices", "Devices connected to this node", node.sync.devices.connected.load(Ordering::Relaxed));
     gauge(registry, "open_documents", "Documents that this node's devices have open", documents as u64);
-    let refused = ConstCounter::new(node.devices.refused.load(Ordering::Relaxed));
+    let refused = ConstCounter::new(node.sync.devices.refused.load(Ordering::Relaxed));
     registry.register("devices_refused", "Connections of devices that had no valid token", refused);
 }
 
@@ -194,7 +180,7 @@ fn register_health(registry: &mut Registry, node: &Node) {
     for (name, help, value) in [
         ("ready", "1 if this node can serve its default requests", readiness.is_ready.into()),
         ("partitions_without_majority", "Partitions with too few reachable owners", readiness.without_majority),
-        ("unacknowledged_losses", "Losses of data that no peer has repaired", node.losses.all().len()),
+        ("unacknowledged_losses", "Losses of data that no peer has repaired", node.storage.losses.all().len()),
         ("damaged", "1 if this node has found damaged records since its start", node.disk.has_met_damage().into()),
         ("failing_tasks", "Background tasks whose last round failed", failing_tasks),
     ] {

@@ -88,8 +88,8 @@ pub(super) async fn status(State(app): State<App>) -> Result<Response, Problem> 
     let owners = |partition| view.replicas(partition).serving.iter().filter_map(index_of).collect::<Vec<_>>();
     let bootstrapping = |partition| view.replicas(partition).filling.iter().filter_map(index_of).collect::<Vec<_>>();
     let keys_of = |name: &str| {
-        let all = summary["members"].as_array().into_iter().flatten();
-        all.clone().find(|member| member["node"] == name).map_or(Value::Null, |member| member["keys"].clone())
+        let mut all = summary["members"].as_array().into_iter().flatten();
+        all.find(|member| member["node"] == name).map_or(Value::Null, |member| member["keys"].clone())
     };
     let described = members.iter().map(|(id, member)| {
         json!({

@@ -5,6 +5,8 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 
+use crate::resp::Reply;
+
 /// An error response.
 #[derive(Debug)]
 pub(super) struct Problem {
@@ -26,6 +28,15 @@ pub(super) fn problem(status: StatusCode, code: &str, message: &str) -> Problem 
 /// Returns a 400 error.
 pub(super) fn bad_request(message: &str) -> Problem {
     problem(StatusCode::BAD_REQUEST, "ERR", message)
+}
+
+pub(super) fn not_found() -> Problem {
+    problem(StatusCode::NOT_FOUND, "ERR", "no such key")
+}
+
+/// Returns the reply, or the problem that it reports.
+pub(super) fn unless_error(reply: Reply) -> Result<Reply, Problem> {
+    if let Reply::Error(why) = &reply { Err(refused(why)) } else { Ok(reply) }
 }
 
 /// Converts a command's error reply.

@@ -12,27 +12,18 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use axum::Extension;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, header};
+use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use crdt::hub::SUBPROTOCOL;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
 use crate::acl::tokens::Grant;
 use crate::http::App;
+use crate::http::headers::header_items;
 use crate::http::problem::{Problem, problem};
 use crate::node::Node;
 
 pub(super) const PATH: &str = "/sync";
-
-/// Returns the items of a header that is a list.
-fn header_items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
-    headers
-        .get_all(name)
-        .into_iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|it| it.split(','))
-        .map(str::trim)
-}
 
 fn is_local(origin: &str) -> bool {
     let host = origin.parse::<Uri>().ok().and_then(|uri| uri.host().map(str::to_owned)).unwrap_or_default();
@@ -49,7 +40,7 @@ fn is_origin_allowed(origin: &str, node: &Node) -> bool {
 
 async fn authorize(token: Option<&str>, from: IpAddr, node: &Node) -> Result<Grant, String> {
     if node.options.sync.sync_keys.is_some() {
-        node.tokens.verify(token.ok_or("this node needs a token")?).await
+        node.sync.tokens.verify(token.ok_or("this node needs a token")?).await
     } else if !from.to_canonical().is_loopback() {
         Err("without --sync-keys, this node syncs only with devices on its own machine".to_owned())
     } else if !node.acl.is_open() {
@@ -71,16 +62,11 @@ pub(super) async fn upgrade(
         && has(header::SEC_WEBSOCKET_VERSION, "13")
         && has(header::SEC_WEBSOCKET_PROTOCOL, SUBPROTOCOL);
     let Some(key) = headers.get(header::SEC_WEBSOCKET_KEY).filter(|_| is_sync_upgrade) else {
-        return Err(problem(
-            StatusCode::UPGRADE_REQUIRED,
-            "ERR",
-            &format!("this is a WebSocket with the subprotocol {SUBPROTOCOL}"),
-        ));
+        let why = format!("this is a WebSocket with the subprotocol {SUBPROTOCOL}");
+        return Err(problem(StatusCode::UPGRADE_REQUIRED, "ERR", &why));
     };
-    if headers
-        .get(header::ORIGIN)
-        .is_some_and(|origin| !origin.to_str().is_ok_and(|origin| is_origin_allowed(origin, node)))
-    {
+    let origin = headers.get(header::ORIGIN);
+    if origin.is_some_and(|origin| !origin.to_str().is_ok_and(|origin| is_origin_allowed(origin, node))) {
         return Err(problem(StatusCode::FORBIDDEN, "DENIED", "pages of this origin may not sync: see --sync-origins"));
     }
     if !app.limit.is_started() || node.pause.is_stopped() || node.drain.has_begun() {
@@ -103,10 +89,10 @@ pub(super) async fn upgrade(
         if let Ok(stream) = upgraded.await {
             let grant = authorize(token.as_deref(), from.ip(), &node).await;
             let is_authorized = u64::from(grant.is_ok());
-            node.devices.refused.fetch_add(1 - is_authorized, Relaxed);
-            node.devices.connected.fetch_add(is_authorized, Relaxed);
+            node.sync.devices.refused.fetch_add(1 - is_authorized, Relaxed);
+            node.sync.devices.connected.fetch_add(is_authorized, Relaxed);
             connection::serve(stream, grant, Arc::clone(&node)).await;
-            node.devices.connected.fetch_sub(is_authorized, Relaxed);
+            node.sync.devices.connected.fetch_sub(is_authorized, Relaxed);
         }
         drop(permit);
     });

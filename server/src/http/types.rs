@@ -11,26 +11,19 @@ use serde_json::{Map, Value, json};
 use super::App;
 use super::commands::{Argv, argv};
 use super::json;
-use super::keys::{QueryOptions, QueryResult, key_in, parse_query};
-use super::problem::{Problem, bad_request, problem, refused};
+use super::keys::{QueryOptions, key_in};
+use super::problem::{Problem, bad_request, not_found, problem, refused, unless_error};
 use crate::resp::Reply;
 
-pub(super) async fn read(
-    State(app): State<App>,
-    uri: Uri,
-    query: QueryResult<QueryOptions>,
-) -> Result<Response, Problem> {
-    let options = parse_query(query)?;
-    options.allow_only_quorums()?;
+pub(super) async fn read(State(app): State<App>, uri: Uri) -> Result<Response, Problem> {
+    let options = QueryOptions::only_quorums(&uri)?;
     let key = key_in(&uri, "/types/");
     let run = |command: Argv| app.commands.run(options.wrap(command));
-    let kind = match run(argv([b"TYPE", &key[..]])).await {
-        Reply::Simple(kind) => kind,
-        Reply::Error(why) => return Err(refused(&why)),
-        _ => return Err(problem(StatusCode::INTERNAL_SERVER_ERROR, "ERR", "unexpected reply to TYPE")),
+    let Reply::Simple(kind) = unless_error(run(argv([b"TYPE", &key[..]])).await)? else {
+        return Err(problem(StatusCode::INTERNAL_SERVER_ERROR, "ERR", "unexpected reply to TYPE"));
     };
     let command = match kind.as_ref() {
-        "none" => return Err(problem(StatusCode::NOT_FOUND, "ERR", "no such key")),
+        "none" => return Err(not_found()),
         "string" => argv([b"GET", &key[..]]),
         "hash" => argv([b"HGETALL", &key[..]]),
         "set" => argv([b"SMEMBERS", &key[..]]),
@@ -41,13 +34,10 @@ pub(super) async fn read(
     };
     let value = run(command).await;
     let ttl = run(argv([b"PTTL", &key[..]])).await;
-    if let Reply::Error(why) = value {
-        return Err(refused(&why));
-    }
     let ttl = Some(ttl).filter(|ttl| matches!(ttl, Reply::Integer(ms) if *ms >= 0));
-    let value = match &value {
-        Reply::Bulk(text) if kind == "ReJSON-RL" => serde_json::from_slice(text).unwrap_or_default(),
-        other => json::of(other),
+    let value = match unless_error(value)? {
+        Reply::Bulk(text) if kind == "ReJSON-RL" => serde_json::from_slice(&text).unwrap_or_default(),
+        other => json::of(&other),
     };
     let shown = json!({
         "key": json::text(&key),
@@ -92,11 +82,8 @@ impl Change {
     /// Translates the changes to commands on the key.
     fn commands(&self, key: &[u8]) -> Result<Vec<Argv>, Problem> {
         let bytes = |value: &Value| {
-            json::bytes(value).ok_or_else(|| {
-                bad_request(&format!(
-                    "{value} is not a string, a number small enough to be exact, or {{\"base64\": ..}}"
-                ))
-            })
+            let why = "is not a string, a number small enough to be exact, or {\"base64\": ..}";
+            json::bytes(value).ok_or_else(|| bad_request(&format!("{value} {why}")))
         };
         let on_key = |name: &str| argv([name.as_bytes(), key]);
         let mut commands = Vec::new();
@@ -165,14 +152,8 @@ fn body_of<T>(body: Body<T>) -> Result<T, Problem> {
 }
 
 /// Applies the changes as one transaction, and returns each command's reply.
-pub(super) async fn change(
-    State(app): State<App>,
-    uri: Uri,
-    query: QueryResult<QueryOptions>,
-    body: Body<Change>,
-) -> Result<Response, Problem> {
-    let options = parse_query(query)?;
-    options.allow_only_quorums()?;
+pub(super) async fn change(State(app): State<App>, uri: Uri, body: Body<Change>) -> Result<Response, Problem> {
+    let options = QueryOptions::only_quorums(&uri)?;
     let commands = body_of(body)?.commands(&key_in(&uri, "/types/"))?;
     check_argument_count(commands.iter().map(Vec::len).sum())?;
     let all = std::iter::once(argv(["MULTI"])).chain(commands).chain([options.wrap(argv(["EXEC"]))]);
@@ -181,7 +162,7 @@ pub(super) async fn change(
         Some(Reply::Error(why)) => Err(refused(why)),
         Some(Reply::Array(results)) => {
             // As in Redis, a failed command does not stop the others, so all replies are returned.
-            let has_failed = results.iter().any(|reply| matches!(reply, Reply::Error(_)));
+            let has_failed = results.iter().any(Reply::is_error);
             let status = if has_failed { StatusCode::CONFLICT } else { StatusCode::OK };
             let mut body = json!({ "replies": results.iter().map(json::of).collect::<Vec<_>>() });
             if has_failed {
@@ -195,20 +176,13 @@ pub(super) async fn change(
 }
 
 /// Executes any command, given as an array of its name and arguments.
-pub(super) async fn command(
-    State(app): State<App>,
-    query: QueryResult<QueryOptions>,
-    body: Body<Vec<Value>>,
-) -> Result<Response, Problem> {
-    let options = parse_query(query)?;
-    options.allow_only_quorums()?;
+pub(super) async fn command(State(app): State<App>, uri: Uri, body: Body<Vec<Value>>) -> Result<Response, Problem> {
+    let options = QueryOptions::only_quorums(&uri)?;
     let arguments: Option<Vec<Vec<u8>>> = body_of(body)?.iter().map(json::bytes).collect();
     check_argument_count(arguments.as_ref().map_or(0, Vec::len))?;
     let arguments = arguments.filter(|arguments| !arguments.is_empty());
     let arguments = arguments
         .ok_or_else(|| bad_request("a command is an array of strings and numbers: [\"SET\", \"k\", \"v\"]"))?;
-    match app.commands.run(options.wrap(argv(arguments))).await {
-        Reply::Error(why) => Err(refused(&why)),
-        reply => Ok(Json(json!({ "reply": json::of(&reply) })).into_response()),
-    }
+    let reply = unless_error(app.commands.run(options.wrap(argv(arguments))).await)?;
+    Ok(Json(json!({ "reply": json::of(&reply) })).into_response())
 }

@@ -41,7 +41,7 @@ impl Readiness {
         };
         let is_isolated = view.alive.len() < 2 && view.members.current().nth(1).is_some();
         // The other members may have moved, or this release may be unable to talk to them.
-        let was_always_isolated = is_isolated && !node.has_met_member.load(Ordering::Relaxed);
+        let was_always_isolated = is_isolated && !node.membership.has_met_member.load(Ordering::Relaxed);
         let is_ready = !was_always_isolated && !node.pause.is_stopped() && PartitionId::all().all(is_served);
         let serves_its_zone = is_ready && locality == Locality::Zone && view.has_zones();
         Self { is_ready, bootstrapping, without_majority, is_isolated, serves_its_zone }

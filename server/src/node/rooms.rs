@@ -22,13 +22,13 @@ impl Node {
     #[inline]
     pub(crate) fn wake(&self, batch: &Batch) {
         self.waiting_clients.wake(batch);
-        if self.rooms.has_any() {
+        if self.sync.rooms.has_any() {
             self.wake_rooms(batch);
         }
     }
 
     fn wake_rooms(&self, batch: &Batch) {
-        self.rooms.with(|all| {
+        self.sync.rooms.with(|all| {
             let cleared = batch.clears().then(|| all.keys().map(Vec::as_slice)).into_iter().flatten();
             let mut keys: Vec<&[u8]> = batch.keys().filter(|key| all.contains_key(*key)).chain(cleared).collect();
             keys.dedup();
@@ -66,7 +66,7 @@ impl Node {
 
     pub(crate) fn handle_room_update(&self, from: NodeId, update: News) {
         let until_ms = self.now_ms() + EXPIRY_MS;
-        self.rooms.with(|all| match update {
+        self.sync.rooms.with(|all| match update {
             News::Changed(key) => all.get(&key.0).into_iter().for_each(|room| room.wake(true)),
             News::Watch(key) => {
                 let room = all.entry(key.0.clone()).or_default();
@@ -91,8 +91,8 @@ impl Node {
     /// Does one second's share of renewals, pulls and expiry, or all after a change of the cluster.
     pub(crate) fn renew_rooms(&self) {
         let now_ms = self.now_ms();
-        let is_all_due = self.rooms.take_new_view();
-        self.rooms.with(|all| {
+        let is_all_due = self.sync.rooms.take_new_view();
+        self.sync.rooms.with(|all| {
             all.retain(|key, room| {
                 let phase = xxh3_64(key) % PULL_S + now_ms / 1_000;
                 if !room.members.is_empty() && (is_all_due || phase.is_multiple_of(RENEWAL_S)) {
@@ -125,7 +125,7 @@ impl RoomMembership {
         let key = Namespace::default().stored(key).into_owned();
         let member = Arc::<Member>::default();
         let presence = Presence { id: fastrand::u64(..), user: user.to_owned(), ..Presence::default() };
-        node.rooms.with(|all| {
+        node.sync.rooms.with(|all| {
             let members = &mut all.entry(key.clone()).or_default().members;
             if members.is_empty() {
                 node.notify_owners(&key, &News::Watch(key.as_slice().into()));
@@ -148,12 +148,12 @@ impl RoomMembership {
     pub(crate) fn set_presence(&mut self, state: Vec<u8>) {
         (self.presence.state, self.presence.version) = (state.into(), self.presence.version + 1);
         let announce = |room: &mut Room| self.node.announce(&self.key, room, self.presence.clone());
-        self.node.rooms.with(|all| all.get_mut(&self.key).map(announce));
+        self.node.sync.rooms.with(|all| all.get_mut(&self.key).map(announce));
     }
 
     /// Returns the presences that have changed since the last call.
     pub(crate) fn take_presences(&mut self) -> Vec<Presence> {
-        self.node.rooms.with(|all| {
+        self.node.sync.rooms.with(|all| {
             let known = all.get(&self.key).into_iter().flat_map(|room| room.presences.values().map(|(it, _)| it));
             let others: Vec<&Presence> =
                 known.filter(|it| it.id != self.presence.id && !it.state.0.is_empty()).collect();
@@ -173,6 +173,6 @@ impl Drop for RoomMembership {
         if !self.presence.state.0.is_empty() {
             self.set_presence(Vec::new());
         }
-        self.node.rooms.with(|all| all.get_mut(&self.key).map(|room| room.members.remove(&self.presence.id)));
+        self.node.sync.rooms.with(|all| all.get_mut(&self.key).map(|room| room.members.remove(&self.presence.id)));
     }
 }

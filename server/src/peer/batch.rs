@@ -64,11 +64,10 @@ impl PendingFrames {
     pub(super) fn next(&mut self, window: &SendWindow, now: Instant) -> Result<QueuedFrame, Option<Instant>> {
         let is_due = |frame: &&QueuedFrame| window.has_room(frame.charge()) || frame.deadline < now;
         let for_worker = self.for_workers.front().filter(is_due).map(|frame| self.ready_at(frame));
-        let (ready_at, queue) = match (for_worker, self.others.front().map(|frame| frame.due)) {
-            (Some(ready_at), other) if other.is_none_or(|other| ready_at <= other) => {
-                (Some(ready_at), &mut self.for_workers)
-            }
-            (_, other) => (other, &mut self.others),
+        let other = self.others.front().map(|frame| frame.due);
+        let (ready_at, queue) = match for_worker {
+            Some(ready_at) if other.is_none_or(|other| ready_at <= other) => (for_worker, &mut self.for_workers),
+            _ => (other, &mut self.others),
         };
         queue.pop_front_if(|_| ready_at.is_some_and(|at| at <= now)).ok_or(ready_at)
     }
@@ -91,7 +90,8 @@ impl PendingFrames {
             && window.has_room(charge(bytes, messages))
         {
             frame.bytes.extend_from_slice(more);
-            (frame.messages, merged_bytes) = (messages, merged_bytes + next.size());
+            frame.messages = messages;
+            merged_bytes += next.size();
             self.for_workers.pop_front();
         }
         if merged_bytes > 0 {

@@ -69,11 +69,10 @@ pub struct CreditGuard {
 
 impl Credit {
     pub(crate) fn new(lane: Lane) -> Arc<Self> {
-        let (pending_bytes, processed_bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
         Arc::new(Self {
             lane,
-            pending_bytes,
-            processed_bytes,
+            pending_bytes: AtomicUsize::new(0),
+            processed_bytes: AtomicUsize::new(0),
             report_due: Notify::new(),
             is_quiet: AtomicBool::new(false),
         })
@@ -125,7 +124,8 @@ impl Credit {
 
 impl Drop for CreditGuard {
     fn drop(&mut self) {
-        self.credit.pending_bytes.fetch_sub(self.bytes, Ordering::AcqRel);
+        let pending_bytes = self.credit.pending_bytes.fetch_sub(self.bytes, Ordering::AcqRel);
+        debug_assert!(pending_bytes >= self.bytes, "only credit that was charged is returned");
         let before = self.credit.processed_bytes.fetch_add(self.bytes, Ordering::AcqRel);
         let part = self.credit.lane.report_bytes();
         if before < part && before + self.bytes >= part {

@@ -140,16 +140,15 @@ mod tests {
     }
 
     /// A later release may append fields to its handshake.
-    #[test]
-    fn unknown_trailing_fields_of_a_hello_are_ignored() {
+    #[tokio::test]
+    async fn unknown_trailing_fields_of_a_hello_are_ignored() {
         #[derive(Serialize, Deserialize)]
         struct Later {
             hello: Hello,
             more: Vec<String>,
         }
         let later = Later { hello: hello(), more: vec!["something new".to_owned()] };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-        let (read, _) = runtime.block_on(read_handshake::<Hello>(&mut &encode(&later)[..])).unwrap();
+        let (read, _) = read_handshake::<Hello>(&mut &encode(&later)[..]).await.unwrap();
         assert_eq!(read, hello());
     }
 }

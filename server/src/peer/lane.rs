@@ -94,6 +94,12 @@ impl State {
     fn has(&self, flag: &AtomicBool, capability: Capabilities) -> bool {
         flag.load(Ordering::Relaxed) && Capabilities(self.capabilities.load(Ordering::Relaxed)).has(capability)
     }
+
+    /// Stops counting bytes that have left the queue, whether sent or dropped.
+    fn release(&self, bytes: usize) {
+        let queued_bytes = self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        debug_assert!(queued_bytes >= bytes, "a frame is counted before it is queued, and released once");
+    }
 }
 
 /// The sending end of a lane's queue.
@@ -134,13 +140,11 @@ impl LaneSender {
         self.state.queued_bytes.fetch_add(len, Ordering::Relaxed);
         let due = Instant::now() + delay;
         // The caller waits a little longer than its stated timeout, to allow for the round trip.
-        let requested_ms = timeout_ms.map(|ms| (ms / 4).max(2 * TICK_MS));
-        let max_wait =
-            requested_ms.map_or(self.lane.max_wait(), |ms| self.lane.max_wait().min(Duration::from_millis(ms)));
-        let fits =
-            self.queue.try_send(QueuedFrame { due, deadline: due + max_wait, messages, can_linger, bytes }).is_ok();
+        let requested = timeout_ms.map_or(Duration::MAX, |ms| Duration::from_millis((ms / 4).max(2 * TICK_MS)));
+        let deadline = due + requested.min(self.lane.max_wait());
+        let fits = self.queue.try_send(QueuedFrame { due, deadline, messages, can_linger, bytes }).is_ok();
         if !fits {
-            self.state.queued_bytes.fetch_sub(len, Ordering::Relaxed);
+            self.state.release(len);
         }
         fits
     }
@@ -155,6 +159,7 @@ impl LaneSender {
 pub(crate) struct LaneQueue {
     pub(crate) lane: Lane,
     queue: Receiver<QueuedFrame>,
+    pending: PendingFrames,
     state: Arc<State>,
 }
 
@@ -162,7 +167,8 @@ pub(crate) struct LaneQueue {
 pub(crate) fn lane(lane: Lane) -> (LaneSender, LaneQueue) {
     let (sender, queue) = channel(QUEUE_FRAMES);
     let state = Arc::<State>::default();
-    (LaneSender { lane, queue: sender, state: Arc::clone(&state) }, LaneQueue { lane, queue, state })
+    let queue = LaneQueue { lane, queue, pending: PendingFrames::default(), state: Arc::clone(&state) };
+    (LaneSender { lane, queue: sender, state }, queue)
 }
 
 impl LaneQueue {
@@ -171,8 +177,9 @@ impl LaneQueue {
     pub(crate) fn set_connected(&mut self, other: Option<Capabilities>) {
         let capabilities = other.map_or(Capabilities::default(), |other| Capabilities::OURS.common(other));
         self.state.capabilities.store(capabilities.0, Ordering::Relaxed);
+        self.state.release(std::mem::take(&mut self.pending).bytes());
         while let Ok(frame) = self.queue.try_recv() {
-            self.state.queued_bytes.fetch_sub(frame.size(), Ordering::Relaxed);
+            self.state.release(frame.size());
         }
         self.state.is_up.store(other.is_some(), Ordering::Relaxed);
     }
@@ -182,23 +189,11 @@ impl LaneQueue {
         self.queue.is_closed()
     }
 
-    /// Writes queued frames in batches, as far as credit allows, until the queue or the connection closes.
+    /// Writes queued frames in batches, as far as credit allows, until the queue or the connection closes. The caller
+    /// then drops the rest with [`LaneQueue::set_connected`].
     pub(crate) async fn pump(
         &mut self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
-        sequence: Sequence,
-        counters: &Counters,
-    ) -> std::io::Result<()> {
-        let mut pending = PendingFrames::default();
-        let pumped = self.pump_from(&mut pending, &mut stream, sequence, counters).await;
-        self.state.queued_bytes.fetch_sub(pending.bytes(), Ordering::Relaxed);
-        pumped
-    }
-
-    async fn pump_from(
-        &mut self,
-        pending: &mut PendingFrames,
-        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         mut sequence: Sequence,
         counters: &Counters,
     ) -> std::io::Result<()> {
@@ -224,46 +219,32 @@ impl LaneQueue {
                     }
                 },
                 _ = beats.tick(), if sequence.has_heartbeats() && !is_quiet => {
-                    (silent_beats, idle_beats) = (silent_beats + 1, idle_beats + 1);
+                    silent_beats += 1;
+                    idle_beats += 1;
                     if silent_beats > MISSED_HEARTBEATS {
                         return Err(std::io::ErrorKind::TimedOut.into());
                     }
                     // Only after the peer has been heard, so that a lost frame still ends the connection.
-                    is_quiet = idle_beats > 2 && silent_beats == 1 && self.state.has(&self.state.may_be_quiet, Capabilities::QUIET);
-                    append(&mut out, &if is_quiet { encode(&PeerFrame::Quiet) } else { HEARTBEAT.to_vec() }, &mut sequence);
+                    let is_idle = idle_beats > 2 && silent_beats == 1;
+                    is_quiet = is_idle && self.state.has(&self.state.may_be_quiet, Capabilities::QUIET);
+                    let frame = if is_quiet { encode(&PeerFrame::Quiet) } else { HEARTBEAT.to_vec() };
+                    append(&mut out, &frame, &mut sequence);
                 }
                 () = async { sleep_until(ready_at.unwrap_or_else(Instant::now)).await }, if ready_at.is_some() => {}
                 taken = self.queue.recv_many(&mut turn, 256) => {
                     if taken == 0 {
                         return Ok(());
                     }
-                    pending.add(turn.drain(..));
+                    self.pending.add(turn.drain(..));
                 }
             }
             ready_at = loop {
-                let now = Instant::now();
-                let mut frame = match pending.next(&window, now) {
-                    Ok(frame) => frame,
+                let bytes = match self.next_frame(&mut window, counters) {
+                    Ok(bytes) => bytes,
                     Err(ready_at) => break ready_at,
                 };
-                // It leaves the queue, whether sent or dropped.
-                self.state.queued_bytes.fetch_sub(frame.size(), Ordering::Relaxed);
-                if now > frame.deadline {
-                    counters.count_dropped_late();
-                    continue;
-                }
-                let compresses = self.state.has(&self.state.is_remote, Capabilities::COMPRESSED);
-                if compresses {
-                    self.state.queued_bytes.fetch_sub(pending.merge_into(&mut frame, &window, now), Ordering::Relaxed);
-                }
-                if frame.messages > 0 {
-                    window.note_sent(frame.charge());
-                }
-                let bytes = if compresses { compressed(frame.bytes) } else { frame.bytes };
-                if compresses {
-                    counters.add_zone_bytes(bytes.len());
-                }
-                (idle_beats, is_quiet) = (0, false);
+                idle_beats = 0;
+                is_quiet = false;
                 append(&mut out, &bytes, &mut sequence);
                 if out.len() > WRITE_BYTES {
                     stream.write_all(&out).await?;
@@ -273,6 +254,35 @@ impl LaneQueue {
             stream.write_all(&out).await?;
             stream.flush().await?;
             out.clear();
+        }
+    }
+
+    /// Takes the next frame to write, and charges it to the window. Frames that have waited too long are dropped.
+    ///
+    /// # Errors
+    /// The time at which one will be ready, if that depends on time alone.
+    fn next_frame(&mut self, window: &mut SendWindow, counters: &Counters) -> Result<Vec<u8>, Option<Instant>> {
+        loop {
+            let now = Instant::now();
+            let mut frame = self.pending.next(window, now)?;
+            self.state.release(frame.size());
+            if now > frame.deadline {
+                counters.dropped_late.add(1);
+                continue;
+            }
+            let compresses = self.state.has(&self.state.is_remote, Capabilities::COMPRESSED);
+            if compresses {
+                self.state.release(self.pending.merge_into(&mut frame, window, now));
+            }
+            if frame.messages > 0 {
+                debug_assert!(window.has_room(frame.charge()), "a frame for workers is sent only within the credit");
+                window.note_sent(frame.charge());
+            }
+            if compresses {
+                frame.bytes = compressed(frame.bytes);
+                counters.zone_bytes.add(frame.bytes.len() as u64);
+            }
+            return Ok(frame.bytes);
         }
     }
 }

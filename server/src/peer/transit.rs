@@ -48,7 +48,8 @@ impl Transit {
     pub(super) fn note(&mut self, now: Instant, sent_ms: u32) {
         if now.duration_since(self.window_started_at) >= WINDOW {
             // Keep the last window however old it is: it is the baseline that reveals a stall.
-            (self.window_started_at, self.min_offset_ms) = (now, [self.min_offset_ms[1], None]);
+            self.min_offset_ms = [self.min_offset_ms[1], None];
+            self.window_started_at = now;
         }
         let offset_ms = self.elapsed_ms(now).wrapping_sub(sent_ms) as i32;
         self.min_offset_ms[1] = Some(self.min_offset_ms[1].map_or(offset_ms, |least_ms| least_ms.min(offset_ms)));
@@ -86,10 +87,8 @@ mod tests {
     fn delay_is_measured_against_the_baseline_despite_a_clock_offset() {
         // The sender's clock started three seconds earlier, or listening began that late.
         let mut transit = Transit::new(Instant::now());
-        assert_eq!(
-            read(&mut transit, &[(10, 3_005), (260, 3_259), (510, 3_500)]),
-            [(0, false), (0, false), (9, false)]
-        );
+        let delays = read(&mut transit, &[(10, 3_005), (260, 3_259), (510, 3_500)]);
+        assert_eq!(delays, [(0, false), (0, false), (9, false)]);
         // A stall of four seconds.
         let delays = read(&mut transit, &[(4_700, 3_700), (4_700, 7_000), (4_701, 7_400), (4_950, 7_949)]);
         assert_eq!(delays, [(3_999, true), (699, true), (300, false), (0, false)]);

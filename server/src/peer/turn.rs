@@ -27,20 +27,15 @@ pub(super) fn pack<'m>(
                 shared.take_if(is_full).into_iter().for_each(|frame| send(Lane::Requests, frame.finished()));
                 continue;
             }
-            let mut alone =
-                Outgoing { bytes: [begin(&CORE, 0), frame.bytes.split_off(from)].concat(), ..Outgoing::default() };
+            let bytes = [begin(&CORE, 0), frame.bytes.split_off(from)].concat();
             frame.bytes.shrink_to(capacity_bytes);
-            alone.count(&message);
-            send(Lane::Bulk, alone.finished());
+            send(Lane::Bulk, Outgoing::alone(bytes, &message));
             continue;
         }
         shared.take().filter(|frame| frame.messages > 0).into_iter().for_each(|it| send(Lane::Requests, it.finished()));
-        let mut alone = Outgoing { bytes: begin(&(CORE, &message), INITIAL_BYTES), ..Outgoing::default() };
-        alone.count(&message);
-        send(
-            if message.is_bulk() || alone.bytes.len() > BULK_BYTES { Lane::Bulk } else { Lane::Requests },
-            alone.finished(),
-        );
+        let bytes = begin(&(CORE, &message), INITIAL_BYTES);
+        let lane = if message.is_bulk() || bytes.len() > BULK_BYTES { Lane::Bulk } else { Lane::Requests };
+        send(lane, Outgoing::alone(bytes, &message));
     }
     shared.filter(|frame| frame.messages > 0).into_iter().for_each(|frame| send(Lane::Requests, frame.finished()));
 }
@@ -49,6 +44,13 @@ pub(super) fn pack<'m>(
 const CORE: u8 = 0;
 
 impl Outgoing {
+    /// Finishes a frame that holds only this message.
+    fn alone(bytes: Vec<u8>, message: &Message) -> Self {
+        let mut frame = Self { bytes, ..Self::default() };
+        frame.count(message);
+        frame.finished()
+    }
+
     fn count(&mut self, message: &Message) {
         self.is_asynchronous = message.is_asynchronous() && (self.is_asynchronous || self.messages == 0);
         self.messages += 1;

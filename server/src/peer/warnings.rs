@@ -31,8 +31,8 @@ impl RecentWarnings {
 impl Peers {
     /// Records a worker's stand-in usage, and warns if it refused writes.
     pub(crate) fn note_hint_stats(&self, before_bytes: u64, stats: HintStats) {
-        self.counters.update_stand_in_bytes(before_bytes, stats.bytes);
-        self.counters.count_stand_in_refusals(stats.refused);
+        self.counters.stand_in_bytes.add(stats.bytes.wrapping_sub(before_bytes));
+        self.counters.stand_in_refusals.add(stats.refused);
         let message = "this node has reached stand-in-bytes and refuses further writes for unreachable owners: \
                     those writes have fewer copies until the owners return";
         if stats.refused > 0 && self.member_warnings.should_log(message) {
@@ -43,22 +43,17 @@ impl Peers {
     /// Logs the unexpected end of a connection. Counts invalid data, silence and refusals.
     pub(crate) fn note_disconnect(&self, direction: &str, member: Option<&str>, why: &std::io::Error) {
         let name = member.unwrap_or("a node that is not a member");
-        let why = match why.kind() {
-            ErrorKind::InvalidData => {
-                self.counters.count_invalid_frame();
-                why.to_string()
-            }
-            ErrorKind::TimedOut => {
-                self.counters.count_silent();
-                // The kernel gives up sooner on a connection whose data is not acknowledged.
-                let silent = if why.raw_os_error().is_some() { TCP_USER_TIMEOUT } else { SILENCE_TIMEOUT };
-                format!("nothing was received for {} s", silent.as_secs())
-            }
-            ErrorKind::PermissionDenied => {
-                self.counters.count_refused();
-                why.to_string()
-            }
+        match why.kind() {
+            ErrorKind::InvalidData => self.counters.invalid_frames.add(1),
+            ErrorKind::TimedOut => self.counters.silent_connections.add(1),
+            ErrorKind::PermissionDenied => self.counters.refused.add(1),
             _ => return tracing::debug!("the {direction} {name} ended: {why}"),
+        }
+        // The kernel gives up sooner on a connection whose data is not acknowledged.
+        let silence = if why.raw_os_error().is_some() { TCP_USER_TIMEOUT } else { SILENCE_TIMEOUT };
+        let why = match why.kind() {
+            ErrorKind::TimedOut => format!("nothing was received for {} s", silence.as_secs()),
+            _ => why.to_string(),
         };
         let message = format!("the {direction} {name} ended: {why}");
         // Non-members choose their ids and their data, so keying by those would let them flood the log.
@@ -73,7 +68,7 @@ impl Peers {
 
     /// Warns that a peer claims that a reachable node was replaced.
     pub(crate) fn warn_of_false_replacement(&self, by: &str, replaced: &str) {
-        self.counters.count_rejected_claim();
+        self.counters.rejected_claims.add(1);
         if self.non_member_warnings.should_log(&format!("the place of {replaced}")) {
             tracing::warn!("ignoring the claim by {by} that {replaced} was replaced: that node is still reachable");
         }
@@ -81,7 +76,7 @@ impl Peers {
 
     /// Warns that a member sent events of an unknown incarnation.
     pub(crate) fn warn_of_unknown_incarnation(&self, member: &str) {
-        self.counters.count_rejected_claim();
+        self.counters.rejected_claims.add(1);
         let message = format!(
             "ignoring events from {member}: no member has announced their incarnation, which is dated many hours ahead; a clock is wrong, or the events are false"
         );
@@ -94,7 +89,7 @@ impl Peers {
     pub(crate) fn warn_of_clock_skew(&self, member: &str, ahead_ms: u64) {
         // Each worker detects this separately.
         if self.member_warnings.should_log(&format!("the clock of {member}")) {
-            self.counters.count_clock_ahead();
+            self.counters.clocks_ahead.add(1);
             tracing::warn!(
                 "the timestamps of {member} are {} s ahead of this machine's clock: one of the two clocks is wrong; until then, its writes win over concurrent ones",
                 ahead_ms / 1_000

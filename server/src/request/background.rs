@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::node::Node;
-use crate::request::step::Step;
+use crate::request::step::{Finish, Step};
 use crate::resp::Reply;
 
 /// The work on more cells or elements than this is done in the background.
@@ -35,14 +35,12 @@ impl Background {
         let (done, result) = std::sync::mpsc::channel();
         let background = Arc::new(Self(Mutex::new(Some(Box::new(move || drop(done.send(work())))))));
         PENDING.set(Some(Arc::clone(&background)));
-        Step::Ask(
-            Vec::new(),
-            Box::new(move |_, node| {
-                PENDING.take();
-                background.run();
-                result.recv().map_or_else(|_| Reply::error("ERR the command failed").into(), |it| next(it, node))
-            }),
-        )
+        let finish: Finish = Box::new(move |_, node| {
+            PENDING.take();
+            background.run();
+            result.recv().map_or_else(|_| Reply::error("ERR the command failed").into(), |it| next(it, node))
+        });
+        Step::Ask(Vec::new(), finish)
     }
 
     /// Returns a step that replies with the result of `work`.

@@ -189,10 +189,8 @@ mod tests {
         let words: Vec<ByteString> = ["SET", "", &"v".repeat(300)].map(ByteString::from).into();
         let arguments = Arguments::kept(&words);
         assert_eq!(encode_command(&arguments), Call::Command(words.clone()).encode());
-        assert!(
-            Call::is_application(&Call::Own("x".into()).encode().0)
-                && !Call::is_application(&encode_command(&arguments).0)
-        );
+        assert!(Call::is_application(&Call::Own("x".into()).encode().0));
+        assert!(!Call::is_application(&encode_command(&arguments).0));
         assert_eq!(encode_command(&arguments.after(3)), Call::Command(Vec::new()).encode());
     }
 }

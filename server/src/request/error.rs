@@ -29,9 +29,7 @@ impl Refused {
             Refused::Failure(failure) => Ok(refusal_of(&failure, node)),
         }
     }
-}
 
-impl Refused {
     /// Converts the failure of a command that has sent no requests yet into its reply.
     pub(crate) fn into_step(self, node: &Node) -> Step {
         match self {
@@ -98,7 +96,6 @@ fn refusal_of(failure: &Failure, node: &Node) -> Reply {
             if *may_take_effect { "the write may take effect anyway" } else { "nothing was changed" }
         )),
         Failure::TooManyOwners { owners } => {
-            let view = node.view();
             let zone = if view.has_zones() && *owners < view.members.replicas() { " in this zone" } else { "" };
             Reply::error(format!(
                 "ERR the key has {owners} owners{zone}: R, PR, W, PW and DW cannot be higher than that"
@@ -124,8 +121,7 @@ fn refusal_of(failure: &Failure, node: &Node) -> Reply {
 
 /// Returns the error reply for the first failure among answers that must all succeed.
 pub(crate) fn first_refusal(answers: &[Answer], node: &Node) -> Option<Reply> {
-    let refused =
-        answers.iter().find(|answer| matches!(answer, Answer::Failed(_))).map(|answer| refusal(answer, node))?;
+    let refused = refusal(answers.iter().find(|answer| matches!(answer, Answer::Failed(_)))?, node);
     let have_written = answers.iter().any(|answer| matches!(answer, Answer::Written(_)));
     Some(if have_written { partly_executed(refused) } else { refused })
 }

@@ -20,43 +20,33 @@ pub(crate) fn with_options(arguments: &Arguments<'_>) -> Result<WithOptions, Rep
     let mut at = 1;
     while at < arguments.len() {
         let number = parse_integer(arguments.get(at + 1));
-        let nodes = || {
-            let number = number.and_then(|n| u8::try_from(n).ok()).filter(|n| (1..=replica::MAX_REPLICAS).contains(n));
-            let option = arguments.text(at).to_ascii_uppercase();
-            number.map(Some).ok_or_else(|| Reply::error(format!("ERR {option} takes a number of nodes, 1 to 9")))
-        };
-        if arguments.is(at, "STRICT") {
-            (quorums.kind, at) = (Some(QuorumKind::Strict), at + 1);
-            continue;
+        let Quorums { r, w, pr, pw, dw, .. } = &mut quorums;
+        let counts = [("R", r), ("W", w), ("PR", pr), ("PW", pw), ("DW", dw)];
+        let count = counts.into_iter().find(|(option, _)| arguments.is(at, option));
+        if let Some((option, count)) = count {
+            let nodes = number.and_then(|n| u8::try_from(n).ok()).filter(|n| (1..=replica::MAX_REPLICAS).contains(n));
+            *count = Some(nodes.ok_or_else(|| Reply::error(format!("ERR {option} takes a number of nodes, 1 to 9")))?);
+            at += 1;
+        } else if arguments.is(at, "STRICT") {
+            quorums.kind = Some(QuorumKind::Strict);
         } else if arguments.is(at, "SLOPPY") {
-            (quorums.kind, at) = (Some(QuorumKind::Sloppy), at + 1);
-            continue;
+            quorums.kind = Some(QuorumKind::Sloppy);
         } else if arguments.is(at, "MONOTONIC") {
-            (quorums.write_back, at) = (true, at + 1);
-            continue;
+            quorums.write_back = true;
         } else if arguments.is(at, "RECEIPT") {
-            (wants_receipt, at) = (true, at + 1);
-            continue;
-        } else if arguments.is(at, "R") {
-            quorums.r = nodes()?;
-        } else if arguments.is(at, "W") {
-            quorums.w = nodes()?;
-        } else if arguments.is(at, "PR") {
-            quorums.pr = nodes()?;
-        } else if arguments.is(at, "PW") {
-            quorums.pw = nodes()?;
-        } else if arguments.is(at, "DW") {
-            quorums.dw = nodes()?;
+            wants_receipt = true;
         } else if arguments.is(at, "LOCALITY") {
             let locality = locality_named(&arguments.text(at + 1));
             quorums.locality = Some(locality.ok_or_else(|| Reply::error("ERR LOCALITY takes ZONE or CLUSTER"))?);
+            at += 1;
         } else if arguments.is(at, "TIMEOUT") {
             let ms = number.and_then(|n| u32::try_from(n).ok()).filter(|ms| (1..=600_000).contains(ms));
             quorums.timeout_ms = Some(ms.ok_or_else(|| Reply::error("ERR TIMEOUT takes milliseconds, 1 to 600000"))?);
+            at += 1;
         } else {
             break;
         }
-        at += 2;
+        at += 1;
     }
     Ok(WithOptions { quorums, wants_receipt, inner_index: at })
 }

@@ -213,23 +213,22 @@ impl Session {
     pub(crate) fn new(node: &Arc<Node>, address: String, local_address: String) -> (Self, Messages) {
         let id = node.next_client.fetch_add(1, Ordering::Relaxed);
         let (subscriber, messages) = Subscriber::new(id);
-        let client = Arc::new(Client::new(id, address, local_address, subscriber.clone()));
-        let (user, is_authenticated) = (node.acl.default_user(), node.acl.is_open());
-        (Self { user, is_authenticated, ..Self::with(client, subscriber) }, messages)
+        let client = Arc::new(Client::new(id, address, local_address, subscriber));
+        (Self { user: node.acl.default_user(), is_authenticated: node.acl.is_open(), ..Self::with(client) }, messages)
     }
 
     /// Creates a session without a client, for commands that execute on the coordinator.
     #[must_use]
     pub fn without_connection() -> Self {
-        let subscriber = Subscriber::new(0).0;
-        let client = Arc::new(Client::new(0, String::new(), String::new(), subscriber.clone()));
-        Self { protocol: Protocol::Resp3, ..Self::with(client, subscriber) }
+        let client = Arc::new(Client::new(0, String::new(), String::new(), Subscriber::new(0).0));
+        Self { protocol: Protocol::Resp3, ..Self::with(client) }
     }
 
-    fn with(client: Arc<Client>, subscriber: Subscriber) -> Self {
+    fn with(client: Arc<Client>) -> Self {
         Self {
             id: client.id,
             now: client.since,
+            subscriber: client.inbox.clone(),
             client,
             user: User::internal(),
             is_authenticated: true,
@@ -238,7 +237,6 @@ impl Session {
             coverage: None,
             follows: BTreeMap::new(),
             follows_bytes: 0,
-            subscriber,
             seen: None,
             last_write: LastWrite::default(),
             transaction: None,
@@ -291,8 +289,7 @@ impl Session {
         self.client.spare(false);
         self.select(Namespace::default());
         self.unwatch();
-        let fresh = Self::with(Arc::clone(&self.client), self.subscriber.clone());
-        *self = Self { is_authenticated: node.acl.is_open(), ..fresh };
+        *self = Self { is_authenticated: node.acl.is_open(), ..Self::with(Arc::clone(&self.client)) };
         self.become_user(node.acl.default_user());
         self.publish_state();
     }

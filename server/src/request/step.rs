@@ -1,6 +1,5 @@
 //! The next step of a command: reply, ask the replicas, or wait.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,13 +24,11 @@ pub enum Step {
 impl Step {
     /// Returns a step that sends one request and continues with its answer.
     pub fn ask_one(request: Request, finish: impl FnOnce(Answer, &Arc<Node>) -> Step + 'static) -> Self {
-        Step::Ask(
-            vec![request],
-            Box::new(move |mut answers, node| match answers.pop() {
-                Some(answer) => finish(answer, node),
-                None => Step::Reply(Reply::error("ERR no answer from the replicas")),
-            }),
-        )
+        let finish: Finish = Box::new(move |mut answers, node| match answers.pop() {
+            Some(answer) => finish(answer, node),
+            None => Step::Reply(Reply::error("ERR no answer from the replicas")),
+        });
+        Step::Ask(vec![request], finish)
     }
 
     /// Applies `change` to the step's final reply. Multiple replies are left unchanged.

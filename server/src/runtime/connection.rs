@@ -148,14 +148,13 @@ impl Connection {
         let bulk_bytes = 64 * 1024 * 1024;
         let access = if session.is_authenticated { Access::Authenticated } else { Access::Unauthenticated };
         let scanner = Scanner::new(Limits { bulk_bytes, ..Limits::default() }, access);
-        let outbox = Rc::new(Outbox::default());
         let is_draining = node.drain.has_begun();
         Self {
             worker,
             node,
             session,
             scanner,
-            outbox,
+            outbox: Rc::default(),
             input: Vec::new(),
             read_bytes: MIN_READ_BYTES,
             consumed: 0,
@@ -172,7 +171,7 @@ impl Connection {
     }
 
     async fn run(mut self, mut stream: impl Connected, mut messages: Messages) -> std::io::Result<()> {
-        let mut drain = std::pin::pin!(self.node.drain.reached(Stage::Draining));
+        let mut drain = pin!(self.node.drain.reached(Stage::Draining));
         loop {
             if std::mem::take(&mut self.has_executed) {
                 // Let other connections run first, so that all their writes go to the disk in one piece and their
@@ -198,38 +197,24 @@ impl Connection {
             drop(out);
             // Replies that completed during the write are still to be sent.
             let is_all_sent = self.outbox.ready_bytes() == 0;
-            if self.is_closing
-                && is_all_sent
-                && self.unfinished.is_none()
-                && (self.outbox.in_flight() == 0 || self.outbox.is_blocked())
-            {
+            let expects_no_reply = self.outbox.in_flight() == 0 || self.outbox.is_blocked();
+            if self.is_closing && is_all_sent && self.unfinished.is_none() && expects_no_reply {
                 return stream.shutdown().await;
             }
-            let admission = self.worker.crowd();
-            let can_read = !self.is_closing
-                && self.unfinished.is_none()
-                && self.outbox.has_room()
-                && admission.has_room(self.outbox.in_flight());
+            let can_start = self.can_start();
             // A connection at its own limit resumes on its own replies and does not wait for room: two such connections
             // would wake each other forever.
-            let is_worker_full = !admission.has_room(0);
-            if can_read && self.has_input() {
+            let is_worker_full = !self.worker.crowd().has_room(0);
+            if can_start && self.has_input() {
                 self.run_commands();
                 continue;
             }
-            self.input.drain(..self.consumed);
-            self.consumed = 0;
-            if self.input.is_empty() && self.input.capacity() > 2 * MAX_READ_BYTES {
-                // Free a large buffer.
-                self.input = Vec::new();
-            }
-            self.input.reserve(self.read_bytes);
+            self.prepare_input();
             // Stop counting the written replies: the wait that follows may be long.
             self.report_buffers(0);
             let room = self.input.capacity() - self.input.len();
             // Keep reading while a command is blocked, to notice a disconnect.
-            let can_read =
-                can_read || (!self.is_closing && self.outbox.is_blocked() && self.input.len() < READ_AHEAD_BYTES);
+            let reads_ahead = !self.is_closing && self.outbox.is_blocked() && self.input.len() < READ_AHEAD_BYTES;
             self.session.client.note_activity(self.outbox.in_flight() > 0);
             // Not biased: a client that receives many messages must still be read.
             tokio::select! {
@@ -238,7 +223,7 @@ impl Connection {
                     None => return Ok(()),
                 },
                 read = read(&mut stream, &mut self.input, self.last_arrived_at, self.worker.crowd()),
-                    if can_read && !self.is_draining && !self.is_at_eof =>
+                    if (can_start || reads_ahead) && !self.is_draining && !self.is_at_eof =>
                 {
                     let (bytes, arrived_at) = read?;
                     (self.arrived_at, self.last_arrived_at) = (Some(arrived_at), arrived_at);
@@ -252,6 +237,24 @@ impl Connection {
                 () = &mut drain, if !self.is_draining => self.is_draining = true,
             }
         }
+    }
+
+    /// Returns whether another command may start.
+    #[inline]
+    fn can_start(&self) -> bool {
+        let has_room = self.outbox.has_room() && self.worker.crowd().has_room(self.outbox.in_flight());
+        has_room && !self.is_closing && self.unfinished.is_none()
+    }
+
+    /// Drops the executed input, and makes room for the next read.
+    fn prepare_input(&mut self) {
+        self.input.drain(..self.consumed);
+        self.consumed = 0;
+        if self.input.is_empty() && self.input.capacity() > 2 * MAX_READ_BYTES {
+            // Free a large buffer.
+            self.input = Vec::new();
+        }
+        self.input.reserve(self.read_bytes);
     }
 
     /// Writes replies. Those that complete meanwhile are counted at once, because the client may never read.
@@ -283,12 +286,8 @@ impl Connection {
         if bytes.abs_diff(self.reported_bytes) >= REPORT_STEP_BYTES {
             self.reported_bytes = bytes;
             let queued = self.session.transaction.as_ref().map_or(0, |transaction| transaction.bytes);
-            self.session.client.note_buffers([
-                self.input.len(),
-                self.input.capacity() - self.input.len(),
-                queued,
-                replies,
-            ]);
+            let room = self.input.capacity() - self.input.len();
+            self.session.client.note_buffers([self.input.len(), room, queued, replies]);
             let limit_bytes = self.node.config.clients_bytes.get();
             if self.node.clients.note_buffered(&self.session.client, bytes as u64, limit_bytes) {
                 self.node.stats.count_evicted_client();
@@ -337,22 +336,13 @@ impl Connection {
         self.outbox.waker.take();
         let began = Instant::now();
         self.outbox.ended_at.set(Some(began));
-        while self.session.now.saturating_duration_since(began) < TURN_TIME
-            && !self.is_closing
-            && self.unfinished.is_none()
-            && self.outbox.has_room()
-            && self.worker.crowd().has_room(self.outbox.in_flight())
-        {
+        while self.session.now.saturating_duration_since(began) < TURN_TIME && self.can_start() {
             match self.scanner.scan(&self.input[self.consumed..]) {
                 Ok(Scan::Incomplete { .. }) => break,
                 Ok(Scan::Command { len }) => {
                     let arguments = Arguments::new(&self.scanner, &self.input[self.consumed..]);
-                    if self
-                        .node
-                        .pause
-                        .holds()
-                        .is_some_and(|paused| dispatch::is_held_up(&arguments, &self.session, paused))
-                    {
+                    let is_held_up = |paused| dispatch::is_held_up(&arguments, &self.session, paused);
+                    if self.node.pause.holds().is_some_and(is_held_up) {
                         let node = Arc::clone(&self.node);
                         self.wait_for(async move { node.pause.over().await });
                         break;

@@ -2,11 +2,12 @@
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use replica::{Capabilities, Event, NodeId};
+use replica::{Capabilities, Event, NodeId, View};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -66,29 +67,13 @@ async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: 
             _ => closed_at = None,
         }
         match dial_result {
-            Ok((stream, DialledNode { node: other, capabilities, sequence, .. })) if other == to => {
+            Ok(peer) if peer.node == to => {
                 refused_since = None;
                 note_objection(&node, to, false);
-                queue.set_connected(Some(capabilities));
-                if is_main_lane {
-                    node.with_cluster(|cluster, now, out| cluster.linked(to, now, out));
-                }
-                let linked_at = Instant::now();
-                let result = queue.pump(stream, sequence, &node.peers.counters).await;
-                queue.set_connected(None);
-                if is_main_lane {
-                    node.with_cluster(|cluster, now, out| cluster.lost(to, now, out));
-                }
-                let Err(why) = result else { return };
-                let was_stable = linked_at.elapsed() > REDIAL_TIME;
-                closed_at = (is_main_lane && was_stable && is_closed(&why)).then(Instant::now);
-                node.peers.note_disconnect("connection to", Some(&node.view().name(to)), &why);
-                let message = format!("lost the link to {} at {address}: {why}", node.view().name(to));
-                if is_main_lane && node.peers.member_warnings.should_log(&message) {
-                    tracing::info!("{message}");
-                }
+                let ControlFlow::Continue(at) = run_lane(peer, address, &mut queue, &node).await else { return };
+                closed_at = at;
             }
-            Ok((_, DialledNode { node: other, is_member, .. })) => {
+            Ok(DialledNode { node: other, is_member, .. }) => {
                 if is_main_lane && logged_at.is_none_or(|at| at.elapsed() > LOG_REPEAT_TIME) {
                     logged_at = Some(Instant::now());
                     tracing::warn!("expected node {to} at {address}, but found {other}");
@@ -120,20 +105,50 @@ async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: 
                 tracing::debug!("{why}");
             }
         }
-        if queue.is_closed() || is_former_member(to, &node) {
-            note_objection(&node, to, false);
-        }
-        if queue.is_closed() {
-            return;
-        }
-        // Stop dialling a node that was replaced or removed.
-        if is_former_member(to, &node) {
-            node.peers.links.write().unwrap_or_else(PoisonError::into_inner).remove(&to);
-            return;
+        // Stop dialling a node that has moved, or was replaced or removed.
+        if queue.is_closed() || is_former_member(to, &node.view()) {
+            break;
         }
         // Writes may be waiting to learn whether the peer has exited.
         sleep(closed_at.map_or(REDIAL_TIME, |at| at.elapsed().clamp(FIRST_REDIAL_TIME, REDIAL_TIME))).await;
     }
+    note_objection(&node, to, false);
+    // A closed queue's link is gone already, and the entry may be a newer one.
+    if !queue.is_closed() {
+        node.peers.links.write().unwrap_or_else(PoisonError::into_inner).remove(&to);
+    }
+}
+
+/// Sends a lane's frames until the connection ends, and breaks if the queue has closed. Otherwise returns the time at
+/// which the peer closed a stable connection of the main lane, if it did.
+async fn run_lane(
+    peer: DialledNode,
+    address: SocketAddr,
+    queue: &mut LaneQueue,
+    node: &Arc<Node>,
+) -> ControlFlow<(), Option<Instant>> {
+    let DialledNode { stream, node: to, capabilities, sequence, .. } = peer;
+    let is_main_lane = queue.lane == Lane::Requests;
+    // The lane is up first: it would drop the gossip that `linked` sends.
+    queue.set_connected(Some(capabilities));
+    if is_main_lane {
+        node.with_cluster(|cluster, now, out| cluster.linked(to, now, out));
+    }
+    let linked_at = Instant::now();
+    let result = queue.pump(stream, sequence, &node.peers.counters).await;
+    queue.set_connected(None);
+    if is_main_lane {
+        node.with_cluster(|cluster, now, out| cluster.lost(to, now, out));
+    }
+    let Err(why) = result else { return ControlFlow::Break(()) };
+    let was_stable = linked_at.elapsed() > REDIAL_TIME;
+    let closed_at = (is_main_lane && was_stable && is_closed(&why)).then(Instant::now);
+    node.peers.note_disconnect("connection to", Some(&node.view().name(to)), &why);
+    let message = format!("lost the link to {} at {address}: {why}", node.view().name(to));
+    if is_main_lane && node.peers.member_warnings.should_log(&message) {
+        tracing::info!("{message}");
+    }
+    ControlFlow::Continue(closed_at)
 }
 
 /// Returns whether the peer closed the connection.
@@ -148,13 +163,13 @@ fn note_objection(node: &Node, by: NodeId, objects: bool) {
 }
 
 /// Returns whether the node was a member and no longer is.
-fn is_former_member(node: NodeId, seen_by: &Node) -> bool {
-    let members = &seen_by.view().members;
-    members.nodes.contains_key(&node) && members.current().all(|(current, _)| *current != node)
+pub(super) fn is_former_member(node: NodeId, view: &View) -> bool {
+    view.members.nodes.contains_key(&node) && view.members.current().all(|(current, _)| *current != node)
 }
 
-/// The node that answered a dial.
+/// The node that answered a dial, and the connection to it.
 pub(super) struct DialledNode {
+    stream: Box<dyn Duplex>,
     pub(super) node: NodeId,
     /// Whether it has created or joined a cluster. If not, it may be about to join another.
     pub(super) is_member: bool,
@@ -164,11 +179,7 @@ pub(super) struct DialledNode {
     pub(super) peer_address: Option<SocketAddr>,
 }
 
-pub(super) async fn dial(
-    address: SocketAddr,
-    node: &Node,
-    lane: Lane,
-) -> Result<(Box<dyn Duplex>, DialledNode), Error> {
+pub(super) async fn dial(address: SocketAddr, node: &Node, lane: Lane) -> Result<DialledNode, Error> {
     let cluster = node.view().members.cluster;
     let handshake = async {
         let stream = TcpStream::connect(address).await?;
@@ -196,26 +207,23 @@ pub(super) async fn dial(
         Ok::<_, std::io::Error>((stream, reply, more))
     };
     let result = timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
-    match result.map_err(|why| Error::Join(address, why))? {
-        (_, Reply::Refused(why), _) => Err(Error::Refused(address, why)),
-        (_, Reply::InUse(_), _) if node.peers.has_dialled_itself.swap(false, Ordering::Relaxed) => {
-            Err(Error::JoinsItself(address.to_string()))
+    let (stream, reply, more) = result.map_err(|why| Error::Join(address, why))?;
+    let Welcome { versions, capabilities, cluster: theirs, node: other } = match reply {
+        Reply::Welcome(welcome) => welcome,
+        Reply::Refused(why) => return Err(Error::Refused(address, why)),
+        Reply::InUse(_) if node.peers.has_dialled_itself.swap(false, Ordering::Relaxed) => {
+            return Err(Error::JoinsItself(address.to_string()));
         }
-        (_, Reply::InUse(why), _) => Err(Error::IdInUse(address, why)),
-        (stream, Reply::Welcome(Welcome { versions, capabilities, cluster: theirs, node: other }), more) => {
-            match incompatibility(versions, theirs, cluster) {
-                Some(why) => Err(Error::Join(address, invalid(format!("the node there is incompatible: {why}")))),
-                None => {
-                    // A node that does not number frames sends no salt.
-                    let (salt, rest) = postcard::take_from_bytes(&more).unwrap_or_default();
-                    let sequence = Sequence::new(salt, capabilities);
-                    let peer_address = postcard::from_bytes(rest).unwrap_or_default();
-                    let is_member = theirs.0.is_some();
-                    Ok((stream, DialledNode { node: other, is_member, capabilities, sequence, peer_address }))
-                }
-            }
-        }
+        Reply::InUse(why) => return Err(Error::IdInUse(address, why)),
+    };
+    if let Some(why) = incompatibility(versions, theirs, cluster) {
+        return Err(Error::Join(address, invalid(format!("the node there is incompatible: {why}"))));
     }
+    // A node that does not number frames sends no salt.
+    let (salt, rest) = postcard::take_from_bytes(&more).unwrap_or_default();
+    let sequence = Sequence::new(salt, capabilities);
+    let peer_address = postcard::from_bytes(rest).unwrap_or_default();
+    Ok(DialledNode { stream, node: other, is_member: theirs.0.is_some(), capabilities, sequence, peer_address })
 }
 
 /// Adds a hint to a failed handshake: a TLS node closes a plain connection without a reply.

@@ -101,8 +101,8 @@ async fn try_seeds(node: &Node) -> Result<(NodeId, SocketAddr), Error> {
         let addresses = resolved.map_err(&mut note).into_iter().flatten();
         for address in addresses.filter(|address| *address != node.peer_address()) {
             match dial(address, node, Lane::Bulk).await {
-                Ok((_, other)) if !other.is_member => note(Error::JoinsOthers(address)),
-                Ok((_, other)) => return check_joinable(node, &other, address).await.map(|()| (other.node, address)),
+                Ok(other) if !other.is_member => note(Error::JoinsOthers(address)),
+                Ok(other) => return check_joinable(node, &other, address).await.map(|()| (other.node, address)),
                 Err(why) => note(why),
             }
         }
@@ -111,12 +111,12 @@ async fn try_seeds(node: &Node) -> Result<(NodeId, SocketAddr), Error> {
 }
 
 async fn check_joinable(node: &Node, other: &DialledNode, address: SocketAddr) -> Result<(), Error> {
-    match node.brought_keys_in_one_slot {
+    match node.membership.join.brought_keys_in_one_slot {
         Some(are_one) if are_one != slots::peer_is_one_slot(other.capabilities) => {
             Err(Error::OtherSlots { address, are_one })
         }
         Some(_) if !node.options.bring_keys => Err(Error::OwnKeys(address)),
-        Some(_) if node.had_slot_buckets || slots::peer_has_buckets(other.capabilities) => {
+        Some(_) if node.membership.join.had_slot_buckets || slots::peer_has_buckets(other.capabilities) => {
             let why = "this node or the cluster has ONESLOT buckets, so their keys would be in different slots: start this node with an empty directory, and copy its keys with `dotted backup` and `dotted restore --replace`";
             Err(Error::Setting("--bring-keys".to_owned(), why.to_owned()))
         }
@@ -141,7 +141,8 @@ pub(crate) async fn find_silent_members(node: Arc<Node>, moved_from: Option<Sock
         let view = node.view();
         let (alive, silent): (Vec<_>, Vec<_>) = view.members.current().partition(|(id, _)| view.alive.contains(id));
         if silent.is_empty() {
-            (moved_from, own) = (None, BTreeSet::new());
+            moved_from = None;
+            own.clear();
         } else if !node.is_yet_to_join() {
             refresh_own_address(&node).await;
             let mut hosts: Vec<Place> = node.options.seeds().cloned().collect();
@@ -152,9 +153,8 @@ pub(crate) async fn find_silent_members(node: Arc<Node>, moved_from: Option<Sock
             let resolved = join_all(hosts.iter().map(resolve)).await.into_iter().flatten().flatten();
             let mut addresses: BTreeSet<SocketAddr> = resolved.chain(moved_from).collect();
             addresses.retain(|it| !own.contains(it) && alive.iter().all(|(_, member)| member.peer_address != *it));
-            own.extend(
-                join_all(addresses.into_iter().map(|address| probe(&node, address))).await.into_iter().flatten(),
-            );
+            let probes = addresses.into_iter().map(|address| probe(&node, address));
+            own.extend(join_all(probes).await.into_iter().flatten());
         }
         sleep(SEARCH_TIME).await;
     }
@@ -163,7 +163,7 @@ pub(crate) async fn find_silent_members(node: Arc<Node>, moved_from: Option<Sock
 /// Links to the member at an address, if it is a silent one. Returns the address if this node is there itself.
 async fn probe(node: &Node, address: SocketAddr) -> Option<SocketAddr> {
     match dial(address, node, Lane::Bulk).await {
-        Ok((_, peer)) if peer.is_member && !node.view().alive.contains(&peer.node) => {
+        Ok(peer) if peer.is_member && !node.view().alive.contains(&peer.node) => {
             node.peers.connect(peer.node, peer.peer_address.unwrap_or(address), node.now_ms());
         }
         Err(Error::JoinsItself(_)) => return Some(address),

@@ -10,9 +10,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use replica::{Message, NodeId, Objection};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, SemaphorePermit};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_io_timeout::TimeoutReader;
 
@@ -32,6 +33,7 @@ use crate::peer::transit::TransitDelay;
 use crate::peer::{
     CreditGuard, HANDSHAKE_TIMEOUT, LOG_REPEAT_TIME, MAX_NON_MEMBERS, REDIAL_TIME, SILENCE_TIMEOUT, configure_socket,
 };
+use crate::runtime::dial::is_former_member;
 
 /// The minimum interval, in milliseconds, between liveness updates for a peer.
 const NOTE_ALIVE_MS: u64 = 100;
@@ -62,31 +64,33 @@ pub(crate) async fn accept(listener: TcpListener, node: Arc<Node>) {
                 }
                 let cancel = Rc::new(Notify::new());
                 pending.push_back(Rc::downgrade(&cancel));
-                let node = Arc::clone(&node);
-                tokio::task::spawn_local(async move {
-                    let result = tokio::select! {
-                        result = timeout(HANDSHAKE_TIMEOUT, handshake(stream, &node)) => result.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())),
-                        () = cancel.notified() => Err(std::io::Error::new(ErrorKind::TimedOut, "too many handshakes are pending")),
-                    };
-                    drop(cancel);
-                    match result {
-                        Ok(Some((stream, hello, sequence))) => serve_peer(stream, hello, sequence, &node).await,
-                        Ok(None) => {}
-                        Err(why) => {
-                            node.peers.counters.count_refused();
-                            // Refused nodes retry. Digits are stripped because an expired certificate's error differs
-                            // each time.
-                            let reason = why.to_string().replace(|letter: char| letter.is_ascii_digit(), "");
-                            if node.peers.non_member_warnings.should_log(&format!("{} {reason}", from.ip())) {
-                                tracing::warn!("a connection from {from} at the peer port was refused: {why}");
-                            }
-                        }
-                    }
-                });
+                tokio::task::spawn_local(serve(stream, from, cancel, Arc::clone(&node)));
             }
             Err(why) => {
                 tracing::warn!("a peer connection could not be accepted: {why}");
                 sleep(REDIAL_TIME).await;
+            }
+        }
+    }
+}
+
+/// Serves a connection until it closes. `cancel` ends its handshake.
+async fn serve(stream: TcpStream, from: SocketAddr, cancel: Rc<Notify>, node: Arc<Node>) {
+    let handshake = timeout(HANDSHAKE_TIMEOUT, handshake(stream, &node));
+    let result = tokio::select! {
+        result = handshake => result.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())),
+        () = cancel.notified() => Err(std::io::Error::new(ErrorKind::TimedOut, "too many handshakes are pending")),
+    };
+    drop(cancel);
+    match result {
+        Ok(Some(peer)) => serve_peer(peer, &node).await,
+        Ok(None) => {}
+        Err(why) => {
+            node.peers.counters.refused.add(1);
+            // Refused nodes retry. Digits are stripped because an expired certificate's error differs each time.
+            let reason = why.to_string().replace(|letter: char| letter.is_ascii_digit(), "");
+            if node.peers.non_member_warnings.should_log(&format!("{} {reason}", from.ip())) {
+                tracing::warn!("a connection from {from} at the peer port was refused: {why}");
             }
         }
     }
@@ -122,37 +126,27 @@ async fn handshake(stream: TcpStream, node: &Node) -> std::io::Result<Option<Acc
     if is_itself && node.peer_address() == hello.peer_address {
         node.peers.has_dialled_itself.store(true, Ordering::Relaxed);
     }
-    let in_use = id_refusal(node, &hello).or_else(|| removed_refusal(node, &hello)).filter(|_| refused.is_none());
-    let refused = match refused {
-        None if in_use.is_none() => unreachable_refusal(node, &hello).await,
-        refused => refused,
-    };
-    let why = refused.clone().or_else(|| in_use.clone());
-    let reply = match (refused, in_use) {
-        (Some(why), _) => Reply::Refused(why),
-        (None, Some(why)) => Reply::InUse(why),
-        (None, None) => Reply::Welcome(Welcome {
-            versions: Versions::OURS,
-            capabilities: node.slots.capabilities(),
-            cluster,
-            node: node.id,
-        }),
+    let reply = if let Some(why) = refused {
+        Reply::Refused(why)
+    } else if let Some(why) = id_refusal(node, &hello).or_else(|| removed_refusal(node, &hello)) {
+        Reply::InUse(why)
+    } else if let Some(why) = unreachable_refusal(node, &hello).await {
+        Reply::Refused(why)
+    } else {
+        let capabilities = node.slots.capabilities();
+        Reply::Welcome(Welcome { versions: Versions::OURS, capabilities, cluster, node: node.id })
     };
     let salt = uuid::Uuid::new_v4().as_u64_pair().1;
     // A joining node checks that it can reach this address.
-    stream.write_all(&encode(&(reply, salt, Some(node.peer_address())))).await?;
+    stream.write_all(&encode(&(&reply, salt, Some(node.peer_address())))).await?;
     stream.flush().await?;
-    match why {
-        Some(why) => {
-            // The connection closes whether or not the refusal arrives.
-            let _ = stream.shutdown().await;
-            Err(invalid(format!("node {} at {}: {why}", hello.node, hello.peer_address)))
-        }
-        None => {
-            let sequence = Sequence::new(salt, hello.capabilities);
-            Ok(Some((stream, hello, sequence)))
-        }
+    if let Reply::Refused(why) | Reply::InUse(why) = reply {
+        // The connection closes whether or not the refusal arrives.
+        let _ = stream.shutdown().await;
+        return Err(invalid(format!("node {} at {}: {why}", hello.node, hello.peer_address)));
     }
+    let sequence = Sequence::new(salt, hello.capabilities);
+    Ok(Some((stream, hello, sequence)))
 }
 
 /// Probes an address, and returns the reason if it accepts no connection.
@@ -181,66 +175,49 @@ async fn read_hello(stream: &mut Box<dyn Duplex>) -> std::io::Result<Hello> {
     let mut head = [0; MAGIC.len() + 1];
     stream.read_exact(&mut head).await?;
     match head.split_last() {
-        Some((form, magic)) if magic == MAGIC && *form == FORMAT => Ok(read_handshake(stream).await?.0),
-        Some((form, magic)) if magic == MAGIC => Err(invalid(format!(
-            "it uses handshake format {form}, this node format {FORMAT}: their releases are incompatible"
+        Some((version, magic)) if magic == MAGIC && *version == FORMAT => Ok(read_handshake(stream).await?.0),
+        Some((version, magic)) if magic == MAGIC => Err(invalid(format!(
+            "it uses handshake format {version}, this node format {FORMAT}: their releases are incompatible"
         ))),
         _ => Err(invalid("it does not speak the peer protocol")),
     }
 }
 
-async fn serve_peer(stream: Box<dyn Duplex>, hello: Hello, sequence: Sequence, node: &Arc<Node>) {
+async fn serve_peer(peer: AcceptedPeer, node: &Arc<Node>) {
+    let from = peer.1.node;
     let connection = node.peers.next_id();
-    if let Err(why) = receive_frames(stream, node, &hello, (connection, sequence)).await {
+    if let Err(why) = receive_frames(peer, connection, node).await {
         let view = node.view();
-        let member = view.members.nodes.contains_key(&hello.node).then(|| view.name(hello.node));
+        let member = view.members.nodes.contains_key(&from).then(|| view.name(from));
         node.peers.note_disconnect("connection from", member.as_deref(), &why);
     }
     // A connection that carried no frames was only a handshake.
-    if node.peers.with_callers(|callers| callers.ended(hello.node, connection)) {
-        node.with_cluster(|cluster, now, out| cluster.lost(hello.node, now, out));
+    if node.peers.with_callers(|callers| callers.ended(from, connection)) {
+        node.with_cluster(|cluster, now, out| cluster.lost(from, now, out));
     }
 }
 
-async fn receive_frames(
-    stream: Box<dyn Duplex>,
-    node: &Arc<Node>,
-    hello: &Hello,
-    (connection, mut sequence): (u64, Sequence),
-) -> std::io::Result<()> {
+async fn receive_frames(peer: AcceptedPeer, connection: u64, node: &Arc<Node>) -> std::io::Result<()> {
+    let (stream, hello, mut sequence) = peer;
     let from = hello.node;
     let credit = Credit::new(hello.lane);
     let (stream, writer) = tokio::io::split(stream);
     let reporter = Arc::clone(&credit);
     let has_heartbeats = sequence.has_heartbeats();
-    // It ends with the connection.
-    let _reporter =
-        AbortOnDrop(tokio::task::spawn_local(async move { reporter.send_reports(writer, has_heartbeats).await }));
+    // Dropping the set ends the task with the connection.
+    let mut tasks = JoinSet::new();
+    tasks.spawn_local(async move { reporter.send_reports(writer, has_heartbeats).await });
     let mut stream = BufReader::with_capacity(64 * 1024, Box::pin(TimeoutReader::new(stream)));
     stream.get_mut().as_mut().set_timeout_pinned(has_heartbeats.then_some(SILENCE_TIMEOUT));
     let is_member = || node.view().members.nodes.contains_key(&from);
-    let mut permit = match is_member() {
-        true => None,
-        false => Some(node.peers.non_member_permits.try_acquire().map_err(|_| {
-            let limit = file_limit::for_others(MAX_NON_MEMBERS);
-            refusal_error(format!("{limit} connections from non-members are already open"))
-        })?),
-    };
+    let mut permit = (!is_member()).then(|| non_member_permit(node)).transpose()?;
     let deadline = Instant::now() + NON_MEMBER_TIMEOUT;
     let mut noted_at_ms = 0;
     let mut has_warned = false;
     loop {
-        let (frame, bytes) = if permit.is_none() {
-            read(&mut stream, &mut sequence, || MAX_FRAME_BYTES).await?
-        } else {
-            // It may have become a member by the time a frame arrives.
-            let limit_bytes = || if is_member() { MAX_FRAME_BYTES } else { NON_MEMBER_FRAME_BYTES };
-            let mut reading = std::pin::pin!(read(&mut stream, &mut sequence, limit_bytes));
-            match timeout_at(deadline, &mut reading).await {
-                Ok(read) => read?,
-                Err(_) if is_member() => reading.await?,
-                Err(_) => return Err(refusal_error("it completed the handshake but did not become a member")),
-            }
+        let (frame, bytes) = match permit {
+            None => read(&mut stream, &mut sequence, || MAX_FRAME_BYTES).await?,
+            Some(_) => read_from_non_member(&mut stream, &mut sequence, deadline, is_member).await?,
         };
         let is_quiet = matches!(frame, Received::Other(PeerFrame::Quiet));
         if credit.set_quiet(is_quiet) {
@@ -251,15 +228,11 @@ async fn receive_frames(
         let is_noted = !is_split && now_ms >= noted_at_ms + NOTE_ALIVE_MS;
         if is_noted {
             noted_at_ms = now_ms;
-            note_alive(node, hello, connection, now_ms)?;
-            // A node that was removed during a netsplit does not know it. It learns when it redials.
-            if let Some(why) = removed_refusal(node, hello) {
-                return Err(invalid(why));
-            }
+            note_alive(node, &hello, connection, now_ms)?;
         }
         permit = permit.filter(|_| !is_member());
         if permit.is_some() && !matches!(frame, Received::Other(PeerFrame::Gossip(_))) {
-            node.peers.counters.count_non_member_frame();
+            node.peers.counters.non_member_frames.add(1);
             if !std::mem::replace(&mut has_warned, true) {
                 let address = hello.peer_address;
                 tracing::warn!("node {from} at {address} is not a member of the cluster (yet): dropping its requests");
@@ -271,23 +244,9 @@ async fn receive_frames(
             continue;
         }
         match frame {
-            Received::Other(PeerFrame::Faults(ticket, faults)) => {
-                if node.options.faults {
-                    apply_faults(node, faults);
-                    node.peers.send_ignoring_faults(from, &PeerFrame::FaultsSet(ticket));
-                }
-                continue;
-            }
-            Received::Other(PeerFrame::FaultsSet(ticket)) => {
-                node.peers.with_fault_acks(|set| {
-                    set.entry(ticket).and_modify(|set| *set += 1);
-                });
-                continue;
-            }
             Received::Messages(messages) => {
-                let credit_guard = credit
-                    .acquire(charge(bytes, messages.len()))
-                    .ok_or_else(|| invalid("it exceeded its flow-control credit"))?;
+                let credit_guard = credit.acquire(charge(bytes, messages.len()));
+                let credit_guard = credit_guard.ok_or_else(|| invalid("it exceeded its flow-control credit"))?;
                 let mut delay = sequence.transit().map(|transit| transit.delay()).unwrap_or_default();
                 // Large frames are slow on a slow link, and the sender does not give up on a node for that.
                 delay.may_have_timed_out &= hello.lane == Lane::Requests;
@@ -295,18 +254,13 @@ async fn receive_frames(
                     deliver(node, from, messages, credit_guard, delay);
                 }
             }
-            _ if is_split => continue,
-            Received::Other(PeerFrame::Gossip(gossip)) if !gossip.is_sound() => {
-                return Err(invalid("its gossip names an impossible incarnation"));
+            // These pass through a netsplit, so they do not count as contact.
+            Received::Other(frame @ (PeerFrame::Faults(..) | PeerFrame::FaultsSet(_))) => {
+                handle_frame(node, from, frame)?;
+                continue;
             }
-            Received::Other(PeerFrame::Gossip(gossip)) => {
-                node.with_cluster(|cluster, now, out| cluster.receive(from, gossip, now, out))
-            }
-            Received::Other(PeerFrame::Publish(topic, channel, payload)) => {
-                node.pubsub.publish(topic, &channel, &payload);
-            }
-            Received::Other(PeerFrame::Room(news)) => node.handle_room_update(from, news),
-            Received::Other(PeerFrame::Core(_) | PeerFrame::Turn | PeerFrame::Compressed | PeerFrame::Quiet) => {}
+            Received::Other(_) if is_split => {}
+            Received::Other(frame) => handle_frame(node, from, frame)?,
         }
         if is_noted {
             node.with_cluster(|cluster, now, out| cluster.heard(from, now, out));
@@ -314,64 +268,93 @@ async fn receive_frames(
     }
 }
 
+fn non_member_permit(node: &Node) -> std::io::Result<SemaphorePermit<'_>> {
+    node.peers.non_member_permits.try_acquire().map_err(|_| {
+        let limit = file_limit::for_others(MAX_NON_MEMBERS);
+        refusal_error(format!("{limit} connections from non-members are already open"))
+    })
+}
+
+/// Reads a frame from a node that must become a member by `deadline`. It may be one by the time the frame arrives.
+async fn read_from_non_member(
+    stream: &mut (impl AsyncRead + Unpin),
+    sequence: &mut Sequence,
+    deadline: Instant,
+    is_member: impl Fn() -> bool,
+) -> std::io::Result<(Received, usize)> {
+    let limit_bytes = || if is_member() { MAX_FRAME_BYTES } else { NON_MEMBER_FRAME_BYTES };
+    let mut reading = std::pin::pin!(read(stream, sequence, limit_bytes));
+    match timeout_at(deadline, &mut reading).await {
+        Ok(read) => read,
+        Err(_) if is_member() => reading.await,
+        Err(_) => Err(refusal_error("it completed the handshake but did not become a member")),
+    }
+}
+
+/// Handles a frame that has no messages for workers.
+fn handle_frame(node: &Arc<Node>, from: NodeId, frame: PeerFrame) -> std::io::Result<()> {
+    match frame {
+        PeerFrame::Faults(ticket, faults) if node.options.faults => {
+            apply_faults(node, faults);
+            node.peers.send_ignoring_faults(from, &PeerFrame::FaultsSet(ticket));
+        }
+        PeerFrame::FaultsSet(ticket) => node.peers.with_fault_acks(|acks| {
+            acks.entry(ticket).and_modify(|count| *count += 1);
+        }),
+        PeerFrame::Gossip(gossip) if !gossip.is_sound() => {
+            return Err(invalid("its gossip names an impossible incarnation"));
+        }
+        PeerFrame::Gossip(gossip) => node.with_cluster(|cluster, now, out| cluster.receive(from, gossip, now, out)),
+        PeerFrame::Publish(topic, channel, payload) => {
+            node.pubsub.publish(topic, &channel, &payload);
+        }
+        PeerFrame::Room(update) => node.handle_room_update(from, update),
+        PeerFrame::Faults(..) | PeerFrame::Core(_) | PeerFrame::Turn | PeerFrame::Compressed | PeerFrame::Quiet => {}
+    }
+    Ok(())
+}
+
 /// The error for closing a connection after the handshake, without any protocol violation.
 fn refusal_error(why: impl Into<String>) -> std::io::Error {
     std::io::Error::new(std::io::ErrorKind::PermissionDenied, why.into())
 }
 
-/// A task that ends when this is dropped.
-struct AbortOnDrop(tokio::task::JoinHandle<()>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
-/// Records that a node is sending, unless another process has its id by now.
+/// Records that a node is sending, unless another process has its id by now. Fails also if it was removed.
 fn note_alive(node: &Node, hello: &Hello, connection: u64, now_ms: u64) -> std::io::Result<()> {
     let objection = node.peers.with_callers(|callers| match hello.lane {
         Lane::Requests => callers.hear(hello.node, hello.peer_address, connection, now_ms).err(),
         Lane::Bulk => callers.objection(hello.node, hello.peer_address, now_ms),
     });
-    match objection {
-        Some(why) => Err(invalid(describe_objection(why, hello))),
-        None => {
-            node.peers.update_address(hello.node, hello.peer_address);
-            Ok(())
-        }
+    if let Some(why) = objection {
+        return Err(invalid(describe_objection(why, hello)));
     }
+    node.peers.update_address(hello.node, hello.peer_address);
+    // A node that was removed during a netsplit does not know it. It learns when it redials.
+    removed_refusal(node, hello).map_or(Ok(()), |why| Err(invalid(why)))
 }
 
 /// Returns a refusal if either node advertises a wildcard address, at which a third node could not find it.
 fn wildcard_refusal(ours: SocketAddr, theirs: SocketAddr) -> Option<String> {
-    if ours.ip().is_unspecified() {
-        return Some(format!(
-            "this node advertises the wildcard address {ours}: start it with --advertise HOST, naming a host that other nodes can reach"
-        ));
-    }
-    theirs.ip().is_unspecified().then(|| {
-        format!("it advertises the wildcard address {theirs}: start it with --advertise HOST, naming a host that other nodes can reach")
-    })
+    let (who, address) = [("this node", ours), ("it", theirs)].into_iter().find(|(_, it)| it.ip().is_unspecified())?;
+    Some(format!(
+        "{who} advertises the wildcard address {address}: start it with --advertise HOST, naming a host that other nodes can reach"
+    ))
 }
 
 /// Returns a refusal if the node's id is in use.
 fn id_refusal(node: &Node, hello: &Hello) -> Option<String> {
     let now_ms = node.now_ms();
-    node.peers
-        .with_callers(|callers| callers.objection(hello.node, hello.peer_address, now_ms))
-        .map(|objection| describe_objection(objection, hello))
+    let objection = node.peers.with_callers(|callers| callers.objection(hello.node, hello.peer_address, now_ms))?;
+    Some(describe_objection(objection, hello))
 }
 
 /// Returns a refusal if the node was removed or replaced: no other node would receive its writes.
 fn removed_refusal(node: &Node, hello: &Hello) -> Option<String> {
-    let members = &node.view().members;
-    let was_member =
-        members.nodes.contains_key(&hello.node) && members.current().all(|(current, _)| *current != hello.node);
-    was_member.then(|| {
-        let successor = members.nodes.iter().find(|(_, member)| member.replaces.contains(&hello.node));
+    let view = node.view();
+    is_former_member(hello.node, &view).then(|| {
+        let successor = view.members.nodes.iter().find(|(_, member)| member.replaces.contains(&hello.node));
         let cause = match successor {
-            Some((successor, _)) => format!("{} replaced it", node.view().name(*successor)),
+            Some((successor, _)) => format!("{} replaced it", view.name(*successor)),
             None => "it was removed from the cluster".to_owned(),
         };
         format!(
@@ -398,10 +381,8 @@ fn deliver(node: &Node, from: NodeId, messages: Vec<Message>, credit_guard: Cred
     let credit_guard = Arc::new(credit_guard);
     let arrived_at = std::time::Instant::now();
     let send = |worker: usize, messages: Vec<Message>| {
-        node.send_to_worker(
-            worker,
-            ToWorker::Peer(FromPeer { from, messages, credit_guard: Arc::clone(&credit_guard), arrived_at, delay }),
-        );
+        let frame = FromPeer { from, messages, credit_guard: Arc::clone(&credit_guard), arrived_at, delay };
+        node.send_to_worker(worker, ToWorker::Peer(frame));
     };
     if node.workers() == 1 {
         return send(0, messages);

@@ -25,12 +25,13 @@ const INITIAL_REPLY_BYTES: usize = MAX_UNSENT_BYTES / 64;
 pub struct SlotId(u64);
 
 /// The pending replies of one connection.
+#[derive(Default)]
 pub struct Outbox {
     pub(super) ready_replies: RefCell<Vec<u8>>,
     /// The bytes of replies that wait for an earlier one.
     pub(super) out_of_order_bytes: Cell<usize>,
-    /// The recent reply size, used as the estimate for commands in flight.
-    reply_size_estimate: Cell<usize>,
+    /// The recent reply size, used as the estimate for commands in flight. `None` before the first reply.
+    recent_reply_bytes: Cell<Option<usize>>,
     slots: RefCell<VecDeque<Option<Vec<u8>>>>,
     first_slot: Cell<u64>,
     /// Whether anything has happened since the last `take`, and the task that waits for it.
@@ -47,25 +48,6 @@ pub struct Outbox {
     read_key_bits: [Cell<u64>; 16],
     /// When the last command ended. The next of a pipeline starts then, which saves a reading of the clock.
     pub(super) ended_at: Cell<Option<Instant>>,
-}
-
-impl Default for Outbox {
-    fn default() -> Self {
-        Self {
-            ready_replies: RefCell::default(),
-            out_of_order_bytes: Cell::default(),
-            reply_size_estimate: Cell::new(INITIAL_REPLY_BYTES),
-            slots: RefCell::default(),
-            first_slot: Cell::default(),
-            has_event: Cell::default(),
-            waker: Cell::default(),
-            blocked_task: RefCell::default(),
-            runs_alone: Cell::default(),
-            has_unrouted: Cell::default(),
-            read_key_bits: Default::default(),
-            ended_at: Cell::default(),
-        }
-    }
 }
 
 impl Outbox {
@@ -95,6 +77,7 @@ impl Outbox {
 
     pub(super) fn open_slot(&self) -> SlotId {
         let mut slots = self.slots.borrow_mut();
+        debug_assert!(slots.len() < MAX_PIPELINE, "a command starts only if there is room");
         slots.push_back(None);
         SlotId(self.first_slot.get() + slots.len() as u64 - 1)
     }
@@ -108,6 +91,7 @@ impl Outbox {
     pub(super) fn fill_with(&self, slot: SlotId, append: impl FnOnce(&mut Vec<u8>)) {
         let mut slots = self.slots.borrow_mut();
         let index = (slot.0 - self.first_slot.get()) as usize;
+        debug_assert!(matches!(slots.get(index), Some(None)), "each open slot is filled once");
         let mut ready = self.ready_replies.borrow_mut();
         if index > 0 {
             let mut bytes = Vec::with_capacity(32);
@@ -122,19 +106,21 @@ impl Outbox {
         self.update_estimate(ready.len() - before);
         slots.pop_front();
         self.first_slot.set(self.first_slot.get() + 1);
-        while let Some(Some(_)) = slots.front() {
-            if let Some(Some(bytes)) = slots.pop_front() {
-                self.out_of_order_bytes.set(self.out_of_order_bytes.get() - bytes.len());
-                ready.extend_from_slice(&bytes);
-            }
+        while let Some(Some(bytes)) = slots.pop_front_if(|slot| slot.is_some()) {
+            self.out_of_order_bytes.set(self.out_of_order_bytes.get() - bytes.len());
+            ready.extend_from_slice(&bytes);
             self.first_slot.set(self.first_slot.get() + 1);
         }
         self.wake();
     }
 
+    fn reply_size_estimate(&self) -> usize {
+        self.recent_reply_bytes.get().unwrap_or(INITIAL_REPLY_BYTES)
+    }
+
     /// Updates the size estimate: it rises at once and decays gradually.
     fn update_estimate(&self, bytes: usize) {
-        self.reply_size_estimate.set(bytes.max(self.reply_size_estimate.get() / 2));
+        self.recent_reply_bytes.set(Some(bytes.max(self.reply_size_estimate() / 2)));
     }
 
     /// Runs a blocking command, which holds up the following ones. It may produce no reply.
@@ -167,7 +153,7 @@ impl Outbox {
     /// Returns whether another command may start.
     pub(super) fn has_room(&self) -> bool {
         let in_flight = self.in_flight();
-        let expected_bytes = in_flight * self.reply_size_estimate.get();
+        let expected_bytes = in_flight * self.reply_size_estimate();
         !self.is_blocked()
             && (in_flight == 0 || (!self.runs_alone.get() && expected_bytes < MAX_UNSENT_BYTES))
             && in_flight < MAX_PIPELINE
@@ -210,11 +196,11 @@ mod tests {
     use super::*;
 
     /// Begins as many commands as there is room for.
-    fn open_all_slots(outbox: &Outbox) -> Vec<super::SlotId> {
+    fn open_all_slots(outbox: &Outbox) -> Vec<SlotId> {
         std::iter::from_fn(|| outbox.has_room().then(|| outbox.open_slot())).collect()
     }
 
-    fn fill(outbox: &Outbox, slot: super::SlotId, bytes: usize) {
+    fn fill(outbox: &Outbox, slot: SlotId, bytes: usize) {
         outbox.fill(slot, Protocol::Resp2, &[Reply::bulk("x".repeat(bytes))]);
     }
 
@@ -225,7 +211,7 @@ mod tests {
         assert_eq!(first.len(), MAX_UNSENT_BYTES / INITIAL_REPLY_BYTES);
         first.into_iter().for_each(|slot| fill(&outbox, slot, 1));
         let many = open_all_slots(&outbox);
-        assert_eq!(many.len(), super::MAX_PIPELINE, "short replies are expected");
+        assert_eq!(many.len(), MAX_PIPELINE, "short replies are expected");
         many.into_iter().for_each(|slot| fill(&outbox, slot, MAX_UNSENT_BYTES / 2_000));
         outbox.take();
         let slot = outbox.open_slot();

@@ -53,7 +53,8 @@ impl Throttle {
         self.no_reply_s = if all == 0 { self.no_reply_s.saturating_add(1) } else { 0 };
         self.no_transfer_s = if copied { 0 } else { self.no_transfer_s.saturating_add(1) };
         if self.no_transfer_s >= RESET_AFTER_S {
-            (self.bytes_per_s, self.was_slow) = (INITIAL_BYTES_PER_S, false);
+            self.bytes_per_s = INITIAL_BYTES_PER_S;
+            self.was_slow = false;
         }
         let is_slow = slow * 100 > all && (all >= MIN_SAMPLES || slow * 2 > all);
         let may_be_stalled = all == 0 && self.no_reply_s < IDLE_AFTER_S;
@@ -84,20 +85,24 @@ mod tests {
     const MAX: u64 = 64 * 1024 * 1024;
     const LIMIT: Duration = Duration::from_millis(10);
 
-    fn note(latencies: &Latencies, count: u64, millis: u64) {
-        (0..count).for_each(|_| latencies.note(Family::of("string"), Duration::from_millis(millis)));
+    /// Returns a new throttle as a function that runs one second and returns the rate. It takes that second's commands
+    /// as (count, latency in ms), and whether anything was transferred.
+    fn new_throttle() -> impl FnMut(&[(u64, u64)], bool) -> u64 {
+        let latencies = Latencies::default();
+        let mut throttle = Throttle::new(&latencies);
+        move |commands, copied| {
+            for &(count, millis) in commands {
+                (0..count).for_each(|_| latencies.note(Family::of("string"), Duration::from_millis(millis)));
+            }
+            throttle.adjust(&latencies, copied, LIMIT, MAX);
+            throttle.bytes_per_s()
+        }
     }
 
     #[test]
     fn rate_doubles_from_slow_start_halves_while_p99_is_high_and_then_recovers() {
-        let latencies = Latencies::default();
-        let mut throttle = Throttle::new(&latencies);
-        let mut second = |fast: u64, slow: u64| {
-            note(&latencies, fast, 1);
-            note(&latencies, slow, 30);
-            throttle.adjust(&latencies, true, LIMIT, MAX);
-            throttle.bytes_per_s()
-        };
+        let mut throttle = new_throttle();
+        let mut second = |fast: u64, slow: u64| throttle(&[(fast, 1), (slow, 30)], true);
         assert_eq!([second(0, 0), second(1_000, 0)], [INITIAL_BYTES_PER_S * 2, INITIAL_BYTES_PER_S * 4]);
         assert_eq!([second(990, 10), second(990, 10)], [MAX / 2, MAX], "just a hundredth");
         assert_eq!([second(989, 11), second(0, 500)], [MAX / 2, MAX / 4]);
@@ -107,24 +112,15 @@ mod tests {
 
     #[test]
     fn slow_minority_of_a_small_sample_does_not_lower_the_rate() {
-        let latencies = Latencies::default();
-        let mut throttle = Throttle::new(&latencies);
-        note(&latencies, 50, 1);
-        note(&latencies, 49, 100);
-        throttle.adjust(&latencies, true, LIMIT, MAX);
-        assert_eq!(throttle.bytes_per_s(), INITIAL_BYTES_PER_S * 2);
+        let mut throttle = new_throttle();
+        assert_eq!(throttle(&[(50, 1), (49, 100)], true), INITIAL_BYTES_PER_S * 2);
     }
 
     /// A second in which a transfer lets few commands through, or none, must not count as a quiet one.
     #[test]
     fn stalled_node_with_few_or_no_replies_keeps_a_lower_rate_until_idle() {
-        let latencies = Latencies::default();
-        let mut throttle = Throttle::new(&latencies);
-        let mut second = |slow: u64| {
-            note(&latencies, slow, 800);
-            throttle.adjust(&latencies, true, LIMIT, MAX);
-            throttle.bytes_per_s()
-        };
+        let mut throttle = new_throttle();
+        let mut second = |slow: u64| throttle(&[(slow, 800)], true);
         assert_eq!(second(5), INITIAL_BYTES_PER_S / 2);
         for _ in 1..IDLE_AFTER_S {
             assert_eq!(second(0), INITIAL_BYTES_PER_S / 2);
@@ -135,12 +131,8 @@ mod tests {
     /// The rate must not grow while nothing is transferred, or the next layout would stall clients.
     #[test]
     fn rate_resets_to_slow_start_after_ten_seconds_without_a_transfer() {
-        let latencies = Latencies::default();
-        let mut throttle = Throttle::new(&latencies);
-        let mut second = |copied| {
-            throttle.adjust(&latencies, copied, LIMIT, MAX);
-            throttle.bytes_per_s()
-        };
+        let mut throttle = new_throttle();
+        let mut second = |copied| throttle(&[], copied);
         assert_eq!([second(true), second(true)], [INITIAL_BYTES_PER_S * 2, INITIAL_BYTES_PER_S * 4]);
         assert_eq!(second(false), INITIAL_BYTES_PER_S * 4, "a slow range may take a second");
         assert_eq!((0..RESET_AFTER_S).map(|_| second(false)).last(), Some(INITIAL_BYTES_PER_S));

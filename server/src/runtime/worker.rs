@@ -169,9 +169,8 @@ impl Worker {
         let share = (0..PARTITIONS).filter_map(PartitionId::new).filter(|p| worker_of(*p, node.workers()) == index);
         let actor = Actor { node: node.id, incarnation: node.incarnation() };
         let core = Core::new(actor, settings(&node), share, &disk);
-        let core = core
-            .map(|core| core.with_procedures(Arc::new(Commands::of(&node))).with_read_budget(node.read_budget.clone()));
         let core = core.map_err(|why| Error::DamagedData { path: node.options.data.clone(), why: why.to_string() })?;
+        let core = core.with_procedures(Arc::new(Commands::of(&node))).with_read_budget(node.read_budget.clone());
         shards.set(index, Shard { core, disk });
         let throttle = Throttle::new(&node.latencies);
         let shared = Arc::clone(&node);
@@ -262,12 +261,12 @@ impl Worker {
                 Action::Answer(id, answer) => self.answer(id, answer),
                 Action::Merged(report) => self.node.publish_merge(&report),
                 Action::Filled(partition, placement) => {
-                    self.node.partition_changes.note_bootstrapped(partition, placement)
+                    self.node.membership.partition_changes.note_bootstrapped(partition, placement)
                 }
-                Action::Dropped(partition) => self.node.partition_changes.note_dropped(partition),
+                Action::Dropped(partition) => self.node.membership.partition_changes.note_dropped(partition),
                 Action::Amnesia(source) => {
                     if let Some(peer) = source {
-                        self.node.peers.counters.count_rejected_claim();
+                        self.node.peers.counters.rejected_claims.add(1);
                         tracing::warn!(
                             "ignoring events from {} that this incarnation has not written: this data directory is an old copy or a duplicate, or the events are false",
                             self.node.view().name(peer)
@@ -280,7 +279,7 @@ impl Worker {
                     self.node.peers.warn_of_clock_skew(&self.node.view().name(peer), ahead_ms);
                 }
                 Action::Alarm(alarm) => {
-                    self.node.peers.counters.count_alarm();
+                    self.node.peers.counters.alarms.add(1);
                     tracing::error!("{alarm}");
                 }
             }
@@ -353,7 +352,7 @@ impl Worker {
             _ if self.node.slots.refuses(request) => Failure::NotAnOwner,
             _ if !matches!(operation, Operation::Write(_)) => return false,
             _ if delay.may_have_timed_out => {
-                self.node.peers.counters.count_dropped_late();
+                self.node.peers.counters.dropped_late.add(1);
                 let silent = vec![self.node.id];
                 Failure::NoQuorum { needed: 1, answered: Vec::new(), silent, may_take_effect: false }
             }
@@ -379,25 +378,20 @@ impl Worker {
             } else {
                 // An earlier request may have taken long.
                 at = Instant::now();
-                self.handle_request(from, message, at, (arrived_at, delay));
+                self.handle_request(from, message, at, arrived_at, delay);
             }
         }
         // Also for deferred requests: the replies that free memory here use the same credit.
         self.credit_guards.push(credit_guard);
     }
 
-    fn handle_request(
-        &mut self,
-        from: NodeId,
-        message: Message,
-        at: Instant,
-        (arrived_at, delay): (Instant, TransitDelay),
-    ) {
+    /// Handles a peer's request, which has been on this node `since` then.
+    fn handle_request(&mut self, from: NodeId, message: Message, at: Instant, since: Instant, delay: TransitDelay) {
         // The caller may have given up by now.
-        match message.after((at.saturating_duration_since(arrived_at) + delay.time).as_millis() as u64) {
+        match message.after((at.saturating_duration_since(since) + delay.time).as_millis() as u64) {
             Some(message) if self.refuse_forwarded(from, &message, delay) => {}
             Some(message) => self.handle_at(self.now_at(at), Event::Peer(from, message), None),
-            None => self.node.peers.counters.count_dropped_late(),
+            None => self.node.peers.counters.dropped_late.add(1),
         }
     }
 
@@ -413,7 +407,7 @@ impl Worker {
             match next {
                 Deferred::Local(request, waiter, client) => self.start(request, waiter, client),
                 Deferred::Forwarded(from, message, arrived_at, delay) => {
-                    self.handle_request(from, *message, Instant::now(), (arrived_at, delay));
+                    self.handle_request(from, *message, Instant::now(), arrived_at, delay);
                 }
             }
         }
@@ -450,15 +444,14 @@ impl Worker {
 
     fn route(&mut self, id: RequestId, request: Request, client: Option<u64>) {
         let owner = self.executor(&request);
-        if owner == self.index
-            && matches!(request.operation, Operation::Write(_))
+        if owner != self.index {
+            return self.node.send_to_worker(owner, ToWorker::Ask { request, worker: self.index, id, client });
+        }
+        if matches!(request.operation, Operation::Write(_))
             && let Some(backlog_bytes) = self.excess_backlog()
             && CrossSlot::of(&request.operation).is_none_or(|across| across.may_write)
         {
             return self.answer(id, Answer::Failed(Failure::Busy { backlog_bytes }));
-        }
-        if owner != self.index {
-            return self.node.send_to_worker(owner, ToWorker::Ask { request, worker: self.index, id, client });
         }
         self.submit(id, request, client, Instant::now());
     }
@@ -513,6 +506,7 @@ impl WorkerRef {
         let worker = &mut *self.0.borrow_mut();
         worker.next_id += 1;
         let id = RequestId(worker.next_id);
+        debug_assert!(matches!(worker.inline_request, (RequestId(0), None)), "inline requests do not overlap");
         worker.inline_request.0 = id;
         worker.submit(id, request, Some(client), at);
         worker.inline_request.0 = RequestId(0);
@@ -582,6 +576,7 @@ impl WorkerRef {
         self.settle();
         {
             let worker = &mut *self.0.borrow_mut();
+            // Send before storing, so that a killed node's disk holds no write that the other owners lack.
             worker.send_turn();
             let mut shard = worker.shards.lock(worker.index);
             if let Some(piece) = shard.disk.next_piece() {

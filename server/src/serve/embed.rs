@@ -170,13 +170,10 @@ impl Node {
         if self.slots.bucket_of(&request.key).is_some() {
             request.partition = self.slots.partition_of(&request.key);
         }
-        let call = match &mut request.operation {
-            Operation::Write(Write::Call(call)) | Operation::Read(Read::Call(call)) => Some(call),
-            _ => None,
-        };
-        let is_call = call.is_some();
-        if let Some(call) = call {
+        let mut is_call = false;
+        if let Operation::Write(Write::Call(call)) | Operation::Read(Read::Call(call)) = &mut request.operation {
             *call = Call::Own(std::mem::take(call)).encode();
+            is_call = true;
         }
         let answer = self.ask(request);
         async move {

@@ -60,10 +60,8 @@ async fn evict_round(node: &Node) -> bool {
         // If the best candidates cannot be evicted, the next ones are tried.
         while !pool.is_empty() {
             let best = pool.split_off(pool.len().saturating_sub(at_once));
-            if evict(best.into_iter().rev().map(|(_, partition, key)| (partition, key)), node).await > 0 {
-                return true;
-            }
-            if node.share_to_evict() == 0.0 {
+            let evicted = evict(best.into_iter().rev().map(|(_, partition, key)| (partition, key)), node).await;
+            if evicted > 0 || node.share_to_evict() == 0.0 {
                 return true;
             }
         }

@@ -95,7 +95,7 @@ async fn join(node: &Node) -> Result<(), Error> {
     tokio::select! {
         found = discover::find_seed(node) => match found {
             Ok((other, address)) => {
-                if let Some(node_file) = node.node_file.as_ref().filter(|_| node.is_first_join) {
+                if let Some(node_file) = node.storage.node_file.as_ref().filter(|_| node.membership.join.is_first) {
                     let forgotten = node_file.forget_one_slot();
                     forgotten.map_err(|why| Error::Directory(node.options.data.clone(), why))?;
                 }

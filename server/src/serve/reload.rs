@@ -21,7 +21,7 @@ fn reload(node: &Node) {
         Some(Err(why)) => tracing::error!("SIGHUP: keeping the current users: {why}"),
         None => {}
     }
-    match node.options.sync.sync_keys.as_ref().map(|path| node.tokens.keys.load(path)) {
+    match node.options.sync.sync_keys.as_ref().map(|path| node.sync.tokens.keys.load(path)) {
         Some(Ok(())) => tracing::info!("SIGHUP: reloaded the sync keys"),
         Some(Err(why)) => tracing::error!("SIGHUP: keeping the current sync keys: {why}"),
         None => {}

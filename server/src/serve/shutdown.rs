@@ -53,6 +53,7 @@ pub(crate) async fn run(node: &Arc<Node>) {
     let open = || node.clients.count() + node.drain.http_connections.load(Ordering::Acquire);
     let connections = open();
     tracing::info!(connections, limit_ms = node.options.drain_ms, "shutting down: finishing the commands in flight");
+    // The listeners close first, so that no connection arrives while the open ones are counted down.
     node.drain.stage.send_replace(Stage::Closing);
     while node.drain.listeners.load(Ordering::Acquire) > 0 && began.elapsed() < limit {
         tokio::time::sleep(POLL_TIME).await;

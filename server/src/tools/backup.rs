@@ -17,7 +17,7 @@ use redis_protocol::resp2::decode::decode;
 
 use crate::error::Error;
 use crate::os::files;
-use crate::tools::client::{Argv, Client, ServerOptions, argv, bytes, encode, items, number, select};
+use crate::tools::client::{Argv, Client, ServerOptions, argv, encode, number, select, strings};
 use crate::tools::copy::{KEYS_PROGRESS, OnExisting, Outcome, SEND_BYTES, Selection, ServerSink, Sink, copy, key_of};
 use crate::tools::import::note_other_masters;
 use crate::tools::progress::bar;
@@ -63,15 +63,8 @@ pub fn backup(options: &BackupOptions) -> Result<(), Error> {
     }
     let mut from = options.from.connect()?;
     let partial = options.file.with_added_extension("partial");
-    let failed = |why| Error::File(partial.clone(), why);
-    let file = files::create_private(&partial).map_err(failed)?;
-    let to = FileSink {
-        out: BufWriter::new(file),
-        path: partial.clone(),
-        checksum: crc32fast::Hasher::new(),
-        version: 1,
-        database: 0,
-    };
+    let out = BufWriter::new(files::create_private(&partial).map_err(|why| Error::File(partial.clone(), why))?);
+    let to = FileSink { out, path: partial.clone(), checksum: crc32fast::Hasher::new(), version: 1, database: 0 };
     // A partial backup is useless, and may be what filled the disk.
     let mut outcome = write_all(&mut from, options, to).inspect_err(|_| drop(std::fs::remove_file(&partial)))?;
     files::rename_durably(&partial, &options.file).map_err(|why| Error::File(options.file.clone(), why))?;
@@ -89,6 +82,7 @@ fn write_all(from: &mut Client, options: &BackupOptions, mut to: FileSink) -> Re
     let outcome = copy(from, selection, &mut to)?;
     let trailer = format!("{TRAILER} {} {} {:08x}", to.version, outcome.copied, to.checksum.clone().finalize());
     to.put(argv([&b"ECHO"[..], trailer.as_bytes()]))?;
+    // The caller renames the file next, which must never put a partial backup in place of a complete one.
     let synced = to.out.flush().and_then(|()| to.out.get_ref().sync_all());
     synced.map(|()| outcome).map_err(|why| Error::File(to.path, why))
 }
@@ -113,7 +107,7 @@ pub fn restore(options: &RestoreOptions) -> Result<(), Error> {
     let mut existing = 0;
     for database in databases.into_iter().chain([first]) {
         client.select(database)?;
-        existing += number(&client.call(&argv([&b"DBSIZE"[..]]))?);
+        existing += number(&client.call_line("DBSIZE")?);
     }
     if existing > 0 && !options.replace {
         return Err(Error::NotEmpty { address: options.to.node.to_string(), keys: existing.unsigned_abs() });
@@ -161,11 +155,10 @@ fn read_backup(path: &Path, visit: &mut dyn FnMut(Argv) -> Result<(), Error>) ->
         while let Some((frame, used)) =
             decode(&unread[consumed..]).map_err(|_| invalid("it is not a sequence of RESP commands"))?
         {
-            let command: Argv = items(&frame).iter().map(|word| bytes(word).to_vec()).collect();
+            let command = argv(strings(&frame));
             let whole = &unread[consumed..consumed + used];
             consumed += used;
-            let is_trailer = command.len() == 2 && command[0] == b"ECHO";
-            if is_trailer {
+            if command.len() == 2 && command[0] == b"ECHO" {
                 let trailer = String::from_utf8_lossy(&command[1]).into_owned();
                 let mut rest = trailer.strip_prefix(TRAILER).unwrap_or_default().split_whitespace();
                 let version = rest.next().filter(|version| ["1", "2", "3", "4", "5"].contains(version));
@@ -175,11 +168,10 @@ fn read_backup(path: &Path, visit: &mut dyn FnMut(Argv) -> Result<(), Error>) ->
                     return Err(invalid("its checksum is wrong"));
                 }
                 let rest = file.read(&mut chunk).map_err(failed)?;
-                return if consumed == unread.len() && rest == 0 {
-                    Ok(keys)
-                } else {
-                    Err(invalid("it has data after its trailer"))
-                };
+                if consumed < unread.len() || rest > 0 {
+                    return Err(invalid("it has data after its trailer"));
+                }
+                return Ok(keys);
             }
             if command.len() < 3 && selected_database(&command).is_none() {
                 return Err(invalid("it has a command with too few arguments"));

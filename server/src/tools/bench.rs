@@ -21,7 +21,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::error::Error;
 use crate::net::tls::Duplex;
-use crate::tools::client::{Address, Argv, Client, ServerOptions, argv, encode};
+use crate::tools::client::{Address, Argv, Client, ServerOptions, argv, argv_of, encode};
 use crate::tools::progress::bar;
 use crate::tools::table::{Table, print};
 
@@ -112,7 +112,7 @@ impl Measured {
         let member = fastrand::u64(..MEMBERS).to_string();
         let member = member.as_bytes();
         let command = match self {
-            Measured::Ping => argv([&b"PING"[..]]),
+            Measured::Ping => argv_of("PING"),
             Measured::Set => argv([b"SET", key, value]),
             Measured::Get => argv([b"GET", key]),
             Measured::Incr => argv([b"INCR", key]),
@@ -133,6 +133,7 @@ fn key(family: &str, number: u64) -> String {
 
 /// The results for one command.
 struct Outcome {
+    command: Measured,
     latency_micros: RefCell<Histogram<u64>>,
     errors: Cell<u64>,
     first_error: RefCell<Option<String>>,
@@ -179,11 +180,8 @@ pub fn bench(options: &BenchOptions) -> Result<(), Error> {
     let address = options.server.address()?;
     let mut client = Client::connect(&address)?;
     // Fail early on a rejected connection or a missing password. A user who may not run PING can still measure.
-    let ping = argv([&b"PING"[..]]);
-    if let [OwnedFrame::Error(why)] = &client.pipeline_raw(std::slice::from_ref(&ping))?[..]
-        && !why.starts_with("NOPERM ")
-    {
-        return Err(client.refused(&ping[0], why));
+    if let Some(why) = client.refusal_of("PING")?.filter(|why| !why.starts_with("NOPERM ")) {
+        return Err(client.refused(b"PING", &why));
     }
     drop(client);
     let runtime = Builder::new_current_thread().enable_all().build().map_err(Error::Thread)?;
@@ -201,7 +199,7 @@ pub fn bench(options: &BenchOptions) -> Result<(), Error> {
             is_populated |= matches!(command, Measured::Get);
             let began = Instant::now();
             let outcome = measure(*command, options, &address).await?;
-            table.row(row(*command, &outcome, began.elapsed()));
+            table.row(row(&outcome, began.elapsed()));
             refused = refused.take().or(outcome.first_error.take().map(|why| (command.name(), why)));
         }
         if options.keep { Ok(()) } else { connection.remove(options).await }
@@ -217,18 +215,16 @@ pub fn bench(options: &BenchOptions) -> Result<(), Error> {
         ));
     }
     measured?;
-    match refused {
-        Some((command, why)) => Err(Error::NotWell(format!("{command} failed; the first error was: {why}"))),
-        None => Ok(()),
-    }
+    let Some((command, why)) = refused else { return Ok(()) };
+    Err(Error::NotWell(format!("{command} failed; the first error was: {why}")))
 }
 
-fn row(command: Measured, outcome: &Outcome, took: Duration) -> [String; 9] {
+fn row(outcome: &Outcome, took: Duration) -> [String; 9] {
     let micros = outcome.latency_micros.borrow();
     let ms = |micros: u64| format!("{:.3}", micros as f64 / 1_000.0);
     let quantile = |at: f64| ms(micros.value_at_quantile(at));
     [
-        command.name(),
+        outcome.command.name(),
         micros.len().to_string(),
         outcome.errors.get().to_string(),
         outcome.late_replies.get().to_string(),
@@ -246,25 +242,26 @@ async fn measure(command: Measured, options: &BenchOptions, address: &Address) -
     for _ in 0..options.clients {
         connections.push(Connection::connect(address).await?);
     }
-    let length = options.requests.unwrap_or(options.seconds * 1_000);
-    let unit = if options.requests.is_some() { "{pos}/{len} requests" } else { "{elapsed}" };
+    let (length, unit, time_limit) = match options.requests {
+        Some(requests) => (requests, "{pos}/{len} requests", REPLY_TIMEOUT * 1_440),
+        None => (options.seconds * 1_000, "{elapsed}", Duration::from_secs(options.seconds)),
+    };
     let micros = Histogram::new_with_bounds(1, MAX_LATENCY_MICROS, 3);
     let micros = micros.map_err(|why| Error::NotWell(format!("cannot create the latency histogram: {why}")))?;
-    let began = Instant::now();
     let outcome = Rc::new(Outcome {
+        command,
         latency_micros: RefCell::new(micros),
         errors: Cell::new(0),
         first_error: RefCell::default(),
         late_replies: Cell::new(0),
         late_after: options.timeout_ms.map_or(Duration::MAX, Duration::from_millis),
         requests_left: Cell::new(options.requests.unwrap_or(u64::MAX)),
-        ends_at: began
-            + if options.requests.is_some() { REPLY_TIMEOUT * 1_440 } else { Duration::from_secs(options.seconds) },
+        ends_at: Instant::now() + time_limit,
         bar: bar(length, &format!("{} {unit} {{msg}}", command.name())),
     });
     let mut clients = JoinSet::new();
     for connection in connections {
-        clients.spawn_local(run(command, options.clone(), connection, Rc::clone(&outcome)));
+        clients.spawn_local(run(options.clone(), connection, Rc::clone(&outcome)));
     }
     while let Some(ended) = clients.join_next().await {
         ended.unwrap_or_else(|why| Err(Error::NotWell(format!("a client failed: {why}"))))?;
@@ -273,12 +270,7 @@ async fn measure(command: Measured, options: &BenchOptions, address: &Address) -
     Ok(outcome)
 }
 
-async fn run(
-    command: Measured,
-    options: BenchOptions,
-    mut connection: Connection,
-    outcome: Rc<Outcome>,
-) -> Result<(), Error> {
+async fn run(options: BenchOptions, mut connection: Connection, outcome: Rc<Outcome>) -> Result<(), Error> {
     let value: Vec<u8> = (0..options.value_bytes).map(|_| fastrand::alphanumeric() as u8).collect();
     let mut out = Vec::new();
     let began = Instant::now();
@@ -288,7 +280,7 @@ async fn run(
             return Ok(());
         }
         out.clear();
-        (0..count).for_each(|_| command.write(&options, &value, &mut out));
+        (0..count).for_each(|_| outcome.command.write(&options, &value, &mut out));
         let sent = Instant::now();
         connection.send(&out, count, |reply| outcome.record(reply, sent.elapsed())).await?;
         if options.requests.is_some() {
@@ -362,9 +354,9 @@ impl Connection {
             }
         };
         self.send(&out, commands.len() as u64, on_reply).await?;
-        let command = commands.first().and_then(|command| command.first()).cloned().unwrap_or_default();
-        let command = String::from_utf8_lossy(&command).into_owned();
-        refused.map_or(Ok(()), |why| Err(Error::Answer { address: self.address.clone(), command, why }))
+        let Some(why) = refused else { return Ok(()) };
+        let command = String::from_utf8_lossy(&commands[0][0]).into_owned();
+        Err(Error::Answer { address: self.address.clone(), command, why })
     }
 
     /// Writes every key that GET may read.
@@ -395,12 +387,10 @@ impl Connection {
         command: impl Fn(u64) -> Argv,
     ) -> Result<(), Error> {
         let bar = bar(keys, &format!("{{pos}}/{{len}} {label}"));
-        let mut first = 0;
-        while first < keys {
+        for first in (0..keys).step_by(batch_keys as usize) {
             let last = keys.min(first + batch_keys);
             self.execute(&(first..last).map(&command).collect::<Vec<_>>()).await?;
             bar.inc(last - first);
-            first = last;
         }
         bar.finish_and_clear();
         Ok(())

@@ -31,8 +31,13 @@ pub(super) fn argv<'w>(words: impl IntoIterator<Item = &'w [u8]>) -> Argv {
     words.into_iter().map(<[u8]>::to_vec).collect()
 }
 
+/// Splits a line into arguments at its spaces. Keys, values and names may contain spaces, so they need [`argv`].
+pub(super) fn argv_of(line: &str) -> Argv {
+    argv(line.split(' ').map(str::as_bytes))
+}
+
 pub(super) fn select(database: u32) -> Argv {
-    argv([&b"SELECT"[..], database.to_string().as_bytes()])
+    argv_of(&format!("SELECT {database}"))
 }
 
 /// Encodes a command as RESP, for the wire or a backup.
@@ -288,14 +293,11 @@ impl Client {
         sent.map_err(|why| self.unreachable(why)).map(|()| self.stream)
     }
 
-    fn unreachable(&self, why: std::io::Error) -> Error {
+    fn unreachable(&self, mut why: std::io::Error) -> Error {
         // A socket timeout is reported as `WouldBlock`.
-        let is_timeout = why.kind() == ErrorKind::WouldBlock;
-        let why = if is_timeout {
-            std::io::Error::new(ErrorKind::TimedOut, "it accepted the connection but did not reply")
-        } else {
-            why
-        };
+        if why.kind() == ErrorKind::WouldBlock {
+            why = std::io::Error::new(ErrorKind::TimedOut, "it accepted the connection but did not reply");
+        }
         Error::Unreachable(self.address.clone(), why)
     }
 
@@ -355,12 +357,10 @@ impl Client {
         self.reconnect_if_closed()?;
         let mut bytes = Vec::new();
         commands.iter().for_each(|command| encode(command, &mut bytes));
-        let sent = self.stream.write_all(&bytes);
-        if let Err(why) = &sent
-            && why.kind() == ErrorKind::WouldBlock
-        {
-            return sent.map(|()| Vec::new()).map_err(|why| self.unreachable(why));
-        }
+        let sent = match self.stream.write_all(&bytes) {
+            Err(why) if why.kind() == ErrorKind::WouldBlock => return Err(self.unreachable(why)),
+            sent => sent,
+        };
         let mut answers = Vec::with_capacity(commands.len());
         for command in commands {
             match self.read(&command[0]) {
@@ -381,8 +381,12 @@ impl Client {
 
     /// Sends one command and returns its reply.
     pub(super) fn call(&mut self, command: &Argv) -> Result<OwnedFrame, Error> {
-        let mut answers = self.pipeline(std::slice::from_ref(command))?;
-        answers.pop().ok_or_else(|| self.refused(&command[0], "nothing"))
+        Ok(self.pipeline(std::slice::from_ref(command))?.pop().expect("every command has a reply"))
+    }
+
+    /// Sends one command, given as for [`argv_of`], and returns its reply.
+    pub(super) fn call_line(&mut self, line: &str) -> Result<OwnedFrame, Error> {
+        self.call(&argv_of(line))
     }
 
     /// The answers to reads; nil where a key was removed, or changed its type, after it was listed.
@@ -398,15 +402,13 @@ impl Client {
 
     /// The reply to one read, as in [`Client::pipeline_unless_gone`].
     pub(super) fn call_unless_gone(&mut self, command: &Argv) -> Result<OwnedFrame, Error> {
-        Ok(self.pipeline_unless_gone(std::slice::from_ref(command))?.pop().unwrap_or(OwnedFrame::Null))
+        Ok(self.pipeline_unless_gone(std::slice::from_ref(command))?.pop().expect("every command has a reply"))
     }
 
     /// The server's error for a command that is sent only to see whether it is supported.
-    pub(super) fn refusal_of(&mut self, command: Argv) -> Result<Option<String>, Error> {
-        Ok(self
-            .pipeline_raw(&[command])?
-            .pop()
-            .and_then(|it| if let OwnedFrame::Error(why) = it { Some(why) } else { None }))
+    pub(super) fn refusal_of(&mut self, line: &str) -> Result<Option<String>, Error> {
+        let Some(OwnedFrame::Error(why)) = self.pipeline_raw(&[argv_of(line)])?.pop() else { return Ok(None) };
+        Ok(Some(why))
     }
 
     /// Sends one idempotent command, retrying after transient errors.
@@ -470,9 +472,34 @@ pub(super) fn items(frame: &OwnedFrame) -> &[OwnedFrame] {
     }
 }
 
+/// Returns the bytes of each item of an array reply.
+pub(super) fn strings(frame: &OwnedFrame) -> impl Iterator<Item = &[u8]> {
+    items(frame).iter().map(bytes)
+}
+
 /// Looks up a name in a flat array of names and values.
 pub(super) fn named<'f>(frame: &'f OwnedFrame, name: &str) -> Option<&'f OwnedFrame> {
     items(frame).chunks_exact(2).find(|pair| bytes(&pair[0]) == name.as_bytes()).map(|pair| &pair[1])
+}
+
+/// Returns a named field of a reply as text.
+pub(super) fn field(frame: &OwnedFrame, name: &str) -> String {
+    named(frame, name).map(text).unwrap_or_default()
+}
+
+/// Returns a named integer of a reply, or 0.
+pub(super) fn number_in(frame: &OwnedFrame, name: &str) -> i64 {
+    named(frame, name).map_or(0, number)
+}
+
+/// Returns the items of a named array of a reply.
+pub(super) fn items_in<'f>(frame: &'f OwnedFrame, name: &str) -> &'f [OwnedFrame] {
+    named(frame, name).map_or(&[], items)
+}
+
+/// Returns a field of the text that `INFO` replies with.
+pub(super) fn info_field<'i>(info: &'i str, name: &str) -> Option<&'i str> {
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
-//! Discovers the members of a cluster and their client addresses.
+//! Discovers the members of a cluster, their client addresses and their state in the layout.
 
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::error::Error;
-use crate::tools::client::{Address, Client, ServerOptions, argv, items, named, number, text};
+use crate::tools::client::{Address, Client, ServerOptions, field, items_in, number_in, text};
 
 /// A member.
 #[derive(Clone, Debug)]
@@ -17,8 +17,8 @@ pub(super) struct Member {
 
 /// Returns the members in one node's view, sorted by name.
 pub(super) fn members(client: &mut Client, server: &ServerOptions) -> Result<Vec<Member>, Error> {
-    let layout = client.call(&argv([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
-    let lines = text(&client.call(&argv([&b"CLUSTER"[..], b"NODES"]))?);
+    let layout = layout_of(client)?;
+    let lines = text(&client.call_line("CLUSTER NODES")?);
     let entry = server.address()?;
     let mut members: Vec<Member> = nodes(&layout).iter().map(|node| member(node, &lines, &entry)).collect();
     members.sort_by(|a, b| a.name.cmp(&b.name));
@@ -30,8 +30,9 @@ fn member(node: &OwnedFrame, lines: &str, entry: &Address) -> Member {
     // CLUSTER NODES: id host:port@peer-port flags ..
     let line = lines.lines().find(|line| !id.is_empty() && line.starts_with(&id)).unwrap_or_default();
     let mut words = line.split(' ').skip(1);
-    let (address, flags) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    let host_port = address.rsplit_once('@').map_or(address, |(place, _)| place);
+    let address = words.next().unwrap_or_default();
+    let flags = words.next().unwrap_or_default();
+    let host_port = address.rsplit_once('@').map_or(address, |(host_port, _)| host_port);
     let is_entry_node = flags.split(',').any(|flag| flag == "myself");
     let address = match host_port.rsplit_once(':') {
         _ if is_entry_node => Some(entry.clone()),
@@ -39,16 +40,29 @@ fn member(node: &OwnedFrame, lines: &str, entry: &Address) -> Member {
         Some(("", _)) | None => None,
         Some((host, port)) => port.parse().ok().map(|port| entry.with_endpoint(host, port)),
     };
-    let is_alive = named(node, "alive").is_some_and(|alive| number(alive) == 1);
-    Member { name: field(node, "node"), address, is_alive, is_entry_node }
+    Member { name: field(node, "node"), address, is_alive: is_alive(node), is_entry_node }
 }
 
-/// The nodes in an answer of DOT.LAYOUT.
+/// Returns the layout in the view of the client's node.
+pub(super) fn layout_of(client: &mut Client) -> Result<OwnedFrame, Error> {
+    client.call_line("DOT.LAYOUT SHOW")
+}
+
+/// Returns the nodes of a layout or a plan.
 pub(super) fn nodes(layout: &OwnedFrame) -> &[OwnedFrame] {
-    named(layout, "nodes").map_or(&[], items)
+    items_in(layout, "nodes")
 }
 
-/// Returns a named field of a reply as text.
-pub(super) fn field(of: &OwnedFrame, name: &str) -> String {
-    named(of, name).map(text).unwrap_or_default()
+pub(super) fn is_alive(node: &OwnedFrame) -> bool {
+    number_in(node, "alive") == 1
+}
+
+/// Returns the names of a layout's unreachable nodes.
+pub(super) fn unreachable_nodes(layout: &OwnedFrame) -> Vec<String> {
+    nodes(layout).iter().filter(|node| !is_alive(node)).map(|node| field(node, "node")).collect()
+}
+
+/// Adds up a count over the nodes of a layout.
+pub(super) fn total(layout: &OwnedFrame, name: &str) -> i64 {
+    nodes(layout).iter().map(|node| number_in(node, name)).sum()
 }

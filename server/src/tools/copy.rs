@@ -7,21 +7,22 @@ mod cells;
 mod dumps;
 mod groups;
 mod losses;
+mod scan;
 mod server;
 mod snapshot;
 mod source;
 
-use std::io::Write as _;
-
 pub(super) use dumps::put_dump;
 pub(super) use losses::Losses;
+pub(super) use scan::Scan;
 pub(super) use server::{OnExisting, ServerSink};
 pub(super) use snapshot::copy_snapshot;
 use source::Source;
 
 use crate::error::Error;
-use crate::tools::client::{Argv, Client, argv, bytes, items, number, text};
+use crate::tools::client::{Argv, Client, number, strings, text};
 use crate::tools::progress::bar;
+use crate::tools::table::print;
 
 /// The number of keys read per batch.
 const PAGE_KEYS: usize = 64;
@@ -68,8 +69,7 @@ impl Outcome {
         if self.overwritten > 0 {
             summary += &format!("; {} existing keys were overwritten", self.overwritten);
         }
-        // Standard output may be closed.
-        let _ = writeln!(std::io::stdout(), "{summary}");
+        print(format_args!("{summary}\n"));
     }
 }
 
@@ -112,13 +112,11 @@ impl Selection<'_> {
     pub(super) fn enter(&self, database: u32, to: &mut dyn Sink, losses: &mut Losses) -> Result<bool, Error> {
         let is_copied = self.only_database.map_or_else(|| to.select(database), |only| Ok(only == database))?;
         if !is_copied {
-            let why = self.only_database.map_or("the target does not have it".to_owned(), |_| {
-                format!("use {}{database}", self.database_syntax)
-            });
-            losses.add(
-                "other databases have keys as well, which were not copied",
-                format!("database {database} ({why})"),
-            );
+            let name = match self.only_database {
+                Some(_) => format!("database {database} (use {}{database})", self.database_syntax),
+                None => format!("database {database} (the target does not have it)"),
+            };
+            losses.add("other databases have keys as well, which were not copied", name);
         }
         Ok(is_copied)
     }
@@ -130,7 +128,7 @@ impl Selection<'_> {
 
 /// Returns the databases of a server that have keys.
 pub(super) fn databases(from: &mut Client) -> Result<Vec<u32>, Error> {
-    let keyspace = text(&from.call(&argv([&b"INFO"[..], b"keyspace"]))?);
+    let keyspace = text(&from.call_line("INFO keyspace")?);
     Ok(keyspace.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok()).collect())
 }
 
@@ -147,34 +145,21 @@ pub(super) fn copy(from: &mut Client, selection: Selection<'_>, to: &mut dyn Sin
     for database in all {
         if selection.enter(database, to, &mut outcome.losses)? {
             source.select(database)?;
-            copy_database(&mut source, selection.pattern, to, &mut outcome)?;
+            copy_database(&mut source, to, &mut outcome)?;
         }
     }
     Ok(outcome)
 }
 
-fn copy_database(
-    source: &mut Source<'_>,
-    matching: Option<&str>,
-    to: &mut dyn Sink,
-    outcome: &mut Outcome,
-) -> Result<(), Error> {
-    let keys = number(&source.from.call(&argv([&b"DBSIZE"[..]]))?);
+fn copy_database(source: &mut Source<'_>, to: &mut dyn Sink, outcome: &mut Outcome) -> Result<(), Error> {
+    let keys = number(&source.from.call_line("DBSIZE")?);
     let bar = bar(keys.unsigned_abs(), KEYS_PROGRESS);
-    let mut cursor = b"0".to_vec();
-    loop {
-        let mut scan = argv([source.scan_command(), &cursor, b"COUNT", b"1000"]);
-        scan.extend(matching.iter().flat_map(|pattern| [b"MATCH".to_vec(), pattern.as_bytes().to_vec()]));
-        let page = source.from.call(&scan)?;
-        let [next, found] = items(&page) else { break };
-        cursor = bytes(next).to_vec();
-        let keys: Vec<&[u8]> = items(found).iter().map(bytes).filter(|key| !to.reserves(key)).collect();
+    let mut scan = source.scan_keys();
+    while let Some(page) = scan.next_page(source.from)? {
+        let keys: Vec<&[u8]> = strings(&page).filter(|key| !to.reserves(key)).collect();
         for keys in keys.chunks(PAGE_KEYS) {
             source.copy(keys, to, outcome)?;
             bar.inc(keys.len() as u64);
-        }
-        if cursor == b"0" {
-            break;
         }
     }
     bar.finish_and_clear();

@@ -10,6 +10,8 @@ use clap::Args;
 
 use crate::config::sources::ENV_PREFIX;
 use crate::error::Error;
+use crate::tools::client::info_field;
+use crate::tools::table::print;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 /// The nodes' zones with `--regions`, and the one-way delay between them.
@@ -39,32 +41,27 @@ pub struct DemoOptions {
 /// # Errors
 /// [`Error::Demo`] if a node does not start.
 pub fn run(options: &DemoOptions) -> Result<(), Error> {
-    let mut nodes = Vec::new();
-    for (index, name) in NAMES.iter().enumerate() {
-        nodes.push((*name, options.port + index as u16, start(options, index, name)?));
-    }
-    wait_until_ready(&mut nodes)?;
-    let mut out = std::io::stdout();
+    let mut nodes = (0..NAMES.len()).map(|index| start(options, index)).collect::<Result<Vec<_>, _>>()?;
+    wait_until_ready(&mut nodes, options.port)?;
     // The nodes keep running if standard output is closed.
-    let _ = writeln!(out, "{}", banner(options));
+    print(format_args!("{}\n", banner(options)));
     if matches!(env!("BUILD_OPT_LEVEL"), "0" | "1") {
-        let _ =
-            writeln!(out, "This build compiles quickly and runs several times slower. Use --release to measure speed.");
+        print("This build compiles quickly and runs several times slower. Use --release to measure speed.\n");
     }
-    let _ = out.flush();
+    let _ = std::io::stdout().flush();
     loop {
         std::thread::sleep(Duration::from_millis(200));
-        for (name, _, node) in &mut nodes {
+        for (index, node) in nodes.iter_mut().enumerate() {
             if let Ok(Some(status)) = node.try_wait() {
-                tracing::warn!("node {name} exited ({status}); restarting it");
-                let index = NAMES.iter().position(|known| known == name).unwrap_or(0);
-                *node = start(options, index, name)?;
+                tracing::warn!("node {} exited ({status}); restarting it", NAMES[index]);
+                *node = start(options, index)?;
             }
         }
     }
 }
 
-fn start(options: &DemoOptions, index: usize, name: &str) -> Result<Child, Error> {
+fn start(options: &DemoOptions, index: usize) -> Result<Child, Error> {
+    let name = NAMES[index];
     let failed = |why: std::io::Error| Error::Demo(format!("node {name} cannot be started: {why}"));
     let mut command = Command::new(std::env::current_exe().map_err(failed)?);
     let port = options.port + index as u16;
@@ -88,25 +85,16 @@ fn start(options: &DemoOptions, index: usize, name: &str) -> Result<Child, Error
 }
 
 /// Waits until the three nodes see each other and have bootstrapped. Members that the user added need not be running.
-fn wait_until_ready(nodes: &mut [(&str, u16, Child)]) -> Result<(), Error> {
+fn wait_until_ready(nodes: &mut [Child], first_port: u16) -> Result<(), Error> {
     let deadline = Instant::now() + START_TIME;
     loop {
-        for (name, port, node) in nodes.iter_mut() {
+        for ((name, node), port) in NAMES.iter().zip(&mut *nodes).zip(first_port..) {
             if let Ok(Some(status)) = node.try_wait() {
-                return Err(Error::Demo(format!(
-                    "node {name} on port {port} did not start ({status}): see its message above"
-                )));
+                let why = format!("node {name} on port {port} did not start ({status}): see its message above");
+                return Err(Error::Demo(why));
             }
         }
-        let ready = |port: u16| {
-            info(port).is_ok_and(|text| {
-                let value = |name| text.lines().find_map(|line: &str| line.strip_prefix(name)).unwrap_or_default();
-                let alive: Vec<&str> = value("alive:").split(',').collect();
-                let all_alive = NAMES.iter().all(|name| alive.contains(name));
-                all_alive && value("partitions_serving:") != "0" && value("partitions_filling:") == "0"
-            })
-        };
-        if nodes.iter().all(|(_, port, _)| ready(*port)) {
+        if (first_port..).take(nodes.len()).all(is_ready) {
             return Ok(());
         }
         if Instant::now() > deadline {
@@ -114,6 +102,13 @@ fn wait_until_ready(nodes: &mut [(&str, u16, Child)]) -> Result<(), Error> {
         }
         std::thread::sleep(Duration::from_millis(50));
     }
+}
+
+fn is_ready(port: u16) -> bool {
+    let Ok(info) = info(port) else { return false };
+    let value = |name| info_field(&info, name).unwrap_or_default();
+    let all_alive = NAMES.iter().all(|name| value("alive").split(',').any(|alive| alive == *name));
+    all_alive && value("partitions_serving") != "0" && value("partitions_filling") == "0"
 }
 
 fn info(port: u16) -> std::io::Result<String> {
@@ -129,14 +124,11 @@ fn banner(options: &DemoOptions) -> String {
     let port = |index: u16| options.port + index;
     let describe = |name: &str, index: u16| {
         let zone = if options.regions { format!("   {:7}", ZONES[usize::from(index)]) } else { String::new() };
-        format!(
-            "  node {name}{zone}   redis-cli -p {}   http://127.0.0.1:{}/",
-            port(index),
-            port(index) + HTTP_PORT_OFFSET
-        )
+        let http_port = port(index) + HTTP_PORT_OFFSET;
+        format!("  node {name}{zone}   redis-cli -p {}   http://127.0.0.1:{http_port}/", port(index))
     };
     let lines: Vec<String> = NAMES.iter().zip(0..).map(|(name, index)| describe(name, index)).collect();
-    let (a, b, c) = (port(0), port(1), port(2));
+    let [a, b, c] = [0, 1, 2].map(port);
     let steps = if options.regions {
         [
             (a, "INCR visits", "write in europe, without waiting for another zone"),

@@ -2,14 +2,15 @@
 
 mod machine;
 
+use std::net::SocketAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::error::Error;
-use crate::tools::client::{Address, Client, ServerOptions, argv, items, named, number, text};
-use crate::tools::cluster::{Member, field, members, nodes};
+use crate::tools::client::{Address, Client, ServerOptions, field, info_field, items, items_in, number_in, text};
+use crate::tools::cluster::{Member, layout_of, members, nodes, total, unreachable_nodes};
 use crate::tools::layout::is_automatic;
 use crate::tools::status::losses_of;
 use crate::tools::table::print;
@@ -55,10 +56,6 @@ impl Findings {
     fn fail(&mut self, message: impl Into<String>) {
         self.0.push((Verdict::Fail, message.into()));
     }
-
-    fn count(&self, of: Verdict) -> usize {
-        self.0.iter().filter(|(verdict, _)| *verdict == of).count()
-    }
 }
 
 /// The data collected from a reachable member.
@@ -75,8 +72,7 @@ struct NodeReport {
 impl NodeReport {
     /// A line of INFO.
     fn info(&self, name: &str) -> &str {
-        let line = self.info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        line.unwrap_or_default().trim()
+        info_field(&self.info, name).unwrap_or_default()
     }
 
     fn setting(&self, name: &str) -> String {
@@ -85,8 +81,7 @@ impl NodeReport {
 
     /// Returns the number of events missing between this member and its peers, in both directions.
     fn missing_events(&self) -> i64 {
-        let of = |peer: &OwnedFrame, name: &str| named(peer, name).map_or(0, number);
-        items(&self.entropy).iter().map(|peer| of(peer, "missing-there") + of(peer, "missing-here")).sum()
+        items(&self.entropy).iter().map(|peer| number_in(peer, "missing-there") + number_in(peer, "missing-here")).sum()
     }
 }
 
@@ -97,7 +92,7 @@ impl NodeReport {
 pub fn doctor(options: &DoctorOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     let all = members(&mut client, &options.server)?;
-    let layout = client.call(&argv([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
+    let layout = layout_of(&mut client)?;
     let mut findings = Findings::default();
     let reports: Vec<NodeReport> = all.iter().filter_map(|member| check_member(member, &mut findings)).collect();
     check_contact(&all, &reports, &mut findings);
@@ -110,7 +105,7 @@ pub fn doctor(options: &DoctorOptions) -> Result<(), Error> {
         check_ack_durability(report, &mut findings);
     }
     let remote: Vec<&str> =
-        reports.iter().filter(|report| !machine::check(report, &mut findings)).map(|seen| seen.name.as_str()).collect();
+        reports.iter().filter(|report| !machine::check(report, &mut findings)).map(|it| it.name.as_str()).collect();
     for (verdict, message) in &findings.0 {
         let verdict = match verdict {
             Verdict::Ok => "OK  ",
@@ -125,7 +120,8 @@ pub fn doctor(options: &DoctorOptions) -> Result<(), Error> {
             remote.join(", ")
         ));
     }
-    let [warned, failed] = [Verdict::Warn, Verdict::Fail].map(|verdict| findings.count(verdict));
+    let count = |of: Verdict| findings.0.iter().filter(|(verdict, _)| *verdict == of).count();
+    let [warned, failed] = [Verdict::Warn, Verdict::Fail].map(count);
     print(format_args!("{} checks, {warned} warnings, {failed} failures\n", findings.0.len()));
     if failed > 0 { Err(Error::NotWell(format!("{failed} checks failed: see FAIL above"))) } else { Ok(()) }
 }
@@ -195,17 +191,18 @@ fn fetch_report(name: &str, address: &Address) -> Result<NodeReport, Error> {
     // The sample with the shortest round trip gives the best estimate of the offset.
     for _ in 0..CLOCK_SAMPLES {
         let before_ms = now();
-        let time = client.call(&argv([&b"TIME"[..]]))?;
+        let time = client.call_line("TIME")?;
         let took_ms = now() - before_ms;
         let parts: Vec<f64> = items(&time).iter().map(|part| text(part).parse().unwrap_or(0.0)).collect();
         let their_ms = parts.first().copied().unwrap_or(0.0) * 1e3 + parts.get(1).copied().unwrap_or(0.0) / 1e3;
         if took_ms < rtt_ms {
-            (rtt_ms, clock_offset_ms) = (took_ms, their_ms - (before_ms + took_ms / 2.0));
+            rtt_ms = took_ms;
+            clock_offset_ms = their_ms - (before_ms + took_ms / 2.0);
         }
     }
-    let info = text(&client.call(&argv([&b"INFO"[..]]))?);
-    let config = client.call(&argv([&b"CONFIG"[..], b"GET", b"*"]))?;
-    let entropy = client.call(&argv([&b"DOT.ENTROPY"[..]]))?;
+    let info = text(&client.call_line("INFO")?);
+    let config = client.call_line("CONFIG GET *")?;
+    let entropy = client.call_line("DOT.ENTROPY")?;
     Ok(NodeReport { name: name.to_owned(), address: address.clone(), info, config, entropy, clock_offset_ms, rtt_ms })
 }
 
@@ -244,10 +241,9 @@ fn check_versions(reports: &[NodeReport], findings: &mut Findings) {
 }
 
 fn check_layout(layout: &OwnedFrame, findings: &mut Findings) {
-    let layouts = named(layout, "layouts").map_or(0, |layouts| items(layouts).len());
-    let has_capacity = |node: &&OwnedFrame| named(node, "capacity").is_some_and(|capacity| number(capacity) > 0);
+    let has_capacity = |node: &&OwnedFrame| number_in(node, "capacity") > 0;
     let (owners, idle): (Vec<_>, Vec<_>) = nodes(layout).iter().partition(has_capacity);
-    match layouts {
+    match items_in(layout, "layouts").len() {
         _ if is_automatic(layout) && !idle.is_empty() => findings.warn(format!(
             "{0} has no partitions yet: automatic placement needs a majority of members to be reachable and on this \
              release; or run: dotted join {0} --yes",
@@ -260,12 +256,9 @@ fn check_layout(layout: &OwnedFrame, findings: &mut Findings) {
              layout commit --yes)"
         )),
     }
-    let sum = |name: &str| nodes(layout).iter().filter_map(|node| named(node, name)).map(number).sum::<i64>();
-    let (bootstrapping, serving) = (sum("filling"), sum("serving"));
+    let bootstrapping = total(layout, "filling");
     if bootstrapping > 0 {
-        let is_silent = |node: &&OwnedFrame| named(node, "alive").is_some_and(|alive| number(alive) == 0);
-        let silent: Vec<String> = nodes(layout).iter().filter(is_silent).map(|node| field(node, "node")).collect();
-        findings.warn(match silent.join(", ") {
+        findings.warn(match unreachable_nodes(layout).join(", ") {
             none if none.is_empty() => {
                 format!("{bootstrapping} partition replicas are bootstrapping: wait before stopping a node")
             }
@@ -275,15 +268,15 @@ fn check_layout(layout: &OwnedFrame, findings: &mut Findings) {
             ),
         });
     }
-    let replicas = named(layout, "replicas").map_or(0, number);
+    let replicas = number_in(layout, "replicas");
     if (owners.len() as i64) < replicas {
-        let first = idle.first().and_then(|node| named(node, "node")).map(text);
+        let first = idle.first().map(|node| field(node, "node"));
         findings.warn(format!(
             "each partition has {} of its {replicas} replicas: {}",
             owners.len(),
             first.map_or("add nodes".to_owned(), |idle| format!("{idle} has no partitions yet: dotted join {idle}")),
         ));
-    } else if bootstrapping == 0 && serving > 0 {
+    } else if bootstrapping == 0 && total(layout, "serving") > 0 {
         findings.ok(format!("every partition has its {replicas} replicas"));
     }
 }
@@ -316,16 +309,12 @@ fn check_entropy(reports: &[NodeReport], findings: &mut Findings) {
 /// Checks who can connect to the member's client and peer ports.
 fn check_listeners(report: &NodeReport, findings: &mut Findings) {
     let name = &report.name;
-    let is_open = |address: &str| {
-        let parsed = address.parse::<std::net::SocketAddr>();
-        parsed.is_ok_and(|address| !address.ip().to_canonical().is_loopback())
-    };
-    let mut open: Vec<&str> =
-        ["listen", "http", "https", "tls-listen"].into_iter().filter(|at| is_open(&report.setting(at))).collect();
-    open.sort_unstable();
-    let needs_password = requires_password(&report.address);
-    match (open.as_slice(), needs_password, report.setting("unprotected") == "true") {
-        ([], ..) => findings.ok(format!("{name} accepts local clients only")),
+    let ip_of = |address: &str| address.parse::<SocketAddr>().map(|address| address.ip());
+    let is_open = |address: &str| ip_of(address).is_ok_and(|ip| !ip.to_canonical().is_loopback());
+    let has_open_port = ["listen", "http", "https", "tls-listen"].into_iter().any(|at| is_open(&report.setting(at)));
+    let is_unprotected = report.setting("unprotected") == "true";
+    match (has_open_port, requires_password(&report.address), is_unprotected) {
+        (false, ..) => findings.ok(format!("{name} accepts local clients only")),
         (_, false, true) => findings.fail(format!(
             "{name} accepts commands from any host (--unprotected, no password): set --requirepass, or bind --listen \
              and --http to an address that only trusted machines can reach"
@@ -335,16 +324,12 @@ fn check_listeners(report: &NodeReport, findings: &mut Findings) {
         (_, true, _) => findings
             .ok(format!("{name} requires a password (sent unencrypted, unless clients use --tls-listen or --https)")),
     }
-    let is_wildcard =
-        |address: &str| address.parse::<std::net::SocketAddr>().is_ok_and(|address| address.ip().is_unspecified());
-    if is_wildcard(report.info("peer_address")) {
-        findings.warn(format!(
-            "{name} advertises the wildcard address {} to other nodes: set --advertise",
-            report.info("peer_address")
-        ));
-    } else if is_open(report.info("peer_address")) {
-        let (peer, has_tls) = (report.info("peer_address"), !report.setting("peer-tls-cert").is_empty());
-        match (has_tls, report.setting("unprotected") == "true") {
+    let peer = report.info("peer_address");
+    if ip_of(peer).is_ok_and(|ip| ip.is_unspecified()) {
+        findings.warn(format!("{name} advertises the wildcard address {peer} to other nodes: set --advertise"));
+    } else if is_open(peer) {
+        let has_tls = !report.setting("peer-tls-cert").is_empty();
+        match (has_tls, is_unprotected) {
             (true, _) => findings.ok(format!("the links from {name} to other nodes are encrypted")),
             (false, true) => findings.warn(format!(
                 "the peer port of {name}, {peer}, requires no certificate: make sure that only members can reach it, \
@@ -362,27 +347,24 @@ fn check_listeners(report: &NodeReport, findings: &mut Findings) {
 }
 
 fn requires_password(address: &Address) -> bool {
-    let anonymous = address.without_login();
-    let reply = Client::connect(&anonymous).and_then(|mut client| client.call(&argv([&b"PING"[..]])));
+    let reply = Client::connect(&address.without_login()).and_then(|mut client| client.call_line("PING"));
     matches!(reply, Err(Error::Answer { why, .. }) if why.starts_with("NOAUTH"))
 }
 
 /// Checks whether the member has lost data, or found damaged records.
 fn check_damage(report: &NodeReport, findings: &mut Findings) {
+    let NodeReport { name, address, .. } = report;
     if report.info("unacknowledged_losses").parse().is_ok_and(|losses: u64| losses > 0) {
-        let losses = Client::connect(&report.address).and_then(|mut client| losses_of(&mut client));
+        let losses = Client::connect(address).and_then(|mut client| losses_of(&mut client));
         findings.fail(format!(
-            "{} has lost data that no peer has repaired: {}; restore what is missing, then run: dotted status \
-             --acknowledge-loss --node {}",
-            report.name,
+            "{name} has lost data that no peer has repaired: {}; restore what is missing, then run: dotted status \
+             --acknowledge-loss --node {address}",
             losses.map_or_else(|why| why.to_string(), |losses| losses.join("; ")),
-            report.address
         ));
     }
     if report.info("damage_met") == "1" {
         findings.fail(format!(
-            "{} found damaged records, and anti-entropy skips the records next to them: restart it to repair them",
-            report.name
+            "{name} found damaged records, and anti-entropy skips the records next to them: restart it to repair them"
         ));
     }
 }

@@ -1,4 +1,5 @@
-//! Imports AOF files, and RDB files of an unknown version, by loading them into a temporary redis-server. The original files are not changed.
+//! Imports AOF files, and RDB files of an unknown version, by loading them into a temporary redis-server. The original
+//! files are not changed.
 
 use std::fs::{File, Permissions};
 use std::io::{ErrorKind, Write as _};
@@ -11,7 +12,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::error::Error;
-use crate::tools::client::{Address, Client, argv};
+use crate::tools::client::{Address, Client};
 use crate::tools::progress::bar;
 
 /// The programs that read such files.
@@ -77,10 +78,7 @@ pub(super) fn load(path: &Path) -> Result<TempServer, Error> {
             .map_err(failed)?;
     }
     let bar = bar(1, "loading the file, {elapsed}");
-    while Client::connect(&loaded.address)
-        .and_then(|mut client| client.call(&argv([&b"DBSIZE"[..]])))
-        .is_err_and(|why| is_starting(&why))
-    {
+    while is_starting(&loaded.address) {
         if loaded.server.try_wait().map_err(failed)?.is_some() {
             let log = std::fs::read_to_string(loaded.folder.path().join("log")).unwrap_or_default();
             let last: Vec<&str> = log.lines().skip(log.lines().count().saturating_sub(LOG_LINES)).collect();
@@ -93,8 +91,11 @@ pub(super) fn load(path: &Path) -> Result<TempServer, Error> {
 }
 
 /// Returns whether the server is still starting or loading.
-fn is_starting(why: &Error) -> bool {
-    matches!(why, Error::Unreachable(..)) || matches!(why, Error::Answer { why, .. } if why.starts_with("LOADING "))
+fn is_starting(address: &Address) -> bool {
+    match Client::connect(address).and_then(|mut client| client.call_line("DBSIZE")) {
+        Err(Error::Answer { why, .. }) => why.starts_with("LOADING "),
+        reply => matches!(reply, Err(Error::Unreachable(..))),
+    }
 }
 
 /// Places the files in the server's directory and returns its settings for them. An AOF is copied, because the server

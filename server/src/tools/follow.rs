@@ -5,18 +5,19 @@ mod feed;
 mod mirror;
 mod verification;
 
-use std::io::{BufRead, BufReader, Read, Write as _};
+use std::io::{BufRead, BufReader, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::error::Error;
 use crate::os::signals::Signals;
-use crate::tools::client::{Address, Argv, Client, argv, text};
+use crate::tools::client::{Address, Argv, Client, argv_of, text};
 use crate::tools::copy::{Outcome, Selection, ServerSink, copy_snapshot, display_key};
 use crate::tools::follow::feed::{Feed, POLL_TIME};
 use crate::tools::follow::mirror::{Mirror, offset_in};
 use crate::tools::follow::verification::Verification;
+use crate::tools::table::print;
 
 /// The time without a write after which the source counts as stopped, and the interval between reports.
 const QUIET_TIME: Duration = Duration::from_secs(2);
@@ -68,6 +69,31 @@ fn interrupt_flag() -> Result<Arc<AtomicBool>, Error> {
     std::thread::Builder::new().spawn(wait).map_err(Error::Thread).map(|_| flag)
 }
 
+/// Connects as a replica and copies the snapshot. Returns the stream of the writes after it, and their first offset.
+fn full_sync(address: &Address, mirror: &mut Mirror<'_>, to: &mut ServerSink) -> Result<(BufReader<Feed>, u64), Error> {
+    let lost = |why| Error::Unreachable(address.to_string(), why);
+    let unsupported = |why: String| {
+        Error::Setting(address.to_string(), format!("--follow needs a Redis that accepts replicas: {why}"))
+    };
+    let mut replica = Client::connect(address)?;
+    replica.call_line("REPLCONF capa eof capa psync2").map_err(|why| unsupported(why.to_string()))?;
+    // Valkey sends an older format, or nothing, to a replica that does not name its version. Redis refuses the option.
+    replica.refusal_of("REPLCONF version 9.0.0")?;
+    let feed = Feed::start(replica.into_stream(&argv_of("PSYNC ? -1"), POLL_TIME)?).map_err(lost)?;
+    let mut stream = BufReader::new(feed);
+    let accepted = read_line(&mut stream).map_err(lost)?;
+    let offset = accepted.strip_prefix("+FULLRESYNC ").and_then(|rest| rest.split(' ').nth(1)?.parse().ok());
+    let offset: u64 = offset.ok_or_else(|| unsupported(accepted.escape_debug().to_string()))?;
+    let has_mark = read_line(&mut stream).map_err(lost)?.starts_with("$EOF:");
+    let mut keys = Vec::new();
+    let mut on_key = |database: u32, key: Vec<u8>, is_copied: bool| keys.push((database, key, is_copied));
+    mirror.outcome = copy_snapshot((&address.to_string(), &mut stream), mirror.selection, to, &mut on_key)?;
+    mirror.current_database = mirror.outcome.stream_database;
+    keys.into_iter().for_each(|(database, key, is_copied)| mirror.note_key(database, key, is_copied));
+    stream.read_exact(&mut [0; MARK_BYTES][..if has_mark { MARK_BYTES } else { 0 }]).map_err(lost)?;
+    Ok((stream, offset))
+}
+
 /// Copies and follows a Redis until the process is interrupted.
 ///
 /// # Errors
@@ -75,29 +101,7 @@ fn interrupt_flag() -> Result<Arc<AtomicBool>, Error> {
 pub(super) fn follow(address: &Address, selection: Selection<'_>, to: &mut ServerSink) -> Result<Outcome, Error> {
     let lost = |why| Error::Unreachable(address.to_string(), why);
     let mut mirror = Mirror::new(Client::connect(address)?, selection);
-    let mut replica = Client::connect(address)?;
-    let unsupported = |why: String| {
-        Error::Setting(address.to_string(), format!("--follow needs a Redis that accepts replicas: {why}"))
-    };
-    replica
-        .call(&argv([&b"REPLCONF"[..], b"capa", b"eof", b"capa", b"psync2"]))
-        .map_err(|why| unsupported(why.to_string()))?;
-    // Valkey sends an older format, or nothing, to a replica that does not name its version. Redis refuses the option.
-    replica.refusal_of(argv([&b"REPLCONF"[..], b"version", b"9.0.0"]))?;
-    let feed = Feed::start(replica.into_stream(&argv([&b"PSYNC"[..], b"?", b"-1"]), POLL_TIME)?).map_err(lost)?;
-    let mut stream = BufReader::new(feed.clone());
-    let accepted = read_line(&mut stream).map_err(lost)?;
-    let offset = accepted.strip_prefix("+FULLRESYNC ").and_then(|rest| rest.split(' ').nth(1)?.parse().ok());
-    let mut offset: u64 = offset.ok_or_else(|| unsupported(accepted.escape_debug().to_string()))?;
-    let has_mark = read_line(&mut stream).map_err(lost)?.starts_with("$EOF:");
-    let mut keys = Vec::new();
-    mirror.outcome =
-        copy_snapshot((&address.to_string(), &mut stream), selection, to, &mut |database, key, is_copied| {
-            keys.push((database, key, is_copied));
-        })?;
-    mirror.current_database = mirror.outcome.stream_database;
-    keys.into_iter().for_each(|(database, key, is_copied)| mirror.note_key(database, key, is_copied));
-    stream.read_exact(&mut [0; MARK_BYTES][..if has_mark { MARK_BYTES } else { 0 }]).map_err(lost)?;
+    let (mut stream, mut offset) = full_sync(address, &mut mirror, to)?;
     let should_stop = interrupt_flag()?;
     let mut written_at = Instant::now();
     let mut reported_at = Instant::now() - REPORT_TIME;
@@ -106,12 +110,11 @@ pub(super) fn follow(address: &Address, selection: Selection<'_>, to: &mut Serve
     loop {
         // All writes of the source so far must be applied before the target counts as up to date.
         let is_last = should_stop.load(Ordering::Relaxed);
-        let info = (is_last || reported_at.elapsed() >= REPORT_TIME)
-            .then(|| mirror.from.call(&argv([&b"INFO"[..], b"replication"])));
-        let info = info.transpose()?;
+        let is_report_due = is_last || reported_at.elapsed() >= REPORT_TIME;
+        let info = is_report_due.then(|| mirror.from.call_line("INFO replication")).transpose()?;
         std::thread::sleep(POLL_TIME);
         for _ in 0..ROUND_COMMANDS {
-            if stream.buffer().is_empty() && feed.is_drained() {
+            if stream.buffer().is_empty() && stream.get_ref().is_drained() {
                 break;
             }
             let command = read_command(&mut stream, &mut offset).map_err(lost)?;
@@ -122,8 +125,9 @@ pub(super) fn follow(address: &Address, selection: Selection<'_>, to: &mut Serve
                 verification.restart();
             }
         }
+        // Apply first: the offset that the source is told must cover only writes that the target has.
         mirror.apply(to)?;
-        feed.applied_offset.store(offset, Ordering::Relaxed);
+        stream.get_ref().applied_offset.store(offset, Ordering::Relaxed);
         let Some(lag) = info.as_ref().and_then(offset_in).map(|source| source.saturating_sub(offset)) else { continue };
         let has_lost_primary = info.is_some_and(|info| text(&info).contains("master_link_status:down"));
         let is_idle = lag == 0 && written_at.elapsed() >= QUIET_TIME && !has_lost_primary;
@@ -135,18 +139,13 @@ pub(super) fn follow(address: &Address, selection: Selection<'_>, to: &mut Serve
         }
         let is_exact =
             verification.differences().is_empty() && !to.has_refused() && !mirror.outcome.losses.has_lost_data();
-        progress.show(&match lag {
-            _ if has_lost_primary => {
-                "the source is a replica that has lost its primary, and may miss writes".to_owned()
-            }
-            1.. => format!("lag: {lag} bytes"),
-            0 if !is_idle => "lag: 0 bytes; stop the writers of the source before you switch".to_owned(),
-            0 if !is_exact => {
-                "the source is idle, but not everything was copied exactly: press Ctrl-C for the list".into()
-            }
-            0 => {
-                "safe to switch: the source is idle, and the target has all its writes; press Ctrl-C to end".to_owned()
-            }
+        let behind = format!("lag: {lag} bytes");
+        progress.show(match lag {
+            _ if has_lost_primary => "the source is a replica that has lost its primary, and may miss writes",
+            1.. => behind.as_str(),
+            0 if !is_idle => "lag: 0 bytes; stop the writers of the source before you switch",
+            0 if !is_exact => "the source is idle, but not everything was copied exactly: press Ctrl-C for the list",
+            0 => "safe to switch: the source is idle, and the target has all its writes; press Ctrl-C to end",
         });
         reported_at = Instant::now();
         if is_last {
@@ -175,8 +174,7 @@ struct Progress(String);
 impl Progress {
     fn show(&mut self, state: &str) {
         if self.0 != state {
-            // Standard output may be closed.
-            let _ = writeln!(std::io::stdout(), "{state}");
+            print(format_args!("{state}\n"));
             state.clone_into(&mut self.0);
         }
     }

@@ -10,7 +10,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::error::Error;
 use crate::keyspace::rdb::{Snapshot, Unreadable};
-use crate::tools::client::{Address, Client, ServerOptions, argv, text};
+use crate::tools::client::{Address, Client, ServerOptions, info_field, text};
 use crate::tools::copy::{Losses, OnExisting, Outcome, Selection, ServerSink, copy, copy_snapshot};
 use crate::tools::tls::Trust;
 use crate::tools::{dump_file, follow};
@@ -106,11 +106,11 @@ impl ImportOptions {
     }
 
     fn finish(&self, to: ServerSink, mut outcome: Outcome) -> Result<(), Error> {
-        let finished = to.finish(&mut outcome, "imported");
-        let is_accepted = |why: &Error| self.accept_losses && matches!(why, Error::NotAllTaken { .. });
-        finished
-            .or_else(|why| if is_accepted(&why) { Ok(()) } else { Err(why) })
-            .and(outcome.losses.report(self.accept_losses))
+        let finished = match to.finish(&mut outcome, "imported") {
+            Err(Error::NotAllTaken { .. }) if self.accept_losses => Ok(()),
+            finished => finished,
+        };
+        finished.and(outcome.losses.report(self.accept_losses))
     }
 }
 
@@ -135,15 +135,14 @@ fn import_snapshot(path: &Path, options: &ImportOptions) -> Result<(), Error> {
 }
 
 fn import_from(address: &Address, options: &ImportOptions) -> Result<(), Error> {
-    let (ca, name) = (options.from_tls_ca.clone(), options.from_tls_name.clone());
     // The target's TLS flags are the defaults for a source that uses TLS.
     let shared = if address.uses_tls() { options.to.trust.clone() } else { Trust::default() };
-    let (own_certificate, own_key) = match &options.from_tls_cert {
-        Some(certificate) => (Some(certificate.clone()), options.from_tls_key.clone()),
-        None => (shared.tls_cert.clone(), shared.tls_key.clone()),
+    let trust = Trust {
+        tls_ca: options.from_tls_ca.clone().or(shared.tls_ca),
+        tls_name: options.from_tls_name.clone(),
+        tls_cert: options.from_tls_cert.clone().or(shared.tls_cert),
+        tls_key: options.from_tls_key.clone().or(shared.tls_key),
     };
-    let ca = ca.or_else(|| shared.tls_ca.clone());
-    let trust = Trust { tls_ca: ca, tls_name: name, tls_cert: own_certificate, tls_key: own_key };
     let address = &address.clone().with_trust(&trust)?;
     let mut from = Client::connect(address)?;
     let mut client = options.to.connect()?;
@@ -168,38 +167,31 @@ fn import_from(address: &Address, options: &ImportOptions) -> Result<(), Error> 
 /// Records the nodes of a Redis Cluster whose keys a copy from this one does not reach.
 pub(super) fn note_other_masters(from: &mut Client, losses: &mut Losses) {
     let is_dotted = cluster_of(from).is_some();
-    for master in other_masters(from, is_dotted) {
-        losses.add("other masters of this Redis Cluster have keys as well, which were not copied", master);
+    // A standalone server replies with an error.
+    let Ok(OwnedFrame::BulkString(nodes)) = from.call_line("CLUSTER NODES") else { return };
+    // Any Dotted node can serve all keys.
+    for line in String::from_utf8_lossy(&nodes).lines().filter(|_| !is_dotted) {
+        let words: Vec<&str> = line.split(' ').collect();
+        let [_id, address, flags, _, _, _, _, _, _first_slots, ..] = words[..] else { continue };
+        if flags.split(',').any(|flag| flag == "master") && !flags.contains("myself") {
+            let master = address.split_once('@').map_or(address, |(host_port, _)| host_port).to_owned();
+            losses.add("other masters of this Redis Cluster have keys as well, which were not copied", master);
+        }
     }
 }
 
 /// Returns the id of the server's Dotted cluster, if it has one and this user may read it.
 fn cluster_of(client: &mut Client) -> Option<String> {
-    let info = text(&client.call(&argv([&b"INFO"[..], b"dotted"])).ok()?);
-    info.lines().find_map(|line| line.strip_prefix("cluster:")).map(|id| id.trim().to_owned())
+    info_field(&text(&client.call_line("INFO dotted").ok()?), "cluster").map(str::to_owned)
 }
 
 /// Returns whether `other` lists `one` as a member. The cluster id is not enough, as two halves that have removed each
 /// other still share it. Returns true if the user may not run the commands.
 fn is_member(one: &mut Client, other: &mut Client) -> bool {
-    let id = one.call(&argv([&b"CLUSTER"[..], b"MYID"])).map(|id| text(&id));
-    let members = other.call(&argv([&b"CLUSTER"[..], b"NODES"])).map(|nodes| text(&nodes));
+    let id = one.call_line("CLUSTER MYID").map(|id| text(&id));
+    let members = other.call_line("CLUSTER NODES").map(|nodes| text(&nodes));
     match (id, members) {
         (Ok(id), Ok(members)) => members.lines().any(|line| line.starts_with(&id)),
         _ => true,
     }
-}
-
-/// Returns the other masters of a Redis Cluster that have slots. Any Dotted node can serve all keys.
-fn other_masters(from: &mut Client, is_dotted: bool) -> Vec<String> {
-    // A standalone server replies with an error.
-    let Ok(OwnedFrame::BulkString(nodes)) = from.call(&argv([&b"CLUSTER"[..], b"NODES"])) else { return Vec::new() };
-    let nodes = String::from_utf8_lossy(&nodes).into_owned();
-    let masters = nodes.lines().filter(|_| !is_dotted).filter_map(|line| {
-        let words: Vec<&str> = line.split(' ').collect();
-        let is_other = words.get(2).is_some_and(|flags| flags.split(',').any(|flag| flag == "master"));
-        (is_other && !words[2].contains("myself") && words.len() > 8)
-            .then(|| words[1].split('@').next().map(str::to_owned))?
-    });
-    masters.collect()
 }

@@ -6,13 +6,15 @@ use clap::{Args, Subcommand};
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::error::Error;
-use crate::tools::client::{Client, ServerOptions, argv, items, named, number, text};
-use crate::tools::cluster::{field, nodes};
+use crate::tools::client::{Client, ServerOptions, argv, field, items_in, named, text};
+use crate::tools::cluster::{is_alive, layout_of, nodes, total, unreachable_nodes};
 use crate::tools::progress::bar;
 use crate::tools::table::{Table, print};
 
 /// The interval for polling the progress of a move.
 const POLL_TIME: Duration = Duration::from_millis(200);
+const PLAN_HEADING: [&str; 10] =
+    ["NODE", "ZONE", "CAPACITY", "FAIR SHARE", "OWNS NOW", "OWNS AFTER", "RECEIVES", "GIVES", "BYTES IN", "BYTES OUT"];
 
 /// The flags of `dotted layout`.
 #[derive(Args, Clone, Debug)]
@@ -91,7 +93,7 @@ struct CommitOptions {
 /// [`Error::Unreachable`] and [`Error::Answer`]; [`Error::NotWell`] if `--timeout` has passed.
 pub fn layout(options: &LayoutOptions) -> Result<(), Error> {
     match &options.task {
-        LayoutTask::Show(server) => show(&server.connect()?.call(&argv([&b"DOT.LAYOUT"[..], b"SHOW"]))?),
+        LayoutTask::Show(server) => show(&layout_of(&mut server.connect()?)?),
         LayoutTask::Stage(options) => return stage_one(options),
         LayoutTask::Plan(server) => {
             let plan = plan(&mut server.connect()?)?;
@@ -99,7 +101,7 @@ pub fn layout(options: &LayoutOptions) -> Result<(), Error> {
         }
         LayoutTask::Commit(options) => return commit_one(options),
         LayoutTask::Revert(server) => {
-            server.connect()?.call(&argv([&b"DOT.LAYOUT"[..], b"REVERT"]))?;
+            revert(&mut server.connect()?)?;
             print("staged changes discarded\n");
         }
     }
@@ -112,36 +114,34 @@ pub(super) fn is_automatic(layout: &OwnedFrame) -> bool {
 }
 
 fn show(layout: &OwnedFrame) {
-    let committed = named(layout, "layouts").map_or(&[][..], items);
-    let commits: Vec<String> = committed.iter().map(|layout| field(layout, "commit")).collect();
+    let commits: Vec<String> = items_in(layout, "layouts").iter().map(|layout| field(layout, "commit")).collect();
     let by = if is_automatic(layout) { String::new() } else { format!(" ({})", commits.join(", ")) };
-    let (placement, replicas) = (field(layout, "placement"), field(layout, "replicas"));
+    let [placement, replicas] = ["placement", "replicas"].map(|name| field(layout, name));
     let mut table =
         Table::new(["NODE", "ALIVE", "ZONE", "CAPACITY", "OWNS", "SERVING", "BOOTSTRAPPING", "HANDING OFF"]);
     for node in nodes(layout) {
-        let is_alive = named(node, "alive").is_some_and(|alive| number(alive) == 1);
         // Concurrently committed layouts each give a count.
         let owns: Vec<String> = match named(node, "owns") {
             Some(OwnedFrame::Array(each)) => each.iter().map(text).collect(),
             owns => owns.map(text).into_iter().collect(),
         };
-        table.row([
-            field(node, "node"),
-            if is_alive { "yes" } else { "NO" }.to_owned(),
-            field(node, "zone"),
-            Some(field(node, "capacity")).filter(|capacity| capacity != "0").unwrap_or_default(),
-            owns.join("+"),
-            field(node, "serving"),
-            field(node, "filling"),
-            field(node, "giving-away"),
-        ]);
+        let [name, alive, zone, capacity, serving, bootstrapping, handing_off] = node_cells(node);
+        table.row([name, alive, zone, capacity, owns.join("+"), serving, bootstrapping, handing_off]);
     }
     table.sort_by_column(0);
-    let staged: Vec<String> = named(layout, "staged").map_or(&[][..], items).iter().map(text).collect();
+    let staged: Vec<String> = items_in(layout, "staged").iter().map(text).collect();
     let staged = if staged.is_empty() { "nothing".to_owned() } else { staged.join("; ") };
     print(format_args!(
         "placement {placement}{by}; {replicas} replicas of each partition\n{table}staged here: {staged}\n"
     ));
+}
+
+/// Returns the table cells of a node: name, alive, zone, capacity, serving, bootstrapping and handing off.
+pub(super) fn node_cells(node: &OwnedFrame) -> [String; 7] {
+    let of = |name| field(node, name);
+    let alive = if is_alive(node) { "yes" } else { "NO" }.to_owned();
+    let capacity = Some(of("capacity")).filter(|capacity| capacity != "0").unwrap_or_default();
+    [of("node"), alive, of("zone"), capacity, of("serving"), of("filling"), of("giving-away")]
 }
 
 fn stage_one(options: &StageOptions) -> Result<(), Error> {
@@ -161,12 +161,9 @@ fn stage_one(options: &StageOptions) -> Result<(), Error> {
         _ => change.extend(role),
     }
     stage(&mut client, &change)?;
-    let staged = staged(&mut client)?;
-    print(format_args!(
-        "staged at {}: {}\nnothing has changed yet: `dotted layout plan` shows the effect\n",
-        options.server.node,
-        staged.join("; ")
-    ));
+    let staged = staged(&mut client)?.join("; ");
+    let node = &options.server.node;
+    print(format_args!("staged at {node}: {staged}\nnothing has changed yet: `dotted layout plan` shows the effect\n"));
     Ok(())
 }
 
@@ -185,59 +182,41 @@ pub(super) fn stage(client: &mut Client, change: &[String]) -> Result<(), Error>
 
 /// Returns the changes staged on the node.
 pub(super) fn staged(client: &mut Client) -> Result<Vec<String>, Error> {
-    let shown = client.call(&argv([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
-    Ok(named(&shown, "staged").map_or(&[][..], items).iter().map(text).collect())
+    Ok(items_in(&layout_of(client)?, "staged").iter().map(text).collect())
 }
 
 /// Discards the staged changes.
 pub(super) fn revert(client: &mut Client) -> Result<(), Error> {
-    client.call(&argv([&b"DOT.LAYOUT"[..], b"REVERT"])).map(drop)
+    client.call_line("DOT.LAYOUT REVERT").map(drop)
 }
 
 /// Returns the plan for the staged changes.
 pub(super) fn plan(client: &mut Client) -> Result<OwnedFrame, Error> {
-    client.call(&argv([&b"DOT.LAYOUT"[..], b"PLAN"]))
+    client.call_line("DOT.LAYOUT PLAN")
 }
 
 /// Formats a plan for display.
 pub(super) fn format_plan(plan: &OwnedFrame) -> String {
-    let mut table = Table::new([
-        "NODE",
-        "ZONE",
-        "CAPACITY",
-        "FAIR SHARE",
-        "OWNS NOW",
-        "OWNS AFTER",
-        "RECEIVES",
-        "GIVES",
-        "BYTES IN",
-        "BYTES OUT",
-    ]);
+    let mut table = Table::new(PLAN_HEADING);
     for node in nodes(plan) {
         let names = ["node", "zone", "capacity", "fair-share", "owns-now", "owns-then", "receives", "gives"];
         let [name, zone, capacity, share, now, then, receives, gives] = names.map(|name| field(node, name));
-        let [bytes_in, bytes_out] = ["receives-bytes", "gives-bytes"].map(|name| format_size(node, name));
+        let [bytes_in, bytes_out] = ["receives-bytes", "gives-bytes"].map(|name| format_size(node, name, "-"));
         table.row([name, zone, capacity, share, now, then, receives, gives, bytes_in, bytes_out]);
     }
     table.sort_by_column(0);
-    let warnings = named(plan, "violations").map_or(&[][..], items);
+    let warnings = items_in(plan, "violations");
     let warnings: String = warnings.iter().map(|what| format!("warning: {}\n", text(what))).collect();
-    let (id, moves, replicas) = (field(plan, "plan"), field(plan, "moves"), field(plan, "replicas"));
-    let bytes = match format_size(plan, "bytes").as_str() {
-        UNKNOWN => "size unknown".to_owned(),
-        bytes => bytes.to_owned(),
-    };
+    let [id, moves, replicas] = ["plan", "moves", "replicas"].map(|name| field(plan, name));
+    let bytes = format_size(plan, "bytes", "size unknown");
     format!("plan {id}: {moves} replicas move, {bytes}; {replicas} replicas per partition\n{table}{warnings}")
 }
 
-/// The placeholder for a size that some node has not reported.
-const UNKNOWN: &str = "-";
-
-/// Formats a size for display.
-fn format_size(of: &OwnedFrame, name: &str) -> String {
+/// Formats a size for display. `unknown` stands for a size that some node has not reported.
+fn format_size(of: &OwnedFrame, name: &str, unknown: &str) -> String {
     match named(of, name) {
         Some(OwnedFrame::Integer(bytes)) => indicatif::BinaryBytes(bytes.unsigned_abs()).to_string(),
-        _ => UNKNOWN.to_owned(),
+        _ => unknown.to_owned(),
     }
 }
 
@@ -268,24 +247,19 @@ pub(super) fn commit(client: &mut Client, id: &str) -> Result<(), Error> {
 /// Waits until all replicas have moved.
 pub(super) fn wait(client: &mut Client, timeout_s: Option<u64>) -> Result<(), Error> {
     let began = Instant::now();
-    let mut bar = None;
+    let mut progress = None;
     loop {
-        let layout = client.call(&argv([&b"DOT.LAYOUT"[..], b"SHOW"])).map_err(|why| {
+        let layout = layout_of(client).map_err(|why| {
             let next = "the moves continue; check them on another member: dotted layout show --node HOST:PORT";
             Error::NotWell(format!("{why}; {next}"))
         })?;
-        let sum = |name: &str| nodes(&layout).iter().filter_map(|node| named(node, name)).map(number).sum::<i64>();
-        let bootstrapping = sum("filling").unsigned_abs();
-        let handing_off = sum("giving-away").unsigned_abs();
+        let bootstrapping = total(&layout, "filling").unsigned_abs();
+        let handing_off = total(&layout, "giving-away").unsigned_abs();
         let left = bootstrapping + handing_off;
-        let bar = bar.get_or_insert_with(|| bar_of(left));
+        let bar = progress.get_or_insert_with(|| bar(left, "{pos}/{len} steps, {elapsed}: {msg}"));
         bar.set_length(bar.length().unwrap_or(left).max(left));
         bar.set_position(bar.length().unwrap_or(left) - left);
-        let silent: Vec<String> = nodes(&layout)
-            .iter()
-            .filter(|node| named(node, "alive").is_some_and(|alive| number(alive) == 0))
-            .map(|node| field(node, "node"))
-            .collect();
+        let silent = unreachable_nodes(&layout);
         let silent = if silent.is_empty() { String::new() } else { format!("; unreachable: {}", silent.join(", ")) };
         bar.set_message(format!("{bootstrapping} bootstrapping, {handing_off} handing off{silent}"));
         if left == 0 {
@@ -303,8 +277,4 @@ pub(super) fn wait(client: &mut Client, timeout_s: Option<u64>) -> Result<(), Er
         }
         std::thread::sleep(POLL_TIME);
     }
-}
-
-fn bar_of(left: u64) -> indicatif::ProgressBar {
-    bar(left, "{pos}/{len} steps, {elapsed}: {msg}")
 }

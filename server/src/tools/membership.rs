@@ -3,10 +3,11 @@
 //! A node enters the cluster with `dotted serve --join`. These tools set its share of the partitions.
 
 use clap::Args;
+use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::error::Error;
-use crate::tools::client::{Client, ServerOptions, argv, named, number};
-use crate::tools::cluster::{Member, field, members, nodes};
+use crate::tools::client::{Client, ServerOptions, field, number_in};
+use crate::tools::cluster::{Member, layout_of, members, nodes};
 use crate::tools::layout::{commit, format_plan, is_automatic, plan, revert, role, stage, staged, wait};
 use crate::tools::table::print;
 
@@ -73,9 +74,8 @@ pub fn join(options: &JoinOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     find(&mut client, &options.server, &options.member)?;
     let role = role(options.zone.as_deref(), options.capacity);
-    let layout = client.call(&argv([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
-    let own = nodes(&layout).iter().find(|node| field(node, "node") == options.member);
-    let capacity = own.and_then(|node| named(node, "capacity")).map_or(0, number);
+    let layout = layout_of(&mut client)?;
+    let capacity = node_named(&layout, &options.member).map_or(0, |node| number_in(node, "capacity"));
     if is_automatic(&layout) && capacity > 0 && role.is_empty() {
         print(format_args!(
             "placement is automatic: {} got its share when it joined; use --zone or --capacity to change it\n",
@@ -94,30 +94,22 @@ pub fn join(options: &JoinOptions) -> Result<(), Error> {
 /// As [`join`].
 pub fn leave(options: &LeaveOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
-    let member = find(&mut client, &options.server, &options.member)?;
-    if !member.is_alive {
+    let member = &options.member;
+    if !find(&mut client, &options.server, member)?.is_alive {
         return Err(Error::NotWell(format!(
-            "{0} is unreachable and cannot hand off its partitions: start it, or remove it permanently with `dotted \
-             layout stage {0} --remove` and `dotted layout commit`, or replace it with `dotted replace`",
-            options.member
+            "{member} is unreachable and cannot hand off its partitions: start it, or remove it permanently with \
+             `dotted layout stage {member} --remove` and `dotted layout commit`, or replace it with `dotted replace`"
         )));
     }
-    plan_and_commit(&mut client, &options.agreement, &[[options.member.clone(), "LEAVE".to_owned()].to_vec()])?;
+    plan_and_commit(&mut client, &options.agreement, &[vec![member.clone(), "LEAVE".to_owned()]])?;
     if options.agreement.yes && !options.agreement.no_wait {
-        let layout = client.call(&argv([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
-        let own = nodes(&layout).iter().find(|node| field(node, "node") == options.member);
-        let serving = own.and_then(|node| named(node, "serving")).map_or(0, number);
+        let layout = layout_of(&mut client)?;
+        let serving = node_named(&layout, member).map_or(0, |node| number_in(node, "serving"));
         if serving > 0 {
-            return Err(Error::NotWell(format!(
-                "{} still serves {serving} partitions: another layout was committed in the meantime",
-                options.member
-            )));
+            let why = "another layout was committed in the meantime";
+            return Err(Error::NotWell(format!("{member} still serves {serving} partitions: {why}")));
         }
-        print(format_args!(
-            "{0} holds no partitions and can be stopped; then: dotted layout stage {0} --remove && dotted layout \
-             commit --yes\n",
-            options.member
-        ));
+        print(format_args!("{member} holds no partitions and {}\n", removal_advice(member)));
     }
     Ok(())
 }
@@ -131,26 +123,31 @@ pub fn replace(options: &ReplaceOptions) -> Result<(), Error> {
     if options.old == options.new {
         return Err(Error::NotWell(format!("{} cannot replace itself", options.old)));
     }
-    let (old, new) =
-        (find(&mut client, &options.server, &options.old)?, find(&mut client, &options.server, &options.new)?);
+    let old = find(&mut client, &options.server, &options.old)?;
+    let new = find(&mut client, &options.server, &options.new)?;
     if !new.is_alive {
         return Err(Error::NotWell(format!("{} is unreachable: start it first", new.name)));
     }
-    let layout = client.call(&argv([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
-    let of = nodes(&layout).iter().find(|node| field(node, "node") == old.name);
-    let zone = of.map(|node| field(node, "zone")).filter(|zone| !zone.is_empty());
-    let capacity = of.and_then(|node| named(node, "capacity")).map_or(0, number);
+    let layout = layout_of(&mut client)?;
+    let old_node = node_named(&layout, &old.name);
+    let zone = old_node.map(|node| field(node, "zone")).filter(|zone| !zone.is_empty());
+    let capacity = old_node.map_or(0, |node| number_in(node, "capacity"));
     let capacity = u32::try_from(capacity).ok().filter(|capacity| *capacity > 0).unwrap_or(1);
     let old_change = if old.is_alive { "LEAVE" } else { "REMOVE" };
     let new_change = [vec![new.name.clone()], role(zone.as_deref(), Some(capacity))].concat();
     plan_and_commit(&mut client, &options.agreement, &[new_change, vec![old.name.clone(), old_change.to_owned()]])?;
     if options.agreement.yes && !options.agreement.no_wait && old.is_alive {
-        print(format_args!(
-            "{0} can be stopped; then: dotted layout stage {0} --remove && dotted layout commit --yes\n",
-            old.name
-        ));
+        print(format_args!("{} {}\n", old.name, removal_advice(&old.name)));
     }
     Ok(())
+}
+
+fn removal_advice(member: &str) -> String {
+    format!("can be stopped; then: dotted layout stage {member} --remove && dotted layout commit --yes")
+}
+
+fn node_named<'l>(layout: &'l OwnedFrame, name: &str) -> Option<&'l OwnedFrame> {
+    nodes(layout).iter().find(|node| field(node, "node") == name)
 }
 
 fn find(client: &mut Client, server: &ServerOptions, name: &str) -> Result<Member, Error> {
@@ -181,14 +178,13 @@ fn plan_and_commit(client: &mut Client, agreement: &Agreement, changes: &[Vec<St
     }
     let plan = planned?;
     print(format_plan(&plan));
-    if is_automatic(&client.call(&argv([&b"DOT.LAYOUT"[..], b"SHOW"]))?) {
+    if is_automatic(&layout_of(client)?) {
         print("note: this plan ends automatic placement: a node that joins later owns nothing until `dotted join`\n");
     }
-    let id = field(&plan, "plan");
     if !agreement.yes {
         print("nothing has changed: add --yes to commit this plan\n");
         return Ok(());
     }
-    commit(client, &id)?;
+    commit(client, &field(&plan, "plan"))?;
     if agreement.no_wait { Ok(()) } else { wait(client, agreement.timeout) }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 
 use crate::error::Error;
-use crate::tools::client::{Client, ServerOptions, argv, named, number};
+use crate::tools::client::{Client, ServerOptions, named, number_in};
 use crate::tools::cluster::{Member, members};
 use crate::tools::progress::bar;
 use crate::tools::table::{Table, print};
@@ -56,11 +56,10 @@ pub fn scrub(options: &ScrubOptions) -> Result<(), Error> {
     if options.wait {
         wait(&mut started)?;
     }
-    if failed.is_empty() {
-        Ok(())
-    } else {
-        Err(Error::NotWell(format!("could not start a scrub on {}", failed.join(", "))))
+    if !failed.is_empty() {
+        return Err(Error::NotWell(format!("could not start a scrub on {}", failed.join(", "))));
     }
+    Ok(())
 }
 
 fn start_scrub(member: &Member) -> Result<Client, Error> {
@@ -68,7 +67,7 @@ fn start_scrub(member: &Member) -> Result<Client, Error> {
         return Err(Error::NotWell("its address is unknown: scrub it with --node HOST:PORT --only-this".to_owned()));
     };
     let mut client = Client::connect(address)?;
-    client.call(&argv([&b"DOT.SCRUB"[..]]))?;
+    client.call_line("DOT.SCRUB")?;
     Ok(client)
 }
 
@@ -83,14 +82,14 @@ fn wait(members: &mut [(String, Client)]) -> Result<(), Error> {
         let mut reading = Vec::new();
         let mut damaged = Vec::new();
         for (name, client) in members.iter_mut() {
-            let status = client.call(&argv([&b"DOT.STATUS"[..]]))?;
-            let count = |what: &str| named(&status, "scrub").and_then(|scrub| named(scrub, what)).map_or(0, number);
-            read += count("partitions-read").unsigned_abs();
-            all += count("partitions").unsigned_abs();
-            if count("under-way") > 0 {
+            let status = client.call_line("DOT.STATUS")?;
+            let count = |part: &str, what: &str| named(&status, part).map_or(0, |part| number_in(part, what));
+            read += count("scrub", "partitions-read").unsigned_abs();
+            all += count("scrub", "partitions").unsigned_abs();
+            if count("scrub", "under-way") > 0 {
                 reading.push(name.as_str());
             }
-            if named(&status, "disk").and_then(|disk| named(disk, "has-met-damage")).is_some_and(|it| number(it) > 0) {
+            if count("disk", "has-met-damage") > 0 {
                 damaged.push(name.as_str());
             }
         }

@@ -2,23 +2,21 @@
 
 use std::io::Write as _;
 
-/// A table; the first row is its heading.
-pub(super) struct Table(Vec<Vec<String>>);
+/// A table with `N` columns; the first row is its heading.
+pub(super) struct Table<const N: usize>(Vec<[String; N]>);
 
-impl Table {
-    pub(super) fn new<const N: usize>(heading: [&str; N]) -> Self {
-        Self(vec![heading.map(str::to_owned).to_vec()])
+impl<const N: usize> Table<N> {
+    pub(super) fn new(heading: [&str; N]) -> Self {
+        Self(vec![heading.map(str::to_owned)])
     }
 
-    pub(super) fn row<const N: usize>(&mut self, cells: [String; N]) {
-        self.0.push(cells.to_vec());
+    pub(super) fn row(&mut self, cells: [String; N]) {
+        self.0.push(cells);
     }
 
     /// Sorts the rows by a column.
     pub(super) fn sort_by_column(&mut self, column: usize) {
-        if let Some(rows) = self.0.get_mut(1..) {
-            rows.sort_by(|a, b| a.get(column).cmp(&b.get(column)));
-        }
+        self.0[1..].sort_by(|a, b| a[column].cmp(&b[column]));
     }
 
     pub(super) fn rows(&self) -> usize {
@@ -31,13 +29,10 @@ impl Table {
     }
 }
 
-impl std::fmt::Display for Table {
+impl<const N: usize> std::fmt::Display for Table<N> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let columns = self.0.first().map_or(0, Vec::len);
-        let width = |column: usize| {
-            self.0.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max().unwrap_or(0)
-        };
-        let widths: Vec<usize> = (0..columns).map(width).collect();
+        let width = |column: usize| self.0.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+        let widths: Vec<usize> = (0..N).map(width).collect();
         for row in &self.0 {
             let cells: Vec<String> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
             writeln!(f, "{}", cells.join("  ").trim_end())?;

@@ -169,7 +169,7 @@ fn persistence(node: &Node) -> Lines {
         ("aof_last_write_status", "ok".to_owned()),
         ("durability", durability(node).to_owned()),
         ("damage_met", u8::from(node.disk.has_met_damage()).to_string()),
-        ("unacknowledged_losses", node.losses.all().len().to_string()),
+        ("unacknowledged_losses", node.storage.losses.all().len().to_string()),
     ]
 }
 

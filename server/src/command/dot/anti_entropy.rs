@@ -79,7 +79,7 @@ fn entropy(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
 }
 
 fn scrub(_: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    node.scrubs.start();
+    node.storage.scrubs.start();
     node.send_to_workers(&replica::Event::Scrub);
     Reply::ok().into()
 }

@@ -22,8 +22,8 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
 
 fn loss(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
     match arguments.keyword(1).as_str() {
-        "LIST" => Reply::Array(node.losses.all().into_iter().map(Reply::bulk).collect()),
-        "ACK" => match node.losses.acknowledge() {
+        "LIST" => Reply::Array(node.storage.losses.all().into_iter().map(Reply::bulk).collect()),
+        "ACK" => match node.storage.losses.acknowledge() {
             Ok(count) => {
                 tracing::info!("an operator has acknowledged {count} losses of data");
                 Reply::count(count)

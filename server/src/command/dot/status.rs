@@ -115,7 +115,7 @@ fn describe(node: &Node, counts: &[Option<u64>], lags: &BTreeMap<NodeId, Lag>) -
 
 /// Describes the most severe problem in one sentence.
 fn health(node: &Node, own: &Partitions, (silent, behind): (usize, usize)) -> String {
-    let losses = node.losses.all();
+    let losses = node.storage.losses.all();
     let absent = plural(silent, "one member does not answer", "members do not answer");
     match () {
         () if node.drain.has_begun() => "ending: shutting down after the commands in flight".to_owned(),
@@ -151,7 +151,7 @@ fn health(node: &Node, own: &Partitions, (silent, behind): (usize, usize)) -> St
 
 /// Describes the progress of the scrub.
 fn scrub(node: &Node) -> Reply {
-    let read = node.scrubs.partitions_scrubbed();
+    let read = node.storage.scrubs.partitions_scrubbed();
     named([
         ("under-way", Reply::Integer(read.is_some().into())),
         ("partitions-read", number(read.unwrap_or(PARTITIONS.into()))),
@@ -174,7 +174,7 @@ fn tasks(node: &Node) -> Reply {
 }
 
 fn describe_zones(node: &Node, view: &View) -> Reply {
-    let described = node.zone_lags.all(view).into_iter().map(|(zone, lag)| {
+    let described = node.membership.zone_lags.all(view).into_iter().map(|(zone, lag)| {
         let nodes = || view.members.current().map(|(id, _)| *id).filter(|id| view.zone(*id) == zone);
         named([
             ("zone", text(zone)),
@@ -227,6 +227,6 @@ fn disk(node: &Node) -> Reply {
         ("syncs", number(node.disk.syncs.count())),
         ("is-behind", Reply::Integer(node.is_busy().into())),
         ("has-met-damage", Reply::Integer(node.disk.has_met_damage().into())),
-        ("losses", Reply::count(node.losses.all().len())),
+        ("losses", Reply::count(node.storage.losses.all().len())),
     ])
 }

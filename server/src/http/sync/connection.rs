@@ -70,7 +70,7 @@ pub(super) async fn serve(stream: Upgraded, grant: Result<Grant, String>, node: 
                 end = read(&mut source, &device, limit_bytes) => end,
                 _ = write(&mut sink, outgoing) => None,
                 () = sleep(valid_for) => Some((UNAUTHORIZED, "the token has expired".to_owned())),
-                () = device.node.tokens.wait_until_revoked(&device.grant) => {
+                () = device.node.sync.tokens.wait_until_revoked(&device.grant) => {
                     Some((UNAUTHORIZED, "the token's key has been removed".to_owned()))
                 }
                 () = draining => Some((GOING_AWAY, "the node is shutting down".to_owned())),
@@ -150,10 +150,8 @@ fn open<'d>(
     device: &Rc<Device>,
 ) -> Result<Option<&'d OpenDocument>, Problem> {
     let Some(opening) = opening else {
-        return documents
-            .get(&handle)
-            .map(Some)
-            .ok_or_else(|| ProblemKind::Invalid.because("the document is not open"));
+        let document = documents.get(&handle);
+        return document.map(Some).ok_or_else(|| ProblemKind::Invalid.because("the document is not open"));
     };
     documents.remove(&handle);
     if let Opening::Open(key, subscription) = opening {

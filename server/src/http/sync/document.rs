@@ -14,8 +14,8 @@ use tokio::task::JoinHandle;
 use crate::acl::tokens::Grant;
 use crate::command::dispatch;
 use crate::command::dot::devices::device_session;
+use crate::http::commands::ask_replicas;
 use crate::node::Node;
-use crate::node::budget::Budget;
 use crate::node::rooms::RoomMembership;
 use crate::request::arguments::Arguments;
 use crate::request::step::Step;
@@ -47,13 +47,8 @@ impl Device {
         let began = Instant::now();
         let argv = [command.into(), key.into(), ByteString(request)];
         let mut session = device_session(key, command == "DOT.PUSH", node);
-        let mut step = dispatch::run(&Arguments::kept(&argv), &mut session, node);
-        let mut budget = Budget::of(node);
-        while let Step::Ask(requests, finish) = step {
-            let answers;
-            (answers, budget) = budget.ask_all(None, node, requests).await;
-            step = finish(answers, node);
-        }
+        let step = dispatch::run(&Arguments::kept(&argv), &mut session, node);
+        let (step, _) = ask_replicas(step, node).await;
         node.stats.calls.record(session.stats_index, began.elapsed(), !matches!(step, Step::Reply(Reply::Bulk(_))));
         match step {
             Step::Reply(Reply::Bulk(answer)) => answer.into(),
@@ -73,10 +68,8 @@ impl OpenDocument {
     pub(super) fn start(device: Rc<Device>, handle: Handle, key: Vec<u8>, subscription: Subscription) -> Self {
         let (inbox, incoming) = channel(4);
         let room = RoomMembership::enter(&device.node, &key, &device.grant.user);
-        Self {
-            inbox,
-            task: tokio::task::spawn_local(Document { device, handle, key, subscription, room }.serve(incoming)),
-        }
+        let document = Document { device, handle, key, subscription, room };
+        Self { inbox, task: tokio::task::spawn_local(document.serve(incoming)) }
     }
 
     pub(super) async fn deliver(&self, message: Bytes, permit: OwnedSemaphorePermit) {

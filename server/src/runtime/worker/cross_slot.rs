@@ -36,6 +36,9 @@ pub(super) struct PendingCall {
     job: Option<CrossJob>,
 }
 
+/// The result of a job, its prepared edits for each core, and its deferred effects.
+type FinishedJob = (CrossJobResult, Vec<Option<Prepared>>, Vec<Effect>);
+
 /// The stores of several partitions as one.
 struct RoutedStore<F>(F);
 
@@ -90,11 +93,7 @@ impl Worker {
     }
 
     /// Executes a call, or commits the result of its job.
-    fn attempt(
-        &mut self,
-        mut pending: PendingCall,
-        finished: Option<(CrossJobResult, Vec<Option<Prepared>>, Vec<Effect>)>,
-    ) {
+    fn attempt(&mut self, mut pending: PendingCall, finished: Option<FinishedJob>) {
         let _abort_on_panic = AbortOnPanic;
         let shards = self.shards.clone();
         let now = self.now_at(Instant::now());
@@ -209,6 +208,7 @@ impl WorkerRef {
         // It fails only when the runtime shuts down.
         let Ok(finished) = task.await else { return };
         self.0.borrow_mut().attempt(pending, Some(finished));
+        // Only after the commit: the requests that waited must see the job's edits.
         for (worker, partitions) in reserved.into_iter().enumerate().filter(|(_, partitions)| !partitions.is_empty()) {
             node.send_to_worker(worker, ToWorker::Release(partitions));
         }

@@ -84,14 +84,12 @@ pub(crate) async fn run<F: Future<Output = ()> + 'static>(
 
 impl WorkerRef {
     fn receive<F: Future<Output = ()> + 'static>(&self, message: ToWorker, serve: Serve<F>) {
+        let worker = &mut *self.0.borrow_mut();
         match message {
-            ToWorker::Event(event) => self.0.borrow_mut().handle(event),
-            ToWorker::Peer(frame) if frame.messages.iter().all(Message::can_wait) => {
-                self.0.borrow_mut().bulk.push(frame)
-            }
-            ToWorker::Peer(frame) => self.0.borrow_mut().handle_frame(frame),
+            ToWorker::Event(event) => worker.handle(event),
+            ToWorker::Peer(frame) if frame.messages.iter().all(Message::can_wait) => worker.bulk.push(frame),
+            ToWorker::Peer(frame) => worker.handle_frame(frame),
             ToWorker::Disk(progress) => {
-                let worker = &mut *self.0.borrow_mut();
                 worker.bulk.has_disk_progress = true;
                 let (Progress::Readable(seq) | Progress::Flushed(seq)) = progress;
                 let mut shard = worker.shards.lock(worker.index);
@@ -102,17 +100,16 @@ impl WorkerRef {
                     worker.handle(Event::Flushed(seq));
                 }
             }
-            ToWorker::Ask { request, worker, id, client } => {
-                self.0.borrow_mut().start_or_defer(request, Waiter::Worker(worker, id), client);
+            ToWorker::Ask { request, worker: from, id, client } => {
+                worker.start_or_defer(request, Waiter::Worker(from, id), client);
             }
             ToWorker::AskFromOutside { request, waits } => {
-                self.0.borrow_mut().start_or_defer(request, Waiter::External(waits, None), None);
+                worker.start_or_defer(request, Waiter::External(waits, None), None);
             }
             ToWorker::AskWithin { request, waits, budget } => {
-                self.0.borrow_mut().start_or_defer(request, Waiter::External(waits, Some(budget)), None);
+                worker.start_or_defer(request, Waiter::External(waits, Some(budget)), None);
             }
             ToWorker::Answered { id, answer, weight } => {
-                let worker = &mut *self.0.borrow_mut();
                 worker.answer(id, answer);
                 let was_full = worker.node.read_budget.bytes() >= HELD_BYTES;
                 drop(weight);
@@ -128,10 +125,9 @@ impl WorkerRef {
                 self.accept(UnixStream::from_std(stream).map(Accepted::Unix), permit, serve)
             }
             // The requester lives as long as the process.
-            ToWorker::Evict(keys, done) => drop(done.send(self.0.borrow_mut().evict(keys))),
-            ToWorker::Release(partitions) => self.0.borrow_mut().release(partitions),
+            ToWorker::Evict(keys, done) => drop(done.send(worker.evict(keys))),
+            ToWorker::Release(partitions) => worker.release(partitions),
             ToWorker::HandOver(done) => {
-                let worker = &mut *self.0.borrow_mut();
                 worker.send_turn();
                 let mut shard = worker.shards.lock(worker.index);
                 let rest = shard.disk.rest();
@@ -141,7 +137,7 @@ impl WorkerRef {
                     let _ = done.send(());
                 });
             }
-            ToWorker::Reincarnate(incarnation) => self.0.borrow_mut().handle(Event::Reincarnate(incarnation)),
+            ToWorker::Reincarnate(incarnation) => worker.handle(Event::Reincarnate(incarnation)),
         }
     }
 
@@ -152,10 +148,10 @@ impl WorkerRef {
         serve: Serve<F>,
     ) {
         let worker = self.clone();
-        let node = Arc::clone(&self.0.borrow().node);
         match client {
             Ok(client) => drop(tokio::task::spawn_local(async move {
                 let _permit = permit;
+                let node = Arc::clone(&worker.0.borrow().node);
                 serve(client, worker, node).await;
             })),
             Err(why) => tracing::warn!("a connection could not be served: {why}"),
@@ -201,16 +197,12 @@ impl WorkerRef {
                 }
             }
             let core = &mut worker.shards.lock(worker.index).core;
-            worker.node.live_bytes.set(worker.index, core.live_bytes());
+            worker.node.storage.live_bytes.set(worker.index, core.live_bytes());
             worker.node.memory.note_coordinated_keys(worker.index, core.coordinated_keys());
             let config = &worker.node.config;
             let limit = Duration::from_millis(config.stream_latency_ms.get());
-            worker.throttle.adjust(
-                &worker.node.latencies,
-                core.take_streamed(),
-                limit,
-                config.stream_bytes_per_s.get(),
-            );
+            let max_bytes_per_s = config.stream_bytes_per_s.get();
+            worker.throttle.adjust(&worker.node.latencies, core.take_streamed(), limit, max_bytes_per_s);
         }
         let stream_bytes_per_s = worker.throttle.bytes_per_s() / worker.node.workers() as u64;
         {
@@ -223,13 +215,13 @@ impl WorkerRef {
         let core = &mut worker.shards.lock(worker.index).core;
         worker.node.memory.note(worker.index, core.usage());
         worker.node.memory.note_keys(worker.index, core.live_keys());
-        worker.node.losses.set_sole_writes(worker.index, core.sole_writes());
+        worker.node.storage.losses.set_sole_writes(worker.index, core.sole_writes());
         worker.node.stats.count_expired_keys(core.take_ended_keys());
         worker.node.stats.count_hedges(core.take_hedges());
         let hint_stats = core.take_standing();
         worker.node.peers.note_hint_stats(std::mem::replace(&mut worker.stand_in_bytes, hint_stats.bytes), hint_stats);
-        worker.node.zone_lags.note(worker.index, core.zone_lag(now_ms));
-        worker.node.scrubs.set_position(worker.index, core.scrubs());
+        worker.node.membership.zone_lags.note(worker.index, core.zone_lag(now_ms));
+        worker.node.storage.scrubs.set_position(worker.index, core.scrubs());
     }
 }
 

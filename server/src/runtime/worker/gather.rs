@@ -16,7 +16,7 @@ use crate::node::budget::Budget;
 use crate::request::background::{Background, LARGE_CELLS};
 use crate::request::call::CrossSlot;
 use crate::request::session_clock::Seen;
-use crate::request::step::{Finish, Step};
+use crate::request::step::{Finish, Step, Wait};
 use crate::resp::{Protocol, Reply};
 use crate::runtime::outbox::{Outbox, SlotId};
 use crate::runtime::worker::WorkerRef;
@@ -95,6 +95,68 @@ impl InFlight {
         }
     }
 
+    /// Blocks the connection until the future has the reply. That time does not count as latency.
+    fn end_after(self, future: Wait, node: Arc<Node>) {
+        // The block captures single fields and not `turn`, so a blocked command holds no admission.
+        let reply = async move {
+            let blocked = self.client.mark_blocked();
+            let reply = future.await;
+            drop(blocked);
+            if let Reply::Error(text) = &reply {
+                node.stats.count_error(text);
+            }
+            node.stats.calls.record(self.stats_index, Duration::ZERO, reply.is_error());
+            self.is_heard.then_some(reply)
+        };
+        self.outbox.wait(self.slot, self.protocol, reply);
+    }
+
+    /// Sends one round of requests, and continues the command with their answers.
+    #[inline]
+    fn ask(self, mut requests: Vec<Request>, finish: Finish, budget: Budget, node: &Arc<Node>, worker: &WorkerRef) {
+        if let Some(seen) = &self.seen {
+            requests.iter_mut().for_each(|request| seen.demand(request));
+        }
+        // Fast path for most reads on a single node: the answer is available at once.
+        if let [request] = requests.as_slice()
+            && let Some(answer) = worker.read_now(request, self.now, self.outbox.in_flight() == 1)
+        {
+            let next = finish(vec![budget.admit(answer)], node);
+            return Gather::run_step(next, self, budget, node, worker);
+        }
+        let may_repair = |request: &&Request| !node.is_standalone() && matches!(request.operation, Operation::Read(_));
+        requests.iter().filter(may_repair).for_each(|read| self.outbox.note_read(Namespace::split(&read.key).1));
+        let can_start_now =
+            |it: &Request| !is_scan(&it.operation) && !is_clear(&it.operation) && worker.may_start_now(it);
+        // Most commands are one request, which often needs no other node: it then needs no gathering.
+        if requests.len() == 1
+            && self.seen.is_none()
+            && budget.refusal().is_none()
+            && let Some(request) = requests.pop_if(|request| can_start_now(request))
+        {
+            return match worker.start_now(request, self.client.id, self.now) {
+                Ok(answer) => {
+                    self.turn.crowd().note(Duration::ZERO);
+                    let next = finish(vec![budget.admit(answer)], node);
+                    Gather::run_step(next, self, budget.next_round(), node, worker);
+                }
+                Err(id) => {
+                    // Later commands must not overtake a cross-slot call that has yet to be executed.
+                    self.outbox.runs_alone.set(self.outbox.runs_alone.get() || worker.has_cross_slot_calls());
+                    worker.await_answer(id, Rc::new(Gather::new(1, finish, self, budget, node)));
+                }
+            };
+        }
+        let is_cross_slot = requests.iter().any(|request| CrossSlot::matches(&request.operation));
+        self.outbox.runs_alone.set(self.outbox.runs_alone.get() || is_cross_slot);
+        self.outbox.has_unrouted.set(true);
+        let seen = self.seen.clone().map(|seen| (seen, requests.iter().map(|request| request.partition).collect()));
+        let gather = Rc::new(Gather { seen, ..Gather::new(requests.len(), finish, self, budget, node) });
+        for (index, request) in requests.into_iter().enumerate() {
+            worker.ask(request, &gather, index);
+        }
+    }
+
     /// Notes how long it took, and whether it failed.
     fn record_stats(&self, replies: &[Reply], node: &Node) {
         let now = Instant::now();
@@ -161,24 +223,7 @@ impl Gather {
                 let is_push = replies.iter().all(|reply| matches!(reply, Reply::Push(_)));
                 InFlight { is_heard: in_flight.is_heard || is_push, ..in_flight }.end(&replies, node);
             }
-            // Time spent blocked does not count as latency.
-            Step::Wait(future) => {
-                let is_heard = in_flight.is_heard;
-                let node = Arc::clone(node);
-                let client = Arc::clone(&in_flight.client);
-                let stats_index = in_flight.stats_index;
-                let reply = async move {
-                    let blocked = client.mark_blocked();
-                    let reply = future.await;
-                    drop(blocked);
-                    if let Reply::Error(text) = &reply {
-                        node.stats.count_error(text);
-                    }
-                    node.stats.calls.record(stats_index, Duration::ZERO, reply.is_error());
-                    is_heard.then_some(reply)
-                };
-                in_flight.outbox.wait(in_flight.slot, in_flight.protocol, reply);
-            }
+            Step::Wait(future) => in_flight.end_after(future, Arc::clone(node)),
             Step::Ask(requests, finish) if requests.is_empty() => {
                 let Some(background) = Background::take() else {
                     return Self::run_step(finish(Vec::new(), node), in_flight, budget, node, worker);
@@ -206,77 +251,21 @@ impl Gather {
                 });
                 outbox.wait(slot, protocol, async move { task.await.ok().flatten() });
             }
-            Step::Ask(mut requests, finish) => {
-                if let Some(seen) = &in_flight.seen {
-                    requests.iter_mut().for_each(|request| seen.demand(request));
-                }
-                // Fast path for most reads on a single node: the answer is available at once.
-                if let [request] = requests.as_slice()
-                    && let Some(answer) = worker.read_now(request, in_flight.now, in_flight.outbox.in_flight() == 1)
-                {
-                    let next = finish(vec![budget.admit(answer)], node);
-                    return Self::run_step(next, in_flight, budget, node, worker);
-                }
-                let may_repair =
-                    |request: &&Request| !node.is_standalone() && matches!(request.operation, Operation::Read(_));
-                requests
-                    .iter()
-                    .filter(may_repair)
-                    .for_each(|read| in_flight.outbox.note_read(Namespace::split(&read.key).1));
-                let can_start_now = |request: &Request| {
-                    !is_scan(&request.operation) && !is_clear(&request.operation) && worker.may_start_now(request)
-                };
-                let partitions = in_flight.seen.is_some().then(|| requests.iter().map(|it| it.partition).collect());
-                // Most commands are one request, which often needs no other node: it then needs no gathering.
-                if requests.len() == 1
-                    && partitions.is_none()
-                    && budget.refusal().is_none()
-                    && let Some(request) = requests.pop_if(|request| can_start_now(request))
-                {
-                    return match worker.start_now(request, in_flight.client.id, in_flight.now) {
-                        Ok(answer) => {
-                            in_flight.turn.crowd().note(Duration::ZERO);
-                            let next = finish(vec![budget.admit(answer)], node);
-                            Self::run_step(next, in_flight, budget.next_round(), node, worker);
-                        }
-                        Err(id) => {
-                            // Later commands must not overtake a cross-slot call that has yet to be executed.
-                            in_flight
-                                .outbox
-                                .runs_alone
-                                .set(in_flight.outbox.runs_alone.get() || worker.has_cross_slot_calls());
-                            worker.await_answer(id, Self::new((1, None), finish, in_flight, budget, node));
-                        }
-                    };
-                }
-                let is_cross_slot = requests.iter().any(|request| CrossSlot::matches(&request.operation));
-                in_flight.outbox.runs_alone.set(in_flight.outbox.runs_alone.get() || is_cross_slot);
-                in_flight.outbox.has_unrouted.set(true);
-                let gather = Self::new((requests.len(), partitions), finish, in_flight, budget, node);
-                for (index, request) in requests.into_iter().enumerate() {
-                    worker.ask(request, &gather, index);
-                }
-            }
+            Step::Ask(requests, finish) => in_flight.ask(requests, finish, budget, node, worker),
         }
     }
 
-    fn new(
-        (requests, partitions): (usize, Option<Vec<PartitionId>>),
-        finish: Finish,
-        in_flight: InFlight,
-        budget: Budget,
-        node: &Arc<Node>,
-    ) -> Rc<Self> {
-        Rc::new(Self {
+    fn new(requests: usize, finish: Finish, in_flight: InFlight, budget: Budget, node: &Arc<Node>) -> Self {
+        Self {
             client: in_flight.client.id,
-            seen: in_flight.seen.clone().zip(partitions),
+            seen: None,
             in_flight: Cell::new(Some(in_flight)),
             node: Arc::clone(node),
             answers: RefCell::new((0..requests).map(|_| None).collect()),
             unanswered: Cell::new(requests),
             finish: Cell::new(Some(finish)),
             budget,
-        })
+        }
     }
 
     /// Stores one answer, and continues the command once all have arrived.

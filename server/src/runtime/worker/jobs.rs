@@ -49,6 +49,7 @@ impl WorkerRef {
 impl Worker {
     fn finish_job(&mut self, result: JobResult, prepared: Option<Prepared>, effects: Vec<Effect>, writer: Option<u64>) {
         let _abort_on_panic = AbortOnPanic;
+        debug_assert!(self.actions.is_empty(), "no action is left from an earlier event, so the batch comes first");
         let shards = self.shards.clone();
         let mut shard = shards.lock(self.index);
         let Shard { core, disk } = &mut *shard;

@@ -32,22 +32,17 @@ pub(super) fn settings(node: &Node) -> Settings {
         Durability::Always => replica::Durability::Flushed,
         Durability::Interval | Durability::None => replica::Durability::Applied,
     };
-    let stand_in_bytes = node.config.stand_in_bytes.get() / node.workers() as u64;
-    let log_bytes = node.config.log_max_bytes.get() / node.workers() as u64;
-    let timeout_ms = node.config.timeout_ms.get();
-    let repeats_writes = retry_policy(node.config.retry_writes.get(), node.config.conditional_quorum.get() > 0);
-    let request_bytes = budget::limit(node);
     Settings {
         durability,
-        timeout_ms,
-        repeats_writes,
-        stand_in_bytes,
-        log_bytes,
-        request_bytes,
+        timeout_ms: node.config.timeout_ms.get(),
+        repeats_writes: retry_policy(node.config.retry_writes.get(), node.config.conditional_quorum.get() > 0),
+        stand_in_bytes: node.config.stand_in_bytes.get() / node.workers() as u64,
+        log_bytes: node.config.log_max_bytes.get() / node.workers() as u64,
+        request_bytes: budget::limit(node),
         expiry_grace_ms: node.config.expiry_grace_ms.get(),
         labels_ttls: node.peers.all_have(replica::Capabilities::LABELS),
         job_records: Some(JOB_RECORDS),
-        scrub_bytes_per_s: match node.has_data_limit() && node.live_bytes.total().is_none() {
+        scrub_bytes_per_s: match node.has_data_limit() && node.storage.live_bytes.total().is_none() {
             true => FIRST_SCRUB_BYTES_PER_S,
             false => Settings::default().scrub_bytes_per_s,
         },
@@ -71,10 +66,8 @@ mod tests {
 
     #[test]
     fn conditional_quorum_disables_write_retries() {
-        assert_eq!(
-            [0, 1, 2].map(|setting| retry_policy(setting, false)),
-            [RetryPolicy::Never, RetryPolicy::IfEnded, RetryPolicy::IfGone]
-        );
+        let without_quorum = [0, 1, 2].map(|setting| retry_policy(setting, false));
+        assert_eq!(without_quorum, [RetryPolicy::Never, RetryPolicy::IfEnded, RetryPolicy::IfGone]);
         assert_eq!([0, 1, 2].map(|setting| retry_policy(setting, true)), [RetryPolicy::Never; 3]);
     }
 }

@@ -10,7 +10,7 @@ use crate::command::dot::export::{FIELD_TTL, kind_named};
 use crate::error::Error;
 use crate::keyspace::stream::state::{self, State};
 use crate::keyspace::stream::{self, EntryId};
-use crate::tools::client::{Argv, Client, argv, bytes, items, named, number};
+use crate::tools::client::{Argv, Client, argv, bytes, items, items_in, named, number, number_in, strings};
 use crate::tools::copy::dumps::{expire_field, stream_state};
 use crate::tools::copy::{Outcome, Sink, groups};
 
@@ -35,11 +35,11 @@ pub(super) fn copy(from: &mut Client, keys: &[&[u8]], to: &mut dyn Sink, outcome
 }
 
 fn cells(page: &OwnedFrame) -> &[OwnedFrame] {
-    named(page, "cells").map_or(&[], items)
+    items_in(page, "cells")
 }
 
 fn has_more(page: &OwnedFrame) -> bool {
-    named(page, "more").is_some_and(|more| number(more) > 0)
+    number_in(page, "more") > 0
 }
 
 fn copy_key(from: &mut Client, key: &[u8], mut page: OwnedFrame, to: &mut dyn Sink) -> Result<(), Error> {
@@ -75,9 +75,10 @@ struct KeyWriter<'k> {
 
 impl KeyWriter<'_> {
     fn commands(&mut self, from: &mut Client, page: &OwnedFrame) -> Result<Vec<Argv>, Error> {
-        let (mut commands, mut ttls): (Vec<Argv>, Vec<Argv>) = Default::default();
+        let mut commands = Vec::<Argv>::new();
+        let mut ttls = Vec::new();
         for cell in cells(page) {
-            let cell: Vec<&[u8]> = items(cell).iter().map(bytes).collect();
+            let cell: Vec<&[u8]> = strings(cell).collect();
             let kind = cell.first().and_then(|kind| kind_named(kind)).filter(|_| cell.len() > 1);
             let kind =
                 kind.ok_or_else(|| from.refused(b"DOT.EXPORT", "a cell of a type that this release does not know"))?;
@@ -92,15 +93,14 @@ impl KeyWriter<'_> {
                     continue;
                 }
                 (CellKind::Entry, [_, state::NAME, value]) if is_visible => {
-                    commands.extend(stream_state(
-                        self.key,
-                        State::decode(value).unwrap_or(State::NONE),
-                        self.length,
-                        self.last_id,
-                    ));
+                    let state = State::decode(value).unwrap_or(State::NONE);
+                    commands.extend(stream_state(self.key, state, self.length, self.last_id));
                     continue;
                 }
-                (CellKind::Entry, _) => (self.length, self.last_id) = (self.length + 1, EntryId::from_name(cell[1])),
+                (CellKind::Entry, _) => {
+                    self.length += 1;
+                    self.last_id = EntryId::from_name(cell[1]);
+                }
                 _ => {}
             }
             if kind == CellKind::Note && !std::mem::replace(&mut self.has_groups, true) {
@@ -136,11 +136,8 @@ impl KeyWriter<'_> {
             (CellKind::Item, [element]) => command(b"RPUSH", &[element]),
             (CellKind::Entry, [fields]) => {
                 let id = EntryId::from_name(name)?.to_string();
-                let fields = stream::unpack(fields)?;
-                command(
-                    b"XADD",
-                    &[id.as_bytes()].into_iter().chain(fields.iter().map(|it| &it.0[..])).collect::<Vec<_>>(),
-                )
+                let fields = stream::unpack(fields)?.into_iter().map(|field| field.0);
+                Some(command(b"XADD", &[id.as_bytes()])?.into_iter().chain(fields).collect())
             }
             _ => None,
         }

@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::keyspace::dump::{Contents, Dump, score_text};
 use crate::keyspace::stream::state::{self, State};
 use crate::keyspace::stream::{EntryId, group, unpack};
-use crate::tools::client::{Argv, argv};
+use crate::tools::client::{Argv, argv, argv_of};
 use crate::tools::copy::{Losses, PART_BYTES, Sink, display_key};
 
 /// The most items that one command adds.
@@ -27,17 +27,9 @@ pub(super) fn stream_state(key: &[u8], state: State, length: u64, last_entry: Op
     }
     let last = last_entry.map_or(state.last, |top| top.max(state.last));
     let create = last_entry.is_none().then(|| argv([&b"XADD"[..], key, b"MAXLEN", b"0", b"0-1", b"", b""]));
-    let [last, added, deleted] =
-        [last.to_string(), length.saturating_add(state.removed).to_string(), state.max_deleted.to_string()];
-    let set = argv([
-        &b"XSETID"[..],
-        key,
-        last.as_bytes(),
-        b"ENTRIESADDED",
-        added.as_bytes(),
-        b"MAXDELETEDID",
-        deleted.as_bytes(),
-    ]);
+    let added = length.saturating_add(state.removed);
+    let mut set = argv([&b"XSETID"[..], key]);
+    set.extend(argv_of(&format!("{last} ENTRIESADDED {added} MAXDELETEDID {}", state.max_deleted)));
     create.into_iter().chain([set]).collect()
 }
 
@@ -69,33 +61,31 @@ fn stream(key: &[u8], cells: &[(ByteString, ByteString)]) -> Vec<Argv> {
 
 /// Writes a key of a Redis. A stream's cells must be in their order: entries, state, notes.
 pub(in crate::tools) fn put_dump(key: &[u8], dump: &Dump, to: &mut dyn Sink, losses: &mut Losses) -> Result<(), Error> {
-    let commands =
-        match &dump.contents {
-            Contents::String(ByteString(value)) => {
-                if is_redis_sketch(value) {
-                    losses.add(HLL_LOSS, display_key(key));
-                }
-                vec![argv([&b"SET"[..], key, value])]
+    let commands = match &dump.contents {
+        Contents::String(ByteString(value)) => {
+            if is_redis_sketch(value) {
+                losses.add(HLL_LOSS, display_key(key));
             }
-            Contents::Set(all) => paged(b"SADD", key, all, |member, out| out.push(member.0.clone())),
-            Contents::List(all) => paged(b"RPUSH", key, all, |element, out| out.push(element.0.clone())),
-            Contents::Sorted(all) => {
-                paged(b"ZADD", key, all, |(member, score), out| out.extend([score_text(*score).0, member.0.clone()]))
-            }
-            Contents::Hash(all) => {
-                paged(b"HSET", key, all, |(field, value), out| out.extend([field.0.clone(), value.0.clone()]))
-            }
-            Contents::ExpiringHash(all) => {
-                let mut commands =
-                    paged(b"HSET", key, all, |(field, value, _), out| out.extend([field.0.clone(), value.0.clone()]));
-                commands.extend(all.iter().filter_map(|(field, _, at_ms)| {
-                    Some(expire_field(key, &field.0, (*at_ms)?.to_string().as_bytes()))
-                }));
-                commands
-            }
-            Contents::Stream(cells) => stream(key, cells),
-            Contents::Json(text) => vec![argv([&b"JSON.SET"[..], key, b"$", &text.0])],
-        };
+            vec![argv([&b"SET"[..], key, value])]
+        }
+        Contents::Set(all) => paged(b"SADD", key, all, |member, out| out.push(member.0.clone())),
+        Contents::List(all) => paged(b"RPUSH", key, all, |element, out| out.push(element.0.clone())),
+        Contents::Sorted(all) => {
+            paged(b"ZADD", key, all, |(member, score), out| out.extend([score_text(*score).0, member.0.clone()]))
+        }
+        Contents::Hash(all) => {
+            paged(b"HSET", key, all, |(field, value), out| out.extend([field.0.clone(), value.0.clone()]))
+        }
+        Contents::ExpiringHash(all) => {
+            let mut commands =
+                paged(b"HSET", key, all, |(field, value, _), out| out.extend([field.0.clone(), value.0.clone()]));
+            let expiring = all.iter().filter_map(|(field, _, at_ms)| Some((field, (*at_ms)?.to_string())));
+            commands.extend(expiring.map(|(field, at_ms)| expire_field(key, &field.0, at_ms.as_bytes())));
+            commands
+        }
+        Contents::Stream(cells) => stream(key, cells),
+        Contents::Json(text) => vec![argv([&b"JSON.SET"[..], key, b"$", &text.0])],
+    };
     let is_in_parts = commands.len() > 1 || commands.iter().flatten().map(Vec::len).sum::<usize>() > PART_BYTES;
     if is_in_parts {
         to.mark_unfinished(key, true)?;

@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::group::{Activity, Delivery, Notes};
 use crate::os::clock::wall_ms;
-use crate::tools::client::{Argv, Client, argv, bytes, items, named, number};
+use crate::tools::client::{Argv, Client, argv, argv_of, bytes, items, named, number};
 
 /// The number of pending entries read per page.
 const PAGE_ENTRIES: usize = 1_000;
@@ -80,16 +80,8 @@ impl Group {
         let consumer =
             |(name, _): &(Vec<u8>, Activity)| argv([&b"XGROUP"[..], b"CREATECONSUMER", key, &self.name, name]);
         let claim = |(id, Delivery { at_ms, times, consumer }): &(EntryId, Delivery)| {
-            let [id, at_ms, times] = [id.to_string(), at_ms.to_string(), times.to_string()];
-            let claim = [&b"XCLAIM"[..], key, &self.name, &consumer.0, b"0", id.as_bytes()];
-            argv(claim.into_iter().chain([
-                b"TIME",
-                at_ms.as_bytes(),
-                b"RETRYCOUNT",
-                times.as_bytes(),
-                b"FORCE",
-                b"JUSTID",
-            ]))
+            let claim = argv([&b"XCLAIM"[..], key, &self.name, &consumer.0]);
+            [claim, argv_of(&format!("0 {id} TIME {at_ms} RETRYCOUNT {times} FORCE JUSTID"))].concat()
         };
         [create].into_iter().chain(self.consumers.iter().map(consumer)).chain(self.pending.iter().map(claim)).collect()
     }

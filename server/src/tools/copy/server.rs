@@ -64,7 +64,7 @@ impl ServerSink {
     }
 
     fn has_bucket(&mut self, prefix: &[u8]) -> Result<bool, Error> {
-        let all = self.client.call(&argv([&b"DOT.BUCKET"[..], b"LIST"]))?;
+        let all = self.client.call_line("DOT.BUCKET LIST")?;
         Ok(items(&all).iter().any(|bucket| named(bucket, "prefix").map(bytes) == Some(prefix)))
     }
 
@@ -83,11 +83,11 @@ impl ServerSink {
     pub(in crate::tools) fn send(&mut self) -> Result<(), Error> {
         self.bytes = 0;
         let commands = std::mem::take(&mut self.queued);
-        self.execute(&commands, is_safe_to_resend)
+        self.execute(&commands)
     }
 
     /// Executes commands, and retries the idempotent ones after transient errors.
-    fn execute(&mut self, commands: &[Argv], is_safe_to_resend: fn(&Argv) -> bool) -> Result<(), Error> {
+    fn execute(&mut self, commands: &[Argv]) -> Result<(), Error> {
         let mut answers = self.client.pipeline_raw(commands)?;
         let mut pause = RETRY_DELAY;
         for _ in 1..MAX_ATTEMPTS {
@@ -144,10 +144,10 @@ impl ServerSink {
     /// Flushes the queued commands, prints the summary, and reports rejected keys.
     pub(in crate::tools) fn finish(mut self, outcome: &mut Outcome, what: &str) -> Result<(), Error> {
         self.send()?;
-        (outcome.copied, outcome.overwritten) =
-            (outcome.copied.saturating_sub(self.refused_keys.len() as u64), self.overwritten);
-        outcome.print_summary(what);
         let keys = self.refused_keys.len();
+        outcome.copied = outcome.copied.saturating_sub(keys as u64);
+        outcome.overwritten = self.overwritten;
+        outcome.print_summary(what);
         self.refused_keys.iter().for_each(|key| outcome.losses.add("keys that the target refused", display_key(key)));
         let of_keys = self.first_refused.map(|(key, why)| Error::NotAllTaken { keys, key, why });
         of_keys.or(self.keyless_error).map_or(Ok(()), Err)
@@ -156,11 +156,10 @@ impl ServerSink {
 
 impl Sink for ServerSink {
     fn should_copy(&mut self, keys: &[&[u8]]) -> Result<Vec<bool>, Error> {
-        if self.on_existing == OnExisting::AssumeEmpty {
-            return Ok(vec![true; keys.len()]);
-        }
         if self.on_existing == OnExisting::Replace {
             self.to_replace.extend(keys.iter().map(|key| key.to_vec()));
+        }
+        if self.on_existing != OnExisting::Skip {
             return Ok(vec![true; keys.len()]);
         }
         // Queued commands may write these keys.
@@ -185,7 +184,7 @@ impl Sink for ServerSink {
                 should_copy[at] = true;
             }
         }
-        self.execute(&removals, |_| true)?;
+        self.execute(&removals)?;
         Ok(should_copy)
     }
 
@@ -202,6 +201,7 @@ impl Sink for ServerSink {
     }
 
     fn mark_unfinished(&mut self, key: &[u8], is_start: bool) -> Result<(), Error> {
+        // Send first: the mark may be removed only once the target has every part of the key.
         self.send()?;
         // A partly rejected key stays marked as unfinished.
         if !is_start && self.refused_keys.contains(key) {
@@ -223,7 +223,7 @@ impl Sink for ServerSink {
                 b"HSET" | b"SADD" | b"ZADD" => self.put(removal)?,
                 _ => {
                     self.send()?;
-                    self.execute(&[removal], |_| true)?;
+                    self.execute(&[removal])?;
                 }
             }
         }
@@ -265,28 +265,17 @@ fn split_command(mut command: Argv) -> Vec<Argv> {
             bytes = 0;
         }
         bytes += word.len();
-        if let Some(part) = parts.last_mut() {
-            part.push(word);
-        }
+        parts.last_mut().expect("the first word starts a part").push(word);
     }
     parts
 }
 
 /// Returns whether the command is idempotent.
 fn is_safe_to_resend(command: &Argv) -> bool {
-    [
-        &b"SET"[..],
-        b"HSET",
-        b"SADD",
-        b"ZADD",
-        b"PEXPIREAT",
-        b"DEL",
-        b"XGROUP",
-        b"XCLAIM",
-        b"EXISTS",
-        b"XSETID",
-        b"HPEXPIREAT",
-    ]
-    .contains(&command[0].as_slice())
-        || (command[0] == b"DOT.IMPORT" && command.get(2).is_some_and(|kind| kind != b"list"))
+    match command[0].as_slice() {
+        b"SET" | b"HSET" | b"SADD" | b"ZADD" | b"DEL" | b"EXISTS" => true,
+        b"PEXPIREAT" | b"HPEXPIREAT" | b"XGROUP" | b"XCLAIM" | b"XSETID" => true,
+        b"DOT.IMPORT" => command.get(2).is_some_and(|kind| kind != b"list"),
+        _ => false,
+    }
 }

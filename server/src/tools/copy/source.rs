@@ -10,9 +10,11 @@ use crate::error::Error;
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::state::State;
 use crate::os::clock::wall_ms;
-use crate::tools::client::{Argv, Client, argv, bytes, items, named, number, text};
+use crate::tools::client::{
+    Argv, Client, argv, argv_of, bytes, items, items_in, named, number, number_in, strings, text,
+};
 use crate::tools::copy::dumps::{HLL_LOSS, expire_field, stream_state};
-use crate::tools::copy::{Losses, Outcome, PART_BYTES, Sink, cells, display_key, groups};
+use crate::tools::copy::{Losses, Outcome, PART_BYTES, Scan, Sink, cells, display_key, groups};
 
 /// The number of members, fields, elements or entries copied per page.
 const PAGE_ITEMS: &[u8] = b"1000";
@@ -29,6 +31,7 @@ const KEYLESS_LOSS: &str = "functions or buckets not copied";
 
 pub(super) struct Source<'c> {
     pub(super) from: &'c mut Client,
+    pattern: Option<&'c str>,
     /// Whether it supports `DOT.KEYS` and `DOT.EXPORT`.
     exports_cells: bool,
     is_dotted: bool,
@@ -51,28 +54,22 @@ struct SourceKey<'k> {
     string: Option<Argv>,
 }
 
-impl Source<'_> {
-    pub(super) fn new<'c>(
-        from: &'c mut Client,
-        matching: Option<&str>,
-        losses: &mut Losses,
-    ) -> Result<Source<'c>, Error> {
+impl<'c> Source<'c> {
+    pub(super) fn new(from: &'c mut Client, pattern: Option<&'c str>, losses: &mut Losses) -> Result<Self, Error> {
         from.enable_retries();
-        let is_dotted = text(&from.call(&argv([&b"INFO"[..], b"server"]))?).contains("dotted_version:");
-        let mut supports = |command: &[&[u8]]| {
-            let refusal = from.refusal_of(argv(command.iter().copied()))?;
-            Ok::<_, Error>(refusal.is_none_or(|why| !why.starts_with("ERR unknown command")))
-        };
-        let (has_expiry_times, has_field_ttls) = (supports(&[b"PEXPIRETIME"])?, supports(&[b"HPTTL"])?);
-        let refusal = if is_dotted { from.refusal_of(argv([&b"DOT.KEYS"[..], b"0", b"COUNT", b"1"]))? } else { None };
+        let is_dotted = text(&from.call_line("INFO server")?).contains("dotted_version:");
+        let is_known = |refusal: Option<String>| refusal.is_none_or(|why| !why.starts_with("ERR unknown command"));
+        let has_expiry_times = is_known(from.refusal_of("PEXPIRETIME")?);
+        let has_field_ttls = is_known(from.refusal_of("HPTTL")?);
+        let refusal = if is_dotted { from.refusal_of("DOT.KEYS 0 COUNT 1")? } else { None };
         let mut conflicts = HashSet::new();
         if let Some(why) = &refusal {
             losses.add(EMPTY_STREAM_LOSS, why.clone());
-            conflicts = keys_in_conflict(from, matching)?;
+            conflicts = keys_in_conflict(from, pattern)?;
         }
         let exports_cells = is_dotted && refusal.is_none();
         let copied_once = HashSet::new();
-        Ok(Source { from, exports_cells, is_dotted, has_expiry_times, has_field_ttls, conflicts, copied_once })
+        Ok(Self { from, pattern, exports_cells, is_dotted, has_expiry_times, has_field_ttls, conflicts, copied_once })
     }
 
     pub(super) fn select(&mut self, database: u32) -> Result<(), Error> {
@@ -80,9 +77,11 @@ impl Source<'_> {
         self.from.select(database)
     }
 
-    /// The command that lists its keys.
-    pub(super) fn scan_command(&self) -> &'static [u8] {
-        if self.exports_cells { b"DOT.KEYS" } else { b"SCAN" }
+    /// Starts listing the keys that match the pattern.
+    pub(super) fn scan_keys(&self) -> Scan {
+        let mut options = argv_of("COUNT 1000");
+        options.extend(self.pattern.iter().flat_map(|pattern| [b"MATCH".to_vec(), pattern.as_bytes().to_vec()]));
+        Scan::new(argv_of(if self.exports_cells { "DOT.KEYS" } else { "SCAN" }), options)
     }
 
     pub(super) fn copy(&mut self, keys: &[&[u8]], to: &mut dyn Sink, outcome: &mut Outcome) -> Result<(), Error> {
@@ -91,9 +90,8 @@ impl Source<'_> {
         }
         let found = self.describe_keys(keys, outcome)?;
         let names: Vec<&[u8]> = found.iter().map(|found| found.key).collect();
-        for (SourceKey { key, kind, expires_at_ms, string }, should_copy) in
-            found.into_iter().zip(to.should_copy(&names)?)
-        {
+        let are_wanted = to.should_copy(&names)?;
+        for (SourceKey { key, kind, expires_at_ms, string }, should_copy) in found.into_iter().zip(are_wanted) {
             if !should_copy {
                 outcome.skipped_existing += 1;
                 continue;
@@ -134,7 +132,7 @@ impl Source<'_> {
 
     /// Returns the commands that recreate the function libraries and bucket settings.
     pub(super) fn keyless_commands(&mut self, losses: &mut Losses) -> Result<Vec<Argv>, Error> {
-        let requests = [argv([&b"FUNCTION"[..], b"LIST", b"WITHCODE"]), argv([&b"DOT.BUCKET"[..], b"LIST"])];
+        let requests = [argv_of("FUNCTION LIST WITHCODE"), argv_of("DOT.BUCKET LIST")];
         let answers = self.from.pipeline_raw(&requests)?;
         for (command, answer) in requests.iter().zip(&answers) {
             // A server that does not know the command has none.
@@ -216,20 +214,18 @@ impl Source<'_> {
         Ok(())
     }
 
-    /// Returns the command that recreates a string, or `None` if it has disappeared.
+    /// Returns the command that recreates a string with its siblings, or `None` if it has disappeared.
     fn string_command(&mut self, key: &[u8]) -> Result<Option<Argv>, Error> {
-        if self.conflicts.contains(key) {
-            let found = self.from.call(&argv([&b"DOT.GET"[..], key]))?;
-            let siblings = named(&found, "siblings").map_or(&[][..], items).iter();
-            // DOT.GET lists the visible sibling first, but the last value of a DOT.SET becomes visible.
-            let values: Vec<&[u8]> = siblings.rev().filter_map(|sibling| named(sibling, "value").map(bytes)).collect();
-            if let [first, others @ ..] = &values[..]
-                && !others.is_empty()
-            {
-                let count = others.len().to_string();
-                let also = [&b"ALSO"[..], count.as_bytes()].into_iter().chain(others.iter().copied());
-                return Ok(Some(argv([&b"DOT.SET"[..], key, b"-", first].into_iter().chain(also))));
-            }
+        let found = self.from.call(&argv([&b"DOT.GET"[..], key]))?;
+        let siblings = items_in(&found, "siblings").iter();
+        // DOT.GET lists the visible sibling first, but the last value of a DOT.SET becomes visible.
+        let values: Vec<&[u8]> = siblings.rev().filter_map(|sibling| named(sibling, "value").map(bytes)).collect();
+        if let [first, others @ ..] = &values[..]
+            && !others.is_empty()
+        {
+            let count = others.len().to_string();
+            let also = [&b"ALSO"[..], count.as_bytes()].into_iter().chain(others.iter().copied());
+            return Ok(Some(argv([&b"DOT.SET"[..], key, b"-", first].into_iter().chain(also))));
         }
         match self.from.call(&argv([&b"GET"[..], key]))? {
             OwnedFrame::Null => Ok(None),
@@ -239,20 +235,13 @@ impl Source<'_> {
 
     /// Copies a hash, set or sorted set page by page. Returns whether it took several commands.
     fn copy_by_scan(&mut self, scan: &[u8], put: &[u8], key: &[u8], to: &mut dyn Sink) -> Result<bool, Error> {
-        let mut cursor = b"0".to_vec();
+        let mut scan = Scan::new(argv([scan, key]), argv([&b"COUNT"[..], PAGE_ITEMS]));
         let mut is_in_parts = false;
-        loop {
-            let page = self.from.call(&argv([scan, key, &cursor, b"COUNT", PAGE_ITEMS]))?;
-            let [next, found] = items(&page) else { return Ok(is_in_parts) };
-            let mut parts: Vec<&[u8]> = items(found).iter().map(bytes).collect();
-            let ttls = if put == b"HSET" && self.has_field_ttls && !parts.is_empty() {
-                self.field_ttls(key, &parts)?
-            } else {
-                Vec::new()
-            };
-            if (bytes(next) != b"0" || is_long(&parts) || !ttls.is_empty())
-                && !std::mem::replace(&mut is_in_parts, true)
-            {
+        while let Some(page) = scan.next_page(self.from)? {
+            let mut parts: Vec<&[u8]> = strings(&page).collect();
+            let may_expire = put == b"HSET" && self.has_field_ttls && !parts.is_empty();
+            let ttls = if may_expire { self.field_ttls(key, &parts)? } else { Vec::new() };
+            if (!scan.is_done || is_long(&parts) || !ttls.is_empty()) && !std::mem::replace(&mut is_in_parts, true) {
                 to.mark_unfinished(key, true)?;
             }
             if put == b"ZADD" {
@@ -263,11 +252,8 @@ impl Source<'_> {
                 to.put(argv([put, key].into_iter().chain(parts)))?;
             }
             ttls.into_iter().try_for_each(|command| to.put(command))?;
-            cursor = bytes(next).to_vec();
-            if cursor == b"0" {
-                return Ok(is_in_parts);
-            }
         }
+        Ok(is_in_parts)
     }
 
     fn copy_list(&mut self, key: &[u8], to: &mut dyn Sink) -> Result<bool, Error> {
@@ -275,7 +261,7 @@ impl Source<'_> {
             let first = (page * 1_000).to_string();
             let last = (page * 1_000 + 999).to_string();
             let found = self.from.call(&argv([&b"LRANGE"[..], key, first.as_bytes(), last.as_bytes()]))?;
-            let elements: Vec<&[u8]> = items(&found).iter().map(bytes).collect();
+            let elements: Vec<&[u8]> = strings(&found).collect();
             let is_in_parts = page > 0 || elements.len() == 1_000 || is_long(&elements);
             if page == 0 && is_in_parts {
                 to.mark_unfinished(key, true)?;
@@ -295,14 +281,10 @@ impl Source<'_> {
         // Read first: an entry that is added meanwhile must not look like a deleted one.
         let info = self.from.call_unless_gone(&argv([&b"XINFO"[..], b"STREAM", key]))?;
         let id = |name| named(&info, name).and_then(|id| EntryId::parse(bytes(id), 0));
-        let count = |name| named(&info, name).map_or(0, number).unsigned_abs();
+        let count = |name| number_in(&info, name).unsigned_abs();
         let removed = count("entries-added").saturating_sub(count("length"));
-        let max_deleted = id("max-deleted-entry-id");
-        let state = id("last-generated-id").map(|last| State {
-            last,
-            removed,
-            max_deleted: max_deleted.unwrap_or(EntryId::MIN),
-        });
+        let max_deleted = id("max-deleted-entry-id").unwrap_or(EntryId::MIN);
+        let state = id("last-generated-id").map(|last| State { last, removed, max_deleted });
         let mut from = b"-".to_vec();
         let mut ids = Vec::new();
         // An entry is a command.
@@ -311,8 +293,7 @@ impl Source<'_> {
             let found = self.from.call(&argv([&b"XRANGE"[..], key, &from, b"+", b"COUNT", PAGE_ITEMS]))?;
             for entry in items(&found) {
                 let [id, fields] = items(entry) else { continue };
-                let parts = items(fields).iter().map(bytes);
-                to.put(argv([&b"XADD"[..], key, bytes(id)].into_iter().chain(parts)))?;
+                to.put(argv([&b"XADD"[..], key, bytes(id)].into_iter().chain(strings(fields))))?;
                 from = [b"(", bytes(id)].concat();
                 ids.extend(EntryId::parse(bytes(id), 0));
             }
@@ -320,8 +301,7 @@ impl Source<'_> {
                 break;
             }
         }
-        let state = state.into_iter().flat_map(|state| stream_state(key, state, ids.len() as u64, ids.last().copied()));
-        let state = state.collect::<Vec<_>>();
+        let state = state.map_or_else(Vec::new, |it| stream_state(key, it, ids.len() as u64, ids.last().copied()));
         let groups = groups::read(self.from, key)?;
         let exists = !ids.is_empty() || !state.is_empty();
         state.into_iter().try_for_each(|command| to.put(command))?;
@@ -349,17 +329,12 @@ fn is_long(words: &[&[u8]]) -> bool {
 }
 
 /// The keys with siblings or several types, of a Dotted node.
-fn keys_in_conflict(from: &mut Client, matching: Option<&str>) -> Result<HashSet<Vec<u8>>, Error> {
+fn keys_in_conflict(from: &mut Client, pattern: Option<&str>) -> Result<HashSet<Vec<u8>>, Error> {
+    let options = argv([&b"MATCH"[..], pattern.unwrap_or("*").as_bytes(), b"COUNT", b"10000"]);
+    let mut scan = Scan::new(argv_of("DOT.CONFLICTS"), options);
     let mut conflicts = HashSet::new();
-    let mut cursor = b"0".to_vec();
-    let pattern = matching.unwrap_or("*").as_bytes();
-    loop {
-        let page = from.call(&argv([&b"DOT.CONFLICTS"[..], &cursor, b"MATCH", pattern, b"COUNT", b"10000"]))?;
-        let [next, found] = items(&page) else { return Ok(conflicts) };
-        conflicts.extend(items(found).iter().map(|key| bytes(key).to_vec()));
-        cursor = bytes(next).to_vec();
-        if cursor == b"0" {
-            return Ok(conflicts);
-        }
+    while let Some(page) = scan.next_page(from)? {
+        conflicts.extend(argv(strings(&page)));
     }
+    Ok(conflicts)
 }

@@ -26,10 +26,8 @@ pub(super) fn check(report: &NodeReport, findings: &mut Findings) -> bool {
     let process = report.info("process_id");
     let is_local = crate::tools::client::is_local_address(&report.address);
     let limits = std::fs::read_to_string(format!("/proc/{process}/limits"));
-    if !is_local || limits.is_err() {
-        return false;
-    }
-    check_files(&report.name, &limits.unwrap_or_default(), findings);
+    let Some(limits) = limits.ok().filter(|_| is_local) else { return false };
+    check_files(&report.name, &limits, findings);
     if !directory.is_empty() {
         check_free_space(&report.name, Path::new(&directory), findings);
         check_syncs(&report.name, Path::new(&directory), findings);
@@ -59,14 +57,11 @@ fn check_free_space(name: &str, directory: &Path, findings: &mut Findings) {
             return findings.warn(format!("cannot check the disk of {name} at {} ({why})", directory.display()));
         }
     };
-    let (free, all) = (stats.f_bavail.saturating_mul(stats.f_frsize), stats.f_blocks.saturating_mul(stats.f_frsize));
+    let [free, all] = [stats.f_bavail, stats.f_blocks].map(|blocks| blocks.saturating_mul(stats.f_frsize));
     let share = free as f64 / all.max(1) as f64;
-    let text = format!(
-        "{name}: {} has {:.1} GiB free, {:.0} % of its disk",
-        directory.display(),
-        free as f64 / f64::from(1 << 30),
-        share * 100.0
-    );
+    let gibibytes = free as f64 / f64::from(1 << 30);
+    let text =
+        format!("{name}: {} has {gibibytes:.1} GiB free, {:.0} % of its disk", directory.display(), share * 100.0);
     // A large disk that is nearly full still has plenty of space. The engine needs some for compaction.
     let is_below = |(least, bytes): (f64, u64)| share < least && free < bytes.saturating_mul(4) || free < bytes;
     if is_below(SPACE_FAIL) {

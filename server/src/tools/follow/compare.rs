@@ -7,14 +7,14 @@ use crate::keyspace::dump::{Contents, Dump};
 use crate::keyspace::rdb;
 use crate::keyspace::stream::EntryId;
 use crate::os::clock::wall_ms;
-use crate::tools::client::{Argv, Client, argv, bytes, items, number, text};
+use crate::tools::client::{Argv, Client, argv, argv_of, bytes, items, number, text};
 
 /// The tolerated difference of expiry times. Data expiring this soon may be gone on one side only.
 const TOLERANCE_MS: u64 = 2_000;
 
 /// Returns the commands that read a key with its expiry time. Redis 6 has no `PEXPIRETIME`.
 pub(super) fn reads_of(key: &[u8]) -> [Argv; 3] {
-    [argv([&b"DUMP"[..], key]), argv([&b"TIME"[..]]), argv([&b"PTTL"[..], key])]
+    [argv([&b"DUMP"[..], key]), argv_of("TIME"), argv([&b"PTTL"[..], key])]
 }
 
 /// Decodes the replies to [`reads_of`] a key that exists.

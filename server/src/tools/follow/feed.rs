@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::tools::client::{Stream, argv, encode};
+use crate::tools::client::{Stream, argv_of, encode};
 
 /// The interval at which the stream is polled, and the one at which the offset is acknowledged.
 pub(super) const POLL_TIME: Duration = Duration::from_millis(20);
@@ -65,9 +65,9 @@ impl Feed {
                 Err(why) => return Err(why),
             }
             if has_replied && acked_at.elapsed() >= ACK_TIME {
-                let offset = self.applied_offset.load(Ordering::Relaxed).to_string();
+                let offset = self.applied_offset.load(Ordering::Relaxed);
                 let mut bytes = Vec::new();
-                encode(&argv([&b"REPLCONF"[..], b"ACK", offset.as_bytes()]), &mut bytes);
+                encode(&argv_of(&format!("REPLCONF ACK {offset}")), &mut bytes);
                 stream.write_all(&bytes)?;
                 acked_at = Instant::now();
             }
@@ -91,12 +91,14 @@ impl Read for Feed {
         if spool.read_offset == spool.write_offset {
             return Err(std::io::Error::other(spool.end_reason.as_ref().map(ToString::to_string).unwrap_or_default()));
         }
+        assert!(spool.read_offset < spool.write_offset, "only spooled bytes are read");
         let length = buffer.len().min((spool.write_offset - spool.read_offset) as usize);
         let read = spool.file.read_at(&mut buffer[..length], spool.read_offset)?;
         spool.read_offset += read as u64;
         if spool.read_offset == spool.write_offset {
             spool.file.set_len(0)?;
-            (spool.read_offset, spool.write_offset) = (0, 0);
+            spool.read_offset = 0;
+            spool.write_offset = 0;
         }
         Ok(read)
     }

@@ -13,8 +13,8 @@ use crate::error::Error;
 use crate::keyspace::dump::Contents;
 use crate::os::clock::wall_ms;
 use crate::request::arguments::Arguments;
-use crate::tools::client::{Argv, Client, argv, bytes, items, text};
-use crate::tools::copy::{Outcome, Selection, ServerSink, Sink, databases, display_key, put_dump};
+use crate::tools::client::{Argv, Client, argv, argv_of, bytes, info_field, strings, text};
+use crate::tools::copy::{Outcome, Scan, Selection, ServerSink, Sink, databases, display_key, put_dump};
 use crate::tools::follow::compare::{differing, dump_in, reads_of};
 
 /// The size of a dump from which a key is large.
@@ -26,6 +26,7 @@ const PAGE_KEYS: usize = 64;
 /// The commands that change a part of one key, and not its TTL.
 const PARTIAL_COMMANDS: &str = "APPEND SETRANGE SETBIT HSET HMSET HSETNX HDEL HINCRBY SADD SREM ZADD ZREM ZINCRBY ZPOPMIN ZPOPMAX \
     ZREMRANGEBYSCORE ZREMRANGEBYRANK ZREMRANGEBYLEX LPUSH RPUSH LPOP RPOP LREM LSET LTRIM LINSERT XADD XDEL XTRIM XACK XCLAIM XGROUP";
+const FUNCTION_LOSS: &str = "changes to functions that were not applied";
 
 /// Keys, each with the number of its database.
 pub(super) type Keys = BTreeSet<(u32, Vec<u8>)>;
@@ -63,7 +64,7 @@ impl Database {
 
 pub(super) struct Mirror<'m> {
     pub(super) from: Client,
-    selection: Selection<'m>,
+    pub(super) selection: Selection<'m>,
     databases: BTreeMap<u32, Database>,
     /// The databases that are not copied.
     skipped_databases: BTreeSet<u32>,
@@ -74,7 +75,7 @@ pub(super) struct Mirror<'m> {
 
 /// Returns the replication offset in the reply to `INFO replication`.
 pub(super) fn offset_in(info: &OwnedFrame) -> Option<u64> {
-    text(info).lines().find_map(|line| line.strip_prefix("master_repl_offset:")?.parse().ok())
+    info_field(&text(info), "master_repl_offset")?.parse().ok()
 }
 
 impl<'m> Mirror<'m> {
@@ -93,10 +94,8 @@ impl<'m> Mirror<'m> {
     pub(super) fn note_key(&mut self, database: u32, key: Vec<u8>, is_copied: bool) {
         let keys = self.databases.entry(database).or_default();
         if !is_copied {
-            self.outcome.losses.add(
-                "keys that the target already had, and that are not followed (--replace overwrites them)",
-                display_key(&key),
-            );
+            let why = "keys that the target already had, and that are not followed (--replace overwrites them)";
+            self.outcome.losses.add(why, display_key(&key));
         }
         (if is_copied { &mut keys.imported } else { &mut keys.preexisting }).insert(key);
     }
@@ -113,27 +112,19 @@ impl<'m> Mirror<'m> {
             "FLUSHALL" => self.databases.values_mut().for_each(Database::flush),
             "FLUSHDB" => self.databases.entry(self.current_database).or_default().flush(),
             "SWAPDB" => {
-                return Err(self.from.refused(
-                    b"PSYNC",
-                    "SWAPDB, which cannot be followed: remove the imported keys from the target, and start again",
-                ));
+                let why = "SWAPDB, which cannot be followed: remove the imported keys from the target, and start again";
+                return Err(self.from.refused(b"PSYNC", why));
             }
             "FUNCTION" if self.selection.pattern.is_some() => {}
             "FUNCTION" if arguments.is(1, "LOAD") || arguments.is(1, "DELETE") => match to.client()?.call(&command) {
-                Err(why @ Error::Answer { .. }) => {
-                    self.outcome.losses.add("changes to functions that were not applied", why.to_string())
-                }
+                Err(why @ Error::Answer { .. }) => self.outcome.losses.add(FUNCTION_LOSS, why.to_string()),
                 answer => drop(answer?),
             },
-            "FUNCTION" => self.outcome.losses.add("changes to functions that were not applied", arguments.keyword(1)),
+            "FUNCTION" => self.outcome.losses.add(FUNCTION_LOSS, arguments.keyword(1)),
             _ => {
                 let keys = match keys_of(&arguments) {
                     Some(keys) => argv(keys),
-                    None => argv(
-                        items(&self.from.call(&[argv([&b"COMMAND"[..], b"GETKEYS"]), command.clone()].concat())?)
-                            .iter()
-                            .map(bytes),
-                    ),
+                    None => argv(strings(&self.from.call(&[argv_of("COMMAND GETKEYS"), command.clone()].concat())?)),
                 };
                 let other = match name.as_str() {
                     "MOVE" => database_at(2),
@@ -143,18 +134,15 @@ impl<'m> Mirror<'m> {
                     _ => None,
                 };
                 let is_partial = PARTIAL_COMMANDS.split(' ').any(|it| it == name);
+                let can_apply = |large: &LargeKey| {
+                    is_partial && offset > large.copy_offsets[1] && large.expires_ms > wall_ms() + EXPIRY_MARGIN_MS
+                };
                 for database in [self.current_database].into_iter().chain(other) {
                     let known = self.databases.entry(database).or_default();
                     for key in keys.iter().filter(|key| self.selection.matches(key)) {
                         match known.large.get(key) {
                             Some(large) if offset <= large.copy_offsets[0] => {}
-                            Some(large)
-                                if is_partial
-                                    && offset > large.copy_offsets[1]
-                                    && large.expires_ms > wall_ms() + EXPIRY_MARGIN_MS =>
-                            {
-                                known.commands.push((key.clone(), command.clone()));
-                            }
+                            Some(large) if can_apply(large) => known.commands.push((key.clone(), command.clone())),
                             _ => known.mark_stale(key),
                         }
                     }
@@ -179,9 +167,8 @@ impl<'m> Mirror<'m> {
             let (keys, commands): (Vec<_>, Vec<_>) = std::mem::take(&mut known.commands).into_iter().unzip();
             for (keys, commands) in keys.chunks(PAGE_KEYS).zip(commands.chunks(PAGE_KEYS)) {
                 let answers = keys.iter().zip(to.client()?.pipeline_raw(commands)?);
-                answers
-                    .filter(|(_, answer)| matches!(answer, OwnedFrame::Error(_)))
-                    .for_each(|(key, _)| known.mark_stale(key));
+                let failed = answers.filter(|(_, answer)| matches!(answer, OwnedFrame::Error(_)));
+                failed.for_each(|(key, _)| known.mark_stale(key));
             }
             let stale = std::mem::take(&mut known.stale).into_iter();
             let stale: Vec<_> = stale.filter(|key| !known.preexisting.contains(key) && !to.reserves(key)).collect();
@@ -198,16 +185,12 @@ impl<'m> Mirror<'m> {
         let mut keys: Keys = imported.collect();
         for database in databases(&mut self.from)? {
             self.from.select(database)?;
-            let mut cursor = b"0".to_vec();
-            loop {
-                let page = self.from.call(&argv([&b"SCAN"[..], &cursor, b"COUNT", b"1000"]))?;
-                let [next, found] = items(&page) else { return Err(self.from.refused(b"SCAN", "no page of keys")) };
-                let selected = items(found).iter().map(bytes).filter(|key| self.selection.matches(key));
+            let mut scan = Scan::new(argv_of("SCAN"), argv_of("COUNT 1000"));
+            while !scan.is_done {
+                let page = scan.next_page(&mut self.from)?;
+                let page = page.ok_or_else(|| self.from.refused(b"SCAN", "no page of keys"))?;
+                let selected = strings(&page).filter(|key| self.selection.matches(key));
                 keys.extend(selected.map(|key| (database, key.to_vec())));
-                cursor = bytes(next).to_vec();
-                if cursor == b"0" {
-                    break;
-                }
             }
         }
         Ok(keys)
@@ -240,23 +223,21 @@ impl<'m> Mirror<'m> {
     /// Replaces keys of the target with their current values.
     fn copy(&mut self, database: u32, keys: &[Vec<u8>], to: &mut ServerSink) -> Result<(), Error> {
         // This is no transaction, which a Redis that is out of memory refuses. A write in between makes its key stale again.
-        let info = || argv([&b"INFO"[..], b"replication"]);
+        let info = || argv_of("INFO replication");
         let reads = keys.iter().flat_map(|key| reads_of(key));
         let read = self.from.pipeline(&[info()].into_iter().chain(reads).chain([info()]).collect::<Vec<_>>())?;
         let [before, values @ .., after] = &read[..] else { return Err(self.from.refused(b"INFO", "nothing")) };
         let copy_offsets = offset_in(before).zip(offset_in(after)).map(<[u64; 2]>::from);
         let copy_offsets = copy_offsets.ok_or_else(|| self.from.refused(b"INFO", "no replication offset"))?;
         let imported = &self.databases.entry(database).or_default().imported;
-        let found = keys
-            .iter()
-            .zip(values.as_chunks::<3>().0)
-            .filter(|(key, [dump, ..])| imported.contains(*key) || *dump != OwnedFrame::Null);
+        let found = keys.iter().zip(values.as_chunks::<3>().0);
+        let found = found.filter(|(key, [dump, ..])| imported.contains(*key) || *dump != OwnedFrame::Null);
         let found: Vec<_> = found.map(|(key, value)| (key, value, imported.contains(key))).collect();
         let new: Vec<&[u8]> = found.iter().filter(|(.., is_own)| !is_own).map(|(key, ..)| &key[..]).collect();
         let mut are_free = to.should_copy(&new)?.into_iter();
         for (key, replies @ [payload, ..], is_own) in found {
             if !is_own {
-                let is_free = are_free.next() == Some(true);
+                let is_free = are_free.next().expect("the target decides on every new key");
                 self.note_key(database, key.clone(), is_free);
                 if !is_free {
                     continue;
@@ -277,9 +258,8 @@ impl<'m> Mirror<'m> {
             };
             put_dump(key, &dump, to, &mut self.outcome.losses)?;
             if bytes(payload).len() >= LARGE_BYTES && !matches!(dump.contents, Contents::ExpiringHash(_)) {
-                known
-                    .large
-                    .insert(key.clone(), LargeKey { copy_offsets, expires_ms: dump.deadline_ms.unwrap_or(u64::MAX) });
+                let expires_ms = dump.deadline_ms.unwrap_or(u64::MAX);
+                known.large.insert(key.clone(), LargeKey { copy_offsets, expires_ms });
             }
         }
         // The target must have these before a command is applied to them.

@@ -1,0 +1,235 @@
+//! The node's place in its cluster: executes the actions of the membership state machine, and publishes its views.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+
+use replica::{Cluster, ClusterAction, Decisions, Event, Gossip, Incarnation, PartitionId, View};
+
+use crate::node::Node;
+use crate::node::holdings::PartitionChanges;
+use crate::node::mailbox::ToWorker;
+use crate::node::zones::ZoneLags;
+use crate::peer::PeerFrame;
+use crate::storage::disk;
+use crate::storage::engine::EngineError;
+use crate::storage::identity::{self, DECISIONS, IDENTITY, Identity, MEMBERS};
+use crate::storage::node_file::{NodeFile, NodeMetadata};
+
+/// The membership state machine, and copies of its state that commands read without its lock.
+pub(crate) struct Membership {
+    cluster: Mutex<Cluster>,
+    view: RwLock<Arc<View>>,
+    incarnation: AtomicU32,
+    /// Whether some partition has no reachable owner.
+    pub(crate) has_orphan_partitions: AtomicBool,
+    /// Whether it is the only member of its cluster.
+    is_standalone: AtomicBool,
+    /// Whether another member has been reachable since the start.
+    pub(crate) has_met_member: AtomicBool,
+    /// Changes to its partitions that are not yet announced.
+    pub(crate) partition_changes: PartitionChanges,
+    pub(crate) zone_lags: ZoneLags,
+    pub(crate) join: Join,
+}
+
+/// The state with which a node comes to a cluster.
+pub(crate) struct Join {
+    /// Whether it is joining a cluster for the first time.
+    pub(crate) is_first: bool,
+    /// If it brings keys into that cluster, whether they are in one slot.
+    pub(crate) brought_keys_in_one_slot: Option<bool>,
+    /// Whether it had one-slot buckets before it joined.
+    pub(crate) had_slot_buckets: bool,
+}
+
+impl Membership {
+    pub(crate) fn new(cluster: Cluster, incarnation: Incarnation, join: Join) -> Self {
+        Self {
+            view: RwLock::new(Arc::clone(cluster.view())),
+            cluster: Mutex::new(cluster),
+            incarnation: AtomicU32::new(incarnation.0),
+            has_orphan_partitions: AtomicBool::new(false),
+            is_standalone: AtomicBool::new(false),
+            has_met_member: AtomicBool::new(false),
+            partition_changes: PartitionChanges::default(),
+            zone_lags: ZoneLags::default(),
+            join,
+        }
+    }
+}
+
+impl Node {
+    /// The incarnation it mints under.
+    #[must_use]
+    pub fn incarnation(&self) -> Incarnation {
+        Incarnation(self.membership.incarnation.load(Ordering::SeqCst))
+    }
+
+    /// Returns the current view of the cluster.
+    #[must_use]
+    pub fn view(&self) -> Arc<View> {
+        Arc::clone(&self.membership.view.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns the address that this node advertises to its peers.
+    pub(crate) fn peer_address(&self) -> SocketAddr {
+        self.view().members.nodes.get(&self.id).map_or(self.options.listen, |own| own.peer_address)
+    }
+
+    /// Returns whether an owner of the partition is reachable.
+    #[must_use]
+    pub fn sees_owner(&self, partition: PartitionId) -> bool {
+        !self.membership.has_orphan_partitions.load(Ordering::Relaxed) || self.view().coordinator(partition).is_some()
+    }
+
+    /// Returns whether this is the only node, on which a command, script or transaction can use keys of any slots.
+    #[must_use]
+    pub fn is_standalone(&self) -> bool {
+        self.membership.is_standalone.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn with_cluster(self: &Arc<Self>, work: impl FnOnce(&mut Cluster, u64, &mut Vec<ClusterAction>)) {
+        let mut cluster = self.membership.cluster.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut actions = Vec::new();
+        work(&mut cluster, self.now_ms(), &mut actions);
+        // Executed under the lock, so that every worker receives views in the same order.
+        for action in actions {
+            match action {
+                // Do not undo the notice that this node is leaving.
+                ClusterAction::Send(_, Gossip::Beat { hears_you: true, .. } | Gossip::Echo { .. })
+                    if self.drain.is_leaving() => {}
+                ClusterAction::Send(to, gossip) => self.peers.send(to, &PeerFrame::Gossip(gossip)),
+                ClusterAction::Connect(node, address) => self.peers.connect(node, address, self.now_ms()),
+                ClusterAction::View(view) => {
+                    self.peers.classify(&cluster);
+                    self.publish_view(view, cluster.decisions());
+                }
+                ClusterAction::Reincarnate(incarnation) => self.reincarnate(Some(incarnation)),
+                ClusterAction::SharedOut(plan) => tracing::info!(
+                    "placement is automatic: committed a layout in which each of {} members owns up to {} partitions",
+                    plan.load.len(),
+                    plan.load.values().map(|(_, owned)| *owned).max().unwrap_or(0),
+                ),
+                ClusterAction::Doubted { by, replaced } => {
+                    let view = cluster.view();
+                    self.peers.warn_of_false_replacement(&view.name(by), &view.name(replaced));
+                }
+                ClusterAction::Decided(decisions) => self.apply_decisions(&decisions),
+            }
+        }
+    }
+
+    /// Stores new cluster metadata, and applies it to everything that it configures.
+    fn apply_decisions(&self, decisions: &Decisions) {
+        if !self.is_yet_to_join() {
+            self.disk.put(DECISIONS, identity::encode(decisions));
+        }
+        self.buckets.apply(decisions);
+        self.functions.apply(decisions);
+        self.seals.apply(decisions);
+        self.cross_slot.apply(decisions);
+        if self.slots.apply(decisions)
+            && let Some(Err(why)) = self.storage.node_file.as_ref().map(NodeFile::keep_one_slot)
+        {
+            disk::exit_on_failure(&EngineError::from(why));
+        }
+    }
+
+    /// Reads the membership state machine.
+    pub(crate) fn cluster<T>(&self, read: impl FnOnce(&Cluster) -> T) -> T {
+        read(&self.membership.cluster.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns whether the node has yet to find the cluster that it is joining. Until then its state on disk is
+    /// unchanged, so that a wrong `--join` address does no harm.
+    pub(crate) fn is_yet_to_join(&self) -> bool {
+        self.view().members.are_yet_to_join()
+    }
+
+    /// Writes the member list, with its layouts, and waits until it is on disk.
+    pub(crate) fn save_members(&self) {
+        if self.is_yet_to_join() {
+            return;
+        }
+        // Under the lock: an older list must not come after a newer one.
+        self.cluster(|cluster| self.disk.put_and_wait(MEMBERS, identity::encode(&cluster.view().members)));
+        let members = self.view().members.clone();
+        self.save_metadata(|metadata| metadata.members = Some(members));
+    }
+
+    /// Writes the cluster metadata and waits until it is on disk.
+    pub(crate) fn save_decisions(&self) {
+        if self.is_yet_to_join() {
+            return;
+        }
+        // Under the lock: an older one must not come after a newer one.
+        self.cluster(|cluster| self.disk.put_and_wait(DECISIONS, identity::encode(cluster.decisions())));
+    }
+
+    /// Changes the node file and waits until it is on disk.
+    pub(crate) fn save_metadata(&self, change: impl FnOnce(&mut NodeMetadata)) {
+        let saved = self.storage.node_file.as_ref().map_or(Ok(()), |node_file| node_file.change(change));
+        if let Err(why) = saved {
+            disk::exit_on_failure(&EngineError::from(why));
+        }
+    }
+
+    /// Makes command handlers see this view of the cluster, and gives the previous one. Workers are not told, so only a
+    /// simulator that runs its own replica cores has a use for it.
+    #[doc(hidden)]
+    pub fn assume_view(&self, view: Arc<View>) -> Arc<View> {
+        let has_orphans = PartitionId::all().any(|partition| view.coordinator(partition).is_none());
+        self.membership.has_orphan_partitions.store(has_orphans, Ordering::Relaxed);
+        self.membership.is_standalone.store(view.is_alone(), Ordering::Relaxed);
+        std::mem::replace(&mut *self.membership.view.write().unwrap_or_else(PoisonError::into_inner), view)
+    }
+
+    fn publish_view(&self, view: Arc<View>, decisions: &Decisions) {
+        let before = self.assume_view(Arc::clone(&view));
+        if before.members != view.members && !self.is_yet_to_join() {
+            if before.members.are_yet_to_join() {
+                // Metadata from when the node was alone must not reach the others at its next start.
+                self.disk.put(DECISIONS, identity::encode(decisions));
+            }
+            self.disk.put(MEMBERS, identity::encode(&view.members));
+        }
+        if before.is_alone() && !view.is_alone() {
+            self.warn_of_cross_slot_use();
+        }
+        self.membership.has_met_member.fetch_or(view.alive.len() > 1, Ordering::Relaxed);
+        self.log_reachability(&before, &view);
+        self.sync.rooms.note_new_view();
+        self.tracking.handle_view_change(self.id, &before, &view);
+        self.send_to_workers(&Event::View(view));
+    }
+
+    fn log_reachability(&self, before: &View, now: &View) {
+        for (other, _) in now.members.current().filter(|(other, _)| **other != self.id) {
+            match (before.alive.contains(other), now.alive.contains(other)) {
+                (true, false) => tracing::warn!("{} is unreachable", now.name(*other)),
+                (false, true) => tracing::info!("{} is reachable", now.name(*other)),
+                _ => {}
+            }
+        }
+    }
+
+    /// Starts a later incarnation, saves it, and has every worker mint under it. Uses the member list's incarnation if
+    /// that is later.
+    pub(crate) fn reincarnate(&self, listed: Option<Incarnation>) {
+        let next = Identity { node: self.id, incarnation: self.incarnation() }.next();
+        let incarnation = listed.filter(|listed| *listed > self.incarnation()).unwrap_or(next.incarnation);
+        tracing::warn!(
+            "starting incarnation {}: peers hold writes from this node that its disk lacks, or its dot counter reached the rollover limit",
+            incarnation.0
+        );
+        let next = Identity { incarnation, ..next };
+        // Both copies are on disk before any worker mints, so that no restart can take this incarnation again.
+        self.save_metadata(|metadata| metadata.identity = next);
+        self.disk.put_and_wait(IDENTITY, identity::encode(&next));
+        self.membership.incarnation.store(incarnation.0, Ordering::SeqCst);
+        for worker in 0..self.workers() {
+            self.send_to_worker(worker, ToWorker::Reincarnate(incarnation));
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Restores a node's membership at its start, from its flags and from what it has stored.
+
+use std::net::SocketAddr;
+
+use replica::{Actor, Cluster, ClusterId, Decisions, Incarnation, Member, Members, PartitionSet};
+use uuid::Uuid;
+
+use crate::config::{Placement, ServeOptions};
+use crate::error::Error;
+use crate::keyspace::{slots, token};
+use crate::node::membership::Join;
+use crate::runtime::discover;
+use crate::serve::recovery::Opened;
+use crate::serve::sockets::Addresses;
+use crate::storage::disk;
+use crate::storage::identity::Identity;
+use crate::storage::node_file::NodeFile;
+
+/// The membership that a node starts with.
+pub(super) struct Restored {
+    pub(super) cluster: Cluster,
+    pub(super) has_one_slot: bool,
+    /// The previous incarnation's advertised address, if it differs.
+    pub(super) moved_from: Option<SocketAddr>,
+}
+
+fn knows_no_peer(members: Option<&Members>) -> bool {
+    members.is_none_or(|members| members.nodes.len() < 2)
+}
+
+fn had_one_slot(opened: &Opened) -> bool {
+    opened.node_file.as_ref().is_some_and(NodeFile::has_one_slot)
+}
+
+/// Returns whether the node joins a cluster for the first time, and with what.
+pub(super) fn join_of(options: &ServeOptions, opened: &Opened) -> Result<Join, Error> {
+    let has_keys = || disk::has_keys(opened.records.as_ref()).map_err(|why| Error::of_records(&options.data, why));
+    let brings_keys = options.join.is_some() && has_keys()?;
+    let is_first = options.join.is_some() && knows_no_peer(opened.members.as_ref());
+    Ok(Join {
+        is_first,
+        brought_keys_in_one_slot: (is_first && brings_keys).then_some(had_one_slot(opened)),
+        had_slot_buckets: slots::BucketSlot::all(&opened.decisions).next().is_some(),
+    })
+}
+
+/// Creates the membership state machine. `name` is that of `--name`.
+pub(super) fn restore(
+    options: &ServeOptions,
+    opened: &Opened,
+    join: &Join,
+    name: Option<String>,
+    addresses: Addresses,
+) -> Result<Restored, Error> {
+    let Identity { node, incarnation } = opened.identity;
+    let in_directory = |why| Error::Directory(options.data.clone(), why);
+    let mut members = opened.members.clone();
+    if options.alone {
+        members = members.map(|stored| stored.alone(node, ClusterId(Some(Uuid::new_v4()))));
+        if let Some(node_file) = &opened.node_file {
+            // Written before the records: at the next start, the newer of the two lists wins.
+            node_file.change(|metadata| metadata.members.clone_from(&members)).map_err(in_directory)?;
+        }
+    }
+    let before = members.as_ref().and_then(|members| members.nodes.get(&node));
+    let member = own_entry(before, join, name, addresses, incarnation);
+    let joins = join.is_first || before.is_none();
+    let moved_from = before.map(|own| own.peer_address).filter(|address| *address != addresses.advertised_peer);
+
+    // A joining node discards the layouts and the metadata that it had while alone.
+    let members =
+        members.map(|stored| if join.is_first { Members::new(stored.replicas, stored.nodes) } else { stored });
+    let mut decisions = if join.is_first { Decisions::default() } else { opened.decisions.clone() };
+    let has_one_slot = had_one_slot(opened) && !join.is_first;
+    let is_founder = options.join.is_none() && knows_no_peer(members.as_ref());
+    if is_founder {
+        // Only at the first start: existing keys are never moved.
+        if has_one_slot || options.one_slot && members.is_none() && decisions.is_empty() {
+            slots::enable_one_slot(&mut decisions, Actor { node, incarnation });
+        }
+        token::ensure_secret(&mut decisions, Actor { node, incarnation });
+    }
+
+    let cluster = Cluster::new(node, member, members, options.replicas);
+    let mut cluster = cluster.with_decisions(decisions).with_automatic_layouts();
+    discover::declare_node(&mut cluster, options, addresses.advertised_peer, is_founder)?;
+    let joined_in = opened.node_file.as_ref().map(|node_file| node_file.joined_in(joins, moved_from.is_some()));
+    let cluster = cluster.joined_in(joined_in.transpose().map_err(in_directory)?.unwrap_or(Incarnation(0)));
+    let cluster = if options.placement == Placement::Planned { cluster.with_planned_placement() } else { cluster };
+    Ok(Restored { cluster, has_one_slot, moved_from })
+}
+
+/// Returns this incarnation's entry in the member list, given the previous one.
+fn own_entry(
+    before: Option<&Member>,
+    join: &Join,
+    name: Option<String>,
+    addresses: Addresses,
+    incarnation: Incarnation,
+) -> Member {
+    let previous_name = before.filter(|own| own.name != own.peer_address.to_string()).map(|own| own.name.clone());
+    let name = name.or(previous_name).unwrap_or_else(|| addresses.advertised_peer.to_string());
+    let (filled, lost) = match before {
+        _ if join.is_first => (PartitionSet::none(), PartitionSet::none()),
+        Some(own) => (own.filled.clone(), own.lost.clone()),
+        None => (PartitionSet::all(), PartitionSet::none()),
+    };
+    let starting = Member::starting(name, addresses.advertised_peer, addresses.advertised_client, incarnation, filled);
+    Member { version: before.map_or(1, |own| own.version + 1), lost, ..starting }
+}
