@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::load::Load;
-use crate::servers::{Client, dotted, redis, wait_for};
+use crate::servers::{connect, dotted, redis, wait_for};
 use crate::{Filter, REDIS_PORT, verdict, wait_until_quiet};
 
 /// Target ratio of the p99 while a node periodically stalls for 100 ms to the p99 of a healthy cluster.
@@ -43,11 +43,11 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
     }
     let [first, second] = [REDIS_PORT + 1, REDIS_PORT + 2].map(|port| {
         let replica = start_redis(port);
-        Client::new(port).run(&format!("REPLICAOF 127.0.0.1 {REDIS_PORT}"));
+        connect(port).run(&format!("REPLICAOF 127.0.0.1 {REDIS_PORT}"));
         wait_for(port, "master_link_status:up");
         replica
     });
-    ports.iter().for_each(|port| Client::new(*port).run("CONFIG SET write-quorum 1 read-quorum 1"));
+    ports.iter().for_each(|port| drop(connect(*port).run("CONFIG SET write-quorum 1 read-quorum 1")));
     for (name, load) in one_copy {
         load.fill([port_a, REDIS_PORT]);
         load.compare(&name, (&nodes, &ports), (&[&primary, &first, &second], &[REDIS_PORT; 3]));
@@ -57,13 +57,13 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
 /// Measures one client of a healthy node while another node is stopped for 100 ms in every 400. The client reads all
 /// keys, and writes those that healthy nodes coordinate.
 fn stalled(stalls: u32, port: u16) {
-    let mut client = Client::new(port);
+    let mut client = connect(port);
     // The coordinator is first in the preference list.
     let mut keys = Vec::new();
     for n in 0..2_000 {
         let key = format!("stall{n}");
-        let explained = client.text(&["DOT.EXPLAIN".to_owned(), key.clone()]);
-        let coordinator = explained.iter().skip_while(|word| *word != "preference-list").nth(1);
+        let explained = client.run(&format!("DOT.EXPLAIN {key}"));
+        let coordinator = explained.lines().skip_while(|word| *word != "preference-list").nth(1);
         keys.push((key, coordinator.is_some_and(|node| node != "a")));
     }
     let mut p99 = |name: &str| {
@@ -73,7 +73,7 @@ fn stalled(stalls: u32, port: u16) {
             let write = is_written.then(|| vec!["SET".to_owned(), key.clone(), "v".to_owned()]);
             for command in write.into_iter().chain([vec!["GET".to_owned(), key.clone()]]) {
                 let asked = Instant::now();
-                client.pipeline(&[command]);
+                client.call(&command);
                 times.push(asked.elapsed());
             }
             if start.elapsed() > Duration::from_secs(5) {

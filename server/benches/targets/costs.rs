@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::load::Load;
-use crate::servers::{Client, Server, cpu_seconds, dotted, redis, resident_mb, words};
+use crate::resp_client::Client;
+use crate::servers::{Server, connect, cpu_seconds, dotted, redis, resident_mb, words};
 use crate::{Filter, REDIS_PORT, verdict, wait_until_quiet};
 
 const ELEMENTS: usize = 1_000_000;
@@ -54,7 +55,7 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
         |command: &str| format!("costs-large-{}", command.split(' ').next().unwrap_or_default().to_lowercase());
     for (fill, commands) in LARGE.into_iter().filter(|(_, all)| all.iter().any(|it| chosen.has(&name_of(it)))) {
         let servers = start(&name_of(commands[0]));
-        servers.iter().for_each(|(_, port)| repeat(&mut Client::new(*port), &[fill], 0..ELEMENTS));
+        servers.iter().for_each(|(_, port)| repeat(&mut connect(*port), &[fill], 0..ELEMENTS));
         for command in commands {
             let [(ours, waited), (theirs, _)] = [0, 1].map(|at| time_with_reader(servers[at].1, command));
             println!("{}\t{ours:.1?}\t{theirs:.1?}\t{:.1}", name_of(command), ours.div_duration_f64(theirs));
@@ -80,7 +81,8 @@ fn repeat(client: &mut Client, commands: &[&str], numbers: std::ops::Range<usize
 
 /// Returns the microseconds of CPU per job for `N` runs of 100,000 jobs.
 fn queue<const N: usize>(server: &Server, port: u16, job: [&str; 2]) -> [f64; N] {
-    let (mut client, tenth) = (Client::new(port), ELEMENTS / 10);
+    let mut client = connect(port);
+    let tenth = ELEMENTS / 10;
     std::array::from_fn(|part| {
         let before = cpu_seconds(server.0.id());
         repeat(&mut client, &job, part * tenth..(part + 1) * tenth);
@@ -95,7 +97,8 @@ fn time_with_reader(port: u16, command: &str) -> (Duration, Duration) {
         client.run(command);
         began.elapsed()
     };
-    let (mut client, mut reader, is_over) = (Client::new(port), Client::new(port), AtomicBool::new(false));
+    let (mut client, mut reader) = (connect(port), connect(port));
+    let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let reading = scope.spawn(|| {
             let mut longest = timed(&mut reader, "GET {big}");
@@ -114,9 +117,10 @@ fn time_with_reader(port: u16, command: &str) -> (Duration, Duration) {
 /// Writes 240 MB that do not compress, flushes them, and measures the data directory a minute later.
 fn disk_after_flush(directory: &Path) {
     let (_node, port, _) = dotted(directory, &["--durability", "interval"]);
-    let (mut client, mut random) = (Client::new(port), fastrand::Rng::with_seed(0));
+    let mut client = connect(port);
+    let mut random = fastrand::Rng::with_seed(0);
     for key in 0..24_000 {
-        let value = std::iter::repeat_with(|| random.alphanumeric()).take(10_000).collect();
+        let value: String = std::iter::repeat_with(|| random.alphanumeric()).take(10_000).collect();
         client.call(&["SET".to_owned(), key.to_string(), value]);
     }
     let before = used_megabytes(directory);
@@ -129,12 +133,15 @@ fn disk_after_flush(directory: &Path) {
 fn beyond_memory([(ours, port), (theirs, _)]: [(Server, u16); 2], data: &Path) {
     const KEYS: u32 = 1_000_000;
     for port in [port, REDIS_PORT] {
-        let (mut client, mut random) = (Client::new(port), fastrand::Rng::with_seed(0));
+        let mut client = connect(port);
+        let mut random = fastrand::Rng::with_seed(0);
         let mut set = |key: u32| {
             let value = std::iter::repeat_with(|| random.alphanumeric()).take(1_000).collect();
             vec!["SET".to_owned(), format!("key:{key:012}"), value]
         };
-        (0..KEYS).step_by(100).for_each(|from| client.pipeline(&(from..from + 100).map(&mut set).collect::<Vec<_>>()));
+        for from in (0..KEYS).step_by(100) {
+            client.pipeline(&(from..from + 100).map(&mut set).collect::<Vec<_>>());
+        }
     }
     [&ours, &theirs].iter().for_each(|server| wait_until_quiet(server.0.id()));
     // Otherwise the figure would depend on how much of the files the system happens to have cached.

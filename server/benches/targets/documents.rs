@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, Message, WebSocket};
 
-use crate::servers::{Client, dotted, info_field, resident_mb, words};
+use crate::servers::{connect, dotted, resident_mb};
 use crate::{Filter, verdict};
 
 const EDITS: u32 = 50_000;
@@ -78,8 +78,8 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
         return;
     }
     let (node, port, _) = dotted(directory, &["--durability", "interval", "--http", "127.0.0.1:0"]);
-    let mut redis = Client::new(port);
-    let address = &info_field(port, "http_address");
+    let mut redis = connect(port);
+    let address = &redis.info("http_address");
 
     let before = resident_mb(node.0.id());
     let idle: Vec<Connected> = (0..IDLE_DEVICES)
@@ -96,15 +96,12 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
     let [small, large] = [1_000, 1_000_000].map(|bytes| {
         let (key, before) = (format!("doc:{bytes}"), resident_mb(node.0.id()));
         redis.call(&["JSON.SET".to_owned(), key.clone(), "$".to_owned(), records(bytes)]);
-        let stored = redis.text(&words(&format!("MEMORY USAGE {key}"))).concat();
-        println!(
-            "documents-size-{bytes}\t{} bytes stored, {:.0} MB resident",
-            stored.trim_start_matches(':'),
-            resident_mb(node.0.id()) - before
-        );
+        let stored = redis.run(&format!("MEMORY USAGE {key}"));
+        println!("documents-size-{bytes}\t{stored} bytes stored, {:.0} MB resident", resident_mb(node.0.id()) - before);
         let began = Instant::now();
-        (0..EDITS)
-            .for_each(|n| redis.run(&format!("JSON.SET {key} $.item{}.price {n}", fastrand::usize(..bytes / 100))));
+        for n in 0..EDITS {
+            redis.run(&format!("JSON.SET {key} $.item{}.price {n}", fastrand::usize(..bytes / 100)));
+        }
         began.elapsed() / EDITS
     });
     let ratio = large.as_secs_f64() / small.as_secs_f64();

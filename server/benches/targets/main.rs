@@ -15,6 +15,8 @@ mod cluster;
 mod costs;
 mod documents;
 mod load;
+#[path = "../../tests/support/resp_client.rs"]
+mod resp_client;
 mod servers;
 mod zones;
 
@@ -23,7 +25,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crate::load::Load;
-use crate::servers::{Client, dotted, redis, resident_mb};
+use crate::resp_client::Client;
+use crate::servers::{connect, dotted, redis, resident_mb};
 
 const COMMANDS: [&str; 7] = ["set", "get", "incr", "sadd", "hset", "lpush", "zadd"];
 const REDIS_PORT: u16 = 27_379;
@@ -94,7 +97,7 @@ fn million_keys(chosen: &Filter, directory: &Path) {
     let (one, port, _) = dotted(&directory.join("one"), &["--durability", "interval"]);
     let servers = [(one, port), (redis(directory, "everysec", REDIS_PORT), REDIS_PORT)];
     let [ours, theirs] = servers.map(|(server, port)| {
-        let mut client = Client::new(port);
+        let mut client = connect(port);
         for from in (0..1_000_000).step_by(1_000) {
             let set = |n: u32| vec!["SET".to_owned(), format!("key:{n:012}"), "xxx".to_owned()];
             client.pipeline(&(from..from + 1_000).map(set).collect::<Vec<_>>());
@@ -113,7 +116,7 @@ fn overload(chosen: &Filter, directory: &Path) {
     let (_one, port, _) = dotted(directory, &["--durability", "interval"]);
     let peak = Load::new("set", 16);
     let best = (0..3).map(|_| peak.run(port).per_second).fold(0.0, f64::max);
-    let mut client = Client::new(port);
+    let mut client = connect(port);
     let healthy = p99_latency(&mut client);
     let beyond = Load { clients: 500, ..peak }.run(port).per_second;
     let over = Instant::now();
@@ -164,7 +167,7 @@ fn sync_time(directory: &Path) -> Duration {
 /// Compares adding a member to a small set and to a large one. Time and bytes must not depend on the size.
 fn growing_set(port: u16, process: u32) {
     const ADDS: u32 = 2_000;
-    let mut client = Client::new(port);
+    let mut client = connect(port);
     let mut figures = Vec::new();
     for (key, size) in [("small", 100), ("large", 1_000_000)] {
         for chunk in (0..size).step_by(1_000) {

@@ -1,10 +1,11 @@
 //! Starts the servers under test, and talks to them.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpStream;
+use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+
+use crate::resp_client::Client;
 
 pub(crate) struct Server(pub(crate) Child);
 
@@ -35,24 +36,18 @@ pub(crate) fn dotted(data: &Path, more: &[&str]) -> (Server, u16, String) {
     });
     std::thread::spawn(move || lines.for_each(drop));
     let port = ready.and_then(|port| port.parse().ok()).expect("the node starts");
-    (Server(child), port, info_field(port, "peer_address"))
+    (Server(child), port, connect(port).info("peer_address"))
 }
 
-pub(crate) fn info_field(port: u16, name: &str) -> String {
-    let info = info(port).expect("the node answers");
-    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).expect("INFO has it").trim().to_owned()
-}
-
-fn info(port: u16) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.write_all(b"INFO\r\nQUIT\r\n")?;
-    let mut text = String::new();
-    stream.read_to_string(&mut text).map(|_| text)
+/// Connects a client that waits however long a command takes, and ends the benchmark at an error reply.
+pub(crate) fn connect(port: u16) -> Client {
+    Client::connect(&format!("127.0.0.1:{port}")).with_timeout(None).panicking_on_errors()
 }
 
 pub(crate) fn wait_for(port: u16, wanted: &str) {
     let deadline = Instant::now() + Duration::from_secs(30);
-    while !info(port).is_ok_and(|text| text.contains(wanted)) {
+    let info = || Client::try_connect(("127.0.0.1", port)).and_then(|mut client| client.try_call_frame(&["INFO"]));
+    while !info().is_ok_and(|reply| reply.text().contains(wanted)) {
         assert!(Instant::now() < deadline, "port {port} never reported {wanted:?}");
         std::thread::sleep(Duration::from_millis(50));
     }
@@ -75,64 +70,4 @@ pub(crate) fn resident_mb(process: u32) -> f64 {
 
 pub(crate) fn words(command: &str) -> Vec<String> {
     command.split(' ').map(str::to_owned).collect()
-}
-
-pub(crate) struct Client(BufReader<TcpStream>);
-
-impl Client {
-    pub(crate) fn new(port: u16) -> Self {
-        let stream = TcpStream::connect(("127.0.0.1", port)).expect("the node listens");
-        stream.set_nodelay(true).expect("a socket option");
-        Self(BufReader::new(stream))
-    }
-
-    fn send(&mut self, commands: &[Vec<String>]) {
-        let mut out = String::new();
-        for command in commands {
-            out.push_str(&format!("*{}\r\n", command.len()));
-            command.iter().for_each(|argument| out.push_str(&format!("${}\r\n{argument}\r\n", argument.len())));
-        }
-        self.0.get_mut().write_all(out.as_bytes()).expect("the node reads");
-    }
-
-    fn line(&mut self) -> String {
-        let mut line = String::new();
-        self.0.read_line(&mut line).expect("the node answers");
-        line.trim_end().to_owned()
-    }
-
-    /// Reads one reply and flattens it into strings.
-    fn read_reply(&mut self, texts: &mut Vec<String>) {
-        let line = self.line();
-        let count = line.get(1..).and_then(|count| count.parse::<i64>().ok());
-        match line.as_bytes().first() {
-            Some(b'$') if count.is_some_and(|count| count >= 0) => texts.push(self.line()),
-            Some(b'*') => (0..count.unwrap_or(0)).for_each(|_| self.read_reply(texts)),
-            Some(b'-') => panic!("{line}"),
-            _ => texts.push(line),
-        }
-    }
-
-    pub(crate) fn text(&mut self, command: &[String]) -> Vec<String> {
-        self.send(&[command.to_vec()]);
-        let mut texts = Vec::new();
-        self.read_reply(&mut texts);
-        texts
-    }
-
-    pub(crate) fn pipeline(&mut self, commands: &[Vec<String>]) {
-        self.send(commands);
-        for _ in commands {
-            self.read_reply(&mut Vec::new());
-        }
-    }
-
-    /// Calls a command whose arguments are separated by spaces.
-    pub(crate) fn run(&mut self, command: &str) {
-        self.call(&words(command));
-    }
-
-    pub(crate) fn call(&mut self, command: &[String]) {
-        self.text(command);
-    }
 }

@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::servers::{Client, Server, dotted, wait_for, words};
+use crate::resp_client::Client;
+use crate::servers::{Server, connect, dotted, wait_for, words};
 use crate::{Filter, verdict};
 
 const ONE_WAY: Duration = Duration::from_millis(30);
@@ -44,7 +45,7 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
     for (name, zones) in [("zones-3x1", "abc"), ("zones-2x2", "aabb")].into_iter().filter(|(name, _)| chosen.has(name))
     {
         let (mut far, near) = (cluster(directory, zones, ONE_WAY), cluster(directory, zones, Duration::ZERO));
-        let mut clients = [&far, &near].map(|nodes| Client::new(nodes[0].1));
+        let mut clients = [&far, &near].map(|nodes| connect(nodes[0].1));
         for command in COMMANDS {
             // The clusters take turns, with a pause in which each finishes replicating.
             let mut times = [Vec::new(), Vec::new()];
@@ -62,11 +63,11 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
                 );
             }
         }
-        let mut other = Client::new(far[zones.len() - 1].1);
+        let mut other = connect(far[zones.len() - 1].1);
         let visible = (0..200).map(|key| {
             let began = Instant::now();
             clients[0].run(&format!("SET new:{key} v"));
-            while other.text(&words(&format!("EXISTS new:{key}"))) != [":1"] {
+            while other.run(&format!("EXISTS new:{key}")) != "1" {
                 std::thread::sleep(Duration::from_micros(200));
             }
             began.elapsed()

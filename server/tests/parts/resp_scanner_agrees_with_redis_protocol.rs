@@ -12,6 +12,8 @@ use quickcheck::{Arbitrary, Gen, QuickCheck};
 use redis_protocol::resp2::{decode::decode, types::OwnedFrame};
 use server::resp::{ProtocolError, Scan, Scanner};
 
+use crate::resp_client::request;
+
 /// Streams of one test.
 const STREAMS: u64 = 20_000;
 
@@ -80,7 +82,7 @@ fn commands(g: &mut Gen) -> Vec<u8> {
         if below(g, 4) == 0 {
             bytes.extend(inline(g));
         } else {
-            bytes.extend(multibulk(&arguments(g)));
+            bytes.extend(request(&arguments(g)));
         }
     }
     bytes
@@ -94,16 +96,6 @@ fn arguments(g: &mut Gen) -> Vec<Vec<u8>> {
             _ => Vec::arbitrary(g),
         })
         .collect()
-}
-
-fn multibulk(arguments: &[Vec<u8>]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", arguments.len()).into_bytes();
-    for argument in arguments {
-        bytes.extend(format!("${}\r\n", argument.len()).into_bytes());
-        bytes.extend(argument);
-        bytes.extend(b"\r\n");
-    }
-    bytes
 }
 
 fn inline(g: &mut Gen) -> Vec<u8> {

@@ -1,10 +1,7 @@
 //! Users and what they may do: kept in a file, held to in scripts and transactions that are carried out elsewhere, and
 //! over HTTP.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
-
-use crate::support::{Client, Process, three_nodes};
+use crate::support::{Client, Http, Process, in_memory, three_nodes};
 use base64::Engine as _;
 
 fn as_user(node: &Process, user: &str) -> Client {
@@ -61,8 +58,7 @@ fn acl_file_is_saved_and_loaded_and_an_invalid_one_changes_nothing() {
 
 #[test]
 fn acl_changes_apply_to_open_connections_at_once() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let node = Process::serve(folder.path(), &["--in-memory"]);
+    let node = in_memory(&[]);
     let mut root = node.client();
     assert_eq!(root.run("ACL SETUSER ann on >secret ~a* &a* +@all"), "OK");
     let (mut ann, mut listener, mut other) = (as_user(&node, "ann"), as_user(&node, "ann"), as_user(&node, "ann"));
@@ -154,50 +150,40 @@ fn scripts_and_transactions_keep_the_callers_acl_on_any_coordinator() {
     assert!(mapped.contains("secret"), "{mapped}");
 }
 
-fn http(address: &str, login: Option<&str>, request: &str) -> String {
-    let mut stream = TcpStream::connect(address).expect("the node listens");
-    let login = login.map(|login| base64::engine::general_purpose::STANDARD.encode(login));
-    let login = login.map_or_else(String::new, |login| format!("authorization: Basic {login}\r\n"));
-    let request =
-        format!("{request} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{login}content-length: 0\r\n\r\n");
-    stream.write_all(request.as_bytes()).expect("it takes requests");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("it answers");
-    answer
-}
-
 #[test]
 fn http_api_enforces_the_same_acl_users() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let node = Process::serve(folder.path(), &["--in-memory", "--http", "127.0.0.1:0"]);
+    let node = in_memory(&["--http", "127.0.0.1:0"]);
     let mut root = node.client();
-    let address = root.info("http_address");
+    let http = Http::of(&node);
     assert_eq!(root.run("SET mine 1"), "OK");
     assert_eq!(root.run("SET yours 2"), "OK");
     assert_eq!(root.run("ACL SETUSER ann on >secret ~mine +get"), "OK");
     let status = |login: Option<&str>, request: &str| {
-        http(&address, login, request).split(' ').nth(1).unwrap_or_default().to_owned()
+        let (method, path) = request.split_once(' ').expect("a method and a path");
+        let basic = login.map(|login| format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(login)));
+        let header = basic.as_deref().map(|basic| ("Authorization", basic));
+        http.call(method, path, header.as_slice(), b"").status
     };
-    assert_eq!(status(None, "GET /kv/yours"), "200", "the user default needs no password yet");
+    assert_eq!(status(None, "GET /kv/yours"), 200, "the user default needs no password yet");
     assert_eq!(root.run("ACL SETUSER default >root"), "OK");
-    assert_eq!(status(None, "GET /kv/yours"), "401");
-    assert_eq!(status(None, "GET /health"), "200");
-    assert_eq!(status(Some("default:root"), "GET /kv/yours"), "200");
-    assert_eq!(status(Some("default:wrong"), "GET /kv/yours"), "401");
+    assert_eq!(status(None, "GET /kv/yours"), 401);
+    assert_eq!(status(None, "GET /health"), 200);
+    assert_eq!(status(Some("default:root"), "GET /kv/yours"), 200);
+    assert_eq!(status(Some("default:wrong"), "GET /kv/yours"), 401);
     let ann = Some("ann:secret");
-    assert_eq!(status(ann, "GET /kv/yours"), "403");
+    assert_eq!(status(ann, "GET /kv/yours"), 403);
     // What HTTP reads with is DOT.GET.
-    assert_eq!(status(ann, "GET /kv/mine"), "403");
+    assert_eq!(status(ann, "GET /kv/mine"), 403);
     assert_eq!(root.run("ACL SETUSER ann +dot.get +type +strlen"), "OK");
-    assert_eq!(status(ann, "GET /kv/mine"), "200");
-    assert_eq!(status(ann, "DELETE /kv/mine"), "403");
+    assert_eq!(status(ann, "GET /kv/mine"), 200);
+    assert_eq!(status(ann, "DELETE /kv/mine"), 403);
     for path in ["/status", "/metrics", "/merges", "/kv"] {
-        assert_eq!(status(ann, &format!("GET {path}")), "403", "{path}");
+        assert_eq!(status(ann, &format!("GET {path}")), 403, "{path}");
     }
     assert_eq!(root.run("ACL SETUSER ann +info +dbsize +dot.entropy"), "OK");
-    assert_eq!(status(ann, "GET /metrics"), "200");
+    assert_eq!(status(ann, "GET /metrics"), 200);
     assert_eq!(root.run("ACL DELUSER ann"), "1");
-    assert_eq!(status(ann, "GET /kv/mine"), "401");
+    assert_eq!(status(ann, "GET /kv/mine"), 401);
     let log = root.run("ACL LOG");
     assert!(log.contains("object\nHTTP\nusername\nann"), "{log}");
 }

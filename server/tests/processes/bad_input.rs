@@ -1,6 +1,6 @@
 //! Bad input of every kind: a clear error, nothing lost, and the server goes on.
 
-use crate::support::{Process, request};
+use crate::support::{Process, in_memory, request};
 use causal::{CausalContext, Token};
 use replica::{Actor, Dot, Incarnation, NodeId};
 
@@ -38,13 +38,13 @@ fn malformed_frame_gets_a_protocol_error_and_closes_only_its_connection() {
     for frame in frames {
         let mut client = node.client();
         client.send(frame);
-        let reply = client.receive();
-        assert!(format!("{reply:?}").contains("Protocol error"), "{frame:?}: {reply:?}");
+        let reply = client.receive_raw();
+        assert!(reply.starts_with("-ERR Protocol error"), "{frame:?}: {reply}");
         assert!(client.is_closed());
     }
     let mut deep = node.client();
     deep.try_send(&b"*1\r\n".repeat(50_000));
-    assert!(format!("{:?}", deep.receive()).contains("Protocol error"));
+    assert!(deep.receive_raw().starts_with("-ERR Protocol error"));
     assert_eq!(node.client().run("PING"), "PONG");
 }
 
@@ -146,8 +146,7 @@ fn half_closed_connection_still_gets_its_replies() {
 /// A web page may have a browser send anything anywhere; the lines of its body were carried out as inline commands.
 #[test]
 fn http_request_on_the_resp_port_is_closed_before_its_body_runs_as_commands() {
-    let data = tempfile::tempdir().unwrap();
-    let node = Process::serve(data.path(), &["--in-memory"]);
+    let node = in_memory(&[]);
     node.client().run("SET k v");
     for request in ["POST / HTTP/1.1\r\nX: y\r\n\r\nFLUSHALL\r\n", "GET / HTTP/1.1\r\nHost: here\r\n\r\nFLUSHALL\r\n"] {
         let mut client = node.client();
@@ -224,8 +223,7 @@ fn oversized_group_and_consumer_names_are_refused_without_a_crash() {
         &["EVAL", "return redis.call('XREADGROUP','GROUP',ARGV[1],'c','STREAMS',KEYS[1],'>')", "1", "s", &long],
     ];
     for command in commands {
-        client.send(&crate::support::request(command));
-        let said = client.receive_text();
+        let said = client.call(command);
         assert!(said.contains("is over the limit of 16384"), "{}: {said}", command[0]);
     }
     assert_eq!(client.run("XLEN s"), "1");

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
 
-use crate::support::{Process, three_nodes};
+use crate::support::{Process, in_memory, three_nodes};
 
 #[test]
 fn bucket_quorums_apply_on_every_node_and_dot_with_overrides_them() {
@@ -79,8 +79,7 @@ fn buckets_survive_a_kill_and_flushall_and_reach_a_joining_node() {
 
 #[test]
 fn invalid_bucket_settings_are_refused() {
-    let data = tempfile::tempdir().unwrap();
-    let node = Process::serve(data.path(), &["--in-memory"]);
+    let node = in_memory(&[]);
     let mut client = node.client();
     for wrong in ["SET p", "SET p RECEIPT", "SET p R 1 GET k", "GET", "LIST x", "DEL", "NONSENSE"] {
         assert!(client.run(&format!("DOT.BUCKET {wrong}")).starts_with("ERR DOT.BUCKET SET"), "{wrong}");

@@ -6,12 +6,12 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
 
-mod peer;
 mod random;
 mod rights;
 
-use crate::support::Process;
-use peer::{RawClient, Redis, Value};
+use std::collections::BTreeMap;
+
+use crate::support::{Client, Process, Redis, Value, in_memory, request};
 
 /// What a line asks to be compared.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -64,17 +64,33 @@ fn are_a_second_apart(ours: &Value, theirs: &Value) -> bool {
     left(ours).zip(left(theirs)).is_some_and(|(ours, theirs)| ours.abs_diff(theirs) == 1)
 }
 
+/// Puts everything that is nested in a reply in order. The pairs of a map stay together.
+fn sorted(value: &Value) -> Value {
+    match value {
+        Value::Aggregate('%', items) => {
+            let pairs: BTreeMap<_, _> = items.chunks(2).map(|pair| (sorted(&pair[0]), sorted(&pair[1]))).collect();
+            Value::Aggregate('%', pairs.into_iter().flat_map(|(key, value)| [key, value]).collect())
+        }
+        Value::Aggregate(kind, items) => {
+            let mut items: Vec<Value> = items.iter().map(sorted).collect();
+            items.sort();
+            Value::Aggregate(*kind, items)
+        }
+        other => other.clone(),
+    }
+}
+
 fn compare(line: &str, compared: Compared, ours: &Value, theirs: &Value) -> Result<(), String> {
     let same = match compared {
         Compared::All => ours == theirs || (line.starts_with("TTL ") && are_a_second_apart(ours, theirs)),
-        Compared::WithoutOrder => ours.sorted() == theirs.sorted(),
+        Compared::WithoutOrder => sorted(ours) == sorted(theirs),
         Compared::Kind => ours.kind() == theirs.kind(),
         Compared::Nothing => true,
     };
     if same { Ok(()) } else { Err(format!("{line}\n    here:  {ours}\n    redis: {theirs}")) }
 }
 
-fn run_script(script: &str, ours: &mut RawClient, theirs: &mut RawClient) -> Vec<String> {
+fn run_script(script: &str, ours: &mut Client, theirs: &mut Client) -> Vec<String> {
     let lines = script.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let differences = lines.filter_map(|line| {
         let (compared, command) = match line.split_at(2) {
@@ -84,24 +100,38 @@ fn run_script(script: &str, ours: &mut RawClient, theirs: &mut RawClient) -> Vec
             _ => (Compared::All, line),
         };
         let words = words(command);
-        compare(line, compared, &ours.call(&words), &theirs.call(&words)).err()
+        compare(line, compared, &ours.call_frame(&words), &theirs.call_frame(&words)).err()
     });
     differences.collect()
 }
 
-/// Both servers.
+/// Starts a node and a redis-server. The directory is that of the latter.
 fn start_both() -> (Process, tempfile::TempDir, Redis) {
     let data = tempfile::tempdir().unwrap();
-    (Process::serve(data.path(), &["--in-memory"]), data, Redis::start())
+    let redis = Redis::start_with_password("redis-server", data.path(), None);
+    (in_memory(&[]), data, redis)
+}
+
+/// Connects with this version of RESP.
+fn connect(address: &str, protocol: u8) -> Client {
+    let mut client = Client::connect(address);
+    client.call_frame(&["HELLO", protocol.to_string().as_str()]);
+    client
+}
+
+/// Connects to both servers, and empties them.
+fn flushed_clients(dotted: &Process, redis: &Redis, protocol: u8) -> [Client; 2] {
+    [&dotted.address, &redis.address].map(|address| {
+        let mut client = connect(address, protocol);
+        client.call_frame(&["FLUSHALL"]);
+        client
+    })
 }
 
 fn check_script(script: &str) {
     let (dotted, _data, redis) = start_both();
     for protocol in [2, 3] {
-        let (mut ours, mut theirs) =
-            (RawClient::new(&dotted.address, protocol), RawClient::new(&redis.address, protocol));
-        ours.call(&words("FLUSHALL"));
-        theirs.call(&words("FLUSHALL"));
+        let [mut ours, mut theirs] = flushed_clients(&dotted, &redis, protocol);
         let differences = run_script(script, &mut ours, &mut theirs);
         assert!(differences.is_empty(), "RESP{protocol}, {} differ:\n{}", differences.len(), differences.join("\n"));
     }
@@ -122,10 +152,10 @@ macro_rules! scripts {
 scripts! { scripting functions strings keys hashes sets geo sorted_sets lists streams groups bits transactions connection acl tracking }
 
 /// What a subscriber hears until this marker comes by.
-fn messages_until(subscriber: &mut RawClient, marker: &str) -> Vec<Value> {
+fn messages_until(subscriber: &mut Client, marker: &str) -> Vec<Value> {
     let mut heard = Vec::new();
     loop {
-        let message = subscriber.read();
+        let message = subscriber.receive();
         if message.to_string().contains(marker) {
             return heard;
         }
@@ -141,12 +171,12 @@ fn keyspace_notifications_match_redis() {
     let (dotted, _data, redis) = start_both();
     for protocol in [2, 3] {
         let mut sides = [&dotted.address, &redis.address].map(|address| {
-            let (mut speaker, mut subscriber) = (RawClient::new(address, protocol), RawClient::new(address, protocol));
-            speaker.call(&words("FLUSHALL"));
-            speaker.call(&words("CONFIG SET notify-keyspace-events KEAnm"));
-            subscriber.call(&words("PSUBSCRIBE __key*__:* marker"));
-            subscriber.read();
-            (speaker, RawClient::new(address, protocol), subscriber)
+            let (mut speaker, mut subscriber) = (connect(address, protocol), connect(address, protocol));
+            speaker.call_frame(&words("FLUSHALL"));
+            speaker.call_frame(&words("CONFIG SET notify-keyspace-events KEAnm"));
+            subscriber.call_frame(&words("PSUBSCRIBE __key*__:* marker"));
+            subscriber.receive();
+            (speaker, connect(address, protocol), subscriber)
         });
         let script = include_str!("conformance/notifications.txt");
         let lines = script.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -158,9 +188,9 @@ fn keyspace_notifications_match_redis() {
             };
             let [ours, theirs] = sides.each_mut().map(|(speaker, marking, subscriber)| {
                 let marker = format!("marker{number}.");
-                let reply = speaker.call(&words(command));
+                let reply = speaker.call_frame(&words(command));
                 // Perhaps within a transaction: the marker comes by another connection.
-                marking.call(&words(&format!("PUBLISH marker {marker}")));
+                marking.call_frame(&words(&format!("PUBLISH marker {marker}")));
                 let mut events = messages_until(subscriber, &marker);
                 if !in_order {
                     events.sort();
@@ -186,14 +216,14 @@ fn monitor_output_matches_redis() {
     let (dotted, _data, redis) = start_both();
     for protocol in [2, 3] {
         let [ours, theirs] = [&dotted.address, &redis.address].map(|address| {
-            let (mut speaker, mut monitor) = (RawClient::new(address, protocol), RawClient::new(address, protocol));
-            let mut seen = vec![monitor.call(&words("MONITOR")).to_string()];
+            let (mut speaker, mut monitor) = (connect(address, protocol), connect(address, protocol));
+            let mut seen = vec![monitor.call_frame(&words("MONITOR")).to_string()];
             let script = include_str!("conformance/monitored.txt");
             for line in script.lines() {
-                speaker.call(&words(line));
+                speaker.call_frame(&words(line));
             }
             loop {
-                let line = monitor.read().to_string();
+                let line = monitor.receive().to_string();
                 let (before, words) = line.split_once("] ").expect("a line of MONITOR");
                 let (_, from) = before.split_once(" [").expect("where it comes from");
                 let from = if from.contains("lua") { from } else { "0 client" };
@@ -203,10 +233,10 @@ fn monitor_output_matches_redis() {
                 }
             }
             // Once more is nothing more; what has to do with keys it may not send; PING is answered, and seen.
-            monitor.send(&words("MONITOR"));
-            seen.push(monitor.call(&words("GET k")).to_string());
-            seen.push(monitor.call(&words("SET k v")).to_string());
-            seen.push(monitor.call(&words("RESET")).to_string().replace("+", ""));
+            monitor.send(&request(&["MONITOR"]));
+            seen.push(monitor.call_frame(&words("GET k")).to_string());
+            seen.push(monitor.call_frame(&words("SET k v")).to_string());
+            seen.push(monitor.call_frame(&words("RESET")).to_string().replace("+", ""));
             seen
         });
         // Its RESET is shown to it before it is carried out here, and not at all there.
@@ -221,13 +251,10 @@ fn random_commands_on_large_keys_match_redis() {
     let (dotted, _data, redis) = start_both();
     for seed in 0..random::LARGE_SEEDS {
         let protocol = 2 + (seed % 2) as u8;
-        let (mut ours, mut theirs) =
-            (RawClient::new(&dotted.address, protocol), RawClient::new(&redis.address, protocol));
-        ours.call(&words("FLUSHALL"));
-        theirs.call(&words("FLUSHALL"));
+        let [mut ours, mut theirs] = flushed_clients(&dotted, &redis, protocol);
         for (number, line) in random::on_large_keys(seed).into_iter().enumerate() {
             let words = words(&line);
-            let same = compare(&line, Compared::All, &ours.call(&words), &theirs.call(&words));
+            let same = compare(&line, Compared::All, &ours.call_frame(&words), &theirs.call_frame(&words));
             same.unwrap_or_else(|difference| panic!("seed {seed}, command {number}: {difference}"));
         }
     }
@@ -239,16 +266,13 @@ fn random_commands_match_redis() {
     let (dotted, _data, redis) = start_both();
     for seed in 0..random::SEEDS {
         let protocol = 2 + (seed % 2) as u8;
-        let (mut ours, mut theirs) =
-            (RawClient::new(&dotted.address, protocol), RawClient::new(&redis.address, protocol));
-        ours.call(&words("FLUSHALL"));
-        theirs.call(&words("FLUSHALL"));
+        let [mut ours, mut theirs] = flushed_clients(&dotted, &redis, protocol);
         let mut said = Vec::new();
         for (line, without_order) in random::commands(seed) {
             let words = words(&line);
             let compared = if without_order { Compared::WithoutOrder } else { Compared::All };
             said.push(line.clone());
-            if let Err(difference) = compare(&line, compared, &ours.call(&words), &theirs.call(&words)) {
+            if let Err(difference) = compare(&line, compared, &ours.call_frame(&words), &theirs.call_frame(&words)) {
                 panic!(
                     "seed {seed}, RESP{protocol}: {difference}\nafter\n{}",
                     said[said.len().saturating_sub(30)..].join("\n")
@@ -274,8 +298,10 @@ const NEWER_COMMANDS: &str = "HSET K F F F F; HINCRBY K F 1; HINCRBYFLOAT K F 0.
 #[test]
 #[ignore = "needs valkey-server"]
 fn random_newer_commands_match_valkey() {
-    let (dotted, valkey) = (crate::support::in_memory(&["--workers", "3"]), Redis::start_program("valkey-server"));
-    let (mut ours, mut theirs) = (RawClient::new(&dotted.address, 2), RawClient::new(&valkey.address, 2));
+    let data = tempfile::tempdir().unwrap();
+    let dotted = in_memory(&["--workers", "3"]);
+    let valkey = Redis::start_with_password("valkey-server", data.path(), None);
+    let [mut ours, mut theirs] = flushed_clients(&dotted, &valkey, 2);
     let (mut rng, mut said) = (fastrand::Rng::with_seed(0), Vec::new());
     for _ in 0..30_000 {
         let command = rng.choice(NEWER_COMMANDS.split("; ").collect::<Vec<_>>()).unwrap();
@@ -288,7 +314,7 @@ fn random_newer_commands_match_valkey() {
             _ => word.to_owned(),
         };
         let line = command.split(' ').map(word).collect::<Vec<_>>().join(" ");
-        let same = compare(&line, Compared::All, &ours.call(&words(&line)), &theirs.call(&words(&line)));
+        let same = compare(&line, Compared::All, &ours.call_frame(&words(&line)), &theirs.call_frame(&words(&line)));
         same.unwrap_or_else(|difference| {
             panic!("{difference}\nafter\n{}", said[said.len().saturating_sub(30)..].join("\n"))
         });

@@ -3,10 +3,8 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
 
-use redis_protocol::resp2::types::OwnedFrame;
-
 use crate::support::{
-    Client, Process, Redis, dotted, error_of, in_memory, sibling_values, stdout_of, three_nodes, until_synced,
+    Client, Process, Redis, Value, dotted, error_of, in_memory, sibling_values, stdout_of, three_nodes, until_synced,
 };
 
 const KEYS: usize = 150;
@@ -71,10 +69,10 @@ fn read_key(client: &mut Client, key: &str) -> Vec<String> {
 
 /// The cells of a key: type, name and values. Positions in lists are left out.
 fn cells(client: &mut Client, key: &str) -> Vec<Vec<Vec<u8>>> {
-    let items = |frame: OwnedFrame| if let OwnedFrame::Array(items) = frame { items } else { panic!("{frame:?}") };
-    let bytes = |frame: OwnedFrame| if let OwnedFrame::BulkString(bytes) = frame { bytes } else { panic!("{frame:?}") };
-    let cells = items(items(client.call_frame(&["DOT.EXPORT", key])).pop().expect("the cells come last"));
-    let mut cells: Vec<Vec<_>> = cells.into_iter().map(|cell| items(cell).into_iter().map(bytes).collect()).collect();
+    let exported = client.call_frame(&["DOT.EXPORT", key]);
+    let cells = exported.items().last().expect("the cells come last").items();
+    let parts = |cell: &Value| cell.items().iter().map(|part| part.bytes().to_vec()).collect::<Vec<_>>();
+    let mut cells: Vec<_> = cells.iter().map(parts).collect();
     cells.iter_mut().filter(|cell| cell[0] == b"list").for_each(|cell| cell[1].clear());
     cells
 }

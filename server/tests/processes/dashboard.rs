@@ -1,20 +1,13 @@
 //! The Grafana dashboard and the metrics of a running node: each knows exactly what the other has.
 
 use std::collections::BTreeSet;
-use std::io::{Read as _, Write as _};
 use std::path::Path;
 
 use crate::authority::Authority;
-use crate::support::{Process, until_synced};
+use crate::support::{Http, Process, until_synced};
 
 pub(crate) fn scrape(node: &Process) -> String {
-    let mut stream = std::net::TcpStream::connect(node.client().info("http_address")).expect("the node answers");
-    stream
-        .write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
-        .expect("the node answers");
-    let mut text = String::new();
-    stream.read_to_string(&mut text).expect("the node answers");
-    text
+    Http::of(node).get("/metrics").text().to_owned()
 }
 
 /// The names of samples.

@@ -1,6 +1,6 @@
 //! The sync endpoint, with the Rust client and with the npm package.
 
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use client::{Client, DeviceError, Document, Event, Options, ProblemKind, Status, json};
 use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, Message, WebSocket};
 
-use crate::support::{Process, dotted, in_memory, stdout_of, three_free_ports};
+use crate::support::{Http, Process, chained_nodes, dotted, in_memory, stdout_of, three_free_ports};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const HTTP: [&str; 2] = ["--http", "127.0.0.1:0"];
@@ -38,26 +38,10 @@ pub(crate) fn until_failed(document: &Document, kind: ProblemKind) {
     until(|| matches!(document.status(), Status::Failed(problem) if problem.kind == kind));
 }
 
-fn cluster<const N: usize>(data: &Path, names: [&str; N], more: &[&str]) -> [Process; N] {
-    let mut seed = String::new();
-    let nodes = names.map(|name| {
-        let join = if seed.is_empty() { vec![] } else { vec!["--join", &seed] };
-        let node =
-            Process::serve(&data.join(name), &[&HTTP[..], &["--name", name, "--workers", "1"], more, &join].concat());
-        seed = node.peer_address();
-        node
-    });
-    for node in &nodes {
-        let has = |shown: &str, what: &str| shown.matches(what).count() == N;
-        node.client().until("DOT.LAYOUT SHOW", |it| has(it, "alive\n1") && has(it, "filling\n0\ngiving-away\n0"));
-    }
-    nodes
-}
-
 #[test]
 fn offline_device_edits_merge_with_json_commands_and_survive_node_failover() {
     let data = tempfile::tempdir().unwrap();
-    let [mut a, mut b, c] = cluster(data.path(), ["a", "b", "c"], &[]);
+    let [mut a, mut b, c] = chained_nodes(data.path(), ["a", "b", "c"], |_| HTTP.to_vec());
     let (ann, hers) = open(&data.path().join("ann"), Options::new([&a, &b, &c].map(url)).offline(), "list");
     let (bob, his) = open(&data.path().join("bob"), Options::new([url(&c)]).offline(), "list");
     for (document, item) in [(&hers, "milk"), (&his, "tea")] {
@@ -92,7 +76,7 @@ fn offline_device_edits_merge_with_json_commands_and_survive_node_failover() {
 #[test]
 fn changes_and_presence_reach_devices_at_nodes_that_do_not_own_the_key() {
     let data = tempfile::tempdir().unwrap();
-    let nodes = cluster(data.path(), ["a", "b", "c"], &["--replicas", "1"]);
+    let nodes = chained_nodes(data.path(), ["a", "b", "c"], |_| [HTTP, ["--replicas", "1"]].concat());
     let mut devices = Vec::from([0, 1, 2].map(|at| {
         let (client, document) = open(&data.path().join(at.to_string()), Options::new([url(&nodes[at])]), "k");
         document.set_presence(&json!(at)).unwrap();
@@ -200,11 +184,7 @@ fn without_sync_keys_only_allowed_origins_sync_and_only_without_a_password() {
     let listed = in_memory(&[&HTTP[..], &["--sync-origins", "https://app.example/"]].concat());
     let allows = |origin| connect(&url(&listed), None, Some(origin)).is_ok();
     assert_eq!(["https://app.example", "http://localhost"].map(allows), [true, false]);
-    let mut plain = TcpStream::connect(listed.client().info("http_address")).unwrap();
-    plain.write_all(b"GET /sync HTTP/1.0\r\n\r\n").unwrap();
-    let mut response = String::new();
-    plain.read_to_string(&mut response).unwrap();
-    assert!(response.contains(" 426 "), "{response}");
+    assert_eq!(Http::of(&listed).send(b"GET /sync HTTP/1.0\r\n\r\n").status, 426);
 }
 
 #[test]

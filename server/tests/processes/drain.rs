@@ -1,10 +1,10 @@
 //! A node that is asked to end: what is under way is answered, nobody new comes in, the others hear of it, systemd too.
 
-use std::io::Write as _;
+use std::io::Read as _;
 use std::os::unix::net::UnixDatagram;
 use std::time::{Duration, Instant};
 
-use crate::support::{Process, request, three_nodes};
+use crate::support::{Http, Process, request, three_nodes};
 
 /// Sends a command behind a PING: when that is answered, the command has begun.
 fn start_command(client: &mut crate::support::Client, command: &[&str]) {
@@ -47,11 +47,8 @@ fn blocked_clients_and_subscribers_do_not_delay_shutdown() {
     start_command(&mut blocked, &["BLPOP", "nothing", "0"]);
     following.run("SUBSCRIBE news");
     // Merges over HTTP never end by themselves either.
-    let mut merges = std::net::TcpStream::connect(node.client().info("http_address")).unwrap();
-    merges.set_read_timeout(Some(crate::support::TIMEOUT)).unwrap();
-    merges.write_all(b"GET /merges HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
-    let mut head = [0; 12];
-    std::io::Read::read_exact(&mut merges, &mut head).unwrap();
+    let mut merges = Http::of(&node).follow_merges();
+    merges.read_exact(&mut [0; 12]).unwrap();
     node.terminate();
     assert!(blocked.is_closed() && following.is_closed());
     assert!(node.wait().success());

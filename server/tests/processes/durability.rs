@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::support::Process;
+use crate::support::{Process, values_of};
 
 fn dot_of(client: &mut crate::support::Client, key: &str) -> String {
     let reply = client.run(&format!("DOT.GET {key}"));
-    let lines: Vec<&str> = reply.lines().collect();
-    lines.windows(2).find(|pair| pair[0] == "dot").map(|pair| pair[1].to_owned()).expect("the key has a dot")
+    values_of(&reply, "dot").first().copied().expect("the key has a dot").to_owned()
 }
 
 #[test]
@@ -51,16 +50,12 @@ fn acknowledged_writes_survive_a_kill_under_load() {
     let address = node.address.clone();
     let writer = std::thread::spawn(move || {
         let mut client = crate::support::Client::connect(&address);
+        let mut set = |n: u64| client.try_call_frame(&["SET", &format!("n{n}"), "v"]);
         let mut acknowledged = 0;
-        loop {
-            let answered = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-                client.run(&format!("SET n{acknowledged} v"))
-            }));
-            match answered.as_deref() {
-                Ok("OK") => acknowledged += 1,
-                _ => return acknowledged,
-            }
+        while set(acknowledged).is_ok_and(|reply| reply.text() == "OK") {
+            acknowledged += 1;
         }
+        acknowledged
     });
     let mut watcher = node.client();
     watcher.until("EXISTS n200", |reply| reply == "1");

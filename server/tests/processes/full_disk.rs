@@ -2,11 +2,10 @@
 //! promised.
 #![expect(clippy::unwrap_used, reason = "what a test cannot do fails it")]
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::{Client, Process};
+use crate::support::{Client, Process, Value};
 
 const VALUE_BYTES: usize = 3 * 1024 * 1024;
 
@@ -48,8 +47,10 @@ fn value(n: u64) -> Vec<u8> {
     (0..VALUE_BYTES).map(|_| random.u8(..)).collect()
 }
 
-fn set(client: &mut Client, n: u64) -> String {
-    client.call(&[b"SET".to_vec(), format!("key{n}").into_bytes(), value(n)])
+/// Writes a value, and returns whether that was acknowledged.
+fn set(client: &mut Client, n: u64) -> bool {
+    let reply = client.try_call_frame(&[b"SET".to_vec(), format!("key{n}").into_bytes(), value(n)]);
+    reply.is_ok_and(|reply| reply.text() == "OK")
 }
 
 /// `dotted serve`, which may make no file greater than 16 MiB.
@@ -76,11 +77,8 @@ fn check_full_disk(way: SpaceLimit, engine: &str) {
     }
     let mut client = node.client();
     let mut acknowledged = 0;
-    while acknowledged < 100 {
-        match catch_unwind(AssertUnwindSafe(|| set(&mut client, acknowledged))).as_deref() {
-            Ok("OK") => acknowledged += 1,
-            _ => break,
-        }
+    while acknowledged < 100 && set(&mut client, acknowledged) {
+        acknowledged += 1;
     }
     assert!((3..100).contains(&acknowledged), "{engine}, {way:?}: {acknowledged} were acknowledged");
     assert_eq!(node.wait().code(), Some(74), "{engine}, {way:?}: {}", node.log());
@@ -95,12 +93,12 @@ fn check_full_disk(way: SpaceLimit, engine: &str) {
     let mut client = node.client();
     for n in 0..acknowledged {
         let request = [b"GET".to_vec(), format!("key{n}").into_bytes()];
-        let redis_protocol::resp2::types::OwnedFrame::BulkString(kept) = client.call_frame(&request) else {
+        let Value::Bulk(kept) = client.call_frame(&request) else {
             panic!("{engine}, {way:?}: key{n} of {acknowledged} was acknowledged");
         };
         assert!(kept == value(n), "{engine}, {way:?}: key{n}");
     }
-    assert_eq!(set(&mut client, 1_000), "OK");
+    assert!(set(&mut client, 1_000), "{}", node.log());
     println!("{engine}, {way:?}: {acknowledged} values of {VALUE_BYTES} bytes were acknowledged, and are there");
 }
 

@@ -1,84 +1,23 @@
 //! HTTP at real nodes: what the documents show, what is refused, and that it means the same as over the Redis port.
 
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::io::{ErrorKind, Read as _};
 use std::net::TcpStream;
 use std::time::Instant;
 
-use crate::support::{Process, TIMEOUT};
+use crate::support::{Http, Process, Response, TIMEOUT, in_memory, three_nodes_with};
 use serde_json::{Value, json};
 
-/// An answer.
-struct Response {
-    status: u16,
-    head: String,
-    body: Vec<u8>,
-}
-
-impl Response {
-    fn text(&self) -> &str {
-        std::str::from_utf8(&self.body).expect("it is text")
-    }
-
-    fn json(&self) -> Value {
-        serde_json::from_slice(&self.body).unwrap_or_else(|_| panic!("no JSON: {}", self.text()))
-    }
-
-    fn header(&self, name: &str) -> Option<&str> {
-        let line = |line: &'_ str| line.split_once(": ").is_some_and(|(known, _)| known.eq_ignore_ascii_case(name));
-        self.head.lines().find(|it| line(it)).and_then(|line| line.split_once(": ")).map(|(_, value)| value)
-    }
-}
-
-struct Http(String);
-
-impl Http {
-    fn of(node: &Process) -> Self {
-        let mut client = node.client();
-        // A node without a password says so, and takes the next command.
-        client.run("AUTH sesame");
-        Self(client.info("http_address"))
-    }
-
-    fn send(&self, request: &[u8]) -> Response {
-        let mut stream = TcpStream::connect(&self.0).expect("the node listens");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout can be set");
-        stream.write_all(request).expect("the node reads");
-        let mut bytes = Vec::new();
-        stream.read_to_end(&mut bytes).expect("the node answers");
-        let end = bytes.windows(4).position(|it| it == b"\r\n\r\n").expect("an answer has a head");
-        let head = String::from_utf8(bytes[..end].to_vec()).expect("a head is text");
-        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("an answer has a status");
-        Response { status, head, body: bytes[end + 4..].to_vec() }
-    }
-
-    fn call(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Response {
-        let mut head = format!("{method} {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n", self.0);
-        for (name, value) in headers {
-            head.push_str(&format!("{name}: {value}\r\n"));
-        }
-        let head = format!("{head}Content-Length: {}\r\n\r\n", body.len());
-        self.send(&[head.as_bytes(), body].concat())
-    }
-
-    fn get(&self, path: &str) -> Response {
-        self.call("GET", path, &[], b"")
-    }
-
-    fn post(&self, path: &str, body: &Value) -> Response {
-        self.call("POST", path, &[("Content-Type", "application/json")], body.to_string().as_bytes())
-    }
-}
-
-fn single_node(more: &[&str]) -> (Process, Http, tempfile::TempDir) {
-    let data = tempfile::tempdir().expect("a folder can be made");
-    let node = Process::serve(data.path(), &[&["--in-memory", "--http", "127.0.0.1:0"], more].concat());
-    let http = Http::of(&node);
-    (node, http, data)
+fn single_node(more: &[&str]) -> (Process, Http) {
+    let node = in_memory(&[&["--http", "127.0.0.1:0"], more].concat());
+    let mut client = node.client();
+    // A node without a password says so, and takes the next command.
+    client.run("AUTH sesame");
+    (node, Http(client.info("http_address")))
 }
 
 #[test]
 fn kv_route_writes_reads_and_deletes_a_value() {
-    let (node, http, _data) = single_node(&[]);
+    let (node, http) = single_node(&[]);
     assert_eq!(http.call("POST", "/kv/user1", &[], br#"{"name": "Jack"}"#).status, 204);
     let read = http.get("/kv/user1");
     assert_eq!((read.status, read.text()), (200, r#"{"name": "Jack"}"#));
@@ -112,7 +51,7 @@ fn receipt(answer: &Response) -> [Option<&str>; 3] {
 
 #[test]
 fn receipt_headers_are_sent_only_on_request() {
-    let (_node, http, _data) = single_node(&["--name", "a"]);
+    let (_node, http) = single_node(&["--name", "a"]);
     let written = http.call("PUT", "/kv/cart?receipt=true", &[], b"milk");
     // Without a directory nothing is on disk.
     assert_eq!((written.status, receipt(&written)), (204, [Some("a"), Some(""), Some("")]));
@@ -129,7 +68,7 @@ fn receipt_headers_are_sent_only_on_request() {
 
 #[test]
 fn siblings_return_300_and_are_replaced_by_a_write_with_their_context() {
-    let (node, http, _data) = single_node(&[]);
+    let (node, http) = single_node(&[]);
     for value in ["milk", "bread"] {
         let written = http.call("PUT", "/kv/cart", &[("X-Dotted-Context", "-")], value.as_bytes());
         assert_eq!(written.status, 204);
@@ -167,7 +106,7 @@ fn siblings_return_300_and_are_replaced_by_a_write_with_their_context() {
 
 #[test]
 fn types_and_command_routes_read_and_write_as_json() {
-    let (node, http, _data) = single_node(&[]);
+    let (node, http) = single_node(&[]);
     let change = |key: &str, body: Value| {
         let answer = http.post(&format!("/types/{key}"), &body);
         assert_eq!(answer.status, 200, "{}", answer.text());
@@ -217,7 +156,7 @@ fn types_and_command_routes_read_and_write_as_json() {
 
 #[test]
 fn malformed_oversized_and_cross_origin_requests_are_refused() {
-    let (_node, http, _data) = single_node(&[]);
+    let (_node, http) = single_node(&[]);
     assert_eq!(http.get("/nothing").status, 404);
     assert_eq!(http.call("PATCH", "/kv/k", &[], b"").status, 405);
     assert!(http.get("/kv/k?rr=1").json()["message"].as_str().unwrap().contains("unknown field `rr`"));
@@ -249,7 +188,7 @@ fn malformed_oversized_and_cross_origin_requests_are_refused() {
 
 #[test]
 fn requirepass_demands_basic_auth_except_for_health() {
-    let (_node, http, _data) = single_node(&["--requirepass", "sesame"]);
+    let (_node, http) = single_node(&["--requirepass", "sesame"]);
     let refused = http.get("/kv");
     assert_eq!((refused.status, refused.header("www-authenticate")), (401, Some("Basic realm=\"dotted\"")));
     assert_eq!(http.get("/").status, 401);
@@ -265,7 +204,7 @@ fn requirepass_demands_basic_auth_except_for_health() {
 
 #[test]
 fn ready_metrics_status_and_static_pages_are_served() {
-    let (_node, http, _data) = single_node(&[]);
+    let (_node, http) = single_node(&[]);
     http.call("PUT", "/kv/k", &[], b"v");
     assert_eq!(http.get("/ready").json()["ready"], json!(true));
     let metrics = http.get("/metrics");
@@ -287,13 +226,8 @@ fn ready_metrics_status_and_static_pages_are_served() {
 #[test]
 fn health_check_is_not_delayed_by_stalled_connections() {
     const REQUESTS: usize = 256;
-    let (_node, http, _data) = single_node(&[]);
-    let begin = |head: &str| {
-        let mut stream = TcpStream::connect(&http.0).expect("the node listens");
-        stream.write_all(head.as_bytes()).expect("the node reads");
-        stream
-    };
-    let unfinished: Vec<TcpStream> = (0..REQUESTS + 1).map(|_| begin("GET /kv/user")).collect();
+    let (_node, http) = single_node(&[]);
+    let unfinished: Vec<TcpStream> = (0..REQUESTS + 1).map(|_| http.begin(b"GET /kv/user")).collect();
     assert_eq!(http.get("/health").status, 200);
     unfinished[0].set_nonblocking(true).expect("it can be set");
     let is_open = unfinished[0].peek(&mut [0]).is_err_and(|why| why.kind() == ErrorKind::WouldBlock);
@@ -303,11 +237,10 @@ fn health_check_is_not_delayed_by_stalled_connections() {
 #[test]
 fn merge_streams_have_their_own_limit_and_do_not_block_other_requests() {
     const STREAMS: usize = 256;
-    let (_node, http, _data) = single_node(&[]);
+    let (_node, http) = single_node(&[]);
     let follow = || {
-        let (mut stream, mut status) = (TcpStream::connect(&http.0).expect("the node listens"), [0; 12]);
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout can be set");
-        stream.write_all(b"GET /merges HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("the node reads");
+        let mut stream = http.follow_merges();
+        let mut status = [0; 12];
         stream.read_exact(&mut status).expect("it is answered");
         (&status == b"HTTP/1.1 200").then_some(stream)
     };
@@ -325,22 +258,9 @@ fn merge_streams_have_their_own_limit_and_do_not_block_other_requests() {
 #[test]
 fn netsplit_readiness_depends_on_quorum_settings_and_merges_are_streamed() {
     let data = tempfile::tempdir().unwrap();
-    let serve = |name: &str, more: &[&str]| {
-        let flags = [&["--name", name, "--http", "127.0.0.1:0"], more].concat();
-        Process::serve(&data.path().join(name), &flags)
-    };
-    let a = serve("a", &[]);
-    let peer = a.peer_address();
-    let (b, c) = (serve("b", &["--join", &peer]), serve("c", &["--join", &peer]));
-    for node in [&a, &b, &c] {
-        node.client().until("INFO Dotted", |info| {
-            info.contains("members:3\r\n") && info.contains("partitions_serving:1024\r\n")
-        });
-    }
+    let [a, b, c] = three_nodes_with(data.path(), &["--http", "127.0.0.1:0"]);
     let (mut at_a, mut at_b) = (a.client(), b.client());
-    let mut merges = TcpStream::connect(Http::of(&b).0).unwrap();
-    merges.set_read_timeout(Some(TIMEOUT)).unwrap();
-    merges.write_all(b"GET /merges HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    let mut merges = Http::of(&b).follow_merges();
     let mut followed = String::new();
     let mut read_until = |wanted: &str| {
         while !followed.contains(wanted) {
@@ -412,7 +332,7 @@ fn node_waiting_to_join_is_healthy_but_not_ready() {
 
 #[test]
 fn cache_control_forbids_reuse_without_revalidation() {
-    let (node, http, _data) = single_node(&[]);
+    let (node, http) = single_node(&[]);
     node.client().run("DOT.SET cart - milk");
     node.client().run("DOT.SET cart - bread");
     let cart = http.get("/kv/cart");
@@ -426,7 +346,7 @@ fn cache_control_forbids_reuse_without_revalidation() {
 
 #[test]
 fn if_match_is_honoured_on_reads_and_writes() {
-    let (node, http, _data) = single_node(&[]);
+    let (node, http) = single_node(&[]);
     for path in ["/kv/k", "/kv/h?field=f"] {
         let status = |method, tag: &str| http.call(method, path, &[("If-Match", tag)], b"new").status;
         let tag = || http.get(path).header("etag").expect("a tag").to_owned();
@@ -444,7 +364,7 @@ fn if_match_is_honoured_on_reads_and_writes() {
 
 #[test]
 fn a_header_that_a_route_does_not_honour_is_refused() {
-    let (node, http, _data) = single_node(&[]);
+    let (node, http) = single_node(&[]);
     let date = "Sat, 01 Jan 2000 00:00:00 GMT";
     let everywhere = [
         ("Content-Range", "bytes 0-1/9", 400),
@@ -471,7 +391,7 @@ fn a_header_that_a_route_does_not_honour_is_refused() {
 
 #[test]
 fn node_name_is_escaped_in_metric_labels() {
-    let (node, http, data) = single_node(&["--name", "a"]);
-    let _other = Process::serve(data.path(), &["--in-memory", "--name", "b\"} 1 \\", "--join", &node.peer_address()]);
+    let (node, http) = single_node(&["--name", "a"]);
+    let _other = in_memory(&["--name", "b\"} 1 \\", "--join", &node.peer_address()]);
     node.client().until("PING", |_| http.get("/metrics").text().contains(r#"peer="b\"} 1 \\""#));
 }

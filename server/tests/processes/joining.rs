@@ -1,9 +1,8 @@
 //! Nodes that join, leave without a word, come back, or pretend to be others.
 
-use std::io::{Read as _, Write as _};
 use std::path::Path;
 
-use crate::support::Process;
+use crate::support::{Process, three_nodes};
 
 fn join(data: &Path, first: &Process, name: &str) -> Process {
     Process::serve(data, &["--join", &first.peer_address(), "--name", name])
@@ -221,10 +220,10 @@ fn node_removed_while_down_exits_at_restart_without_serving_clients() {
     let plan = client.run("DOT.LAYOUT PLAN").lines().nth(1).expect("its number").to_owned();
     assert_eq!(client.run(&format!("DOT.LAYOUT COMMIT {plan}")), "OK");
     let mut c = Process::serve(dirs[2].path(), &["--name", "c"]);
-    let mut early = std::net::TcpStream::connect(&c.address).unwrap();
-    early.write_all(b"SET k v\r\n").unwrap();
+    let mut early = c.client();
+    early.send(b"SET k v\r\n");
     assert_eq!(c.wait().code(), Some(78), "whoever supervises it is told that a restart does not help");
-    assert!(!early.read_to_string(&mut String::new()).is_ok_and(|read| read > 0), "and has said nothing to anybody");
+    assert!(early.is_closed(), "and has said nothing to anybody");
     c.until_logged("it was removed from the cluster while it was unreachable");
 }
 
@@ -316,14 +315,9 @@ fn commands_pipelined_at_any_node_take_effect_in_their_order() {
 /// Large values travel on their own connection. A later small write or read of the key must not overtake them.
 #[test]
 fn large_value_keeps_its_order_among_pipelined_commands() {
-    let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
-    let a = Process::serve(dirs[0].path(), &["--name", "a"]);
-    let b = join(dirs[1].path(), &a, "b");
-    let c = join(dirs[2].path(), &a, "c");
-    until_bootstrapped(&b, 3);
-    until_bootstrapped(&c, 3);
+    let data = tempfile::tempdir().unwrap();
     let long = "x".repeat(300_000);
-    for node in [&a, &b, &c] {
+    for node in &three_nodes(data.path()) {
         let mut client = node.client();
         let keys: Vec<String> = (0..12).map(|n| format!("key{n}")).collect();
         for key in &keys {

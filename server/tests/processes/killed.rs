@@ -167,16 +167,11 @@ fn stand_in_without_an_owner_answers_noquorum_instead_of_treating_keys_as_absent
         let said = client.run(&command.replace('K', key));
         assert!(said.starts_with("NOQUORUM "), "{command}: {said}");
     }
-    let transaction = |client: &mut crate::support::Client, commands: &[String]| {
-        assert_eq!(client.run("MULTI"), "OK");
-        commands.iter().for_each(|command| assert_eq!(client.run(command), "QUEUED"));
-        client.run("EXEC")
-    };
-    let [first, second, third] = [&keys[0], &keys[1], &keys[2]];
-    let said = transaction(&mut client, &[format!("GET {first}"), format!("SET {first} w")]);
+    let [first, second, third] = [0, 1, 2].map(|at| keys[at].as_str());
+    let said = client.transaction(&[vec!["GET", first], vec!["SET", first, "w"]]);
     assert!(said.starts_with("NOQUORUM "), "{said}");
     // What is written there is known there, and what only adds is taken.
-    assert_eq!(transaction(&mut client, &[format!("SET {first} w"), format!("EXPIRE {first} 99")]), "OK\n1");
+    assert_eq!(client.transaction(&[vec!["SET", first, "w"], vec!["EXPIRE", first, "99"]]), "OK\n1");
     assert_eq!(client.run(&format!("GETSET {first} x")), "w");
     assert_eq!(client.run(&format!("RPUSH {second}l a")), "1");
     assert_eq!(client.run(&format!("SET {third} w")), "OK");

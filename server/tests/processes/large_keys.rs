@@ -16,10 +16,8 @@ fn fill(client: &mut Client, command: &str, element: &str) {
 
 /// Sends all commands at once, and compares each reply, or the number of its lines if it is long.
 fn pipelined(client: &mut Client, steps: &[(&str, &str)]) {
-    let requests = steps.iter().map(|(command, _)| request(&command.split(' ').collect::<Vec<_>>()));
-    client.send(&requests.collect::<Vec<_>>().concat());
-    for (command, expected) in steps {
-        let reply = client.receive_text();
+    let commands: Vec<&str> = steps.iter().map(|(command, _)| *command).collect();
+    for ((command, expected), reply) in steps.iter().zip(client.run_pipeline(&commands)) {
         let lines = reply.lines().count();
         assert_eq!(if lines > 100 { format!("{lines} lines") } else { reply }, *expected, "{command}");
     }

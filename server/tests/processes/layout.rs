@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::support::{Client, Process};
+use crate::support::{Client, Process, values_of};
 
 fn cluster(dirs: &[tempfile::TempDir]) -> Vec<Process> {
     let serve = |path: &Path, more: &[&str]| Process::serve(path, more);
@@ -23,10 +23,9 @@ fn cluster(dirs: &[tempfile::TempDir]) -> Vec<Process> {
 
 /// What a reply says under a name; of the node called `node`, where there are several.
 fn value(reply: &str, node: &str, name: &str) -> String {
-    let lines: Vec<&str> = reply.lines().collect();
-    let start = lines.windows(2).position(|pair| pair == ["node", node]).unwrap_or(0);
-    let found = lines[start..].windows(2).find(|pair| pair[0] == name);
-    found.unwrap_or_else(|| panic!("{name} of {node} in {reply}"))[1].to_owned()
+    let start = reply.find(&format!("\nnode\n{node}\n")).unwrap_or(0);
+    let found = values_of(&reply[start..], name).first().copied();
+    found.unwrap_or_else(|| panic!("{name} of {node} in {reply}")).to_owned()
 }
 
 fn commit(client: &mut Client) -> String {
@@ -40,8 +39,7 @@ fn commit(client: &mut Client) -> String {
 fn until_settled(nodes: &[&Process], placement: &str) {
     for node in nodes {
         node.client().until("DOT.LAYOUT SHOW", |shown| {
-            let lines: Vec<&str> = shown.lines().collect();
-            let is_zero = |name: &str| lines.windows(2).filter(|pair| pair[0] == name).all(|pair| pair[1] == "0");
+            let is_zero = |name: &str| values_of(shown, name).iter().all(|count| *count == "0");
             shown.contains(placement) && is_zero("filling") && is_zero("giving-away")
         });
     }
@@ -95,8 +93,7 @@ fn a_layout_is_planned_committed_and_drains_a_node_that_leaves() {
 
 /// A number that a plan says of every node, nothing where it is not known.
 fn per_node(plan: &str, name: &str) -> Vec<Option<u64>> {
-    let lines: Vec<&str> = plan.lines().collect();
-    lines.windows(2).filter(|pair| pair[0] == name).map(|pair| pair[1].parse().ok()).collect()
+    values_of(plan, name).iter().map(|number| number.parse().ok()).collect()
 }
 
 #[test]

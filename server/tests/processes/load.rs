@@ -1,11 +1,10 @@
 //! `dotted bench` on real nodes: what it sends, what it prints, and that it leaves nothing behind.
 
-use crate::support::{Process, dotted, dotted_with, error_of, stdout_of};
+use crate::support::{dotted, dotted_with, error_of, in_memory, stdout_of};
 
 #[test]
 fn bench_sends_the_requested_count_of_each_command_and_removes_its_keys() {
-    let data = tempfile::tempdir().unwrap();
-    let node = Process::serve(data.path(), &["--in-memory", "--requirepass", "sesame"]);
+    let node = in_memory(&["--requirepass", "sesame"]);
     let mut client = node.client();
     client.run("AUTH sesame");
     client.run("SET mine v");
@@ -40,8 +39,7 @@ fn bench_sends_the_requested_count_of_each_command_and_removes_its_keys() {
 
 #[test]
 fn bench_timeout_ms_is_sent_and_late_replies_are_counted() {
-    let data = tempfile::tempdir().unwrap();
-    let node = Process::serve(data.path(), &["--in-memory"]);
+    let node = in_memory(&[]);
     let load = [
         "bench",
         "--node",
@@ -68,8 +66,7 @@ fn bench_timeout_ms_is_sent_and_late_replies_are_counted() {
 
 #[test]
 fn bench_honours_seconds_prints_a_table_and_reports_errors() {
-    let data = tempfile::tempdir().unwrap();
-    let node = Process::serve(data.path(), &["--in-memory"]);
+    let node = in_memory(&[]);
     let began = std::time::Instant::now();
     let shown = stdout_of(&dotted(&[
         "bench",

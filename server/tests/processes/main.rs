@@ -49,6 +49,8 @@ mod probes;
 mod redis_habits;
 mod reference;
 mod reload;
+#[path = "../support/resp_client.rs"]
+mod resp_client;
 mod scripts;
 mod sessions;
 mod standalone;

@@ -3,8 +3,6 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Output, Stdio};
 
-use redis_protocol::resp2::types::OwnedFrame;
-
 use crate::support::{Client, Process, Redis, dotted, error_of, in_memory, stdout_of};
 
 const SERVERS: [&str; 2] = ["redis-server", "valkey-server"];
@@ -82,12 +80,10 @@ fn dumps_and_rdb_files_are_imported_exactly_and_a_damaged_file_is_refused() {
         for database in ["SELECT 0", "SELECT 3"] {
             assert_eq!(source.run(database), target.run(database));
             for key in source.run("KEYS *").lines() {
-                let OwnedFrame::BulkString(dump) = source.call_frame(&["DUMP", key]) else {
-                    panic!("{key} has no dump")
-                };
+                let dump = source.call_frame(&["DUMP", key]);
                 let at_ms = source.run(&format!("PEXPIRETIME {key}")).replace("-1", "0");
                 assert_eq!(
-                    target.call(&[&b"RESTORE"[..], key.as_bytes(), at_ms.as_bytes(), &dump, b"ABSTTL"]),
+                    target.call(&[&b"RESTORE"[..], key.as_bytes(), at_ms.as_bytes(), dump.bytes(), b"ABSTTL"]),
                     "OK",
                     "{key}"
                 );

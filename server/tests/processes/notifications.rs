@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::support::{Client, Process, three_nodes};
+use crate::support::{Client, Process, in_memory, three_nodes};
 
 /// Follows the events of a class of keys, of both kinds, at each node.
 fn subscribers(nodes: &[Process], flags: &str) -> Vec<Client> {
@@ -165,8 +165,7 @@ fn sibling_and_resolved_events_are_published_only_with_flag_d() {
 
 #[test]
 fn expiry_publishes_an_expired_event() {
-    let data = tempfile::tempdir().unwrap();
-    let nodes = [Process::serve(data.path(), &["--in-memory", "--notify-keyspace-events", "Exg"])];
+    let nodes = [in_memory(&["--notify-keyspace-events", "Exg"])];
     let mut client = nodes[0].client();
     assert_eq!(client.run("CONFIG GET notify-keyspace-events"), "notify-keyspace-events\ngxE");
     assert!(client.run("CONFIG SET notify-keyspace-events Exq").contains("Invalid event class character"));

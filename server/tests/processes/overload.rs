@@ -176,8 +176,6 @@ fn replies_from_another_worker_count_towards_maxmemory_clients() {
         reader.send(&request(&["GET", "k"]).repeat(1_000));
     }
     std::thread::sleep(std::time::Duration::from_secs(3));
-    let status = std::fs::read_to_string(format!("/proc/{}/status", watcher.info("process_id"))).expect("Linux tells");
-    let most_kb =
-        status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-    assert!(most_kb.is_some_and(|kb| kb < 1_000_000), "{most_kb:?}");
+    // The replies add up to 40 GB, and the node must stay below one.
+    assert!(node.peak_mib() < 976, "{} MiB", node.peak_mib());
 }

@@ -2,13 +2,12 @@
 
 use std::process::Command;
 
-use crate::support::{Process, stdout_of};
+use crate::support::{Process, in_memory, stdout_of};
 
 #[test]
 #[ignore = "needs Chromium and playwright"]
 fn web_page_shows_and_resolves_siblings_and_escapes_html_in_values() {
-    let data = tempfile::tempdir().unwrap();
-    let node = Process::serve(data.path(), &["--in-memory", "--name", "solo", "--http", "127.0.0.1:0"]);
+    let node = in_memory(&["--name", "solo", "--http", "127.0.0.1:0"]);
     let mut client = node.client();
     client.run("DOT.SET cart - milk");
     client.run("DOT.SET cart - <b>bread</b>");

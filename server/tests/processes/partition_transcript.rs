@@ -5,8 +5,7 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
-use crate::support::{Client, Process, TIMEOUT, three_free_ports};
-use redis_protocol::resp2::types::OwnedFrame;
+use crate::support::{Client, Process, TIMEOUT, three_free_ports, values_of};
 
 pub(crate) struct Demo(Child);
 
@@ -28,11 +27,6 @@ pub(crate) fn start(data: &std::path::Path, port: u16, flags: &[&str]) -> Demo {
     let ready = lines.map_while(Result::ok).any(|line| line.contains("Ctrl-C stops the nodes"));
     assert!(ready, "the demo did not start");
     demo
-}
-
-fn values_of<'a>(reply: &'a str, word: &str) -> Vec<&'a str> {
-    let lines: Vec<&str> = reply.lines().collect();
-    lines.windows(2).filter(|pair| pair[0] == word).map(|pair| pair[1]).collect()
 }
 
 #[test]
@@ -82,9 +76,9 @@ fn quick_start_netsplit_accepts_writes_on_both_sides_and_loses_none() {
         .iter()
         .all(|key| seen.iter().any(|m: &String| m.contains(&format!("\"key\":\"{key}\""))))
     {
-        let OwnedFrame::Array(mut items) = merges.receive() else { panic!("a message is an array") };
-        let Some(OwnedFrame::BulkString(payload)) = items.pop() else { panic!("a message has a payload") };
-        seen.push(String::from_utf8(payload).expect("it is text"));
+        let message = merges.receive();
+        let payload = message.items().last().expect("a message has a payload").bytes();
+        seen.push(String::from_utf8(payload.to_vec()).expect("it is text"));
     }
 
     let context = values_of(&siblings, "context")[0].to_owned();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::authority::Authority;
-use crate::support::Process;
+use crate::support::{Client, Process};
 use replica::{
     Actor, ClusterId, Dot, Gossip, Incarnation, Member, Members, Message, NodeId, Operation, PartitionId, PartitionSet,
     Request, Ticket, Write,
@@ -268,42 +268,23 @@ fn client_tls_requires_a_certificate_only_with_tls_ca() {
     let listen = format!("127.0.0.1:{port}");
     let [cert, key, ca] = ["server.pem", "server.key", "ca.pem"].map(|file| authority.path(file));
     let mut flags = vec!["--tls-listen", &listen, "--tls-cert", &cert, "--tls-key", &key];
-    let ping = |with_certificate: bool| -> std::io::Result<String> {
-        use rustls::pki_types::pem::PemObject as _;
-        use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-        let mut roots = rustls::RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_file(&ca).expect("it works")).expect("it works");
-        let config = rustls::ClientConfig::builder().with_root_certificates(roots);
-        let config = if with_certificate {
-            let own = CertificateDer::from_pem_file(authority.path("client.pem")).expect("it works");
-            let key = PrivateKeyDer::from_pem_file(authority.path("client.key")).expect("it works");
-            config.with_client_auth_cert(vec![own], key).expect("it works")
-        } else {
-            config.with_no_client_auth()
-        };
-        let name = "localhost".try_into().expect("it works");
-        let connection = rustls::ClientConnection::new(Arc::new(config), name).map_err(std::io::Error::other)?;
-        let stream = TcpStream::connect(&listen)?;
-        stream.set_read_timeout(Some(crate::support::TIMEOUT))?;
-        let mut stream = rustls::StreamOwned::new(connection, stream);
-        stream.write_all(b"PING\r\n")?;
-        let mut pong = [0; 7];
-        stream.read_exact(&mut pong)?;
-        Ok(String::from_utf8_lossy(&pong).into_owned())
+    let ping = |certificate: Option<&str>| -> std::io::Result<String> {
+        let mut client = Client::over(authority.connect(&listen, certificate)?);
+        Ok(client.try_call_frame(&["PING"])?.to_string())
     };
     {
         let node = Process::serve(&data.path().join("open"), &flags);
-        assert_eq!(ping(false).expect("it works"), "+PONG\r\n");
+        assert_eq!(ping(None).expect("it works"), "+PONG");
         // Who speaks no TLS there is let go, and nobody else is disturbed.
-        let mut plain = crate::support::Client::connect(&listen);
+        let mut plain = Client::connect(&listen);
         plain.send(b"PING\r\n");
         while !plain.is_closed() {}
         assert_eq!(node.client().run("PING"), "PONG");
     }
     flags.extend(["--tls-ca", &ca]);
     let _node = Process::serve(&data.path().join("closed"), &flags);
-    assert!(ping(false).is_err());
-    assert_eq!(ping(true).expect("it works"), "+PONG\r\n");
+    assert!(ping(None).is_err());
+    assert_eq!(ping(Some("client")).expect("it works"), "+PONG");
 }
 
 /// A node of another cluster at a dead member's address refuses the members that dial it. They must keep running.
@@ -375,7 +356,7 @@ fn stalled_peer_connection_is_replaced() {
     let flags = ["--peer-listen", &listens, "--peer-advertise", &reached, "--name", "a"];
     let a = Process::serve(&data.path().join("a"), &flags);
     let b = Process::serve(&data.path().join("b"), &["--join", &reached, "--name", "b"]);
-    let hear_each_other = |client: &mut crate::support::Client| {
+    let hear_each_other = |client: &mut Client| {
         client.until("INFO dotted", |info| info.lines().any(|line| line.starts_with("alive:") && line.contains(',')));
     };
     let (mut at_a, mut at_b) = (a.client(), b.client());

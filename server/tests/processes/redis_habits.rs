@@ -1,8 +1,8 @@
 //! The flags, files and monitoring commands that people bring from Redis.
 
-use std::io::{Read as _, Write as _};
+use std::os::unix::net::UnixStream;
 
-use crate::support::{Process, dotted, error_of, in_memory, three_nodes};
+use crate::support::{Client, Process, dotted, error_of, in_memory, three_nodes};
 
 #[test]
 fn a_redis_conf_is_read_and_settings_without_effect_are_named_once() {
@@ -26,9 +26,9 @@ fn a_redis_conf_is_read_and_settings_without_effect_are_named_once() {
     node.until_logged("activedefrag");
     assert_eq!((node.log().matches("hz").count(), node.log().matches("activedefrag").count()), (1, 1));
     assert!(client.run("CONFIG SET appendfsync always").contains("appendfsync cannot be honoured"));
-    let (mut unix, mut reply) = (std::os::unix::net::UnixStream::connect(socket).expect("it listens"), [0; 7]);
-    unix.write_all(b"GET k\r\n").and_then(|()| unix.read_exact(&mut reply)).expect("it answers");
-    assert_eq!(&reply, b"-NOAUTH");
+    let mut unix = Client::over(UnixStream::connect(socket).expect("it listens"));
+    unix.send(b"GET k\r\n");
+    assert!(unix.receive_raw().starts_with("-NOAUTH"));
     std::fs::write(&file, "rename-command FLUSHALL \"\"\n").expect("it is written");
     assert!(error_of(&dotted(&["serve", &file, "--in-memory"])).contains("rename-command cannot be honoured"));
 }

@@ -1,7 +1,7 @@
 //! Streams on three real processes: entries added on both sides of a cut, and readers who must not miss one that comes
 //! late. And what one is like, on one.
 
-use crate::support::{Process, three_nodes};
+use crate::support::{in_memory, three_nodes};
 
 /// The ids in a reply that lists entries, each with one field `n`.
 fn ids(reply: &str) -> Vec<String> {
@@ -123,8 +123,7 @@ fn long_streams_are_read_page_by_page_and_trimmed_from_their_front() {
 /// As redis-cli shows it, but for times.
 #[test]
 fn xinfo_stream_full_lists_entries_groups_and_pending_entries() {
-    let data = tempfile::tempdir().unwrap();
-    let node = Process::serve(data.path(), &["--in-memory"]);
+    let node = in_memory(&[]);
     let mut client = node.client();
     for command in ["XADD q 1-1 a b", "XADD q 1-2 c d", "XADD q 1-3 e f", "XGROUP CREATE q g 0"] {
         client.run(command);
@@ -143,7 +142,7 @@ fn xinfo_stream_full_lists_entries_groups_and_pending_entries() {
 
 #[test]
 fn xread_errors_group_lag_and_bitcount_follow_redis_releases_after_7_0() {
-    let node = crate::support::in_memory(&[]);
+    let node = in_memory(&[]);
     let mut client = node.client();
     for (command, name, id) in [("XREAD", "xread", '$'), ("XREADGROUP GROUP g c", "xreadgroup", '>')] {
         let expected =

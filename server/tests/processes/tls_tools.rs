@@ -1,13 +1,9 @@
 //! `dotted`'s own tools, and HTTP, by TLS.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
-use std::sync::Arc;
+use std::io::Write as _;
 
 use crate::authority::Authority;
-use crate::support::{Process, dotted, error_of, stdout_of};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
+use crate::support::{Http, Process, Response, dotted, error_of, stdout_of};
 
 /// A node that takes clients by TLS, with certificates of an authority.
 fn serve(data: &std::path::Path, authority: &Authority, more: &[&str]) -> Process {
@@ -82,22 +78,10 @@ fn every_tool_speaks_tls() {
     assert!(why.contains("cannot be used for TLS"), "{why}");
 }
 
-fn get(address: &str, ca: &str, path: &str) -> std::io::Result<String> {
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(ca).expect("a certificate")).expect("it is one");
-    let config = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-    let name = "localhost".try_into().expect("a name");
-    let connection = rustls::ClientConnection::new(Arc::new(config), name).map_err(std::io::Error::other)?;
-    let stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(crate::support::TIMEOUT))?;
-    let mut stream = rustls::StreamOwned::new(connection, stream);
+fn get(address: &str, trusted: &Authority, path: &str) -> std::io::Result<Response> {
+    let mut stream = trusted.connect(address, None)?;
     write!(stream, "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")?;
-    let mut answer = Vec::new();
-    match stream.read_to_end(&mut answer) {
-        // What ends without a word of TLS has still been read.
-        Err(why) if why.kind() != std::io::ErrorKind::UnexpectedEof => Err(why),
-        _ => Ok(String::from_utf8_lossy(&answer).into_owned()),
-    }
+    Response::read(stream)
 }
 
 #[test]
@@ -115,20 +99,16 @@ fn https_works_alone_or_alongside_plain_http() {
     for node in [&alone, &both] {
         node.client().run("SET k value");
         let address = node.client().info("https_address");
-        let answer = get(&address, &ours.path("ca.pem"), "/kv/k").expect("it answers");
-        assert!(answer.starts_with("HTTP/1.1 200 OK") && answer.ends_with("value"), "{answer}");
-        assert!(get(&address, &others.path("ca.pem"), "/kv/k").is_err(), "nobody vouches for it");
+        let answer = get(&address, &ours, "/kv/k").expect("it answers");
+        assert_eq!((answer.head.lines().next(), answer.text()), (Some("HTTP/1.1 200 OK"), "value"));
+        assert!(get(&address, &others, "/kv/k").is_err(), "nobody vouches for it");
         // Who speaks no TLS there is let go, and others are served.
         let mut plain = crate::support::Client::connect(&address);
         plain.send(b"GET /kv/k HTTP/1.1\r\nhost: localhost\r\n\r\n");
         while !plain.is_closed() {}
-        assert!(get(&address, &ours.path("ca.pem"), "/health").expect("it answers").ends_with("ok\n"));
+        assert_eq!(get(&address, &ours, "/health").expect("it answers").text(), "ok\n");
     }
-    let mut plain = TcpStream::connect(both.client().info("http_address")).expect("it listens");
-    write!(plain, "GET /health HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").expect("it reads");
-    let mut answer = String::new();
-    plain.read_to_string(&mut answer).expect("it answers");
-    assert!(answer.ends_with("ok\n"), "{answer}");
+    assert_eq!(Http::of(&both).get("/health").text(), "ok\n");
     let Err(why) = Process::try_serve(&data.path().join("none"), &https) else { panic!("it has no certificate") };
     assert!(why.contains("--tls-cert"), "{why}");
 }
@@ -144,7 +124,7 @@ fn replaced_certificate_is_served_without_a_restart() {
     });
     let node = serve(&data.path().join("a"), &ours, &["--https", "127.0.0.1:0"]);
     let address = node.client().info("https_address");
-    let health = |by: &Authority| get(&address, &by.path("ca.pem"), "/health").is_ok_and(|said| said.ends_with("ok\n"));
+    let health = |by: &Authority| get(&address, by, "/health").is_ok_and(|answer| answer.text() == "ok\n");
     assert_eq!([health(&ours), health(&others)], [true, false]);
     let replace = |file: &str| std::fs::copy(others.path(file), ours.path(file)).expect("it is written");
     // The key is still that of the old one.

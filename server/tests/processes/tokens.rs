@@ -10,8 +10,6 @@ use std::sync::{Arc, Mutex};
 use client::{Options, ProblemKind, Value, json};
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 use tokio_tungstenite::tungstenite::Message;
 
 use crate::authority::Authority;
@@ -121,18 +119,15 @@ fn a_device_syncs_over_tls_with_the_token_of_an_issuer() {
     authority.certify("server", "127.0.0.1");
     let issuer = EncodingKey::from_ec_der(&rcgen::KeyPair::generate().unwrap().serialize_der());
     let public = json!({"keys": [Jwk::from_encoding_key(&issuer, Algorithm::ES256).unwrap()]}).to_string();
-    let [ca, cert, key, keys] = ["ca.pem", "server.pem", "server.key", "keys"].map(|file| authority.path(file));
+    let [cert, key, keys] = ["server.pem", "server.key", "keys"].map(|file| authority.path(file));
     std::fs::write(&keys, &public).unwrap();
     let tls = ["--https", "127.0.0.1:0", "--tls-cert", &cert, "--tls-key", &key, "--sync-keys", &keys];
     let node = in_memory(&[&HTTP[..], &tls].concat());
 
     let claims = json!({"exp": 4e9, "dotted": {"write": ["k"]}});
     let token = jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims, &issuer).unwrap();
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
-    let config = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
     let options = Options::new([format!("wss://{}/sync", node.client().info("https_address"))]);
-    let options = options.tls(config.into()).token(move || Ok(token.clone()));
+    let options = options.tls(authority.client_config(None)).token(move || Ok(token.clone()));
     let (_client, document) = open(&data.path().join("device"), options, "k");
     document.edit(|doc| doc.set(1)).unwrap();
     document.wait_synced(TIMEOUT).unwrap();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-use crate::support::{Process, TIMEOUT, three_nodes};
+use crate::support::{Process, TIMEOUT, in_memory, three_nodes};
 use redis::{PushInfo, PushKind, Value};
 
 /// A connection that keeps what it has read.
@@ -73,14 +73,9 @@ impl Reader {
     }
 }
 
-fn single_node() -> (Process, tempfile::TempDir) {
-    let data = tempfile::tempdir().expect("a directory");
-    (Process::serve(data.path(), &["--in-memory"]), data)
-}
-
 #[test]
 fn tracked_key_is_invalidated_once_when_it_changes() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let (mut reader, mut writer) = (Reader::tracking(&node, ""), node.client());
     writer.run("MSET k 1 other 1");
     writer.run("HSET h f 1");
@@ -146,7 +141,7 @@ fn noloop_invalidates_only_for_writes_of_other_clients() {
 
 #[test]
 fn noloop_also_applies_to_a_write_run_as_a_background_job() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut own = Reader::tracking(&node, "NOLOOP BCAST");
     let members: Vec<String> = (0..30_000).map(|number| number.to_string()).collect();
     assert_eq!(own.run(&format!("SADD large {}", members.join(" "))), "int(30000)");
@@ -165,7 +160,7 @@ fn noloop_invalidates_all_keys_after_a_write_with_an_unknown_outcome() {
 
 #[test]
 fn optin_optout_and_bcast_prefixes_select_the_tracked_keys() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut writer = node.client();
     let (mut asks, mut declines) = (Reader::tracking(&node, "OPTIN"), Reader::tracking(&node, "OPTOUT"));
     let mut follows = Reader::tracking(&node, "BCAST PREFIX user: PREFIX shop:");
@@ -191,7 +186,7 @@ fn optin_optout_and_bcast_prefixes_select_the_tracked_keys() {
 
 #[test]
 fn redirect_sends_invalidations_to_another_connection_and_reports_its_loss() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let (mut told, mut plain, mut writer) = (node.client(), node.client(), node.client());
     let id = told.run("CLIENT ID");
     assert!(told.run("SUBSCRIBE __redis__:invalidate").starts_with("subscribe"));

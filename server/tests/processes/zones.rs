@@ -4,28 +4,18 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::{Client, Process, dotted, error_of, sibling_values, stdout_of, three_free_ports, until_synced};
+use crate::support::{
+    Client, Process, chained_nodes, dotted, error_of, sibling_values, stdout_of, three_free_ports, until_synced,
+    values_of,
+};
 
 /// Starts a node for each name, in the zone that its first letter names, and waits until all serve their partitions.
 fn cluster<const N: usize>(data: &Path, names: [&str; N], flags: &[&str]) -> [Process; N] {
-    let mut seed = String::new();
-    let nodes = names.map(|name| {
-        let join = if seed.is_empty() { vec![] } else { vec!["--join", "127.0.0.1:1", "--join", &seed] };
-        let own = ["--name", name, "--zone", &name[..1], "--locality", "zone", "--workers", "1"];
-        let node = Process::serve(&data.join(name), &[&own[..], flags, &join].concat());
-        seed = node.peer_address();
-        node
-    });
-    for node in &nodes {
-        let has = |shown: &str, what: &str| shown.matches(what).count() == N;
-        node.client().until("DOT.LAYOUT SHOW", |it| has(it, "alive\n1") && has(it, "filling\n0\ngiving-away\n0"));
-    }
-    nodes
-}
-
-fn values_of<'r>(reply: &'r str, field: &str) -> Vec<&'r str> {
-    let lines: Vec<&str> = reply.lines().collect();
-    lines.windows(2).filter(|pair| pair[0] == field).map(|pair| pair[1]).collect()
+    chained_nodes(data, names, |name| {
+        // A seed that does not answer must not keep a node from joining.
+        let dead_seed = if name == names[0] { vec![] } else { vec!["--join", "127.0.0.1:1"] };
+        [&["--zone", &name[..1], "--locality", "zone"][..], flags, &dead_seed[..]].concat()
+    })
 }
 
 /// The first letters of the owners in a reply with a receipt.

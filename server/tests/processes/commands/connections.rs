@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::{ThreeNodes, pipeline, single_node};
-use crate::support::{Client, Process, request};
+use super::ThreeNodes;
+use crate::support::{Client, Process, in_memory, request};
 
 /// Commands that read and then write had two rounds, and whatever was sent behind them overtook the second one.
 #[test]
@@ -14,25 +14,22 @@ fn pipelined_command_sees_the_effect_of_an_earlier_multi_round_command() {
         for turn in 0..2 {
             let key = |name: &str| format!("{name}{at}.{turn}");
             let (a, d, w, ww) = (key("a"), key("d"), key("w"), key("ww"));
-            let said = pipeline(
-                &mut client,
-                &[
-                    &format!("SADD {a} x y"),
-                    &format!("SUNIONSTORE {d} {a}"),
-                    &format!("SCARD {d}"),
-                    &format!("SET {w} v"),
-                    &format!("RENAME {w} {ww}"),
-                    &format!("GET {ww}"),
-                    &format!("GET {w}"),
-                    "FLUSHALL",
-                    "DBSIZE",
-                    &format!("SADD {a} z"),
-                    &format!("SUNIONSTORE {d} {a}"),
-                    "MULTI",
-                    &format!("SCARD {d}"),
-                    "EXEC",
-                ],
-            );
+            let said = client.run_pipeline(&[
+                &format!("SADD {a} x y"),
+                &format!("SUNIONSTORE {d} {a}"),
+                &format!("SCARD {d}"),
+                &format!("SET {w} v"),
+                &format!("RENAME {w} {ww}"),
+                &format!("GET {ww}"),
+                &format!("GET {w}"),
+                "FLUSHALL",
+                "DBSIZE",
+                &format!("SADD {a} z"),
+                &format!("SUNIONSTORE {d} {a}"),
+                "MULTI",
+                &format!("SCARD {d}"),
+                "EXEC",
+            ]);
             let expected = ["2", "2", "2", "OK", "OK", "v", "(nil)", "OK", "0", "1", "1", "OK", "QUEUED", "1"];
             assert_eq!(said, expected, "at node {at}");
         }
@@ -41,7 +38,7 @@ fn pipelined_command_sees_the_effect_of_an_earlier_multi_round_command() {
 
 #[test]
 fn monitor_that_does_not_read_is_disconnected() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut monitor = node.client();
     assert_eq!(monitor.run("MONITOR"), "OK");
     let mut client = node.client();
@@ -118,7 +115,7 @@ fn blocked_clients_are_served_in_fifo_order() {
 
 #[test]
 fn client_unblock_releases_a_blocked_client() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let (mut waiting, mut client) = (node.client(), node.client());
     let id = waiting.run("CLIENT ID");
     assert_eq!(client.run(&format!("CLIENT UNBLOCK {id}")), "0", "it does not wait");
@@ -138,7 +135,7 @@ fn client_unblock_releases_a_blocked_client() {
 /// Each of a hundred thousand keys was asked in its turn, and the time to wait began behind them.
 #[test]
 fn blpop_on_many_keys_honours_its_timeout() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut client = node.client();
     let keys = (0..20_000).map(|n| format!("k{n}"));
     let command: Vec<String> = ["BLPOP".to_owned()].into_iter().chain(keys).chain(["0.05".to_owned()]).collect();
@@ -149,7 +146,7 @@ fn blpop_on_many_keys_honours_its_timeout() {
 
 #[test]
 fn client_reply_off_and_skip_suppress_replies() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut client = node.client();
     let commands = [
         "CLIENT REPLY OFF",
@@ -175,7 +172,7 @@ fn client_reply_off_and_skip_suppress_replies() {
 
 #[test]
 fn client_pause_holds_commands_until_unpause_or_its_timeout() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let (mut client, mut other) = (node.client(), node.client());
     assert_eq!(other.run("CLIENT PAUSE 600000 WRITE"), "OK");
     let commands = ["GET a", "SET a 1", "MULTI", "INCR a", "EXEC"];
@@ -198,8 +195,7 @@ fn client_pause_holds_commands_until_unpause_or_its_timeout() {
 
 #[test]
 fn requirepass_refuses_commands_and_large_requests_before_auth() {
-    let data = tempfile::tempdir().unwrap();
-    let node = Process::serve(data.path(), &["--in-memory", "--requirepass", "secret"]);
+    let node = in_memory(&["--requirepass", "secret"]);
     let mut client = Client::connect(&node.address);
     assert_eq!(client.run("GET k"), "NOAUTH Authentication required.");
     assert!(client.run("AUTH wrong").starts_with("WRONGPASS"));
@@ -217,7 +213,7 @@ fn requirepass_refuses_commands_and_large_requests_before_auth() {
 /// Each of these waited for ever, or for a key of another type.
 #[test]
 fn key_of_another_type_does_not_stall_a_blocked_pop() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut client = node.client();
     for (waiting, others, given) in [
         ("BLMPOP 20 2 {m}a {m}b LEFT", ["SET {m}a s", "RPUSH {m}b x"], "{m}b\nx"),
@@ -236,7 +232,7 @@ fn key_of_another_type_does_not_stall_a_blocked_pop() {
 /// `nc -N` closes its sending side after the last command. Commands after `EXEC` must still run.
 #[test]
 fn commands_after_exec_are_answered_on_a_half_closed_connection() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     for _ in 0..20 {
         let mut client = node.client();
         client.send(b"MULTI\r\nSET a 1\r\nEXEC\r\nSET after 1\r\nGET after\r\n");
@@ -250,7 +246,7 @@ fn commands_after_exec_are_answered_on_a_half_closed_connection() {
 #[test]
 fn busy_subscriber_gets_every_message_and_can_still_unsubscribe() {
     const BATCH: usize = 10_000;
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let (mut follower, mut publisher) = (node.client(), node.client());
     follower.run("SUBSCRIBE news");
     let reader = std::thread::spawn(move || {

@@ -2,15 +2,12 @@
 
 use std::time::Duration;
 
-use redis_protocol::resp2::types::OwnedFrame;
-
-use super::{pipeline, single_node};
-use crate::support::{Process, request};
+use crate::support::{Process, in_memory, request};
 
 /// One that had ended counted still, and was chosen: there was no key then.
 #[test]
 fn randomkey_skips_expired_keys() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut client = node.client();
     (0..50).for_each(|n| drop(client.run(&format!("SET ended{n} v PX 1"))));
     client.run("SET k v");
@@ -35,7 +32,7 @@ fn flushall_is_atomic_on_a_single_node() {
 
 #[test]
 fn expired_keys_stat_counts_expiries_until_resetstat() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut client = node.client();
     (0..3).for_each(|n| drop(client.run(&format!("SET ended{n} v PX 1"))));
     client.until("INFO stats", |stats| stats.contains("\r\nexpired_keys:3\r\n"));
@@ -45,9 +42,9 @@ fn expired_keys_stat_counts_expiries_until_resetstat() {
 
 #[test]
 fn reads_are_counted_as_hits_and_misses() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut client = node.client();
-    pipeline(&mut client, &["SET k v", "GET k", "GET nothing", "MGET k k nothing"]);
+    client.run_pipeline(&["SET k v", "GET k", "GET nothing", "MGET k k nothing"]);
     let stats = client.run("INFO stats");
     assert!(stats.contains("\r\nkeyspace_hits:3\r\nkeyspace_misses:2\r\n"), "{stats}");
 }
@@ -56,10 +53,10 @@ fn reads_are_counted_as_hits_and_misses() {
 /// out.
 #[test]
 fn scan_cursors_fit_exactly_in_a_double() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut client = node.client();
     for n in 0..300 {
-        pipeline(&mut client, &[&format!("SET {{t}}{n} v"), &format!("HSET h field{n} v")]);
+        client.run_pipeline(&[&format!("SET {{t}}{n} v"), &format!("HSET h field{n} v")]);
     }
     for (command, wanted) in [("SCAN", 301), ("HSCAN h", 600)] {
         let (mut cursor, mut found) = ("0".to_owned(), std::collections::BTreeSet::new());
@@ -84,7 +81,7 @@ fn scan_cursors_fit_exactly_in_a_double() {
 /// error.
 #[test]
 fn expired_collections_read_as_empty() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut client = node.client();
     for command in
         ["ZADD z 1 a", "SADD s a", "HSET h f v", "ZADD kept 1 a", "PEXPIRE z 1", "PEXPIRE s 1", "PEXPIRE h 1"]
@@ -105,7 +102,7 @@ fn expired_collections_read_as_empty() {
 /// One long name among many made draws give far fewer than there were; and each draw made the whole order anew.
 #[test]
 fn srandmember_and_spop_return_the_requested_count_despite_a_long_member() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut client = node.client();
     let names: Vec<String> = (0..2_000).map(|n| format!("m{n}")).chain(["x".repeat(16_000)]).collect();
     let words: Vec<&str> = ["SADD", "s"].into_iter().chain(names.iter().map(String::as_str)).collect();
@@ -154,14 +151,13 @@ fn restore_and_sunionstore_enforce_size_limits() {
     assert!(said.contains("are too many for one command"), "{said}");
     client.run("HSET h f 1");
     let dumped = client.call_frame(&["DUMP", "h"]);
-    let OwnedFrame::BulkString(dumped) = dumped else { panic!("{dumped:?}") };
-    assert_eq!(client.call(&[&b"RESTORE"[..], b"h2", b"0", &dumped]), "OK");
+    assert_eq!(client.call(&[&b"RESTORE"[..], b"h2", b"0", dumped.bytes()]), "OK");
     assert_eq!(client.run("HGET h2 f"), "1");
 }
 
 #[test]
 fn regressions_of_lmove_ttl_negative_zero_slowlog_auth_hrandfield_and_sort() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut client = node.client();
     client.run("RPUSH l a");
     client.run("EXPIRE l 100");

@@ -1,9 +1,7 @@
 //! Commands whose replies speak of other owners, or of what concurrency did.
 
-use redis_protocol::resp2::types::OwnedFrame;
-
-use super::{ThreeNodes, pipeline, single_node};
-use crate::support::{Client, Process, request};
+use super::ThreeNodes;
+use crate::support::{Client, Process, in_memory, request, three_nodes_with, values_of};
 
 #[test]
 fn wait_counts_the_owners_that_hold_the_last_write() {
@@ -20,7 +18,7 @@ fn wait_counts_the_owners_that_hold_the_last_write() {
         client.run(write);
         assert_eq!(client.run("WAIT 2 50"), "0", "{write}");
     }
-    let said = pipeline(&mut client, &["MULTI", "SET {t}k v", "EXEC", "WAIT 1 50"]);
+    let said = client.run_pipeline(&["MULTI", "SET {t}k v", "EXEC", "WAIT 1 50"]);
     assert_eq!(said, ["OK", "QUEUED", "OK", "0"]);
     client.run("DOT.FAULT HEAL");
     assert_eq!(client.run("WAIT 2 10000"), "2");
@@ -37,12 +35,12 @@ fn conditional_quorum_grants_a_lock_only_once_across_a_netsplit() {
     (0..3).for_each(|at| drop(three.client(at).run("CONFIG SET conditional-quorum 1")));
     let script = "EVAL return(redis.call('SET',KEYS[1],'x','NX')) 1 lock0";
     for asked in [vec!["SET lock0 x NX"], vec![script], vec!["MULTI", "SET lock0 x NX", "EXEC"]] {
-        let said = pipeline(&mut at_a, &asked);
+        let said = at_a.run_pipeline(&asked);
         assert!(said.last().unwrap().starts_with("NOQUORUM"), "{said:?}");
     }
     // What is sent behind a command that asks first is behind it.
     let said =
-        pipeline(&mut at_b, &["SET order a EX 100", "SET order b", "SET gone v NX", "DEL gone", "MGET order gone"]);
+        at_b.run_pipeline(&["SET order a EX 100", "SET order b", "SET gone v NX", "DEL gone", "MGET order gone"]);
     assert_eq!(said.last().unwrap(), "b\n(nil)");
     let of_all = at_b.run("DOT.WITH PR 3 SET asked y NX");
     assert!(of_all.starts_with("NOQUORUM"), "who wants more than a majority asked gets no less: {of_all}");
@@ -70,7 +68,7 @@ fn in_memory_node_does_not_count_towards_dw_or_waitaof() {
     // What is read first, to decide, has no receipt of its own.
     assert_eq!(client.run("DOT.WITH R 1 RECEIPT GETSET k v"), "v\nowners\na\nstand-ins\non-disk");
     let refused = client.call_frame(&["DOT.WITH", "RECEIPT", "LPUSH", "k", "v"]);
-    assert!(matches!(refused, OwnedFrame::Error(_)), "{refused:?}");
+    assert!(refused.is_error(), "{refused}");
     let refused = client.run("DOT.WITH DW 1 SET k w");
     assert!(refused.starts_with("NOQUORUM 1/1 owners answered: a; no answer: none; not enough"), "{refused}");
     assert!(refused.contains("on disk (DW)") && refused.ends_with("nothing was changed"), "{refused}");
@@ -104,14 +102,7 @@ fn in_memory_node_does_not_count_towards_dw_or_waitaof() {
 fn waitaof_counts_the_owners_that_have_the_last_write_on_disk() {
     let data = tempfile::tempdir().unwrap();
     // They sync once a second.
-    let a = Process::serve(&data.path().join("a"), &["--name", "a", "--durability", "interval"]);
-    let join = a.peer_address();
-    let [b, c] = ["b", "c"].map(|name| {
-        Process::serve(&data.path().join(name), &["--name", name, "--join", &join, "--durability", "interval"])
-    });
-    for node in [&a, &b, &c] {
-        node.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 3);
-    }
+    let [a, _b, _c] = three_nodes_with(data.path(), &["--durability", "interval"]);
     let mut client = a.client();
     assert_eq!(client.run("WAITAOF 1 2 0"), "1\n2");
     let mut was_in_memory_only = false;
@@ -134,13 +125,13 @@ fn waitaof_counts_the_owners_that_have_the_last_write_on_disk() {
     assert!(client.run("WAITAOF 2 0 0").contains("value must between 0 and 1"));
     assert!(client.run("WAITAOF 0 -1 0").contains("must be positive"));
     assert!(client.run("WAITAOF 0 0 -1").contains("timeout is negative"));
-    let (alone, _data) = single_node();
+    let alone = in_memory(&[]);
     assert!(alone.client().run("WAITAOF 1 0 0").contains("appendonly is disabled"));
 }
 
 #[test]
 fn dot_set_sets_keeps_and_validates_a_ttl() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut client = node.client();
     let ttl = |client: &mut Client| client.run("TTL k").parse::<i64>().unwrap();
     let context = client.run("DOT.SET k - v EX 100").lines().next().unwrap().to_owned();
@@ -196,8 +187,7 @@ fn dot_status_reports_health_before_during_and_after_a_netsplit() {
     a.run("SET k v");
     let status = a.until("DOT.STATUS", |status| status.contains("health\ngood\n"));
     let after = |status: &str, name: &str| {
-        let at = status.lines().position(|line| line == name).unwrap_or_else(|| panic!("no {name}: {status}"));
-        status.lines().nth(at + 1).unwrap().to_owned()
+        values_of(status, name).first().copied().unwrap_or_else(|| panic!("no {name}: {status}")).to_owned()
     };
     let expected = [
         ("node", "a"),
@@ -283,7 +273,7 @@ fn pushes_and_increments_on_both_sides_of_a_netsplit_merge_exactly_once() {
 
 #[test]
 fn dot_get_and_dot_del_work_on_a_sorted_set_member() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut client = node.client();
     client.run("ZADD z 1.5 m 2 n");
     let shown = client.run("DOT.GET z MEMBER m");
@@ -339,8 +329,8 @@ fn leftover_ttl_of_a_deleted_key_does_not_expire_a_later_write() {
         a.run(&format!("DOT.WITH W 3 {write}"));
     }
     a.run("DOT.FAULT CUT a");
-    assert_eq!(pipeline(&mut a, &["LPOP q", "DEL n", "DEL kept"]), ["x", "1", "1"]);
-    assert_eq!(pipeline(&mut b, &["RPOP q", "EXPIRE n 1000", "EXPIRE kept 1000"]), ["y", "1", "1"]);
+    assert_eq!(a.run_pipeline(&["LPOP q", "DEL n", "DEL kept"]), ["x", "1", "1"]);
+    assert_eq!(b.run_pipeline(&["RPOP q", "EXPIRE n 1000", "EXPIRE kept 1000"]), ["y", "1", "1"]);
     b.run("DOT.FAULT HEAL");
     for (key, write) in [("q", "RPUSH q job"), ("n", "INCR n"), ("kept", "SET kept w KEEPTTL")] {
         b.until(&format!("DOT.WITH R 3 EXISTS {key}"), |there| there == "0");
@@ -351,7 +341,7 @@ fn leftover_ttl_of_a_deleted_key_does_not_expire_a_later_write() {
 
 #[test]
 fn dot_poll_wakes_when_the_key_is_deleted() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let (mut client, mut polling) = (node.client(), node.client());
     client.run("SET k v");
     let context = client.run("DOT.GET k").lines().nth(1).unwrap().to_owned();

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::{ThreeNodes, pipeline, single_node};
-use crate::support::{Client, Process};
+use super::ThreeNodes;
+use crate::support::{Client, Process, in_memory};
 
 #[test]
 fn one_slot_cluster_runs_multi_key_commands_on_any_keys_from_any_node() {
@@ -18,11 +18,11 @@ fn one_slot_cluster_runs_multi_key_commands_on_any_keys_from_any_node() {
     client.run("RPUSH from x y");
     assert_eq!(client.run("LMOVE from to LEFT RIGHT"), "x");
     assert_eq!(client.run("BLMOVE from to LEFT RIGHT 1"), "y");
-    let said = pipeline(&mut client, &["WATCH a", "MULTI", "INCR a", "INCR b", "EXEC"]);
+    let said = client.run_pipeline(&["WATCH a", "MULTI", "INCR a", "INCR b", "EXEC"]);
     assert_eq!(said[4], "2\n3");
     let script = "EVAL return(redis.call('SET',KEYS[2],redis.call('GET',KEYS[1]))) 2 a elsewhere";
     assert_eq!((client.run(script), first.client().run("GET elsewhere")), ("OK".to_owned(), "2".to_owned()));
-    let said = pipeline(&mut client, &["MULTI", "DBSIZE", "SCAN 0 MATCH elsew* COUNT 100", "EXEC"]);
+    let said = client.run_pipeline(&["MULTI", "DBSIZE", "SCAN 0 MATCH elsew* COUNT 100", "EXEC"]);
     assert_eq!(said[3], "5\n0\nelsewhere");
     assert_eq!(client.run("EVAL return(redis.call('KEYS','else*')) 0"), "elsewhere");
     assert_eq!(client.run("RENAME a renamed"), "OK");
@@ -38,7 +38,7 @@ fn transaction_refuses_keyless_commands_unsafe_cross_slot_use_and_inner_dot_with
     let nodes = crate::support::three_nodes(data.path());
     let mut client = nodes[0].client();
     for command in ["SUBSCRIBE ch", "MONITOR", "DOT.SCRUB"] {
-        let said = pipeline(&mut client, &["MULTI", command, "SET k v", "EXEC"]);
+        let said = client.run_pipeline(&["MULTI", command, "SET k v", "EXEC"]);
         assert!(
             said[1].contains("has no key, and transactions and scripts run on their keys' coordinator"),
             "{said:?}"
@@ -47,27 +47,26 @@ fn transaction_refuses_keyless_commands_unsafe_cross_slot_use_and_inner_dot_with
     }
     assert_eq!(client.run("GET k"), "(nil)");
     // What is watched guards its slot only; and whoever wants all or nothing can have it said.
-    let said = pipeline(&mut client, &["WATCH a", "MULTI", "SET a 1", "SET b 2", "EXEC", "GET a"]);
+    let said = client.run_pipeline(&["WATCH a", "MULTI", "SET a 1", "SET b 2", "EXEC", "GET a"]);
     assert_eq!((said[4].starts_with("CROSSSLOT"), said[5].as_str()), (true, "(nil)"), "{said:?}");
-    let said = pipeline(&mut client, &["MULTI", "SET x1 1", "BLPOP a b 0", "SET y1 2", "EXEC", "DEL x1 y1"]);
+    let said = client.run_pipeline(&["MULTI", "SET x1 1", "BLPOP a b 0", "SET y1 2", "EXEC", "DEL x1 y1"]);
     assert_eq!((said[4].as_str(), said[5].as_str()), ("OK\n(nil)\nOK", "2"), "within a transaction nothing waits");
-    let said = pipeline(&mut client, &["MULTI", "SET a 1", "LMOVE l m LEFT LEFT", "EXEC", "GET a"]);
+    let said = client.run_pipeline(&["MULTI", "SET a 1", "LMOVE l m LEFT LEFT", "EXEC", "GET a"]);
     assert_eq!((said[3].starts_with("CROSSSLOT"), said[4].as_str()), (true, "(nil)"), "{said:?}");
     client.run("CONFIG SET cross-slot-transactions 0");
-    let said = pipeline(&mut client, &["MULTI", "SET a 1", "SET b 2", "EXEC"]);
+    let said = client.run_pipeline(&["MULTI", "SET a 1", "SET b 2", "EXEC"]);
     assert!(said[3].starts_with("CROSSSLOT"), "{said:?}");
     // A transaction must not weaken the quorum that a key asks for.
-    let said = pipeline(&mut client, &["MULTI", "DOT.WITH PW 3 SET k w", "EXEC", "GET k"]);
+    let said = client.run_pipeline(&["MULTI", "DOT.WITH PW 3 SET k w", "EXEC", "GET k"]);
     let refused = "ERR DOT.WITH applies to a whole transaction: use DOT.WITH .. EXEC";
     assert_eq!((said[1].as_str(), said[2].starts_with("EXECABORT"), said[3].as_str()), (refused, true, "(nil)"));
-    let said = pipeline(&mut client, &["DOT.WITH PW 4", "MULTI", "SET k w", "EXEC", "DOT.WITH PW 1 GET k"]);
+    let said = client.run_pipeline(&["DOT.WITH PW 4", "MULTI", "SET k w", "EXEC", "DOT.WITH PW 1 GET k"]);
     assert!(said[3].starts_with("ERR") && said[4] == "(nil)", "there are three nodes: {said:?}");
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut client = node.client();
-    let said =
-        pipeline(&mut client, &["WATCH k", "MULTI", "SET k w", "INCR {k}", "DOT.WITH RECEIPT EXEC", "DEL k {k}"]);
+    let said = client.run_pipeline(&["WATCH k", "MULTI", "SET k w", "INCR {k}", "DOT.WITH RECEIPT EXEC", "DEL k {k}"]);
     assert!(said[4].starts_with("OK\n1\nowners\n127.0.0.1:") && said[5] == "2", "{said:?}");
-    let said = pipeline(&mut client, &["MULTI", "SET k w", "DOT.WITH PW 2 EXEC", "GET k"]);
+    let said = client.run_pipeline(&["MULTI", "SET k w", "DOT.WITH PW 2 EXEC", "GET k"]);
     assert!(said[2].starts_with("ERR") && said[3] == "(nil)", "there is one node: {said:?}");
     let said = client.call(&["EVAL", "return redis.call('DOT.WITH', 'PW', '3', 'SET', KEYS[1], 'w')", "1", "k"]);
     assert!(said.starts_with("ERR This Redis command is not allowed from script"), "{said}");
@@ -83,7 +82,7 @@ fn cross_slot_transaction_runs_in_order_and_finds_loaded_scripts() {
     commands.extend((0..300).map(|n| format!("SET many{n} {n}")));
     commands.extend((0..300).map(|n| format!("EVALSHA {script} 1 many{n}")));
     commands.push("EXEC".to_owned());
-    let said = pipeline(&mut client, &commands.iter().map(String::as_str).collect::<Vec<_>>());
+    let said = client.run_pipeline(&commands.iter().map(String::as_str).collect::<Vec<_>>());
     let expected: Vec<String> = (0..300).map(|_| "OK".to_owned()).chain((0..300).map(|n| n.to_string())).collect();
     assert_eq!(said.last().unwrap().lines().collect::<Vec<_>>(), expected);
 }
@@ -91,7 +90,7 @@ fn cross_slot_transaction_runs_in_order_and_finds_loaded_scripts() {
 /// The write was refused after what had ended was removed, half of which stayed: the key was back, for good.
 #[test]
 fn refused_write_in_a_transaction_does_not_revive_an_expired_key() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut client = node.client();
     let big = vec![b'x'; 14 * 1024 * 1024];
     client.run("SET k v PX 1");
@@ -107,7 +106,7 @@ fn refused_write_in_a_transaction_does_not_revive_an_expired_key() {
 
 #[test]
 fn scripts_stay_within_their_time_memory_and_sandbox_limits() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut client = node.client();
     client.run("CONFIG SET lua-time-limit 200");
     let eval = |client: &mut Client, script: &str| client.call(&["EVAL", script, "0"]);
@@ -217,7 +216,7 @@ fn loaded_functions_reach_every_node_and_survive_flushall_and_a_restart() {
 /// redis-py sends every pipeline as a transaction. An `MSET` that lacks a value must not discard the rest.
 #[test]
 fn runtime_error_in_a_transaction_does_not_abort_its_other_commands() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut client = node.client();
     for (refused, why) in [("MSET a b c", "ERR wrong number"), ("BITOP NOT a b c", "ERR BITOP")] {
         for (command, reply) in [("MULTI", "OK"), ("SET z 9", "QUEUED"), (refused, "QUEUED"), ("INCR n", "QUEUED")] {
@@ -249,7 +248,7 @@ fn sort_by_and_get_read_other_slots_in_a_transaction() {
 /// Two of these need more stack slots than the interpreter has, and one a hundred gigabytes.
 #[test]
 fn scripts_with_thousands_of_arguments_or_functions_are_refused() {
-    let (node, _data) = single_node();
+    let node = in_memory(&[]);
     let mut client = node.client();
     client.run("CONFIG SET lua-time-limit 20000");
     let many = "local t={} for i=1,7990 do t[i]='x'..i end redis.setresp('a','b','c','d','e','f','g','h',unpack(t))";

@@ -1,13 +1,11 @@
 //! A rolling upgrade from each earlier release, while clients write through every node.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpStream;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use super::{Release, current, released, serve, stop};
-use crate::support::{Process, TIMEOUT, dotted, error_of, request, three_free_ports, until_synced};
+use crate::support::{Client, Process, dotted, error_of, three_free_ports, until_synced};
 
 /// The writes of one client: a string, a member, an element, a script's field and an increment for each number.
 fn commands(port: u16, n: usize) -> [Vec<String>; 5] {
@@ -27,16 +25,11 @@ fn commands(port: u16, n: usize) -> [Vec<String>; 5] {
 fn write_through(port: u16, progress: &AtomicUsize, is_over: &AtomicBool) -> (Vec<usize>, usize) {
     let (mut acknowledged, mut tried) = (Vec::new(), 0);
     while !is_over.load(Relaxed) {
-        let Ok(stream) = TcpStream::connect(("127.0.0.1", port)) else {
+        let Ok(mut client) = Client::try_connect(("127.0.0.1", port)) else {
             std::thread::sleep(Duration::from_millis(20));
             continue;
         };
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout can be set");
-        let mut replies = BufReader::new(&stream).lines();
-        let mut succeeds = |command: &Vec<String>| {
-            (&stream).write_all(&request(command)).is_ok()
-                && replies.next().is_some_and(|line| line.is_ok_and(|line| !line.starts_with('-')))
-        };
+        let mut succeeds = |command: &Vec<String>| client.try_call_frame(command).is_ok_and(|reply| !reply.is_error());
         while !is_over.load(Relaxed) {
             tried += 1;
             if !commands(port, tried).iter().all(&mut succeeds) {

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::peer::{RawClient, Value};
-use super::{start_both, words};
+use super::{connect, start_both, words};
+use crate::support::{Client, Value};
 
 /// Users, each with a part of what there is.
 const USERS: &[(&str, &str)] = &[
@@ -48,9 +48,9 @@ fn text(value: &Value) -> String {
 }
 
 /// `command` and `command|subcommand`, with their categories.
-fn categories(of: &mut RawClient) -> BTreeMap<String, Vec<String>> {
+fn categories(of: &mut Client) -> BTreeMap<String, Vec<String>> {
     let mut all = BTreeMap::new();
-    let Value::Aggregate(_, entries) = of.call(&words("COMMAND")) else { panic!("COMMAND gives a list") };
+    let Value::Aggregate(_, entries) = of.call_frame(&words("COMMAND")) else { panic!("COMMAND gives a list") };
     let mut waiting = entries;
     while let Some(entry) = waiting.pop() {
         let Value::Aggregate(_, mut fields) = entry else { panic!("a command has several properties") };
@@ -68,7 +68,7 @@ fn categories(of: &mut RawClient) -> BTreeMap<String, Vec<String>> {
 #[ignore = "needs redis-server"]
 fn acl_categories_of_commands_match_redis() {
     let (dotted, _data, redis) = start_both();
-    let (mut ours, mut theirs) = (RawClient::new(&dotted.address, 2), RawClient::new(&redis.address, 2));
+    let (mut ours, mut theirs) = (connect(&dotted.address, 2), connect(&redis.address, 2));
     let (here, there) = (categories(&mut ours), categories(&mut theirs));
     let mut compared = 0;
     for (name, categories) in &here {
@@ -81,7 +81,7 @@ fn acl_categories_of_commands_match_redis() {
     // ACL CAT says the same as COMMAND INFO.
     for (name, categories) in &here {
         for category in categories {
-            let listed = ours.call(&words(&format!("ACL CAT {}", category.trim_start_matches('@'))));
+            let listed = ours.call_frame(&words(&format!("ACL CAT {}", category.trim_start_matches('@'))));
             let Value::Aggregate(_, listed) = listed else { panic!("{category} is a category") };
             assert!(listed.iter().any(|command| text(command) == *name), "{name} in {category}");
         }
@@ -92,14 +92,14 @@ fn acl_categories_of_commands_match_redis() {
 #[ignore = "needs redis-server"]
 fn acl_dryrun_verdicts_match_redis() {
     let (dotted, _data, redis) = start_both();
-    let (mut ours, mut theirs) = (RawClient::new(&dotted.address, 2), RawClient::new(&redis.address, 2));
+    let (mut ours, mut theirs) = (connect(&dotted.address, 2), connect(&redis.address, 2));
     let (here, there) = (categories(&mut ours), categories(&mut theirs));
     for (name, rules) in USERS {
         let mut line = words(&format!("ACL SETUSER {name}"));
         let open = rules.split(' ').map(|rule| rule.as_bytes().to_vec());
         line.extend(open);
-        assert_eq!(text(&ours.call(&line)), "OK");
-        assert_eq!(text(&theirs.call(&line)), "OK");
+        assert_eq!(text(&ours.call_frame(&line)), "OK");
+        assert_eq!(text(&theirs.call_frame(&line)), "OK");
     }
     let (mut differences, mut compared, mut refused) = (Vec::new(), 0, 0);
     let lines = SCRIPTS.iter().flat_map(|script| script.lines()).map(str::trim);
@@ -112,7 +112,7 @@ fn acl_dryrun_verdicts_match_redis() {
         for (name, _) in USERS {
             let mut asked = words(&format!("ACL DRYRUN {name}"));
             asked.extend(command.iter().cloned());
-            let (here, there) = (ours.call(&asked), theirs.call(&asked));
+            let (here, there) = (ours.call_frame(&asked), theirs.call_frame(&asked));
             compared += 1;
             refused += usize::from(text(&there).starts_with("This user"));
             if here != there {

@@ -1,0 +1,64 @@
+//! Clusters of `dotted` processes.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use super::process::{Process, dotted};
+use crate::resp_client::TIMEOUT;
+
+/// Three nodes `a`, `b`, `c` that each hold everything.
+pub(crate) fn three_nodes(data: &Path) -> [Process; 3] {
+    three_nodes_with(data, &[])
+}
+
+/// [`three_nodes`], each with these flags.
+pub(crate) fn three_nodes_with(data: &Path, flags: &[&str]) -> [Process; 3] {
+    let a = Process::serve(&data.join("a"), &[&["--name", "a"], flags].concat());
+    let join = a.peer_address();
+    let serve = |name: &str| Process::serve(&data.join(name), &[&["--name", name, "--join", &join], flags].concat());
+    let [b, c] = ["b", "c"].map(serve);
+    for node in [&a, &b, &c] {
+        node.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 3);
+    }
+    [a, b, c]
+}
+
+/// Starts a node with one worker for each name, which joins the one before it. Waits until no partition moves.
+pub(crate) fn chained_nodes<'f, const N: usize>(
+    data: &Path,
+    names: [&'f str; N],
+    flags_of: impl Fn(&'f str) -> Vec<&'f str>,
+) -> [Process; N] {
+    let mut seed = String::new();
+    let nodes = names.map(|name| {
+        let join = if seed.is_empty() { vec![] } else { vec!["--join", &seed] };
+        let own = ["--name", name, "--workers", "1"];
+        let node = Process::serve(&data.join(name), &[&own[..], &flags_of(name)[..], &join[..]].concat());
+        seed = node.peer_address();
+        node
+    });
+    for node in &nodes {
+        let has = |shown: &str, what: &str| shown.matches(what).count() == N;
+        node.client().until("DOT.LAYOUT SHOW", |it| has(it, "alive\n1") && has(it, "filling\n0\ngiving-away\n0"));
+    }
+    nodes
+}
+
+/// Waits until every node hears all the others, and none lacks an event.
+pub(crate) fn until_synced(nodes: &[&Process]) {
+    let deadline = Instant::now() + 3 * TIMEOUT;
+    for node in nodes {
+        loop {
+            let status = dotted(&["status", "--node", &node.address]);
+            let shown = String::from_utf8_lossy(&status.stdout);
+            // The row of another member ends with what it lacks and what it has more.
+            let others = shown.lines().filter(|row| row.starts_with("   ") && row.contains(" yes "));
+            let in_step = others.filter(|row| row.split_whitespace().rev().take(2).all(|count| count == "0")).count();
+            if status.status.success() && in_step == nodes.len() - 1 {
+                break;
+            }
+            assert!(Instant::now() < deadline, "{shown}{}", String::from_utf8_lossy(&status.stderr));
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! The `dotted` program, as a node and as a tool.
+
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use crate::resp_client::{Client, TIMEOUT};
+
+/// A `dotted` process; it ends with this value.
+pub(crate) struct Process {
+    child: Child,
+    /// Where clients connect.
+    pub(crate) address: String,
+    log: Arc<Mutex<String>>,
+}
+
+impl Process {
+    /// `dotted serve` on free ports.
+    pub(crate) fn serve(data: &Path, more: &[&str]) -> Self {
+        Self::try_serve(data, more).unwrap_or_else(|output| panic!("the node did not start: {output}"))
+    }
+
+    /// The same; what it printed, if it did not start.
+    pub(crate) fn try_serve(data: &Path, more: &[&str]) -> Result<Self, String> {
+        Self::try_serve_with(data, more, &[])
+    }
+
+    /// The same, with these variables of the environment.
+    pub(crate) fn try_serve_with(data: &Path, more: &[&str], environment: &[(&str, &str)]) -> Result<Self, String> {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_dotted"));
+        command.args(["serve", "--faults", "--data"]).arg(data).args(more).envs(environment.iter().copied());
+        if !more.contains(&"--listen") {
+            command.args(["--listen", "127.0.0.1:0"]);
+        }
+        Self::run(command)
+    }
+
+    /// A command that ends in `dotted serve`; what it printed, if that did not start.
+    pub(crate) fn run(mut command: Command) -> Result<Self, String> {
+        let mut child = command.env("RUST_LOG", "info").stderr(Stdio::piped()).spawn().expect("the binary runs");
+        let mut lines = BufReader::new(child.stderr.take().expect("piped")).lines();
+        let mut output = String::new();
+        while let Some(Ok(line)) = lines.next() {
+            if let Some((_, address)) = line.split_once("takes clients at ") {
+                let address = address.split([' ', '"']).next().unwrap_or_default().to_owned();
+                output.push_str(&line);
+                output.push('\n');
+                let log = Arc::new(Mutex::new(output));
+                let later = Arc::clone(&log);
+                // Whatever it says later must not fill the pipe.
+                std::thread::spawn(move || {
+                    for line in lines.map_while(Result::ok) {
+                        let mut log = later.lock().expect("nobody panics with it");
+                        log.push_str(&line);
+                        log.push('\n');
+                    }
+                });
+                return Ok(Self { child, address, log });
+            }
+            output.push_str(&line);
+            output.push('\n');
+        }
+        let status = child.wait().expect("it has ended");
+        Err(format!("{output}{status}"))
+    }
+
+    /// The most memory that it has had, in MiB.
+    pub(crate) fn peak_mib(&self) -> u64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("it runs");
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("Linux reports it");
+        peak.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") / 1024
+    }
+
+    /// What it has logged.
+    pub(crate) fn log(&self) -> String {
+        self.log.lock().expect("nobody panics with it").clone()
+    }
+
+    /// Waits until it has logged this.
+    pub(crate) fn until_logged(&self, words: &str) {
+        let deadline = Instant::now() + TIMEOUT;
+        while !self.log().contains(words) {
+            assert!(Instant::now() < deadline, "it never said {words}: {}", self.log());
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    pub(crate) fn client(&self) -> Client {
+        Client::connect(&self.address)
+    }
+
+    /// Waits until it hears four members, each of whom serves its three quarters.
+    pub(crate) fn until_four_nodes_are_balanced(&self) {
+        let of_all = |shown: &str, what: &str| shown.matches(what).count() == 4;
+        self.client().until("DOT.LAYOUT SHOW", |it| of_all(it, "alive\n1") && of_all(it, "serving\n768\nfilling\n0\n"));
+    }
+
+    /// The peer address, as INFO has it.
+    pub(crate) fn peer_address(&self) -> String {
+        self.client().info("peer_address")
+    }
+
+    /// Asks it to end, as `kill` does.
+    pub(crate) fn terminate(&self) {
+        self.signal("TERM");
+    }
+
+    /// Sends it the signal of this name.
+    pub(crate) fn signal(&self, name: &str) {
+        let id = self.child.id().to_string();
+        let sent = Command::new("kill").args(["-s", name, &id]).status().expect("there is kill");
+        assert!(sent.success());
+        if name == "STOP" {
+            // It is sent at once, and carried out when each thread comes to it.
+            let tasks = format!("/proc/{}/task", self.child.id());
+            let stands = |task: std::io::Result<std::fs::DirEntry>| {
+                let stat = std::fs::read_to_string(task.expect("a thread").path().join("stat")).unwrap_or_default();
+                stat.rsplit(')').next().is_some_and(|state| state.trim_start().starts_with('T'))
+            };
+            while std::fs::read_dir(&tasks).is_ok_and(|mut all| !all.all(stands)) {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        }
+    }
+
+    /// Waits until it has ended.
+    pub(crate) fn wait(&mut self) -> ExitStatus {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            if let Some(status) = self.child.try_wait().expect("it is a child") {
+                return status;
+            }
+            assert!(Instant::now() < deadline, "it does not end: {}", self.log());
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    /// Kills it as `kill -9` does.
+    pub(crate) fn kill(&mut self) {
+        self.child.kill().expect("it runs");
+        self.child.wait().expect("it ends");
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// A node without a data directory.
+pub(crate) fn in_memory(more: &[&str]) -> Process {
+    Process::serve(Path::new("unused"), &[&["--in-memory"], more].concat())
+}
+
+/// Runs the program to its end.
+pub(crate) fn dotted(arguments: &[&str]) -> Output {
+    dotted_with(arguments, &[])
+}
+
+/// The same, with these variables of the environment.
+pub(crate) fn dotted_with(arguments: &[&str], environment: &[(&str, &str)]) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_dotted"));
+    command.args(arguments).envs(environment.iter().copied()).output().expect("the binary runs")
+}
+
+/// What it printed; it has done what it was told.
+pub(crate) fn stdout_of(output: &Output) -> String {
+    assert!(
+        output.status.success(),
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    );
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// Why it has not.
+pub(crate) fn error_of(output: &Output) -> String {
+    assert!(!output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
