@@ -7,12 +7,11 @@ pub(super) const UNKNOWN: &str = "Unknown command or category name in ACL";
 const FIRST_ARGUMENT: &str = "Allowing first-arg of a subcommand is not supported";
 
 /// Redis 7 commands that Dotted lacks. Rules about them are accepted and ignored, so that Redis ACL files load.
-const IN_REDIS_ONLY: [&str; 15] = [
+const IN_REDIS_ONLY: [&str; 12] = [
     "debug",
     "failover",
     "lolwut",
     "migrate",
-    "move",
     "pfdebug",
     "pfselftest",
     "psync",
@@ -20,9 +19,7 @@ const IN_REDIS_ONLY: [&str; 15] = [
     "replicaof",
     "restore-asking",
     "slaveof",
-    "swapdb",
     "sync",
-    "xsetid",
 ];
 
 /// The target of a rule.
@@ -154,6 +151,12 @@ mod tests {
         for text in ["-debug", "+replicaof", "-debug|sleep"] {
             assert_eq!(with_rules(&["+@all", text]), with_rules(&["+@all"]), "{text}");
         }
+    }
+
+    #[test]
+    fn no_existing_command_is_listed_as_redis_only() {
+        assert!(!allows(&with_rules(&["+@all", "-move"]), "move"));
+        assert!(super::IN_REDIS_ONLY.iter().all(|name| super::Catalog::get().find(name).is_none()));
     }
 
     #[test]
