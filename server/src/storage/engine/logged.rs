@@ -41,8 +41,8 @@ pub(crate) struct Logged {
     log: Mutex<Log>,
     /// The changes that were replayed or came through [`Engine::write`]: the latest, and those being checkpointed.
     recent: RwLock<[Arc<Generation>; 2]>,
-    /// Held during a checkpoint.
-    checkpointing: Mutex<()>,
+    /// Held during a checkpoint. It is true from its start until it has succeeded.
+    is_checkpoint_unfinished: Mutex<bool>,
     /// A copy that can be read while the log waits for the disk.
     stats: Mutex<LogStats>,
 }
@@ -64,7 +64,7 @@ impl Logged {
             stats: Mutex::new(LogStats { bytes: log.bytes(), ..LogStats::default() }),
             log: Mutex::new(log),
             recent: RwLock::new([Arc::new(changes), Arc::default()]),
-            checkpointing: Mutex::new(()),
+            is_checkpoint_unfinished: Mutex::new(false),
         })
     }
 
@@ -140,7 +140,11 @@ impl Logged {
     /// # Errors
     /// As [`Engine::write`].
     pub(crate) fn checkpoint(&self, generation: &Generation, pin: Option<Pin>) -> Result<(), EngineError> {
-        let _only_one = self.checkpointing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut is_unfinished = self.is_checkpoint_unfinished.lock().unwrap_or_else(PoisonError::into_inner);
+        // A failed checkpoint has dropped its pin, so another would cover changes that only the log holds.
+        if std::mem::replace(&mut *is_unfinished, true) {
+            return Err(EngineError::Failed("an earlier checkpoint failed".to_owned()));
+        }
         // The pin goes only under this lock, or another checkpoint could cover the generation without writing it. It
         // goes before the unpinned number is read, so that this one does cover it.
         drop(pin);
@@ -158,6 +162,7 @@ impl Logged {
         // changes that the engine lacks.
         self.checked.set_checkpointed(covered);
         self.tables.write(&mut last.into_iter(), Sync::Disk)?;
+        *is_unfinished = false;
         // Readers need the frozen changes until the engine has them. Kept longer, they would hide the generation's.
         self.change_recent(|[_, frozen]| *frozen = Arc::default());
         // Segments go only once the number is on disk, or a replay would need them. The log forgets them first,
@@ -175,13 +180,9 @@ impl Logged {
         log.start_segment().map_err(|error| self.engine_error(error))?;
         // Later changes go into a new generation, which the end of the checkpoint does not clear.
         let frozen = self.change_recent(|[latest, frozen]| {
-            // After a failed checkpoint, its changes are still to be written.
-            if frozen.is_edited() {
-                return Err(EngineError::Failed("an earlier checkpoint failed".to_owned()));
-            }
             *frozen = std::mem::take(latest);
-            Ok(Arc::clone(frozen))
-        })?;
+            Arc::clone(frozen)
+        });
         // A pinned batch has changes that only the log and a worker's memory hold.
         Ok((log.last_unpinned(), frozen))
     }
@@ -263,5 +264,33 @@ impl Engine for Logged {
 
     fn has_met_damage(&self) -> bool {
         self.tables.has_met_damage()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::engine::{EngineKind, open_on_disk};
+
+    #[test]
+    fn no_checkpoint_covers_the_changes_of_one_that_failed() {
+        let folder = tempfile::tempdir().unwrap();
+        let records = open_on_disk(EngineKind::Fjall, folder.path()).unwrap();
+        let edit = (b"K".as_slice(), Some(b"acknowledged".as_slice()));
+        let pin = records.pin();
+        let mut frame = Frame::default();
+        frame.push(Change::Edit(edit));
+        records.append(vec![frame], &mut std::iter::empty(), Sync::Disk).unwrap();
+        let mut generation = Generation::default();
+        generation.put(edit, Origin::Edited);
+
+        let [tables, away] = ["keyspaces", "away"].map(|name| records.folder.join(name));
+        std::fs::rename(&tables, &away).unwrap();
+        assert!(records.checkpoint(&generation, Some(pin)).is_err());
+        std::fs::rename(&away, &tables).unwrap();
+        assert!(records.flush().is_err());
+        drop(records);
+        let records = open_on_disk(EngineKind::Fjall, folder.path()).unwrap();
+        assert_eq!(records.get(edit.0).unwrap().as_deref(), edit.1);
     }
 }
