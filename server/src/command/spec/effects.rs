@@ -74,11 +74,20 @@ pub(crate) fn any_adds_data(commands: &[Vec<ByteString>]) -> bool {
 pub(crate) fn are_all_blind(commands: &[Vec<ByteString>]) -> bool {
     let is_written = |before: &[Vec<ByteString>], key| before.iter().any(|words| words.get(1) == key);
     commands.iter().enumerate().all(|(at, words)| {
-        let has_auto_id = !words.first().is_some_and(|name| name.0.eq_ignore_ascii_case(b"XADD"))
-            || words.iter().any(|word| word.0 == b"*");
+        let is_xadd = words.first().is_some_and(|name| name.0.eq_ignore_ascii_case(b"XADD"));
+        let has_auto_id = !is_xadd || entry_id(words.get(2..).unwrap_or_default()) == Some(b"*");
         (is_plain(words, Flags::BLIND_WRITE) && has_auto_id)
             || (is_plain(words, Flags::SETS_TTL) && is_written(&commands[..at], words.get(1)))
     })
+}
+
+/// Returns the id among the words that follow the key of an `XADD`.
+fn entry_id(mut words: &[ByteString]) -> Option<&[u8]> {
+    let is = |word: &ByteString, names: &[&str]| names.iter().any(|name| word.0.eq_ignore_ascii_case(name.as_bytes()));
+    while is(words.first()?, &["MAXLEN", "MINID", "LIMIT"]) {
+        words = words.get(2 + usize::from(is(words.get(1)?, &["~", "="]))..)?;
+    }
+    Some(&words[0].0)
 }
 
 /// Options that make a command depend on the current value, or reveal it.
@@ -105,6 +114,7 @@ mod tests {
         assert!(!others.into_iter().any(adds));
         let others = ["XADD s 5-1 f v", "XADD s NOMKSTREAM * f v", "ZADD z INCR 1 m", "EVAL x 1 k", "LPUSHX l a"];
         assert!(!others.into_iter().any(adds));
+        assert!(adds("XADD s MINID ~ 5 LIMIT 9 * f v") && !adds("XADD s 5-1 f *") && !adds("XADD s MAXLEN 9 5-1 * v"));
         let together = |texts: &[&str]| are_all_blind(&texts.iter().map(|text| words(text)).collect::<Vec<_>>());
         assert!(together(&["SET k v", "EXPIRE k 9", "SADD s m"]));
         assert!(!together(&["EXPIRE k 9", "SET k v"]) && !together(&["SET k v", "EXPIRE j 9"]));

@@ -143,6 +143,11 @@ impl<'k> Outcome<'_, 'k> {
         (from..self.arguments.len()).any(|at| words.iter().any(|word| self.arguments.is(at, word)))
     }
 
+    /// Returns whether `LMPOP` or `ZMPOP` names this end. It follows the keys, which may have the same name.
+    fn pops_from(&self, end: &str) -> bool {
+        self.arguments.integer(1).is_ok_and(|keys| self.arguments.is(2 + keys.unsigned_abs() as usize, end))
+    }
+
     /// This event on every key that has lost an element.
     fn on_shrunk(&self, event: &'static str) -> KeyEvents<'k> {
         self.keys.iter().filter(|it| it.after.cells < it.before.cells).map(|it| (event, it.key)).collect()
@@ -198,11 +203,11 @@ pub(crate) fn ltrim<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
 }
 
 pub(crate) fn lmpop<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
-    it.on_shrunk(if it.has_option(3, &["LEFT"]) { "lpop" } else { "rpop" })
+    it.on_shrunk(if it.pops_from("LEFT") { "lpop" } else { "rpop" })
 }
 
 pub(crate) fn zmpop<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
-    it.on_shrunk(if it.has_option(3, &["MIN"]) { "zpopmin" } else { "zpopmax" })
+    it.on_shrunk(if it.pops_from("MIN") { "zpopmin" } else { "zpopmax" })
 }
 
 pub(crate) fn rpoplpush<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
@@ -219,7 +224,10 @@ pub(crate) fn smove<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
 }
 
 pub(crate) fn zadd<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
-    it.on_first([(it.wrote, if it.has_option(2, &["INCR"]) { "zincr" } else { "zadd" })])
+    // The options precede the first score; a member may have the same name.
+    let is_option = |at: &usize| ["NX", "XX", "GT", "LT", "CH", "INCR"].iter().any(|name| it.arguments.is(*at, name));
+    let is_increment = (2..it.arguments.len()).take_while(is_option).any(|at| it.arguments.is(at, "INCR"));
+    it.on_first([(it.wrote, if is_increment { "zincr" } else { "zadd" })])
 }
 
 pub(crate) fn xadd<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
