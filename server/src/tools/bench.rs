@@ -21,7 +21,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::error::Error;
 use crate::net::tls::Duplex;
-use crate::tools::client::{Address, Argv, Client, ServerOptions, argv, argv_of, encode};
+use crate::tools::client::{Address, Argv, Client, ServerOptions, argv, argv_of, encode, select};
 use crate::tools::progress::bar;
 use crate::tools::table::{Table, print};
 
@@ -309,6 +309,9 @@ impl Connection {
         let mut connection = Self { stream, unread: Vec::new(), address: address.to_string() };
         if let Some(login) = address.auth_command() {
             connection.execute(&[login]).await?;
+        }
+        if let Some(database) = address.database.filter(|database| *database > 0) {
+            connection.execute(&[select(database)]).await?;
         }
         Ok(connection)
     }

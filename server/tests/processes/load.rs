@@ -108,3 +108,14 @@ fn bench_honours_seconds_prints_a_table_and_reports_errors() {
         assert!(said.contains(why), "{said}");
     }
 }
+
+#[test]
+fn bench_writes_to_the_database_that_its_address_names() {
+    let node = in_memory(&[]);
+    let address = format!("redis://{}/3", node.address);
+    stdout_of(&dotted_with(
+        &["bench", "--node", &address, "--requests", "9", "--keys", "1", "--commands", "set", "--keep"],
+        &[],
+    ));
+    assert_eq!(node.client().run_all("DBSIZE; SELECT 3; DBSIZE"), "0; OK; 1");
+}
