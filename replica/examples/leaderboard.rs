@@ -59,58 +59,70 @@ fn ranking(cells: &[(CellId, replica::CellState)], count: usize) -> Ranking {
 /// Players in a simulated cluster.
 struct Players {
     service: Service<Leaderboard>,
-    commands: u64,
+    command_count: u64,
     /// Maps the simulator's request ids to the service's.
-    under_way: BTreeMap<RequestId, RequestId>,
+    requests_in_flight: BTreeMap<RequestId, RequestId>,
     /// The points submitted, and those of them that were acknowledged.
-    asked: i64,
-    acknowledged: i64,
-    seen: Ranking,
+    submitted_points: i64,
+    acknowledged_points: i64,
+    last_ranking: Ranking,
 }
 
 impl Players {
     fn new() -> Self {
         let service = Service::new(Leaderboard, |_| PartitionId::of_slot(0));
-        Self { service, commands: 0, under_way: BTreeMap::new(), asked: 0, acknowledged: 0, seen: Ranking::new() }
+        Self {
+            service,
+            command_count: 0,
+            requests_in_flight: BTreeMap::new(),
+            submitted_points: 0,
+            acknowledged_points: 0,
+            last_ranking: Ranking::new(),
+        }
     }
 }
 
 impl Clients for Players {
     fn next(&mut self, asked: RequestId, dice: &mut Dice, partition: PartitionId) -> Request {
-        self.commands += 1;
+        self.command_count += 1;
         let command = if dice.percent(80) {
             let player = ["ada", "grace", "edsger"][dice.below(3)].to_owned();
             let points = dice.between(1, 6) as i64;
-            self.asked += points;
+            self.submitted_points += points;
             Command::Score { board: "world".to_owned(), player, points }
         } else {
             Command::Top { board: "world".to_owned(), count: 3 }
         };
-        let Step::Ask(mut requests) = self.service.command(self.commands, command, Quorum::default()) else {
+        let Step::Ask(mut requests) = self.service.command(self.command_count, command, Quorum::default()) else {
             unreachable!("both commands ask one key")
         };
         let (id, request) = requests.remove(0);
-        self.under_way.insert(asked, id);
+        self.requests_in_flight.insert(asked, id);
         Request { partition, ..request }
     }
 
     fn answered(&mut self, asked: RequestId, _: &mut Dice, request: &Request, answer: &Answer) {
         if let (Operation::Write(Write::Increment(_, points)), Answer::Written(_)) = (&request.operation, answer) {
-            self.acknowledged += points;
+            self.acknowledged_points += points;
         }
-        let Some(id) = self.under_way.remove(&asked) else { return };
+        let Some(id) = self.requests_in_flight.remove(&asked) else { return };
         if let Step::Done(_, Ok(ranking)) = self.service.answered(id, answer.clone())
             && !ranking.is_empty()
         {
-            self.seen = ranking;
+            self.last_ranking = ranking;
         }
     }
 
     fn judge(&mut self, owners: &[Contents]) -> Option<String> {
         let cells: Vec<_> = owners[0].cells.iter().map(|((_, id), state)| (id.clone(), state.clone())).collect();
         let points: i64 = ranking(&cells, usize::MAX).iter().map(|(_, points)| points).sum();
-        let wrong = points < self.acknowledged || points > self.asked;
-        wrong.then(|| format!("{points} points, of {} acknowledged and {} asked for", self.acknowledged, self.asked))
+        let wrong = points < self.acknowledged_points || points > self.submitted_points;
+        wrong.then(|| {
+            format!(
+                "{points} points, of {} acknowledged and {} asked for",
+                self.acknowledged_points, self.submitted_points
+            )
+        })
     }
 }
 
@@ -120,16 +132,16 @@ fn main() {
     println!("{} faults, {} messages", outcome.faults.values().sum::<u64>(), outcome.delivered);
     println!(
         "asked for {} points, {} acknowledged; last seen: {:?}",
-        players.asked, players.acknowledged, players.seen
+        players.submitted_points, players.acknowledged_points, players.last_ranking
     );
     println!("violation: {:?}", outcome.violation);
 }
 
 #[test]
-fn no_point_is_lost_and_none_counts_twice() {
+fn leaderboard_counts_every_acknowledged_point_once_under_simulated_faults() {
     for seed in 0..30 {
         let mut players = Players::new();
         assert_eq!(run(seed, &Plan { nodes: 5, ..Plan::default() }, &mut players).violation, None, "seed {seed}");
-        assert!(players.acknowledged > 0 && !players.seen.is_empty());
+        assert!(players.acknowledged_points > 0 && !players.last_ranking.is_empty());
     }
 }

@@ -275,7 +275,7 @@ mod tests {
     /// If two commands share a number, answers to the first must not be taken for the second's, or index past its
     /// requests.
     #[test]
-    fn reusing_a_command_number_cancels_the_earlier_command_and_ignores_its_answers() {
+    fn command_that_reuses_a_pending_commands_id_ignores_the_replies_to_the_earlier_one() {
         let mut service = Service::new(Listing, |_| PartitionId::of_slot(0));
         let [first, second] =
             [(); 2].map(|()| match service.command(1, ListingProgress::default(), Quorum::default()) {

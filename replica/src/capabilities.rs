@@ -240,7 +240,7 @@ mod tests {
 
     /// Such a node's store would panic on the name.
     #[test]
-    fn long_cell_name_is_not_sent_to_a_node_that_cannot_store_it() {
+    fn long_set_member_is_not_sent_to_a_node_of_an_older_release_that_cannot_store_it() {
         let earlier = Capabilities(Capabilities::OURS.0 & !Capabilities::LONG_NAMES.0);
         let partition = PartitionId::new(3).unwrap();
         let actor = crate::Actor { node: crate::NodeId(uuid::Uuid::from_u128(1)), incarnation: crate::Incarnation(1) };

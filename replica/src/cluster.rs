@@ -32,23 +32,27 @@ pub const SILENCE_MS: u64 = 1_500;
 #[derive(Debug)]
 pub struct Cluster {
     me: NodeId,
-    /// This node replaces the members that had its address in an incarnation before this one.
+    /// This node's incarnation when it joined. It replaces members that had its address in an earlier one.
     join_incarnation: Incarnation,
     members: Members,
     /// The nodes that this one has heard from, until their connection is lost.
     peer_links: BTreeMap<NodeId, PeerLink>,
     detector: Box<dyn Detector>,
+    /// Tracks this node's own stalls, which lengthen its failure detection timeouts.
     local_health: Health,
+    /// The members, partition owners and live nodes, as last computed.
     view: Arc<View>,
     /// Whether `members` has changed since `view` was computed from it.
     has_member_changes: bool,
     /// Layout changes that an operator has staged and not committed.
     staged_changes: Vec<LayoutChange>,
+    /// Whether this node may reassign partitions in equal shares when members join, without an operator.
     has_auto_layouts: bool,
+    /// Named cluster-wide values that are gossiped to every node.
     metadata: Decisions,
     /// The zones that nodes have declared in `metadata`.
     zones: BTreeMap<NodeId, String>,
-    /// The members that always get heartbeats; `None` if all do.
+    /// The members that always get this node's heartbeats. `None` in a small cluster, where all do.
     heartbeat_peers: Option<BTreeSet<NodeId>>,
 }
 
@@ -297,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn with_planned_placement_a_joining_node_owns_nothing_until_a_layout_is_committed() {
+    fn with_manual_placement_a_joining_node_owns_no_partition_until_an_operator_commits_a_layout() {
         let mut clusters =
             [alone(1, PartitionSet::all()), alone(2, PartitionSet::none())].map(Cluster::with_planned_placement);
         let layouts = |cluster: &Cluster| cluster.view().members.layouts.iter().len();

@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn merge_over_the_total_size_limit_converges_on_the_smallest_names() {
+    fn metadata_merge_over_the_size_limit_keeps_the_names_that_sort_first_on_both_nodes() {
         let long = vec![7; MAX_DECISION_BYTES];
         let decided = |by: u128, names: &[&[u8]]| {
             let mut all = Decisions::default();
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn merge_over_the_name_count_limit_converges_on_the_smallest_names() {
+    fn metadata_merge_over_the_entry_limit_keeps_the_names_that_sort_first_on_both_nodes() {
         let full = |by: u128| {
             let mut all = Decisions::default();
             for number in 0..MAX_DECISIONS as u32 {

@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn hundred_retired_incarnations_merge_into_one_interval() {
+    fn version_vector_compacts_a_hundred_finished_incarnations_of_a_node_into_one_interval() {
         let mut clock = Context::new();
         for n in 1..=100 {
             clock.seal(&incarnation(n));
@@ -373,7 +373,7 @@ mod tests {
     /// Three replicas have the same events. One has filled the gaps, one has only sealed, and one has done neither, so
     /// it may be missing events.
     #[test]
-    fn sealed_clock_covers_filled_gaps_but_unsealed_clock_does_not() {
+    fn version_vector_covers_a_compacted_one_only_if_it_marks_the_old_incarnations_as_complete() {
         let events = context(&[(3, 1), (3, 2), (7, 1)]);
         let mut sealed = events.clone();
         sealed.seal(&incarnation(7));
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn dots_of_adjacent_incarnations_stay_distinct_at_the_maximum_counter() {
+    fn dot_with_the_maximum_counter_stays_distinct_from_the_dots_of_the_nodes_next_incarnation() {
         let all = context(&[(3, 1), (3, MAX_RUN_EVENTS), (4, 1), (5, 9)]);
         assert_eq!(all.until(&incarnation(4)), context(&[(3, 1), (3, MAX_RUN_EVENTS), (4, 1)]));
         assert_eq!(all.intersection(&Context::everything_of(&incarnation(3))), context(&[(3, 1), (3, MAX_RUN_EVENTS)]));

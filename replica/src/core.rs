@@ -76,56 +76,67 @@ const ANSWER_TIMEOUT_MS: u64 = 2_000;
 pub struct Core {
     me: Actor,
     settings: Settings,
+    /// The members, partition owners and live nodes. `None` until the first [`Event::View`].
     view: Option<Arc<View>>,
     partitions: Partitions,
     /// The requests that wait for other nodes.
-    pending: BTreeMap<Ticket, PendingRequest>,
-    /// Retried writes that are not answered yet.
+    pending_requests: BTreeMap<Ticket, PendingRequest>,
+    /// Unanswered client writes that were sent again after their coordinator failed, and may already be applied.
     retried_writes: BTreeSet<RequestId>,
+    /// Counts the memory held by reads that wait for other nodes.
     read_budget: ReadBudget,
+    /// Timers and budget for hedged reads, which ask further replicas when the first ones are slow.
     hedges: Hedges,
-    /// The writes that this node had no room to hold as a stand-in, since the count was last taken.
+    /// The number of writes refused for lack of room for hinted handoff, since the count was last taken.
     refused_hint_count: u64,
     /// Partitions with no reachable owner for which this node had no room to take a write.
-    hints_full_for: BTreeSet<PartitionId>,
-    /// Requests that wait so that they do not overtake earlier ones.
+    partitions_without_hint_room: BTreeSet<PartitionId>,
+    /// Requests that wait so that they do not overtake earlier ones, by partition and locality.
     ordering_queues: BTreeMap<Route, OrderingQueue>,
-    /// Requests that wait until the partition's clock covers their session's.
+    /// Requests that wait until this replica has every write that their client session has seen.
     session_waiters: BTreeMap<PartitionId, Vec<QueuedRequest>>,
-    write_backs: BTreeMap<PartitionId, Vec<WriteBack>>,
+    /// Reads that are answered only once read repair has brought their result to a quorum.
+    pending_write_backs: BTreeMap<PartitionId, Vec<WriteBack>>,
+    /// The next correlation id for a request to another node.
     next_ticket: u64,
-    /// The ticket of the last forwarded write, by partition.
+    /// By partition number, the correlation id of the last write forwarded to a coordinator.
     last_write_forwarded: Box<[Ticket]>,
-    /// The ticket of the last forwarded write that is known to have been executed, by partition.
+    /// By partition number, the correlation id of the last forwarded write that is known to have been executed.
     last_write_executed: Box<[Ticket]>,
+    /// Actions and acknowledgements that wait until their batch is on disk.
     awaiting_flush: BTreeMap<BatchSeq, Vec<Deferred>>,
+    /// The sequence number of the last storage batch that this core has emitted.
     last_batch: BatchSeq,
     flushed_batch: BatchSeq,
     hlc: HybridClock,
     /// Time of the last warning that another node's clock is too far ahead.
     skew_warned_at_ms: Option<u64>,
     tick_count: u64,
-    /// Partitions to compare at the next tick, out of turn, because their replicas or the reachable ones have changed.
-    sync_next_tick: BTreeSet<PartitionId>,
-    /// Whether minting another dot is unsafe, so that writes are refused until the shell starts a new incarnation.
+    /// Partitions that get an extra anti-entropy round at the next tick, because their replicas or liveness changed.
+    partitions_to_sync: BTreeSet<PartitionId>,
+    /// Whether creating another dot is unsafe, so that writes are refused until the node has a new incarnation.
     needs_incarnation: bool,
-    /// Partitions that this node would serve again after it may have lost them, and whose need for a bootstrap it has
-    /// not announced yet.
-    needs_bootstrap: BTreeSet<PartitionId>,
+    /// Partitions that this node is listed as serving again, but must first copy anew because it missed writes.
+    partitions_to_bootstrap: BTreeSet<PartitionId>,
+    /// The progress of the background scan that checks stored records against their checksums.
     scrub: ScrubProgress,
     outbound_streams: OutboundStreams,
+    /// The last anti-entropy or stream reply sent to each peer, so that it is not resent while in flight.
     repairs_in_flight: RepairsInFlight,
+    /// Work on large keys that runs on other threads.
     jobs: Jobs,
     active_expiry: ActiveExpiry,
     /// Time of the last event.
     last_event_ms: u64,
     previous_owners: PreviousOwners,
+    /// Whether the partitions' anti-entropy logs together exceeded [`Settings::log_bytes`] at the last check.
     is_over_log_limit: bool,
-    lag_samples: ZoneLagSamples,
-    /// The clocks that a peer must report to confirm that it holds every write acknowledged here.
-    unreplicated: BTreeMap<PartitionId, (SoleWrites, Context)>,
-    /// The sum over the partitions. Each tick recomputes it.
-    usage: Usage,
+    zone_lag_samples: ZoneLagSamples,
+    /// Partitions that may hold writes that no other node has, each with the clock that a peer must report to clear it.
+    unreplicated_writes: BTreeMap<PartitionId, (SoleWrites, Context)>,
+    /// The bytes and records stored, summed over the partitions. Each tick recomputes it.
+    storage_usage: Usage,
+    /// The application's server-side code, which requests can invoke.
     procedures: Arc<dyn Procedures>,
 }
 
@@ -158,15 +169,15 @@ impl Core {
             settings,
             view: None,
             partitions: Partitions::new(partitions),
-            pending: BTreeMap::new(),
+            pending_requests: BTreeMap::new(),
             retried_writes: BTreeSet::new(),
             read_budget: ReadBudget::default(),
             hedges: Hedges::default(),
             refused_hint_count: 0,
-            hints_full_for: BTreeSet::new(),
+            partitions_without_hint_room: BTreeSet::new(),
             ordering_queues: BTreeMap::new(),
             session_waiters: BTreeMap::new(),
-            write_backs: BTreeMap::new(),
+            pending_write_backs: BTreeMap::new(),
             // Answers to an earlier incarnation's messages must not match this one's tickets.
             next_ticket: u64::from(me.incarnation.0) << 32,
             last_write_forwarded: vec![Ticket(0); usize::from(PARTITIONS)].into(),
@@ -177,8 +188,8 @@ impl Core {
             hlc: HybridClock::new(MAX_DRIFT_MS),
             skew_warned_at_ms: None,
             tick_count: 0,
-            sync_next_tick: BTreeSet::new(),
-            needs_bootstrap: BTreeSet::new(),
+            partitions_to_sync: BTreeSet::new(),
+            partitions_to_bootstrap: BTreeSet::new(),
             scrub: ScrubProgress::default(),
             outbound_streams: OutboundStreams::default(),
             repairs_in_flight: RepairsInFlight::default(),
@@ -187,9 +198,9 @@ impl Core {
             last_event_ms: 0,
             previous_owners,
             is_over_log_limit: false,
-            lag_samples: ZoneLagSamples::default(),
-            unreplicated,
-            usage: Usage::default(),
+            zone_lag_samples: ZoneLagSamples::default(),
+            unreplicated_writes: unreplicated,
+            storage_usage: Usage::default(),
             needs_incarnation: false,
             procedures: Arc::new(NoProcedures),
         })
@@ -219,7 +230,7 @@ impl Core {
             self.partitions.iter_mut().for_each(|partition| partition.limits = settings.limits());
         }
         if settings.stand_in_bytes > self.settings.stand_in_bytes {
-            self.hints_full_for.clear();
+            self.partitions_without_hint_room.clear();
         }
         self.settings = settings;
     }
@@ -270,7 +281,7 @@ impl Core {
             self.dispatch_queued(&mut step, only_partition);
         }
         if !self.retried_writes.is_empty() {
-            self.mark_retries_uncertain(&mut step.out[step.first_action..]);
+            self.mark_retries_uncertain(&mut step.out[step.first_action_index..]);
         }
         assert!(step.edits.is_empty() || self.last_batch > batch_before, "each batch has a new number");
         step.finish(self.last_batch);
@@ -349,7 +360,7 @@ impl Core {
     fn on_tick(&mut self, step: &mut Step<'_>) {
         self.tick_count += 1;
         // This comes first, because a round does not see earlier changes of the same event.
-        let mut due = std::mem::take(&mut self.sync_next_tick);
+        let mut due = std::mem::take(&mut self.partitions_to_sync);
         let in_turn = ((self.tick_count % TICKS_PER_ROUND) as u16..PARTITIONS).step_by(TICKS_PER_ROUND as usize);
         due.extend(in_turn.filter_map(PartitionId::new).filter(|partition| self.has_partition(*partition)));
         for partition in due {
@@ -402,24 +413,33 @@ struct Step<'s> {
     store: &'s dyn Store,
     out: &'s mut Vec<Action>,
     /// The index in `out` of this event's first action.
-    first_action: usize,
+    first_action_index: usize,
     edits: Edits,
+    /// Whether long work may be moved to another thread. False while the result of such work is handled.
     may_start_jobs: bool,
-    /// Whether the last attempt failed because its budget was spent.
+    /// Whether the last attempt failed because it read or edited too many records, and must move to another thread.
     is_over_budget: bool,
 }
 
 impl<'s> Step<'s> {
     fn new(now: Now, store: &'s dyn Store, out: &'s mut Vec<Action>) -> Self {
         let first_action = out.len();
-        Self { now, store, out, first_action, edits: Edits::new(), may_start_jobs: true, is_over_budget: false }
+        Self {
+            now,
+            store,
+            out,
+            first_action_index: first_action,
+            edits: Edits::new(),
+            may_start_jobs: true,
+            is_over_budget: false,
+        }
     }
 
     /// Emits the event's edits as one batch. It precedes the event's other actions, so that the shell has applied the
     /// edits before any client or peer can learn of them.
     fn finish(self, seq: BatchSeq) {
         if !self.edits.is_empty() {
-            self.out.insert(self.first_action, Action::Write(Batch { seq, edits: self.edits }));
+            self.out.insert(self.first_action_index, Action::Write(Batch { seq, edits: self.edits }));
         }
     }
 }

@@ -60,16 +60,19 @@ const MAX_RESULT_BYTES: usize = 64 * 1024 * 1024;
 /// ```
 #[derive(Debug)]
 pub struct Sweep {
+    /// The application's map-reduce query, in its own encoding.
     encoded_job: ByteString,
     partition_count: usize,
     /// The number of partitions whose last page has been reduced.
     done_count: usize,
-    /// The next page of each partition that has no request in flight.
+    /// The partition and starting key hash of each page that is ready to be requested.
     queued_pages: VecDeque<(PartitionId, KeyHash)>,
     pages_in_flight: BTreeMap<RequestId, (PartitionId, KeyHash)>,
     next_request_id: u64,
     retries_left: u32,
+    /// The reduced value for each result name, over the pages received so far.
     results: Reduced,
+    /// The nodes that have answered so far.
     receipt: Receipt,
 }
 

@@ -33,9 +33,9 @@ pub struct Replicas {
     pub filling: Vec<NodeId>,
     /// Previous owners that have not reported dropping the partition.
     pub former: Vec<NodeId>,
-    /// The quorum set of each current layout.
+    /// The owners that form quorums under each current partition assignment. Concurrent changes can leave several.
     layout_quorums: Vec<LayoutQuorum>,
-    /// The zone to which these are limited, if any.
+    /// The zone to which these lists are limited, if any.
     zone: Option<Arc<str>>,
 }
 
@@ -45,9 +45,9 @@ type Holds<'a> = &'a dyn Fn(&NodeId) -> bool;
 /// The quorum set of one layout.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct LayoutQuorum {
-    /// The members of [`Replicas::serving`] that count for this layout.
+    /// The members of [`Replicas::serving`] that count towards quorums under this partition assignment.
     serving_owners: Vec<NodeId>,
-    /// The layout's target owners.
+    /// The nodes to which the partition is assigned, whether or not they have its data yet.
     target_owners: Vec<NodeId>,
     /// The number of copies on lost disks that are not rebuilt yet. A write that a majority accepted may be left on
     /// fewer nodes.
@@ -437,7 +437,7 @@ mod tests {
 
     /// Applies each kind of change in turn, and compares with a freshly computed view.
     #[test]
-    fn incrementally_updated_view_equals_a_view_computed_from_scratch() {
+    fn incrementally_updated_preference_lists_equal_those_computed_from_scratch() {
         let mut members = members(5, 4);
         let mut view = View::new(node(1), members.clone(), BTreeSet::new());
         let changes: [&dyn Fn(&mut Members); 8] = [
@@ -478,7 +478,7 @@ mod tests {
 
     /// Concurrent changes by two operators to different nodes all take effect.
     #[test]
-    fn concurrent_layouts_each_need_a_quorum_until_a_later_commit_replaces_both() {
+    fn request_needs_a_quorum_in_each_of_two_concurrent_layouts_until_a_commit_merges_them() {
         let mut one = members(6, 6);
         commit_changes(&mut one, 1, &[LayoutChange::Replicas(3)]);
         let mut other = one.clone();
@@ -525,7 +525,7 @@ mod tests {
     /// Two of three owners have a write. One is bootstrapping again when the other loses its disk. The third alone is
     /// no majority for a strict read.
     #[test]
-    fn lost_copies_count_towards_the_strict_read_majority_until_rebuilt() {
+    fn strict_quorum_read_still_needs_two_of_three_owners_while_the_other_two_are_being_rebuilt() {
         let mut members = members(3, 3);
         entry(&mut members, 1).filled = PartitionSet::none();
         replace(&mut members, 2, 4);
@@ -552,7 +552,7 @@ mod tests {
     /// All three owners change, and two old and two new ones have a write. The remaining old and new owner must not
     /// form a read quorum.
     #[test]
-    fn write_during_a_move_of_all_owners_waits_until_no_read_quorum_can_miss_it() {
+    fn write_while_all_owners_change_waits_for_enough_new_owners_to_overlap_every_read_quorum() {
         let mut members = members(6, 6);
         commit_changes(&mut members, 1, &[1, 2, 3].map(|n| LayoutChange::Leave(node(n))));
         for n in 4..=6 {

@@ -399,7 +399,7 @@ mod tests {
     use crate::operation::{Operation, Request};
 
     #[test]
-    fn queueing_time_is_subtracted_from_a_forwarded_requests_timeout_or_drops_it() {
+    fn forwarded_request_loses_its_queueing_time_from_its_timeout_and_is_dropped_at_zero() {
         let partition = PartitionId::of_slot(1);
         let request = |timeout_ms| Request { timeout_ms, ..Request::new(partition, "k", Operation::Count) };
         let forwarded = |timeout_ms| Message::Forward(Ticket(1), request(timeout_ms));

@@ -38,7 +38,7 @@ pub(crate) struct ActorTable {
     /// The actors in the order of their numbers.
     actors: SmallVec<[Actor; RECENT_ACTORS]>,
     number_by_actor: BTreeMap<Actor, u64>,
-    /// The number of actors that are already on disk.
+    /// The number of entries of `actors` that are already on disk.
     stored_count: usize,
 }
 
@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn non_canonical_encodings_of_contexts_and_cells_are_rejected() {
+    fn decoding_rejects_non_canonical_causal_contexts_and_sibling_lists() {
         let actors = ActorTable::from_actors(vec![dot(1, 0).actor, dot(2, 0).actor]);
         let context = |bytes: &[u8]| Unpacker::new(&actors, bytes).context();
         assert!(context(&[2, 0, 1, 2, 1, 1, 2]).is_ok());

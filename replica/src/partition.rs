@@ -94,29 +94,35 @@ pub(crate) use verify::{NO_TICKET, ScrubReport};
 #[repr(C)]
 pub(crate) struct Partition {
     pub(crate) id: PartitionId,
-    /// Whether the current event has changed anything, so that `meta` must join its batch.
+    /// Whether the core's current step has changed anything, so that `meta` must be stored with its edits.
     is_dirty: bool,
     me: Actor,
-    /// The last batch that changed this partition. Reads depend on it.
+    /// The last storage batch that changed this partition. An answer to a read may have to wait for its flush.
     pub(crate) last_batch: BatchSeq,
-    /// The last own event that a peer or a client may have seen.
-    max_observed: ObservedCounter,
+    /// The highest counter among this actor's dots that a peer or a client may have seen.
+    max_observed_counter: ObservedCounter,
+    /// The partition's other replicas and previous owners, and the cluster's members.
     pub(crate) cluster: PartitionView,
     pub(crate) limits: Limits,
     /// Maps the numbers in records to actors.
     actors: ActorTable,
-    /// The stored clock, residual and counts.
+    /// The stored per-partition record: the version vector, removed dots that it lacks, and key counts.
     meta: Meta,
     checksums: Checksums,
     caches: Caches,
     pub(crate) catch_up: CatchUp,
     pub(crate) peers: BTreeMap<NodeId, Peer>,
+    /// Tracks which dots every replica has, so that log entries and counter tombstones can be deleted.
     stability: Stability,
+    /// Versions of the clock from a few seconds ago, against which other replicas' lag is measured.
     lag_samples: LagSamples,
+    /// The size and pruning state of the stored log that maps dots to the keys they changed, for anti-entropy.
     log: DotLog,
+    /// Records and events that were found unreadable or lost, until they are repaired.
     pub(crate) damage: Damage,
+    /// The state of garbage collection.
     pub(crate) cleanup: Cleanup,
-    /// A context to borrow where a cell has none.
+    /// An always empty context, for code that must return a reference to one.
     empty_context: Context,
 }
 
@@ -163,12 +169,12 @@ impl Partition {
             is_dirty: false,
             me,
             last_batch: BatchSeq::default(),
-            max_observed: ObservedCounter::default(),
+            max_observed_counter: ObservedCounter::default(),
             cluster: PartitionView { is_replica: true, ..PartitionView::default() },
             limits,
             actors,
             // The stored count belongs to an earlier incarnation.
-            meta: Meta { minted_events: 0, ..meta },
+            meta: Meta { dot_counter_at_drop: 0, ..meta },
             checksums: Checksums::default(),
             // Nothing is known of the records yet, so each kind of work may be due.
             caches: Caches { next_expiry_ms: Some(0), ..Caches::default() },
@@ -220,7 +226,7 @@ impl Partition {
         assert!(copy.id == self.id && copy.minted() >= self.minted(), "a job's copy must not let a dot be reused");
         copy.limits = self.limits;
         copy.peers = std::mem::take(&mut self.peers);
-        copy.cleanup.ahead_of_clock = std::mem::take(&mut self.cleanup.ahead_of_clock);
+        copy.cleanup.dots_ahead_of_clock = std::mem::take(&mut self.cleanup.dots_ahead_of_clock);
         copy.catch_up.may_be_stale = self.catch_up.may_be_stale;
         copy.catch_up.resumed_at_ms = self.catch_up.resumed_at_ms;
         copy.catch_up.pending_pull = self.catch_up.pending_pull;
@@ -252,7 +258,7 @@ impl Partition {
     /// Mints under a new incarnation from now on.
     pub(crate) fn set_actor(&mut self, me: Actor) {
         self.me = me;
-        self.meta.minted_events = 0;
+        self.meta.dot_counter_at_drop = 0;
     }
 
     pub(crate) fn set_view(&mut self, view: PartitionView) {
@@ -317,7 +323,7 @@ impl Partition {
 
     /// Returns the number of events that this actor has minted here.
     pub(crate) fn minted(&self) -> u64 {
-        self.meta.minted_events.max(self.meta.clock.max(&self.me))
+        self.meta.dot_counter_at_drop.max(self.meta.clock.max(&self.me))
     }
 
     /// The last event that this actor has minted here; its counter is 0 if there is none.
@@ -335,9 +341,9 @@ impl Partition {
         *peer = Peer {
             clock,
             has_fresh_report: true,
-            last_seen_ms: wall_ms,
+            last_report_wall_ms: wall_ms,
             sees_me_as_replica: note.counts_you,
-            layout_digest: note.placement,
+            placement_digest: note.placement,
             is_serving: note.serves,
             last_sent_clock: peer.last_sent_clock.take(),
             minted_if_empty: note.retired,
@@ -346,7 +352,7 @@ impl Partition {
 
     /// Returns whether residuals may be ready to strip. During a stream the clock has yet to catch up.
     pub(crate) fn can_prune_residuals(&self) -> bool {
-        self.cleanup.has_residuals_to_prune && self.catch_up.inbound.is_none()
+        self.cleanup.has_residuals_to_prune && self.catch_up.inbound_stream.is_none()
     }
 
     pub(crate) fn residual(&self) -> &Context {
@@ -373,9 +379,9 @@ impl Partition {
     /// Reloads the state from the store, after an event that failed half-way.
     pub(crate) fn roll_back(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
         // The stored count may belong to an earlier incarnation.
-        let minted = self.meta.minted_events;
+        let minted = self.meta.dot_counter_at_drop;
         (self.actors, self.meta) = Self::load_meta(self.id, txn)?;
-        self.meta.minted_events = minted;
+        self.meta.dot_counter_at_drop = minted;
         self.is_dirty = false;
         self.checksums.invalidate();
         self.caches.rank_indexes.get_mut().roll_back();
@@ -389,9 +395,9 @@ impl Partition {
         self.stability = Stability::default();
         self.log = DotLog::default();
         self.damage.lost_dots = LostDots::default();
-        self.catch_up.inbound = None;
+        self.catch_up.inbound_stream = None;
         self.catch_up.pending_pull = None;
-        self.caches.bounds.get_mut().clear();
+        self.caches.name_bounds.get_mut().clear();
         self.forget_expiry_caches();
     }
 
@@ -447,13 +453,13 @@ impl Partition {
         }
         self.is_dirty |= self.holds_anything();
         self.actors = ActorTable::default();
-        self.meta = Meta { minted_events: self.minted(), ..Meta::default() };
+        self.meta = Meta { dot_counter_at_drop: self.minted(), ..Meta::default() };
         self.checksums = Checksums::default();
         self.caches.rank_indexes.get_mut().clear();
         self.forget_derived_state();
         self.cleanup.may_have_garbage = false;
-        self.catch_up.is_incomplete = false;
-        self.cleanup.ahead_of_clock = Context::new();
+        self.catch_up.has_unfinished_stream = false;
+        self.cleanup.dots_ahead_of_clock = Context::new();
         Ok(())
     }
 }

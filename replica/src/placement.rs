@@ -49,7 +49,7 @@ impl Default for Role {
 /// The owners of each partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owners {
-    /// Every node that owns a partition, sorted.
+    /// Every node that owns any partition, once each and sorted: the table that `owner_indexes` points into.
     nodes: Vec<NodeId>,
     replica_count: u8,
     /// Indexes into `nodes`, `replica_count` per partition.
@@ -155,9 +155,10 @@ pub fn plan(roles: &BTreeMap<NodeId, Role>, replicas: u8, before: &Owners) -> Pl
     let zone_number = |role: &Role| zones.binary_search(&role.zone.as_str()).expect("every zone is listed");
     let zone_of: Vec<usize> = roles.values().map(zone_number).collect();
     let per_zone = min_per_zone(copies, zones.len(), &zone_of);
-    let limits = Limits { copies, zones: zones.len(), per_zone, zone_of };
-    if per_zone > 1 && limits.zones > 1 {
-        let shortage = format!("{} zones for {copies} replicas", limits.zones);
+    let limits =
+        Limits { replica_count: copies, zone_count: zones.len(), max_per_zone: per_zone, zone_index_by_node: zone_of };
+    if per_zone > 1 && limits.zone_count > 1 {
+        let shortage = format!("{} zones for {copies} replicas", limits.zone_count);
         violations.push(format!("{shortage}: a zone holds up to {per_zone} replicas of a partition"));
     }
     let fair = fair_shares(&nodes, &limits);
@@ -174,12 +175,12 @@ pub fn plan(roles: &BTreeMap<NodeId, Role>, replicas: u8, before: &Owners) -> Pl
 
 /// The limits within which each partition gets its owners.
 struct Limits {
-    copies: usize,
-    zones: usize,
+    replica_count: usize,
+    zone_count: usize,
     /// The most copies in one zone.
-    per_zone: usize,
-    /// The number of each node's zone.
-    zone_of: Vec<usize>,
+    max_per_zone: usize,
+    /// The index of each node's zone, by node index.
+    zone_index_by_node: Vec<usize>,
 }
 
 /// The least number of replicas of a partition that one zone has to hold.
@@ -191,7 +192,8 @@ fn min_per_zone(copies: usize, zones: usize, zone_of: &[usize]) -> usize {
 
 /// Shares in proportion to capacity. The excess over a node's or a zone's limit goes to the others.
 fn fair_shares(nodes: &[(NodeId, &Role)], limits: &Limits) -> Vec<f64> {
-    let Limits { copies, zones, per_zone, ref zone_of } = *limits;
+    let Limits { replica_count: copies, zone_count: zones, max_per_zone: per_zone, zone_index_by_node: ref zone_of } =
+        *limits;
     let all = f64::from(PARTITIONS);
     let capacity: Vec<f64> = nodes.iter().map(|(_, role)| f64::from(role.capacity.max(1))).collect();
     // The shares at a fill level: proportional to capacity, capped first per node and then per zone.
@@ -226,7 +228,8 @@ const SHARED_ZONE_COST: i32 = 16_384;
 
 /// By partition, the numbers of its owners.
 fn assign(nodes: &[(NodeId, &Role)], limits: &Limits, fair: &[f64], before: &Owners) -> Vec<Vec<usize>> {
-    let Limits { copies, zones, per_zone, ref zone_of } = *limits;
+    let Limits { replica_count: copies, zone_count: zones, max_per_zone: per_zone, zone_index_by_node: ref zone_of } =
+        *limits;
     let partitions = usize::from(PARTITIONS);
     let source = 0;
     let sink = 1;
@@ -399,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn share_beyond_one_replica_per_partition_is_spread_over_the_other_nodes() {
+    fn oversized_node_gets_one_replica_of_each_partition_and_the_others_share_the_rest() {
         let mut roles = roles(4, 4, |_| 1);
         roles.insert(node(3), role(3, 9));
         let planned = plan(&roles, 3, &Owners::default());

@@ -55,6 +55,7 @@ pub enum Locality {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Route {
     pub(crate) partition: PartitionId,
+    /// Whether the request uses all owners, or only those in one zone.
     pub(crate) locality: Locality,
 }
 
@@ -68,10 +69,15 @@ impl From<PartitionId> for Route {
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "Quorum")]
 struct EncodedQuorum {
+    /// R or W; `None` for a majority.
     nodes: Option<u8>,
+    /// PR or PW: how many of the nodes must be owners.
     owners: Option<u8>,
+    /// DW: how many of the nodes must hold a write on disk.
     on_disk: Option<u8>,
+    /// Sloppy or strict, and whether limited to one zone.
     kind: EncodedKind,
+    /// Whether a read repairs a quorum before it answers.
     write_back: bool,
 }
 
@@ -150,16 +156,17 @@ impl Quorum {
 /// A quorum in numbers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct QuorumCounts {
-    /// R or W.
+    /// R or W: how many nodes must answer a read or hold a write.
     pub(crate) nodes: u8,
     /// PR or PW: how many of the nodes must be owners.
     pub(crate) owners: u8,
     /// DW: how many of the nodes must hold a write on disk.
     pub(crate) on_disk: u8,
-    /// Whether only owners count towards `on_disk`.
+    /// Whether the quorum is strict rather than sloppy: only owners count, also towards `on_disk`.
     pub(crate) is_strict: bool,
     /// Whether a read repairs a quorum before it answers.
     pub(crate) write_back: bool,
+    /// Whether all owners count, or only those in one zone.
     pub(crate) locality: Locality,
 }
 

@@ -36,17 +36,17 @@ pub const LOG_KEY_BYTES: usize = 31;
 /// The per-partition record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Meta {
-    /// Every event whose whole effect is incorporated.
+    /// The partition's version vector: the dots of all writes that are fully applied here.
     pub(crate) clock: Context,
-    /// Dots removed from the whole partition that are not in the clock.
+    /// Dots that a partition-wide removal covered but `clock` lacks, kept so that their writes stay removed.
     pub(crate) residual: Context,
-    /// Own events minted before the partition was last dropped here.
-    pub(crate) minted_events: u64,
+    /// This actor's dot counter when the partition was last dropped here, so that no dot is reused.
+    pub(crate) dot_counter_at_drop: u64,
     /// Keys with anything present.
     pub(crate) live_keys: u64,
     /// The number of those keys in each namespace but the default one.
     pub(crate) keys_by_namespace: KeysByNamespace,
-    /// The approximate bytes received as a stand-in since the partition was last dropped here.
+    /// The approximate bytes accepted for hinted handoff since the partition was last dropped here.
     pub(crate) hint_bytes: u64,
 }
 
@@ -112,17 +112,17 @@ pub const NEVER: &[u8] = crdt::rules::NEVER;
 /// The per-key record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyRecord {
-    /// Dots removed from the whole key that are not in the clock.
+    /// Dots that a removal of the whole key covered but the clock lacks, kept so that their writes stay removed.
     pub(crate) residual: Residual,
-    /// The one cell of a string.
+    /// The siblings of the key's string value. Members and fields have records of their own.
     pub(crate) value: CellState,
-    /// The number of present cells of each kind.
-    pub(crate) counts: Counts,
-    /// Whether the key has a TTL cell.
+    /// The number of set members, hash fields, list elements and so on that the key has.
+    pub(crate) live_cells_by_kind: Counts,
+    /// Whether the key has a TTL record.
     pub(crate) has_ttl: bool,
-    /// How many cell records there are.
+    /// The number of the key's separate records: one per member, field or element, and one for its TTL.
     pub(crate) cell_count: u64,
-    /// Exclusive or of the digests of all cells' live dots.
+    /// A checksum of the key's live dots: the XOR of the digests of its value, members, fields and TTL.
     pub(crate) digest: u64,
     /// The digest of `value`, which is part of `digest`.
     pub(crate) value_digest: u64,
@@ -138,11 +138,11 @@ impl KeyRecord {
     }
 
     pub(crate) fn kind(&self) -> Option<CellKind> {
-        self.counts.visible_kind(crdt::reading::is_present(&self.value.live))
+        self.live_cells_by_kind.visible_kind(crdt::reading::is_present(&self.value.live))
     }
 
     pub(crate) fn kinds_present(&self) -> u8 {
-        self.counts.kinds(crdt::reading::is_present(&self.value.live))
+        self.live_cells_by_kind.kinds(crdt::reading::is_present(&self.value.live))
     }
 }
 
@@ -394,7 +394,7 @@ mod tests {
     use crate::model::place::CellId;
 
     #[test]
-    fn key_cell_and_dot_round_trip_through_record_paths() {
+    fn key_set_member_and_dot_round_trip_through_storage_keys() {
         let partition = PartitionId::new(700).unwrap();
         let record = cell(partition, b"tags", &CellId::member("x"));
         assert_eq!(key_in(&record).unwrap(), b"tags");

@@ -185,6 +185,7 @@ pub const START_WALL_MS: u64 = 1_700_000_000_000;
 /// One process lifetime on a machine. Its timers lapse when it crashes.
 #[derive(Clone, Copy, Debug)]
 struct Boot {
+    /// The machine's index in `World::nodes`.
     node: usize,
     id: u32,
 }
@@ -236,8 +237,9 @@ struct Node {
     /// Grows at every start and crash.
     boot_id: u32,
     incarnation: Incarnation,
-    /// Its first incarnation at its address.
-    first_incarnation: Incarnation,
+    /// The incarnation in which it joined the cluster at its address.
+    join_incarnation: Incarnation,
+    /// Its state machines while it runs; `None` while it is down.
     process: Option<(Core, Cluster)>,
     saved_members: Members,
     disk: Disk,
@@ -247,17 +249,18 @@ struct Node {
     is_restored: bool,
     /// Whether it is shut down permanently.
     is_decommissioned: bool,
-    /// Its connected peers.
+    /// The peers connected to it, tracked to refuse a second process with the same node id.
     connected_peers: Callers,
     capabilities: Capabilities,
+    /// Its saved copy of the gossiped cluster-wide values, which survives a restart.
     cluster_metadata: Decisions,
     wall_offset_ms: i64,
     faults: ActiveFaults,
     /// Events that arrived while it was busy.
     queued_events: VecDeque<SimEvent>,
-    /// Its clients' unanswered partition clears.
+    /// Its clients' unanswered requests to remove all keys of the partition.
     pending_clears: BTreeSet<RequestId>,
-    /// The time until which a forwarded clear may be pending here.
+    /// The time until which another node's request to remove all keys may be pending here.
     forwarded_clear_until_ms: u64,
     /// The dots that other nodes returned for its reads.
     fetched_dots: Context,
@@ -295,6 +298,7 @@ pub trait Clients {
 
 struct World<'c> {
     rng: Dice,
+    /// The configuration of the run.
     plan: Plan,
     now_ms: u64,
     /// Keyed by due time, then by order of scheduling.
@@ -303,26 +307,27 @@ struct World<'c> {
     nodes: Vec<Node>,
     network: Network,
     connections: Connections,
-    /// The original and its copy, while two nodes have one id.
-    twins: Option<[usize; 2]>,
-    /// The machine on which each actor mints.
+    /// The indexes of a node and of one started from a copy of its disk, until one of them is stopped for good.
+    duplicate_id_nodes: Option<[usize; 2]>,
+    /// The index of the machine on which each actor creates dots, to check that there is only one.
     actor_machines: BTreeMap<Actor, usize>,
-    /// The events known to the node that is about to clear the partition.
-    known_before_clear: Context,
-    /// When the last event was minted.
+    /// The dots known to the node that may be about to remove all keys. The removal is checked against them.
+    dots_known_before_clear: Context,
+    /// The time at which a node last created a dot.
     last_minted_ms: u64,
     pending_requests: BTreeMap<RequestId, Request>,
     last_request_id: u64,
     clients: &'c mut dyn Clients,
     procedures: Arc<dyn Procedures>,
+    /// The history of all writes, against which the invariants are checked.
     oracle: Oracle,
     quorum_check: QuorumCheck,
-    /// The layouts that have been in some node's view.
+    /// The dots that identify the partition assignments that any node has used so far.
     seen_layouts: BTreeSet<Dot>,
     scenario: ScenarioState,
     violation: Option<String>,
     outcome: Outcome,
-    trace: DefaultHasher,
+    trace_hasher: DefaultHasher,
 }
 
 /// Runs the simulation for one seed.
@@ -331,7 +336,7 @@ pub fn run(seed: u64, plan: &Plan, clients: &mut dyn Clients) -> Outcome {
     let mut world = World::new(seed, plan.clone(), clients);
     world.run_events();
     let violation = world.violation.take().or_else(|| world.final_violation());
-    Outcome { violation, trace: world.trace.finish(), ..world.outcome }
+    Outcome { violation, trace: world.trace_hasher.finish(), ..world.outcome }
 }
 
 fn partition() -> PartitionId {
@@ -348,9 +353,9 @@ impl<'c> World<'c> {
             nodes: Vec::new(),
             network: Network::default(),
             connections: Connections::default(),
-            twins: None,
+            duplicate_id_nodes: None,
             actor_machines: BTreeMap::new(),
-            known_before_clear: Context::new(),
+            dots_known_before_clear: Context::new(),
             last_minted_ms: 0,
             pending_requests: BTreeMap::new(),
             last_request_id: 0,
@@ -362,7 +367,7 @@ impl<'c> World<'c> {
             scenario: ScenarioState::default(),
             violation: None,
             outcome: Outcome::default(),
-            trace: DefaultHasher::new(),
+            trace_hasher: DefaultHasher::new(),
             plan,
         };
         let members = (0..world.plan.nodes).map(|n| (id(n), member(n, PartitionSet::all()))).collect();
@@ -409,7 +414,7 @@ impl<'c> World<'c> {
             id,
             boot_id: 0,
             incarnation: Incarnation(0),
-            first_incarnation: Incarnation(0),
+            join_incarnation: Incarnation(0),
             process: None,
             saved_members,
             disk: Disk::new(self.nodes.len() % 3 != 1),
@@ -459,7 +464,7 @@ impl<'c> World<'c> {
                 break;
             }
             self.now_ms = time;
-            (time, std::mem::discriminant(&event)).hash(&mut self.trace);
+            (time, std::mem::discriminant(&event)).hash(&mut self.trace_hasher);
             self.dispatch(event);
         }
     }

@@ -153,6 +153,7 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemoryStore {
     records: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// Whether a batch may remove all records with a given prefix in one edit.
     allows_prefix_removal: bool,
 }
 

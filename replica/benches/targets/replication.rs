@@ -160,17 +160,18 @@ pub(crate) fn durable_puts() {
     let [folder, other] = [(); 2].map(|()| tempfile::tempdir().expect("cannot create a temporary directory"));
     at_least("durable-puts-per-s-64-writers", puts_per_s(open(folder.path())), 100_000.0);
     println!("fdatasync-us\t{:.1}\t-\t-", fdatasync_us(folder.path()));
-    let timed = Arc::new(Timed { engine: open(other.path()), syncs: AtomicU64::new(0), syncs_ns: AtomicU64::new(0) });
+    let timed =
+        Arc::new(Timed { engine: open(other.path()), sync_count: AtomicU64::new(0), total_sync_ns: AtomicU64::new(0) });
     at_least("durable-puts-per-s-64-writers-at-100-us", puts_per_s(Arc::clone(&timed) as Arc<dyn Engine>), 100_000.0);
-    let [syncs, syncs_ns] = [&timed.syncs, &timed.syncs_ns].map(|counter| counter.load(Relaxed) as f64);
+    let [syncs, syncs_ns] = [&timed.sync_count, &timed.total_sync_ns].map(|counter| counter.load(Relaxed) as f64);
     println!("sync-us\t{:.1}\t-\t-", syncs_ns / syncs / 1_000.0);
 }
 
 /// An engine that sleeps for about 0.1 ms instead of syncing.
 struct Timed {
     engine: Arc<dyn Engine>,
-    syncs: AtomicU64,
-    syncs_ns: AtomicU64,
+    sync_count: AtomicU64,
+    total_sync_ns: AtomicU64,
 }
 
 impl Engine for Timed {
@@ -192,8 +193,8 @@ impl Engine for Timed {
             let began = Instant::now();
             // The system wakes a thread some 50 us late.
             std::thread::sleep(Duration::from_micros(50));
-            self.syncs.fetch_add(1, Relaxed);
-            self.syncs_ns.fetch_add(began.elapsed().as_nanos() as u64, Relaxed);
+            self.sync_count.fetch_add(1, Relaxed);
+            self.total_sync_ns.fetch_add(began.elapsed().as_nanos() as u64, Relaxed);
         }
         Ok(())
     }

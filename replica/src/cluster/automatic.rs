@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn two_disconnected_layout_committers_leave_two_sibling_layouts_that_merge_after_healing() {
+    fn automatic_layouts_committed_by_two_disconnected_nodes_are_siblings_that_merge_after_healing() {
         let mut net = TestNetwork::of(5);
         net.netsplit(|one, other| (one, other) == (0, 1));
         net.join(5, 2);

@@ -94,7 +94,7 @@ impl Core {
     /// The sweep that the clocks received from other replicas allow now, if a key is due by it.
     fn due_sweep(&self, view: &View, local: &Partition, now_ms: u64) -> Option<(u64, Sweep)> {
         let synced_ms = |node: &NodeId| {
-            local.peers.get(node).filter(|_| local.has_caught_up_with(node)).map(|peer| peer.last_seen_ms)
+            local.peers.get(node).filter(|_| local.has_caught_up_with(node)).map(|peer| peer.last_report_wall_ms)
         };
         self.sweep_limit(view, local, now_ms, synced_ms).filter(|(until_ms, _)| local.may_expire(*until_ms))
     }
@@ -128,7 +128,7 @@ impl Core {
             let mut changes = Vec::new();
             let before = p.live_keys();
             for (wall_ms, key) in p.due_keys(txn, until_ms, KEYS_PER_SWEEP)? {
-                let env = WriteEnv { wall_ms, sweep: Some(sweep), ..env };
+                let env = WriteEnv { wall_ms, expiry_sweep: Some(sweep), ..env };
                 let removal = WriteOp { write: &Write::RemoveKey, env, procedures: procedures.as_ref() };
                 changes.extend(p.write(txn, &key, &removal)?.1);
             }

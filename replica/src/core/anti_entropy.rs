@@ -52,7 +52,7 @@ impl Core {
     /// Queues the sweep of expired keys, and prunes the log, the counter resets and the residuals.
     fn collect_garbage(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
         let Some(local) = self.partitions.get_mut(partition) else { return };
-        local.cleanup.max_sealable = match self.settings.over_after_ms {
+        local.cleanup.max_sealable_incarnation = match self.settings.over_after_ms {
             0 => Some(Incarnation(u32::MAX)),
             after_ms => Some(Incarnation::latest_at(step.now.wall_ms.saturating_sub(after_ms))),
         };
@@ -80,13 +80,14 @@ impl Core {
     /// requested then.
     fn complete_without_stream(&mut self, view: &View, partition: PartitionId) {
         let local = self.partitions.get_mut(partition);
-        let Some(local) = local.filter(|local| local.catch_up.is_incomplete && local.inbound().is_none()) else {
+        let Some(local) = local.filter(|local| local.catch_up.has_unfinished_stream && local.inbound().is_none())
+        else {
             return;
         };
         let serving = &view.replicas(partition).serving;
         let covers_peer = |node| local.peers.get(node).is_some_and(|peer| local.clock().has_all_of(&peer.clock));
         if !serving.is_empty() && serving.iter().filter(|node| **node != self.me.node).all(covers_peer) {
-            local.catch_up.is_incomplete = false;
+            local.catch_up.has_unfinished_stream = false;
         }
     }
 
@@ -123,7 +124,7 @@ impl Core {
             let is_covered = if is_owner { peer.clock == *local.clock() } else { peer.clock.has_all_of(local.clock()) };
             sent.is_some_and(|(digest, clock)| *digest == placement && clock == local.clock())
                 && is_covered
-                && peer.layout_digest == placement
+                && peer.placement_digest == placement
                 && (peer.is_serving || !replicas.serving.contains(node))
                 && (peer.sees_me_as_replica || !is_owner)
                 && (peer.has_fresh_report || !needs_peer_clocks)
@@ -174,7 +175,7 @@ impl Core {
             counts_you: replicas.contains(to),
             retired: local.minted_if_empty(),
             placement,
-            serves: replicas.serving.contains(&self.me.node) && !self.needs_bootstrap.contains(&partition),
+            serves: replicas.serving.contains(&self.me.node) && !self.partitions_to_bootstrap.contains(&partition),
         };
         self.emit_when_on_disk(step, partition, Action::Send(to, Message::Clock(partition, note, clock)));
     }
@@ -271,7 +272,7 @@ impl Core {
         let merged = self.transact_or_warn(step, partition, |p, txn| {
             p.finish_pull(from);
             let joined = p.apply_missing(txn, &missing)?;
-            p.catch_up.is_incomplete &= missing.more;
+            p.catch_up.has_unfinished_stream &= missing.more;
             Ok(joined)
         });
         let Some(joined) = merged else { return };
@@ -301,7 +302,8 @@ impl Core {
 
     pub(super) fn on_must_stream(&mut self, step: &mut Step<'_>, from: NodeId, partition: PartitionId) {
         let serving = |view: &Arc<View>| view.replicas(partition).serving.contains(&self.me.node);
-        let has_fallen_behind = self.view.as_ref().is_some_and(serving) && !self.needs_bootstrap.contains(&partition);
+        let has_fallen_behind =
+            self.view.as_ref().is_some_and(serving) && !self.partitions_to_bootstrap.contains(&partition);
         let Some(local) = self.partitions.get_mut(partition) else { return };
         local.finish_pull(from);
         // Skip a source with damaged records only once: it may have the only copy, and be repaired by the next try.

@@ -23,8 +23,8 @@ impl Core {
             timestamp: self.hlc.tick(now.wall_ms),
             wall_ms: now.wall_ms,
             is_blind: false,
-            can_label_ttls: self.settings.labels_ttls,
-            sweep: None,
+            allows_per_value_ttls: self.settings.labels_ttls,
+            expiry_sweep: None,
         }
     }
 

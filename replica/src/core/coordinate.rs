@@ -34,19 +34,22 @@ pub(super) use write::CALL_BYTES_PER_RECORD;
 /// A request that waits for other nodes.
 #[derive(Debug)]
 pub(super) struct PendingRequest {
+    /// The client or node that gets the answer.
     origin: Origin,
     deadline_ms: u64,
     partition: PartitionId,
-    need: QuorumCounts,
+    required_quorum: QuorumCounts,
     /// The nodes that have acknowledged or answered.
     receipt: Receipt,
     /// The nodes that have declined.
     declined_by: Vec<NodeId>,
+    /// The kind of request, with its result so far.
     awaited: Awaited,
     /// Bootstrapping nodes that hold the write.
     bootstrap_acks: Vec<(NodeId, AckLevel)>,
-    /// The placement under which the request runs, and acknowledgements given under other placements.
+    /// The digest of the members and partition assignments under which the request runs.
     placement_digest: u64,
+    /// Acknowledgements of a strict write from nodes with another `placement_digest`, each with that digest.
     other_layout_acks: Vec<(NodeId, u64, AckLevel)>,
     /// The memory that the request holds.
     #[expect(dead_code, reason = "it reserves memory until dropped")]
@@ -80,12 +83,14 @@ enum Awaited {
 struct Task {
     origin: Origin,
     partition: PartitionId,
-    need: QuorumCounts,
+    required_quorum: QuorumCounts,
     timeout_ms: u64,
     has_session: bool,
+    /// Whether the answer may reveal dots and contexts, or only values.
     exposure: Exposure,
-    /// For a forwarded request, the forwarding node and its share of the work.
+    /// For a forwarded request: the forwarding node, and whether it has read its own copy or counts the acks.
     forwarder: Option<(NodeId, ForwarderRole)>,
+    /// The digest of the members and partition assignments under which the request runs.
     placement_digest: u64,
 }
 
@@ -100,23 +105,23 @@ pub(super) enum ForwarderRole {
 
 impl PendingRequest {
     fn route(&self) -> Route {
-        Route { partition: self.partition, locality: self.need.locality }
+        Route { partition: self.partition, locality: self.required_quorum.locality }
     }
 }
 
 impl Task {
     fn route(self) -> Route {
-        Route { partition: self.partition, locality: self.need.locality }
+        Route { partition: self.partition, locality: self.required_quorum.locality }
     }
 
     fn into_pending(self, step: &Step<'_>, awaited: Awaited) -> PendingRequest {
-        let Task { origin, partition, need, timeout_ms, placement_digest, .. } = self;
+        let Task { origin, partition, required_quorum: need, timeout_ms, placement_digest, .. } = self;
         let deadline_ms = step.now.mono_ms.saturating_add(timeout_ms);
         PendingRequest {
             origin,
             deadline_ms,
             partition,
-            need,
+            required_quorum: need,
             receipt: Receipt::default(),
             declined_by: Vec::new(),
             awaited,
@@ -134,9 +139,9 @@ impl Core {
     pub(super) fn can_be_read(&self, route: impl Into<Route>) -> bool {
         let Route { partition, locality } = route.into();
         let is_local = || locality == Locality::Zone && self.role_of(self.me.node, partition) == Part::Owner;
-        !self.needs_bootstrap.contains(&partition)
+        !self.partitions_to_bootstrap.contains(&partition)
             && self.partitions.get(partition).is_some_and(|partition| {
-                (!partition.catch_up.is_incomplete || is_local()) && !partition.catch_up.has_skipped_layout
+                (!partition.catch_up.has_unfinished_stream || is_local()) && !partition.catch_up.has_skipped_layout
             })
     }
 
@@ -175,7 +180,16 @@ impl Core {
         let has_session = request.session.is_some();
         let exposure = request.tells;
         let placement_digest = view.placement;
-        let task = Task { origin, partition, need, timeout_ms, has_session, exposure, forwarder, placement_digest };
+        let task = Task {
+            origin,
+            partition,
+            required_quorum: need,
+            timeout_ms,
+            has_session,
+            exposure,
+            forwarder,
+            placement_digest,
+        };
         let is_plain = need.on_disk == 0 && replicas.is_healthy(&view.alive);
         if !is_plain && let Some(failure) = self.unreachable_quorum(&view, task, &request) {
             return step.out.push(origin.fail(failure));
@@ -241,7 +255,7 @@ impl Core {
     fn unreachable_quorum(
         &self,
         view: &View,
-        task @ Task { partition, need, .. }: Task,
+        task @ Task { partition, required_quorum: need, .. }: Task,
         request: &Request,
     ) -> Option<Failure> {
         let replicas = view.replicas_on(task.route());
@@ -323,7 +337,7 @@ impl Core {
                     pending.receipt.all().into_iter().filter(|node| !possible.contains(node)).collect::<Nodes>(),
                 );
                 let replicas = view.replicas_on(pending.route());
-                let need = pending.need;
+                let need = pending.required_quorum;
                 let receipt = &pending.receipt;
                 match pending.awaited {
                     Awaited::Write(_) => {
@@ -339,7 +353,7 @@ impl Core {
 
     /// Returns the verdict of a plain quorum among healthy owners, which only needs them counted.
     fn healthy_verdict(view: &View, pending: &PendingRequest) -> Option<QuorumState> {
-        let PendingRequest { need, receipt, declined_by, .. } = pending;
+        let PendingRequest { required_quorum: need, receipt, declined_by, .. } = pending;
         let replicas = view.replicas_on(pending.route());
         let is_plain =
             need.on_disk == 0 && !need.is_strict && declined_by.is_empty() && replicas.is_healthy(&view.alive);
@@ -355,7 +369,8 @@ impl Core {
 
     /// Counts a node's acknowledgement or answer.
     fn count_response(&mut self, step: &mut Step<'_>, node: NodeId, ticket: Ticket, ack_level: AckLevel) {
-        let Some(route @ Route { partition, .. }) = self.pending.get(&ticket).map(PendingRequest::route) else {
+        let Some(route @ Route { partition, .. }) = self.pending_requests.get(&ticket).map(PendingRequest::route)
+        else {
             return;
         };
         // A bootstrapping node receives every write and counts as a future owner. It counts towards the quorum only
@@ -364,15 +379,17 @@ impl Core {
             view.replicas(partition).filling.contains(&node) && !view.stand_ins_on(route).contains(&node)
         };
         if self.view.as_ref().is_some_and(is_future_owner) {
-            if let Some(pending) =
-                self.pending.get_mut(&ticket).filter(|it| it.bootstrap_acks.iter().all(|(known, _)| *known != node))
+            if let Some(pending) = self
+                .pending_requests
+                .get_mut(&ticket)
+                .filter(|it| it.bootstrap_acks.iter().all(|(known, _)| *known != node))
             {
                 pending.bootstrap_acks.push((node, ack_level));
             }
             return self.try_finish(step, ticket);
         }
         let part = self.role_of(node, partition);
-        if let Some(pending) = self.pending.get_mut(&ticket) {
+        if let Some(pending) = self.pending_requests.get_mut(&ticket) {
             pending.receipt.record(Holder { node, part, medium: ack_level });
         }
         self.try_finish(step, ticket);
@@ -380,7 +397,7 @@ impl Core {
 
     /// Records that a node cannot take part.
     pub(super) fn on_declined(&mut self, step: &mut Step<'_>, from: NodeId, ticket: Ticket) {
-        if let Some(pending) = self.pending.get_mut(&ticket) {
+        if let Some(pending) = self.pending_requests.get_mut(&ticket) {
             if !pending.declined_by.contains(&from) {
                 pending.declined_by.push(from);
             }
@@ -392,17 +409,17 @@ impl Core {
     /// Answers a request once its quorum is reached or has become impossible.
     fn try_finish(&mut self, step: &mut Step<'_>, ticket: Ticket) {
         self.promote_bootstrap_acks(ticket);
-        let Some(pending) = self.pending.get(&ticket) else { return };
+        let Some(pending) = self.pending_requests.get(&ticket) else { return };
         match self.verdict(pending) {
             QuorumState::Waiting => {}
             QuorumState::Impossible => {
-                if let Some(pending) = self.pending.remove(&ticket)
+                if let Some(pending) = self.pending_requests.remove(&ticket)
                     && let Some(retry) = self.retry_or_fail(step, ticket, pending)
                 {
                     self.dispatch(step, retry);
                 }
             }
-            QuorumState::Reached => match self.pending.remove(&ticket) {
+            QuorumState::Reached => match self.pending_requests.remove(&ticket) {
                 Some(PendingRequest { origin, partition, receipt, awaited: Awaited::Write(written), .. }) => {
                     let has_session = written.seen.is_some();
                     let answer = origin.answer(Answer::Written(Written { receipt, ..*written }));
@@ -420,7 +437,7 @@ impl Core {
 
     /// Counts nodes that acknowledged a write while bootstrapping, and have since become owners or stand-ins.
     fn promote_bootstrap_acks(&mut self, ticket: Ticket) {
-        let (Some(pending), Some(view)) = (self.pending.get_mut(&ticket), &self.view) else { return };
+        let (Some(pending), Some(view)) = (self.pending_requests.get_mut(&ticket), &self.view) else { return };
         if pending.bootstrap_acks.is_empty() {
             return;
         }
@@ -441,7 +458,7 @@ impl Core {
     pub(super) fn reevaluate_pending(&mut self, step: &mut Step<'_>) {
         self.rebind_strict_writes(step);
         self.await_final_answers(step);
-        for ticket in self.pending.keys().copied().collect::<Vec<_>>() {
+        for ticket in self.pending_requests.keys().copied().collect::<Vec<_>>() {
             self.query_remaining(step, ticket);
             self.try_finish(step, ticket);
         }
@@ -449,7 +466,7 @@ impl Core {
 
     /// Ends a request with the answers received so far.
     fn finish_without_quorum(&mut self, step: &mut Step<'_>, pending: PendingRequest) {
-        let PendingRequest { origin, partition, need, receipt, bootstrap_acks, awaited, .. } = pending;
+        let PendingRequest { origin, partition, required_quorum: need, receipt, bootstrap_acks, awaited, .. } = pending;
         let failure = match awaited {
             Awaited::Explain { nodes, mut reports, .. } => {
                 let reports = nodes.into_iter().map(|(node, part)| (node, part, reports.remove(&node))).collect();
@@ -496,10 +513,10 @@ impl Core {
             Awaited::Forwarded { grace_until_ms: Some(until_ms), .. } => until_ms.min(pending.deadline_ms),
             _ => pending.deadline_ms,
         };
-        let timed_out = self.pending.iter().filter(|(_, pending)| until_ms(pending) <= step.now.mono_ms);
+        let timed_out = self.pending_requests.iter().filter(|(_, pending)| until_ms(pending) <= step.now.mono_ms);
         let mut retries: BTreeMap<Route, Vec<QueuedRequest>> = BTreeMap::new();
         for ticket in timed_out.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
-            match self.pending.remove(&ticket) {
+            match self.pending_requests.remove(&ticket) {
                 Some(pending) if pending.deadline_ms > step.now.mono_ms => {
                     let route = pending.route();
                     retries.entry(route).or_default().extend(self.retry_or_fail(step, ticket, pending));

@@ -59,9 +59,11 @@ pub enum Crossed {
 /// A long [`CrossCall`] with copies of its partitions, which wait meanwhile.
 #[must_use = "its partitions wait until they are released"]
 pub struct CrossJob {
+    /// The procedure to run, with its arguments and the partitions that it needs.
     call: CrossCall,
-    /// Each with the index of its core.
+    /// Copies of the partitions that it works on, each with the index of its core.
     partition_copies: Vec<(usize, Box<Partition>)>,
+    /// The number of [`Core`]s that take part. The edits are split into one batch for each.
     core_count: usize,
     env: WriteEnv,
     procedures: Arc<dyn Procedures>,
@@ -73,7 +75,7 @@ pub struct CrossJobResult {
     job: CrossJob,
     /// `None` if it needed a partition that it did not have.
     outcome: Option<Result<Written, Failure>>,
-    edits: Vec<Edits>,
+    edits_by_core: Vec<Edits>,
 }
 
 impl fmt::Debug for CrossCall {
@@ -120,10 +122,10 @@ impl CrossJob {
         let mut txn = Txn::new(store, Edits::new());
         let span = CallSpan::new(vec![&mut locals], Vec::new(), &*self.call.locate, self.call.partitions[0]);
         let ran = span.map(|span| span.call(&mut txn, &self.call.call, &*self.procedures, self.env));
-        let outcome = ran.filter(|(_, spanned)| spanned.unavailable.is_none()).map(|(written, _)| written);
+        let outcome = ran.filter(|(_, spanned)| spanned.unavailable_partition.is_none()).map(|(written, _)| written);
         let edits = split_by_core(txn.into_edits(), self.core_count, |id| core_of.get(&id).copied());
         self.partition_copies = core_of.into_iter().filter_map(|(id, at)| Some((at, locals.take(id)?))).collect();
-        CrossJobResult { job: self, outcome, edits }
+        CrossJobResult { job: self, outcome, edits_by_core: edits }
     }
 }
 
@@ -131,7 +133,7 @@ impl CrossJobResult {
     /// Returns the edits of the batch that each core writes if the result is committed.
     #[must_use]
     pub fn edits(&self) -> &[BTreeMap<Vec<u8>, Option<Vec<u8>>>] {
-        &self.edits
+        &self.edits_by_core
     }
 }
 
@@ -180,10 +182,10 @@ impl Core {
                 return Crossed::NeedsAllCores;
             };
             let (written, spanned) = span.call(&mut txn, &call.call, &*procedures, env);
-            match spanned.unavailable {
+            match spanned.unavailable_partition {
                 Some(missed) if busy.contains(&missed) => return Crossed::Busy,
                 Some(_) => return Crossed::NeedsAllCores,
-                None if spanned.is_over_budget => needed.extend(spanned.touched),
+                None if spanned.is_over_budget => needed.extend(spanned.touched_partitions),
                 None => {
                     let edits = split_by_core(txn.into_edits(), cores.len(), |id| {
                         cores.iter().position(|it| it.has_partition(id))
@@ -200,7 +202,7 @@ impl Core {
     /// Commits the result of a job, given the same cores in the same order. Gives [`Crossed::Busy`] if the result is
     /// discarded: the call must then be made again, without becoming a job.
     pub fn finish_across(cores: &mut [&mut Core], now: Now, result: CrossJobResult, store: &dyn Store) -> Crossed {
-        let CrossJobResult { job, outcome, edits } = result;
+        let CrossJobResult { job, outcome, edits_by_core: edits } = result;
         let Some(outcome) =
             outcome.filter(|_| job.partition_copies.iter().all(|(at, it)| cores[*at].is_reservation_valid(it.id)))
         else {
@@ -213,7 +215,7 @@ impl Core {
             }
         }
         cores.iter_mut().for_each(|core| core.recompute_usage());
-        let spanned = SpanOutcome { touched, ..SpanOutcome::default() };
+        let spanned = SpanOutcome { touched_partitions: touched, ..SpanOutcome::default() };
         Self::commit_across(cores, now, &job.call, (outcome, &spanned), edits, store)
     }
 
@@ -234,17 +236,17 @@ impl Core {
             core.last_batch.0 += u64::from(!edits.is_empty());
             for (id, before) in &spanned.sizes_before {
                 if let Some(local) = core.partitions.get_mut(*id) {
-                    core.usage.adjust(*before, local.size());
+                    core.storage_usage.adjust(*before, local.size());
                 }
             }
-            for id in &spanned.touched {
+            for id in &spanned.touched_partitions {
                 if let Some(local) = core.partitions.get_mut(*id)
                     && edits.contains_key(&record::meta(*id))
                 {
                     local.last_batch = core.last_batch;
                 }
             }
-            let last = spanned.touched.iter().map(|id| core.last_batch_of(*id)).max().unwrap_or_default();
+            let last = spanned.touched_partitions.iter().map(|id| core.last_batch_of(*id)).max().unwrap_or_default();
             awaited.push(core.awaited_batch(core.ack_condition(ack_level, last)));
             batches.push((!edits.is_empty()).then_some(Batch { seq: core.last_batch, edits }));
         }

@@ -28,12 +28,12 @@ impl Core {
     /// Returns the size of the keys. It is too low while [`Core::live_bytes`] is unknown.
     #[must_use]
     pub fn usage(&self) -> Usage {
-        self.usage
+        self.storage_usage
     }
 
     pub(super) fn recompute_usage(&mut self) {
-        self.usage = Usage::default();
-        self.partitions.iter().for_each(|partition| self.usage.adjust((0, 0), partition.size()));
+        self.storage_usage = Usage::default();
+        self.partitions.iter().for_each(|partition| self.storage_usage.adjust((0, 0), partition.size()));
     }
 
     /// As [`Core::evict_from`] any key. Returns whether it removed a key that clients could see.
@@ -52,7 +52,7 @@ impl Core {
         out: &mut Vec<Action>,
     ) -> Evicted {
         // During a stream, a key's data may have arrived without the removal of its TTL.
-        let is_partial = self.partitions.get(partition).is_none_or(|local| local.catch_up.is_incomplete);
+        let is_partial = self.partitions.get(partition).is_none_or(|local| local.catch_up.has_unfinished_stream);
         if self.needs_incarnation || self.jobs.is_busy(partition) || !self.is_replica(partition) || is_partial {
             return Evicted::Nothing;
         }

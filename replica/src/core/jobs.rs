@@ -28,28 +28,29 @@ type Work = Box<dyn FnOnce(&mut Partition, &mut Txn<'_>) -> (Continuation, bool)
 /// Work that a shell must [run](Job::run), usually on another thread. See [`Settings::job_records`](crate::Settings).
 #[must_use = "its partition waits until it is finished"]
 pub struct Job {
-    partition: Box<Partition>,
+    partition_copy: Box<Partition>,
     work: Work,
 }
 
 /// The result of a [`Job`], for [`Core::finish_job`].
 #[must_use = "its partition waits until it is finished"]
 pub struct JobResult {
-    partition: Box<Partition>,
+    partition_copy: Box<Partition>,
     is_ok: bool,
     edits: Edits,
+    /// The rest of the request, which the core runs on its own thread when it takes this result.
     continuation: Continuation,
 }
 
 impl fmt::Debug for Job {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Job({})", self.partition.id)
+        write!(f, "Job({})", self.partition_copy.id)
     }
 }
 
 impl fmt::Debug for JobResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "JobResult({})", self.partition.id)
+        write!(f, "JobResult({})", self.partition_copy.id)
     }
 }
 
@@ -57,16 +58,21 @@ impl Job {
     /// Returns the partition whose records it reads.
     #[must_use]
     pub fn partition(&self) -> PartitionId {
-        self.partition.id
+        self.partition_copy.id
     }
 
     /// Does the work. `store` must hold the partition's records, with all batches that the core has written.
     pub fn run(self, store: &dyn Store) -> JobResult {
-        let Self { mut partition, work } = self;
+        let Self { partition_copy: mut partition, work } = self;
         let mut txn = Txn::new(store, Edits::new());
         let (continuation, is_ok) = work(&mut partition, &mut txn);
         partition.save_meta(&mut txn);
-        JobResult { partition, is_ok, edits: if is_ok { txn.into_edits() } else { Edits::new() }, continuation }
+        JobResult {
+            partition_copy: partition,
+            is_ok,
+            edits: if is_ok { txn.into_edits() } else { Edits::new() },
+            continuation,
+        }
     }
 }
 
@@ -92,10 +98,11 @@ pub struct JobOutcome {
 /// A job under way, and the state that its result depends on.
 #[derive(Debug)]
 struct RunningJob {
-    me: Actor,
-    view: Option<Arc<View>>,
-    last_batch: BatchSeq,
-    /// Events with their arrival times.
+    actor_at_start: Actor,
+    /// The members, owners and liveness when the work began. If they change, its result is discarded.
+    view_at_start: Option<Arc<View>>,
+    last_batch_at_start: BatchSeq,
+    /// The messages and requests that wait for the partition, with their arrival times.
     queued_events: Vec<(Event, u64)>,
 }
 
@@ -151,7 +158,7 @@ impl Core {
 
     /// Ends a job, and appends the resulting actions to `out`.
     pub fn finish_job(&mut self, now: Now, result: JobResult, store: &dyn Store, out: &mut Vec<Action>) -> JobOutcome {
-        let JobResult { partition: copy, is_ok, edits, continuation } = result;
+        let JobResult { partition_copy: copy, is_ok, edits, continuation } = result;
         let is_committed = self.is_reservation_valid(copy.id);
         let waiting = self.release_partition(now, copy.id);
         let Some(local) = self.partitions.get_mut(copy.id) else {
@@ -177,9 +184,9 @@ impl Core {
     pub(super) fn reserve(&mut self, partition: PartitionId) -> Option<Box<Partition>> {
         let local = self.partitions.get_mut(partition)?;
         let running = RunningJob {
-            me: self.me,
-            view: self.view.clone(),
-            last_batch: local.last_batch,
+            actor_at_start: self.me,
+            view_at_start: self.view.clone(),
+            last_batch_at_start: local.last_batch,
             queued_events: Vec::new(),
         };
         assert!(self.jobs.running.insert(partition, running).is_none(), "a partition has one job at a time");
@@ -189,8 +196,8 @@ impl Core {
     /// Returns whether nothing that a job's result depends on has changed since the partition was reserved.
     pub(super) fn is_reservation_valid(&self, partition: PartitionId) -> bool {
         self.jobs.running.get(&partition).is_some_and(|running| {
-            running.view.as_ref().map(Arc::as_ptr) == self.view.as_ref().map(Arc::as_ptr)
-                && (running.me, running.last_batch) == (self.me, self.last_batch_of(partition))
+            running.view_at_start.as_ref().map(Arc::as_ptr) == self.view.as_ref().map(Arc::as_ptr)
+                && (running.actor_at_start, running.last_batch_at_start) == (self.me, self.last_batch_of(partition))
                 && !self.needs_incarnation
         })
     }
@@ -232,6 +239,6 @@ impl Core {
             let is_ok = outcome.is_ok();
             (Box::new(move |core, step, is_committed| then(core, step, input, is_committed.then_some(outcome))), is_ok)
         });
-        self.jobs.unstarted.push(Job { partition: copy, work });
+        self.jobs.unstarted.push(Job { partition_copy: copy, work });
     }
 }

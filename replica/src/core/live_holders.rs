@@ -35,7 +35,8 @@ impl Partition {
             // An owner that no longer serves has handed off to a node that is unknown here.
             let matches_view = |peer: &Peer| peer.serves_under(placement) || !replicas.serving.contains(node);
             // A report from before this placement may predate a hand-off to a node that had reported earlier.
-            report.is_some_and(|peer| peer.sees_me_as_replica && peer.layout_digest == placement && matches_view(peer))
+            report
+                .is_some_and(|peer| peer.sees_me_as_replica && peer.placement_digest == placement && matches_view(peer))
         };
         silent + lost < copies && others().filter(|node| view.alive.contains(node)).all(is_covered)
     }

@@ -62,7 +62,7 @@ impl Partition {
     /// partition, because its targets have all announced that they may have lost it.
     fn covers_all_members(&self, view: &View) -> bool {
         // A report must date from when its sender saw no serving node, to which it could have handed data off since.
-        let is_current = |peer: &Peer| peer.layout_digest == view.placement_of(self.id);
+        let is_current = |peer: &Peer| peer.placement_digest == view.placement_of(self.id);
         let has_reported = |node| self.has_caught_up_with(node) && self.peers.get(node).is_some_and(is_current);
         let mut others = view.members.current().map(|(node, _)| node).filter(|node| **node != view.me);
         // A node that has set its records aside cannot report what it had.

@@ -35,7 +35,7 @@ impl Core {
             let has_changed =
                 self.previous_owners.update(partition, (were, are), between.iter().copied(), is_another_member);
             if has_changed {
-                self.sync_next_tick.insert(partition);
+                self.partitions_to_sync.insert(partition);
             }
             if has_changed || (is_new_placement && are.all().count() < members.len()) {
                 self.store_previous_owners(step, partition);
@@ -113,7 +113,7 @@ static NO_NODES: BTreeSet<NodeId> = BTreeSet::new();
 #[derive(Debug, Default)]
 pub(super) struct PreviousOwners {
     by_partition: BTreeMap<PartitionId, BTreeSet<NodeId>>,
-    /// The placement under which each stored list was written. Kept until the first view.
+    /// The digest of members and partition assignments stored with each list. Kept only until those are next known.
     stored_placement_digests: BTreeMap<PartitionId, u64>,
 }
 

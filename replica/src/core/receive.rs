@@ -98,7 +98,7 @@ impl Core {
     }
 
     pub(super) fn report_merges(&self, step: &mut Step<'_>, from: NodeId, joined: Merged) {
-        let merged = joined.merges.into_iter().map(|note| Action::Merged(MergeReport { from, note }));
+        let merged = joined.merge_notes.into_iter().map(|note| Action::Merged(MergeReport { from, note }));
         step.out.extend(merged);
         if let Some(dot) = joined.reused_dot {
             step.out.push(Action::Alarm(format!(

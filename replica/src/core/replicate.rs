@@ -37,7 +37,7 @@ impl Core {
             self.observe_writer_hlc(step, from, entry.at);
         }
         if self.view.as_ref().is_some_and(|view| view.has_zones()) {
-            self.lag_samples.record_delta(&changes);
+            self.zone_lag_samples.record_delta(&changes);
         }
         let budget = self.record_budget(step, partition).filter(|_| hint_bytes == 0);
         let applied = self.transact_within(step, partition, budget, |p, txn| {

@@ -20,19 +20,19 @@ impl Core {
     /// Returns whether this core holds writes that no other node does, although their partitions have other replicas.
     pub fn sole_writes(&mut self) -> SoleWrites {
         let Some(view) = &self.view else { return SoleWrites::Unknown };
-        self.unreplicated.retain(|partition, (_, events)| {
+        self.unreplicated_writes.retain(|partition, (_, events)| {
             let Some(local) = self.partitions.get(*partition) else { return false };
             let has_others = view.replicas(*partition).all().any(|node| node != view.me);
             has_others && local.holds_anything() && !local.peers.values().any(|peer| peer.clock.has_all_of(events))
         });
-        self.unreplicated.values().map(|(kind, _)| *kind).max().unwrap_or(SoleWrites::None)
+        self.unreplicated_writes.values().map(|(kind, _)| *kind).max().unwrap_or(SoleWrites::None)
     }
 
     /// Records that the latest write to a partition was sent to no other node.
     pub(super) fn record_sole_write(&mut self, partition: PartitionId) {
         let local = self.partitions.get(partition);
         if let Some(local) = local.filter(|local| local.has_other_replicas()) {
-            self.unreplicated.insert(partition, (SoleWrites::Some, local.clock().clone()));
+            self.unreplicated_writes.insert(partition, (SoleWrites::Some, local.clock().clone()));
         }
     }
 }

@@ -17,8 +17,9 @@ const MAX_RANGE_DELAY_US: u64 = 500_000;
 /// A node's request for the next range of a partition.
 #[derive(Debug)]
 struct RangeRequest {
-    to: NodeId,
+    requester: NodeId,
     partition: PartitionId,
+    /// The last key and element that the requester has received. `None` for the first range.
     after: Option<Cursor>,
 }
 
@@ -29,14 +30,14 @@ pub(super) struct OutboundStreams {
     queue: VecDeque<RangeRequest>,
     /// The earliest time for the next range, in microseconds.
     next_send_us: u64,
-    /// Whether a range was sent since the flag was last taken.
+    /// Whether a range was sent since the last [`Core::take_streamed`].
     has_sent_range: bool,
 }
 
 impl OutboundStreams {
     fn enqueue(&mut self, request: RangeRequest) {
         // A repeated request keeps its place in the queue.
-        let same = |it: &RangeRequest| (it.to, it.partition) == (request.to, request.partition);
+        let same = |it: &RangeRequest| (it.requester, it.partition) == (request.requester, request.partition);
         match self.queue.iter_mut().find(|it| same(it)) {
             Some(queued) => *queued = request,
             None => self.queue.push_back(request),
@@ -64,7 +65,7 @@ impl Core {
         if self.repairs_in_flight.is_in_flight(to, partition, &RepairRequest::Range(after.clone()), step.now.mono_ms) {
             return;
         }
-        self.outbound_streams.enqueue(RangeRequest { to, partition, after });
+        self.outbound_streams.enqueue(RangeRequest { requester: to, partition, after });
         self.send_streams(step);
     }
 
@@ -72,7 +73,7 @@ impl Core {
     pub(super) fn send_streams(&mut self, step: &mut Step<'_>) {
         let now_us = step.now.mono_ms * 1_000;
         while self.outbound_streams.next_send_us <= now_us
-            && let Some(RangeRequest { to, partition, after }) = self.outbound_streams.next()
+            && let Some(RangeRequest { requester: to, partition, after }) = self.outbound_streams.next()
         {
             let streamed = self.transact_or_warn(step, partition, |p, txn| p.stream_range(txn, after));
             let Some((range, bytes)) = streamed else {
@@ -102,11 +103,15 @@ mod tests {
 
     fn request(node: u128, partition: u16, key: Option<&[u8]>) -> RangeRequest {
         let after = key.map(|key| Cursor { key: key.into(), cell: None });
-        RangeRequest { to: NodeId(uuid::Uuid::from_u128(node)), partition: PartitionId::new(partition).unwrap(), after }
+        RangeRequest {
+            requester: NodeId(uuid::Uuid::from_u128(node)),
+            partition: PartitionId::new(partition).unwrap(),
+            after,
+        }
     }
 
     #[test]
-    fn started_streams_are_served_first_and_duplicate_range_requests_are_queued_once() {
+    fn full_sync_queue_serves_started_syncs_first_and_keeps_one_request_per_peer_and_partition() {
         let mut streams = OutboundStreams::default();
         for (node, partition, key) in [(1, 1, None), (1, 2, None), (2, 1, Some(b"k")), (1, 1, None), (2, 1, Some(b"l"))]
         {

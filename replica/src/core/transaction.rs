@@ -63,7 +63,7 @@ impl Core {
                 Err(rolled_back.map_or_else(E::from, |()| error))
             }
         };
-        self.usage.adjust(size, local.size());
+        self.storage_usage.adjust(size, local.size());
         step.edits = txn.into_edits();
         outcome
     }

@@ -64,7 +64,7 @@ impl Core {
     fn scrub_unread(&mut self, step: &mut Step<'_>, mut budget_bytes: usize) {
         let is_unread = |local: &Partition| {
             let is_known = local.bytes().is_some() || self.scrub.unreadable_partitions.contains(&local.id);
-            !is_known && !local.catch_up.is_incomplete && self.is_replica(local.id)
+            !is_known && !local.catch_up.has_unfinished_stream && self.is_replica(local.id)
         };
         let unread = self.partitions.iter().filter(|local| is_unread(local)).map(|local| local.id);
         for partition in unread.collect::<Vec<_>>() {

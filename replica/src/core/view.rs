@@ -51,23 +51,27 @@ impl Core {
             let were = before.as_ref().map(|before| before.replicas(partition));
             let replicas = view.replicas(partition);
             if were != Some(replicas) || replicas.all().any(|node| liveness_changed.contains(&node)) {
-                self.sync_next_tick.insert(partition);
+                self.partitions_to_sync.insert(partition);
             }
             let serves = replicas.serving.contains(&me);
             if serves && were.is_some_and(|were| !were.contains(me)) {
                 // This node missed writes and may have dropped its copy. It bootstraps like a new node, whether it is a
                 // target or serves only until others have bootstrapped.
-                self.needs_bootstrap.insert(partition);
+                self.partitions_to_bootstrap.insert(partition);
                 step.out.push(Action::Dropped(partition));
             } else if !serves {
-                self.needs_bootstrap.remove(&partition);
+                self.partitions_to_bootstrap.remove(&partition);
             } else if has_skipped && let Some(local) = self.partitions.get_mut(partition) {
                 // It also missed writes while others owned the partition. Strict writes accounted for it; for the rest
                 // it catches up first.
                 local.catch_up.has_skipped_layout = true;
             }
             if let Some(local) = self.partitions.get_mut(partition) {
-                local.update_min_copies(&view, serves && !self.needs_bootstrap.contains(&partition), has_skipped);
+                local.update_min_copies(
+                    &view,
+                    serves && !self.partitions_to_bootstrap.contains(&partition),
+                    has_skipped,
+                );
             }
             // The unreachable owners could form a majority, and take writes that this node misses.
             let silent = replicas.serving.iter().filter(|node| !view.alive.contains(node)).count();
@@ -82,7 +86,7 @@ impl Core {
                     local.catch_up.resumed_at_ms.or(before.is_none().then_some(step.now.mono_ms));
             }
         }
-        self.hints_full_for.retain(|partition| view.coordinator(*partition).is_none());
+        self.partitions_without_hint_room.retain(|partition| view.coordinator(*partition).is_none());
         if let Some(before) = before {
             self.await_old_routes(step, &before, &view);
         }

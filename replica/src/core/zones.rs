@@ -32,10 +32,11 @@ impl ZoneLag {
 #[derive(Debug, Default)]
 pub(super) struct ZoneLagSamples {
     /// For each partition and zone, a local clock that the zone has yet to confirm, and the time of that sample.
-    unconfirmed: BTreeMap<PartitionId, BTreeMap<String, (Context, u64)>>,
-    /// Decaying sums over recent deltas.
-    recent_events: u64,
-    recent_bytes: u64,
+    unconfirmed_clocks: BTreeMap<PartitionId, BTreeMap<String, (Context, u64)>>,
+    /// A decaying count of recently replicated changes, for estimating their mean size.
+    recent_event_count: u64,
+    /// The size of those changes, which decays in step.
+    recent_event_bytes: u64,
 }
 
 impl ZoneLagSamples {
@@ -45,9 +46,9 @@ impl ZoneLagSamples {
     const WINDOW: u64 = 1 << 16;
 
     pub(super) fn record_delta(&mut self, changes: &[Change]) {
-        let shift = u32::from(self.recent_events > Self::WINDOW);
-        self.recent_events = (self.recent_events >> shift) + changes.len() as u64;
-        self.recent_bytes = (self.recent_bytes >> shift) + estimated_bytes(changes);
+        let shift = u32::from(self.recent_event_count > Self::WINDOW);
+        self.recent_event_count = (self.recent_event_count >> shift) + changes.len() as u64;
+        self.recent_event_bytes = (self.recent_event_bytes >> shift) + estimated_bytes(changes);
     }
 }
 
@@ -95,7 +96,7 @@ impl Core {
 
     /// Drops the samples that their zones have confirmed. With `now_ms`, takes a new one for each zone that is behind.
     pub(super) fn sample_zone_lag(&mut self, view: &View, partition: PartitionId, now_ms: Option<u64>) {
-        if !view.has_zones() && self.lag_samples.unconfirmed.is_empty() {
+        if !view.has_zones() && self.zone_lag_samples.unconfirmed_clocks.is_empty() {
             return;
         }
         let Some(local) = self.partitions.get(partition) else { return };
@@ -105,7 +106,7 @@ impl Core {
             let has = |node: NodeId| local.peers.get(&node).is_some_and(|peer| peer.clock.has_all_of(clock));
             !clock.is_empty() && nodes.peek().is_some() && !nodes.any(has)
         };
-        let mut unconfirmed = self.lag_samples.unconfirmed.remove(&partition).unwrap_or_default();
+        let mut unconfirmed = self.zone_lag_samples.unconfirmed_clocks.remove(&partition).unwrap_or_default();
         unconfirmed.retain(|zone, (clock, _)| local.holds_anything() && is_missing(zone, clock));
         for zone in remote().map(|node| view.zone(node)) {
             if let Some(now_ms) = now_ms.filter(|_| !unconfirmed.contains_key(zone) && is_missing(zone, local.clock()))
@@ -113,7 +114,7 @@ impl Core {
                 unconfirmed.insert(zone.to_owned(), (local.clock().clone(), now_ms));
             }
         }
-        self.lag_samples.unconfirmed.extend((!unconfirmed.is_empty()).then_some((partition, unconfirmed)));
+        self.zone_lag_samples.unconfirmed_clocks.extend((!unconfirmed.is_empty()).then_some((partition, unconfirmed)));
     }
 
     /// Returns the lag to each zone that has any. O(partitions that lag).
@@ -121,11 +122,11 @@ impl Core {
     pub fn zone_lag(&self, now_ms: u64) -> BTreeMap<String, ZoneLag> {
         let mut all: BTreeMap<String, ZoneLag> = BTreeMap::new();
         let event_bytes = self
-            .lag_samples
-            .recent_bytes
-            .checked_div(self.lag_samples.recent_events)
+            .zone_lag_samples
+            .recent_event_bytes
+            .checked_div(self.zone_lag_samples.recent_event_count)
             .unwrap_or(ZoneLagSamples::DEFAULT_EVENT_BYTES);
-        for (partition, unconfirmed) in &self.lag_samples.unconfirmed {
+        for (partition, unconfirmed) in &self.zone_lag_samples.unconfirmed_clocks {
             let (Some(view), Some(local)) = (&self.view, self.partitions.get(*partition)) else {
                 continue;
             };

@@ -15,12 +15,12 @@ const SCALE_STEP_PERCENT: u64 = 25;
 pub(crate) struct Health {
     last_tick_ms: Option<u64>,
     /// The scale of failure detection timeouts: 100, or more after a stall.
-    timeout_percent: u64,
+    timeout_scale_percent: u64,
 }
 
 impl Health {
     pub(crate) fn new() -> Self {
-        Self { last_tick_ms: None, timeout_percent: 100 }
+        Self { last_tick_ms: None, timeout_scale_percent: 100 }
     }
 
     /// Records a tick, and returns the length of the stall before it.
@@ -30,22 +30,27 @@ impl Health {
         let late_ms = now_ms.saturating_sub(due_ms);
         if late_ms >= STALL_MS {
             let missed = late_ms / HEARTBEAT_MS;
-            self.timeout_percent = (self.timeout_percent + missed * SCALE_STEP_PERCENT).min(MAX_STRETCH_PERCENT);
+            self.timeout_scale_percent =
+                (self.timeout_scale_percent + missed * SCALE_STEP_PERCENT).min(MAX_STRETCH_PERCENT);
             return late_ms;
         }
-        self.timeout_percent = self.timeout_percent.saturating_sub(SCALE_STEP_PERCENT).max(100);
+        self.timeout_scale_percent = self.timeout_scale_percent.saturating_sub(SCALE_STEP_PERCENT).max(100);
         0
     }
 
     /// Returns whether this node has stalled recently, so that peers may have missed its heartbeats.
     pub(crate) fn has_stalled(&self, now_ms: u64) -> bool {
-        self.timeout_percent > 100 || self.last_tick_ms.is_some_and(|at_ms| now_ms >= at_ms + HEARTBEAT_MS + STALL_MS)
+        self.timeout_scale_percent > 100
+            || self.last_tick_ms.is_some_and(|at_ms| now_ms >= at_ms + HEARTBEAT_MS + STALL_MS)
     }
 
     /// The current scale of timeouts, in percent.
     pub(crate) fn timeout_percent(&self) -> u64 {
-        debug_assert!((100..=MAX_STRETCH_PERCENT).contains(&self.timeout_percent), "the scale stays within its limits");
-        self.timeout_percent
+        debug_assert!(
+            (100..=MAX_STRETCH_PERCENT).contains(&self.timeout_scale_percent),
+            "the scale stays within its limits"
+        );
+        self.timeout_scale_percent
     }
 }
 

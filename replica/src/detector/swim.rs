@@ -69,6 +69,7 @@ type SwimMachine = Foca<Process, PostcardCodec, SmallRng, NoCustomBroadcast>;
 /// The messages and timers that foca requests.
 #[derive(Default)]
 struct FocaOutput {
+    /// Encoded SWIM messages with their recipients.
     messages: Vec<Word>,
     timers: Vec<(Duration, Timer<Process>)>,
 }
@@ -96,7 +97,7 @@ pub struct Swim {
     /// Keyed by due time, then by order of submission.
     timers: BTreeMap<(u64, u64), Timer<Process>>,
     next_timer_id: u64,
-    /// Messages received since the last tick.
+    /// The number of messages received since the last tick, to detect a flood.
     received_since_tick: usize,
     /// The next time to contact dead nodes, if no other member is alive.
     retry_dead_at_ms: u64,

@@ -30,10 +30,10 @@ pub struct Layout {
     pub replicas: u8,
     /// The zone and capacity of each node that owns partitions.
     pub roles: BTreeMap<NodeId, Role>,
-    /// The version at which each node's role was last set or cleared. Between sibling layouts, the later one wins for
-    /// each node.
+    /// The version at which each node's zone and capacity were last set or cleared. When concurrent layouts merge, the
+    /// later version wins for each node.
     role_versions: BTreeMap<NodeId, u64>,
-    /// The version at which the replica count was last set.
+    /// The version at which `replicas` was last set. When concurrent layouts merge, the later version wins.
     replicas_version: u64,
     /// Nodes that were removed permanently. No node waits for them.
     pub removed: BTreeSet<NodeId>,
@@ -311,7 +311,7 @@ mod tests {
 
     /// A plan must count the replacement as the owner, or it would move the dead node's partitions to everybody.
     #[test]
-    fn plan_counts_a_replacement_node_as_owner_and_moves_nothing() {
+    fn rebalance_plan_after_a_node_is_replaced_moves_no_partitions() {
         let nodes: BTreeMap<_, _> = (1..=5).map(|n| (node(n), member())).collect();
         let mut members = Members::new(3, nodes);
         let first = propose(&members, &[]).expect("a plan");

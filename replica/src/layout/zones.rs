@@ -14,12 +14,12 @@ use crate::quorum::{Locality, Nodes, Route};
 /// The zones of the current members.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Zones {
-    /// The zones that nodes have declared. They take precedence over the roles in a layout.
-    declared_by_node: Arc<BTreeMap<NodeId, String>>,
+    /// The zone that each node has declared for itself. It overrides the zone that an operator assigned.
+    declared_zones: Arc<BTreeMap<NodeId, String>>,
     /// The zone of each current member.
     zone_by_node: Arc<BTreeMap<NodeId, Arc<str>>>,
-    /// Each partition's replicas for [`Locality::Zone`]; `None` if all members are in one zone.
-    local_replicas: Option<Arc<[Arc<Replicas>]>>,
+    /// By partition number, the replicas in the nearest zone with a live owner. `None` if there is only one zone.
+    zone_local_replicas: Option<Arc<[Arc<Replicas>]>>,
 }
 
 impl Replicas {
@@ -46,13 +46,13 @@ impl View {
     /// Returns the view with the zones that nodes have declared. Other nodes are in the zones of their roles.
     #[must_use]
     pub fn with_zones(mut self, declared: BTreeMap<NodeId, String>) -> Self {
-        self.zones.declared_by_node = Arc::new(declared);
+        self.zones.declared_zones = Arc::new(declared);
         self.with_member_zones()
     }
 
     pub(super) fn with_member_zones(mut self) -> Self {
         let roles = if self.members.layouts.iter().len() > 0 { self.members.decided() } else { BTreeMap::new() };
-        let zone = |node: &NodeId| self.zones.declared_by_node.get(node).or(roles.get(node).map(|role| &role.zone));
+        let zone = |node: &NodeId| self.zones.declared_zones.get(node).or(roles.get(node).map(|role| &role.zone));
         let zones = self.members.current().map(|(node, _)| (*node, zone(node).map_or(DEFAULT_ZONE, |it| it).into()));
         self.zones.zone_by_node = Arc::new(zones.collect());
         self.with_local_replicas()
@@ -64,7 +64,7 @@ impl View {
         let mut known: BTreeMap<&Replicas, Arc<Replicas>> = BTreeMap::new();
         let local =
             self.replicas.iter().map(|all| Arc::clone(known.entry(all).or_insert_with(|| self.nearest_replicas(all))));
-        self.zones.local_replicas = are_several.then(|| local.collect());
+        self.zones.zone_local_replicas = are_several.then(|| local.collect());
         self
     }
 
@@ -92,7 +92,7 @@ impl View {
     /// Returns whether the members are in more than one zone.
     #[must_use]
     pub fn has_zones(&self) -> bool {
-        self.zones.local_replicas.is_some()
+        self.zones.zone_local_replicas.is_some()
     }
 
     /// Returns whether a member is in another zone than this node.
@@ -104,7 +104,7 @@ impl View {
     /// Returns the replicas of a partition that take part in this node's requests of a locality.
     #[must_use]
     pub fn replicas_for(&self, partition: PartitionId, locality: Locality) -> &Replicas {
-        match (locality, &self.zones.local_replicas) {
+        match (locality, &self.zones.zone_local_replicas) {
             (Locality::Zone, Some(local)) => &local[usize::from(partition.number())],
             _ => self.replicas(partition),
         }

@@ -34,6 +34,7 @@ impl Limit for LastEvent {
 pub(crate) struct IncarnationLimit<'r> {
     /// The latest incarnation that can have started by now.
     wall_clock_limit: Incarnation,
+    /// The cluster's members with their incarnations.
     roster: &'r Roster,
 }
 
@@ -169,7 +170,7 @@ impl Roster {
 pub(crate) struct DepartedNode {
     /// Its last incarnation in the member list.
     pub(crate) last_incarnation: Incarnation,
-    /// Whether it was replaced, and so cannot return. A removed node can return through a sibling layout from its side
-    /// of a netsplit.
+    /// Whether another node took over from it, so that it cannot return. A node that was only removed can return, if
+    /// its side of a netsplit kept it as an owner.
     pub(crate) is_replaced: bool,
 }

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn key_containing_the_namespace_marker_stays_in_its_own_namespace() {
+    fn key_that_looks_like_a_namespace_prefix_decodes_to_its_own_namespace_and_name() {
         let forged = Namespace(3).stored(b"k").into_owned();
         for namespace in Namespace::all() {
             for key in [&b""[..], b"k", MARKER, &forged] {

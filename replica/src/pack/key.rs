@@ -28,7 +28,11 @@ pub(crate) fn pack(key: &KeyRecord, actors: &mut ActorTable) -> Vec<u8> {
     let mut packer = begin(actors, key.value.value_bytes());
     // A string's digest follows from its one cell.
     let digest = key.digest ^ key.value_digest;
-    let kinds = key.counts.iter().enumerate().fold(0, |kinds, (bit, (_, count))| kinds | u8::from(count > 0) << bit);
+    let kinds = key
+        .live_cells_by_kind
+        .iter()
+        .enumerate()
+        .fold(0, |kinds, (bit, (_, count))| kinds | u8::from(count > 0) << bit);
     let is_collection = kinds > 0 || (key.cell_count | digest) != 0;
     packer.byte(u8::from(!key.residual.is_empty()) | u8::from(is_collection) << 1 | u8::from(key.has_ttl) << 2);
     if !key.residual.is_empty() {
@@ -36,7 +40,7 @@ pub(crate) fn pack(key: &KeyRecord, actors: &mut ActorTable) -> Vec<u8> {
     }
     if is_collection {
         packer.byte(kinds);
-        key.counts.iter().filter(|(_, count)| *count > 0).for_each(|(_, count)| packer.number(count));
+        key.live_cells_by_kind.iter().filter(|(_, count)| *count > 0).for_each(|(_, count)| packer.number(count));
         packer.number(key.cell_count);
         packer.array(digest.to_le_bytes());
     }
@@ -75,7 +79,9 @@ pub(crate) fn unpack_into(key: &mut KeyRecord, bytes: &[u8], actors: &ActorTable
         if kinds > 0x3f {
             return Err(damaged("unknown cell kind"));
         }
-        for (_, count) in key.counts.all_mut().iter_mut().enumerate().filter(|(bit, _)| kinds >> bit & 1 == 1) {
+        for (_, count) in
+            key.live_cells_by_kind.all_mut().iter_mut().enumerate().filter(|(bit, _)| kinds >> bit & 1 == 1)
+        {
             *count = unpacker.number()?;
         }
         key.cell_count = unpacker.number()?;
@@ -101,7 +107,7 @@ pub(crate) fn pack_meta(meta: &Meta, actors: &mut ActorTable) -> Vec<u8> {
     let mut packer = begin(actors, 16);
     packer.context(&meta.clock);
     packer.context(&meta.residual);
-    packer.number(meta.minted_events);
+    packer.number(meta.dot_counter_at_drop);
     packer.number(meta.live_keys);
     packer.number(meta.hint_bytes);
     meta.keys_by_namespace.0.iter().for_each(|keys| packer.number(*keys));
@@ -113,7 +119,7 @@ pub(crate) fn unpack_meta(bytes: &[u8], actors: &ActorTable) -> Result<Meta, Sto
     let mut meta = Meta {
         clock: unpacker.context()?,
         residual: unpacker.context()?,
-        minted_events: unpacker.number()?,
+        dot_counter_at_drop: unpacker.number()?,
         live_keys: unpacker.number()?,
         hint_bytes: unpacker.number()?,
         keys_by_namespace: KeysByNamespace::default(),

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_actors_get_incarnations_between_the_known_ones() {
+    fn missing_entries_of_the_actor_id_table_get_placeholders_that_keep_the_sort_order() {
         let known = BTreeMap::from([(1, actor(1, 50)), (2, actor(7, 3)), (4, actor(1, 60))]);
         let all = invent_lost_actors(&known, 6, actor(1, 90), None).unwrap();
         assert_eq!(all, [actor(1, 49), actor(1, 50), actor(7, 3), actor(1, 59), actor(1, 60), actor(1, 89)]);
@@ -109,7 +109,7 @@ mod tests {
 
     /// A filled clock has an interval that starts at the node's incarnation 0.
     #[test]
-    fn clock_read_with_rebuilt_actor_table_covers_no_future_dots() {
+    fn version_vector_decoded_with_a_rebuilt_actor_id_table_covers_none_of_the_nodes_future_writes() {
         let partition = PartitionId::new(7).unwrap();
         let me = actor(1, 20_000);
         for (is_filled, lost) in [(false, 0..2), (false, 1..2), (true, 0..3), (true, 2..3), (true, 0..1)] {

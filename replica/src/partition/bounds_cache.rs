@@ -16,7 +16,9 @@ pub(super) struct BoundsCache {
 
 #[derive(Clone, Debug, Default)]
 struct Bounds {
+    /// No present cell's name sorts before this one. `None` if unknown.
     first_name: Option<Vec<u8>>,
+    /// No present cell's name sorts after this one. `None` if unknown.
     last_name: Option<Vec<u8>>,
 }
 

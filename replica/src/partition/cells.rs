@@ -51,7 +51,7 @@ impl Partition {
             open.record.add_value_digest();
         }
         open.is_stored = true;
-        open.grown_bytes = -size_of(path, stored);
+        open.size_delta_bytes = -size_of(path, stored);
         open.old_cell_count = open.record.cell_count;
         open.was_present = open.record.is_present();
         open.old_digest = open.record.digest;
@@ -86,7 +86,7 @@ impl Partition {
         let path = std::mem::take(&mut open.path);
         let path = if path.is_empty() { record::hashed_key_record(self.id, open.hashed()) } else { path };
         let record = (!open.record.is_empty()).then(|| key::pack(&open.record, &mut self.actors));
-        let grown = open.grown_bytes + record.as_ref().map_or(0, |record| size_of(&path, record));
+        let grown = open.size_delta_bytes + record.as_ref().map_or(0, |record| size_of(&path, record));
         let grown = Growth { bytes: grown, cells: open.record.cell_count as i64 - open.old_cell_count as i64 };
         self.checksums.update_key(
             &path,
@@ -178,7 +178,17 @@ impl Partition {
         let is_indexed = self.caches.rank_indexes.borrow().has(&open.key, id.kind);
         let old_sort_key = if is_indexed { SortKey::of(id.kind, &state.live) } else { SortKey::Unknown };
         let is_damaged = id.kind == CellKind::Value && open.is_damaged;
-        Ok(OpenCell { id, state, is_stored, was_present, old_digest, old_bytes, expiry_ms, old_sort_key, is_damaged })
+        Ok(OpenCell {
+            id,
+            state,
+            is_stored,
+            was_present,
+            old_digest,
+            old_bytes,
+            old_expiry_ms: expiry_ms,
+            old_sort_key,
+            is_damaged,
+        })
     }
 
     pub(crate) fn store_cell(&mut self, txn: &mut Txn<'_>, open: &mut OpenKey, mut cell: OpenCell) {
@@ -195,12 +205,12 @@ impl Partition {
             return;
         }
         let present = crdt::reading::is_present(&cell.state.live);
-        if let Some(count) = open.record.counts.of_mut(cell.id.kind) {
+        if let Some(count) = open.record.live_cells_by_kind.of_mut(cell.id.kind) {
             *count = (*count + u64::from(present)).saturating_sub(u64::from(cell.was_present));
         }
         let keep = !cell.state.is_empty();
         if present && cell.id.kind.is_queue_like() {
-            self.caches.bounds.get_mut().add(&open.key, cell.id.kind, &cell.id.name);
+            self.caches.name_bounds.get_mut().add(&open.key, cell.id.kind, &cell.id.name);
         }
         if self.caches.rank_indexes.get_mut().may_have(&open.key) {
             let sort_key = SortKey::of(cell.id.kind, &cell.state.live);
@@ -214,18 +224,18 @@ impl Partition {
         }
         if cell.id.kind == CellKind::Deadline {
             open.record.has_ttl = keep;
-            self.reindex_ttl(txn, &open.key, cell.expiry_ms, Ttls::of(&cell.state.live).due_ms());
+            self.reindex_ttl(txn, &open.key, cell.old_expiry_ms, Ttls::of(&cell.state.live).due_ms());
         }
         if cell.id.kind == CellKind::Field {
-            self.reindex_field_ttl(txn, (&open.key, &cell.id.name), cell.expiry_ms, field_due_ms(&cell.state.live));
+            self.reindex_field_ttl(txn, (&open.key, &cell.id.name), cell.old_expiry_ms, field_due_ms(&cell.state.live));
         }
         open.record.cell_count = (open.record.cell_count + u64::from(keep)).saturating_sub(u64::from(cell.is_stored));
         let path = record::hashed_cell(self.id, open.hashed(), &cell.id);
-        open.grown_bytes -= cell.old_bytes;
+        open.size_delta_bytes -= cell.old_bytes;
         match (keep, cell.is_stored) {
             (true, _) => {
                 let record = key::pack_cell(&cell.state, &mut self.actors);
-                open.grown_bytes += size_of(&path, &record);
+                open.size_delta_bytes += size_of(&path, &record);
                 txn.put(path, record);
             }
             (false, true) => txn.remove(path),
@@ -255,7 +265,7 @@ impl Partition {
 
     /// A cell's logical context in parts, for [`causal::EventSet::contains`].
     pub(super) fn context_of<'a>(&'a self, open: &'a OpenKey, cell: &'a OpenCell) -> [&'a Context; 6] {
-        let (start_clock, start_residual) = match &self.catch_up.inbound {
+        let (start_clock, start_residual) = match &self.catch_up.inbound_stream {
             Some(inbound) if inbound.has_passed(self.id, &open.key, &cell.id) => {
                 (&inbound.start_clock, &inbound.start_residual)
             }

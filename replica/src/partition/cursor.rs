@@ -25,6 +25,7 @@ pub(super) struct RecordCursor {
     page: std::vec::IntoIter<Record>,
     /// The start of the next page, if there may be one.
     next_page_from: Option<Vec<u8>>,
+    /// The size limit of the next page. It grows with each page.
     page_bytes: usize,
 }
 
@@ -59,7 +60,9 @@ pub(super) type Listed = (CellId, Option<Vec<u8>>);
 
 /// The stored cells of a key, the value first if it has anything.
 pub(super) struct CellCursor {
+    /// The key's string value, if it has one that is not yielded yet.
     value_cell: Option<CellId>,
+    /// The id of the key's TTL, if that is its only separate record and is not yielded yet. It saves a scan.
     ttl_cell: Option<CellId>,
     records: Option<RecordCursor>,
 }

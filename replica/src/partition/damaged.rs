@@ -19,11 +19,11 @@ use crate::store::Txn;
 
 /// Totals computed by reading every cell of a key.
 pub(super) struct Recount {
-    /// The key record that matches the cells.
+    /// A key record whose counts and digest are recomputed from the stored elements.
     pub(super) record: KeyRecord,
-    /// The total size of the cell records.
+    /// The total size of the records that were read.
     pub(super) bytes: u64,
-    /// The paths of unreadable cells, with their errors.
+    /// The storage keys of the undecodable records, with their errors.
     pub(super) damaged_cells: Vec<(Vec<u8>, StoreError)>,
 }
 
@@ -71,7 +71,7 @@ impl Partition {
             } else if key::unpack_cell(&stored, &self.actors).is_err()
                 && let Ok(mut open) = self.open(txn, &key)
             {
-                open.grown_bytes -= size_of(&path, &stored);
+                open.size_delta_bytes -= size_of(&path, &stored);
                 open.record.cell_count = open.record.cell_count.saturating_sub(1);
                 txn.remove(path);
                 self.close(txn, open);
@@ -100,7 +100,7 @@ impl Partition {
             actual.cell_count += 1;
             match record::cell_in(path).and_then(|id| Ok((id, key::unpack_cell(record, &self.actors)?))) {
                 Ok((id, cell)) => {
-                    if let Some(count) = actual.counts.of_mut(id.kind) {
+                    if let Some(count) = actual.live_cells_by_kind.of_mut(id.kind) {
                         *count += u64::from(reading::is_present(&cell.live));
                     }
                     visit(&cell.live);

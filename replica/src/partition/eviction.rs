@@ -150,7 +150,7 @@ impl Partition {
     ) -> Result<(Evicted, Vec<Change>), Failure> {
         let mut open = self.open(txn, key)?;
         let was_visible = self.read(txn, key, &Read::Summary, env.wall_ms)?.kind.is_some();
-        let mut pending = PendingWrite::new(WriteEnv { sweep: Some(Sweep::AllOwnersSeen), ..env });
+        let mut pending = PendingWrite::new(WriteEnv { expiry_sweep: Some(Sweep::AllOwnersSeen), ..env });
         let is_removable = self.is_removable(txn, &open, which, env.wall_ms)?;
         self.checksums.begin();
         let outcome = match is_removable {

@@ -15,6 +15,7 @@ use crate::store::Txn;
 /// A write with its time and the application's procedures.
 pub(crate) struct WriteOp<'w> {
     pub(crate) write: &'w Write,
+    /// The time and circumstances of the write.
     pub(crate) env: WriteEnv,
     pub(crate) procedures: &'w dyn Procedures,
 }
@@ -76,21 +77,52 @@ impl CallSpan<'_> {
         let start = txn.savepoint();
         let mut pending = PendingWrite::with_notes(env, procedures.is_watched());
         // `Keys` needs all its borrows to be equally short.
-        let CallSpan { mut cores, held_by_jobs, locate, current, touched, sizes_before, unavailable } = self;
+        let CallSpan {
+            partitions_by_core: mut cores,
+            busy_partitions: held_by_jobs,
+            partition_of: locate,
+            last_used_partition: current,
+            touched_partitions: touched,
+            sizes_before,
+            unavailable_partition: unavailable,
+        } = self;
         let borrowed = cores.iter_mut().map(|core| &mut **core).collect();
-        let span = CallSpan { cores: borrowed, held_by_jobs, locate, current, touched, sizes_before, unavailable };
+        let span = CallSpan {
+            partitions_by_core: borrowed,
+            busy_partitions: held_by_jobs,
+            partition_of: locate,
+            last_used_partition: current,
+            touched_partitions: touched,
+            sizes_before,
+            unavailable_partition: unavailable,
+        };
         let mut keys = Keys::within(CallScope::Many(Box::new(span)), txn, &mut pending);
         let reply = procedures.call(call, &mut keys);
         let reply = keys.finish(reply);
         let CallScope::Many(span) = keys.into_partitions() else { unreachable!("the reach of a call does not change") };
-        let CallSpan { held_by_jobs, current, touched, sizes_before, unavailable, .. } = *span;
-        let mut span = CallSpan { cores, held_by_jobs, locate, current, touched, sizes_before, unavailable };
-        let mut reply = match span.unavailable.get() {
+        let CallSpan {
+            busy_partitions: held_by_jobs,
+            last_used_partition: current,
+            touched_partitions: touched,
+            sizes_before,
+            unavailable_partition: unavailable,
+            ..
+        } = *span;
+        let mut span = CallSpan {
+            partitions_by_core: cores,
+            busy_partitions: held_by_jobs,
+            partition_of: locate,
+            last_used_partition: current,
+            touched_partitions: touched,
+            sizes_before,
+            unavailable_partition: unavailable,
+        };
+        let mut reply = match span.unavailable_partition.get() {
             Some(_) => Err(Failure::NotOfOneKey),
             None => reply.and_then(|reply| Ok(txn.check_budget(0).map(|()| reply)?)),
         };
         let is_over_budget = txn.is_over_budget();
-        let touched = span.touched.take();
+        let touched = span.touched_partitions.take();
         let sizes = std::mem::take(&mut span.sizes_before);
         for id in sizes.keys() {
             span.get_mut(*id).into_iter().for_each(|it| it.end_write(txn, reply.as_ref().err()));
@@ -109,16 +141,25 @@ impl CallSpan<'_> {
             partition.mark_observed();
         }
         let written = reply.map(|reply| Written { said: ByteString(reply), ..pending.outcome });
-        (written, SpanOutcome { touched, sizes_before: sizes, unavailable: span.unavailable.get(), is_over_budget })
+        (
+            written,
+            SpanOutcome {
+                touched_partitions: touched,
+                sizes_before: sizes,
+                unavailable_partition: span.unavailable_partition.get(),
+                is_over_budget,
+            },
+        )
     }
 }
 
 /// The partitions that a call has used or needed.
 #[derive(Debug, Default)]
 pub(crate) struct SpanOutcome {
+    /// The bytes and record count of each partition before the procedure could first change it.
     pub(crate) sizes_before: Sizes,
-    pub(crate) touched: BTreeSet<PartitionId>,
-    pub(crate) unavailable: Option<PartitionId>,
-    /// Whether it failed because its budget of records was spent.
+    pub(crate) touched_partitions: BTreeSet<PartitionId>,
+    pub(crate) unavailable_partition: Option<PartitionId>,
+    /// Whether it failed because it read or edited more records than allowed on this thread.
     pub(crate) is_over_budget: bool,
 }

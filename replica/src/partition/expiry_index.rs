@@ -27,13 +27,13 @@ pub(super) type TtlTotals = [(u64, u128); Namespace::COUNT];
 /// The expired keys that are still stored. While an owner is away they pile up, so each is checked once.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ExpiredKeys {
-    /// The index has been read below this time.
+    /// The expiry index has been read up to this time, exclusive.
     scanned_until_ms: u64,
     /// The hashes of the expired keys.
     key_hashes: HashSet<u64>,
     /// Their number in each namespace.
-    counts: PerNamespace,
-    /// Keys that are due before that time and have changed, or have not expired as a whole.
+    counts_by_namespace: PerNamespace,
+    /// Keys due before `scanned_until_ms` that have changed since, or have expired only in part.
     keys_to_recheck: HashSet<Vec<u8>>,
 }
 
@@ -47,7 +47,7 @@ impl ExpiredKeys {
 
     pub(super) fn note_change(&mut self, open: &OpenKey) {
         if !self.key_hashes.is_empty() && self.key_hashes.remove(&hash_of(&open.key)) {
-            let expired = &mut self.counts[Namespace::split(&open.key).0.index()];
+            let expired = &mut self.counts_by_namespace[Namespace::split(&open.key).0.index()];
             *expired = expired.saturating_sub(1);
             if open.record.has_ttl {
                 self.recheck_later(&open.key);
@@ -59,7 +59,7 @@ impl ExpiredKeys {
 impl Partition {
     /// Drops what is cached about the expiry indexes, after they have changed without notice.
     pub(super) fn forget_expiry_caches(&mut self) {
-        (self.caches.expired_keys, self.caches.ttl_totals, self.caches.due_fields) = Default::default();
+        (self.caches.expired_keys, self.caches.ttl_counts_and_sums, self.caches.due_fields) = Default::default();
     }
 
     /// Keeps the index in step with a key's TTL cell.
@@ -68,7 +68,7 @@ impl Partition {
             before_ms.into_iter().for_each(|at_ms| txn.remove(record::expiry_entry(self.id, at_ms, key)));
             after_ms.into_iter().for_each(|at_ms| txn.put(record::expiry_entry(self.id, at_ms, key), Vec::new()));
             self.caches.next_expiry_ms = self.caches.next_expiry_ms.into_iter().chain(after_ms).min();
-            if let Some(totals) = self.caches.ttl_totals.get_mut() {
+            if let Some(totals) = self.caches.ttl_counts_and_sums.get_mut() {
                 let (keys, sum_ms) = &mut totals[Namespace::split(key).0.index()];
                 *keys = (*keys + u64::from(after_ms.is_some())).saturating_sub(before_ms.is_some().into());
                 *sum_ms = (*sum_ms + u128::from(after_ms.unwrap_or(0))).saturating_sub(before_ms.unwrap_or(0).into());
@@ -180,7 +180,7 @@ impl Partition {
     }
 
     fn ttl_totals(&self, txn: &Txn<'_>) -> Result<TtlTotals, StoreError> {
-        if let Some(known) = self.caches.ttl_totals.borrow().as_deref() {
+        if let Some(known) = self.caches.ttl_counts_and_sums.borrow().as_deref() {
             return Ok(*known);
         }
         let mut totals = TtlTotals::default();
@@ -193,7 +193,7 @@ impl Partition {
             }
             ControlFlow::Continue(())
         })?;
-        self.caches.ttl_totals.replace(Some(Box::new(totals)));
+        self.caches.ttl_counts_and_sums.replace(Some(Box::new(totals)));
         Ok(totals)
     }
 
@@ -214,7 +214,8 @@ impl Partition {
         for key in std::mem::take(&mut cache.keys_to_recheck).into_iter().chain(due.into_iter().map(|(_, key)| key)) {
             let open = self.open(txn, &key)?;
             if is_hidden(&open)? {
-                cache.counts[Namespace::split(&key).0.index()] += u64::from(cache.key_hashes.insert(hash_of(&key)));
+                cache.counts_by_namespace[Namespace::split(&key).0.index()] +=
+                    u64::from(cache.key_hashes.insert(hash_of(&key)));
             } else if self.ttls(txn, &open)?.and_then(|ttls| ttls.due_ms()).is_some_and(|ms| ms <= now_ms) {
                 cache.keys_to_recheck.insert(key);
             }
@@ -225,8 +226,12 @@ impl Partition {
                 by_fields[Namespace::split(&key).0.index()] += 1;
             }
         }
-        debug_assert_eq!(cache.counts.iter().sum::<u64>(), cache.key_hashes.len() as u64, "each key counts once");
-        let by_key = cache.counts;
+        debug_assert_eq!(
+            cache.counts_by_namespace.iter().sum::<u64>(),
+            cache.key_hashes.len() as u64,
+            "each key counts once"
+        );
+        let by_key = cache.counts_by_namespace;
         self.caches.expired_keys.replace(ExpiredKeys { scanned_until_ms: now_ms + 1, ..cache });
         Ok((by_key, by_fields))
     }

@@ -38,7 +38,7 @@ impl Partition {
 
     /// Returns whether a key has fields, and all of them have expired.
     fn is_hash_expired(&self, txn: &Txn<'_>, open: &OpenKey, now_ms: u64) -> Result<bool, StoreError> {
-        let fields = open.record.counts.of(CellKind::Field);
+        let fields = open.record.live_cells_by_kind.of(CellKind::Field);
         Ok(fields > 0 && self.expired_fields(txn, open, now_ms)? >= fields)
     }
 
@@ -70,11 +70,11 @@ impl Partition {
         fields: Vec<Vec<u8>>,
         pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
-        let present = open.record.counts.of(CellKind::Field);
+        let present = open.record.live_cells_by_kind.of(CellKind::Field);
         for field in fields {
             self.expire_field(txn, open, CellId::field(field), pending)?;
         }
-        if open.record.counts.of(CellKind::Field) < present {
+        if open.record.live_cells_by_kind.of(CellKind::Field) < present {
             pending.notes.add(&open.key, Noted::Own(EXPIRED_NOTE));
             if !open.record.is_present() {
                 pending.notes.add(&open.key, Noted::Own("del"));
@@ -98,11 +98,11 @@ impl Partition {
         let cutoff = ttls.cutoff(now_ms);
         pending.env.timestamp = pending.env.timestamp.max(cutoff);
         let has_passed = ttls.key_ms().is_some_and(|ms| ms <= now_ms);
-        let leaves_record = has_passed && pending.env.sweep != Some(Sweep::AllOwnersSeen) && !self.is_alone();
+        let leaves_record = has_passed && pending.env.expiry_sweep != Some(Sweep::AllOwnersSeen) && !self.is_alone();
         let mut seen = dots_where(&cell.state.live, |dot, entry| {
             let is_due = Label::field_ttl(dot, entry).flatten().is_some_and(|ms| ms <= now_ms);
             match is_expiry_record(dot, entry) {
-                true => leaves_record || (is_due && pending.env.sweep.is_some()),
+                true => leaves_record || (is_due && pending.env.expiry_sweep.is_some()),
                 false => is_due,
             }
         });

@@ -18,39 +18,40 @@ use crate::store::Txn;
 /// The due fields of one key. While an owner is away they pile up, so each is checked once.
 #[derive(Clone, Debug, Default)]
 struct KeyDueFields {
-    by_expiry: BTreeSet<(u64, Vec<u8>)>,
+    /// The expiry time and name of each hash field that is due.
+    fields_by_expiry: BTreeSet<(u64, Vec<u8>)>,
     /// Fields stored as present that had expired at `checked_at_ms`.
-    expired: HashSet<Vec<u8>>,
-    /// Fields that may have expired since.
-    unchecked: BTreeSet<(u64, Vec<u8>)>,
+    expired_fields: HashSet<Vec<u8>>,
+    /// The entries of `fields_by_expiry` that are not yet known to have expired completely.
+    unchecked_fields: BTreeSet<(u64, Vec<u8>)>,
     checked_at_ms: u64,
 }
 
 impl KeyDueFields {
     fn insert(&mut self, at_ms: u64, field: &[u8]) {
-        self.by_expiry.insert((at_ms, field.to_vec()));
-        self.unchecked.insert((at_ms, field.to_vec()));
+        self.fields_by_expiry.insert((at_ms, field.to_vec()));
+        self.unchecked_fields.insert((at_ms, field.to_vec()));
     }
 
     fn remove(&mut self, at_ms: u64, field: &[u8]) {
         let listed = (at_ms, field.to_vec());
-        self.by_expiry.remove(&listed);
-        self.unchecked.remove(&listed);
-        self.expired.remove(field);
-        debug_assert!(self.unchecked.len() <= self.by_expiry.len(), "only a due field is unchecked");
+        self.fields_by_expiry.remove(&listed);
+        self.unchecked_fields.remove(&listed);
+        self.expired_fields.remove(field);
+        debug_assert!(self.unchecked_fields.len() <= self.fields_by_expiry.len(), "only a due field is unchecked");
     }
 
     fn first_ms(&self) -> Option<u64> {
-        self.by_expiry.first().map(|(at_ms, _)| *at_ms)
+        self.fields_by_expiry.first().map(|(at_ms, _)| *at_ms)
     }
 }
 
 /// The index entries that are due, by key. Sweeps keep them few, unless an owner is away.
 #[derive(Clone, Debug)]
 pub(super) struct DueFields {
-    /// The index has been read below this time.
+    /// The expiry index of hash fields has been read up to this time, exclusive.
     scanned_until_ms: u64,
-    /// No entry from then on is earlier than this. `None`: there is none.
+    /// No unread index entry is earlier than this. `None`: there is none.
     next_expiry_ms: Option<u64>,
     by_key: HashMap<Vec<u8>, KeyDueFields>,
 }
@@ -86,7 +87,7 @@ impl Partition {
             && let Some(of_key) = due.by_key.get_mut(key)
         {
             of_key.remove(at_ms, field);
-            if of_key.by_expiry.is_empty() {
+            if of_key.fields_by_expiry.is_empty() {
                 due.by_key.remove(key);
             }
         }
@@ -141,7 +142,7 @@ impl Partition {
     pub(super) fn due_fields(&self, txn: &Txn<'_>, key: &[u8], now_ms: u64) -> Result<Vec<Vec<u8>>, StoreError> {
         self.read_field_index(txn, now_ms)?;
         let due = self.caches.due_fields.borrow();
-        let fields = due.by_key.get(key).into_iter().flat_map(|of_key| &of_key.by_expiry);
+        let fields = due.by_key.get(key).into_iter().flat_map(|of_key| &of_key.fields_by_expiry);
         Ok(fields.take_while(|(at_ms, _)| *at_ms <= now_ms).map(|(_, field)| field.clone()).collect())
     }
 
@@ -153,21 +154,22 @@ impl Partition {
         let due = &mut *self.caches.due_fields.borrow_mut();
         let Some(of_key) = due.by_key.get_mut(&open.key) else { return Ok(0) };
         if now_ms < of_key.checked_at_ms {
-            of_key.expired.clear();
-            of_key.unchecked.clone_from(&of_key.by_expiry);
+            of_key.expired_fields.clear();
+            of_key.unchecked_fields.clone_from(&of_key.fields_by_expiry);
         }
         of_key.checked_at_ms = now_ms;
-        let unchecked: DueKeys = of_key.unchecked.iter().take_while(|(at_ms, _)| *at_ms <= now_ms).cloned().collect();
+        let unchecked: DueKeys =
+            of_key.unchecked_fields.iter().take_while(|(at_ms, _)| *at_ms <= now_ms).cloned().collect();
         for listed in unchecked {
             let (mut cell, _) = self.stored_cell(txn, open, &CellId::field(listed.1.clone()))?.unwrap_or_default();
             let was_present = reading::is_present(&cell.live);
             hide_field(&mut cell, now_ms);
             if !reading::is_present(&cell.live) {
-                of_key.unchecked.remove(&listed);
-                of_key.expired.extend(was_present.then_some(listed.1));
+                of_key.unchecked_fields.remove(&listed);
+                of_key.expired_fields.extend(was_present.then_some(listed.1));
             }
         }
-        Ok(of_key.expired.len() as u64)
+        Ok(of_key.expired_fields.len() as u64)
     }
 
     /// Returns the keys with fields that are due by then, each with its earliest time, the earliest first.
@@ -183,9 +185,9 @@ impl Partition {
     /// Drops the index entries of a key up to this time that its cells do not confirm, as after damage.
     pub(super) fn correct_field_index(&mut self, txn: &mut Txn<'_>, key: &[u8], ms: u64) -> Result<(), StoreError> {
         let listed =
-            self.caches.due_fields.borrow().by_key.get(key).and_then(|of_key| of_key.by_expiry.first().cloned());
+            self.caches.due_fields.borrow().by_key.get(key).and_then(|of_key| of_key.fields_by_expiry.first().cloned());
         let Some((at_ms, field)) = listed.filter(|(at_ms, _)| *at_ms <= ms) else { return Ok(()) };
-        let due_ms = self.load_cell(txn, &self.open(txn, key)?, CellId::field(field.clone()))?.expiry_ms;
+        let due_ms = self.load_cell(txn, &self.open(txn, key)?, CellId::field(field.clone()))?.old_expiry_ms;
         self.is_dirty |= due_ms != Some(at_ms);
         self.reindex_field_ttl(txn, (key, &field), Some(at_ms), due_ms);
         Ok(())

@@ -82,7 +82,7 @@ impl Partition {
         by: Amount<'_>,
         pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
-        if cell.id.kind != CellKind::Field || cell.expiry_ms.is_none() {
+        if cell.id.kind != CellKind::Field || cell.old_expiry_ms.is_none() {
             return self.add_to(txn, open, cell, by, pending);
         }
         let before = (cell.id.clone(), cell.state.field_deadline_ms(pending.now_ms()).filter(|_| cell.was_present));

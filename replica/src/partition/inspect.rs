@@ -123,12 +123,16 @@ fn with_ttl_cell(mut ids: Vec<CellId>, open: &OpenKey) -> Vec<CellId> {
 /// memory limit.
 struct Selection<'m> {
     cells: Vec<(CellId, Option<CellState>)>,
-    meter: &'m MemoryMeter,
+    memory_meter: &'m MemoryMeter,
 }
 
 impl Selection<'_> {
     fn add(&mut self, id: CellId, state: Option<CellState>) -> ControlFlow<()> {
-        if self.meter.charge(CELL_BYTES + id.name.len() + state.as_ref().map_or(0, CellState::value_bytes)).is_err() {
+        if self
+            .memory_meter
+            .charge(CELL_BYTES + id.name.len() + state.as_ref().map_or(0, CellState::value_bytes))
+            .is_err()
+        {
             return ControlFlow::Break(());
         }
         self.cells.push((id, state));
@@ -187,7 +191,7 @@ impl Partition {
             {
                 let string = &open.record.value.live;
                 let deadline_ms = ttls.and_then(|ttls| ttls.shown_ms(string, now_ms));
-                let found = found(open.record.counts, reading::is_present(string), deadline_ms, Vec::new());
+                let found = found(open.record.live_cells_by_kind, reading::is_present(string), deadline_ms, Vec::new());
                 return Ok((found, view.digest(), Some(Box::new(view))));
             }
         }
@@ -214,7 +218,7 @@ impl Partition {
         self.load_key(txn, &mut open, Digest::Unused)??;
         let has_due_fields = self.has_due_fields(txn, &open, now_ms)?;
         if !open.record.has_ttl && !has_due_fields && (read.is_value_only() || *read == Read::Summary) {
-            let KeyRecord { counts, value, .. } = open.record;
+            let KeyRecord { live_cells_by_kind: counts, value, .. } = open.record;
             let is_present = reading::is_present(&value.live);
             let is_wanted = read.is_value_only() && !value.is_empty();
             meter.charge(if is_wanted { CELL_BYTES + value.value_bytes() } else { 0 })?;
@@ -233,14 +237,18 @@ impl Partition {
         }
         if has_due_fields && expired == Expired::Nothing && matches!(read, Read::Cells(_) | Read::Summary) {
             let hidden = self.expired_fields(txn, &open, now_ms)?;
-            open.record.counts.of_mut(CellKind::Field).into_iter().for_each(|it| *it = it.saturating_sub(hidden));
+            open.record
+                .live_cells_by_kind
+                .of_mut(CellKind::Field)
+                .into_iter()
+                .for_each(|it| *it = it.saturating_sub(hidden));
         } else if has_due_fields {
             expired = Expired::Part;
         }
         // Counts and ranks cover all stored cells, so a partly expired key is loaded whole.
         let unlimited = MemoryMeter::new(usize::MAX);
         let (loaded, loading) = if expired == Expired::Part { (&Read::All, &unlimited) } else { (read, meter) };
-        let mut selection = Selection { cells: Vec::new(), meter: loading };
+        let mut selection = Selection { cells: Vec::new(), memory_meter: loading };
         self.select(txn, &open, loaded, &mut selection)?;
         loading.charge(0)?;
         let mut selected = selection.cells;
@@ -267,7 +275,7 @@ impl Partition {
             if has_due_fields {
                 hide_fields(&mut cells, now_ms);
             }
-            return Ok(found(open.record.counts, has_value, deadline_ms, cells));
+            return Ok(found(open.record.live_cells_by_kind, has_value, deadline_ms, cells));
         }
         let found = read.select_from(found_in(cells, now_ms));
         let bytes = found.cells.iter().map(|(id, cell)| CELL_BYTES + id.name.len() + cell.value_bytes());
@@ -295,12 +303,12 @@ impl Partition {
                 Ok(())
             }
             Read::Slice { kind, from, to } => {
-                let count = open.record.counts.of(*kind);
+                let count = open.record.live_cells_by_kind.of(*kind);
                 self.select_at(txn, key, *kind, count, index_range(count, *from, *to), ids)
             }
             // Avoid scanning past tombstones only to find nothing.
             Read::After { kind, .. } | Read::Before { kind, .. } | Read::Within { kind, .. }
-                if open.record.counts.of(*kind) == 0 =>
+                if open.record.live_cells_by_kind.of(*kind) == 0 =>
             {
                 Ok(())
             }
@@ -495,7 +503,7 @@ impl Partition {
                 if found.kind.is_none() {
                     continue;
                 }
-                record.counts = found.counts;
+                record.live_cells_by_kind = found.counts;
                 record.value = found.cell(&CellId::value()).cloned().unwrap_or_default();
             }
             keys.extend(listed_as(&key, &record)?.map(|kind| (ByteString(key), kind)));
@@ -507,7 +515,7 @@ impl Partition {
         if record.kinds_present() > 1 || reading::siblings(&record.value.live).len() > 1 {
             return Ok(true);
         }
-        if record.counts.of(CellKind::Member) == record.cell_count {
+        if record.live_cells_by_kind.of(CellKind::Member) == record.cell_count {
             return Ok(false);
         }
         let open = self.open(txn, key)?;
@@ -525,7 +533,7 @@ impl Partition {
         let mut report = OwnerReport {
             clock: self.meta.clock.clone(),
             cells_total: ids.len() as u64,
-            filling: self.catch_up.is_incomplete,
+            filling: self.catch_up.has_unfinished_stream,
             ..OwnerReport::default()
         };
         let of_key = CellState { residual: open.record.residual.clone(), ..CellState::default() };

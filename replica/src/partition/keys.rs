@@ -36,16 +36,18 @@ use crate::store::Txn;
 /// What a call reads and writes is charged against [`Settings::request_bytes`](crate::Settings::request_bytes). Over
 /// that limit its reads and writes fail, and the call ends with [`Failure::TooMuch`] whatever the procedure returns.
 pub struct Keys<'a, 's> {
+    /// The partition, or partitions, that the procedure can use.
     partitions: CallScope<'a>,
-    /// The namespace of the keys that the call names. With `None` it gives their stored names.
+    /// The namespace of the keys that the procedure names. With `None` it gives their stored names.
     namespace: Option<Namespace>,
-    /// The partition of the call's first event.
-    first_written: Option<PartitionId>,
+    /// The first partition that the procedure wrote to.
+    first_written_partition: Option<PartitionId>,
     txn: &'a mut Txn<'s>,
-    pending: &'a mut PendingWrite,
+    pending_write: &'a mut PendingWrite,
+    /// Whether the procedure may write, or only read.
     access: Access,
-    meter: MemoryMeter,
-    /// The size of the values in the events that are kept for other replicas.
+    memory_meter: MemoryMeter,
+    /// The size of the keys and values written so far that are kept for sending to other replicas.
     delta_bytes: usize,
 }
 
@@ -66,11 +68,11 @@ impl<'a, 's> Keys<'a, 's> {
         Self {
             partitions,
             namespace: None,
-            first_written: None,
+            first_written_partition: None,
             txn,
-            pending,
+            pending_write: pending,
             access: Access::ReadWrite,
-            meter,
+            memory_meter: meter,
             delta_bytes: 0,
         }
     }
@@ -115,30 +117,30 @@ impl<'a, 's> Keys<'a, 's> {
     /// Returns the number of events that the call has made so far.
     #[must_use]
     pub fn events(&self) -> usize {
-        self.pending.changes.len()
+        self.pending_write.changes.len()
     }
 
     /// Returns the stored name of the first key that the call has changed. The dots in the answer to a cross-partition
     /// call are those of this key's partition.
     #[must_use]
     pub fn first_written(&self) -> Option<&[u8]> {
-        self.pending.changes.first()?.place.key()
+        self.pending_write.changes.first()?.place.key()
     }
 
     /// Lifts the memory limit, for a single write whose size the request itself bounds.
     pub(super) fn unmetered(self) -> Self {
-        Self { meter: MemoryMeter::new(usize::MAX), ..self }
+        Self { memory_meter: MemoryMeter::new(usize::MAX), ..self }
     }
 
     /// The outcome of the call, or [`Failure::TooMuch`] if it went over its memory limit.
     pub(super) fn finish<T>(&self, outcome: Result<T, Failure>) -> Result<T, Failure> {
-        self.meter.finish(outcome)
+        self.memory_meter.finish(outcome)
     }
 
     /// Returns the bytes charged to the call for its reads.
     #[must_use]
     pub fn charged_bytes(&self) -> usize {
-        self.meter.charged()
+        self.memory_meter.charged()
     }
 
     /// Declares how many bytes the call holds now: fewer after it has dropped what it read, more after it has built a
@@ -147,7 +149,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// [`StoreError`] if the call is, or has been, over its limit.
     pub fn set_charged_bytes(&self, bytes: usize) -> Result<(), StoreError> {
-        self.meter.set_charged(bytes)
+        self.memory_meter.set_charged(bytes)
     }
 
     /// Makes the handle read-only.
@@ -170,13 +172,13 @@ impl<'a, 's> Keys<'a, 's> {
     /// Returns the coordinator's wall-clock time in milliseconds since 1970. It is constant during a call.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
-        self.pending.now_ms()
+        self.pending_write.now_ms()
     }
 
     /// Returns the hybrid clock timestamp of the call's writes.
     #[must_use]
     pub fn now(&self) -> Hlc {
-        self.pending.env.timestamp
+        self.pending_write.env.timestamp
     }
 
     /// Returns this replica's clock for the partition.
@@ -203,7 +205,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// [`StoreError`] if a record cannot be read.
     pub fn read(&self, key: &[u8], read: &Read) -> Result<Found, StoreError> {
         let key = self.locate(key)?;
-        self.partitions.current().read_metered(self.txn, &key, read, &self.meter, self.now_ms())
+        self.partitions.current().read_metered(self.txn, &key, read, &self.memory_meter, self.now_ms())
     }
 
     /// Returns a page of keys with their types, from a hash on, and the hash at which the next page starts. Omits keys
@@ -425,7 +427,7 @@ impl<'a, 's> Keys<'a, 's> {
     }
 
     fn begin_write(&self) -> Result<PendingWrite, Failure> {
-        if self.access == Access::ReadOnly { Err(Failure::LooksOnly) } else { Ok(self.pending.nested()) }
+        if self.access == Access::ReadOnly { Err(Failure::LooksOnly) } else { Ok(self.pending_write.nested()) }
     }
 
     /// Adds a write to the call, and checks the memory that the call's writes take.
@@ -438,11 +440,11 @@ impl<'a, 's> Keys<'a, 's> {
         }
         // Dots of different partitions cannot be told apart.
         let partition = self.partition();
-        if !own.changes.is_empty() && *self.first_written.get_or_insert(partition) != partition {
+        if !own.changes.is_empty() && *self.first_written_partition.get_or_insert(partition) != partition {
             own.outcome.own = Observed::default();
         }
-        self.pending.add(own);
-        Ok(self.meter.check(self.delta_bytes.max(self.txn.put_bytes()))?)
+        self.pending_write.add(own);
+        Ok(self.memory_meter.check(self.delta_bytes.max(self.txn.put_bytes()))?)
     }
 
     /// Writes a new cell without looking for an existing one. Its name must derive from [`next_dot`](Self::next_dot),
@@ -465,7 +467,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// As [`Keys::read`].
     pub fn outermost(&self, key: &[u8], kind: CellKind, start: Start<'_>) -> Result<Option<Vec<u8>>, StoreError> {
         let stored = self.locate(key)?;
-        let bounds = &self.partitions.current().caches.bounds;
+        let bounds = &self.partitions.current().caches.name_bounds;
         let known = match start {
             Start::First => bounds.borrow().first(&stored, kind).map(<[u8]>::to_vec),
             Start::Last => bounds.borrow().last(&stored, kind).map(<[u8]>::to_vec),
@@ -485,19 +487,19 @@ impl<'a, 's> Keys<'a, 's> {
     /// Returns whether writes are being noted. See [`Procedures::is_watched`](crate::Procedures::is_watched).
     #[must_use]
     pub fn takes_notes(&self) -> bool {
-        self.pending.notes.are_enabled()
+        self.pending_write.notes.are_enabled()
     }
 
     /// Adds the application's own note on a key, for [`Keys::take_notes`].
     pub fn note(&mut self, key: &[u8], what: &'static str) {
         let stored = self.namespace.map_or(key.into(), |namespace| namespace.stored(key));
-        self.pending.notes.add(&stored, Noted::Own(what));
+        self.pending_write.notes.add(&stored, Noted::Own(what));
     }
 
     /// Takes the notes recorded so far, in order. There are none unless
     /// [`Procedures::is_watched`](crate::Procedures::is_watched) returned true.
     pub fn take_notes(&mut self) -> Vec<WriteNote> {
-        self.pending.notes.take()
+        self.pending_write.notes.take()
     }
 
     /// Visits the present cells of one kind in name order, or in reverse. O(log cells + cells visited).
@@ -553,18 +555,18 @@ impl<'a, 's> Keys<'a, 's> {
         visit: &mut VisitCell<'_>,
     ) -> Result<(), StoreError> {
         self.walk(key, kind, start, &mut |name, cell| match self
-            .meter
+            .memory_meter
             .charge(CELL_BYTES + name.len() + cell.value_bytes())
         {
             Ok(()) => visit(name, cell),
             Err(_) => ControlFlow::Break(()),
         })?;
-        self.meter.charge(0)
+        self.memory_meter.charge(0)
     }
 
     /// Copies a name out of a rank index, and charges it.
     fn copy_charged(&self, (name, score): (&[u8], f64)) -> Result<(Vec<u8>, f64), StoreError> {
-        self.meter.charge(CELL_BYTES + name.len()).map(|()| (name.to_vec(), score))
+        self.memory_meter.charge(CELL_BYTES + name.len()).map(|()| (name.to_vec(), score))
     }
 
     /// Returns the names and scores of the present cells of one kind in a range of ranks.

@@ -11,7 +11,9 @@ const OVERDUE_MS: u64 = 3_000;
 /// Two earlier clocks. Events in the older one are overdue.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LagSamples {
+    /// The sample before `newer_clock`. A reachable replica that lacks any of its dots is lagging.
     older_clock: Context,
+    /// The partition's clock at `sampled_at_ms`.
     newer_clock: Context,
     sampled_at_ms: u64,
 }

@@ -26,15 +26,15 @@ const MAX_RECENT_EVENTS: usize = 256;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct DotLog {
-    /// The size of the records measured so far.
+    /// The size of the log's records, as far as `measure_progress` has got.
     measured_bytes: u64,
-    /// Progress in measuring the records from before the start.
-    measured: Measured,
-    /// Events dropped from the log before every replica had them.
-    truncated: Context,
-    /// Stable events that may still be logged.
-    prunable: Context,
-    /// The most recent entries, each with the encoded size of its place.
+    /// How much of the log that existed at startup has been added to `measured_bytes`.
+    measure_progress: Measured,
+    /// Dots dropped from the log before every replica had them.
+    truncated_dots: Context,
+    /// Dots that every replica has on disk, and whose log records may still exist.
+    prunable_dots: Context,
+    /// The most recently logged dots, each with the size of its record's value, so that pruning needs no scan.
     recent_entries: VecDeque<(Dot, usize)>,
 }
 
@@ -53,7 +53,7 @@ enum Measured {
 impl DotLog {
     /// Returns whether the measurement has passed this record.
     fn is_measured(&self, path: &[u8]) -> bool {
-        match &self.measured {
+        match &self.measure_progress {
             Measured::Nothing => false,
             Measured::UpTo(last) => path <= last.as_slice(),
             Measured::All => true,
@@ -67,14 +67,14 @@ impl DotLog {
 
     /// Returns whether stable events may still be logged.
     pub(super) fn has_prunable(&self) -> bool {
-        !self.prunable.is_empty()
+        !self.prunable_dots.is_empty()
     }
 
     /// Records that the events in `fresh` have become stable. `stable` is the whole stable set.
     pub(super) fn mark_stable(&mut self, fresh: &Context, stable: &Context) {
-        self.prunable.union(fresh);
-        if stable.covers(&self.truncated) {
-            self.truncated = Context::new();
+        self.prunable_dots.union(fresh);
+        if stable.covers(&self.truncated_dots) {
+            self.truncated_dots = Context::new();
         }
     }
 }
@@ -98,13 +98,13 @@ impl Partition {
     }
 
     pub(crate) fn is_measuring_log(&self) -> bool {
-        !matches!(self.log.measured, Measured::All)
+        !matches!(self.log.measure_progress, Measured::All)
     }
 
     /// Measures a part of the log that existed at the start. Measuring a large log at once would stall clients.
     pub(crate) fn measure_log(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
         let table = DotTable::Log.prefix(self.id);
-        let start = match &self.log.measured {
+        let start = match &self.log.measure_progress {
             Measured::All => return Ok(()),
             Measured::Nothing => table.clone(),
             Measured::UpTo(last) => [last.as_slice(), &[0]].concat(),
@@ -119,7 +119,7 @@ impl Partition {
             if records < MEASURED_PER_ROUND { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         self.log.measured_bytes += bytes;
-        self.log.measured = match last {
+        self.log.measure_progress = match last {
             Some(last) if records == MEASURED_PER_ROUND => Measured::UpTo(last),
             _ => Measured::All,
         };
@@ -128,14 +128,15 @@ impl Partition {
 
     /// Deletes stable entries, if there are enough of them.
     pub(super) fn prune_stable(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
-        let is_due = self.log.prunable.len() >= MIN_EVENTS_TO_PRUNE || self.stability.stable().covers(&self.meta.clock);
+        let is_due =
+            self.log.prunable_dots.len() >= MIN_EVENTS_TO_PRUNE || self.stability.stable().covers(&self.meta.clock);
         if is_due { self.prune_all_stable(txn) } else { Ok(()) }
     }
 
     fn prune_all_stable(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
         if self.log.has_prunable() {
-            let pruned = self.prune_log(txn, &self.log.prunable.clone())?;
-            self.log.prunable = self.log.prunable.minus(&pruned);
+            let pruned = self.prune_log(txn, &self.log.prunable_dots.clone())?;
+            self.log.prunable_dots = self.log.prunable_dots.minus(&pruned);
         }
         Ok(())
     }
@@ -145,20 +146,20 @@ impl Partition {
         self.prune_all_stable(txn)?;
         let served = |node: &NodeId| {
             let clock = &self.peers.get(node)?.clock;
-            clock.covers(&self.log.truncated).then_some(clock)
+            clock.covers(&self.log.truncated_dots).then_some(clock)
         };
         let mut clocks: Vec<&Context> = self.cluster.other_replicas.iter().filter_map(served).collect();
         clocks.sort_by_key(|clock| self.meta.clock.minus(clock).len());
-        let is_all_logged = self.log.truncated.is_empty() && clocks.len() == self.cluster.other_replicas.len();
+        let is_all_logged = self.log.truncated_dots.is_empty() && clocks.len() == self.cluster.other_replicas.len();
         let kept_for = if is_all_logged { clocks.len().saturating_sub(1) } else { clocks.len() };
         let mut gone = self.stability.stable().clone();
-        gone.union(&self.log.truncated);
+        gone.union(&self.log.truncated_dots);
         let common = |clocks: &[&Context]| clocks.iter().fold(self.meta.clock.clone(), |cut, it| cut.intersection(it));
         // Replicas that are equally far behind are cut off together.
         let mut candidates = (0..=kept_for).rev().map(|kept| common(&clocks[..kept]).minus(&gone));
         let truncated = candidates.find(|cut| !cut.is_empty()).unwrap_or_default();
         let pruned = self.prune_log(txn, &truncated)?;
-        self.log.truncated.union(&pruned);
+        self.log.truncated_dots.union(&pruned);
         Ok(())
     }
 

@@ -28,25 +28,26 @@ use crate::store::Txn;
 /// The most places that one step examines.
 const MAX_PLACES_PER_STEP: usize = 4_096;
 
+/// Tracks removed dots whose own writes may never arrive, until it is safe to forget them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LostDots {
-    /// Earlier incarnations that have dots in residuals.
+    /// Past incarnations with dots that were removed here although their writes never arrived.
     retired_authors: BTreeSet<Actor>,
-    /// The closed authors, and the local clock when they were found closed.
+    /// The `retired_authors` from which no more writes can arrive, and the local clock when that was established.
     closed_authors: Option<(BTreeSet<Actor>, Context)>,
-    /// During a pass over the residuals: the dots that can be forgotten.
-    droppable: Context,
-    /// The last place examined, if more remain.
-    cursor: Option<Vec<u8>>,
-    /// Whether places are being stored again without new residuals.
-    pub(super) is_rewriting: bool,
+    /// During a pruning pass: the removed dots that can be forgotten.
+    droppable_dots: Context,
+    /// The storage key at which the pruning pass stopped, if more records remain.
+    prune_cursor: Option<Vec<u8>>,
+    /// Whether a pruning pass is running. The removed dots that it stores again are not new, so they restart no wait.
+    pub(super) is_pruning: bool,
 }
 
 impl LostDots {
     fn add_authors(&mut self, authors: impl Iterator<Item = Actor>) {
         for author in authors {
             self.retired_authors.insert(author);
-            if !self.is_rewriting {
+            if !self.is_pruning {
                 // Not every replica has the write that saw this dot yet.
                 self.closed_authors = None;
             }
@@ -58,11 +59,11 @@ impl LostDots {
     }
 
     fn end_pass(&mut self, is_all: bool) {
-        if is_all && !self.droppable.is_empty() {
+        if is_all && !self.droppable_dots.is_empty() {
             self.closed_authors = None;
         }
-        self.droppable = Context::new();
-        self.is_rewriting = false;
+        self.droppable_dots = Context::new();
+        self.is_pruning = false;
     }
 }
 
@@ -76,10 +77,10 @@ impl Partition {
     /// Returns the part of a residual that must still be stored.
     pub(super) fn residual_to_keep(&self, residual: &Residual) -> Residual {
         let residual = residual.beyond(&self.meta.clock);
-        if self.damage.lost_dots.droppable.is_empty() {
+        if self.damage.lost_dots.droppable_dots.is_empty() {
             residual
         } else {
-            residual.beyond(&self.damage.lost_dots.droppable)
+            residual.beyond(&self.damage.lost_dots.droppable_dots)
         }
     }
 
@@ -98,9 +99,9 @@ impl Partition {
                 }
                 self.meta.residual = self.meta.residual.minus(&droppable);
                 // No replica still shows what read repair had merged of these dots.
-                self.cleanup.ahead_of_clock = self.cleanup.ahead_of_clock.minus(&droppable);
+                self.cleanup.dots_ahead_of_clock = self.cleanup.dots_ahead_of_clock.minus(&droppable);
                 self.is_dirty |= !droppable.is_empty();
-                self.damage.lost_dots.droppable = droppable;
+                self.damage.lost_dots.droppable_dots = droppable;
             }
             Some(_) => {}
             None => {
@@ -132,7 +133,7 @@ impl Partition {
         if !std::mem::take(&mut self.cleanup.has_residuals_to_prune) {
             return Ok(());
         }
-        self.damage.lost_dots.is_rewriting = true;
+        self.damage.lost_dots.is_pruning = true;
         let is_all = self.prune_some_residuals(txn);
         let has_all = is_all.as_ref().is_ok_and(|is_all| *is_all);
         self.damage.lost_dots.end_pass(has_all);
@@ -144,7 +145,7 @@ impl Partition {
     fn prune_some_residuals(&mut self, txn: &mut Txn<'_>) -> Result<bool, StoreError> {
         let prefix = record::residuals(self.id);
         let mut places = Vec::new();
-        let last = self.damage.lost_dots.cursor.take();
+        let last = self.damage.lost_dots.prune_cursor.take();
         txn.scan(&prefix, last.as_ref().unwrap_or(&prefix), &mut |path, place| {
             if last.as_deref() != Some(path) {
                 places.push((path.to_vec(), record::decode::<Place>(place)));
@@ -153,7 +154,7 @@ impl Partition {
         })?;
         let is_end = places.len() < MAX_PLACES_PER_STEP;
         let mut is_all = is_end && last.is_none();
-        self.damage.lost_dots.cursor = places.last().filter(|_| !is_end).map(|(path, _)| path.clone());
+        self.damage.lost_dots.prune_cursor = places.last().filter(|_| !is_end).map(|(path, _)| path.clone());
         self.track_partition_residual();
         self.find_droppable_dots();
         for (path, place) in places {
@@ -256,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_dot_is_dropped_once_every_replica_has_the_write_that_replaced_it() {
+    fn tombstone_of_a_write_that_never_arrived_is_dropped_once_every_replica_has_the_overwrite() {
         let store = MemoryStore::new();
         let mut partition = partition(&store, &[]);
         let mut txn = Txn::new(&store, Edits::new());
@@ -269,7 +270,7 @@ mod tests {
 
     /// A previous owner may still show a value from read repair, and become an owner again.
     #[test]
-    fn lost_dot_is_kept_until_previous_owner_has_the_write_that_replaced_it() {
+    fn tombstone_of_a_write_that_never_arrived_is_kept_until_a_previous_owner_has_the_overwrite() {
         let store = MemoryStore::new();
         let previous = actor(3, 1).node;
         let mut partition = partition(&store, &[previous]);

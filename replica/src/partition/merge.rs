@@ -35,7 +35,8 @@ pub struct MergeNote {
 /// The outcome of applying remote events or states.
 #[derive(Debug, Default)]
 pub(crate) struct Merged {
-    pub(crate) merges: Vec<MergeNote>,
+    /// The dots added and removed by each merge that changed a value's siblings.
+    pub(crate) merge_notes: Vec<MergeNote>,
     /// A dot that was found with two payloads and left unchanged. Two nodes are writing as the same actor.
     pub(crate) reused_dot: Option<Dot>,
 }
@@ -245,7 +246,7 @@ impl Partition {
 
 impl Merged {
     pub(crate) fn add(&mut self, other: Merged) {
-        self.merges.extend(other.merges);
+        self.merge_notes.extend(other.merge_notes);
         self.reused_dot = self.reused_dot.or(other.reused_dot);
     }
 
@@ -255,7 +256,7 @@ impl Merged {
         let dots_in = missing(before, after);
         let dots_out = missing(after, before);
         if !dots_in.is_empty() || !dots_out.is_empty() {
-            self.merges.push(MergeNote {
+            self.merge_notes.push(MergeNote {
                 key: key.to_vec(),
                 cell: cell.clone(),
                 dots_in,

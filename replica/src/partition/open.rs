@@ -11,15 +11,16 @@ use crate::record::{CellState, KeyRecord};
 pub(crate) struct OpenKey {
     pub(super) key: Vec<u8>,
     pub(super) key_hash: u64,
-    /// The path of its record; empty until that is read.
+    /// The storage key of its record; empty until that is read.
     pub(super) path: Vec<u8>,
     pub(super) record: KeyRecord,
     pub(super) is_stored: bool,
+    /// Whether the key existed for clients when it was opened, ignoring expiry.
     pub(super) was_present: bool,
     /// Its digest when it was opened.
     pub(super) old_digest: u64,
     /// The growth in bytes since it was opened, including its cells.
-    pub(super) grown_bytes: i64,
+    pub(super) size_delta_bytes: i64,
     /// The number of its cell records when it was opened.
     pub(super) old_cell_count: u64,
     /// Whether its record was unreadable, so that its value is unknown.
@@ -55,13 +56,15 @@ pub(crate) struct OpenCell {
     pub(super) id: CellId,
     pub(crate) state: CellState,
     pub(super) is_stored: bool,
+    /// Whether it held a value or member when it was loaded, ignoring expiry.
     pub(super) was_present: bool,
+    /// Its digest when it was loaded.
     pub(super) old_digest: u64,
     /// The size of its record when it was loaded.
     pub(super) old_bytes: i64,
-    /// When it was due to be swept, if it is the TTL cell or a field.
-    pub(super) expiry_ms: Option<u64>,
-    /// Its previous sort key, if the key has a rank index.
+    /// Its time in the expiry index when it was loaded, if it is a key's TTL or a hash field.
+    pub(super) old_expiry_ms: Option<u64>,
+    /// Its position in the key's in-memory sorted index when it was loaded, if there is such an index.
     pub(super) old_sort_key: SortKey,
     /// Whether its record was unreadable, so that its contents are unknown.
     pub(super) is_damaged: bool,
@@ -77,7 +80,7 @@ impl OpenCell {
             was_present: false,
             old_digest: 0,
             old_bytes: 0,
-            expiry_ms: None,
+            old_expiry_ms: None,
             old_sort_key: SortKey::Unknown,
             is_damaged: false,
         }

@@ -26,12 +26,12 @@ pub(crate) struct WriteEnv {
     pub(crate) timestamp: Hlc,
     /// The local wall-clock time in milliseconds since 1970. Writes and reads both use it for TTLs.
     pub(crate) wall_ms: u64,
-    /// Whether the writer may be missing writes of the owners.
+    /// Whether this node is not an owner with a complete copy, so that it may not know the key's current value.
     pub(crate) is_blind: bool,
-    /// Whether every node understands TTL labels.
-    pub(crate) can_label_ttls: bool,
-    /// Set for an expiry sweep, whose [`Write::RemoveKey`] removes only what has expired by `wall_ms`.
-    pub(crate) sweep: Option<Sweep>,
+    /// Whether every node supports a separate TTL for each sibling. If not, a TTL applies to the whole key.
+    pub(crate) allows_per_value_ttls: bool,
+    /// Set for active expiry, whose [`Write::RemoveKey`] removes only what has expired by `wall_ms`.
+    pub(crate) expiry_sweep: Option<Sweep>,
 }
 
 /// The condition that lets a sweep remove expired entries.
@@ -45,9 +45,13 @@ pub(crate) enum Sweep {
 
 /// The accumulated effects of a write in progress.
 pub(crate) struct PendingWrite {
+    /// The time and circumstances of the write.
     pub(super) env: WriteEnv,
+    /// The changes made so far, each under its own dot, to send to the other replicas.
     pub(crate) changes: Vec<Change>,
+    /// The result for the client, so far.
     pub(crate) outcome: Written,
+    /// The side effects of the write, for keyspace notifications.
     pub(super) notes: Notes,
 }
 

@@ -273,17 +273,17 @@ pub(crate) struct IndexBudget(Arc<AtomicUsize>);
 #[derive(Debug)]
 struct CachedIndex {
     index: RankIndex,
-    /// The number of rounds since its last use.
+    /// The number of cache cleanup passes since its last use.
     idle_rounds: u32,
 }
 
 /// The cached indexes of a partition.
 #[derive(Debug, Default)]
 pub(super) struct RankIndexes {
-    budget: IndexBudget,
-    cached: BTreeMap<Vec<u8>, BTreeMap<CellKind, CachedIndex>>,
+    memory_budget: IndexBudget,
+    indexes_by_key: BTreeMap<Vec<u8>, BTreeMap<CellKind, CachedIndex>>,
     /// The last index that was built but not cached. One command may use it several times.
-    last_uncached: Option<(Vec<u8>, CellKind, RankIndex)>,
+    last_uncached_index: Option<(Vec<u8>, CellKind, RankIndex)>,
     /// The memory used by the cached indexes.
     cached_bytes: usize,
     /// The keys whose indexes the current event has changed.
@@ -294,7 +294,7 @@ pub(super) struct RankIndexes {
 impl Clone for RankIndexes {
     fn clone(&self) -> Self {
         let mut empty = Self::default();
-        empty.set_budget(self.budget.clone());
+        empty.set_budget(self.memory_budget.clone());
         empty
     }
 }
@@ -308,25 +308,26 @@ impl Drop for RankIndexes {
 impl RankIndexes {
     pub(super) fn set_budget(&mut self, budget: IndexBudget) {
         self.clear();
-        self.budget = budget;
+        self.memory_budget = budget;
     }
 
     /// Returns whether the key may have an index.
     pub(super) fn may_have(&self, key: &[u8]) -> bool {
-        self.last_uncached.is_some() || !self.cached.is_empty() && self.cached.contains_key(key)
+        self.last_uncached_index.is_some() || !self.indexes_by_key.is_empty() && self.indexes_by_key.contains_key(key)
     }
 
     /// Returns whether an index of these cells is cached.
     pub(super) fn has(&self, key: &[u8], kind: CellKind) -> bool {
-        !self.cached.is_empty() && self.cached.get(key).is_some_and(|kinds| kinds.contains_key(&kind))
+        !self.indexes_by_key.is_empty() && self.indexes_by_key.get(key).is_some_and(|kinds| kinds.contains_key(&kind))
     }
 
     /// Returns the index of these cells, if there is one.
     pub(super) fn get(&mut self, key: &[u8], kind: CellKind) -> Option<&RankIndex> {
-        if let Some((_, _, index)) = self.last_uncached.as_ref().filter(|(of, its, _)| of == key && *its == kind) {
+        if let Some((_, _, index)) = self.last_uncached_index.as_ref().filter(|(of, its, _)| of == key && *its == kind)
+        {
             return Some(index);
         }
-        let cached = self.cached.get_mut(key)?.get_mut(&kind)?;
+        let cached = self.indexes_by_key.get_mut(key)?.get_mut(&kind)?;
         cached.idle_rounds = 0;
         Some(&cached.index)
     }
@@ -335,25 +336,28 @@ impl RankIndexes {
     pub(super) fn build<R>(&mut self, key: &[u8], builder: IndexBuilder, then: impl FnOnce(&RankIndex) -> R) -> R {
         let index = RankIndex::of(builder.cells);
         let result = then(&index);
-        let taken = self.budget.0.load(Ordering::Relaxed);
+        let taken = self.memory_budget.0.load(Ordering::Relaxed);
         if index.len() >= MIN_CACHED_CELLS as u64 && taken + index.bytes <= MAX_CACHED_BYTES {
             self.add_bytes(index.bytes as isize);
-            self.cached.entry(key.to_vec()).or_default().insert(builder.kind, CachedIndex { index, idle_rounds: 0 });
+            self.indexes_by_key
+                .entry(key.to_vec())
+                .or_default()
+                .insert(builder.kind, CachedIndex { index, idle_rounds: 0 });
             // The index may include uncommitted changes of this event.
             self.changed_keys.insert(key.to_vec());
         } else {
-            self.last_uncached = Some((key.to_vec(), builder.kind, index));
+            self.last_uncached_index = Some((key.to_vec(), builder.kind, index));
         }
         result
     }
 
     /// Updates the index after a cell's sort position changed.
     pub(super) fn update(&mut self, key: &[u8], kind: CellKind, name: &[u8], from: SortKey, to: SortKey) {
-        self.last_uncached = None;
-        if from == to && from != SortKey::Unknown || self.cached.is_empty() {
+        self.last_uncached_index = None;
+        if from == to && from != SortKey::Unknown || self.indexes_by_key.is_empty() {
             return;
         }
-        let Some(cached) = self.cached.get_mut(key).and_then(|kinds| kinds.get_mut(&kind)) else { return };
+        let Some(cached) = self.indexes_by_key.get_mut(key).and_then(|kinds| kinds.get_mut(&kind)) else { return };
         let before = cached.index.bytes as isize;
         match from {
             SortKey::Unknown => return self.invalidate(key),
@@ -372,26 +376,26 @@ impl RankIndexes {
 
     fn add_bytes(&mut self, delta: isize) {
         self.cached_bytes = self.cached_bytes.wrapping_add_signed(delta);
-        self.budget.0.fetch_add(delta as usize, Ordering::Relaxed);
+        self.memory_budget.0.fetch_add(delta as usize, Ordering::Relaxed);
     }
 
     /// Drops the indexes of a key.
     pub(super) fn invalidate(&mut self, key: &[u8]) {
-        self.last_uncached = None;
-        let bytes: usize = self.cached.remove(key).iter().flatten().map(|(_, kept)| kept.index.bytes).sum();
+        self.last_uncached_index = None;
+        let bytes: usize = self.indexes_by_key.remove(key).iter().flatten().map(|(_, kept)| kept.index.bytes).sum();
         self.add_bytes(-(bytes as isize));
     }
 
     /// Drops the indexes that the current event changed, after it was rolled back.
     pub(super) fn roll_back(&mut self) {
-        self.last_uncached = None;
+        self.last_uncached_index = None;
         std::mem::take(&mut self.changed_keys).iter().for_each(|key| self.invalidate(key));
     }
 
     /// Commits the changes of the current event.
     pub(super) fn commit(&mut self) {
-        if self.last_uncached.is_some() {
-            self.last_uncached = None;
+        if self.last_uncached_index.is_some() {
+            self.last_uncached_index = None;
         }
         if !self.changed_keys.is_empty() {
             self.changed_keys.clear();
@@ -400,13 +404,13 @@ impl RankIndexes {
 
     /// Ages the indexes by one round. Drops idle ones, and all of this partition's if the budget is exceeded.
     pub(super) fn age(&mut self) {
-        self.last_uncached = None;
-        if self.cached.is_empty() {
+        self.last_uncached_index = None;
+        if self.indexes_by_key.is_empty() {
             return;
         }
-        let is_over_budget = self.budget.0.load(Ordering::Relaxed) > MAX_CACHED_BYTES;
+        let is_over_budget = self.memory_budget.0.load(Ordering::Relaxed) > MAX_CACHED_BYTES;
         let mut idle = Vec::new();
-        for (key, kinds) in &mut self.cached {
+        for (key, kinds) in &mut self.indexes_by_key {
             kinds.values_mut().for_each(|it| it.idle_rounds = it.idle_rounds.saturating_add(1));
             let is_large = kinds.get(&CellKind::Score).is_some_and(|it| it.index.len() >= EAGER_INDEX_SCORES);
             if is_over_budget || !is_large && kinds.values().all(|it| it.idle_rounds > MAX_IDLE_ROUNDS) {
@@ -418,9 +422,9 @@ impl RankIndexes {
 
     /// Drops all indexes.
     pub(super) fn clear(&mut self) {
-        self.last_uncached = None;
+        self.last_uncached_index = None;
         self.changed_keys.clear();
-        self.cached.clear();
+        self.indexes_by_key.clear();
         let bytes = self.cached_bytes as isize;
         self.add_bytes(-bytes);
     }

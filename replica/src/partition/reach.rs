@@ -16,16 +16,17 @@ pub(super) type Sizes = BTreeMap<PartitionId, (u64, u64)>;
 
 /// The partitions of one or more cores, during one call.
 pub(crate) struct CallSpan<'a> {
-    pub(super) cores: Vec<&'a mut Partitions>,
-    /// Partitions that belong to jobs.
-    pub(super) held_by_jobs: Vec<PartitionId>,
-    pub(super) locate: &'a Locate,
+    pub(super) partitions_by_core: Vec<&'a mut Partitions>,
+    /// Partitions that another thread is working on, which the procedure must not use.
+    pub(super) busy_partitions: Vec<PartitionId>,
+    pub(super) partition_of: &'a Locate,
     /// The partition that was used last.
-    pub(super) current: Cell<PartitionId>,
-    pub(super) touched: RefCell<BTreeSet<PartitionId>>,
+    pub(super) last_used_partition: Cell<PartitionId>,
+    pub(super) touched_partitions: RefCell<BTreeSet<PartitionId>>,
+    /// The bytes and record count of each partition before the procedure could first change it.
     pub(super) sizes_before: Sizes,
     /// The first partition that was needed and is busy or absent.
-    pub(super) unavailable: Cell<Option<PartitionId>>,
+    pub(super) unavailable_partition: Cell<Option<PartitionId>>,
 }
 
 /// The partitions of a call.
@@ -44,28 +45,36 @@ impl<'a> CallSpan<'a> {
     ) -> Option<Self> {
         let current = Cell::new(home);
         let (touched, sizes_before, unavailable) = Default::default();
-        let span = Self { cores, held_by_jobs, locate, current, touched, sizes_before, unavailable };
+        let span = Self {
+            partitions_by_core: cores,
+            busy_partitions: held_by_jobs,
+            partition_of: locate,
+            last_used_partition: current,
+            touched_partitions: touched,
+            sizes_before,
+            unavailable_partition: unavailable,
+        };
         span.enter(home).is_ok().then_some(span)
     }
 
     fn get(&self, id: PartitionId) -> Option<&Partition> {
-        self.cores.iter().find_map(|core| core.get(id))
+        self.partitions_by_core.iter().find_map(|core| core.get(id))
     }
 
     pub(super) fn get_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
-        self.cores.iter_mut().find_map(|core| core.get_mut(id))
+        self.partitions_by_core.iter_mut().find_map(|core| core.get_mut(id))
     }
 
     /// Makes a partition the current one.
     fn enter(&self, id: PartitionId) -> Result<(), StoreError> {
-        let Some(partition) = self.get(id).filter(|_| !self.held_by_jobs.contains(&id)) else {
-            self.unavailable.set(self.unavailable.get().or(Some(id)));
+        let Some(partition) = self.get(id).filter(|_| !self.busy_partitions.contains(&id)) else {
+            self.unavailable_partition.set(self.unavailable_partition.get().or(Some(id)));
             return Err(StoreError(format!("partition {id} is out of the call's reach")));
         };
-        if self.touched.borrow_mut().insert(id) {
+        if self.touched_partitions.borrow_mut().insert(id) {
             partition.observe_all();
         }
-        self.current.set(id);
+        self.last_used_partition.set(id);
         Ok(())
     }
 }
@@ -76,7 +85,9 @@ impl CallScope<'_> {
     pub(super) fn current(&self) -> &Partition {
         match self {
             CallScope::One(partition) => partition,
-            CallScope::Many(span) => span.get(span.current.get()).expect("only a partition in reach becomes current"),
+            CallScope::Many(span) => {
+                span.get(span.last_used_partition.get()).expect("only a partition in reach becomes current")
+            }
         }
     }
 
@@ -86,8 +97,8 @@ impl CallScope<'_> {
         match self {
             CallScope::One(partition) => partition,
             CallScope::Many(span) => {
-                let id = span.current.get();
-                let found = span.cores.iter_mut().find_map(|core| core.get_mut(id));
+                let id = span.last_used_partition.get();
+                let found = span.partitions_by_core.iter_mut().find_map(|core| core.get_mut(id));
                 let partition = found.expect("only a partition in reach becomes current");
                 span.sizes_before.entry(id).or_insert_with(|| {
                     partition.checksums.begin();
@@ -111,7 +122,7 @@ impl CallScope<'_> {
     pub(super) fn enter_key(&self, stored: &[u8]) -> Result<(), StoreError> {
         match self {
             CallScope::One(_) => Ok(()),
-            CallScope::Many(span) => span.enter((span.locate)(Namespace::split(stored).1)),
+            CallScope::Many(span) => span.enter((span.partition_of)(Namespace::split(stored).1)),
         }
     }
 }

@@ -26,8 +26,8 @@ const SAMPLED_CELLS: u64 = 64;
 /// An upper bound on what the cells of a partition hold. It is complete once the scrub has read them all.
 #[derive(Clone, Debug, Default)]
 pub(super) struct CellSummary {
-    /// Covers every live dot that was not in the clock when its cell was stored.
-    ahead_of_clock: Context,
+    /// Covers every sibling's dot that the partition's clock lacked when the sibling was stored.
+    dots_ahead_of_clock: Context,
     /// A Bloom filter of the keys that have held a counter.
     counter_key_filter: [u64; 16],
 }
@@ -47,7 +47,7 @@ impl CellSummary {
     pub(super) fn add(&mut self, key: &[u8], live: &Cell, clock: &Context) {
         for (dot, entry) in live.iter() {
             if !clock.contains(dot) {
-                self.ahead_of_clock.insert_stretch(&Dot::new(dot.actor, 1), dot);
+                self.dots_ahead_of_clock.insert_stretch(&Dot::new(dot.actor, 1), dot);
             }
             if is_counter_content(&entry.content) {
                 let (word, bit) = Self::bit(key);
@@ -68,17 +68,20 @@ impl Partition {
         let (prefix, records, residuals) = match open {
             Some(open) if open.is_damaged || open.record.cell_count == 0 => return Ok(false),
             // Its fields may be in the expiry index.
-            Some(open) if open.record.counts.of(CellKind::Field) > 0 && self.has_field_ttls(txn)? => return Ok(false),
+            Some(open) if open.record.live_cells_by_kind.of(CellKind::Field) > 0 && self.has_field_ttls(txn)? => {
+                return Ok(false);
+            }
             Some(OpenKey { key, record, .. }) => {
                 (record::cells(self.id, key), record.cell_count, record::residual(self.id, key, None))
             }
             None => (record::keys(self.id), self.meta.live_keys, record::residuals(self.id)),
         };
         // On a lone node, no dot that is ahead of the clock can arrive again.
-        let is_covered =
-            || self.is_alone() || self.checksums.summary().is_some_and(|summary| seen.covers(&summary.ahead_of_clock));
+        let is_covered = || {
+            self.is_alone() || self.checksums.summary().is_some_and(|summary| seen.covers(&summary.dots_ahead_of_clock))
+        };
         if !txn.removes_prefix(&prefix, records)
-            || self.catch_up.inbound.is_some()
+            || self.catch_up.inbound_stream.is_some()
             || !self.damage.unreadable_paths.is_empty()
             || !is_covered()
         {
@@ -132,16 +135,16 @@ impl Partition {
             return Ok(false);
         };
         txn.remove_prefix(&prefix);
-        open.grown_bytes -= i64::try_from(bytes * open.record.cell_count / sampled.max(1)).unwrap_or(0);
+        open.size_delta_bytes -= i64::try_from(bytes * open.record.cell_count / sampled.max(1)).unwrap_or(0);
         let record = &mut open.record;
-        record.counts = Counts::default();
+        record.live_cells_by_kind = Counts::default();
         record.cell_count = 0;
         record.has_ttl = false;
         record.digest = record.value_digest;
         self.caches.rank_indexes.get_mut().invalidate(&open.key);
-        self.caches.bounds.get_mut().clear();
+        self.caches.name_bounds.get_mut().clear();
         // Storing the TTL cell takes the key out of the expiry index.
-        let ttl = OpenCell { expiry_ms: ttl.expiry_ms, ..OpenCell::absent(ttl.id) };
+        let ttl = OpenCell { old_expiry_ms: ttl.old_expiry_ms, ..OpenCell::absent(ttl.id) };
         self.store_cell(txn, open, ttl);
         value.state.live.discard(seen);
         self.store_cell(txn, open, value);
@@ -164,7 +167,7 @@ impl Partition {
         self.is_dirty = true;
         self.checksums.clear();
         self.forget_expiry_caches();
-        self.caches.bounds.get_mut().clear();
+        self.caches.name_bounds.get_mut().clear();
         self.caches.rank_indexes.get_mut().clear();
         Ok(true)
     }

@@ -38,7 +38,7 @@ impl Partition {
         let actor_of = |node: NodeId| {
             let current = self.cluster.roster.incarnations.get(&node).copied().or_else(|| after_departed(&node));
             current
-                .filter(|incarnation| Some(*incarnation) <= self.cleanup.max_sealable)
+                .filter(|incarnation| Some(*incarnation) <= self.cleanup.max_sealable_incarnation)
                 .map(|incarnation| Actor { node, incarnation })
         };
         let has_retired = |actor: &Actor| {
@@ -49,7 +49,7 @@ impl Partition {
 
     /// Seals or fills retired incarnations where that is possible now.
     pub(super) fn retire_incarnations(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
-        if !self.cluster.is_replica || self.catch_up.inbound.is_some() || self.catch_up.is_incomplete {
+        if !self.cluster.is_replica || self.catch_up.inbound_stream.is_some() || self.catch_up.has_unfinished_stream {
             return Ok(());
         }
         for actor in self.actors_to_seal() {
@@ -81,7 +81,7 @@ impl Partition {
     /// a dot whose event was then lost everywhere. Verification rewrites such a value under a new dot, which ends the
     /// wait.
     fn covers_live_dots(&mut self, txn: &Txn<'_>, last: &Actor) -> Result<bool, StoreError> {
-        let uncovered = self.meta.clock.lacking(&self.cleanup.ahead_of_clock.until(last));
+        let uncovered = self.meta.clock.lacking(&self.cleanup.dots_ahead_of_clock.until(last));
         if uncovered.is_empty() {
             return Ok(true);
         }
@@ -100,7 +100,7 @@ impl Partition {
                 }
             }
         }
-        self.cleanup.ahead_of_clock = self.cleanup.ahead_of_clock.minus(&uncovered);
+        self.cleanup.dots_ahead_of_clock = self.cleanup.dots_ahead_of_clock.minus(&uncovered);
         self.cleanup.ahead_scan_attempts = 0;
         Ok(true)
     }

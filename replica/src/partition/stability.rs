@@ -24,19 +24,22 @@ use crate::partition::Partition;
 use crate::record::{self, DotTable};
 use crate::store::Txn;
 
+/// A dot is *stable* once every replica has it on disk, and *settled* once all writes concurrent with it are stable.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stability {
-    stable: Context,
-    settled: Context,
-    /// Whether some stable dots were unsettled at the last check.
+    /// The dots that every replica has on disk.
+    stable_dots: Context,
+    /// The dots that every replica has on disk, along with all writes concurrent with them.
+    settled_dots: Context,
+    /// Whether, at the last check, every replica had some dot but not yet every write concurrent with it.
     has_unsettled_dots: bool,
-    /// Whether it is known that no reset is waiting to settle, which saves a scan.
-    has_no_resets: bool,
-    /// The stable set when the wait began, and the set that must become stable for it to be settled.
+    /// Whether it is known that no counter tombstone is waiting to be deleted, which saves a scan.
+    has_no_counter_resets: bool,
+    /// The next value of `settled_dots`, and the dots that every replica must have on disk first.
     pending_settlement: Option<(Context, Context)>,
-    /// The authors that must report on runs of increments that settled resets have seen.
+    /// The nodes that must confirm a counter's tombstone before it can be deleted, because it removed their increments.
     awaited_authors: BTreeSet<NodeId>,
-    /// The incarnations being closed, with the events that each node has reported of them.
+    /// For each past incarnation, which of its dots each node had once that node stopped accepting its writes.
     fence_reports: BTreeMap<Actor, BTreeMap<NodeId, Context>>,
 }
 
@@ -50,13 +53,13 @@ enum AwaitedReport {
 
 impl Stability {
     pub(super) fn stable(&self) -> &Context {
-        &self.stable
+        &self.stable_dots
     }
 }
 
 impl Partition {
     pub(crate) fn is_settled(&self, dot: &Dot) -> bool {
-        self.is_alone() || self.stability.settled.contains(dot)
+        self.is_alone() || self.stability.settled_dots.contains(dot)
     }
 
     /// Returns whether no increment of this run can still arrive that has not seen the reset.
@@ -82,7 +85,7 @@ impl Partition {
 
     /// Returns whether all dots in `context` of this incarnation and earlier ones are stable.
     fn is_stable(&self, actor: &Actor, context: &Context) -> bool {
-        self.stability.stable.has_all_of(&context.until(actor))
+        self.stability.stable_dots.has_all_of(&context.until(actor))
     }
 
     pub(super) fn is_closed(&self, actor: &Actor) -> bool {
@@ -135,9 +138,9 @@ impl Partition {
     /// data.
     pub(super) fn is_everywhere(&self, context: &Context) -> bool {
         let has_it = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.clock.has_all_of(context));
-        self.stability.stable.has_all_of(context)
+        self.stability.stable_dots.has_all_of(context)
             && self.cluster.previous_owners.iter().all(has_it)
-            && self.catch_up.inbound.is_none()
+            && self.catch_up.inbound_stream.is_none()
     }
 
     /// Starts closing an earlier incarnation.
@@ -155,7 +158,7 @@ impl Partition {
             || self.stability.has_unsettled_dots
             || self.awaits_reports()
             || self.log.has_prunable()
-            || self.stability.stable != self.meta.clock
+            || self.stability.stable_dots != self.meta.clock
             || self.has_incarnations_to_retire()
     }
 
@@ -168,12 +171,12 @@ impl Partition {
             stable = stable.intersection(&peer.clock);
             known.union(&peer.clock);
         }
-        let fresh = stable.minus(&self.stability.stable);
+        let fresh = stable.minus(&self.stability.stable_dots);
         if !fresh.is_empty() {
-            self.stability.stable.union(&fresh);
-            self.log.mark_stable(&fresh, &self.stability.stable);
+            self.stability.stable_dots.union(&fresh);
+            self.log.mark_stable(&fresh, &self.stability.stable_dots);
         }
-        debug_assert!(self.meta.clock.has_all_of(&self.stability.stable), "a stable event is in this clock too");
+        debug_assert!(self.meta.clock.has_all_of(&self.stability.stable_dots), "a stable event is in this clock too");
         self.prune_stable(txn)?;
         // A previous owner may still bring increments that no reset has marked.
         for previous in &self.cluster.previous_owners {
@@ -188,46 +191,46 @@ impl Partition {
     fn settle(&mut self, txn: &mut Txn<'_>, stable: &Context, known: Context) -> Result<(), StoreError> {
         match self.stability.pending_settlement.take() {
             Some((settling, needed)) if stable.covers(&needed) => {
-                debug_assert!(self.stability.stable.has_all_of(&settling), "a settled event is stable");
-                self.stability.settled = settling;
+                debug_assert!(self.stability.stable_dots.has_all_of(&settling), "a settled event is stable");
+                self.stability.settled_dots = settling;
                 self.drop_settled_resets(txn)?;
             }
             Some(waiting) => self.stability.pending_settlement = Some(waiting),
-            None if *stable != self.stability.settled => {
+            None if *stable != self.stability.settled_dots => {
                 self.stability.pending_settlement = Some((stable.clone(), known))
             }
             None if self.awaits_reports() => self.drop_settled_resets(txn)?,
             None => {}
         }
-        self.stability.has_unsettled_dots = *stable != self.stability.settled;
+        self.stability.has_unsettled_dots = *stable != self.stability.settled_dots;
         Ok(())
     }
 
     /// Indexes a counter reset until it has settled.
     pub(super) fn index_reset(&mut self, txn: &mut Txn<'_>, dot: &Dot, place: &Place) {
-        self.stability.has_no_resets = false;
+        self.stability.has_no_counter_resets = false;
         txn.put(DotTable::Resets.record(self.id, dot), record::encode(place));
     }
 
     /// Deletes the resets that every replica has and that no late increment can need. A reset stays while a live tally
     /// is read against it, until the tally's next increment carries the mark on.
     fn drop_settled_resets(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
-        self.damage.lost_dots.is_rewriting = true;
+        self.damage.lost_dots.is_pruning = true;
         let dropped = self.scan_and_drop_resets(txn);
-        self.damage.lost_dots.is_rewriting = false;
+        self.damage.lost_dots.is_pruning = false;
         dropped
     }
 
     fn scan_and_drop_resets(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
         let prefix = DotTable::Resets.prefix(self.id);
         let mut waiting = Vec::new();
-        if !self.stability.has_no_resets {
+        if !self.stability.has_no_counter_resets {
             txn.scan(&prefix, &prefix, &mut |path, place| {
                 waiting.push((path.to_vec(), place.to_vec()));
                 ControlFlow::Continue(())
             })?;
         }
-        self.stability.has_no_resets = waiting.is_empty();
+        self.stability.has_no_counter_resets = waiting.is_empty();
         self.stability.awaited_authors.clear();
         let mut closing = BTreeSet::new();
         for (path, place) in waiting {

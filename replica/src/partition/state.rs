@@ -20,26 +20,26 @@ use crate::partition::stream::InboundStream;
 pub(crate) struct Peer {
     /// Its last reported clock, which is durable there.
     pub(crate) clock: Context,
-    /// Whether it has reported since the last view change.
+    /// Whether it has reported its clock since the last change of members, owners or liveness, or local pause.
     pub(crate) has_fresh_report: bool,
     /// The local wall-clock time of the report.
-    pub(crate) last_seen_ms: u64,
+    pub(crate) last_report_wall_ms: u64,
     /// Whether it counted this node among the replicas.
     pub(crate) sees_me_as_replica: bool,
-    /// The digest of its layouts at that time.
-    pub(crate) layout_digest: u64,
-    /// Whether it served the partition under them.
+    /// The digest of the members and partition assignments that it knew when it reported.
+    pub(crate) placement_digest: u64,
+    /// Whether it was serving the partition when it reported.
     pub(crate) is_serving: bool,
-    /// The last clock sent to it, with the placement at that time.
+    /// The last clock sent to it, with this node's digest of members and partition assignments at that time.
     pub(crate) last_sent_clock: Option<(u64, Context)>,
-    /// If it held nothing: the number of events that its incarnation had minted in this partition.
+    /// If it reported holding no data of this partition: the last dot counter that its incarnation had used in it.
     pub(super) minted_if_empty: Option<u64>,
 }
 
 impl Peer {
     /// Returns whether it served the partition under this placement, so that its report can be relied on.
     pub(crate) fn serves_under(&self, placement: u64) -> bool {
-        self.is_serving && self.layout_digest == placement
+        self.is_serving && self.placement_digest == placement
     }
 }
 
@@ -61,9 +61,9 @@ pub(crate) struct PartitionView {
 pub(crate) struct Limits {
     /// The memory that one request may read or write.
     pub(crate) request_bytes: usize,
-    /// The total size of a cell's siblings.
+    /// The limit on the total size of the siblings of one value, member or field.
     pub(crate) cell_bytes: u64,
-    /// The size of a key's state in a quorum read.
+    /// The limit on the size of a key's state that is sent for a quorum read.
     pub(crate) state_bytes: usize,
     /// The approximate size of one answer to a pull or stream request.
     pub(crate) answer_bytes: usize,
@@ -75,20 +75,20 @@ pub(crate) struct CatchUp {
     /// Whether this node has started, paused or lost contact with a majority, and not caught up since. Until it has, it
     /// leaves coordination to another owner if it can, because it would decide on stale state.
     pub(crate) may_be_stale: bool,
-    /// The time of the start or pause that set `may_be_stale`, until this node has all that reachable holders have.
-    /// Local requests go by this while no majority is reachable.
+    /// The time of the start or pause that set `may_be_stale`, until this node has caught up with the reachable
+    /// replicas. Zone-local requests check this instead while no majority is reachable.
     pub(crate) resumed_at_ms: Option<u64>,
-    /// Whether a stream has begun since the copy was last complete. If so, it must not count in reads.
-    pub(crate) is_incomplete: bool,
-    /// Whether other owners may have taken writes under a layout that this node skipped. If so, it catches up before it
-    /// serves reads.
+    /// Whether a transfer of the whole partition has left this copy incomplete, so that cluster-wide reads skip it.
+    pub(crate) has_unfinished_stream: bool,
+    /// Whether this node missed a partition assignment under which others may have taken writes. If so, it catches up
+    /// before it serves reads.
     pub(crate) has_skipped_layout: bool,
-    /// The number of copies that every majority write is known to have, from the views since this node last served the
-    /// partition. 0 if it has not served it since its start.
+    /// The fewest copies that any majority write can have, given the owner changes since this node last served the
+    /// partition. 0 if unknown.
     pub(crate) min_write_copies: u8,
-    /// The node of the outstanding pull, and when it was sent.
+    /// The node that was asked for missing writes and has not answered, and when it was asked.
     pub(crate) pending_pull: Option<(NodeId, u64)>,
-    pub(super) inbound: Option<InboundStream>,
+    pub(super) inbound_stream: Option<InboundStream>,
 }
 
 /// Data that is derived from the records, to save reading them.
@@ -96,25 +96,28 @@ pub(crate) struct CatchUp {
 pub(super) struct Caches {
     /// No key expires before this time. `None`: no key has a TTL.
     pub(super) next_expiry_ms: Option<u64>,
+    /// In-memory sorted indexes, to find a key's elements by rank or score.
     pub(super) rank_indexes: RefCell<RankIndexes>,
     /// The keys that have expired and are still stored.
     pub(super) expired_keys: RefCell<ExpiredKeys>,
-    /// The totals of the expiry index, from their first use.
-    pub(super) ttl_totals: RefCell<Option<Box<TtlTotals>>>,
+    /// For each namespace, the number of expiry index entries and the sum of their times. `None` until first used.
+    pub(super) ttl_counts_and_sums: RefCell<Option<Box<TtlTotals>>>,
+    /// The hash fields whose TTL has passed and that are still stored.
     pub(super) due_fields: RefCell<DueFields>,
-    /// How much of each large key has expired.
+    /// Whether none, part or all of each large key has expired.
     pub(super) expiry_states: RefCell<ExpiryCache>,
-    /// The first and last names of lists and streams.
-    pub(super) bounds: RefCell<BoundsCache>,
+    /// The first and last positions of each list, and ids of each Redis stream, to save a scan.
+    pub(super) name_bounds: RefCell<BoundsCache>,
 }
 
 /// Records and events that were found unreadable or lost, until they are repaired.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Damage {
+    /// Tracks removed dots whose own writes may never arrive, until it is safe to forget them.
     pub(super) lost_dots: LostDots,
-    /// The keys of the records that the scrub could not read.
+    /// The storage keys of the records that the background checksum scan could not decode.
     pub(crate) unreadable_paths: BTreeSet<Vec<u8>>,
-    /// The last stream source that reported damaged records.
+    /// The last node that failed to send the partition because of damaged records. It is skipped once.
     pub(crate) damaged_source: Option<NodeId>,
 }
 
@@ -123,13 +126,13 @@ pub(crate) struct Damage {
 pub(crate) struct Cleanup {
     /// Whether records may exist despite an empty clock, left by a stream or repair before this node lost ownership.
     pub(crate) may_have_garbage: bool,
-    /// Whether the clock may have caught up with some residuals.
+    /// Whether some dots that were removed before their writes arrived may no longer need to be remembered.
     pub(super) has_residuals_to_prune: bool,
-    /// Incarnations up to this one started so long ago that their predecessors may be sealed.
-    pub(crate) max_sealable: Option<Incarnation>,
-    /// Dots that read repair has merged into cells without adding them to the clock. While one is live, its incarnation
-    /// cannot be sealed.
-    pub(crate) ahead_of_clock: Context,
-    /// The number of unsuccessful attempts to show that no such dot is still live.
+    /// Incarnations up to this one started so long ago that their predecessors' clock entries may be compacted.
+    pub(crate) max_sealable_incarnation: Option<Incarnation>,
+    /// Dots that read repair has merged without adding them to the clock. While a sibling has one, the clock entry of
+    /// its incarnation cannot be compacted.
+    pub(crate) dots_ahead_of_clock: Context,
+    /// The number of attempts to show that no sibling has one of `dots_ahead_of_clock`, for backing off that scan.
     pub(super) ahead_scan_attempts: u32,
 }

@@ -29,8 +29,9 @@ pub(crate) struct InboundStream {
     pub(crate) has_fallen_behind: bool,
     /// The source's clock at the start. Empty before its first answer.
     pub(crate) start_clock: Context,
-    /// The source's partition-wide residual at the start.
+    /// The dots that the source had removed partition-wide at the start, and that `start_clock` lacks.
     pub(crate) start_residual: Context,
+    /// The last key and element received. `None` before the first range.
     pub(crate) cursor: Option<Cursor>,
     pub(crate) last_progress_ms: u64,
 }
@@ -56,8 +57,8 @@ impl Partition {
     /// Starts receiving a stream, and abandons any current one.
     pub(crate) fn begin_stream(&mut self, source: NodeId, now_ms: u64, has_fallen_behind: bool) {
         self.cleanup.may_have_garbage = true;
-        self.catch_up.is_incomplete = true;
-        self.catch_up.inbound = Some(InboundStream {
+        self.catch_up.has_unfinished_stream = true;
+        self.catch_up.inbound_stream = Some(InboundStream {
             source,
             has_fallen_behind,
             start_clock: Context::new(),
@@ -70,13 +71,13 @@ impl Partition {
     /// Returns the source, cursor and time of last progress of the incoming stream.
     pub(crate) fn inbound(&self) -> Option<(NodeId, Option<&Cursor>, u64)> {
         self.catch_up
-            .inbound
+            .inbound_stream
             .as_ref()
             .map(|inbound| (inbound.source, inbound.cursor.as_ref(), inbound.last_progress_ms))
     }
 
     pub(crate) fn abandon_stream(&mut self) {
-        self.catch_up.inbound = None;
+        self.catch_up.inbound_stream = None;
     }
 
     /// The range after `after`, for another replica.
@@ -213,7 +214,7 @@ impl Partition {
         range: &StreamedRange,
         now_ms: u64,
     ) -> Result<Option<(Merged, bool)>, StoreError> {
-        let Some(inbound) = &mut self.catch_up.inbound else { return Ok(None) };
+        let Some(inbound) = &mut self.catch_up.inbound_stream else { return Ok(None) };
         if inbound.source != from || inbound.cursor != range.after {
             return Ok(None);
         }
@@ -229,15 +230,15 @@ impl Partition {
         }
         self.store_residuals(txn, &range.noted)?;
         let joined = self.join_range(txn, range)?;
-        let Some(inbound) = &mut self.catch_up.inbound else { return Ok(None) };
+        let Some(inbound) = &mut self.catch_up.inbound_stream else { return Ok(None) };
         inbound.last_progress_ms = now_ms;
         if range.upto.is_some() {
             inbound.cursor.clone_from(&range.upto);
             return Ok(Some((joined, false)));
         }
         let (clock, residual) = (std::mem::take(&mut inbound.start_clock), std::mem::take(&mut inbound.start_residual));
-        self.catch_up.inbound = None;
-        self.catch_up.is_incomplete = false;
+        self.catch_up.inbound_stream = None;
+        self.catch_up.has_unfinished_stream = false;
         // Only now, after the last range: the clock must not cover an event whose cells have yet to arrive.
         self.meta.residual.union(&residual);
         self.meta.clock.union(&clock);
@@ -255,7 +256,7 @@ impl Partition {
         // serves few reads before the stream ends, so it counts only those that will be ahead then.
         let mut covered = self.meta.clock.clone();
         self.catch_up
-            .inbound
+            .inbound_stream
             .iter()
             .filter(|it| !it.has_fallen_behind)
             .for_each(|inbound| covered.union(&inbound.start_clock));

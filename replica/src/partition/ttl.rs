@@ -23,10 +23,10 @@ pub(super) struct TtlSnapshot {
     key_expiry_ms: Option<u64>,
     /// The values of its string with their expiry times, if it has any TTL.
     value_expiries: Vec<(Dot, Option<u64>)>,
-    /// The time of its [`Label::Expired`].
+    /// The time at which the key last expired, if a [`Label::Expired`] marker still records that.
     last_expired_at: Option<Hlc>,
-    /// The number of events minted so far.
-    event_count: usize,
+    /// The number of changes that the pending write already had.
+    prior_change_count: usize,
 }
 
 fn text_of(ms: Option<u64>) -> Vec<u8> {
@@ -90,7 +90,7 @@ impl Partition {
         if labels.is_empty() || is_counter || open.record.kinds_present() > 1 {
             labels.push(Label::KeyTtl);
         }
-        if !pending.env.can_label_ttls {
+        if !pending.env.allows_per_value_ttls {
             labels.clear();
         }
         pending.outcome.changed += u64::from(!open.record.has_ttl);
@@ -105,7 +105,7 @@ impl Partition {
         (values, ms): (&[Dot], u64),
         pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
-        if !pending.env.can_label_ttls {
+        if !pending.env.allows_per_value_ttls {
             return self.set_ttl(txn, open, &text_of(Some(ms)), pending);
         }
         let mut labels: Vec<_> = values.iter().copied().map(Label::ValueTtl).collect();
@@ -122,7 +122,7 @@ impl Partition {
         pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
         let now_ms = pending.now_ms();
-        let sweep = pending.env.sweep;
+        let sweep = pending.env.expiry_sweep;
         let cutoff = ttls.cutoff(now_ms);
         let has_passed = ttls.key_ms().is_some_and(|ms| ms <= now_ms);
         let expired = self.expired(txn, open, ttls, now_ms)?;
@@ -253,7 +253,7 @@ impl Partition {
             key_expiry_ms,
             value_expiries,
             last_expired_at,
-            event_count: pending.changes.len(),
+            prior_change_count: pending.changes.len(),
         })
     }
 
@@ -272,7 +272,7 @@ impl Partition {
         let mut values = Vec::new();
         let mut has_other = false;
         let mut keeps = true;
-        for change in &pending.changes[before.event_count..] {
+        for change in &pending.changes[before.prior_change_count..] {
             let kind = if let Place::Cell(_, id) = &change.place { Some(id.kind) } else { None };
             match (kind, &change.entry) {
                 (None | Some(CellKind::Deadline), _) => keeps = false,
@@ -283,7 +283,7 @@ impl Partition {
                 _ => has_other = true,
             }
         }
-        if pending.changes.len() == before.event_count {
+        if pending.changes.len() == before.prior_change_count {
             // Only expired entries were removed.
         } else if !(before.is_present && self.is_visible(txn, open, pending.now_ms())?) {
             self.replace_ttls(txn, open, &|labels| !is_expiry_marker(labels), None, pending)?;

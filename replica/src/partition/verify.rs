@@ -39,34 +39,36 @@ pub(crate) const NO_TICKET: Ticket = Ticket(0);
 /// The checksums of a partition, and the results of comparing them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Checksums {
-    /// Not known before the first scrub.
+    /// The Merkle tree of the keys' digests. `None` until the first scrub ends.
     tree: Option<HashTree>,
+    /// Whether keys may hold counters or dots that the clock lacks. Lets a large removal skip reading its records.
     pub(super) cell_summary: CellSummary,
-    /// The size of the key and cell records, once known.
+    /// The total size of the records of keys and their elements, once known.
     record_bytes: u64,
-    /// The number of cell records, once known.
+    /// The number of member, field, element and TTL records, once known.
     cell_count: u64,
+    /// The background scan that recomputes these checksums from the stored records, while it runs.
     scrub: Option<ScrubPass>,
     /// The clock and root checksum at which each replica last matched.
     last_matches: BTreeMap<NodeId, (Context, u64)>,
     /// The last difference found with each replica.
     mismatches: BTreeMap<NodeId, Mismatch>,
-    /// The time and ticket of the last request to each replica.
-    last_requests: BTreeMap<NodeId, (u64, Ticket)>,
+    /// The send time and correlation id of the last request to each replica to compare checksums.
+    last_compare_requests: BTreeMap<NodeId, (u64, Ticket)>,
     /// The changes of the current write, to undo if it fails.
     undo_log: Vec<KeyChange>,
     is_recording_undo: bool,
-    /// Whether the current event has undone such changes.
+    /// Whether `undo_log` has been applied, so that the checksums are still valid after the failed write.
     is_rolled_back: bool,
 }
 
 /// The difference between the checksums of two replicas.
 #[derive(Clone, Debug, Default)]
 struct Mismatch {
-    /// Their clock at that time.
+    /// The clock that both replicas had when they differed.
     clock: Context,
-    /// For each tree node, the XOR difference and how many times in a row it was seen. Events in flight cause a
-    /// different one each time, or none.
+    /// For each child of the Merkle root, the XOR of both hashes and how many times in a row it was seen. Writes in
+    /// flight cause a different one each time, or none.
     tree_diffs: [(u64, u32); FANOUT],
 }
 
@@ -75,26 +77,28 @@ struct Mismatch {
 struct KeyChange {
     key_hash: u64,
     namespace: Namespace,
-    /// Whether the current scrub has passed it.
+    /// Whether the running checksum scan has passed the key, so that its totals need this change too.
     is_scrubbed: bool,
     /// Its digest before and after.
     old_new_digest: (u64, u64),
-    /// Whether it was present, and is.
+    /// Whether the key existed before the change, and after it.
     old_new_present: (bool, bool),
-    growth: Growth,
+    /// The change in its size, in bytes and in records.
+    size_delta: Growth,
 }
 
 /// A scrub in progress, with the checksums of the keys that it has passed.
 #[derive(Clone, Debug, Default)]
 struct ScrubPass {
     tree: HashTree,
-    /// The path of the last key scrubbed.
+    /// The storage key of the last key record that was checked.
     last_path: Option<Vec<u8>>,
     /// The number of present keys that it has passed.
     live_keys: u64,
     keys_by_namespace: KeysByNamespace,
-    /// Their total size, and the number of their cell records.
+    /// The total size of the records of those keys.
     record_bytes: u64,
+    /// The number of their member, field, element and TTL records.
     cell_count: u64,
 }
 
@@ -105,7 +109,7 @@ pub(crate) struct ScrubReport {
     pub(crate) is_done: bool,
     /// Whether the checksums are known for the first time since the start.
     pub(crate) is_first_pass: bool,
-    /// Whether it stopped before a key with too many cells.
+    /// Whether it stopped before a key with too many elements to check on this thread.
     pub(crate) is_at_large_key: bool,
     /// Descriptions of the damage found.
     pub(crate) damage: Vec<String>,
@@ -141,9 +145,15 @@ impl Checksums {
     pub(super) fn roll_back(&mut self) {
         self.is_rolled_back = std::mem::take(&mut self.is_recording_undo);
         for change in std::mem::take(&mut self.undo_log).into_iter().rev() {
-            let KeyChange { old_new_digest: (before, after), old_new_present: (was, is), growth, .. } = change;
+            let KeyChange { old_new_digest: (before, after), old_new_present: (was, is), size_delta: growth, .. } =
+                change;
             let growth = Growth { bytes: -growth.bytes, cells: -growth.cells };
-            self.apply(KeyChange { old_new_digest: (after, before), old_new_present: (is, was), growth, ..change });
+            self.apply(KeyChange {
+                old_new_digest: (after, before),
+                old_new_present: (is, was),
+                size_delta: growth,
+                ..change
+            });
         }
     }
 
@@ -165,7 +175,8 @@ impl Checksums {
     ) {
         let is_scrubbed =
             self.scrub.as_ref().and_then(|pass| pass.last_path.as_deref()).is_some_and(|last| path <= last);
-        let change = KeyChange { key_hash, namespace, is_scrubbed, old_new_digest, old_new_present, growth };
+        let change =
+            KeyChange { key_hash, namespace, is_scrubbed, old_new_digest, old_new_present, size_delta: growth };
         if self.is_recording_undo {
             self.undo_log.push(change);
         }
@@ -179,7 +190,7 @@ impl Checksums {
             is_scrubbed,
             old_new_digest: (before, after),
             old_new_present: (was, is),
-            growth,
+            size_delta: growth,
         } = change;
         self.record_bytes = self.record_bytes.saturating_add_signed(growth.bytes);
         self.cell_count = self.cell_count.saturating_add_signed(growth.cells);
@@ -197,7 +208,10 @@ impl Checksums {
 impl Partition {
     /// Returns the checksums, unless they are unknown or the partition is bootstrapping.
     pub(crate) fn tree(&self) -> Option<&HashTree> {
-        self.checksums.tree.as_ref().filter(|_| self.catch_up.inbound.is_none() && !self.catch_up.is_incomplete)
+        self.checksums
+            .tree
+            .as_ref()
+            .filter(|_| self.catch_up.inbound_stream.is_none() && !self.catch_up.has_unfinished_stream)
     }
 
     /// Returns the size of the key and cell records, if a scrub has read them all since the start.
@@ -353,19 +367,19 @@ impl Partition {
             self.damage.unreadable_paths.insert(path);
             report.damage.push(format!("a cell of key {:?} is unreadable ({why})", name()));
         }
-        let KeyRecord { counts, has_ttl, cell_count, .. } = actual;
+        let KeyRecord { live_cells_by_kind: counts, has_ttl, cell_count, .. } = actual;
         let digest = actual.digest ^ open.record.value_digest;
         let is_present = counts.visible_kind(reading::is_present(&open.record.value.live)).is_some();
         let OpenKey { record, .. } = &open;
-        let is_right =
-            (record.counts, record.has_ttl, record.cell_count, record.digest) == (counts, has_ttl, cell_count, digest);
+        let is_right = (record.live_cells_by_kind, record.has_ttl, record.cell_count, record.digest)
+            == (counts, has_ttl, cell_count, digest);
         if !is_right {
             self.caches.rank_indexes.get_mut().invalidate(key);
             if decodes {
                 report.damage.push(format!("the cells of key {:?} do not match its record", name()));
             }
             let record = &mut open.record;
-            record.counts = counts;
+            record.live_cells_by_kind = counts;
             record.has_ttl = has_ttl;
             record.cell_count = cell_count;
             record.digest = digest;
@@ -381,18 +395,18 @@ impl Partition {
     pub(crate) fn start_verifying(&mut self, with: NodeId, now_ms: u64, every_ms: u64, ticket: Ticket) -> Option<u64> {
         let root = self.tree()?.root();
         let known = self.checksums.last_matches.get(&with);
-        let request = self.checksums.last_requests.get(&with);
+        let request = self.checksums.last_compare_requests.get(&with);
         let is_due = request.is_none_or(|(at_ms, _)| now_ms.saturating_sub(*at_ms) >= every_ms);
         if !is_due || known.is_some_and(|(clock, digest)| *clock == self.meta.clock && *digest == root) {
             return None;
         }
-        self.checksums.last_requests.insert(with, (now_ms, ticket));
+        self.checksums.last_compare_requests.insert(with, (now_ms, ticket));
         Some(root)
     }
 
     /// Records that a replica has the same checksums. Answers to earlier requests are ignored.
     pub(crate) fn record_match(&mut self, with: NodeId, root: u64, ticket: Ticket) {
-        let is_last = self.checksums.last_requests.get(&with).is_some_and(|(_, asked)| *asked == ticket);
+        let is_last = self.checksums.last_compare_requests.get(&with).is_some_and(|(_, asked)| *asked == ticket);
         if is_last && self.tree().is_some_and(|tree| tree.root() == root) {
             self.checksums.mismatches.remove(&with);
             self.checksums.last_matches.insert(with, (self.meta.clock.clone(), root));
@@ -419,12 +433,12 @@ impl Partition {
     /// Forgets the last comparison with a replica, whose checksums may have changed under the same clock.
     pub(crate) fn forget_comparison(&mut self, with: NodeId) {
         self.checksums.last_matches.remove(&with);
-        self.checksums.last_requests.remove(&with);
+        self.checksums.last_compare_requests.remove(&with);
     }
 
     /// Records a replica's differing checksums under the current clock. Each request counts once.
     pub(crate) fn record_mismatch(&mut self, with: NodeId, theirs: &[u64], ticket: Ticket) {
-        match self.checksums.last_requests.get_mut(&with) {
+        match self.checksums.last_compare_requests.get_mut(&with) {
             Some((_, last)) if *last == ticket && ticket != NO_TICKET => *last = NO_TICKET,
             _ => return,
         }

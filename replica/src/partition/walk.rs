@@ -78,24 +78,25 @@ impl Partition {
         };
         match start {
             Start::First => {
-                let known = self.caches.bounds.borrow().first(key, kind).map(path);
+                let known = self.caches.name_bounds.borrow().first(key, kind).map(path);
                 txn.scan(&prefix, known.as_ref().unwrap_or(&prefix), &mut each)?;
             }
             Start::From(name) => txn.scan(&prefix, &path(name), &mut each)?,
             Start::After(name) => txn.scan(&prefix, &[&path(name)[..], &[0]].concat(), &mut each)?,
             Start::Last => {
                 // The exclusive bound is the smallest name after the last one.
-                let known = self.caches.bounds.borrow().last(key, kind).map(|last| [&path(last)[..], &[0]].concat());
+                let known =
+                    self.caches.name_bounds.borrow().last(key, kind).map(|last| [&path(last)[..], &[0]].concat());
                 txn.scan_back(&prefix, known.as_deref(), &mut each)?;
             }
             Start::Before(name) => txn.scan_back(&prefix, Some(&path(name)), &mut each)?,
         }
         match (start, reached) {
             (Start::First, Some(name)) if damaged.is_none() => {
-                self.caches.bounds.borrow_mut().set_first(key, kind, &name)
+                self.caches.name_bounds.borrow_mut().set_first(key, kind, &name)
             }
             (Start::Last, Some(name)) if damaged.is_none() => {
-                self.caches.bounds.borrow_mut().set_last(key, kind, &name)
+                self.caches.name_bounds.borrow_mut().set_last(key, kind, &name)
             }
             _ => {}
         }

@@ -111,14 +111,14 @@ impl Partition {
             ttls = self.ttls(txn, &open)?;
         }
         let before = self.before_write(txn, &open, ttls.as_ref(), pending)?;
-        let scores = open.record.counts.of(CellKind::Score);
+        let scores = open.record.live_cells_by_kind.of(CellKind::Score);
         if let Err(refused) = check_kind(&open, wanted).and_then(|()| change(self, txn, &mut open, pending)) {
             if let Some((mark, meta, dirty)) = undo.map(|undo| *undo) {
                 txn.roll_back(&mark);
                 self.meta = meta;
                 self.is_dirty = dirty;
                 self.forget_expiry_caches();
-                self.caches.bounds.get_mut().clear();
+                self.caches.name_bounds.get_mut().clear();
                 self.caches.rank_indexes.get_mut().roll_back();
             }
             return Err(refused);
@@ -128,7 +128,7 @@ impl Partition {
             return Ok(());
         }
         self.after_write(txn, &mut open, &before, pending)?;
-        if scores < EAGER_INDEX_SCORES && open.record.counts.of(CellKind::Score) >= EAGER_INDEX_SCORES {
+        if scores < EAGER_INDEX_SCORES && open.record.live_cells_by_kind.of(CellKind::Score) >= EAGER_INDEX_SCORES {
             self.with_rank_index(txn, key, CellKind::Score, |_| ())?;
         }
         self.save(txn, &mut open);
@@ -191,7 +191,7 @@ impl Partition {
             Write::RemoveObserved(id, observed) => {
                 self.put_observed(txn, open, id, &[], observed, pending)?;
             }
-            Write::RemoveKey if pending.env.sweep.is_some() => {}
+            Write::RemoveKey if pending.env.expiry_sweep.is_some() => {}
             Write::RemoveKey => self.remove_key(txn, open, &Put::Nothing, pending)?,
             Write::Clear | Write::ClearNamespace(_) | Write::Call(_) => return Err(Failure::NotOfOneKey),
         }
@@ -224,7 +224,7 @@ impl Partition {
         put: &Put<'_>,
         pending: &mut PendingWrite,
     ) {
-        let survives = |dot, entry| cell.expiry_ms.is_some() && is_expiry_record(dot, entry);
+        let survives = |dot, entry| cell.old_expiry_ms.is_some() && is_expiry_record(dot, entry);
         let seen = cell.state.live.iter().filter(|(dot, entry)| !survives(dot, entry)).map(|(dot, _)| *dot).collect();
         self.put_over(txn, open, cell, (put, &[]), seen, pending);
     }
@@ -318,7 +318,7 @@ impl Partition {
         let puts = values.iter().map(|value| Put::Value(&value.0));
         let puts = if values.is_empty() { vec![Put::Nothing] } else { puts.collect() };
         let before = pending.notes.are_enabled().then(|| reading::siblings(&cell.state.live).len());
-        let kept_ms = cell.expiry_ms.filter(|_| id.kind == CellKind::Field && !values.is_empty());
+        let kept_ms = cell.old_expiry_ms.filter(|_| id.kind == CellKind::Field && !values.is_empty());
         let kept_ms = kept_ms.and_then(|_| inherited_ms(&cell.state, &observed.context, pending.now_ms()));
         let mut dots = Vec::new();
         for put in &puts {

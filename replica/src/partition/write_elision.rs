@@ -27,12 +27,12 @@ impl ObservedCounter {
 impl Partition {
     /// Marks all events minted so far as observed.
     pub(crate) fn mark_observed(&self) {
-        self.max_observed.0.set(self.minted());
+        self.max_observed_counter.0.set(self.minted());
     }
 
     /// Treats every event as observed as soon as it is minted, until [`Partition::mark_observed`].
     pub(super) fn observe_all(&self) {
-        self.max_observed.0.set(u64::MAX);
+        self.max_observed_counter.0.set(u64::MAX);
     }
 
     /// Runs `work` with every event treated as observed as soon as it is minted.
@@ -47,7 +47,7 @@ impl Partition {
     pub(super) fn unobserved_dot(&self, cell: &OpenCell, content: &Content<crate::id::Actor>) -> Option<Dot> {
         let mut live = cell.state.live.iter();
         let (dot, entry) = live.next().filter(|_| self.is_alone())?;
-        let is_own = dot.actor == self.me && !self.max_observed.covers(dot);
+        let is_own = dot.actor == self.me && !self.max_observed_counter.covers(dot);
         (is_own && live.next().is_none() && entry.content == *content).then_some(*dot)
     }
 }

@@ -24,12 +24,15 @@ use crate::{CellId, CellState, Change, Contents, Context, Dot, Entry};
 
 /// A cell at one owner at the end of a run, and its expected entries.
 struct FinalCell<'a> {
+    /// The history of all writes in the run.
     oracle: &'a Oracle,
-    place: &'a (Vec<u8>, CellId),
-    /// The events that have reached the owners.
+    /// The key, and the value, member or field of it that is checked.
+    key_and_cell: &'a (Vec<u8>, CellId),
+    /// The dots of the writes that have reached the owners.
     owners_clock: &'a Context,
+    /// The siblings that must have survived, according to the history.
     expected_live: &'a BTreeMap<Dot, Entry>,
-    actual: &'a CellState,
+    actual_state: &'a CellState,
     /// Whether the owner has a record of the cell, even an empty one.
     is_stored: bool,
 }
@@ -69,7 +72,14 @@ impl Oracle {
             for (index, owner) in owners.iter().enumerate() {
                 let actual = &owner.cells.get(place).cloned().unwrap_or_default();
                 let is_stored = owner.cells.contains_key(place);
-                let cell = FinalCell { oracle: self, place, owners_clock, expected_live, actual, is_stored };
+                let cell = FinalCell {
+                    oracle: self,
+                    key_and_cell: place,
+                    owners_clock,
+                    expected_live,
+                    actual_state: actual,
+                    is_stored,
+                };
                 let entries = cell.check_lost().and(cell.check_resurrected());
                 let checked = entries.and(cell.check_counted()).and(cell.check_cleared());
                 checked.map_err(|why| format!("owner {index}: {why} in {key} {:?}", place.1))?;

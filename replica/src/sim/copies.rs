@@ -16,7 +16,7 @@ const KEEPALIVE_MS: u64 = 100;
 #[derive(Debug)]
 pub(super) struct Connection {
     id: u64,
-    /// The boot ids of both ends.
+    /// The boot ids of the dialling and the accepting node. A restart of either ends the connection.
     boot_ids: (u32, u32),
     last_seen_ms: u64,
 }
@@ -25,7 +25,7 @@ pub(super) struct Connection {
 #[derive(Debug, Default)]
 pub(super) struct Connections {
     open: BTreeMap<Link, Connection>,
-    /// The times of the first refusal and of the next attempt.
+    /// For each refused link, the times in milliseconds of the first refusal and of the next attempt.
     refusal_times: BTreeMap<Link, (u64, u64)>,
     last_connection_id: u64,
 }
@@ -36,7 +36,7 @@ impl World<'_> {
         if self.now_ms >= self.plan.troubled_ms {
             return;
         }
-        if self.twins.is_none() {
+        if self.duplicate_id_nodes.is_none() {
             let original = self.rng.below(self.nodes.len());
             if self.nodes[original].disk.batches_until_full.is_none() && !self.nodes[original].is_decommissioned {
                 self.start_copy(original);
@@ -49,7 +49,7 @@ impl World<'_> {
         self.count(Fault::Copied);
         self.quorum_check.disable();
         let copy = self.nodes.len();
-        self.twins = Some([original, copy]);
+        self.duplicate_id_nodes = Some([original, copy]);
         self.add_machine(self.nodes[original].id, self.nodes[original].saved_members.clone());
         self.nodes[copy].incarnation = self.nodes[original].incarnation;
         self.nodes[copy].disk = Disk::holding(self.nodes[original].disk.durable().clone());
@@ -65,7 +65,7 @@ impl World<'_> {
 
     /// Shuts down one of the two copies permanently.
     pub(super) fn stop_twin(&mut self) {
-        let Some([original, copy]) = self.twins.take() else { return };
+        let Some([original, copy]) = self.duplicate_id_nodes.take() else { return };
         let victim = if self.rng.percent(50) { original } else { copy };
         self.crash(victim);
         let elsewhere = self.durable_union(|other| other != victim);
@@ -106,7 +106,7 @@ impl World<'_> {
     }
 
     pub(super) fn is_twin(&self, n: usize) -> bool {
-        self.twins.is_some_and(|twins| twins.contains(&n))
+        self.duplicate_id_nodes.is_some_and(|twins| twins.contains(&n))
     }
 
     /// Returns whether a connection exists or can be opened. A node that is refused for too long exits.

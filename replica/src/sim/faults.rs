@@ -83,7 +83,7 @@ impl Fault {
 /// The faults that currently affect a node.
 #[derive(Debug, Default)]
 pub(super) struct ActiveFaults {
-    /// The approximate time that it takes per event.
+    /// The approximate time that a slowed node takes to handle each event.
     pub(super) event_delay_ms: u64,
     /// No sync completes before this time.
     pub(super) sync_stall_until_ms: u64,

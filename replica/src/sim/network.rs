@@ -127,7 +127,7 @@ impl World<'_> {
                 changes.iter().for_each(|change| self.oracle.minted(change));
                 let author = self.nodes[from].id;
                 for clear in changes.iter().filter(|it| it.place == Place::Partition && it.dot.actor.node == author) {
-                    self.oracle.cleared(clear, &self.known_before_clear);
+                    self.oracle.cleared(clear, &self.dots_known_before_clear);
                 }
                 if self.plan.sabotage == Some(Sabotage::DeltaWithoutPast) {
                     changes.iter_mut().for_each(|change| change.seen = Context::new());
@@ -147,7 +147,7 @@ impl World<'_> {
             return;
         }
         self.outcome.delivered += 1;
-        (from, to).hash(&mut self.trace);
+        (from, to).hash(&mut self.trace_hasher);
         let sender = self.nodes[from].id;
         // Every message is encoded and decoded.
         let arrived = match packet {
@@ -171,7 +171,7 @@ impl World<'_> {
         if bytes.len() > limit {
             self.violation = Some(format!("a message of {} bytes is over the limit of {limit}", bytes.len()));
         }
-        bytes.hash(&mut self.trace);
+        bytes.hash(&mut self.trace_hasher);
         postcard::from_bytes(&bytes)
     }
 }

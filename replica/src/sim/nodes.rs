@@ -31,7 +31,7 @@ impl World<'_> {
             node.incarnation = node.incarnation.next(seconds, jitter);
         }
         if joins {
-            node.first_incarnation = node.incarnation;
+            node.join_incarnation = node.incarnation;
         }
         node.boot_id += 1;
         let settings = self.settings(n);
@@ -42,7 +42,7 @@ impl World<'_> {
         let version = node.saved_members.nodes.get(&node.id).map_or(1, |own| own.version + 1);
         let own = Member { incarnation: node.incarnation, version, ..member(n, filled) };
         let cluster = Cluster::new(node.id, own, Some(node.saved_members.clone()), DEFAULT_REPLICAS);
-        let cluster = cluster.with_decisions(node.cluster_metadata.clone()).joined_in(node.first_incarnation);
+        let cluster = cluster.with_decisions(node.cluster_metadata.clone()).joined_in(node.join_incarnation);
         let cluster = if self.plan.automatic { cluster.with_automatic_layouts() } else { cluster };
         node.process = Some((core, cluster));
         node.connected_peers = Callers::new(node.id);
@@ -137,15 +137,15 @@ impl World<'_> {
     }
 
     pub(super) fn core_event(&mut self, n: usize, event: Event) {
-        self.known_before_clear = self.dots_before_clear(n, &event);
+        self.dots_known_before_clear = self.dots_before_clear(n, &event);
         self.on_core(n, |core, now, store, actions| core.handle(now, event, store, actions));
     }
 
     /// Ends a job, and handles the events that waited for it.
     pub(super) fn finish_job(&mut self, n: usize, result: JobResult) {
         // The job may be a clear, and on a slow node it can end after the request's timeout.
-        self.known_before_clear = self.known_dots(n);
-        self.known_before_clear.union(&self.nodes[n].fetched_dots);
+        self.dots_known_before_clear = self.known_dots(n);
+        self.dots_known_before_clear.union(&self.nodes[n].fetched_dots);
         let outcome = self.on_core(n, |core, now, store, actions| core.finish_job(now, result, store, actions));
         let Some(outcome) = outcome else { return };
         self.outcome.jobs += u64::from(outcome.is_committed);

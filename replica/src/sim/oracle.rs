@@ -11,9 +11,9 @@ use crate::{CellId, Change, Context, Dot, Place};
 pub struct Oracle {
     pub(super) events: BTreeMap<Dot, Change>,
     pub(super) acknowledged: BTreeSet<Dot>,
-    /// The events that only a permanently stopped machine had on disk, if any machine was stopped.
-    lost_with_machines: Option<Context>,
-    /// Dots that clocks count as seen, but that no node had when their incarnations were retired.
+    /// The dots that only a permanently stopped machine had on disk. `None` if no machine was stopped.
+    dots_lost_with_machines: Option<Context>,
+    /// Dots that no node had, but that clocks came to cover when entries of past incarnations were compacted.
     pub(super) filled_gaps: Context,
     pub(super) violation: Option<String>,
 }
@@ -21,16 +21,16 @@ pub struct Oracle {
 impl Oracle {
     /// Records the events that are lost because the only machine that had them is shut down permanently.
     pub fn gave_up(&mut self, only_there: &Context) {
-        self.lost_with_machines.get_or_insert_default().union(only_there);
+        self.dots_lost_with_machines.get_or_insert_default().union(only_there);
     }
 
     pub(super) fn is_lost_with_machine(&self, dot: &Dot) -> bool {
-        self.lost_with_machines.as_ref().is_some_and(|gone| gone.contains(dot))
+        self.dots_lost_with_machines.as_ref().is_some_and(|gone| gone.contains(dot))
     }
 
     /// Returns whether any machine was shut down permanently.
     pub(super) fn has_lost_machine(&self) -> bool {
-        self.lost_with_machines.is_some()
+        self.dots_lost_with_machines.is_some()
     }
 
     /// Returns whether the event was lost with a machine, so that only its read repairs can remain.

@@ -20,6 +20,7 @@ pub enum Scene {
 /// The roles of the nodes in the current scenario.
 #[derive(Debug, Default)]
 pub(super) struct ScenarioState {
+    /// The indexes of the nodes that owned the partition when the scenario began.
     owners: Vec<usize>,
     isolated_node: usize,
     /// The only node that the isolated one reaches, for part of the scenario.

@@ -12,13 +12,13 @@ use crate::store::{Edits, PREFIX_REMOVAL, Store, Visit, merge_scan, prefix_end, 
 pub(crate) struct Txn<'s> {
     store: &'s dyn Store,
     edits: Edits,
-    /// Oldest first. It starts at the first savepoint that is taken after an edit.
+    /// Each edited key with its previous edit, oldest first. It starts at the first savepoint taken after an edit.
     undo_log: Option<Vec<UndoEntry>>,
     /// The size of the records that it has put and still holds.
     put_bytes: usize,
     /// How many more records it may read or edit. Beyond that, reads fail.
     records_left: Cell<u64>,
-    /// Whether a read has failed because the budget was spent.
+    /// Whether an operation has failed because it needed more than `records_left`.
     is_over_budget: Cell<bool>,
 }
 
@@ -247,7 +247,7 @@ mod tests {
     use std::ops::ControlFlow;
 
     #[test]
-    fn key_is_hidden_only_if_a_removed_prefix_matches() {
+    fn prefix_removal_hides_exactly_the_keys_with_that_prefix() {
         let store = MemoryStore::new();
         let mut rng = fastrand::Rng::with_seed(1);
         let mut name = |length| (0..rng.usize(length)).map(|_| rng.u8(1..4)).collect::<Vec<u8>>();

@@ -1,5 +1,5 @@
 //! The integration tests of `replica`, linked as one program.
 
-mod detection;
+mod failure_detection;
 mod nodes;
-mod stories;
+mod regressions;

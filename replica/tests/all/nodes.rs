@@ -1,23 +1,23 @@
 //! Small clusters driven manually through the public interface: stand-ins, repair of damaged records and more.
 
-mod alone;
-mod clocks;
-mod deadlines;
-mod entropy;
-mod hedged;
+mod clock_skew;
+mod expiry;
+mod forwarding;
+mod hedged_reads;
 mod large_keys;
-mod orders;
-mod passed_on;
+mod map_reduce;
+mod missing_writes_metric;
+mod partition_transfer;
 mod procedures;
-mod ranges;
+mod range_reads;
+mod rank_index;
 mod restarts;
+mod route_changes;
+mod scrub_and_repair;
 mod sessions;
 mod siblings;
+mod single_node_reads;
 mod stand_ins;
-mod streams;
 mod support;
-mod sweeps;
-mod unshown;
-mod verification;
-mod ways;
+mod write_elision;
 mod zones;

@@ -1,9 +1,9 @@
 //! What every engine promises (see `server::engine`), tried on each of them.
 #![expect(clippy::unwrap_used, reason = "what a test cannot do fails it")]
 
-mod flips;
+mod bit_flips;
 mod store;
-mod tears;
+mod torn_writes;
 
 use std::ops::{Bound, ControlFlow};
 use std::path::Path;

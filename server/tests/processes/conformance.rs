@@ -6,8 +6,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
 
+mod acl;
 mod random;
-mod rights;
 
 use std::collections::BTreeMap;
 

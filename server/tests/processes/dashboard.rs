@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::authority::Authority;
 use crate::support::{Http, Process, until_synced};
+use crate::test_ca::Authority;
 
 pub(crate) fn scrape(node: &Process) -> String {
     Http::of(node).get("/metrics").text().to_owned()

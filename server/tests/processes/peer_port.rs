@@ -8,8 +8,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::authority::Authority;
 use crate::support::{Client, Process};
+use crate::test_ca::Authority;
 use replica::{
     Actor, ClusterId, Dot, Gossip, Incarnation, Member, Members, Message, NodeId, Operation, PartitionId, PartitionSet,
     Request, Ticket, Write,

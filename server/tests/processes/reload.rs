@@ -1,7 +1,7 @@
 //! The ACL file as editors save it, SIGHUP, and text that must not forge a log line.
 
-use crate::authority::Authority;
 use crate::support::{Process, dotted, error_of, in_memory};
+use crate::test_ca::Authority;
 
 const NO_PASSWORD_WARNING: &str = "leaves the user default without a password";
 

@@ -2,8 +2,8 @@
 
 use std::io::Write as _;
 
-use crate::authority::Authority;
 use crate::support::{Http, Process, Response, dotted, error_of, stdout_of};
+use crate::test_ca::Authority;
 
 /// A node that takes clients by TLS, with certificates of an authority.
 fn serve(data: &std::path::Path, authority: &Authority, more: &[&str]) -> Process {

@@ -152,7 +152,7 @@ fn invalid_zone_locality_and_join_values_are_refused_and_seed_lists_parse() {
 #[ignore = "needs Chromium and playwright"]
 fn demo_page_with_regions_shows_lag_and_isolates_a_zone() {
     let (data, port) = (tempfile::tempdir().unwrap(), three_free_ports());
-    let _demo = crate::partition_transcript::start(data.path(), port, &["--regions"]);
+    let _demo = crate::quick_start_netsplit::start(data.path(), port, &["--regions"]);
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/regions.py");
     stdout_of(&Command::new("python3").args([script, &(port + 1_000).to_string()]).output().expect("python3 runs"));
 }

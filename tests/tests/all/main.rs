@@ -5,4 +5,4 @@ mod released_bytes;
 #[cfg(feature = "released")]
 mod released_paths;
 mod simulation;
-mod source;
+mod source_rules;

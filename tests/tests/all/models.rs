@@ -7,7 +7,7 @@
 
 mod moves;
 mod removals;
-mod runs;
+mod retired_incarnations;
 mod stand_ins;
 
 use std::collections::BTreeSet;

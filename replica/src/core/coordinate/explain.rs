@@ -46,7 +46,7 @@ impl Core {
         let max_ms = if ack_level == AckLevel::Disk { STORED_TIMEOUT_MS } else { EXPLAIN_TIMEOUT_MS };
         let awaited = Awaited::Explain { nodes, reports: BTreeMap::new(), expected_reports: others.len() + 1 };
         let task = Task { timeout_ms: task.timeout_ms.min(max_ms), ..task };
-        self.pending.insert(ticket, task.into_pending(step, awaited));
+        self.pending_requests.insert(ticket, task.into_pending(step, awaited));
         match self.awaited_batch(WaitFor::OnDisk(self.last_batch_of(partition))).filter(|_| ack_level == AckLevel::Disk)
         {
             Some(seq) => self.defer(seq, Deferred::OwnReport(ticket, Box::new(own))),
@@ -61,20 +61,22 @@ impl Core {
         ticket: Ticket,
         report: OwnerReport,
     ) {
-        if let Some(PendingRequest { awaited: Awaited::Explain { reports, .. }, .. }) = self.pending.get_mut(&ticket) {
+        if let Some(PendingRequest { awaited: Awaited::Explain { reports, .. }, .. }) =
+            self.pending_requests.get_mut(&ticket)
+        {
             reports.insert(from, report);
             self.finish_explain(step, ticket);
         }
     }
 
     fn finish_explain(&mut self, step: &mut Step<'_>, ticket: Ticket) {
-        let is_complete = match self.pending.get(&ticket) {
+        let is_complete = match self.pending_requests.get(&ticket) {
             Some(PendingRequest { awaited: Awaited::Explain { reports, expected_reports, .. }, .. }) => {
                 reports.len() >= *expected_reports
             }
             _ => false,
         };
-        if is_complete && let Some(pending) = self.pending.remove(&ticket) {
+        if is_complete && let Some(pending) = self.pending_requests.remove(&ticket) {
             self.finish_without_quorum(step, pending);
         }
     }

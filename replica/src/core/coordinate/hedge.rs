@@ -28,10 +28,10 @@ const MAX_BURST: u32 = 50;
 /// Timers for reads that have not asked every candidate.
 #[derive(Debug)]
 pub(in crate::core) struct Hedges {
-    /// The time at which each read hedges if it is still waiting.
+    /// The time at which each read, by correlation id, asks further nodes if it is still waiting.
     timers: VecDeque<(u64, Ticket)>,
-    /// Reads whose hedge was postponed because the budget was spent.
-    postponed: VecDeque<(u64, Ticket)>,
+    /// Timers that fired while `hedge_budget` was spent, with the later time at which they hedge regardless.
+    postponed_timers: VecDeque<(u64, Ticket)>,
     /// Nodes that delayed a read and have been silent since.
     slow_nodes: BTreeSet<NodeId>,
     /// An estimate of the p95 read latency.
@@ -56,7 +56,7 @@ impl Default for Hedges {
         let postponed = VecDeque::new();
         Self {
             timers,
-            postponed,
+            postponed_timers: postponed,
             slow_nodes: BTreeSet::new(),
             p95_latency_us: 10 * MIN_DELAY_US,
             hedge_budget: MAX_BURST * READS_PER_HEDGE,
@@ -102,7 +102,7 @@ impl Hedges {
     /// Returns when the next hedge is due.
     pub(in crate::core) fn next_ms(&self) -> Option<u64> {
         let first = |queue: &VecDeque<(u64, Ticket)>| queue.front().map(|(due_ms, _)| *due_ms);
-        first(&self.timers).into_iter().chain(first(&self.postponed)).min()
+        first(&self.timers).into_iter().chain(first(&self.postponed_timers)).min()
     }
 
     /// Takes a read that is due to hedge.
@@ -111,7 +111,7 @@ impl Hedges {
             let is_due = queue.front().is_some_and(|(due_ms, _)| *due_ms <= now_ms);
             if is_due { queue.pop_front().map(|(_, ticket)| ticket) } else { None }
         };
-        while let Some(ticket) = next(&mut self.postponed) {
+        while let Some(ticket) = next(&mut self.postponed_timers) {
             if is_waiting(ticket) {
                 return Some(ticket);
             }
@@ -123,7 +123,7 @@ impl Hedges {
                     self.hedge_budget = left;
                     return Some(ticket);
                 }
-                None => self.postponed.push_back((now_ms + FORCE_AFTER_MS, ticket)),
+                None => self.postponed_timers.push_back((now_ms + FORCE_AFTER_MS, ticket)),
             }
         }
         None
@@ -149,7 +149,9 @@ impl Core {
         let others = || candidates.iter().filter(|node| **node != me);
         for node in others().filter(|node| !is_slow(node)).chain(others().filter(is_slow)) {
             let part = self.role_of(*node, partition);
-            if part == Part::Owner && replicas.verdict(task.need, &queried, &candidates) == QuorumState::Reached {
+            if part == Part::Owner
+                && replicas.verdict(task.required_quorum, &queried, &candidates) == QuorumState::Reached
+            {
                 can_hedge = true;
             } else {
                 queried.record(Holder { node: *node, part, medium: AckLevel::Memory });
@@ -160,7 +162,8 @@ impl Core {
             self.hedges.start(ticket, step.now.mono_ms);
         }
         self.fetch(step, ticket, &targets);
-        if let Some(Awaited::Read(reading)) = self.pending.get_mut(&ticket).map(|pending| &mut pending.awaited) {
+        if let Some(Awaited::Read(reading)) = self.pending_requests.get_mut(&ticket).map(|pending| &mut pending.awaited)
+        {
             reading.queried_nodes = targets;
             reading.can_hedge = can_hedge;
         }
@@ -168,9 +171,10 @@ impl Core {
 
     /// Asks every candidate that has not been asked, including new ones.
     pub(super) fn query_remaining(&mut self, step: &mut Step<'_>, ticket: Ticket) {
-        let Some(pending) = self.pending.get(&ticket) else { return };
+        let Some(pending) = self.pending_requests.get(&ticket) else { return };
         let mut rest = self.candidates(pending.route());
-        if let Some(Awaited::Read(reading)) = self.pending.get_mut(&ticket).map(|pending| &mut pending.awaited) {
+        if let Some(Awaited::Read(reading)) = self.pending_requests.get_mut(&ticket).map(|pending| &mut pending.awaited)
+        {
             rest.retain(|node| *node != self.me.node && !reading.queried_nodes.contains(node));
             reading.queried_nodes.extend(&rest);
             reading.can_hedge = false;
@@ -179,7 +183,7 @@ impl Core {
     }
 
     fn fetch(&self, step: &mut Step<'_>, ticket: Ticket, from: &[NodeId]) {
-        let Some(pending) = self.pending.get(&ticket) else { return };
+        let Some(pending) = self.pending_requests.get(&ticket) else { return };
         let Awaited::Read(reading) = &pending.awaited else { return };
         for node in from {
             let key = ByteString(reading.key.clone());
@@ -191,7 +195,7 @@ impl Core {
 
     /// Hedges the reads that are due.
     pub(in crate::core) fn send_hedges(&mut self, step: &mut Step<'_>) {
-        let pending = &self.pending;
+        let pending = &self.pending_requests;
         let can_hedge = |ticket: Ticket| match pending.get(&ticket).map(|pending| &pending.awaited) {
             Some(Awaited::Read(reading)) => reading.can_hedge,
             Some(Awaited::Forwarded { read: Some(request), .. }) => matches!(request.operation, Operation::Read(_)),
@@ -202,7 +206,7 @@ impl Core {
             due.push(ticket);
         }
         for ticket in due {
-            if let Some(pending) = self.pending.get(&ticket)
+            if let Some(pending) = self.pending_requests.get(&ticket)
                 && let Awaited::Read(reading) = &pending.awaited
             {
                 let has_answered =

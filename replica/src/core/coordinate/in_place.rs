@@ -28,10 +28,11 @@ const MAX_PENDING_SEARCHED: usize = 512;
 /// The reads on a route that wait for other owners, and the requests queued behind them.
 #[derive(Debug, Default)]
 pub(in crate::core) struct OrderingQueue {
+    /// The correlation ids of the reads that this node coordinates in place of a slow owner.
     reads_in_flight: Vec<Ticket>,
-    /// Requests on an old route that may still be answered, and until when to wait for each.
+    /// Requests forwarded to a previous or unreachable coordinator that may still answer, and until when to wait.
     old_route_requests: Vec<(Ticket, u64)>,
-    queued: Vec<QueuedRequest>,
+    queued_requests: Vec<QueuedRequest>,
 }
 
 impl Core {
@@ -61,14 +62,14 @@ impl Core {
             pending.partition == partition && matches!(pending.awaited, Awaited::Forwarded { read: None, .. })
         };
         // With too many to search, assume that there is one.
-        self.pending.len() > MAX_PENDING_SEARCHED || self.pending.values().any(is_forwarded_write)
+        self.pending_requests.len() > MAX_PENDING_SEARCHED || self.pending_requests.values().any(is_forwarded_write)
     }
 
     pub(super) fn read_locally(&mut self, step: &mut Step<'_>, origin: Origin, request: Request) {
         let route = request.route();
         let ticket = Ticket(self.next_ticket + 1);
         self.coordinate(step, origin, request, None);
-        if self.pending.contains_key(&ticket) {
+        if self.pending_requests.contains_key(&ticket) {
             self.ordering_queues.entry(route).or_default().reads_in_flight.push(ticket);
         }
     }
@@ -76,7 +77,7 @@ impl Core {
     /// Executes a forwarded read locally, if that preserves the order of commands.
     pub(super) fn take_over_read(&mut self, step: &mut Step<'_>, ticket: Ticket) {
         let Some(PendingRequest { partition, awaited: Awaited::Forwarded { to, read: Some(request), .. }, .. }) =
-            self.pending.get(&ticket)
+            self.pending_requests.get(&ticket)
         else {
             return;
         };
@@ -94,7 +95,7 @@ impl Core {
                 deadline_ms,
                 awaited: Awaited::Forwarded { read: Some(request), .. },
                 ..
-            }) = self.pending.remove(&ticket)
+            }) = self.pending_requests.remove(&ticket)
         {
             let request = with_time_left(step, *request, deadline_ms);
             self.read_locally(step, origin, request);
@@ -104,7 +105,7 @@ impl Core {
     /// Returns the partitions in which a client's non-retryable write was forwarded to a node that is now unreachable.
     pub(super) fn partitions_in_doubt(&self) -> BTreeSet<PartitionId> {
         let is_unreachable = |to: &NodeId| self.view.as_ref().is_some_and(|view| !view.alive.contains(to));
-        let writes = self.pending.values().filter(|pending| {
+        let writes = self.pending_requests.values().filter(|pending| {
             let is_from_client = matches!(pending.origin, Origin::Client(_));
             is_from_client
                 && matches!(&pending.awaited, Awaited::Forwarded { to, read: None, write: None, .. } if is_unreachable(to))
@@ -120,7 +121,8 @@ impl Core {
         let mut partitions = self.partitions_in_doubt();
         partitions.extend(awaited.map(|(route, _)| route.partition));
         let until_ms = step.now.mono_ms + LAST_WORDS_MS;
-        for (ticket, pending) in self.pending.iter_mut().filter(|(_, pending)| partitions.contains(&pending.partition))
+        for (ticket, pending) in
+            self.pending_requests.iter_mut().filter(|(_, pending)| partitions.contains(&pending.partition))
         {
             let route = pending.route();
             if let Awaited::Forwarded { to, grace_until_ms: last_words_ms @ None, .. } = &mut pending.awaited
@@ -134,7 +136,7 @@ impl Core {
 
     /// Makes later requests wait for reads and writes that were forwarded along a route that has changed.
     pub(in crate::core) fn await_old_routes(&mut self, step: &Step<'_>, before: &View, view: &View) {
-        for (ticket, pending) in &self.pending {
+        for (ticket, pending) in &self.pending_requests {
             let Awaited::Forwarded { to, read, .. } = &pending.awaited else { continue };
             let first = view.first_hop(pending.route());
             let is_old_route =
@@ -152,7 +154,7 @@ impl Core {
     /// Puts earlier requests at the front of their queues.
     pub(super) fn queue_in_front(&mut self, earlier: BTreeMap<Route, Vec<QueuedRequest>>) {
         for (route, earlier) in earlier {
-            self.ordering_queues.entry(route).or_default().queued.splice(0..0, earlier);
+            self.ordering_queues.entry(route).or_default().queued_requests.splice(0..0, earlier);
         }
     }
 
@@ -162,13 +164,13 @@ impl Core {
         let Some(queue) = self.ordering_queues.get_mut(&request.route()) else { return Some(request) };
         let waits = match request.operation {
             Operation::Write(_) => true,
-            Operation::Read(_) => !queue.queued.is_empty() || !queue.old_route_requests.is_empty(),
+            Operation::Read(_) => !queue.queued_requests.is_empty() || !queue.old_route_requests.is_empty(),
             _ => false,
         };
         if !waits {
             return Some(request);
         }
-        queue.queued.push(QueuedRequest { origin, request, deadline_ms });
+        queue.queued_requests.push(QueuedRequest { origin, request, deadline_ms });
         None
     }
 
@@ -181,10 +183,10 @@ impl Core {
         let routes_of =
             |partition| (Included(Route::from(partition)), Included(Route { partition, locality: Locality::Zone }));
         let drained = self.ordering_queues.extract_if(only.map_or((Unbounded, Unbounded), routes_of), |_, queue| {
-            timed_out.extend(queue.queued.extract_if(.., |parked| parked.deadline_ms <= now_ms));
-            queue.reads_in_flight.retain(|ticket| self.pending.contains_key(ticket));
+            timed_out.extend(queue.queued_requests.extract_if(.., |parked| parked.deadline_ms <= now_ms));
+            queue.reads_in_flight.retain(|ticket| self.pending_requests.contains_key(ticket));
             queue.old_route_requests.retain(|(ticket, until_ms)| {
-                match self.pending.get(ticket).map(|pending| &pending.awaited) {
+                match self.pending_requests.get(ticket).map(|pending| &pending.awaited) {
                     // It times out at a tick, and its retry then goes first.
                     Some(Awaited::Forwarded { .. }) => true,
                     // It is now waiting for its quorum.
@@ -194,7 +196,7 @@ impl Core {
             });
             let is_drained = queue.reads_in_flight.is_empty() && queue.old_route_requests.is_empty();
             if is_drained {
-                ready.append(&mut queue.queued);
+                ready.append(&mut queue.queued_requests);
             }
             is_drained
         });

@@ -27,15 +27,17 @@ use crate::store::{Edits, Store, Txn};
 pub(super) struct PendingRead {
     pub(super) key: Vec<u8>,
     pub(super) read: Read,
-    /// The local result when the read arrived, minus any cells in `merged_state`.
+    /// The local result when the read arrived, without the values that `merged_state` holds.
     local_result: Found,
-    /// The clock at that time, the number of events minted, and whether cells were ahead of the clock.
+    /// The partition's clock when the read arrived.
     start_clock: Context,
-    start_counter: u64,
-    is_ahead_of_clock: bool,
+    /// This node's last dot counter when the read arrived. The read must not see its later writes.
+    start_dot_counter: u64,
+    /// Whether read repair had by then merged dots that `start_clock` lacks.
+    had_dots_ahead_of_clock: bool,
     pub(super) own_digest: u64,
     differing_digests: BTreeMap<NodeId, u64>,
-    /// The local state if the read names its cells; the merged state once a node differs.
+    /// The local state if the read names specific values or fields; the merged state once a node differs.
     merged_state: Option<Box<KeyView>>,
     /// The nodes that were asked.
     pub(super) queried_nodes: Vec<NodeId>,
@@ -130,7 +132,7 @@ impl Core {
         let procedure = self.prepare_procedure(step, &read);
         let local_read = self.transact_within(step, partition, budget, |p, txn| {
             let state =
-                |p: &Partition| (p.clock().clone(), p.minted(), !p.clock().has_all_of(&p.cleanup.ahead_of_clock));
+                |p: &Partition| (p.clock().clone(), p.minted(), !p.clock().has_all_of(&p.cleanup.dots_ahead_of_clock));
             if let Some(found) = found {
                 return Ok((p.read_digest(txn, &key, &read)?, found, None, state(p)));
             }
@@ -161,8 +163,8 @@ impl Core {
             read,
             local_result: found,
             start_clock,
-            start_counter,
-            is_ahead_of_clock,
+            start_dot_counter: start_counter,
+            had_dots_ahead_of_clock: is_ahead_of_clock,
             own_digest,
             differing_digests,
             merged_state,
@@ -174,14 +176,14 @@ impl Core {
         let kept = reading.merged_state.as_ref().map_or(&reading.local_result.cells, |view| &view.state.cells);
         let kept_bytes: usize = kept.iter().map(|(id, cell)| id.name.len() + cell.payload_bytes()).sum();
         let reservation = Some(self.read_budget.reserve(kept_bytes + reading.local_result.said.0.len()));
-        self.pending.insert(
+        self.pending_requests.insert(
             ticket,
             PendingRequest { reservation, ..task.into_pending(step, Awaited::Read(Box::new(reading))) },
         );
         self.query_quorum(step, task, ticket);
         if counts {
             self.count_response(step, me, ticket, AckLevel::Memory);
-        } else if let Some(pending) = self.pending.get_mut(&ticket) {
+        } else if let Some(pending) = self.pending_requests.get_mut(&ticket) {
             pending.declined_by.push(me);
             self.try_finish(step, ticket);
         }
@@ -196,7 +198,8 @@ impl Core {
         own: Holder,
         (key, read): (&[u8], &Read),
     ) -> Option<Receipt> {
-        let Some((other, ForwarderRole::HasRead(digest))) = task.forwarder.filter(|_| !task.need.write_back) else {
+        let Some((other, ForwarderRole::HasRead(digest))) = task.forwarder.filter(|_| !task.required_quorum.write_back)
+        else {
             return None;
         };
         let part = self.role_of(other, task.partition);
@@ -210,7 +213,7 @@ impl Core {
 
     /// Returns whether these nodes form a quorum.
     fn is_quorum(&self, task: Task, receipt: &Receipt) -> bool {
-        let QuorumCounts { nodes, owners, is_strict: strict, .. } = task.need;
+        let QuorumCounts { nodes, owners, is_strict: strict, .. } = task.required_quorum;
         let held = receipt.holders.len();
         usize::from(nodes) <= held
             && usize::from(owners) <= held
@@ -228,7 +231,7 @@ impl Core {
         ticket: Ticket,
         state: Option<(KeyState, Context)>,
     ) {
-        let Some(pending) = self.pending.get_mut(&ticket) else { return };
+        let Some(pending) = self.pending_requests.get_mut(&ticket) else { return };
         let Awaited::Read(reading) = &mut pending.awaited else { return };
         if pending.receipt.contains(from) || pending.declined_by.contains(&from) {
             return;
@@ -240,8 +243,8 @@ impl Core {
             differing_digests,
             merged_state,
             start_clock: own_clock,
-            start_counter,
-            is_ahead_of_clock,
+            start_dot_counter: start_counter,
+            had_dots_ahead_of_clock: is_ahead_of_clock,
             ..
         } = &mut **reading;
         let mut their_digest = *own_digest;
@@ -294,7 +297,9 @@ impl Core {
     /// Answers a read with the merged state. If nodes differed, exchanges clocks with them, so that each pulls its
     /// missing events without waiting for the next round (read repair).
     pub(super) fn finish_read(&mut self, step: &mut Step<'_>, pending: PendingRequest) {
-        let PendingRequest { origin, deadline_ms, partition, need, receipt, declined_by, awaited, .. } = pending;
+        let PendingRequest {
+            origin, deadline_ms, partition, required_quorum: need, receipt, declined_by, awaited, ..
+        } = pending;
         let Awaited::Read(reading) = awaited else { return };
         let PendingRead {
             read,
@@ -338,7 +343,7 @@ impl Core {
         let mut has_all = self.is_replica(partition);
         if has_all && own_digest != view.digest() {
             let joined = self.transact_or_warn(step, partition, |p, txn| {
-                p.cleanup.ahead_of_clock.union(&merged_clock);
+                p.cleanup.dots_ahead_of_clock.union(&merged_clock);
                 p.repair(txn, &view.state, &view.clock)
             });
             has_all = joined.is_some();
@@ -363,7 +368,15 @@ impl Core {
         if need.write_back {
             return self.start_write_back(
                 step,
-                WriteBack { origin, deadline_ms, need, partition, result: found, merged_clock, declined_by },
+                WriteBack {
+                    origin,
+                    deadline_ms,
+                    required_quorum: need,
+                    partition,
+                    result: found,
+                    merged_clock,
+                    declined_by,
+                },
             );
         }
         let answer = Answer::Found(Found { receipt, ..found });

@@ -41,7 +41,7 @@ impl Core {
     /// Handles the exit of a node's process. Stops waiting for its final answers, except in partitions where it may
     /// have answered a non-retryable write.
     pub(in crate::core) fn on_node_exit(&mut self, step: &mut Step<'_>, node: NodeId) {
-        for pending in self.pending.values_mut() {
+        for pending in self.pending_requests.values_mut() {
             if let Awaited::Forwarded { to, write, retry_on_exit: if_ended @ Some(_), .. } = &mut pending.awaited
                 && *to == node
             {
@@ -49,7 +49,7 @@ impl Core {
             }
         }
         let in_doubt = self.partitions_in_doubt();
-        for pending in self.pending.values_mut().filter(|pending| !in_doubt.contains(&pending.partition)) {
+        for pending in self.pending_requests.values_mut().filter(|pending| !in_doubt.contains(&pending.partition)) {
             if let Awaited::Forwarded { grace_until_ms: Some(until_ms), .. } = &mut pending.awaited {
                 *until_ms = step.now.mono_ms;
             }

@@ -152,7 +152,9 @@ impl Core {
         };
         match request.operation {
             _ if self.timeout_ms(request) == 0 => None,
-            Operation::Write(_) | Operation::Read(_) if self.hints_full_for.contains(&request.partition) => {
+            Operation::Write(_) | Operation::Read(_)
+                if self.partitions_without_hint_room.contains(&request.partition) =>
+            {
                 self.next_stand_in(request.partition)
             }
             _ if is_current => None,
@@ -197,7 +199,16 @@ impl Core {
         let has_session = false;
         let exposure = request.tells;
         let forwarder = None;
-        let task = Task { origin, partition, need, timeout_ms, has_session, exposure, forwarder, placement_digest };
+        let task = Task {
+            origin,
+            partition,
+            required_quorum: need,
+            timeout_ms,
+            has_session,
+            exposure,
+            forwarder,
+            placement_digest,
+        };
         let ticket = self.new_ticket();
         if !is_read {
             self.last_write_forwarded[usize::from(partition.number())] = ticket;
@@ -206,7 +217,7 @@ impl Core {
         // The reply will be about as large.
         let reservation = own.map(|(_, bytes)| self.read_budget.reserve(bytes));
         let awaited = Awaited::Forwarded { to, read, write, retry_on_exit, grace_until_ms: None };
-        self.pending.insert(ticket, PendingRequest { reservation, ..task.into_pending(step, awaited) });
+        self.pending_requests.insert(ticket, PendingRequest { reservation, ..task.into_pending(step, awaited) });
         let message = match own {
             Some((digest, _)) => Message::ForwardRead(ticket, request, digest),
             None if counted.is_some() => Message::ForwardWrite(ticket, request),
@@ -229,7 +240,7 @@ impl Core {
     }
 
     pub(in crate::core) fn on_forwarded(&mut self, step: &mut Step<'_>, by: NodeId, ticket: Ticket, answer: Answer) {
-        let Some(pending) = self.pending.remove(&ticket) else { return };
+        let Some(pending) = self.pending_requests.remove(&ticket) else { return };
         if matches!(answer, Answer::Written(_)) {
             self.record_executed(pending.partition, ticket);
         }
@@ -260,7 +271,7 @@ impl Core {
         let next = match failure {
             Failure::Store(_) => self.next_owner_anywhere(request.route(), self.me.node).or_else(earlier_owner),
             Failure::StandInFull { .. } => {
-                self.hints_full_for.insert(partition);
+                self.partitions_without_hint_room.insert(partition);
                 self.substitute_coordinator(&request)
             }
             _ => None,

@@ -32,7 +32,7 @@ pub(in crate::core) struct QueuedRequest {
 pub(in crate::core) struct WriteBack {
     pub(super) origin: Origin,
     pub(super) deadline_ms: u64,
-    pub(super) need: QuorumCounts,
+    pub(super) required_quorum: QuorumCounts,
     pub(super) partition: PartitionId,
     pub(super) result: Found,
     /// The union of the clocks of the nodes that answered.
@@ -48,8 +48,8 @@ impl Core {
         let local = self.partitions.get(request.partition);
         match (&request.session, local) {
             (Some(session), Some(local)) if is_read_or_write => {
-                let is_ahead =
-                    !local.clock().has_all_of(&local.cleanup.ahead_of_clock) || !self.can_be_read(request.partition);
+                let is_ahead = !local.clock().has_all_of(&local.cleanup.dots_ahead_of_clock)
+                    || !self.can_be_read(request.partition);
                 !local.clock().has_all_of(session) || is_ahead
             }
             _ => false,
@@ -61,7 +61,7 @@ impl Core {
         let local = self.partitions.get(partition);
         local.filter(|_| has_session).map(|local| {
             let mut seen = local.clock().clone();
-            seen.union(&local.cleanup.ahead_of_clock);
+            seen.union(&local.cleanup.dots_ahead_of_clock);
             Box::new(seen)
         })
     }
@@ -80,7 +80,7 @@ impl Core {
     /// Answers a write-back read once a quorum has its result.
     pub(super) fn start_write_back(&mut self, step: &mut Step<'_>, write_back: WriteBack) {
         let partition = write_back.partition;
-        self.write_backs.entry(partition).or_default().push(write_back);
+        self.pending_write_backs.entry(partition).or_default().push(write_back);
         self.try_finish_write_backs(step, partition);
     }
 
@@ -98,7 +98,7 @@ impl Core {
 
     /// Resumes the partition's waiting requests that can proceed now.
     pub(in crate::core) fn resume_waiters(&mut self, step: &mut Step<'_>, partition: PartitionId) {
-        if !self.write_backs.is_empty() {
+        if !self.pending_write_backs.is_empty() {
             self.try_finish_write_backs(step, partition);
         }
         if self.session_waiters.is_empty() {
@@ -120,10 +120,10 @@ impl Core {
 
     /// Fails the requests that have timed out, and requests peer clocks again for the rest.
     pub(in crate::core) fn resume_all_waiters(&mut self, step: &mut Step<'_>) {
-        let waiting = self.session_waiters.keys().chain(self.write_backs.keys()).copied();
+        let waiting = self.session_waiters.keys().chain(self.pending_write_backs.keys()).copied();
         for partition in waiting.collect::<std::collections::BTreeSet<_>>() {
             self.resume_waiters(step, partition);
-            if self.session_waiters.contains_key(&partition) || self.write_backs.contains_key(&partition) {
+            if self.session_waiters.contains_key(&partition) || self.pending_write_backs.contains_key(&partition) {
                 self.request_peer_clocks(step, partition);
             }
         }
@@ -150,8 +150,8 @@ impl Core {
 
     fn try_finish_write_backs(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let Some(view) = self.view.clone() else { return };
-        for write_back in self.write_backs.remove(&partition).unwrap_or_default() {
-            let route = Route { partition, locality: write_back.need.locality };
+        for write_back in self.pending_write_backs.remove(&partition).unwrap_or_default() {
+            let route = Route { partition, locality: write_back.required_quorum.locality };
             let candidates = self.candidates(route);
             let local = self.partitions.get(partition);
             let has_result = |node: &NodeId| {
@@ -172,16 +172,17 @@ impl Core {
                     || (self.role_of(*node, partition) == Part::Owner && !write_back.declined_by.contains(node))
             });
             let replicas = view.replicas_on(route);
-            match replicas.verdict(write_back.need, &receipt, &possible) {
+            match replicas.verdict(write_back.required_quorum, &receipt, &possible) {
                 QuorumState::Reached => {
                     let answer = write_back.origin.answer(Answer::Found(Found { receipt, ..write_back.result }));
                     self.emit_after(step, WaitFor::Promised(self.last_batch_of(partition)), answer);
                 }
                 QuorumState::Waiting if write_back.deadline_ms > step.now.mono_ms => {
-                    self.write_backs.entry(partition).or_default().push(write_back);
+                    self.pending_write_backs.entry(partition).or_default().push(write_back);
                 }
                 _ => {
-                    let failure = self.no_quorum(partition, write_back.need, receipt.all().into_vec(), false);
+                    let failure =
+                        self.no_quorum(partition, write_back.required_quorum, receipt.all().into_vec(), false);
                     step.out.push(write_back.origin.fail(failure));
                 }
             }

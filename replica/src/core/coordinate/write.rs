@@ -84,7 +84,7 @@ impl Core {
         changes: Vec<Change>,
         copies: Vec<Vec<Change>>,
     ) -> Result<(), Failure> {
-        let Task { origin, partition, need, .. } = task;
+        let Task { origin, partition, required_quorum: need, .. } = task;
         let local = self.partitions.get(partition);
         let is_applied = |it: &Change| it.dot.actor == self.me && local.is_some_and(|p| p.clock().contains(&it.dot));
         debug_assert!(changes.iter().all(is_applied), "a delta has only this node's own applied events");
@@ -103,7 +103,7 @@ impl Core {
         let until = self.ack_condition(ack_level, seq);
         let others = self.write_recipients(task);
         if !changes.is_empty() && self.view.as_ref().is_some_and(|view| view.has_zones()) {
-            self.lag_samples.record_delta(&changes);
+            self.zone_lag_samples.record_delta(&changes);
             self.send_to_other_zones(step, task.route(), &changes);
         }
         let is_reachable = |node: &NodeId| self.view.as_ref().is_some_and(|view| view.alive.contains(node));
@@ -149,7 +149,7 @@ impl Core {
         step.out.extend(others.into_iter().zip(deltas).map(|(node, delta)| Action::Send(node, delta)));
         let reservation = self.read_budget.reserve_if_large(written.said.0.len());
         let pending = PendingRequest { reservation, ..task.into_pending(step, Awaited::Write(Box::new(written))) };
-        assert!(self.pending.insert(ticket, pending).is_none(), "a ticket names one request");
+        assert!(self.pending_requests.insert(ticket, pending).is_none(), "a ticket names one request");
         // Last, because this node's own acknowledgement may already complete the pending request.
         self.acknowledge_write(step, self.me.node, ticket, partition, requested);
         Ok(())
@@ -179,7 +179,7 @@ impl Core {
         changes: Vec<Change>,
     ) {
         let holders = std::mem::take(&mut written.receipt.holders);
-        if let Some(pending) = self.pending.get_mut(&ticket)
+        if let Some(pending) = self.pending_requests.get_mut(&ticket)
             && matches!(pending.awaited, Awaited::Forwarded { to, read: None, .. } if to == from)
         {
             pending.awaited = Awaited::Write(written);
@@ -209,8 +209,8 @@ impl Core {
         ack_level: AckLevel,
         placement: Option<u64>,
     ) {
-        let Some(pending) = self.pending.get_mut(&ticket) else { return };
-        match placement.filter(|theirs| pending.need.is_strict && *theirs != pending.placement_digest) {
+        let Some(pending) = self.pending_requests.get_mut(&ticket) else { return };
+        match placement.filter(|theirs| pending.required_quorum.is_strict && *theirs != pending.placement_digest) {
             // A replica's acknowledgement of a forwarded write may arrive before the coordinator's result.
             _ if !matches!(pending.awaited, Awaited::Write(_) | Awaited::Forwarded { read: None, .. }) => {}
             Some(theirs) => pending.other_layout_acks.push((by, theirs, ack_level)),
@@ -222,10 +222,11 @@ impl Core {
     pub(in crate::core) fn rebind_strict_writes(&mut self, step: &mut Step<'_>) {
         let Some(placement) = self.view.as_ref().map(|view| view.placement) else { return };
         let me = self.me.node;
-        let is_bound =
-            |pending: &PendingRequest| pending.need.is_strict && matches!(pending.awaited, Awaited::Write(_));
+        let is_bound = |pending: &PendingRequest| {
+            pending.required_quorum.is_strict && matches!(pending.awaited, Awaited::Write(_))
+        };
         let mut acks = Vec::new();
-        for (ticket, pending) in &mut self.pending {
+        for (ticket, pending) in &mut self.pending_requests {
             if is_bound(pending) && pending.placement_digest != placement {
                 pending.placement_digest = placement;
                 pending.receipt.holders.retain(|holder| holder.node == me);
@@ -245,8 +246,12 @@ impl Core {
     pub(in crate::core) fn reevaluate_writes(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let is_affected =
             |pending: &PendingRequest| pending.partition == partition && matches!(pending.awaited, Awaited::Write(_));
-        let tickets: Vec<Ticket> =
-            self.pending.iter().filter(|(_, pending)| is_affected(pending)).map(|(ticket, _)| *ticket).collect();
+        let tickets: Vec<Ticket> = self
+            .pending_requests
+            .iter()
+            .filter(|(_, pending)| is_affected(pending))
+            .map(|(ticket, _)| *ticket)
+            .collect();
         for ticket in tickets {
             self.try_finish(step, ticket);
         }

@@ -56,14 +56,14 @@ impl FinalCell<'_> {
     pub(super) fn check_cleared(&self) -> Result<(), String> {
         // A machine that was shut down permanently may have an incarnation that no other node knows, and that is never
         // closed.
-        let residual = &self.actual.residual;
+        let residual = &self.actual_state.residual;
         let is_of_lost_machine =
             self.oracle.has_lost_machine() && residual.dots().all(|dot| !self.owners_clock.contains(&dot));
         if !residual.is_empty() && !is_of_lost_machine {
             return Err(format!("what was lost is remembered for ever: {residual:?}"));
         }
-        if self.is_stored && self.actual.is_empty() {
-            return Err(format!("nothing is left and it is still stored: {:?}", self.actual));
+        if self.is_stored && self.actual_state.is_empty() {
+            return Err(format!("nothing is left and it is still stored: {:?}", self.actual_state));
         }
         Ok(())
     }

@@ -10,9 +10,9 @@ use crate::{Actor, CellId, Change, Context, Dot, Entry};
 
 impl FinalCell<'_> {
     pub(super) fn check_counted(&self) -> Result<(), String> {
-        let counted = reading::tallies(&self.actual.live).value();
-        let expected = self.oracle.increments(self.place, self.owners_clock);
-        if counted == expected || self.oracle.orphaned_events(self.place, self.owners_clock).next().is_some() {
+        let counted = reading::tallies(&self.actual_state.live).value();
+        let expected = self.oracle.increments(self.key_and_cell, self.owners_clock);
+        if counted == expected || self.oracle.orphaned_events(self.key_and_cell, self.owners_clock).next().is_some() {
             return Ok(());
         }
         Err(format!("{counted} is counted, the increments that no reset has seen are {expected}"))

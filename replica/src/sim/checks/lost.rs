@@ -27,10 +27,11 @@ impl Oracle {
 impl FinalCell<'_> {
     pub(super) fn check_lost(&self) -> Result<(), String> {
         // A write on a lost disk may have removed entries, and read repair may have spread that removal.
-        let is_removed =
-            |dot| self.oracle.orphaned_events(self.place, self.owners_clock).any(|event| event.seen.contains(dot));
+        let is_removed = |dot| {
+            self.oracle.orphaned_events(self.key_and_cell, self.owners_clock).any(|event| event.seen.contains(dot))
+        };
         let mut lost =
-            self.expected_live.iter().filter(|(dot, _)| self.actual.live.get(dot).is_none() && !is_removed(dot));
+            self.expected_live.iter().filter(|(dot, _)| self.actual_state.live.get(dot).is_none() && !is_removed(dot));
         lost.next().map_or(Ok(()), |(dot, entry)| Err(format!("lost: {dot} {entry:?} is not live")))
     }
 }

@@ -15,7 +15,7 @@ pub(in crate::sim) struct QuorumCheck {
     /// The dots of majority writes, in the order acknowledged.
     acked_dots: Vec<Dot>,
     /// Pending requests, with the length of `acked_dots` when they were sent.
-    acked_at_request: BTreeMap<RequestId, usize>,
+    acked_count_at_request: BTreeMap<RequestId, usize>,
     is_disabled: bool,
 }
 
@@ -29,12 +29,12 @@ impl QuorumCheck {
             && request.quorum.nodes.is_none()
             && request.quorum.locality == Locality::Cluster;
         if is_strict && !self.is_disabled {
-            self.acked_at_request.insert(id, self.acked_dots.len());
+            self.acked_count_at_request.insert(id, self.acked_dots.len());
         }
     }
 
     pub(in crate::sim) fn on_write(&mut self, id: RequestId, dots: &Context) {
-        if self.acked_at_request.remove(&id).is_some() {
+        if self.acked_count_at_request.remove(&id).is_some() {
             self.acked_dots.extend(dots.dots());
         }
     }
@@ -44,7 +44,7 @@ impl World<'_> {
     /// Describes a write that the read missed.
     pub(in crate::sim) fn check_read(&mut self, id: RequestId, request: &Request, found: &Found) -> Option<String> {
         let Self { quorum_check: check, oracle, outcome, .. } = self;
-        let acked = check.acked_at_request.remove(&id).filter(|_| !check.is_disabled)?;
+        let acked = check.acked_count_at_request.remove(&id).filter(|_| !check.is_disabled)?;
         let Operation::Read(read) = &request.operation else { return None };
         let is_read = |cell: &CellId| match read {
             Read::All => true,

@@ -17,7 +17,7 @@ impl Oracle {
 
 impl FinalCell<'_> {
     pub(super) fn check_resurrected(&self) -> Result<(), String> {
-        let live = self.actual.live.iter().filter(|(_, entry)| !is_reset(entry));
+        let live = self.actual_state.live.iter().filter(|(_, entry)| !is_reset(entry));
         let mut live = live.filter(|(dot, _)| !self.oracle.is_orphaned(dot, self.owners_clock));
         match live.find(|(dot, entry)| self.expected_live.get(dot) != Some(entry)) {
             Some((dot, entry)) => Err(format!("resurrected or foreign: {dot} {entry:?} is live")),

@@ -16,9 +16,9 @@ const MAX_REMOVED_DOTS: usize = 64;
 pub struct Session {
     seen: Context,
     /// The dots read as live, by key.
-    read_as_live: BTreeSet<(Vec<u8>, CellId, Dot)>,
-    /// The dots later read as removed, with the clock at that time.
-    read_as_removed: Vec<(Vec<u8>, Dot, Context)>,
+    dots_read_as_live: BTreeSet<(Vec<u8>, CellId, Dot)>,
+    /// The key and dot of each value that was later read as removed, with the clock of that answer.
+    dots_read_as_removed: Vec<(Vec<u8>, Dot, Context)>,
 }
 
 impl Session {
@@ -49,7 +49,7 @@ impl Session {
         let live = |dot: &Dot| found.cells.iter().any(|(_, state)| values(state).any(|live| live == *dot));
         let reappeared =
             |(key, dot, by): &&(Vec<u8>, Dot, Context)| *key == request.key && sent_clock.covers(by) && live(dot);
-        if let Some((key, dot, _)) = self.read_as_removed.iter().find(reappeared) {
+        if let Some((key, dot, _)) = self.dots_read_as_removed.iter().find(reappeared) {
             let key = String::from_utf8_lossy(key);
             return Some(format!("a session has read {dot} of {key:?} as gone, and then as alive"));
         }
@@ -59,15 +59,20 @@ impl Session {
         };
         let was_read = |(key, cell, dot): &&(Vec<u8>, CellId, Dot)| *key == request.key && is_read(cell) && !live(dot);
         // Only a read sent after the one that showed a dot live proves its removal.
-        let removed: Vec<_> =
-            self.read_as_live.iter().filter(was_read).filter(|(.., dot)| sent_clock.contains(dot)).cloned().collect();
+        let removed: Vec<_> = self
+            .dots_read_as_live
+            .iter()
+            .filter(was_read)
+            .filter(|(.., dot)| sent_clock.contains(dot))
+            .cloned()
+            .collect();
         for place in removed {
-            self.read_as_live.remove(&place);
-            self.read_as_removed.push((place.0, place.2, seen.clone()));
+            self.dots_read_as_live.remove(&place);
+            self.dots_read_as_removed.push((place.0, place.2, seen.clone()));
         }
-        self.read_as_removed.drain(..self.read_as_removed.len().saturating_sub(MAX_REMOVED_DOTS));
+        self.dots_read_as_removed.drain(..self.dots_read_as_removed.len().saturating_sub(MAX_REMOVED_DOTS));
         for (cell, state) in &found.cells {
-            self.read_as_live.extend(values(state).map(|dot| (request.key.clone(), cell.clone(), dot)));
+            self.dots_read_as_live.extend(values(state).map(|dot| (request.key.clone(), cell.clone(), dot)));
         }
         None
     }

@@ -27,7 +27,7 @@ fn random_write(random: &mut fastrand::Rng) -> Request {
 
 /// Netsplits make writes concurrent with removals, and let removals arrive before what they remove.
 #[test]
-fn removal_by_prefix_leaves_the_same_state_as_removal_cell_by_cell() {
+fn deleting_a_large_key_with_one_storage_range_delete_equals_deleting_each_element() {
     const SIDES: [&[usize]; 6] = [&[0, 1, 2], &[0, 1], &[1, 2], &[0, 2], &[0], &[2]];
     let mut removed_prefixes = 0;
     for seed in 0..100 {
@@ -52,7 +52,7 @@ fn removal_by_prefix_leaves_the_same_state_as_removal_cell_by_cell() {
         both[1].up(SIDES[0]);
         both[1].pass_time(100);
         assert_eq!(both[1].alarms(), Vec::<String>::new(), "seed {seed}");
-        removed_prefixes += both[1].removed_prefixes;
+        removed_prefixes += both[1].removed_prefix_count;
     }
     assert!(removed_prefixes > 300, "only {removed_prefixes} removals were by prefix");
 }
@@ -73,7 +73,7 @@ fn changed(answers: Vec<(replica::RequestId, Answer)>) -> Vec<u64> {
 }
 
 #[test]
-fn writes_queue_in_order_behind_a_job_while_a_single_node_read_passes_it() {
+fn large_write_running_in_the_background_queues_later_writes_but_not_a_read_of_another_key() {
     let mut nodes = with_a_job();
     let result = nodes.run_job(0).unwrap();
     assert_eq!(nodes.send(0, write("set", Write::Remove(CellKind::Member, members(98..103)))), []);
@@ -86,7 +86,7 @@ fn writes_queue_in_order_behind_a_job_while_a_single_node_read_passes_it() {
 }
 
 #[test]
-fn job_from_an_earlier_incarnation_is_discarded_and_its_write_applies_once() {
+fn large_write_running_in_the_background_is_redone_and_applied_once_if_the_incarnation_changes() {
     let mut nodes = with_a_job();
     let result = nodes.run_job(0).unwrap();
     nodes.restart(0);

@@ -123,7 +123,7 @@ fn failed_procedure_call_is_rolled_back_and_returns_its_error() {
 }
 
 #[test]
-fn call_fails_as_not_understood_when_no_procedures_are_installed() {
+fn procedure_call_fails_when_no_procedures_are_installed() {
     let mut nodes = Nodes::new(3, Settings::default());
     assert_eq!(call(&mut nodes, 0, "+x"), Err(Failure::NotUnderstood));
 }

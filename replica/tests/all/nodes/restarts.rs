@@ -37,7 +37,7 @@ fn clock_compacts_to_one_interval_per_node_after_many_restarts() {
 }
 
 #[test]
-fn old_incarnations_keep_separate_intervals_until_the_sealing_delay_passes() {
+fn old_incarnations_keep_separate_clock_intervals_until_the_compaction_delay_passes() {
     let nodes = restarted(24 * 60 * 60 * 1_000);
     assert_eq!(interval_count(&nodes, 0), 15);
     assert!(nodes.contents(0).clock.stretches().all(|(_, last)| last.actor.incarnation > Incarnation(0)));
@@ -46,7 +46,7 @@ fn old_incarnations_keep_separate_intervals_until_the_sealing_delay_passes() {
 
 /// No node could retire the last incarnation, so its lost writes left a permanent gap in every clock.
 #[test]
-fn lost_writes_of_a_replaced_node_leave_no_clock_gap_after_sealing() {
+fn unreplicated_writes_of_a_replaced_node_leave_no_gap_once_the_clock_is_compacted() {
     let intervals_after = |over_after_ms| {
         let mut nodes = Nodes::new(4, Settings { over_after_ms, ..Settings::default() });
         write(&mut nodes, 0, "everybody has this");
@@ -76,7 +76,7 @@ fn lost_writes_of_a_replaced_node_leave_no_clock_gap_after_sealing() {
 
 /// By then no log covers the earlier incarnations, so it needs a full stream.
 #[test]
-fn wiped_node_is_bootstrapped_after_old_incarnations_were_sealed() {
+fn wiped_node_is_bootstrapped_after_old_incarnations_were_compacted_in_the_clock() {
     let mut nodes = restarted(0);
     nodes.wipe(2);
     nodes.pass_time(100);
@@ -86,7 +86,7 @@ fn wiped_node_is_bootstrapped_after_old_incarnations_were_sealed() {
 /// A reset of increments from several incarnations waits until all are retired. The reports on one were forgotten while
 /// those on the other were collected, and vice versa, for ever.
 #[test]
-fn reset_of_a_counter_from_two_incarnations_is_purged_despite_a_lost_close_message() {
+fn counter_incremented_across_restarts_is_purged_after_a_delete_despite_a_dropped_message() {
     let mut nodes = Nodes::new(3, Settings { over_after_ms: u64::MAX, ..Settings::default() });
     for _ in 0..2 {
         nodes.send(0, request("n", Operation::Write(Write::IncrementBy(CellId::value(), 1.into()))));

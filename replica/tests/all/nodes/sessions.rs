@@ -28,7 +28,7 @@ fn value_and_session(answer: &Answer) -> (Vec<u8>, Context) {
 
 /// The node that took a session's write is down. The next coordinator is missing that write, but a third node has it.
 #[test]
-fn coordinator_behind_a_session_fetches_the_missing_writes_before_answering() {
+fn coordinator_that_lacks_a_sessions_writes_fetches_them_before_answering() {
     let mut three = Nodes::new(3, Settings::default());
     three.send(0, write(&Context::new(), "old"));
     three.up_undetected(&[0, 2]);
@@ -53,7 +53,7 @@ fn coordinator_behind_a_session_fetches_the_missing_writes_before_answering() {
 }
 
 #[test]
-fn session_read_waits_then_fails_as_behind_if_no_reachable_node_has_the_write() {
+fn session_read_waits_then_fails_if_no_reachable_node_has_the_sessions_write() {
     let mut three = Nodes::new(3, Settings::default());
     three.up_undetected(&[0]);
     let [(_, Answer::Written(written))] = &three.send(0, write(&Context::new(), "new"))[..] else { panic!("written") };
@@ -72,7 +72,7 @@ fn session_read_waits_then_fails_as_behind_if_no_reachable_node_has_the_write() 
 
 /// Read repair puts a cell ahead of the clock. A session that reads it must not get the old value from the next node.
 #[test]
-fn session_covers_a_value_that_arrived_by_read_repair() {
+fn session_that_saw_a_read_repaired_value_does_not_read_the_older_value_at_another_node() {
     let mut three = Nodes::new(3, Settings::default());
     three.send(0, write(&Context::new(), "old"));
     three.up_undetected(&[0]);

@@ -18,7 +18,7 @@ fn sibling_counts(nodes: &mut Nodes) -> Vec<usize> {
 /// Replicas must apply thousands of siblings of one key together: comparing all pairs for each event takes minutes.
 #[test]
 #[ignore = "long: many events"]
-fn twenty_thousand_siblings_of_one_write_replicate_and_one_set_replaces_them() {
+fn twenty_thousand_siblings_written_at_once_replicate_and_one_overwrite_replaces_them_all() {
     let mut nodes = Nodes::new(3, Settings::default());
     let values = (0..20_000).map(|n| ByteString::from(n.to_string())).collect();
     let write = Write::PutObserved(CellId::value(), values, Box::default());

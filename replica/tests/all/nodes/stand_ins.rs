@@ -51,7 +51,7 @@ fn write_with_no_reachable_owner_is_kept_by_stand_ins_and_handed_off_later() {
 
 /// Old events of partitions in which a node only stood in must not count as missing elsewhere.
 #[test]
-fn stand_in_does_not_report_older_writes_of_the_partition_as_missing() {
+fn replication_lag_metric_of_a_stand_in_ignores_older_writes_of_the_partition() {
     let mut nodes = five_nodes();
     let write = |value: &str| request("cart", Operation::Write(Write::Set(value.into())));
     nodes.send(0, write("milk"));
@@ -67,7 +67,7 @@ fn stand_in_does_not_report_older_writes_of_the_partition_as_missing() {
 
 /// A node that reaches no owner and holds nothing of a key must not reply 0 to `DEL`.
 #[test]
-fn delete_at_a_stand_in_without_the_key_fails_with_no_quorum() {
+fn delete_fails_with_no_quorum_if_no_owner_is_reachable_and_the_stand_in_lacks_the_key() {
     let mut nodes = five_nodes();
     nodes.send(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
     nodes.pass_time(20);
@@ -89,7 +89,7 @@ fn delete_at_a_stand_in_without_the_key_fails_with_no_quorum() {
 
 /// Writes must go on while the source of a bootstrap is down.
 #[test]
-fn bootstrapping_owners_stand_in_while_the_only_serving_owner_is_down() {
+fn bootstrapping_owners_count_in_sloppy_quorums_while_the_only_bootstrapped_owner_is_down() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.send(0, request("old", Operation::Write(Write::Set(b"milk".to_vec()))));
     nodes.set_bootstrapped(&[0]);
@@ -203,7 +203,7 @@ fn delete_held_only_by_a_stand_in_hides_the_value_from_reads() {
 }
 
 #[test]
-fn strict_and_owner_quorums_do_not_count_stand_ins() {
+fn stand_ins_do_not_count_towards_a_strict_quorum_or_a_required_number_of_owners() {
     let mut nodes = five_nodes();
     nodes.up(&[0, 3, 4]);
     let set = || Operation::Write(Write::Set(b"v".to_vec()));
@@ -224,7 +224,7 @@ fn strict_and_owner_quorums_do_not_count_stand_ins() {
 }
 
 #[test]
-fn volatile_nodes_never_report_a_write_as_on_disk() {
+fn in_memory_nodes_never_report_a_write_as_on_disk() {
     let mut nodes = Nodes::new(3, Settings { durability: replica::Durability::Volatile, ..Settings::default() });
     let set = |quorum| replica::Request { quorum, ..request("k", Operation::Write(Write::Set(b"v".to_vec()))) };
     let answers = nodes.send(0, set(Quorum::of(3)));
@@ -325,7 +325,7 @@ fn full_stand_in_accepts_writes_again_after_handoff_or_a_raised_limit() {
 
 /// If a value went to the next stand-in for lack of room, its removal must go there too.
 #[test]
-fn delete_follows_a_write_that_overflowed_to_the_next_stand_in() {
+fn key_written_to_a_second_stand_in_because_the_first_was_full_stays_deleted_after_handoff() {
     let mut nodes = Nodes::new(5, Settings { stand_in_bytes: 1_500, ..Settings::default() });
     let set = |key: &str, bytes: usize| request(key, Operation::Write(Write::Set(vec![b'v'; bytes])));
     nodes.up(&[4]);
@@ -342,7 +342,7 @@ fn delete_follows_a_write_that_overflowed_to_the_next_stand_in() {
 /// A stand-in's increment to a tally that a removal has seen must not revive the removed amount, however long ago the
 /// owners settled the removal.
 #[test]
-fn increment_at_a_stand_in_does_not_revive_the_deleted_count() {
+fn increment_at_a_stand_in_that_missed_a_counters_delete_does_not_restore_the_old_total() {
     let mut nodes = five_nodes();
     let increment = |by| request("n", Operation::Write(Write::Increment(CellId::value(), by)));
     nodes.up(&[3]);
@@ -376,7 +376,7 @@ fn increment_at_a_stand_in_does_not_revive_the_deleted_count() {
 /// An owner's last increment reached only a stand-in, and was lost with the owner's page cache. The others settled a
 /// removal of the earlier increments and forgot their total. Handoff of the increment then revived the whole tally.
 #[test]
-fn handoff_of_an_increment_from_an_old_incarnation_does_not_revive_the_deleted_count() {
+fn handoff_of_an_increment_made_before_a_restart_does_not_restore_a_deleted_counters_total() {
     let mut nodes = five_nodes();
     let key = b"n".to_vec();
     nodes.send(0, request("n", Operation::Write(Write::Increment(CellId::value(), 5))));
@@ -414,7 +414,7 @@ fn handoff_of_an_increment_from_an_old_incarnation_does_not_revive_the_deleted_c
 
 /// One round is a second: each owner sends out its clock.
 #[test]
-fn deleted_key_leaves_no_cells_two_anti_entropy_rounds_after_the_last_owner_returns() {
+fn deleted_key_is_fully_purged_two_anti_entropy_rounds_after_the_last_owner_returns() {
     let cell = CellId { kind: replica::CellKind::Member, name: b"m".to_vec() };
     let kinds = [
         (Write::Set(b"v".to_vec()), "value"),
@@ -522,7 +522,7 @@ fn forwarded_read_is_retried_at_another_owner_when_the_coordinator_is_marked_dow
 }
 
 #[test]
-fn stand_in_refuses_a_forwarded_key_count() {
+fn stand_in_refuses_a_forwarded_request_to_count_the_keys_of_a_partition() {
     let mut nodes = five_nodes();
     nodes.up(&[3, 4]);
     let count = Message::Forward(Ticket(1), request("", Operation::Count));

@@ -44,7 +44,7 @@ pub(crate) struct Nodes {
     answers: Vec<(RequestId, Answer)>,
     alarms: Vec<String>,
     sent_count: usize,
-    pub(crate) removed_prefixes: usize,
+    pub(crate) removed_prefix_count: usize,
 }
 
 impl Nodes {
@@ -86,7 +86,7 @@ impl Nodes {
             answers: Vec::new(),
             alarms: Vec::new(),
             sent_count: 0,
-            removed_prefixes: 0,
+            removed_prefix_count: 0,
         };
         nodes.up(&up);
         nodes.pass_time(20);
@@ -339,7 +339,7 @@ impl Nodes {
         for action in actions {
             match action {
                 Action::Write(batch) => {
-                    self.removed_prefixes += batch.edits.keys().filter_map(|key| removed_prefix(key)).count();
+                    self.removed_prefix_count += batch.edits.keys().filter_map(|key| removed_prefix(key)).count();
                     self.nodes[at].store.apply(&batch);
                     self.nodes[at].last_written = batch.seq;
                     flushed.extend((!self.holds_flushes).then_some(batch.seq));

@@ -81,7 +81,7 @@ fn anti_entropy_pulls_missed_writes_across_zones_once_through_the_relay() {
 }
 
 #[test]
-fn another_zone_coordinates_without_a_local_owner_and_stand_ins_stay_in_the_zone() {
+fn write_goes_to_another_zone_if_no_local_owner_is_up_and_never_uses_a_remote_stand_in() {
     let mut nodes = two_zones();
     nodes.up(&[0, 1, 3]);
     assert_eq!(holders(&nodes.send(3, set()), Part::Owner), [nodes.id(0), nodes.id(1)]);
@@ -93,7 +93,7 @@ fn another_zone_coordinates_without_a_local_owner_and_stand_ins_stay_in_the_zone
 }
 
 #[test]
-fn owner_streaming_from_another_zone_still_answers_local_reads() {
+fn owner_receiving_a_full_sync_from_another_zone_still_answers_reads_in_its_own_zone() {
     let mut nodes = two_zones();
     nodes.send(2, set());
     nodes.up_undetected(&[2]);

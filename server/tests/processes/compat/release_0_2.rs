@@ -12,7 +12,7 @@ use client::crdt::prelude::*;
 use client::json;
 
 use super::{Release, check, cluster, current, extract, keep_data, serve, stop, write};
-use crate::devices::{HTTP, url};
+use crate::device_sync::{HTTP, url};
 use crate::support::{Client, Process, dotted, in_memory, stdout_of, until_synced};
 
 const RELEASE: Release = Release::V0_2;

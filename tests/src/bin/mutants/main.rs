@@ -30,7 +30,7 @@ const ROT: &[&str] = &["--rot"];
 const HANDOVER: &[&str] = &["--nodes", "5", "--scene", "handover"];
 const LIBRARY: &[&str] = &["test", "-p", "replica", "--lib"];
 const NODES: &[&str] = &["test", "-p", "replica", "--test", "all", "nodes::"];
-const STORIES: &[&str] = &["test", "-p", "replica", "--test", "all", "stories::"];
+const REGRESSIONS: &[&str] = &["test", "-p", "replica", "--test", "all", "regressions::"];
 const FORMATS: &[&str] = &["test", "-p", "causal", "--all-features", "--test", "all", "formats::"];
 const BRIDGE: &[&str] = &["--scene", "bridge", "--seconds", "20"];
 
@@ -41,7 +41,7 @@ const MUTANTS: &[Mutant] = &[
         file: "replica/src/core/receive.rs",
         guard: "if message.exceeds(&local.last_event()) {",
         replacement: "if message.exceeds(&local.last_event()) && false {",
-        args: STORIES,
+        args: REGRESSIONS,
     },
     Mutant {
         name: "a run of years to come is believed",
@@ -55,28 +55,28 @@ const MUTANTS: &[Mutant] = &[
         file: "replica/src/core/previous_owners.rs",
         guard: "view.placement == placement)",
         replacement: "view.placement == placement || true)",
-        args: STORIES,
+        args: REGRESSIONS,
     },
     Mutant {
         name: "who joins knows of no former owners",
         file: "replica/src/core/previous_owners.rs",
         guard: "were.layouts.commits() == 0 &&",
         replacement: "false &&",
-        args: STORIES,
+        args: REGRESSIONS,
     },
     Mutant {
         name: "former owners are those on disk, by whatever layouts",
         file: "replica/src/core/previous_owners.rs",
         guard: "if is_new_placement { &members }",
         replacement: "if false { &members }",
-        args: STORIES,
+        args: REGRESSIONS,
     },
     Mutant {
         name: "nobody is asked after former owners",
         file: "replica/src/core/previous_owners.rs",
         guard: ".any(is_wanted) {",
         replacement: ".any(is_wanted) || true {",
-        args: STORIES,
+        args: REGRESSIONS,
     },
     Mutant {
         name: "a token of one place is taken at another",
@@ -242,7 +242,7 @@ const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "a partition that was dropped mints from the start",
         file: "replica/src/partition.rs",
-        guard: "Meta { minted_events: self.minted(), ..Meta::default() }",
+        guard: "Meta { dot_counter_at_drop: self.minted(), ..Meta::default() }",
         replacement: "Meta::default()",
         args: HANDOVER,
     },

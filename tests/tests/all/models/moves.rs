@@ -17,7 +17,7 @@
 //! move, no node can answer a strict read that misses a strict write acknowledged before, by whatever picture. A read
 //! is answered at one instant here.
 
-mod bounds;
+mod small_clusters;
 
 use stateright::{Model, Property};
 

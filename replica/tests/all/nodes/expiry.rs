@@ -77,7 +77,7 @@ fn keys_that_expire_together_are_removed_in_small_batches() {
 }
 
 #[test]
-fn expiry_sweep_spares_a_key_rewritten_in_the_same_event() {
+fn expired_key_that_is_rewritten_just_as_its_expiry_sweep_runs_keeps_the_new_value() {
     let mut one = Nodes::new(1, Settings::default());
     for n in 0..40 {
         write(&mut one, 0, &format!("k{n}"), Write::Set(b"old".to_vec()));
@@ -130,7 +130,7 @@ fn expired_key_is_kept_while_an_absent_owner_may_have_extended_its_ttl() {
 }
 
 #[test]
-fn after_the_grace_period_only_a_majority_removes_expired_keys() {
+fn with_an_owner_down_expired_keys_are_removed_only_by_a_majority_and_if_a_grace_period_is_set() {
     for (owners, expiry_grace_ms, is_removed) in [(3, 1_000, true), (3, 0, false), (2, 1_000, false)] {
         let mut nodes = Nodes::new(owners, Settings { expiry_grace_ms, ..Settings::default() });
         write(&mut nodes, 0, "k", Write::Set(b"v".to_vec()));
@@ -173,7 +173,7 @@ fn write_to_an_expired_but_unremoved_key_starts_from_empty_without_a_ttl() {
 }
 
 #[test]
-fn ttl_is_dropped_with_the_last_cell_and_does_not_create_a_key() {
+fn removing_the_last_set_member_drops_the_ttl_and_expire_on_a_missing_key_stores_nothing() {
     let mut nodes = nodes();
     write(&mut nodes, 0, "s", expire_at(START_MS + 60_000));
     assert!(nodes.contents(0).cells.is_empty());

@@ -35,7 +35,7 @@ impl InMemory {
 /// Both forms on three nodes.
 struct Nodes {
     replicas: Vec<Replica>,
-    memory: Vec<InMemory>,
+    in_memory_crdts: Vec<InMemory>,
     wall_ms: u64,
 }
 
@@ -56,9 +56,9 @@ impl Nodes {
         command.timeout_ms = Some(0);
         let sent = self.replicas[at].handle(Event::Peer(node(99), Message::Forward(Ticket(7), command)));
         exchange(&mut self.replicas, up, at, sent);
-        let delta = object(&mut self.memory[at]).edit_at(self.wall_ms, change).expect("there is a dot");
+        let delta = object(&mut self.in_memory_crdts[at]).edit_at(self.wall_ms, change).expect("there is a dot");
         for to in up.iter().filter(|to| **to != at) {
-            object(&mut self.memory[*to]).apply(&delta).expect("no dot twice");
+            object(&mut self.in_memory_crdts[*to]).apply(&delta).expect("no dot twice");
         }
     }
 
@@ -66,7 +66,7 @@ impl Nodes {
     fn sync(&mut self, x: usize, y: usize) {
         pass_time(&mut self.replicas, &[x, y], 40);
         for (to, from) in [(x, y), (y, x)] {
-            let [to, from] = self.memory.get_disjoint_mut([to, from]).expect("two nodes");
+            let [to, from] = self.in_memory_crdts.get_disjoint_mut([to, from]).expect("two nodes");
             to.number.merge(from.number.state()).expect("no dot twice");
             to.members.merge(from.members.state()).expect("no dot twice");
             to.fields.merge(from.fields.state()).expect("no dot twice");
@@ -75,7 +75,7 @@ impl Nodes {
     }
 
     fn compare(&self, at: usize) {
-        let (contents, memory) = (self.replicas[at].contents(), &self.memory[at]);
+        let (contents, memory) = (self.replicas[at].contents(), &self.in_memory_crdts[at]);
         let cell = |key: &str, id: CellId| contents.cells.get(&(key.as_bytes().to_vec(), id)).map(|state| &state.live);
         let number = |key: &str, id: CellId| {
             let text = reading::winner(cell(key, id)?)?;
@@ -116,7 +116,8 @@ impl Rng {
 fn step(nodes: &mut Nodes, rng: &mut Rng) {
     let (at, is_delivered) = (rng.below(3), rng.below(2) == 0);
     // Out-of-order deltas may carry more in cells: a key's removal covers all that its coordinator ever saw there.
-    let may_receive = |to: &usize| *to == at || (is_delivered && nodes.memory[*to].covers(&nodes.memory[at]));
+    let may_receive =
+        |to: &usize| *to == at || (is_delivered && nodes.in_memory_crdts[*to].covers(&nodes.in_memory_crdts[at]));
     let up: Vec<usize> = (0..3).filter(may_receive).collect();
     let (name, amount) = (NAMES[rng.below(3)], rng.below(9) as i64 - 4);
     let (route, bytes) = ((at, up.as_slice()), |text: String| text.into_bytes());
@@ -155,13 +156,13 @@ fn step(nodes: &mut Nodes, rng: &mut Rng) {
 }
 
 #[test]
-fn in_memory_crdts_and_replicated_cells_agree_under_random_operations() {
+fn replicas_hold_the_same_values_as_in_memory_crdts_after_the_same_random_operations() {
     for seed in 1..=200 {
         let mut rng = Rng(seed);
         let all = [1, 2, 3];
         let mut nodes = Nodes {
             replicas: all.iter().map(|n| Replica::new(*n, &all, &all, 1 << 20)).collect(),
-            memory: (0..3).map(InMemory::new).collect(),
+            in_memory_crdts: (0..3).map(InMemory::new).collect(),
             wall_ms: 1,
         };
         for _ in 0..60 {

@@ -26,7 +26,7 @@ fn range_ends(sent: Vec<(NodeId, Message)>) -> Vec<Option<Cursor>> {
 }
 
 #[test]
-fn stream_ranges_are_throttled_to_the_byte_rate_and_started_streams_go_first() {
+fn full_sync_chunks_are_throttled_to_the_byte_rate_and_started_syncs_go_first() {
     let mut three = populated(100_000);
     let (one, other) = (three.id(1), three.id(2));
     let fetch = |three: &mut Nodes, from, after| {
@@ -50,7 +50,7 @@ fn stream_ranges_are_throttled_to_the_byte_rate_and_started_streams_go_first() {
 
 /// A transfer whose ranges arrive more slowly than the receiver's timeout must not restart for ever.
 #[test]
-fn throttled_stream_sends_a_range_at_least_every_half_second() {
+fn throttled_full_sync_sends_a_chunk_at_least_every_half_second() {
     let mut three = populated(1);
     let from = three.id(1);
     let first = range_ends(three.handle(0, Event::Peer(from, Message::Stream(partition(), None))));
@@ -61,7 +61,7 @@ fn throttled_stream_sends_a_range_at_least_every_half_second() {
 }
 
 #[test]
-fn unthrottled_stream_sends_every_range_immediately() {
+fn unthrottled_full_sync_sends_every_requested_chunk_immediately() {
     let mut three = populated(u64::MAX);
     let (from, mut after, mut ranges) = (three.id(1), None, 0);
     loop {
@@ -78,7 +78,7 @@ fn unthrottled_stream_sends_every_range_immediately() {
 /// Each event in a pull reply named its key: 65,536 increments of a counter with a 16 KiB name made one message of 1
 /// GiB.
 #[test]
-fn pull_falls_back_to_a_stream_when_events_of_a_long_key_exceed_the_answer_size() {
+fn anti_entropy_falls_back_to_full_sync_when_writes_to_a_long_key_exceed_the_reply_size_limit() {
     let mut nodes = Nodes::new(3, Settings { answer_bytes: 64 * 1024, ..Settings::default() });
     let key = "k".repeat(16 * 1024);
     for _ in 0..8 {
@@ -91,7 +91,7 @@ fn pull_falls_back_to_a_stream_when_events_of_a_long_key_exceed_the_answer_size(
 
 /// A source that cannot read a range must say so, or the receiver keeps asking it.
 #[test]
-fn stream_switches_to_another_owner_when_the_source_has_a_damaged_record() {
+fn full_sync_switches_to_another_owner_when_the_source_has_a_corrupt_record() {
     for damaged in 0..2 {
         let mut three = populated(u64::MAX);
         // Until every log has been trimmed.
@@ -115,7 +115,7 @@ fn scan_falls_back_to_the_next_owner_on_a_damaged_record() {
 
 /// A few new members of a large set must not cause a transfer of the whole partition.
 #[test]
-fn pull_of_a_large_set_transfers_only_the_new_members() {
+fn anti_entropy_transfers_only_the_missing_members_of_a_large_set() {
     let mut three = Nodes::new(3, Settings { answer_bytes: RANGE_BYTES, ..Settings::default() });
     let add = |three: &mut Nodes, from: usize, to: usize| {
         let members = (from..to).map(|n| format!("member{n}").into()).collect();
@@ -147,7 +147,7 @@ fn pull_of_a_large_set_transfers_only_the_new_members() {
 
 /// It may be the only holder of some write, and may be repaired by then.
 #[test]
-fn source_that_reported_an_unreadable_range_is_skipped_once_and_then_retried() {
+fn full_sync_source_that_reported_unreadable_data_is_skipped_once_and_then_retried() {
     let mut three = populated(u64::MAX);
     let source = three.id(1);
     let mut requests_stream = |message| {
@@ -162,7 +162,7 @@ fn source_that_reported_an_unreadable_range_is_skipped_once_and_then_retried() {
 
 /// A slow receiver must not be sent the same range again while it is still applying it.
 #[test]
-fn in_flight_range_or_pull_reply_is_not_resent_until_presumed_lost() {
+fn repeated_full_sync_or_anti_entropy_request_is_ignored_until_the_first_reply_is_presumed_lost() {
     let mut three = populated(u64::MAX);
     let one = three.id(1);
     let fetch = |three: &mut Nodes, after| {
@@ -187,7 +187,7 @@ fn in_flight_range_or_pull_reply_is_not_resent_until_presumed_lost() {
 
 /// The latest log entries are tracked, and older ones are found by a scan. Both are deleted and accounted for.
 #[test]
-fn log_is_emptied_and_its_space_reusable_once_all_owners_catch_up() {
+fn replication_log_is_emptied_and_its_space_reusable_once_all_owners_catch_up() {
     let mut nodes = Nodes::new(3, Settings { log_bytes: 30_000, ..Settings::default() });
     for round in 0..5 {
         nodes.up(&[0, 1]);

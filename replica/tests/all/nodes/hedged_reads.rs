@@ -86,7 +86,7 @@ fn pending_read_switches_to_another_owner_when_its_peer_is_marked_down() {
 
 /// A value that only one owner has is copied to another and flushed there before the reply.
 #[test]
-fn write_back_read_answers_only_after_a_quorum_has_flushed_the_value() {
+fn read_with_blocking_read_repair_answers_only_after_a_quorum_has_flushed_the_value() {
     for write_back in [false, true] {
         let mut three = nodes_with_a_value();
         three.up_undetected(&[0]);
@@ -106,7 +106,7 @@ fn write_back_read_answers_only_after_a_quorum_has_flushed_the_value() {
 /// In a pipeline of `SET k 0`, `GET k`, .. `SET k 49`, the first `GET` must not return a later value from the other
 /// owner.
 #[test]
-fn read_does_not_see_a_later_write_of_its_own_coordinator() {
+fn pending_read_does_not_see_a_write_that_its_coordinator_accepted_after_it() {
     let mut three = nodes_with_a_value();
     let value_of = |answers: &[(replica::RequestId, Answer)]| match answers {
         [(_, Answer::Found(found))] => {
@@ -134,7 +134,7 @@ fn read_does_not_see_a_later_write_of_its_own_coordinator() {
 
 /// Forwarding involves two owners: the one that forwards a read attaches its own digest.
 #[test]
-fn read_forwarded_by_an_owner_with_a_matching_digest_needs_no_fetch() {
+fn read_forwarded_by_an_owner_with_a_matching_digest_reaches_quorum_without_a_third_node() {
     let mut three = nodes_with_a_value();
     let before = three.sent_count();
     let answers = three.send(2, read());
@@ -167,7 +167,7 @@ fn forwarding_owner_with_a_different_digest_does_not_count_in_the_read_quorum() 
 
 /// Reads of a large value must not each hold a copy while they wait for other owners.
 #[test]
-fn pending_read_is_charged_to_the_read_budget_until_it_times_out() {
+fn read_waiting_for_a_quorum_counts_its_value_in_the_read_memory_usage_until_it_times_out() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.send(0, request("k", replica::Operation::Write(replica::Write::Set(vec![7; 100_000]))));
     assert_eq!(nodes.read_budget.bytes(), 0);

@@ -1,4 +1,4 @@
-//! The generated parts of the manual are current. `DOTTED_WRITE_DOCS=1 cargo test -p server --test processes reference`
+//! The generated parts of the manual are current. `DOTTED_WRITE_DOCS=1 cargo test -p server --test processes generated_docs`
 //! rewrites them.
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use crate::support::{Client, Value, dotted, in_memory, stdout_of};
 
 /// Everything below this line of a page is generated.
 const MARK: &str =
-    "<!-- Generated from the code by server/tests/processes/reference.rs. Do not edit below this line. -->\n";
+    "<!-- Generated from the code by server/tests/processes/generated_docs.rs. Do not edit below this line. -->\n";
 
 /// The columns at which list entries wrap.
 const WRAP_COLUMNS: usize = 120;

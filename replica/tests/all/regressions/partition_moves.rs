@@ -209,7 +209,7 @@ fn id_ranked_after(before: &[u128], from: u128) -> u128 {
 /// A node owned the partition while it was empty, and got reports saying so. Owning it again much later, it counted at
 /// once: by those reports it was up to date.
 #[test]
-fn bootstrap_ignores_clock_reports_from_an_earlier_layout() {
+fn new_owner_does_not_finish_bootstrap_on_version_vectors_received_under_an_earlier_layout() {
     let second = id_ranked_after(&[1], 10);
     let mut machines = cluster(&[second, 1], &[second], 1);
     pass_time(&mut machines, 40, &no_loss);
@@ -230,7 +230,7 @@ fn bootstrap_ignores_clock_reports_from_an_earlier_layout() {
 /// the second learnt of that, its operator moved everything back. By the first's last report it still had the data, so
 /// the second dropped its copy too.
 #[test]
-fn old_owner_does_not_drop_its_copy_on_a_clock_report_from_an_earlier_layout() {
+fn old_owner_does_not_drop_its_copy_based_on_a_version_vector_received_under_an_earlier_layout() {
     let mut machines = cluster(&[1, 2], &[1], 1);
     pass_time(&mut machines, 20, &no_loss);
     machines[0].commit(&[LayoutChange::Leave(node(2))]);
@@ -254,7 +254,7 @@ fn old_owner_does_not_drop_its_copy_on_a_clock_report_from_an_earlier_layout() {
 /// While an owner was down it was replaced, and the new owner and a third acknowledged a write. It then received only
 /// the layout that restored it, never knew that it had lost ownership, and answered reads at once.
 #[test]
-fn owner_that_missed_being_replaced_and_restored_answers_reads_only_after_catching_up() {
+fn owner_removed_and_re_added_while_unreachable_answers_reads_only_after_catching_up() {
     let mut machines = cluster(&[1, 2, 3, 4], &[1, 2, 3], 3);
     pass_time(&mut machines, 20, &no_loss);
     machines[0].commit(&[LayoutChange::Leave(node(4))]);
@@ -294,7 +294,7 @@ fn owners_that_skipped_a_layout_keep_serving() {
 /// Two nodes own the partition under a replaced layout, and do not know that. A node that had seen only the last layout
 /// acknowledged a strict write without them, and they went on answering strict reads.
 #[test]
-fn strict_write_waits_for_possible_owners_of_a_skipped_layout() {
+fn strict_quorum_write_waits_for_nodes_that_may_be_owners_in_a_layout_the_coordinator_missed() {
     let all = [1, 2, 3, 4, 5];
     let mut machines = cluster(&all, &all[..3], 3);
     pass_time(&mut machines, 20, &no_loss);
@@ -328,7 +328,7 @@ fn strict_write_waits_for_possible_owners_of_a_skipped_layout() {
 /// An owner that missed a layout suspects every member of being a former owner. A dead member must not then fail all
 /// strict writes.
 #[test]
-fn dead_node_that_never_owned_the_partition_does_not_block_strict_writes() {
+fn dead_node_that_never_owned_the_partition_does_not_block_strict_quorum_writes() {
     for owners in [1, 3] {
         let all = [1, 2, 3, 4, 5];
         let mut machines = cluster(&all, &all[..owners], owners as u8);
@@ -367,7 +367,7 @@ fn is_strict_write_acknowledged(machines: &mut [Machine]) -> bool {
 /// A node that has missed no layout may still not know the former owners. Strict reads that trusted it would miss
 /// acknowledged writes.
 #[test]
-fn strict_write_still_waits_for_previous_owners_unknown_to_a_newly_joined_node() {
+fn strict_quorum_write_still_waits_for_previous_owners_that_a_newly_joined_node_never_knew() {
     let mut machines = owner_with_two_silent_previous_owners();
     let own = cluster(&[4], &[], 3)[0].cluster.view().members.clone();
     machines.push(Machine::new(4, &Members { cluster: ClusterId::default(), ..own }));
@@ -377,7 +377,7 @@ fn strict_write_still_waits_for_previous_owners_unknown_to_a_newly_joined_node()
 
 /// Removed nodes must not be waited for as former owners.
 #[test]
-fn strict_write_does_not_wait_for_removed_owners() {
+fn strict_quorum_write_does_not_wait_for_owners_removed_from_the_cluster() {
     let mut machines = cluster(&[1, 2, 3], &[1, 2, 3], 3);
     machines.truncate(1);
     pass_time(&mut machines, 120, &no_loss);
@@ -387,14 +387,14 @@ fn strict_write_does_not_wait_for_removed_owners() {
 
 /// The member list and previous owners are separate batches.
 #[test]
-fn strict_write_waits_for_all_members_after_a_restart_without_stored_previous_owners() {
+fn strict_quorum_write_waits_for_all_nodes_if_a_restart_lost_the_list_of_previous_owners() {
     let members = owner_with_two_silent_previous_owners()[0].cluster.view().members.clone();
     let mut machines = [Machine::with_store(1, &members, Incarnation(2), MemoryStore::new())];
     assert!(!is_strict_write_acknowledged(&mut machines));
 }
 
 #[test]
-fn strict_write_does_not_wait_again_after_restart_for_a_confirmed_previous_owner() {
+fn strict_quorum_write_after_a_restart_does_not_wait_for_an_old_owner_known_to_have_handed_off() {
     let mut machines = cluster(&[1, 2], &[1], 1);
     for _ in 0..2 {
         machines[0].commit(&[LayoutChange::Leave(node(2))]);
@@ -407,7 +407,7 @@ fn strict_write_does_not_wait_again_after_restart_for_a_confirmed_previous_owner
 /// A previous owner that still had its copy served in place of a bootstrapping one, ahead of the latest serving owner,
 /// which alone had the writes acknowledged since.
 #[test]
-fn stale_previous_owner_does_not_serve_in_place_of_a_bootstrapping_owner() {
+fn outdated_copy_on_an_old_owner_is_not_served_while_the_new_owner_bootstraps() {
     let (second, third) = (id_ranked_after(&[1], 10), id_ranked_after(&[1], 50));
     let mut machines = cluster(&[1, second, third], &[1], 1);
     pass_time(&mut machines, 20, &no_loss);
@@ -461,7 +461,7 @@ fn write_acknowledged_during_a_move_is_in_every_quorum_after_the_move() {
 /// other node owned or held anything, so none reported to it, and it contacted none: its data stayed unavailable for
 /// ever.
 #[test]
-fn sole_owner_that_skipped_a_layout_answers_reads_again_after_exchanging_clocks() {
+fn sole_owner_that_missed_layout_changes_resumes_reads_without_a_peer_to_catch_up_from() {
     let mut machines = cluster(&[1, 2, 3], &[1], 1);
     pass_time(&mut machines, 20, &no_loss);
     machines[0].commit(&[LayoutChange::Leave(node(2)), LayoutChange::Leave(node(3))]);
@@ -510,7 +510,7 @@ fn move_with_two_stale_views() -> Vec<Machine> {
 
 /// A write held by two owners of the new view was missed by two of the old view, until they got the new one.
 #[test]
-fn strict_write_after_a_move_waits_while_a_quorum_of_old_owners_has_a_stale_view() {
+fn strict_quorum_write_waits_while_a_quorum_of_old_owners_is_unaware_that_the_partition_moved() {
     let mut machines = move_with_two_stale_views();
     write(&mut machines, 0, "v", 2);
     exchange(&mut machines, &|it| it.is_member_list() || (it.is_core() && (it.from == 1 || it.to == 1)));
@@ -523,7 +523,7 @@ fn strict_write_after_a_move_waits_while_a_quorum_of_old_owners_has_a_stale_view
 
 /// Nodes with a stale view counted a node that knew it was no longer an owner.
 #[test]
-fn previous_owner_does_not_count_in_the_strict_read_of_a_stale_coordinator() {
+fn strict_quorum_read_does_not_count_an_old_owner_even_if_the_coordinator_missed_the_move() {
     let mut machines = move_with_two_stale_views();
     pass_time(&mut machines, 4, &|it| it.is_core() || (it.to == 1 && it.is_member_list()));
     assert!(!machines[2].serves(node(3)) && machines[1].serves(node(3)));
@@ -541,13 +541,13 @@ fn previous_owner_does_not_count_in_the_strict_read_of_a_stale_coordinator() {
 
 /// While an owner was down, the log kept for it grew without bound.
 #[test]
-fn log_stays_bounded_while_an_owner_is_down_and_the_owner_catches_up_by_stream() {
+fn replication_log_stays_bounded_while_an_owner_is_down_and_the_owner_catches_up_by_full_sync() {
     check_log_limit(&[2]);
 }
 
 /// Two owners with equal clocks were never given up on: the events both had were already trimmed from the log.
 #[test]
-fn log_stays_bounded_while_two_owners_with_equal_clocks_are_down() {
+fn replication_log_stays_bounded_while_two_owners_with_equal_version_vectors_are_down() {
     check_log_limit(&[1, 2]);
 }
 
@@ -590,7 +590,7 @@ fn check_log_limit(away: &[usize]) {
 
 /// A sole owner acknowledged writes by itself, while the previous owner had not seen the move and still answered reads.
 #[test]
-fn strict_write_at_a_sole_owner_waits_until_the_previous_owner_stops_serving() {
+fn strict_quorum_write_at_a_sole_owner_waits_until_the_previous_owner_stops_serving() {
     let mut machines = cluster(&[1, 2], &[1], 1);
     pass_time(&mut machines, 20, &no_loss);
     machines[0].commit(&[LayoutChange::Leave(node(2))]);
@@ -625,7 +625,7 @@ fn old_owner_keeps_its_copy_while_any_replica_is_bootstrapping() {
 /// The first waited only for the third one's report. Meanwhile the second restarted with an empty disk, which
 /// invalidated its earlier report.
 #[test]
-fn old_owner_does_not_drop_its_copy_on_a_clock_report_from_before_a_peer_restart() {
+fn old_owner_does_not_drop_its_copy_based_on_a_version_vector_a_peer_sent_before_it_restarted() {
     let (mut machines, fourth) = three_owners_and_spare("v");
     machines[0].commit(&[LayoutChange::Leave(node(1)), join(fourth)]);
     let third_to_first = |it: &InFlight<'_>| it.is_core() && (it.from, it.to) == (2, 0);

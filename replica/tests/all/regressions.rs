@@ -1,7 +1,7 @@
 //! Regression tests, each the smallest scenario for its bug, driven manually through the public interface.
 
-mod alike;
-mod moves;
+mod crdt_equivalence;
+mod partition_moves;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -110,7 +110,7 @@ fn request(key: &str, write: Write) -> Request {
 /// residual. A clear added such residuals to its own context, and so removed a write to another key that its author had
 /// never seen.
 #[test]
-fn clear_keeps_a_write_seen_only_by_the_removal_of_another_key() {
+fn clearing_a_partition_keeps_a_concurrent_write_known_only_from_the_context_of_another_delete() {
     let all = [1, 2];
     let (mut first, mut second) = (Replica::new(1, &all, &all, 100), Replica::new(2, &all, &all, 100));
     let deltas = |sent: Vec<(NodeId, Message)>| -> Vec<Message> {
@@ -138,7 +138,7 @@ fn clear_keeps_a_write_seen_only_by_the_removal_of_another_key() {
 /// The source received a clear that removed `t` before `t` itself, which arrived mid-stream. The receiver kept only the
 /// last range's residual, which no longer named `t`, so a late delta revived it.
 #[test]
-fn cleared_write_stays_removed_when_the_source_receives_it_mid_stream() {
+fn write_deleted_by_clearing_a_partition_stays_deleted_if_it_reaches_the_source_mid_full_sync() {
     let all = [1, 2, 3];
     let (mut source, mut receiver) = (Replica::new(1, &all, &all, 100), Replica::new(2, &all, &all, 100));
     let removed = set("t", dot(3, 1), &[]);
@@ -170,7 +170,7 @@ fn cleared_write_stays_removed_when_the_source_receives_it_mid_stream() {
 /// Values were written and replaced while their partition was streamed. The ranges carried the later values; earlier
 /// ones came late as deltas, and became siblings.
 #[test]
-fn late_delta_does_not_revive_a_value_replaced_during_a_stream() {
+fn value_overwritten_during_a_full_sync_does_not_become_a_sibling_when_it_arrives_late() {
     let all = [1, 2, 3];
     let (mut source, mut receiver) = (Replica::new(1, &all, &all, 100), Replica::new(2, &all, &all, 100));
     let (keys, later) = ([1, 2, 3, 4, 5], |n| dot(3, 10 + n));
@@ -200,7 +200,7 @@ fn late_delta_does_not_revive_a_value_replaced_during_a_stream() {
 /// A node pulled, lost ownership, dropped the partition, and only then got the reply. Its clock then covered an event
 /// without the values that the event had replaced, and a third node lost the replacement to it.
 #[test]
-fn late_pull_reply_is_ignored_after_the_partition_was_dropped() {
+fn late_anti_entropy_reply_is_ignored_after_the_node_dropped_its_copy_of_the_partition() {
     let others = [1, 3, 8];
     let drops = |n: &u128| {
         let four = [1, 3, 8, *n];
@@ -234,7 +234,7 @@ fn late_pull_reply_is_ignored_after_the_partition_was_dropped() {
 
 /// A refused command must not end the bootstrap of its partition, or make the partition count in reads.
 #[test]
-fn refused_command_does_not_make_a_bootstrapping_owner_count_in_reads() {
+fn owner_in_full_sync_still_does_not_count_in_read_quorums_after_a_wrongtype_error() {
     let all = [1, 2, 3];
     // The last owner: while bootstrapping, the others would forward commands to the next owner.
     let serving = view(node(1), &all, &all).replicas(partition()).serving.clone();
@@ -255,7 +255,7 @@ fn refused_command_does_not_make_a_bootstrapping_owner_count_in_reads() {
 /// A node restored from an old disk sees dots of its own that it does not know. It must not mint until it has a new
 /// incarnation, or one dot would name two writes.
 #[test]
-fn node_that_sees_an_unknown_dot_of_its_own_refuses_writes_until_a_new_incarnation() {
+fn node_shown_its_own_dot_that_it_never_issued_refuses_writes_until_it_takes_a_new_incarnation() {
     let all = [1, 2, 3];
     let note = ClockNote { ask: false, counts_you: true, retired: None, placement: 0, serves: true };
     let messages = [
@@ -284,7 +284,7 @@ fn node_that_sees_an_unknown_dot_of_its_own_refuses_writes_until_a_new_incarnati
 /// A peer sent a write whose context had dots that this node had not minted yet. The next local write got such a dot,
 /// was acknowledged, and vanished.
 #[test]
-fn message_naming_a_dot_the_receiver_has_not_minted_reports_amnesia_and_writes_nothing() {
+fn node_reports_data_loss_and_stores_nothing_if_any_message_has_its_own_dot_that_it_never_issued() {
     let all = [1, 2, 3];
     let (unminted, theirs) = (dot(1, 1), dot(2, 1));
     let seen: Context = [unminted].into_iter().collect();
@@ -392,7 +392,7 @@ fn write(replicas: &mut [Replica], up: &[usize], at: usize, write: Write) {
 /// A node was replaced during a netsplit, and kept incrementing under its old view. By the time its increment arrived,
 /// the others had settled a removal of the counter and forgotten the total that it had seen.
 #[test]
-fn late_increment_from_a_previous_owner_does_not_revive_the_deleted_count() {
+fn late_increment_from_a_previous_owner_does_not_restore_a_deleted_counters_total() {
     let outside = |n: &u128| {
         let four = [1, 3, 8, *n];
         !view(node(2), &four, &four).replicas(partition()).contains(node(*n))

@@ -109,7 +109,7 @@ fn assert_index_matches(nodes: &mut Nodes, at: usize) {
 }
 
 #[test]
-fn rank_index_matches_the_cells_after_every_kind_of_write() {
+fn rank_index_matches_the_stored_sorted_set_after_every_kind_of_write() {
     let mut nodes = populated(3);
     assert_index_matches(&mut nodes, 0);
     for n in 0..60 {
@@ -134,7 +134,7 @@ fn rank_index_matches_the_cells_after_every_kind_of_write() {
 
 /// An index built from the writes of a call that then fails must not be kept.
 #[test]
-fn rank_index_built_inside_a_failed_call_is_discarded() {
+fn rank_index_built_inside_a_failed_procedure_call_is_discarded() {
     let mut nodes = populated(3);
     assert!(matches!(write(&mut nodes, 0, Write::Call("".into())), Some(Answer::Failed(_))));
     assert_index_matches(&mut nodes, 0);
@@ -142,7 +142,7 @@ fn rank_index_built_inside_a_failed_call_is_discarded() {
 
 /// A damaged cell's old position is unknown.
 #[test]
-fn rank_index_is_rebuilt_when_a_damaged_cell_is_overwritten() {
+fn rank_index_is_rebuilt_when_a_damaged_sorted_set_member_is_overwritten() {
     let mut nodes = populated(3);
     nodes.up(&[1, 2]);
     assert_index_matches(&mut nodes, 1);
@@ -157,7 +157,7 @@ fn rank_index_is_rebuilt_when_a_damaged_cell_is_overwritten() {
 
 /// A cell lost on one disk kept its old index entry after being repaired with another score.
 #[test]
-fn rank_index_is_rebuilt_when_a_lost_cell_is_repaired() {
+fn rank_index_is_rebuilt_when_a_member_missing_from_one_disk_is_repaired() {
     let mut nodes = populated(3);
     assert_index_matches(&mut nodes, 0);
     assert!(nodes.tamper(0, b'C', b"m7", None) > 0);
@@ -195,7 +195,7 @@ fn rank_queries_include_writes_from_both_sides_of_a_healed_netsplit() {
 
 /// Each stand-in is missing the other's writes, and merges them only to answer a query.
 #[test]
-fn stand_ins_do_not_answer_a_query_from_a_partial_collection() {
+fn sorted_set_query_fails_with_no_quorum_when_only_stand_ins_with_partial_copies_are_up() {
     let mut nodes = nodes(5);
     nodes.up(&[3]);
     put(&mut nodes, 3, 1, 10);
@@ -213,7 +213,7 @@ fn stand_ins_do_not_answer_a_query_from_a_partial_collection() {
 
 /// The call's reply was lost if the key had expired.
 #[test]
-fn read_only_call_on_an_expired_key_still_returns_its_reply() {
+fn read_only_procedure_call_on_an_expired_key_still_returns_its_reply() {
     let mut nodes = populated(3);
     let deadline = vec![(ByteString(Vec::new()), ByteString(b"5".to_vec()))];
     write(&mut nodes, 0, Write::Put(CellKind::Deadline, deadline));
@@ -236,7 +236,7 @@ fn rank_index_includes_newly_pushed_list_elements() {
 }
 
 #[test]
-fn read_only_call_that_writes_is_refused_and_changes_nothing() {
+fn read_only_procedure_call_that_writes_is_refused_and_changes_nothing() {
     let mut nodes = populated(3);
     let before = nodes.contents(0);
     let answers = nodes.send(0, request("z", Operation::Read(Read::Call("write".into()))));

@@ -18,7 +18,7 @@ fn missing_at_peers(nodes: &mut Nodes) -> u64 {
 /// Clocks are reported once they are synced. Writes that only wait for that sync must not count as missing in `dotted
 /// status`.
 #[test]
-fn writes_waiting_for_a_periodic_flush_are_not_reported_as_missing() {
+fn replication_lag_metric_ignores_writes_that_only_wait_for_a_periodic_flush() {
     let mut nodes = Nodes::new(3, Settings { durability: Durability::Applied, ..Settings::default() });
     nodes.hold_flushes();
     for tick in 0..200 {
@@ -30,7 +30,7 @@ fn writes_waiting_for_a_periodic_flush_are_not_reported_as_missing() {
 }
 
 #[test]
-fn write_lost_on_the_way_to_a_live_owner_is_reported_missing_after_some_seconds() {
+fn replication_lag_metric_counts_a_write_dropped_on_its_way_to_a_live_owner_after_some_seconds() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.up_undetected(&[0, 1]);
     write(&mut nodes);
@@ -39,7 +39,7 @@ fn write_lost_on_the_way_to_a_live_owner_is_reported_missing_after_some_seconds(
 }
 
 #[test]
-fn writes_missed_by_a_down_owner_are_still_reported_missing_when_it_returns() {
+fn replication_lag_metric_still_counts_what_a_down_owner_missed_when_it_returns() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.up(&[0, 1]);
     write(&mut nodes);

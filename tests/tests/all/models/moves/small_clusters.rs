@@ -37,7 +37,7 @@ const ONE_AWAY: Moves = Moves {
 };
 const ONE_MOVE: Moves = Moves { nodes: 2, layouts: &[&[0], &[1]], ..BACK_AND_FORTH };
 
-/// The guards that these models showed to be missing (`replica/tests/all/stories/moves.rs` shows what came of it).
+/// The guards that these models showed to be missing (`replica/tests/all/regressions/partition_moves.rs` shows what came of it).
 const MULTI_MOVE_GUARDS: &[Guard] = &[
     Guard::ReportFromSameLayouts,
     Guard::ReportFromServing,

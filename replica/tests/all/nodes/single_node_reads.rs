@@ -14,7 +14,7 @@ fn write(value: &str) -> replica::Request {
 }
 
 #[test]
-fn single_node_fast_read_matches_the_normal_read_path() {
+fn single_node_read_fast_path_returns_the_same_answer_as_the_normal_path() {
     let mut one = Nodes::new(1, Settings::default());
     one.send(0, write("v"));
     let immediate = one.read_alone(0, &read()).expect("nobody else need be asked");
@@ -25,7 +25,7 @@ fn single_node_fast_read_matches_the_normal_read_path() {
 
 /// A value that was read must survive a power loss.
 #[test]
-fn single_node_fast_read_declines_until_the_write_is_flushed() {
+fn single_node_read_fast_path_is_not_used_while_an_earlier_write_is_unflushed() {
     let mut one = Nodes::new(1, Settings::default());
     one.hold_flushes();
     assert!(one.send(0, write("v")).is_empty());
@@ -35,7 +35,7 @@ fn single_node_fast_read_declines_until_the_write_is_flushed() {
 }
 
 #[test]
-fn fast_read_declines_writes_multiple_owners_and_unreachable_quorums() {
+fn single_node_read_fast_path_is_not_used_for_writes_several_owners_or_a_quorum_above_one() {
     let mut two = Nodes::new(2, Settings::default());
     two.send(0, write("v"));
     assert_eq!(two.read_alone(0, &read()), None);

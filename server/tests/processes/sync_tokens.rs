@@ -12,9 +12,9 @@ use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::authority::Authority;
-use crate::devices::{HTTP, TIMEOUT, close_reason, connect, open, until, until_failed, url};
+use crate::device_sync::{HTTP, TIMEOUT, close_reason, connect, open, until, until_failed, url};
 use crate::support::{Process, dotted, error_of, in_memory, stdout_of};
+use crate::test_ca::Authority;
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 

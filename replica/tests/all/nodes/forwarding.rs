@@ -140,7 +140,7 @@ fn retried_read_keeps_its_original_timeout() {
 
 /// An owner that forwards a write counts the acks itself: the coordinator's and the third owner's.
 #[test]
-fn write_forwarded_by_an_owner_takes_five_messages_or_four_without_a_flush() {
+fn write_forwarded_by_an_owner_takes_five_messages_if_acks_wait_for_a_flush_and_four_otherwise() {
     for (durability, messages) in [(Durability::Flushed, 5), (Durability::Applied, 4)] {
         let mut nodes = Nodes::new(3, Settings { durability, ..Settings::default() });
         let before = nodes.sent_count();
@@ -221,7 +221,7 @@ fn pipelined_commands_keep_their_order_when_the_coordinator_shuts_down() {
 
 /// A node that resumes after a stall must not retry an earlier write over a later one.
 #[test]
-fn write_retried_after_a_stall_does_not_overwrite_a_later_queued_write() {
+fn forwarding_node_that_resumes_from_a_pause_does_not_let_a_retried_write_overwrite_a_later_one() {
     let mut nodes = Nodes::new(3, Settings { repeats_writes: RetryPolicy::IfGone, ..Settings::default() });
     let increment = request("n", Operation::Write(Write::Increment(CellId::value(), 1)));
     let _lost = nodes.handle(2, Event::Client(RequestId(6), set("first")));
@@ -251,7 +251,7 @@ fn twice_forwarded_read_is_retried_when_the_last_hop_is_marked_down() {
 }
 
 #[test]
-fn write_to_an_unreachable_coordinator_is_retried_only_if_idempotent_and_policy_allows() {
+fn write_to_an_unreachable_coordinator_is_retried_only_if_idempotent_and_such_retries_are_enabled() {
     let increment = || request("n", Operation::Write(Write::Increment(CellId::value(), 1)));
     for (repeats_writes, write, is_written) in [
         (RetryPolicy::IfGone, set("v"), true),
@@ -276,7 +276,7 @@ fn write_to_an_unreachable_coordinator_is_retried_only_if_idempotent_and_policy_
 }
 
 #[test]
-fn short_idempotent_write_is_retried_at_once_when_its_coordinator_has_exited() {
+fn small_idempotent_write_is_retried_at_once_when_its_coordinator_has_exited() {
     let increment = request("n", Operation::Write(Write::Increment(CellId::value(), 1)));
     for (repeats_writes, write, exited, is_retried) in [
         (RetryPolicy::IfEnded, set("v"), 0, true),
@@ -424,7 +424,7 @@ fn key_count_at_the_default_quorum_includes_every_acknowledged_write() {
 }
 
 #[test]
-fn scan_receipt_names_the_owner_that_served_it_even_after_a_fallback() {
+fn scan_reply_names_the_owner_that_served_it_even_when_a_corrupt_record_forced_a_failover() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.send(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
     let scanned_by = |nodes: &mut Nodes| {

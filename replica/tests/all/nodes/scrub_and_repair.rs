@@ -53,7 +53,7 @@ fn assert_converged(nodes: &Nodes) {
 
 /// Deletes a key's record at each node in turn, like a store that silently drops damage.
 #[test]
-fn key_lost_on_one_replica_is_rewritten_and_kept_by_all_owners() {
+fn key_missing_from_one_disk_is_restored_and_kept_by_all_owners() {
     for at in 0..3 {
         for key in ["cart", "hits"] {
             let mut nodes = three_nodes();
@@ -79,7 +79,7 @@ fn key_lost_on_one_replica_is_rewritten_and_kept_by_all_owners() {
 
 /// A call that fails after it has written must keep the checksums, or nothing is compared until the next scrub.
 #[test]
-fn lost_key_is_still_repaired_after_a_procedure_call_was_rolled_back() {
+fn key_missing_from_one_disk_is_still_repaired_after_a_procedure_call_was_rolled_back() {
     let mut nodes = three_nodes();
     for at in 0..3 {
         let refused = nodes.send(at, request("cart", Operation::Write(Write::Call("half".into()))));
@@ -93,7 +93,7 @@ fn lost_key_is_still_repaired_after_a_procedure_call_was_rolled_back() {
 }
 
 #[test]
-fn set_members_lost_on_one_replica_are_restored_and_can_be_removed() {
+fn set_members_missing_from_one_disk_are_restored_and_can_be_removed() {
     for at in 0..3 {
         let mut nodes = three_nodes();
         assert_eq!(nodes.tamper(at, b'C', b"tags", None), 2);
@@ -148,7 +148,7 @@ fn reads_before_a_damaged_record_is_repaired_do_not_spread_the_damage() {
 
 /// A write over an unreadable key record must keep count of the key's other cells, or no removal would find them.
 #[test]
-fn write_over_a_damaged_key_record_keeps_track_of_its_cells() {
+fn set_with_a_corrupt_header_keeps_its_members_on_an_add_and_loses_them_all_on_a_delete() {
     for at in 0..3 {
         let mut nodes = three_nodes();
         assert_eq!(nodes.tamper(at, b'K', b"tags", Some(replica::DAMAGED)), 1);
@@ -167,7 +167,7 @@ fn write_over_a_damaged_key_record_keeps_track_of_its_cells() {
 
 /// The cleanup of counter resets must not discard the partition's checksums at a damaged record: healing needs them.
 #[test]
-fn damaged_counter_is_repaired_while_its_reset_awaits_cleanup() {
+fn corrupt_counter_is_repaired_while_it_still_holds_the_tombstone_of_an_earlier_delete() {
     for at in 0..3 {
         let mut nodes = three_nodes();
         let increment = |by| request("hits", Operation::Write(Write::Increment(CellId::value(), by)));
@@ -193,7 +193,7 @@ fn damaged_counter_is_repaired_while_its_reset_awaits_cleanup() {
 
 /// A replica whose clock covers the damaged one's has those records' contents, so no rewrite is needed.
 #[test]
-fn damaged_record_is_copied_from_a_replica_that_is_ahead_without_a_rewrite() {
+fn corrupt_record_is_repaired_by_copying_from_a_newer_replica_without_issuing_a_new_write() {
     let mut nodes = three_nodes();
     nodes.up(&[0, 1]);
     nodes.send(0, request("hits", Operation::Write(Write::Increment(CellId::value(), 3))));
@@ -209,7 +209,7 @@ fn damaged_record_is_copied_from_a_replica_that_is_ahead_without_a_rewrite() {
 
 /// Replicas that agree compare once, and then stay silent.
 #[test]
-fn verified_idle_replicas_send_no_more_messages() {
+fn idle_replicas_send_no_more_messages_once_their_checksums_match() {
     let mut nodes = three_nodes();
     nodes.pass_time(100);
     let before = nodes.sent_count();
@@ -235,7 +235,7 @@ fn key_deleted_while_an_owner_was_down_is_not_mistaken_for_data_loss() {
 /// A transfer whose source is lost must end if the node has caught up by other means. Otherwise it forwards reads and
 /// skips verification for ever.
 #[test]
-fn replica_serves_reads_again_after_abandoning_an_unneeded_stream() {
+fn up_to_date_replica_serves_reads_again_after_its_full_sync_times_out() {
     let mut three = Nodes::new(3, Settings::default());
     three.send(0, request("k", Operation::Write(Write::Set(b"v".to_vec()))));
     three.pass_time(20);
@@ -303,7 +303,7 @@ fn tracked_partition_size_matches_the_size_counted_by_a_scrub() {
 
 /// A partition must be healed even while it is being written.
 #[test]
-fn lost_key_is_repaired_while_other_keys_are_being_written() {
+fn key_missing_from_one_disk_is_repaired_while_other_keys_are_being_written() {
     let mut nodes = three_nodes();
     assert_eq!(nodes.tamper(1, b'K', b"cart", None), 1);
     nodes.process(1, Event::Scrub);
@@ -349,7 +349,7 @@ fn read_repaired_value_reaches_all_owners_after_its_author_loses_its_disk() {
 
 /// A residual that waits for an absent node must not be rewritten every second.
 #[test]
-fn residual_waiting_for_an_absent_node_causes_no_repeated_disk_writes() {
+fn tombstones_of_writes_not_yet_received_from_a_down_node_cause_no_repeated_disk_writes() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.pass_time(50);
     nodes.up(&[0]);

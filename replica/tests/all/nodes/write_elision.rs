@@ -87,7 +87,7 @@ impl Client {
 
 #[test]
 #[ignore = "long: many events"]
-fn skipping_redundant_writes_changes_no_answer_in_any_order_of_operations() {
+fn skipping_re_adds_of_an_existing_set_member_changes_no_result_in_any_order_of_operations() {
     const STEPS: u32 = 4;
     for cell in [CellId::member("x"), CellId::score("x")] {
         for number in 0..OPS.len().pow(STEPS) {
@@ -104,7 +104,7 @@ fn skipping_redundant_writes_changes_no_answer_in_any_order_of_operations() {
 }
 
 #[test]
-fn single_node_skips_a_redundant_write_unless_a_client_has_read_its_dot() {
+fn single_node_writes_nothing_on_re_adding_a_set_member_unless_a_client_has_read_its_dot() {
     for kind in [CellKind::Member, CellKind::Score] {
         let mut client = Client::new(Exposure::Values);
         client.write(put(kind, "x"));
@@ -134,7 +134,7 @@ impl Procedures for Twice {
 
 /// It may read dots between its writes, and return them.
 #[test]
-fn redundant_write_inside_a_procedure_is_not_skipped() {
+fn re_adding_an_existing_set_member_inside_a_stored_procedure_is_still_written() {
     let mut one = Nodes::with_procedures(1, Settings::default(), Arc::new(Twice));
     let answers = one.send(0, request("k", Operation::Write(Write::Call(ByteString::default()))));
     assert!(matches!(&answers[..], [(_, Answer::Written(written))] if written.said.0 == [2]), "{answers:?}");
@@ -142,7 +142,7 @@ fn redundant_write_inside_a_procedure_is_not_skipped() {
 
 /// Peers have the existing dot, and their removals remove just that.
 #[test]
-fn redundant_write_is_not_skipped_when_the_node_has_peers() {
+fn re_adding_an_existing_set_member_is_still_written_when_the_node_has_peers() {
     let mut nodes = Nodes::new(2, Settings::default());
     let add = || Request { tells: Exposure::Values, ..request("k", Operation::Write(put(CellKind::Member, "x"))) };
     nodes.send(0, add());

@@ -75,7 +75,7 @@ fn retried_write_stays_ahead_of_the_writes_queued_behind_it() {
 }
 
 #[test]
-fn view_change_that_keeps_the_route_does_not_delay_requests() {
+fn marking_an_unrelated_node_down_does_not_make_a_request_wait_for_earlier_ones() {
     let mut nodes = Nodes::new(5, Settings::default());
     nodes.handle(3, Event::Client(RequestId(98), set("slow")));
     nodes.set_view(3, &[0, 1, 2, 3]);

@@ -20,7 +20,7 @@ fn within(from: Option<&str>, below: Option<&str>, count: u32) -> Read {
 }
 
 #[test]
-fn member_range_read_is_the_same_at_every_node_even_with_a_stale_owner() {
+fn lexicographic_range_of_set_members_is_the_same_at_every_node_even_with_a_stale_owner() {
     let mut nodes = Nodes::new(3, Settings::default());
     write(&mut nodes, 0, Write::Add(["a", "b", "b1", "b2", "c", "d"].map(Into::into).to_vec()));
     nodes.up(&[0, 1]);
