@@ -111,7 +111,7 @@ fn simulator_injects_every_fault_and_checks_majority_reads() {
         Plan { rot: true, ..Plan::default() },
         Plan { layouts: true, ..Plan::default() },
         Plan { copies: true, ..Plan::default() },
-        Plan { upgrades: true, nodes: 5, ..Plan::default() },
+        Plan { upgrades: true, nodes: 5, zones: 2, ..Plan::default() },
     ];
     for (seed, plan) in plans.iter().flat_map(|plan| (0..20).map(move |seed| (seed, plan))) {
         let outcome = run(seed, plan);

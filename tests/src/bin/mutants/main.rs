@@ -24,7 +24,7 @@ const SEEDS: &str = "1000";
 const FIVE: &[&str] = &["--nodes", "5"];
 const JOIN: &[&str] = &["--join"];
 const COPIES: &[&str] = &["--copies"];
-const UPGRADES: &[&str] = &["--nodes", "5", "--upgrades"];
+const UPGRADES: &[&str] = &["--nodes", "5", "--zones", "2", "--upgrades", "--calm", "60"];
 const LIMITS: &[&str] = &["--limits", "--calm", "30"];
 const ROT: &[&str] = &["--rot"];
 const HANDOVER: &[&str] = &["--nodes", "5", "--scene", "handover"];
@@ -292,7 +292,7 @@ const MUTANTS: &[Mutant] = &[
         name: "the context of a busy partition is pruned by size",
         file: "replica/src/partition.rs",
         guard: "        self.meta.clock.insert(dot);\n        self.is_dirty = true;\n",
-        replacement: "        self.meta.clock.insert(dot);\n        self.is_dirty = true;\n        if self.meta.clock.stretches().count() > 6 {\n            let mut rest = Context::new();\n            self.meta.clock.incarnations().skip(1).for_each(|(node, run)| rest.push(node, run));\n            self.meta.clock = rest;\n        }\n",
+        replacement: "        self.meta.clock.insert(dot);\n        self.is_dirty = true;\n        if self.meta.clock.stretches().count() > 6 {\n            let mut rest = Context::new();\n            self.meta.clock.intervals().skip(1).for_each(|(node, run)| rest.push(node, run));\n            self.meta.clock = rest;\n        }\n",
         args: &[],
     },
     Mutant {
@@ -313,7 +313,7 @@ const MUTANTS: &[Mutant] = &[
         name: "a write that was refused half-way leaves its first half",
         file: "replica/src/core/transaction.rs",
         guard: "                txn.roll_back(&start);\n",
-        replacement: "                local.seal(&mut txn);\n                self.last_batch.0 += 1;\n                local.last_batch = self.last_batch;\n",
+        replacement: "                local.save_meta(&mut txn);\n                self.last_batch.0 += 1;\n                local.last_batch = self.last_batch;\n",
         args: &[],
     },
     Mutant {
@@ -340,8 +340,8 @@ const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "a node is sent what its release does not know",
         file: "replica/src/capabilities.rs",
-        guard: "Gossip::Echo { .. } => theirs.has(Capabilities::QUIET),",
-        replacement: "Gossip::Echo { .. } => true,",
+        guard: "if !theirs.has(Capabilities::ZONES)",
+        replacement: "if false",
         args: UPGRADES,
     },
     Mutant {
