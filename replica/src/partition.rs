@@ -104,13 +104,13 @@ pub(crate) struct Partition {
     /// The partition's other replicas and previous owners, and the cluster's members.
     pub(crate) cluster: PartitionView,
     pub(crate) limits: Limits,
+    pub(crate) catch_up: CatchUp,
     /// Maps the numbers in records to actors.
     actors: ActorTable,
     /// The stored per-partition record: the version vector, removed dots that it lacks, and key counts.
     meta: Meta,
     checksums: Checksums,
     caches: Caches,
-    pub(crate) catch_up: CatchUp,
     pub(crate) peers: BTreeMap<NodeId, Peer>,
     /// Tracks which dots every replica has, so that log entries and counter tombstones can be deleted.
     stability: Stability,

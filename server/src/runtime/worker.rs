@@ -576,7 +576,7 @@ impl WorkerRef {
         self.settle();
         {
             let worker = &mut *self.0.borrow_mut();
-            // Send before storing, so that a killed node's disk holds no write that the other owners lack.
+            // Send before storing, so that a killed node's disk normally holds no write that the other owners lack.
             worker.send_turn();
             let mut shard = worker.shards.lock(worker.index);
             if let Some(piece) = shard.disk.next_piece() {
