@@ -6,7 +6,7 @@ mod releases;
 mod shell;
 mod tools;
 
-use std::process::ExitCode;
+use std::process::{Command, ExitCode, Stdio};
 
 use shell::{Outcome, command, run};
 
@@ -14,12 +14,12 @@ const USAGE: &str = "usage: cargo xtask TASK
 
   lint           check the format, the lints and the documentation
   install        install what lint and long need
-  prepare        build what long needs: the npm package and the programs of earlier releases
+  prepare        build what long needs: the npm package and the programs of the last release
   js             build the npm package in js/dist, and pack it into target/npm
   package        build the dotted-* packages in target/packages, without publishing them
   outside        build an app and install the server outside the checkout, from those packages and from git
   long [FILTER]  run the long tier of tests, or the #[ignore] tests whose names contain FILTER
-  exhaustive [models|simulator|fuzz|findings]
+  exhaustive [models|simulator|fuzz|findings|0.1.0]
                  run the exhaustive tier, or one part of it";
 
 /// The simulator's runs: about a thousand seeds of 60 virtual seconds, and a hundred near the limits of lengths.
@@ -37,10 +37,11 @@ const SIMULATIONS: [&str; 11] = [
     "--seeds 100 --limits --calm 30",
 ];
 
-/// The tests that explore a model exhaustively have this in their names.
-const MODELS: &str = "models::";
-/// The test that reproduces `laws/FINDINGS.md` has this in its name.
-const FINDINGS: &str = "libraries_from_npm";
+// The `#[ignore]` tests of the exhaustive tier, by parts of their names.
+const MODELS: &[&str] = &["models::"];
+const MANY_SEEDS: &[&str] = &["simulation::"];
+const FINDINGS: &[&str] = &["libraries_from_npm"];
+const FIRST_RELEASE: &[&str] = &["_0_1", "storage_migration_killed"];
 
 /// The flags of the quick tier, so that nothing is built twice.
 const TEST: &str = "cargo test --workspace --all-features --no-fail-fast --tests --";
@@ -56,11 +57,8 @@ fn main() -> ExitCode {
         ["outside"] => package::try_outside(),
         ["long"] => long(),
         ["long", filter] if !filter.starts_with('-') => ignored_tests(&[filter]),
-        ["exhaustive"] => models().and_then(|()| simulate()).and_then(|()| fuzz()).and_then(|()| findings()),
-        ["exhaustive", "models"] => models(),
-        ["exhaustive", "simulator"] => simulate(),
-        ["exhaustive", "fuzz"] => fuzz(),
-        ["exhaustive", "findings"] => findings(),
+        ["exhaustive"] => ["models", "simulator", "fuzz", "findings", "0.1.0"].into_iter().try_for_each(exhaustive),
+        ["exhaustive", part] => exhaustive(part),
         _ => Err(USAGE.into()),
     };
     outcome.inspect_err(|why| eprintln!("{why}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
@@ -75,7 +73,7 @@ fn install() -> Outcome {
 
 fn prepare() -> Outcome {
     js::build()?;
-    releases::build()
+    releases::build(releases::LAST)
 }
 
 fn lint() -> Outcome {
@@ -95,24 +93,42 @@ fn lint() -> Outcome {
     run(&mut command("rubocop --lint --disable-pending-cops server/tests"))
 }
 
-fn ignored_tests(filters: &[&str]) -> Outcome {
+fn long() -> Outcome {
     tools::install_for_tests()?;
     prepare()?;
-    run(command(TEST).arg("--ignored").args(filters).env("DOTTED_RELEASES", releases::folder()))
-}
-
-fn long() -> Outcome {
-    ignored_tests(&["--skip", MODELS, "--skip", FINDINGS])?;
+    let skipped = [MODELS, MANY_SEEDS, FINDINGS, FIRST_RELEASE].concat().into_iter().flat_map(|name| ["--skip", name]);
+    run(command(TEST).arg("--ignored").args(skipped).env("DOTTED_RELEASES", releases::folder()))?;
     package::package()
 }
 
-fn models() -> Outcome {
-    run(command(TEST).args(["--ignored", MODELS]))
+/// Runs the `#[ignore]` tests whose names contain one of the filters, with all that any of them needs.
+fn ignored_tests(filters: &[&str]) -> Outcome {
+    tools::install_for_tests()?;
+    prepare()?;
+    releases::build(releases::FIRST)?;
+    run(tests_named(filters)?.arg("--ignored").env("DOTTED_RELEASES", releases::folder()))
 }
 
-fn findings() -> Outcome {
-    tools::install_for_tests()?;
-    run(command(TEST).args(["--ignored", FINDINGS]))
+/// Returns the command that runs the tests whose names contain one of the filters. Fails if a filter matches none.
+fn tests_named(filters: &[&str]) -> Outcome<Command> {
+    let listed = command(TEST).arg("--list").stderr(Stdio::inherit()).output()?.stdout;
+    if let Some(filter) = filters.iter().find(|filter| !String::from_utf8_lossy(&listed).contains(**filter)) {
+        return Err(format!("no test has `{filter}` in its name").into());
+    }
+    let mut tests = command(TEST);
+    tests.args(filters);
+    Ok(tests)
+}
+
+fn exhaustive(part: &str) -> Outcome {
+    match part {
+        "models" => run(tests_named(MODELS)?.arg("--ignored")),
+        "simulator" => run(tests_named(MANY_SEEDS)?.arg("--ignored")).and_then(|()| simulate()),
+        "fuzz" => fuzz(),
+        "findings" => ignored_tests(FINDINGS),
+        "0.1.0" => ignored_tests(FIRST_RELEASE),
+        _ => Err(USAGE.into()),
+    }
 }
 
 fn simulate() -> Outcome {
@@ -125,7 +141,7 @@ fn fuzz() -> Outcome {
     let tests = ["mutated_", "bit_flip_in_", "random_scenarios_reply", "random_edits_of_honest", "del_removes_exactly"];
     let settings =
         [("DOTTED_SEEDS", "10000"), ("DOTTED_FUZZ_SECONDS", "30"), ("DOTTED_FLIPS", "1000"), ("DOTTED_STEPS", "5")];
-    run(command(TEST).args(tests).envs(settings))?;
+    run(tests_named(&tests)?.envs(settings))?;
     let settings = [("CRDT_LAWS_STEPS", "4"), ("CRDT_TEST_DEEP", "1")];
     run(command("cargo test -p crdt --all-features --tests -- --include-ignored").envs(settings))
 }

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 
 use crate::shell::{Outcome, command, in_root, run};
 
-/// The commits of 0.1.0 and 0.2.0.
-const RELEASES: [&str; 2] = ["617f1f0", "9bbccc8"];
+/// The commits of releases 0.1.0 and 0.2.0.
+pub(crate) const FIRST: &str = "617f1f0";
+pub(crate) const LAST: &str = "9bbccc8";
 /// A device that is built against each release that has the crate `client`.
 const DEVICE: &str = "server/tests/released/device.rs";
 /// The workspace's crates in the dev profile. A release runs for seconds, so its own crates are not optimized.
@@ -17,12 +18,12 @@ pub(crate) fn folder() -> PathBuf {
     in_root("target/tools")
 }
 
-/// Builds the programs that are missing.
-pub(crate) fn build() -> Outcome {
-    RELEASES.into_iter().filter(|commit| !folder().join(format!("dotted-{commit}")).exists()).try_for_each(build_one)
-}
-
-fn build_one(commit: &str) -> Outcome {
+/// Builds the programs of a release, unless they are there.
+pub(crate) fn build(commit: &str) -> Outcome {
+    let program = format!("dotted-{commit}");
+    if folder().join(&program).exists() {
+        return Ok(());
+    }
     let source = folder().join(format!("source-{commit}"));
     fs::create_dir_all(&source)?;
     run(command("git archive --output").arg(source.join("source.tar")).arg(commit))?;
@@ -37,7 +38,6 @@ fn build_one(commit: &str) -> Outcome {
     let manifest = manifest.split("[profile.").next().unwrap_or_default();
     fs::write(source.join("Cargo.toml"), format!("{manifest}[profile.dev]{}\n", profile.join("\n")))?;
     // Under its own name, the program would replace the one that running tests start.
-    let program = format!("dotted-{commit}");
     let server = source.join("server/Cargo.toml");
     fs::write(&server, fs::read_to_string(&server)?.replace("name = \"dotted\"", &format!("name = \"{program}\"")))?;
     let mut cargo = command(&format!("cargo build --quiet --locked --workspace --all-features --bin {program}"));

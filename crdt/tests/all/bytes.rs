@@ -8,18 +8,16 @@ use crdt::{
 };
 
 fn arrive<S: Specified + StoreBytes>() {
-    check::<Sent<S>>(Mode::Unordered, 300);
+    Mode::ALL.into_iter().for_each(|mode| check::<Sent<S>>(mode, crate::RUNS));
     if crate::IS_DEEP {
-        check::<Sent<Nested<S>>>(Mode::States, 300);
-    } else {
-        check::<Sent<S>>(Mode::States, 300);
+        check::<Sent<Nested<S>>>(Mode::States, crate::RUNS);
     }
 }
 
 #[test]
 fn maps_of_sets_and_numbers_round_trip_through_bytes() {
-    check::<Sent<Nested<AwSet<Site, u8>>>>(Mode::States, 300);
-    check::<Sent<Nested<Num<Site>>>>(Mode::States, 300);
+    check::<Sent<Nested<AwSet<Site, u8>>>>(Mode::States, crate::RUNS / 2);
+    check::<Sent<Nested<Num<Site>>>>(Mode::States, crate::RUNS / 2);
 }
 
 macro_rules! each {

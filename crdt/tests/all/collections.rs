@@ -5,7 +5,7 @@ use crdt::laws::{Mode, Nested, Owned, Site, Subject, Typed, check};
 use crdt::{Document, GSet, Hll, Replica, ZSet};
 
 fn holds<T: Subject>() {
-    Mode::ALL.into_iter().for_each(|mode| check::<T>(mode, 600));
+    Mode::ALL.into_iter().for_each(|mode| check::<T>(mode, crate::RUNS));
 }
 
 #[test]

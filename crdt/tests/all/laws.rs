@@ -6,17 +6,17 @@ use crdt::{
     MinRegister, MvRegister, Num, PnCounter, RwSet,
 };
 
-/// Random schedules for each type, mode and depth; all short ones come on top.
-const RUNS: u64 = 600;
+use crate::RUNS;
 
 fn holds<T: Subject>() {
     Mode::ALL.into_iter().for_each(|mode| check::<T>(mode, RUNS));
 }
 
 fn holds_nested<S: Specified>() {
-    holds::<Typed<S>>();
     holds::<Typed<Nested<S>>>();
     if crate::IS_DEEP {
+        // Otherwise `bytes.rs` checks the plain type.
+        holds::<Typed<S>>();
         holds::<Typed<Nested<Nested<S>>>>();
     }
 }

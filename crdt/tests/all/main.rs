@@ -12,6 +12,9 @@ mod stored;
 mod string_rules;
 mod tutorial;
 
-/// Whether the laws are also checked one map deeper. Each depth of each type compiles the harness again, so only
-/// `cargo xtask exhaustive fuzz` does that.
+/// Whether the laws are checked on every type in every form, and on more schedules. Each of those compiles the harness
+/// again, so only `cargo xtask exhaustive fuzz` does that.
 const IS_DEEP: bool = option_env!("CRDT_TEST_DEEP").is_some();
+
+/// Random schedules for each type, mode and depth; all short ones come on top.
+const RUNS: u64 = if IS_DEEP { 600 } else { 150 };

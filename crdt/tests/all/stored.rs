@@ -158,11 +158,12 @@ fn maps_of_sets_and_numbers_read_alike_in_memory_and_in_records() {
 }
 
 macro_rules! each {
-    ($($name:ident: $($type:ty),+;)*) => {$(
+    ($($name:ident: $first:ty $(, $other:ty)*;)*) => {$(
         #[test]
         #[ignore = "long: many schedules"]
         fn $name() {
-            $(alike::<$type>();)+
+            alike::<$first>();
+            $(if crate::IS_DEEP { alike::<$other>(); })*
         }
     )*};
 }

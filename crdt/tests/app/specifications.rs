@@ -5,15 +5,20 @@ use crdt::{AwSet, Counter, Json, List, Log, LwwRegister, MvRegister, Num, RwSet,
 
 type Names = List<MvRegister<Site, (u64, u8, u8)>>;
 
+/// `cargo xtask exhaustive fuzz` checks every subject of a row, and on more schedules. Other runs check the first.
+const IS_DEEP: bool = option_env!("CRDT_TEST_DEEP").is_some();
+const RUNS: u64 = if IS_DEEP { 300 } else { 75 };
+
 fn holds<T: Subject>() {
-    Mode::ALL.into_iter().for_each(|mode| check::<T>(mode, 300));
+    Mode::ALL.into_iter().for_each(|mode| check::<T>(mode, RUNS));
 }
 
 macro_rules! each {
-    ($($name:ident: $($subject:ty),+;)*) => {$(
+    ($($name:ident: $first:ty $(, $other:ty)*;)*) => {$(
         #[test]
         fn $name() {
-            $(holds::<$subject>();)+
+            holds::<$first>();
+            $(if IS_DEEP { holds::<$other>(); })*
         }
     )*};
 }
