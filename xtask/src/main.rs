@@ -84,7 +84,9 @@ fn lint() -> Outcome {
     run(&mut command("cargo check -p crdt --no-default-features"))?;
     run(&mut command("cargo check -p laws --no-default-features"))?;
     run(&mut command("cargo build --manifest-path causal/tests/no_std/Cargo.toml --target-dir target/no_std"))?;
-    run(command("cargo doc --workspace --no-deps --all-features").env("RUSTDOCFLAGS", "-D warnings"))?;
+    // With the examples, the dependencies have the features with which clippy has checked them.
+    run(command("cargo doc --workspace --no-deps --all-features --lib --bins --examples")
+        .env("RUSTDOCFLAGS", "-D warnings"))?;
     run(&mut command("python3 causal/format/reference.py --check"))?;
     run(&mut command("ruff check --no-cache ."))?;
     run(&mut command("mypy --strict --cache-dir target/mypy laws/adapters/laws.py"))?;
