@@ -51,8 +51,10 @@ impl Default for Role {
 pub struct Owners {
     /// Every node that owns any partition, once each and sorted: the table that `owner_indexes` points into.
     nodes: Vec<NodeId>,
+    #[serde(rename = "each")]
     replica_count: u8,
     /// Indexes into `nodes`, `replica_count` per partition.
+    #[serde(rename = "slots")]
     owner_indexes: Vec<u16>,
 }
 

@@ -32,8 +32,10 @@ pub struct Layout {
     pub roles: BTreeMap<NodeId, Role>,
     /// The version at which each node's zone and capacity were last set or cleared. When concurrent layouts merge, the
     /// later version wins for each node.
+    #[serde(rename = "said_in")]
     role_versions: BTreeMap<NodeId, u64>,
     /// The version at which `replicas` was last set. When concurrent layouts merge, the later version wins.
+    #[serde(rename = "replicas_said_in")]
     replicas_version: u64,
     /// Nodes that were removed permanently. No node waits for them.
     pub removed: BTreeSet<NodeId>,

@@ -348,3 +348,14 @@ fn peer_frames_encode_and_decode_as_in_the_golden_file() {
         hello
     );
 }
+
+/// Nodes send postcard, which has no names. A program may store a layout in a format that has.
+#[test]
+fn layout_keeps_its_released_field_names_in_json() {
+    let released = serde_json::json!({
+        "replicas": 3, "roles": {}, "said_in": {}, "replicas_said_in": 7, "removed": [],
+        "owners": { "nodes": [], "each": 0, "slots": [] },
+    });
+    let layout: replica::Layout = serde_json::from_value(released.clone()).unwrap();
+    assert_eq!(serde_json::to_value(layout).unwrap(), released);
+}
