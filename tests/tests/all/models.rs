@@ -5,6 +5,7 @@
 //! property is violated; with one taken out the checker finds the counterexample. What a model leaves out stands in its
 //! header. (Lamport, *Specifying Systems*, 2002; `stateright` explores.)
 
+mod causal_order;
 mod moves;
 mod removals;
 mod retired_incarnations;
