@@ -126,7 +126,12 @@ impl Partition {
         for (at_ms, key) in self.keys_with_due_fields(txn, until_ms)?.into_iter().take(count) {
             self.correct_field_index(txn, &key, at_ms)?;
             match keys.iter_mut().find(|(_, listed)| *listed == key) {
-                Some((listed_ms, _)) => *listed_ms = at_ms.min(*listed_ms),
+                Some((listed_ms, _)) if at_ms < *listed_ms => {
+                    // The key's own TTL is left for the next sweep.
+                    self.caches.next_expiry_ms = self.caches.next_expiry_ms.into_iter().chain([*listed_ms]).min();
+                    *listed_ms = at_ms;
+                }
+                Some(_) => {}
                 None => keys.push((at_ms, key)),
             }
         }
