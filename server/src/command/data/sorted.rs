@@ -264,8 +264,9 @@ pub(crate) fn zadd_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_,
         }
         last = Some(to);
         added += i64::from(before.is_none());
-        if before != Some(to) {
-            updated += 1;
+        updated += i64::from(before != Some(to));
+        // In a cluster, a plain write of the same score still wins against a concurrent removal.
+        if before != Some(to) || !(options.increments || keys.is_alone()) {
             if options.increments {
                 last = Some(add_score(keys, node, (key, &member.0), before, score)?);
             } else if options.greater || options.less {
