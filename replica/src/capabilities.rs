@@ -10,6 +10,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::interface::Gossip;
+use crate::context::Context;
 use crate::message::{Compared, Cursor, KeyState, Message, Ticket};
 use crate::model::place::Place;
 use crate::operation::{Operation, Read, Request, Write};
@@ -79,8 +80,10 @@ impl Capabilities {
     pub const QUIET: Self = Self(33_554_432);
     /// Stores [documents](crate::CellKind::Document), and its application tells other nodes of their changes.
     pub const DOCUMENTS: Self = Self(67_108_864);
+    /// Applies whole writes in causal order, and its application executes several requests on one state.
+    pub const CAUSAL_ORDER: Self = Self(134_217_728);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::DOCUMENTS.with_earlier();
+    pub const OURS: Self = Self::CAUSAL_ORDER.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 
@@ -106,13 +109,18 @@ impl Message {
     /// Returns the message to send to a node with these capabilities: this one, a substitute, or none.
     #[must_use]
     pub fn understood(&self, theirs: Capabilities) -> Option<Cow<'_, Self>> {
+        if !theirs.has(Capabilities::CAUSAL_ORDER)
+            && let Some(message) = self.without_needs()
+        {
+            return message.into_understood(theirs).map(Cow::Owned);
+        }
         if !theirs.has(Capabilities::LONG_NAMES) && self.longest_name() > SHORT_NAME_BYTES {
             return None;
         }
         if !theirs.has(Capabilities::ZONES)
             && let Some(message) = self.without_zones()
         {
-            return message.understood(theirs).map(|message| Cow::Owned(message.into_owned()));
+            return message.into_understood(theirs).map(Cow::Owned);
         }
         let understood =
             if theirs.has(Capabilities::UNIVERSAL) { Cow::Borrowed(self) } else { self.downgraded(theirs)? };
@@ -126,6 +134,26 @@ impl Message {
                 (!names_one).then_some(understood)
             }
             _ => Some(understood),
+        }
+    }
+
+    fn into_understood(self, theirs: Capabilities) -> Option<Self> {
+        match self.understood(theirs)? {
+            Cow::Owned(substitute) => Some(substitute),
+            Cow::Borrowed(_) => Some(self),
+        }
+    }
+
+    /// Returns the substitute for a node that applies everything on arrival, if the message needs one. Such a node counts
+    /// acknowledgements of an ordered delta only for a sloppy quorum.
+    fn without_needs(&self) -> Option<Self> {
+        match self {
+            Message::OrderedDelta(partition, delivery, _, changes) => {
+                Some(delivery.clone().message(*partition, None, changes.clone()))
+            }
+            Message::DeltaWaiting(ticket, partition, level) => Some(Message::DeltaHeld(*ticket, *partition, *level)),
+            Message::PageWithNeeds(partition, page, _) => Some(page.clone().message(*partition, Context::new())),
+            _ => None,
         }
     }
 
@@ -182,10 +210,6 @@ impl Message {
                 }
             }
             Message::Fetch(_, _, _, read, _) => of_read(read),
-            Message::Delta(.., changes)
-            | Message::DeltaFor(.., changes)
-            | Message::DeltaWritten(.., changes)
-            | Message::Relay(.., changes) => longest(changes, |change| of_place(&change.place)),
             Message::FetchedState(_, _, state, _) => of_state(state),
             Message::FetchedAside(_, _, Some(state)) => of_state(&state.0),
             Message::Missing(_, missing) => longest(&missing.keys, of_state),
@@ -197,7 +221,8 @@ impl Message {
                 Compared::States(states) => longest(states, of_state),
                 _ => 0,
             },
-            _ => 0,
+            Message::PageWithNeeds(_, page, _) => longest(page.keys(), of_state),
+            message => longest(message.changes(), |change| of_place(&change.place)),
         }
     }
 }

@@ -21,6 +21,7 @@ mod streams;
 mod transaction;
 mod verify;
 mod view;
+mod waiting;
 mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,13 +32,14 @@ use causal::HybridClock;
 use crate::context::Context;
 use crate::core::active_expiry::ActiveExpiry;
 use crate::core::clock::MAX_DRIFT_MS;
-use crate::core::coordinate::{Hedges, OrderingQueue, PendingRequest, QueuedRequest, WriteBack};
+use crate::core::coordinate::{Hedges, LaggingRead, OrderingQueue, PendingRequest, QueuedRequest, WriteBack};
 use crate::core::durability::Deferred;
 use crate::core::in_flight::RepairsInFlight;
 use crate::core::jobs::Jobs;
 use crate::core::previous_owners::PreviousOwners;
 use crate::core::streams::OutboundStreams;
 use crate::core::verify::ScrubProgress;
+use crate::core::waiting::WaitingPieces;
 use crate::core::zones::ZoneLagSamples;
 use crate::error::StoreError;
 use crate::id::{Actor, NodeId, PARTITIONS, PartitionId};
@@ -93,8 +95,12 @@ pub struct Core {
     partitions_without_hint_room: BTreeSet<PartitionId>,
     /// Requests that wait so that they do not overtake earlier ones, by partition and locality.
     ordering_queues: BTreeMap<Route, OrderingQueue>,
-    /// Requests that wait until this replica has every write that their client session has seen.
-    session_waiters: BTreeMap<PartitionId, Vec<QueuedRequest>>,
+    /// Requests that wait until this replica has every write that their client session has seen, or has ended a step.
+    parked_requests: BTreeMap<PartitionId, Vec<QueuedRequest>>,
+    /// Quorum reads that have found this replica behind, and wait for it to catch up.
+    lagging_reads: BTreeMap<PartitionId, Vec<LaggingRead>>,
+    /// The deltas and pages that wait for earlier writes.
+    waiting: WaitingPieces,
     /// Reads that are answered only once read repair has brought their result to a quorum.
     pending_write_backs: BTreeMap<PartitionId, Vec<WriteBack>>,
     /// The next correlation id for a request to another node.
@@ -108,6 +114,8 @@ pub struct Core {
     /// The sequence number of the last storage batch that this core has emitted.
     last_batch: BatchSeq,
     flushed_batch: BatchSeq,
+    /// Whether a transfer has begun to wait for a flush since the shell last asked.
+    wants_flush: bool,
     hlc: HybridClock,
     /// Time of the last warning that another node's clock is too far ahead.
     skew_warned_at_ms: Option<u64>,
@@ -176,7 +184,9 @@ impl Core {
             refused_hint_count: 0,
             partitions_without_hint_room: BTreeSet::new(),
             ordering_queues: BTreeMap::new(),
-            session_waiters: BTreeMap::new(),
+            parked_requests: BTreeMap::new(),
+            lagging_reads: BTreeMap::new(),
+            waiting: WaitingPieces::default(),
             pending_write_backs: BTreeMap::new(),
             // Answers to an earlier incarnation's messages must not match this one's tickets.
             next_ticket: u64::from(me.incarnation.0) << 32,
@@ -185,6 +195,7 @@ impl Core {
             awaiting_flush: BTreeMap::new(),
             last_batch: BatchSeq::default(),
             flushed_batch: BatchSeq::default(),
+            wants_flush: false,
             hlc: HybridClock::new(MAX_DRIFT_MS),
             skew_warned_at_ms: None,
             tick_count: 0,
@@ -275,6 +286,7 @@ impl Core {
             self.send_hedges(&mut step);
             self.send_streams(&mut step);
             self.sweep_next(&mut step);
+            self.apply_ready(&mut step);
             only_partition = None;
         }
         if !self.ordering_queues.is_empty() {
@@ -291,7 +303,12 @@ impl Core {
     /// Without it the work waits for the next [`Event::Tick`].
     #[must_use]
     pub fn due_ms(&self) -> Option<u64> {
-        let work = [self.hedges.next_ms(), self.outbound_streams.next_ms(), self.active_expiry.next_ms()];
+        let work = [
+            self.hedges.next_ms(),
+            self.outbound_streams.next_ms(),
+            self.active_expiry.next_ms(),
+            self.waiting.next_ms(self.flushed_batch),
+        ];
         work.into_iter().flatten().min()
     }
 
@@ -366,6 +383,7 @@ impl Core {
         for partition in due {
             self.with_separate_edits(step, |this, step| this.sync_partition(step, partition));
         }
+        self.watch_waiting(step);
         self.expire_requests(step);
         self.resume_all_waiters(step);
         if self.is_over_log_limit || self.tick_count.is_multiple_of(TICKS_PER_ROUND) {

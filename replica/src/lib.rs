@@ -107,7 +107,8 @@ pub use layout::{
     Refused, Replicas, View,
 };
 pub use message::{
-    Change, ClockNote, Compared, Comparison, Cursor, KeyState, Message, MissingKeys, StatedCell, StreamedRange, Ticket,
+    Change, ClockNote, Compared, Comparison, Cursor, Delivery, KeyState, Message, MissingKeys, Page, StatedCell,
+    StreamedRange, Ticket,
 };
 pub use model::namespace::Namespace;
 pub use model::place::{CellId, CellKind, Counts, Place};

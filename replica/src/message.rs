@@ -86,6 +86,10 @@ impl Message {
             | Message::DeltaFor(.., changes)
             | Message::DeltaWritten(.., changes)
             | Message::Relay(.., changes) => changes.iter().all(Change::is_well_formed),
+            Message::OrderedDelta(.., changes) => {
+                let is_next = |pair: &[Change]| pair[1].dot == Dot { counter: pair[0].dot.counter + 1, ..pair[0].dot };
+                !changes.is_empty() && changes.iter().all(Change::is_well_formed) && changes.windows(2).all(is_next)
+            }
             Message::FetchedState(_, _, state, _) => state.is_well_formed(),
             Message::FetchedAside(_, _, Some(state)) => state.0.is_well_formed(),
             Message::Verify(_, comparison) => match &comparison.what {
@@ -102,16 +106,24 @@ impl Message {
         matches!(self, Message::Forward(..) | Message::ForwardRead(..) | Message::ForwardWrite(..))
     }
 
-    /// Returns the number of changes in a delta, or of cells in an answer. It tells whether encoding takes long.
-    #[must_use]
-    pub fn parts(&self) -> usize {
+    /// Returns the changes of a delta. Other messages have none.
+    pub(crate) fn changes(&self) -> &[Change] {
         match self {
             Message::Delta(.., changes)
             | Message::DeltaFor(.., changes)
             | Message::DeltaWritten(.., changes)
-            | Message::Relay(.., changes) => changes.len(),
+            | Message::Relay(.., changes)
+            | Message::OrderedDelta(.., changes) => changes,
+            _ => &[],
+        }
+    }
+
+    /// Returns the number of changes in a delta, or of cells in an answer. It tells whether encoding takes long.
+    #[must_use]
+    pub fn parts(&self) -> usize {
+        match self {
             Message::Forwarded(_, _, Answer::Found(found)) => found.cells.len(),
-            _ => 0,
+            message => message.changes().len(),
         }
     }
 
@@ -186,7 +198,8 @@ pub enum Message {
     Forward(Ticket, Request),
     /// The answer to a forwarded request.
     Forwarded(Ticket, PartitionId, Answer),
-    /// The events of one command. The receiver applies them atomically, and acknowledges at this level or higher.
+    /// The events of one command, from a node of an earlier release. The receiver applies them atomically and at once,
+    /// and acknowledges at this level or higher.
     Delta(Ticket, PartitionId, AckLevel, Vec<Change>),
     /// Acknowledges a delta at this level.
     DeltaHeld(Ticket, PartitionId, AckLevel),
@@ -250,6 +263,81 @@ pub enum Message {
     MayOwn(PartitionId, u64, Vec<NodeId>),
     /// A delta from another zone, which the receiver applies and passes on to the named replicas. It is not acknowledged.
     Relay(PartitionId, Vec<NodeId>, Vec<Change>),
+    /// The events of one command, with consecutive dots. An owner applies them once it has their author's previous
+    /// event and the given ones, which the author has applied since that event.
+    OrderedDelta(PartitionId, Delivery, Residual, Vec<Change>),
+    /// Reports that a delta is stored at this level, and waits for earlier events. It does not count for a strict quorum.
+    DeltaWaiting(Ticket, PartitionId, AckLevel),
+    /// A page from a copy that lacks the given events, although it holds writes that follow them.
+    PageWithNeeds(PartitionId, Page, Context),
+}
+
+/// What the receiver of a [`Message::OrderedDelta`] does besides applying it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Delivery {
+    /// It acknowledges to the sender, as for a [`Message::Delta`].
+    Acknowledge(Ticket, AckLevel),
+    /// It acknowledges to the named node, as for a [`Message::DeltaFor`].
+    AcknowledgeTo(NodeId, Ticket, AckLevel),
+    /// It takes the result of the write that it forwarded, as for a [`Message::DeltaWritten`].
+    Written(Ticket, AckLevel, Box<Written>),
+    /// It passes the delta on to the named replicas, as for a [`Message::Relay`].
+    Relay(Vec<NodeId>),
+}
+
+impl Delivery {
+    /// The delivery of a delta that no node waits for.
+    pub(crate) const UNACKNOWLEDGED: Self = Self::Acknowledge(Ticket::NOBODY, AckLevel::Memory);
+
+    /// Returns the message for a delta. One without `needs` is applied on arrival.
+    pub(crate) fn message(self, partition: PartitionId, needs: Option<Residual>, changes: Vec<Change>) -> Message {
+        match (self, needs) {
+            (delivery, Some(needs)) => Message::OrderedDelta(partition, delivery, needs, changes),
+            (Self::Acknowledge(ticket, level), None) => Message::Delta(ticket, partition, level, changes),
+            (Self::AcknowledgeTo(to, ticket, level), None) => Message::DeltaFor(to, ticket, partition, level, changes),
+            (Self::Written(ticket, level, written), None) => {
+                Message::DeltaWritten(ticket, partition, level, written, changes)
+            }
+            (Self::Relay(rest), None) => Message::Relay(partition, rest, changes),
+        }
+    }
+}
+
+/// One answer of a transfer between replicas.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Page {
+    /// An answer to a pull.
+    Missing(Box<MissingKeys>),
+    /// A range of a stream.
+    Range(Box<StreamedRange>),
+}
+
+impl Page {
+    pub(crate) fn keys(&self) -> &[KeyState] {
+        match self {
+            Page::Missing(missing) => &missing.keys,
+            Page::Range(range) => &range.keys,
+        }
+    }
+
+    /// Returns the sender's clock.
+    pub(crate) fn clock(&self) -> &Context {
+        match self {
+            Page::Missing(missing) => &missing.clock,
+            Page::Range(range) => &range.clock,
+        }
+    }
+
+    /// Returns the message for a page whose sender lacks these events.
+    pub(crate) fn message(self, partition: PartitionId, needs: Context) -> Message {
+        match self {
+            page if !needs.is_empty() => Message::PageWithNeeds(partition, page, needs),
+            Page::Missing(missing) => Message::Missing(partition, missing),
+            Page::Range(range) => Message::Streamed(partition, range),
+        }
+    }
 }
 
 /// Keys with all the events of theirs that the receiver lacks.
@@ -332,13 +420,18 @@ impl Message {
     /// Returns whether the message carries bootstrap or repair data, which no client waits for.
     #[must_use]
     pub fn is_bulk(&self) -> bool {
-        matches!(self, Message::Missing(..) | Message::Streamed(..) | Message::Verify(..))
+        matches!(self, Message::Missing(..) | Message::Streamed(..) | Message::PageWithNeeds(..) | Message::Verify(..))
     }
 
     /// Returns whether the message is a delta that no node acknowledges, so that it may wait briefly for a batch.
     #[must_use]
     pub fn is_asynchronous(&self) -> bool {
-        matches!(self, Message::Relay(..) | Message::Delta(Ticket::NOBODY, ..))
+        matches!(
+            self,
+            Message::OrderedDelta(_, Delivery::Relay(_) | Delivery::Acknowledge(Ticket::NOBODY, _), ..)
+                | Message::Relay(..)
+                | Message::Delta(Ticket::NOBODY, ..)
+        )
     }
 
     /// Returns whether the message has low priority: bootstrap and repair traffic, and map-reduce requests.
@@ -386,6 +479,9 @@ impl Message {
             | Message::WhoMayOwn(partition)
             | Message::MayOwn(partition, ..)
             | Message::Relay(partition, ..)
+            | Message::OrderedDelta(partition, ..)
+            | Message::DeltaWaiting(_, partition, _)
+            | Message::PageWithNeeds(partition, ..)
             | Message::Stream(partition, _)
             | Message::Streamed(partition, _) => *partition,
         }

@@ -6,7 +6,7 @@
 //!
 //! Invariants: the clock and the cells change in one atomic batch; `K` advances only by local writes, received deltas,
 //! and completed anti-entropy batches or streams; a replica with a dot in `K` has removed everything that the dot's
-//! author had seen.
+//! author had seen. An owner applies events in causal order (`waiting.rs`).
 //!
 //! Based on Gonçalves, Almeida, Baquero, Fonte: *Concise Server-Wide Causality Management for Eventually Consistent
 //! Data Stores* (2015) and *DottedDB* (2017), extended with deltas, removals that mint a dot, and streams.
@@ -23,6 +23,7 @@ mod expiry;
 mod expiry_index;
 mod field_expiry;
 mod field_index;
+mod held;
 mod increment;
 pub(crate) mod inspect;
 mod keys;
@@ -32,6 +33,7 @@ mod lost;
 mod map;
 mod merge;
 mod meter;
+mod needs;
 mod noted;
 mod open;
 mod pending;
@@ -39,6 +41,7 @@ pub(crate) mod procedure;
 mod rank_index;
 mod reach;
 pub(crate) mod reduced;
+mod release;
 mod removal;
 mod retire;
 mod stability;
@@ -46,8 +49,10 @@ mod state;
 mod stream;
 mod sync;
 mod target;
+mod transfer;
 mod ttl;
 mod verify;
+mod waiting;
 mod walk;
 mod write;
 mod write_elision;
@@ -66,6 +71,7 @@ pub(crate) use reach::CallSpan;
 pub use reach::Locate;
 pub(crate) use state::{Limits, PartitionView, Peer};
 pub(crate) use sync::Backlog;
+pub(crate) use waiting::Piece;
 pub use walk::{Start, VisitCell};
 
 use std::collections::BTreeMap;
@@ -80,9 +86,11 @@ use crate::pack::{ActorTable, key};
 use crate::partition::lag::LagSamples;
 use crate::partition::log::DotLog;
 use crate::partition::lost::LostDots;
+use crate::partition::release::Survey;
 use crate::partition::stability::Stability;
 use crate::partition::state::{Caches, CatchUp, Cleanup, Damage};
 use crate::partition::verify::Checksums;
+use crate::partition::waiting::{Announced, HeldDeltas, Waiting};
 use crate::partition::write_elision::ObservedCounter;
 use crate::record::{self, DotTable, Meta};
 use crate::store::{BatchSeq, Store, Txn};
@@ -96,6 +104,8 @@ pub(crate) struct Partition {
     pub(crate) id: PartitionId,
     /// Whether the core's current step has changed anything, so that `meta` must be stored with its edits.
     is_dirty: bool,
+    /// The same for `waiting`.
+    is_waiting_dirty: bool,
     me: Actor,
     /// The last storage batch that changed this partition. An answer to a read may have to wait for its flush.
     pub(crate) last_batch: BatchSeq,
@@ -109,6 +119,11 @@ pub(crate) struct Partition {
     actors: ActorTable,
     /// The stored per-partition record: the version vector, removed dots that it lacks, and key counts.
     meta: Meta,
+    announced: Announced,
+    waiting: Waiting,
+    held: HeldDeltas,
+    /// The search for needs that no member can meet.
+    survey: Option<Box<Survey>>,
     checksums: Checksums,
     caches: Caches,
     pub(crate) peers: BTreeMap<NodeId, Peer>,
@@ -163,10 +178,12 @@ impl Partitions {
 
 impl Partition {
     pub(crate) fn load(id: PartitionId, me: Actor, limits: Limits, store: &dyn Store) -> Result<Self, StoreError> {
-        let (actors, meta) = Self::load_meta(id, &Txn::new(store, BTreeMap::new()))?;
-        Ok(Self {
+        let txn = Txn::new(store, BTreeMap::new());
+        let (actors, meta) = Self::load_meta(id, &txn)?;
+        let mut partition = Self {
             id,
             is_dirty: false,
+            is_waiting_dirty: false,
             me,
             last_batch: BatchSeq::default(),
             max_observed_counter: ObservedCounter::default(),
@@ -175,6 +192,10 @@ impl Partition {
             actors,
             // The stored count belongs to an earlier incarnation.
             meta: Meta { dot_counter_at_drop: 0, ..meta },
+            announced: Announced::default(),
+            waiting: Waiting::default(),
+            held: HeldDeltas::load(id, &txn)?,
+            survey: None,
             checksums: Checksums::default(),
             // Nothing is known of the records yet, so each kind of work may be due.
             caches: Caches { next_expiry_ms: Some(0), ..Caches::default() },
@@ -186,7 +207,24 @@ impl Partition {
             log: DotLog::default(),
             damage: Damage::default(),
             empty_context: Context::new(),
-        })
+        };
+        partition.load_waiting(&txn)?;
+        Ok(partition)
+    }
+
+    /// A record that does not decode counts as empty. Verification repairs what an unfinished step then leaves behind.
+    fn load_waiting(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
+        let record = txn.get(&record::waiting(self.id))?;
+        self.waiting = record.and_then(|record| record::decode(&record).ok()).unwrap_or_default();
+        self.is_waiting_dirty = false;
+        self.prune_needs();
+        Ok(())
+    }
+
+    fn waiting_mut(&mut self) -> &mut Waiting {
+        self.is_dirty = true;
+        self.is_waiting_dirty = true;
+        &mut self.waiting
     }
 
     fn load_meta(id: PartitionId, txn: &Txn<'_>) -> Result<(ActorTable, Meta), StoreError> {
@@ -226,7 +264,6 @@ impl Partition {
         assert!(copy.id == self.id && copy.minted() >= self.minted(), "a job's copy must not let a dot be reused");
         copy.limits = self.limits;
         copy.peers = std::mem::take(&mut self.peers);
-        copy.cleanup.dots_ahead_of_clock = std::mem::take(&mut self.cleanup.dots_ahead_of_clock);
         copy.catch_up.may_be_stale = self.catch_up.may_be_stale;
         copy.catch_up.resumed_at_ms = self.catch_up.resumed_at_ms;
         copy.catch_up.pending_pull = self.catch_up.pending_pull;
@@ -258,6 +295,7 @@ impl Partition {
     /// Mints under a new incarnation from now on.
     pub(crate) fn set_actor(&mut self, me: Actor) {
         self.me = me;
+        self.announced = Announced::default();
         self.meta.dot_counter_at_drop = 0;
     }
 
@@ -273,6 +311,7 @@ impl Partition {
         // Earlier members may have seen any event, and current ones have yet to report on retired incarnations.
         self.mark_observed();
         self.forget_reports();
+        self.survey = None;
         // A returning node has missed the writes made in its absence.
         self.lag_samples = LagSamples::all_overdue(&self.meta.clock);
     }
@@ -318,7 +357,7 @@ impl Partition {
     }
 
     pub(crate) fn holds_anything(&self) -> bool {
-        !self.meta.clock.is_empty() || !self.meta.residual.is_empty()
+        !self.meta.clock.is_empty() || !self.meta.residual.is_empty() || self.has_waiting()
     }
 
     /// Returns the number of events that this actor has minted here.
@@ -347,12 +386,13 @@ impl Partition {
             is_serving: note.serves,
             last_sent_clock: peer.last_sent_clock.take(),
             minted_if_empty: note.retired,
+            page_growth: peer.page_growth,
         };
     }
 
     /// Returns whether residuals may be ready to strip. During a stream the clock has yet to catch up.
     pub(crate) fn can_prune_residuals(&self) -> bool {
-        self.cleanup.has_residuals_to_prune && self.catch_up.inbound_stream.is_none()
+        self.cleanup.has_residuals_to_prune && self.waiting.floor.is_none()
     }
 
     pub(crate) fn residual(&self) -> &Context {
@@ -382,6 +422,7 @@ impl Partition {
         let minted = self.meta.dot_counter_at_drop;
         (self.actors, self.meta) = Self::load_meta(self.id, txn)?;
         self.meta.dot_counter_at_drop = minted;
+        self.load_waiting(txn)?;
         self.is_dirty = false;
         self.checksums.invalidate();
         self.caches.rank_indexes.get_mut().roll_back();
@@ -395,8 +436,6 @@ impl Partition {
         self.stability = Stability::default();
         self.log = DotLog::default();
         self.damage.lost_dots = LostDots::default();
-        self.catch_up.inbound_stream = None;
-        self.catch_up.pending_pull = None;
         self.caches.name_bounds.get_mut().clear();
         self.forget_expiry_caches();
     }
@@ -410,6 +449,12 @@ impl Partition {
     fn add_to_clock(&mut self, txn: &mut Txn<'_>, dot: Dot, place: &Place) {
         debug_assert!(!self.meta.clock.contains(&dot), "an event is applied only once");
         self.meta.clock.insert(dot);
+        if dot.actor != self.me {
+            self.announced.is_current = false;
+        } else if !self.announced.is_current && self.is_eager() {
+            // This node may have handed off its previous event.
+            self.add_needs(&needs::with_previous_dot(&Context::new(), &dot));
+        }
         self.is_dirty = true;
         if !self.is_alone() {
             self.log(txn, dot, place);
@@ -423,6 +468,12 @@ impl Partition {
             if !self.meta.residual.is_empty() {
                 self.meta.residual = self.meta.residual.minus(&self.meta.clock);
             }
+            self.prune_needs();
+            match std::mem::take(&mut self.is_waiting_dirty) {
+                true if self.waiting == Waiting::default() => txn.remove(record::waiting(self.id)),
+                true => txn.put(record::waiting(self.id), record::encode(&self.waiting)),
+                false => {}
+            }
             txn.put(record::meta(self.id), key::pack_meta(&self.meta, &mut self.actors));
             for (number, actor) in self.actors.take_unstored() {
                 txn.put(record::actor_entry(self.id, number), record::encode(&actor));
@@ -433,8 +484,9 @@ impl Partition {
     /// Removes every record. Keeps the dot counter, so that no dot is reused if the partition returns.
     pub(crate) fn drop_all(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
         assert!(!self.cluster.is_replica, "a replica never drops its copy");
+        assert!(!self.has_waiting(), "a held delta is applied and handed off first");
         let tables = [record::keys, record::all_cells, record::residuals, record::actor_table];
-        let indexes = [record::expiry_index, record::field_index];
+        let indexes = [record::expiry_index, record::field_index, record::pages];
         let id = self.id;
         let prefixes = tables.into_iter().chain(indexes).map(|prefix_of| prefix_of(id));
         for prefix in prefixes.chain([DotTable::Log.prefix(self.id), DotTable::Resets.prefix(self.id)]) {
@@ -458,8 +510,12 @@ impl Partition {
         self.caches.rank_indexes.get_mut().clear();
         self.forget_derived_state();
         self.cleanup.may_have_garbage = false;
-        self.catch_up.has_unfinished_stream = false;
-        self.cleanup.dots_ahead_of_clock = Context::new();
+        self.catch_up.inbound_stream = None;
+        self.catch_up.pending_pull = None;
+        self.announced = Announced::default();
+        if self.waiting != Waiting::default() {
+            *self.waiting_mut() = Waiting::default();
+        }
         Ok(())
     }
 }

@@ -62,7 +62,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::sim::checks::QuorumCheck;
+use crate::sim::checks::{CausalOrderCheck, QuorumCheck};
 use crate::sim::copies::Connections;
 use crate::sim::disk::Disk;
 use crate::sim::faults::ActiveFaults;
@@ -219,6 +219,8 @@ enum SimEvent {
     StopTwin,
     Upgrade,
     SetMetadata,
+    /// Work of a node's core is due between two ticks.
+    Due(Boot),
 }
 
 impl SimEvent {
@@ -226,7 +228,11 @@ impl SimEvent {
     fn node(&self) -> Option<usize> {
         match self {
             Self::Arrive((_, node), _) | Self::Request(node, _) => Some(*node),
-            Self::Tick(boot) | Self::Heartbeat(boot) | Self::Sync(boot, _) | Self::JobDone(boot, _) => Some(boot.node),
+            Self::Tick(boot)
+            | Self::Due(boot)
+            | Self::Heartbeat(boot)
+            | Self::Sync(boot, _)
+            | Self::JobDone(boot, _) => Some(boot.node),
             _ => None,
         }
     }
@@ -265,6 +271,7 @@ struct Node {
     /// The dots that other nodes returned for its reads.
     fetched_dots: Context,
     busy_until_ms: u64,
+    is_due_scheduled: bool,
 }
 
 impl Node {
@@ -322,6 +329,7 @@ struct World<'c> {
     /// The history of all writes, against which the invariants are checked.
     oracle: Oracle,
     quorum_check: QuorumCheck,
+    causal_order: CausalOrderCheck,
     /// The dots that identify the partition assignments that any node has used so far.
     seen_layouts: BTreeSet<Dot>,
     scenario: ScenarioState,
@@ -363,6 +371,7 @@ impl<'c> World<'c> {
             clients,
             oracle: Oracle::default(),
             quorum_check: QuorumCheck::default(),
+            causal_order: CausalOrderCheck::default(),
             seen_layouts: BTreeSet::new(),
             scenario: ScenarioState::default(),
             violation: None,
@@ -431,6 +440,7 @@ impl<'c> World<'c> {
             forwarded_clear_until_ms: 0,
             fetched_dots: Context::new(),
             busy_until_ms: 0,
+            is_due_scheduled: false,
         });
     }
 
@@ -508,11 +518,19 @@ impl<'c> World<'c> {
     fn handle(&mut self, event: SimEvent) {
         match event {
             SimEvent::Arrive((from, to), packet) => self.arrive(from, to, packet),
-            SimEvent::Tick(boot) | SimEvent::Heartbeat(boot) | SimEvent::Sync(boot, _) | SimEvent::JobDone(boot, _)
+            SimEvent::Tick(boot)
+            | SimEvent::Due(boot)
+            | SimEvent::Heartbeat(boot)
+            | SimEvent::Sync(boot, _)
+            | SimEvent::JobDone(boot, _)
                 if self.nodes[boot.node].boot_id != boot.id => {}
             SimEvent::Tick(boot) => {
                 self.core_event(boot.node, Event::Tick);
                 self.schedule(self.now_ms + TICK_MS, SimEvent::Tick(boot));
+            }
+            SimEvent::Due(boot) => {
+                self.nodes[boot.node].is_due_scheduled = false;
+                self.core_event(boot.node, Event::Due);
             }
             SimEvent::Heartbeat(boot) => {
                 self.on_cluster(boot.node, Cluster::tick);
@@ -580,7 +598,7 @@ impl<'c> World<'c> {
                     self.oracle.check_concurrent(&found.cells);
                 }
                 let missed = self.check_read(id, &request, &found);
-                self.violation = self.violation.take().or(missed);
+                self.violation = self.violation.take().or(missed).or_else(|| self.check_whole_read(&request, &found));
             }
             _ => {}
         }

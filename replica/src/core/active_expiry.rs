@@ -75,6 +75,7 @@ impl Core {
         // While this node catches up, another one coordinates the writes.
         if self.needs_incarnation
             || local.catch_up.may_be_stale
+            || !local.is_whole()
             || view.coordinator(local.id) != Some(self.me.node)
             || local.stand_ins_with_data().any(|it| view.alive.contains(&it))
         {
@@ -166,7 +167,7 @@ impl Core {
                 if has_more {
                     self.active_expiry.add(partition);
                 }
-                self.send_unacknowledged(step, partition, &changes, |_| !changes.is_empty());
+                self.send_unacknowledged(step, partition, &changes);
             }
             Err(why) => {
                 step.out.push(Action::Alarm(format!("partition {partition}: cannot remove expired keys: {why:?}")))

@@ -2,7 +2,6 @@
 //! know that their clocks are equal.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use crate::cluster::SILENCE_MS;
 use crate::context::Context;
@@ -11,7 +10,7 @@ use crate::core::moves::bootstraps_without_majority;
 use crate::core::{ANSWER_TIMEOUT_MS, Action, Core, Step};
 use crate::id::{Actor, Incarnation, NodeId, PartitionId};
 use crate::layout::View;
-use crate::message::{ClockNote, Message, MissingKeys, StreamedRange};
+use crate::message::{ClockNote, Message, MissingKeys, Page};
 use crate::partition::{Backlog, Partition};
 
 /// A stream without progress for this long is restarted, possibly from another source.
@@ -35,12 +34,12 @@ impl Core {
         local.time_out_pull(step.now.mono_ms, ANSWER_TIMEOUT_MS);
         self.collect_garbage(step, &view, partition);
         self.clear_stale_flags(&view, partition, step.now.mono_ms);
+        self.survey_members(step, &view, partition);
         let is_me = |node| node == self.me.node;
         if !replicas.serving.is_empty() && replicas.all().chain(self.unconfirmed_owners(partition)).all(is_me) {
             return;
         }
         self.watch_stream(step, &view, partition);
-        self.complete_without_stream(&view, partition);
         self.request_stability_reports(step, &view, partition);
         for node in self.unsynced_peers(&view, partition) {
             self.send_clock(step, &view, partition, node, true);
@@ -74,21 +73,6 @@ impl Core {
     fn unconfirmed_owners(&self, partition: PartitionId) -> impl Iterator<Item = NodeId> + '_ {
         let is_owner = self.is_replica(partition);
         self.previous_owners.of(partition).iter().copied().filter(move |_| is_owner)
-    }
-
-    /// Marks the copy as complete if the rest of an abandoned stream has arrived by other means. It would never be
-    /// requested then.
-    fn complete_without_stream(&mut self, view: &View, partition: PartitionId) {
-        let local = self.partitions.get_mut(partition);
-        let Some(local) = local.filter(|local| local.catch_up.has_unfinished_stream && local.inbound().is_none())
-        else {
-            return;
-        };
-        let serving = &view.replicas(partition).serving;
-        let covers_peer = |node| local.peers.get(node).is_some_and(|peer| local.clock().has_all_of(&peer.clock));
-        if !serving.is_empty() && serving.iter().filter(|node| **node != self.me.node).all(covers_peer) {
-            local.catch_up.has_unfinished_stream = false;
-        }
     }
 
     /// Asks for the clocks and fence reports that counter resets and retired incarnations wait for.
@@ -194,7 +178,7 @@ impl Core {
         if local.cluster.roster.departed.contains_key(&from) {
             return;
         }
-        let is_behind = !local.clock().has_all_of(&clock);
+        let is_behind = local.is_behind(from, &clock);
         local.record_clock(from, clock, note, step.now.wall_ms);
         self.sample_zone_lag(&view, partition, None);
         let has_stopped_serving = note.placement == view.placement_of(partition) && !note.serves;
@@ -202,7 +186,7 @@ impl Core {
             self.drop_previous_owner(step, partition, from);
         }
         let Some(local) = self.partitions.get_mut(partition) else { return };
-        let is_idle = local.inbound().is_none() && local.catch_up.pending_pull.is_none();
+        let is_idle = local.can_pull();
         if note.ask {
             self.send_clock(step, &view, partition, from, false);
         }
@@ -214,135 +198,128 @@ impl Core {
         self.queue_sweep_if_due(step, &view, partition);
     }
 
-    /// Answers whether this node has fenced an actor, and with the events that it has of it.
+    /// Answers whether this node has fenced an actor, and with the events that it has received of it.
     pub(super) fn on_close(&mut self, step: &mut Step<'_>, from: NodeId, partition: PartitionId, actor: Actor) {
         let Some(local) = self.partitions.get(partition) else { return };
         if local.cluster.roster.has_fenced(&actor) {
-            let closed = Action::Send(from, Message::Closed(partition, actor, local.clock().until(&actor)));
+            let closed = Action::Send(from, Message::Closed(partition, actor, local.received_dots().until(&actor)));
             self.emit_when_on_disk(step, partition, closed);
         }
     }
 
-    fn pull(&mut self, step: &mut Step<'_>, partition: PartitionId, from: NodeId) {
+    pub(super) fn pull(&mut self, step: &mut Step<'_>, partition: PartitionId, from: NodeId) {
         let Some(local) = self.partitions.get_mut(partition) else { return };
         local.catch_up.pending_pull = Some((from, step.now.mono_ms));
-        step.out.push(Action::Send(from, Message::Pull(partition, local.clock().clone())));
+        step.out.push(Action::Send(from, Message::Pull(partition, local.known_for(from))));
     }
 
     pub(super) fn on_pull(&mut self, step: &mut Step<'_>, from: NodeId, partition: PartitionId, clock: &Context) {
-        let Some(view) = self.view.clone() else { return };
         let now_ms = step.now.mono_ms;
         let request = RepairRequest::Missing(clock.clone());
         if self.repairs_in_flight.is_in_flight(from, partition, &request, now_ms) {
             return;
         }
         let backlog = self.transact_or_warn(step, partition, |p, txn| {
-            Ok((p.backlog(txn, clock)?, p.clock().clone(), p.residual().clone()))
+            Ok((p.backlog(txn, from, clock)?, p.clock().clone(), p.residual().clone()))
         });
         match backlog {
             None => {}
-            Some((Backlog::None, ..)) => self.send_clock(step, &view, partition, from, false),
             Some((Backlog::Stream, ..)) => step.out.push(Action::Send(from, Message::MustStream(partition))),
             Some((Backlog::Keys(keys, more), own, residual)) => {
-                self.repairs_in_flight.record(from, partition, request, now_ms);
+                if !keys.is_empty() {
+                    self.repairs_in_flight.record(from, partition, request, now_ms);
+                }
                 let missing = Box::new(MissingKeys { keys, clock: own, residual, more, asked_with: clock.clone() });
-                self.emit_when_on_disk(step, partition, Action::Send(from, Message::Missing(partition, missing)));
+                self.send_page(step, partition, from, Page::Missing(missing));
             }
         }
     }
 
-    pub(super) fn on_missing(
+    /// Stores a page whose source lacks `needs`, applies what has stopped waiting, and asks for the next page.
+    pub(super) fn on_page(
         &mut self,
         step: &mut Step<'_>,
         from: NodeId,
         partition: PartitionId,
-        missing: MissingKeys,
+        page: Page,
+        needs: &Context,
     ) {
-        let is_owner = self.view.as_ref().is_some_and(|view| view.replicas(partition).contains(self.me.node));
-        let local = self.partitions.get(partition);
-        // A late answer to a pull from before the partition was dropped or lost assumes state that is gone.
-        let is_expected =
-            local.is_some_and(|local| local.is_pulling_from(from) && local.clock().covers(&missing.asked_with));
-        if !is_owner || !is_expected {
+        if !self.is_replica(partition) {
             return;
         }
-        for (_, state) in missing.keys.iter().flat_map(|key| &key.cells) {
+        for (_, state) in page.keys().iter().flat_map(|key| &key.cells) {
             self.observe_hlc(crdt::reading::latest(&state.live), step.now.wall_ms);
         }
-        let merged = self.transact_or_warn(step, partition, |p, txn| {
-            p.finish_pull(from);
-            let joined = p.apply_missing(txn, &missing)?;
-            p.catch_up.has_unfinished_stream &= missing.more;
-            Ok(joined)
+        let now_ms = step.now.mono_ms;
+        let has_more = matches!(&page, Page::Missing(missing) if missing.more);
+        let is_expected = self.transact_or_warn(step, partition, |p, txn| match page {
+            Page::Missing(missing) => Ok(p.receive_missing(txn, from, missing, needs)),
+            Page::Range(range) => Ok(p.receive_range(txn, from, range, (needs, now_ms))),
         });
-        let Some(joined) = merged else { return };
-        self.report_merges(step, from, joined);
-        if missing.more {
-            self.pull(step, partition, from);
-        } else {
-            // Report the new clock at once: the peer may be waiting for it.
-            if let Some(view) = self.view.clone() {
-                self.send_clock(step, &view, partition, from, false);
-                if view.is_remote(from) {
-                    self.notify_own_zone(step, &view, partition);
-                }
-            }
-            self.try_finish_move(step, partition);
+        if is_expected != Some(true) {
+            return;
         }
+        if has_more {
+            self.pull(step, partition, from);
+        }
+        self.apply_waiting(step, partition);
+        let Some(local) = self.partitions.get_mut(partition) else { return };
+        // The next owner coordinates meanwhile.
+        local.catch_up.may_be_stale |= local.is_far_behind();
+        if let Some(stream) = local.inbound().filter(|stream| stream.source == from) {
+            step.out.push(Action::Send(from, Message::Stream(partition, stream.cursor.clone())));
+        }
+    }
+
+    /// Reports the new clock at once, because the source may be waiting for it.
+    pub(super) fn on_transfer_end(&mut self, step: &mut Step<'_>, partition: PartitionId, source: NodeId) {
+        let (Some(view), Some(local)) = (self.view.clone(), self.partitions.get(partition)) else { return };
+        if local.is_pulling_from(source) {
+            return;
+        }
+        if source != self.me.node {
+            self.send_clock(step, &view, partition, source, false);
+        }
+        if view.is_remote(source) {
+            self.notify_own_zone(step, &view, partition);
+        }
+        self.try_finish_move(step, partition);
     }
 
     /// The source has damaged records in the requested range.
     pub(super) fn on_unreadable(&mut self, from: NodeId, partition: PartitionId) {
         let Some(local) = self.partitions.get_mut(partition) else { return };
-        if local.inbound().is_some_and(|(source, ..)| source == from) {
+        if local.inbound().is_some_and(|stream| stream.source == from) {
             local.abandon_stream();
             local.damage.damaged_source = Some(from);
         }
     }
 
     pub(super) fn on_must_stream(&mut self, step: &mut Step<'_>, from: NodeId, partition: PartitionId) {
-        let serving = |view: &Arc<View>| view.replicas(partition).serving.contains(&self.me.node);
-        let has_fallen_behind =
-            self.view.as_ref().is_some_and(serving) && !self.partitions_to_bootstrap.contains(&partition);
         let Some(local) = self.partitions.get_mut(partition) else { return };
+        // A late duplicate must not discard the pages that have arrived since.
+        let is_current = local.is_pulling_from(from) || !local.has_transfer_from(from);
         local.finish_pull(from);
         // Skip a source with damaged records only once: it may have the only copy, and be repaired by the next try.
-        if local.inbound().is_none() && local.damage.damaged_source.take() != Some(from) {
-            local.begin_stream(from, step.now.mono_ms, has_fallen_behind);
-            step.out.push(Action::Send(from, Message::Stream(partition, None)));
+        if !is_current || local.inbound().is_some() || local.damage.damaged_source.take() == Some(from) {
+            return;
         }
-    }
-
-    pub(super) fn on_streamed(
-        &mut self,
-        step: &mut Step<'_>,
-        from: NodeId,
-        partition: PartitionId,
-        range: &StreamedRange,
-    ) {
+        local.catch_up.may_be_stale = true;
         let now_ms = step.now.mono_ms;
-        for (_, state) in range.keys.iter().flat_map(|key| &key.cells) {
-            self.observe_hlc(crdt::reading::latest(&state.live), step.now.wall_ms);
-        }
-        let merged = self.transact_or_warn(step, partition, |p, txn| p.apply_range(txn, from, range, now_ms));
-        let Some(Some((joined, is_complete))) = merged else { return };
-        self.report_merges(step, from, joined);
-        if is_complete {
-            self.sync_partition(step, partition);
-        } else {
-            step.out.push(Action::Send(from, Message::Stream(partition, range.upto.clone())));
+        if self.transact_or_warn(step, partition, |p, txn| Ok(p.begin_stream(txn, from, now_ms))) == Some(true) {
+            step.out.push(Action::Send(from, Message::Stream(partition, None)));
         }
     }
 
     /// Requests a lost range again, and abandons the stream if its source is unreachable or stalled.
     fn watch_stream(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
         let Some(local) = self.partitions.get_mut(partition) else { return };
-        let Some((source, cursor, last_seen_ms)) = local.inbound() else { return };
-        let silence_ms = step.now.mono_ms.saturating_sub(last_seen_ms);
-        if !view.alive.contains(&source) || silence_ms > STREAM_STALL_MS {
+        let Some(stream) = local.inbound() else { return };
+        let silence_ms = step.now.mono_ms.saturating_sub(stream.last_progress_ms);
+        if !view.alive.contains(&stream.source) || silence_ms > STREAM_STALL_MS {
             local.abandon_stream();
         } else if silence_ms > ANSWER_TIMEOUT_MS {
-            step.out.push(Action::Send(source, Message::Stream(partition, cursor.cloned())));
+            step.out.push(Action::Send(stream.source, Message::Stream(partition, stream.cursor.clone())));
         }
     }
 

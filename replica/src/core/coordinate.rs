@@ -3,6 +3,7 @@
 mod explain;
 mod hedge;
 mod in_place;
+mod lagging;
 mod long;
 mod read;
 mod retry;
@@ -28,6 +29,7 @@ use crate::quorum::{AckLevel, Holder, Locality, Nodes, Part, QuorumCounts, Quoru
 pub use hedge::HedgeCount;
 pub(super) use hedge::Hedges;
 pub(super) use in_place::OrderingQueue;
+pub(super) use lagging::LaggingRead;
 pub(super) use session::{QueuedRequest, WriteBack};
 pub(super) use write::CALL_BYTES_PER_RECORD;
 
@@ -47,6 +49,8 @@ pub(super) struct PendingRequest {
     awaited: Awaited,
     /// Bootstrapping nodes that hold the write.
     bootstrap_acks: Vec<(NodeId, AckLevel)>,
+    /// Nodes that have stored the write, and show it only once they have caught up.
+    waiting_acks: Vec<(NodeId, AckLevel)>,
     /// The digest of the members and partition assignments under which the request runs.
     placement_digest: u64,
     /// Acknowledgements of a strict write from nodes with another `placement_digest`, each with that digest.
@@ -126,6 +130,7 @@ impl Task {
             declined_by: Vec::new(),
             awaited,
             bootstrap_acks: Vec::new(),
+            waiting_acks: Vec::new(),
             placement_digest,
             other_layout_acks: Vec::new(),
             reservation: None,
@@ -134,15 +139,26 @@ impl Task {
 }
 
 impl Core {
-    /// Returns whether this node's copy may answer. An owner that is catching up by a stream still answers for its zone,
-    /// which never waits for the writes of others.
-    pub(super) fn can_be_read(&self, route: impl Into<Route>) -> bool {
-        let Route { partition, locality } = route.into();
-        let is_local = || locality == Locality::Zone && self.role_of(self.me.node, partition) == Part::Owner;
+    /// Returns whether this node's copy may answer, once any step has ended. Only a replica's copy must be whole.
+    pub(super) fn can_be_read(&self, partition: PartitionId) -> bool {
         !self.partitions_to_bootstrap.contains(&partition)
-            && self.partitions.get(partition).is_some_and(|partition| {
-                (!partition.catch_up.has_unfinished_stream || is_local()) && !partition.catch_up.has_skipped_layout
+            && self.partitions.get(partition).is_some_and(|local| {
+                (local.needs_nothing() || !local.cluster.is_replica) && !local.catch_up.has_skipped_layout
             })
+    }
+
+    pub(super) fn can_be_read_now(&self, partition: PartitionId) -> bool {
+        self.can_be_read(partition) && !self.is_in_step(partition)
+    }
+
+    fn is_in_step(&self, partition: PartitionId) -> bool {
+        self.partitions.get(partition).is_some_and(Partition::is_in_step)
+    }
+
+    /// Returns whether this node would now answer from its copy as an owner.
+    #[cfg(feature = "world")]
+    pub(crate) fn shows_copy(&self, partition: PartitionId) -> bool {
+        self.is_readable_owner(partition) && !self.is_in_step(partition)
     }
 
     fn timeout_ms(&self, request: &Request) -> u64 {
@@ -174,8 +190,8 @@ impl Core {
         if replicas.serving.is_empty() || !self.has_partition(partition) {
             return step.out.push(origin.fail(Failure::NotAnOwner));
         }
-        if self.is_behind_session(&request) {
-            return self.wait_for_session(step, origin, request);
+        if self.must_park(&request) {
+            return self.park(step, origin, request);
         }
         let has_session = request.session.is_some();
         let exposure = request.tells;
@@ -411,6 +427,7 @@ impl Core {
         self.promote_bootstrap_acks(ticket);
         let Some(pending) = self.pending_requests.get(&ticket) else { return };
         match self.verdict(pending) {
+            QuorumState::Waiting if self.has_only_waiting_left(pending) => self.count_waiting_acks(step, ticket),
             QuorumState::Waiting => {}
             QuorumState::Impossible => {
                 if let Some(pending) = self.pending_requests.remove(&ticket)
@@ -516,6 +533,7 @@ impl Core {
         let timed_out = self.pending_requests.iter().filter(|(_, pending)| until_ms(pending) <= step.now.mono_ms);
         let mut retries: BTreeMap<Route, Vec<QueuedRequest>> = BTreeMap::new();
         for ticket in timed_out.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
+            self.count_waiting_acks(step, ticket);
             match self.pending_requests.remove(&ticket) {
                 Some(pending) if pending.deadline_ms > step.now.mono_ms => {
                     let route = pending.route();

@@ -1,9 +1,10 @@
 //! Holds answers and acknowledgements back until their batch is as durable as promised.
 
 use crate::core::{Action, Core, Durability, Reservation, Step};
-use crate::id::PartitionId;
-use crate::message::Ticket;
+use crate::id::{NodeId, PartitionId};
+use crate::message::{Page, Ticket};
 use crate::operation::OwnerReport;
+use crate::partition::Partition;
 use crate::quorum::AckLevel;
 use crate::store::BatchSeq;
 
@@ -13,8 +14,8 @@ use crate::store::BatchSeq;
 pub(super) enum Deferred {
     /// An action, with the memory reservation for its answer.
     Action(Action, #[expect(dead_code, reason = "it reserves memory until dropped")] Option<Reservation>),
-    /// This node's own acknowledgement of a write.
-    OwnWrite(Ticket, AckLevel),
+    /// This node's own acknowledgement of a write that it has applied, or holds.
+    OwnWrite { ticket: Ticket, level: AckLevel, is_applied: bool },
     /// This node's own report for an explain request.
     OwnReport(Ticket, Box<OwnerReport>),
 }
@@ -35,7 +36,7 @@ impl Core {
         for deferred in std::mem::replace(&mut self.awaiting_flush, later).into_values().flatten() {
             match deferred {
                 Deferred::Action(action, _) => step.out.push(action),
-                Deferred::OwnWrite(ticket, ack_level) => self.on_write_ack(step, self.me.node, ticket, ack_level, None),
+                Deferred::OwnWrite { ticket, level, is_applied } => self.on_own_write(step, ticket, level, is_applied),
                 Deferred::OwnReport(ticket, report) => self.on_inspected(step, self.me.node, ticket, *report),
             }
         }
@@ -60,6 +61,19 @@ impl Core {
     /// strength of a clock, so a power loss must not take back what this node has reported.
     pub(super) fn emit_when_on_disk(&mut self, step: &mut Step<'_>, partition: PartitionId, action: Action) {
         self.emit_after(step, WaitFor::OnDisk(self.last_batch_of(partition)), action);
+    }
+
+    /// Sends a page once the partition's state is on disk. The receiver's writes may wait for it, so the flush is urgent.
+    pub(super) fn send_page(&mut self, step: &mut Step<'_>, partition: PartitionId, to: NodeId, page: Page) {
+        let needs = self.partitions.get(partition).map(Partition::own_needs).unwrap_or_default();
+        self.wants_flush |= self.last_batch_of(partition) > self.flushed_batch;
+        self.emit_when_on_disk(step, partition, Action::Send(to, page.message(partition, needs)));
+    }
+
+    /// Returns whether, since the last call, a transfer between replicas has begun to wait for a flush. A shell that
+    /// flushes only from time to time should then flush at once.
+    pub fn take_flush_request(&mut self) -> bool {
+        std::mem::take(&mut self.wants_flush)
     }
 
     pub(super) fn defer(&mut self, until: BatchSeq, deferred: Deferred) {

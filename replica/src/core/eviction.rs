@@ -51,8 +51,8 @@ impl Core {
         store: &dyn Store,
         out: &mut Vec<Action>,
     ) -> Evicted {
-        // During a stream, a key's data may have arrived without the removal of its TTL.
-        let is_partial = self.partitions.get(partition).is_none_or(|local| local.catch_up.has_unfinished_stream);
+        // A copy that is not whole may have a key's data without the removal of its TTL.
+        let is_partial = self.partitions.get(partition).is_none_or(|local| !local.is_whole());
         if self.needs_incarnation || self.jobs.is_busy(partition) || !self.is_replica(partition) || is_partial {
             return Evicted::Nothing;
         }
@@ -60,7 +60,7 @@ impl Core {
         let env = self.env(now);
         let removed = self.transact(&mut step, partition, |p, txn| p.evict(txn, key, which, env));
         let Ok((evicted, changes)) = removed else { return Evicted::Nothing };
-        self.send_unacknowledged(&mut step, partition, &changes, |_| !changes.is_empty());
+        self.send_unacknowledged(&mut step, partition, &changes);
         step.finish(self.last_batch);
         evicted
     }

@@ -129,7 +129,7 @@ impl Jobs {
 
     /// Returns a peer's message, unless it must wait. Answers and quorum reads change nothing, and have deadlines.
     pub(super) fn admit(&mut self, from: NodeId, message: Message, now: Now) -> Option<Message> {
-        use Message::{DeltaHeld, DeltaRefused, Fetch, FetchedSame, Forwarded, ForwardedBy, HeldUnder};
+        use Message::{DeltaHeld, DeltaRefused, DeltaWaiting, Fetch, FetchedSame, Forwarded, ForwardedBy, HeldUnder};
         if self.running.is_empty()
             || !self.is_busy(message.partition())
             || matches!(
@@ -137,6 +137,7 @@ impl Jobs {
                 DeltaHeld(..)
                     | HeldUnder(..)
                     | DeltaRefused(..)
+                    | DeltaWaiting(..)
                     | Forwarded(..)
                     | ForwardedBy(..)
                     | Fetch(..)

@@ -20,9 +20,14 @@ impl Core {
     pub(super) fn try_finish_move(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let Some(view) = self.view.clone() else { return };
         self.clear_stale_flags(&view, partition, step.now.mono_ms);
-        let Some(local) = self.partitions.get(partition) else { return };
+        let Some(local) = self.partitions.get_mut(partition) else { return };
         let replicas = view.replicas(partition);
-        if replicas.filling.contains(&self.me.node) && local.is_bootstrapped(&view) {
+        let is_bootstrapped = replicas.filling.contains(&self.me.node) && local.is_bootstrapped(&view);
+        let serves = replicas.serving.contains(&self.me.node) && !self.partitions_to_bootstrap.contains(&partition);
+        if is_bootstrapped || (serves && local.can_pull()) {
+            local.try_end_eager();
+        }
+        if is_bootstrapped && !local.is_eager() && local.is_whole() {
             // Previous owners drop their copies once they learn of this, so the data must be on disk first.
             self.emit_when_on_disk(step, partition, Action::Filled(partition, view.placement));
         } else if !replicas.contains(self.me.node) && local.holds_anything() && local.is_handed_off(&view) {
@@ -99,6 +104,9 @@ impl Partition {
             let peer = self.peers.get(node).filter(|peer| peer.has_fresh_report && peer.serves_under(placement));
             peer.is_some_and(|peer| peer.clock.has_all_of(self.clock()))
         };
-        replicas.filling.is_empty() && !replicas.serving.is_empty() && replicas.serving.iter().all(holds_all)
+        !self.has_waiting()
+            && replicas.filling.is_empty()
+            && !replicas.serving.is_empty()
+            && replicas.serving.iter().all(holds_all)
     }
 }

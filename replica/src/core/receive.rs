@@ -1,9 +1,10 @@
 //! Validates the messages of other replicas and dispatches them.
 
+use crate::context::Context;
 use crate::core::coordinate::ForwarderRole;
 use crate::core::{Action, Core, MergeReport, Step};
 use crate::id::NodeId;
-use crate::message::{IncarnationLimit, Message};
+use crate::message::{Delivery, IncarnationLimit, Message, Page};
 use crate::partition::Merged;
 use crate::quorum::{AckLevel, Part};
 
@@ -45,16 +46,22 @@ impl Core {
             }
             Message::Forwarded(ticket, _, answer) => self.on_forwarded(step, from, ticket, answer),
             Message::ForwardedBy(by, ticket, _, answer) => self.on_forwarded(step, by, ticket, answer),
-            Message::Delta(ticket, partition, ack_level, changes) => {
-                self.on_delta(step, (from, from), ticket, partition, ack_level, changes);
+            Message::OrderedDelta(_, delivery, needs, changes) => {
+                self.on_delta(step, (from, partition), delivery, Some(needs), changes);
             }
-            Message::DeltaFor(ack_to, ticket, partition, ack_level, changes) => {
-                self.on_delta(step, (from, ack_to), ticket, partition, ack_level, changes);
+            Message::Delta(ticket, _, level, changes) => {
+                self.on_delta(step, (from, partition), Delivery::Acknowledge(ticket, level), None, changes);
             }
-            Message::DeltaWritten(ticket, partition, ack_level, written, changes) => {
-                self.on_written(step, from, ticket, (partition, ack_level), written, changes);
+            Message::DeltaFor(to, ticket, _, level, changes) => {
+                self.on_delta(step, (from, partition), Delivery::AcknowledgeTo(to, ticket, level), None, changes);
             }
-            Message::Relay(partition, rest, changes) => self.on_relay(step, from, partition, &rest, changes),
+            Message::DeltaWritten(ticket, _, level, written, changes) => {
+                self.on_delta(step, (from, partition), Delivery::Written(ticket, level, written), None, changes);
+            }
+            Message::Relay(_, rest, changes) => {
+                self.on_delta(step, (from, partition), Delivery::Relay(rest), None, changes);
+            }
+            Message::DeltaWaiting(ticket, _, level) => self.on_delta_waiting(step, from, ticket, level),
             Message::DeltaHeld(ticket, _, ack_level) => self.on_write_ack(step, from, ticket, ack_level, None),
             Message::HeldUnder(ticket, _, ack_level, placement) => {
                 self.on_write_ack(step, from, ticket, ack_level, Some(placement));
@@ -77,7 +84,12 @@ impl Core {
             Message::InspectStored(ticket, partition, key) => {
                 self.on_inspect(step, (from, ticket), partition, &key.0, AckLevel::Disk);
             }
-            Message::Inspected(ticket, _, report) => self.on_inspected(step, from, ticket, *report),
+            Message::Inspected(ticket, _, report) if self.pending_requests.contains_key(&ticket) => {
+                self.on_inspected(step, from, ticket, *report);
+            }
+            Message::Inspected(ticket, _, report) => {
+                self.on_survey_answer(step, partition, (from, ticket), &report.clock)
+            }
             Message::Clock(partition, note, clock) => self.on_clock(step, from, partition, note, clock),
             Message::Verify(partition, comparison) => self.on_verify(step, from, partition, *comparison),
             Message::Close(partition, actor) => self.on_close(step, from, partition, actor),
@@ -87,13 +99,16 @@ impl Core {
                 }
             }
             Message::Pull(partition, clock) => self.on_pull(step, from, partition, &clock),
-            Message::Missing(partition, missing) => self.on_missing(step, from, partition, *missing),
+            Message::Missing(_, missing) => {
+                self.on_page(step, from, partition, Page::Missing(missing), &Context::new())
+            }
+            Message::PageWithNeeds(_, page, needs) => self.on_page(step, from, partition, page, &needs),
             Message::MustStream(partition) => self.on_must_stream(step, from, partition),
             Message::Stream(partition, after) => self.on_stream(step, from, partition, after),
             Message::Unreadable(partition) => self.on_unreadable(from, partition),
             Message::WhoMayOwn(partition) => self.on_who_may_own(step, from, partition),
             Message::MayOwn(partition, placement, nodes) => self.on_may_own(step, partition, placement, &nodes),
-            Message::Streamed(partition, range) => self.on_streamed(step, from, partition, &range),
+            Message::Streamed(_, range) => self.on_page(step, from, partition, Page::Range(range), &Context::new()),
         }
     }
 

@@ -3,20 +3,53 @@
 use crate::core::durability::{Deferred, WaitFor};
 use crate::core::{Action, Core, Step};
 use crate::id::{NodeId, PartitionId};
-use crate::message::{Change, Message, Ticket};
+use crate::message::{Change, Delivery, Message, Ticket};
 use crate::operation::{Failure, Read};
-use crate::partition::Merged;
+use crate::partition::{Merged, Partition};
 use crate::quorum::AckLevel;
+use crate::residual::Residual;
+
+/// The acknowledgement that a delta asks for.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ack {
+    /// The node that counts the quorum, possibly this one.
+    pub(super) to: NodeId,
+    pub(super) ticket: Ticket,
+    pub(super) level: AckLevel,
+}
 
 impl Core {
-    /// Applies a delta, and acknowledges it to the node that counts the quorum.
+    /// Handles a delta. One from an earlier release has no `needs`.
     pub(super) fn on_delta(
         &mut self,
         step: &mut Step<'_>,
-        (from, ack_to): (NodeId, NodeId),
-        ticket: Ticket,
+        (from, partition): (NodeId, PartitionId),
+        delivery: Delivery,
+        needs: Option<Residual>,
+        changes: Vec<Change>,
+    ) {
+        let ack = match delivery {
+            Delivery::Acknowledge(ticket, level) => Ack { to: from, ticket, level },
+            Delivery::AcknowledgeTo(to, ticket, level) => Ack { to, ticket, level },
+            Delivery::Written(ticket, level, written) => {
+                self.on_written(step, from, (ticket, partition), written);
+                Ack { to: self.me.node, ticket, level }
+            }
+            Delivery::Relay(rest) => {
+                self.send_to_replicas(step, partition, (needs.as_ref(), &changes), |node| rest.contains(node));
+                Ack { to: from, ticket: Ticket::NOBODY, level: AckLevel::Memory }
+            }
+        };
+        self.accept_delta(step, partition, (from, ack), needs, changes);
+    }
+
+    /// Applies or holds a delta, and acknowledges it once it is applied.
+    fn accept_delta(
+        &mut self,
+        step: &mut Step<'_>,
         partition: PartitionId,
-        ack_level: AckLevel,
+        (from, ack): (NodeId, Ack),
+        needs: Option<Residual>,
         changes: Vec<Change>,
     ) {
         // Reject deltas of a fenced incarnation, so that it can be closed. Anti-entropy brings its last writes.
@@ -24,14 +57,14 @@ impl Core {
         if local.is_some_and(|local| changes.iter().any(|change| local.cluster.roster.has_fenced(&change.dot.actor))) {
             return;
         }
+        let unmet_needs = match (local, needs.as_deref(), changes.first()) {
+            (Some(local), Some(needs), Some(first)) if local.must_hold(needs, &first.dot) => Some(needs),
+            _ => None,
+        };
         let hint_bytes = if self.is_replica(partition) { 0 } else { estimated_bytes(&changes) };
         if hint_bytes > 0 && hint_bytes > self.free_hint_bytes() {
             self.refused_hint_count += 1;
-            return match ack_to {
-                _ if ticket == Ticket::NOBODY => {}
-                ack_to if ack_to == self.me.node => self.on_declined(step, ack_to, ticket),
-                ack_to => step.out.push(Action::Send(ack_to, Message::DeltaRefused(ticket, partition))),
-            };
+            return self.refuse_delta(step, partition, ack);
         }
         for entry in changes.iter().filter_map(|change| change.entry.as_ref()) {
             self.observe_writer_hlc(step, from, entry.at);
@@ -39,71 +72,111 @@ impl Core {
         if self.view.as_ref().is_some_and(|view| view.has_zones()) {
             self.zone_lag_samples.record_delta(&changes);
         }
+        if unmet_needs.is_some_and(|needs| self.hold_delta(step, partition, (from, ack), (needs, &changes))) {
+            return;
+        }
         let budget = self.record_budget(step, partition).filter(|_| hint_bytes == 0);
         let applied = self.transact_within(step, partition, budget, |p, txn| {
             if hint_bytes > 0 && changes.iter().any(|change| !p.clock().contains(&change.dot)) {
                 p.add_hint_bytes(hint_bytes);
             }
             txn.check_budget(changes.len() as u64)?;
-            Ok(p.apply_delta(txn, &changes)?)
+            Ok(p.apply_ordered(txn, needs.as_deref(), &changes)?)
         });
         let acknowledge = move |core: &mut Core, step: &mut Step<'_>, applied: Result<Merged, Failure>| match applied {
             Ok(joined) => {
                 core.report_merges(step, from, joined);
-                core.acknowledge_write(step, ack_to, ticket, partition, ack_level);
+                core.acknowledge_write(step, partition, ack);
             }
             Err(Failure::Store(error)) => step.out.push(Action::Alarm(format!("partition {partition}: {error}"))),
             Err(_) => {}
         };
         if applied.is_ok() || !step.is_over_budget {
-            return acknowledge(self, step, applied);
+            acknowledge(self, step, applied);
+            return self.apply_waiting(step, partition);
         }
         // A discarded delta is lost like any message: anti-entropy brings its events.
         self.start_job(
             partition,
             (),
-            move |(), p, txn| Ok(p.apply_delta(txn, &changes)?),
-            move |core, step, (), taken| taken.into_iter().for_each(|taken| acknowledge(core, step, taken)),
+            move |(), p, txn| Ok(p.apply_ordered(txn, needs.as_deref(), &changes)?),
+            move |core, step, (), taken| {
+                taken.into_iter().for_each(|taken| acknowledge(core, step, taken));
+                core.waiting.mark_ready(partition);
+            },
         );
     }
 
-    /// Sends events that no client waits for to the other replicas. Anti-entropy replaces a delta that is lost.
-    pub(super) fn send_unacknowledged(
+    pub(super) fn refuse_delta(&mut self, step: &mut Step<'_>, partition: PartitionId, Ack { to, ticket, .. }: Ack) {
+        match to {
+            _ if ticket == Ticket::NOBODY => {}
+            to if to == self.me.node => self.on_declined(step, to, ticket),
+            to => step.out.push(Action::Send(to, Message::DeltaRefused(ticket, partition))),
+        }
+    }
+
+    /// Returns the needs of the delta that this node has just made.
+    pub(super) fn take_delta_needs(&mut self, partition: PartitionId) -> Residual {
+        self.partitions.get_mut(partition).map(Partition::take_delta_needs).unwrap_or_default()
+    }
+
+    /// Sends new events that no client waits for to the other replicas. Anti-entropy replaces a delta that is lost.
+    pub(super) fn send_unacknowledged(&mut self, step: &mut Step<'_>, partition: PartitionId, changes: &[Change]) {
+        if !changes.is_empty() {
+            let needs = self.take_delta_needs(partition);
+            self.send_to_replicas(step, partition, (Some(&needs), changes), |_| true);
+        }
+    }
+
+    fn send_to_replicas(
         &self,
         step: &mut Step<'_>,
         partition: PartitionId,
-        changes: &[Change],
+        (needs, changes): (Option<&Residual>, &[Change]),
         is_recipient: impl Fn(&NodeId) -> bool,
     ) {
         let replicas = self.view.iter().flat_map(|view| view.replicas(partition).all());
         for node in replicas.filter(|node| *node != self.me.node && is_recipient(node)) {
-            let delta = Message::Delta(Ticket::NOBODY, partition, AckLevel::Memory, changes.to_vec());
+            let delta = Delivery::UNACKNOWLEDGED.message(partition, needs.cloned(), changes.to_vec());
             step.out.push(Action::Send(node, delta));
         }
     }
 
-    /// Acknowledges a write to the counting node, possibly this one, once the partition's last batch is durable enough.
-    pub(super) fn acknowledge_write(
-        &mut self,
-        step: &mut Step<'_>,
-        ack_to: NodeId,
-        ticket: Ticket,
-        partition: PartitionId,
-        requested: AckLevel,
-    ) {
+    /// Acknowledges a write that is applied here to the counting node.
+    pub(super) fn acknowledge_write(&mut self, step: &mut Step<'_>, partition: PartitionId, ack: Ack) {
+        self.acknowledge(step, partition, ack, true);
+    }
+
+    /// Reports a write that is held here to the counting node.
+    pub(super) fn report_waiting(&mut self, step: &mut Step<'_>, partition: PartitionId, ack: Ack) {
+        self.acknowledge(step, partition, ack, false);
+    }
+
+    /// Tells the counting node of a write, once the partition's last batch is durable enough.
+    fn acknowledge(&mut self, step: &mut Step<'_>, partition: PartitionId, ack: Ack, is_applied: bool) {
+        let Ack { to, ticket, level } = ack;
         if ticket == Ticket::NOBODY {
             return;
         }
-        let ack_level = self.granted_ack_level(requested);
-        let until = self.ack_condition(ack_level, self.last_batch_of(partition));
-        if ack_to != self.me.node {
-            let placement = self.view.as_ref().map_or(0, |view| view.placement);
-            let ack = Message::HeldUnder(ticket, partition, ack_level, placement);
-            self.emit_after(step, until, Action::Send(ack_to, ack));
+        let level = self.granted_ack_level(level);
+        let until = self.ack_condition(level, self.last_batch_of(partition));
+        if to != self.me.node {
+            let ack = match is_applied {
+                true => Message::HeldUnder(ticket, partition, level, self.view.as_ref().map_or(0, |it| it.placement)),
+                false => Message::DeltaWaiting(ticket, partition, level),
+            };
+            self.emit_after(step, until, Action::Send(to, ack));
         } else if let Some(seq) = self.awaited_batch(until) {
-            self.defer(seq, Deferred::OwnWrite(ticket, ack_level));
+            self.defer(seq, Deferred::OwnWrite { ticket, level, is_applied });
         } else {
-            self.on_write_ack(step, self.me.node, ticket, ack_level, None);
+            self.on_own_write(step, ticket, level, is_applied);
+        }
+    }
+
+    pub(super) fn on_own_write(&mut self, step: &mut Step<'_>, ticket: Ticket, level: AckLevel, is_applied: bool) {
+        match is_applied {
+            true => self.on_write_ack(step, self.me.node, ticket, level, None),
+            false => self.on_delta_waiting(step, self.me.node, ticket, level),
         }
     }
 
@@ -120,7 +193,7 @@ impl Core {
     ) {
         let me = self.me.node;
         let serves = self.view.as_ref().is_some_and(|view| view.replicas(partition).serving.contains(&me));
-        let counts = serves && self.can_be_read(partition);
+        let counts = serves && self.can_be_read_now(partition);
         // A stand-in or bootstrapping node reports what it has, but never that a key is absent.
         let can_reply = counts || !serves;
         let fetched = self.transact_or_warn(step, partition, |p, txn| {

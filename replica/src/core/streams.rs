@@ -4,11 +4,10 @@
 
 use std::collections::VecDeque;
 
-use crate::core::durability::WaitFor;
 use crate::core::in_flight::RepairRequest;
 use crate::core::{Action, Core, Step};
 use crate::id::{NodeId, PartitionId};
-use crate::message::{Cursor, Message};
+use crate::message::{Cursor, Message, Page};
 
 /// The longest delay charged for one range. This gives every receiver a turn before it times out, and keeps a low rate
 /// from having an effect long after it was raised.
@@ -89,8 +88,7 @@ impl Core {
             let took_us = took_us.min(MAX_RANGE_DELAY_US);
             self.outbound_streams.next_send_us =
                 self.outbound_streams.next_send_us.max(now_us.saturating_sub(1_000)) + took_us;
-            let until = WaitFor::OnDisk(self.last_batch_of(partition));
-            self.emit_after(step, until, Action::Send(to, Message::Streamed(partition, Box::new(range))));
+            self.send_page(step, partition, to, Page::Range(Box::new(range)));
         }
     }
 }

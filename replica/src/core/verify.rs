@@ -2,7 +2,7 @@
 //! other owners while the partition is idle, and descends the [`HashTree`](crate::HashTree) where they differ.
 //!
 //! A difference is repaired only after [`MISMATCHES_TO_REPAIR`] sightings, each under a clock that all owners share,
-//! because read repair can be ahead of the clock while an event is in flight. Checksums differ by the XOR of the
+//! because owners delete counter resets at different times. Checksums differ by the XOR of the
 //! differing keys, so writes to other keys in between do not change the difference.
 
 use std::collections::BTreeSet;
@@ -64,7 +64,7 @@ impl Core {
     fn scrub_unread(&mut self, step: &mut Step<'_>, mut budget_bytes: usize) {
         let is_unread = |local: &Partition| {
             let is_known = local.bytes().is_some() || self.scrub.unreadable_partitions.contains(&local.id);
-            !is_known && !local.catch_up.has_unfinished_stream && self.is_replica(local.id)
+            !is_known && local.is_whole() && self.is_replica(local.id)
         };
         let unread = self.partitions.iter().filter(|local| is_unread(local)).map(|local| local.id);
         for partition in unread.collect::<Vec<_>>() {
@@ -178,7 +178,7 @@ impl Core {
             && replicas.former.is_empty()
             && replicas.serving.iter().all(has_clock)
             && local.stand_ins_with_data().next().is_none()
-            && self.can_be_read(partition)
+            && self.can_be_read_now(partition)
             && !self.needs_incarnation
     }
 
@@ -308,7 +308,7 @@ impl Core {
             changes.len()
         )));
         self.report_merges(step, from, joined);
-        self.send_unacknowledged(step, partition, &changes, |_| !changes.is_empty());
+        self.send_unacknowledged(step, partition, &changes);
     }
 }
 

@@ -67,11 +67,15 @@ impl Core {
                 local.catch_up.has_skipped_layout = true;
             }
             if let Some(local) = self.partitions.get_mut(partition) {
-                local.update_min_copies(
-                    &view,
-                    serves && !self.partitions_to_bootstrap.contains(&partition),
-                    has_skipped,
-                );
+                let is_serving = serves && !self.partitions_to_bootstrap.contains(&partition);
+                local.update_min_copies(&view, is_serving, has_skipped);
+                local.catch_up.is_eager |= !is_serving;
+                if is_serving && !were.is_some_and(|were| were.serving.contains(&me)) {
+                    local.try_end_eager();
+                }
+                if local.has_waiting() {
+                    self.waiting.mark_ready(partition);
+                }
             }
             // The unreachable owners could form a majority, and take writes that this node misses.
             let silent = replicas.serving.iter().filter(|node| !view.alive.contains(node)).count();

@@ -7,8 +7,9 @@ use crate::core::replicate::estimated_bytes;
 use crate::core::{Action, Core, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
-use crate::message::{Change, Message, Ticket};
-use crate::quorum::{AckLevel, Route};
+use crate::message::{Change, Delivery, Message};
+use crate::quorum::Route;
+use crate::residual::Residual;
 
 /// The writes that this node holds and that no replica in another zone has confirmed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,26 +55,12 @@ impl ZoneLagSamples {
 
 impl Core {
     /// Sends a delta to the zones that take no part in its request, through one replica of each.
-    pub(super) fn send_to_other_zones(&self, step: &mut Step<'_>, route: Route, changes: &[Change]) {
+    pub(super) fn send_to_other_zones(&self, step: &mut Step<'_>, route: Route, needs: &Residual, changes: &[Change]) {
         for (relay, rest) in self.view.iter().flat_map(|view| view.relays(route)) {
-            let delta = match rest.is_empty() {
-                true => Message::Delta(Ticket::NOBODY, route.partition, AckLevel::Memory, changes.to_vec()),
-                false => Message::Relay(route.partition, rest.into_vec(), changes.to_vec()),
-            };
+            let delivery = if rest.is_empty() { Delivery::UNACKNOWLEDGED } else { Delivery::Relay(rest.into_vec()) };
+            let delta = Message::OrderedDelta(route.partition, delivery, needs.clone(), changes.to_vec());
             step.out.push(Action::Send(relay, delta));
         }
-    }
-
-    pub(super) fn on_relay(
-        &mut self,
-        step: &mut Step<'_>,
-        from: NodeId,
-        partition: PartitionId,
-        rest: &[NodeId],
-        changes: Vec<Change>,
-    ) {
-        self.send_unacknowledged(step, partition, &changes, |node| rest.contains(node));
-        self.on_delta(step, (from, from), Ticket::NOBODY, partition, AckLevel::Memory, changes);
     }
 
     /// Returns whether this node leaves it to its zone's relay to pull the events that another zone reported. It pulls

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use crate::context::Context;
 use crate::id::{Actor, Dot, Incarnation, NodeId, Seen};
-use crate::message::{Change, Compared, KeyState, Message};
+use crate::message::{Change, Compared, KeyState, Message, MissingKeys, Page, StreamedRange};
 use crate::operation::{Operation, Write};
 
 /// The margin by which an incarnation may be ahead of both the clock and the member list, as a few restarts may not
@@ -79,6 +79,19 @@ pub(crate) trait Limit {
                     || live.any(|(dot, entry)| self.is_before(dot) || self.is_before_some_of(entry.content.seen()))
             })
     }
+
+    fn is_before_missing(&self, missing: &MissingKeys) -> bool {
+        self.is_before_context(&missing.clock)
+            || self.is_before_context(&missing.residual)
+            || missing.keys.iter().any(|key| self.is_before_key(key))
+    }
+
+    fn is_before_range(&self, range: &StreamedRange) -> bool {
+        self.is_before_context(&range.clock)
+            || self.is_before_context(&range.residual)
+            || range.noted.iter().any(|(_, noted)| self.is_before_context(noted))
+            || range.keys.iter().any(|key| self.is_before_key(key))
+    }
 }
 
 impl Write {
@@ -114,16 +127,16 @@ impl Message {
                 };
                 limit.is_before_context(&comparison.clock) || states.iter().any(|key| limit.is_before_key(key))
             }
-            Message::Missing(_, missing) => {
-                limit.is_before_context(&missing.clock)
-                    || limit.is_before_context(&missing.residual)
-                    || missing.keys.iter().any(|key| limit.is_before_key(key))
+            Message::OrderedDelta(_, _, needs, changes) => {
+                limit.is_before_context(needs) || changes.iter().any(|change| limit.is_before_change(change))
             }
-            Message::Streamed(_, range) => {
-                limit.is_before_context(&range.clock)
-                    || limit.is_before_context(&range.residual)
-                    || range.noted.iter().any(|(_, noted)| limit.is_before_context(noted))
-                    || range.keys.iter().any(|key| limit.is_before_key(key))
+            Message::Missing(_, missing) => limit.is_before_missing(missing),
+            Message::Streamed(_, range) => limit.is_before_range(range),
+            Message::PageWithNeeds(_, Page::Missing(missing), needs) => {
+                limit.is_before_context(needs) || limit.is_before_missing(missing)
+            }
+            Message::PageWithNeeds(_, Page::Range(range), needs) => {
+                limit.is_before_context(needs) || limit.is_before_range(range)
             }
             // These carry no events that the receiver would store.
             Message::Forwarded(..)
@@ -132,6 +145,7 @@ impl Message {
             | Message::DeltaHeld(..)
             | Message::HeldUnder(..)
             | Message::DeltaRefused(..)
+            | Message::DeltaWaiting(..)
             | Message::Fetch(..)
             | Message::FetchedSame(..)
             | Message::FetchedAside(..)

@@ -265,10 +265,8 @@ impl Partition {
 
     /// A cell's logical context in parts, for [`causal::EventSet::contains`].
     pub(super) fn context_of<'a>(&'a self, open: &'a OpenKey, cell: &'a OpenCell) -> [&'a Context; 6] {
-        let (start_clock, start_residual) = match &self.catch_up.inbound_stream {
-            Some(inbound) if inbound.has_passed(self.id, &open.key, &cell.id) => {
-                (&inbound.start_clock, &inbound.start_residual)
-            }
+        let (start_clock, start_residual) = match &self.waiting.floor {
+            Some(floor) if floor.has_passed(self.id, &open.key, &cell.id) => (&floor.clock, &floor.residual),
             _ => (&self.empty_context, &self.empty_context),
         };
         [

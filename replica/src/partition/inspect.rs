@@ -19,6 +19,7 @@ use crate::partition::meter::MemoryMeter;
 use crate::partition::open::{Digest, OpenKey};
 use crate::partition::walk::Start;
 use crate::record::{self, CellState, DotTable, KeyHash, KeyRecord};
+use crate::residual::Residual;
 use crate::store::Txn;
 
 /// The most cells that an explain report lists.
@@ -46,6 +47,14 @@ pub(crate) struct KeyView {
 }
 
 impl KeyView {
+    /// Returns the view of a replica that has seen nothing.
+    pub(crate) fn empty(key: &[u8], read: &Read) -> Self {
+        let whole = !matches!(read, Read::Cells(_));
+        let state =
+            KeyState { key: key.into(), residual: Residual::default(), cells: Vec::new(), whole, events: Vec::new() };
+        Self { state, clock: Context::new() }
+    }
+
     /// Merges another replica's view of the same cells.
     pub(crate) fn join(&mut self, other: &KeyState, clock: &Context) {
         let mut pairs: BTreeMap<CellId, (CellState, Option<&CellState>)> =
@@ -533,7 +542,7 @@ impl Partition {
         let mut report = OwnerReport {
             clock: self.meta.clock.clone(),
             cells_total: ids.len() as u64,
-            filling: self.catch_up.has_unfinished_stream,
+            filling: self.inbound().is_some() || (self.cluster.is_replica && !self.is_whole()),
             ..OwnerReport::default()
         };
         let of_key = CellState { residual: open.record.residual.clone(), ..CellState::default() };

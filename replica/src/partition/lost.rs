@@ -9,9 +9,6 @@
 //!   reported its events, all of which are stable.
 //! - Everything known here at that time, including the replacing write, is in every replica's durable clock, so no
 //!   replica shows the value.
-//!
-//! A value that spread only by read repair, and whose event was then lost, is found by verification and merged. This
-//! module does not discard it, and its removal leaves a residual like any other.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -98,8 +95,6 @@ impl Partition {
                     self.damage.lost_dots.closed_authors = None;
                 }
                 self.meta.residual = self.meta.residual.minus(&droppable);
-                // No replica still shows what read repair had merged of these dots.
-                self.cleanup.dots_ahead_of_clock = self.cleanup.dots_ahead_of_clock.minus(&droppable);
                 self.is_dirty |= !droppable.is_empty();
                 self.damage.lost_dots.droppable_dots = droppable;
             }
@@ -268,7 +263,7 @@ mod tests {
         assert!(!keeps_residual(&mut partition, &mut txn));
     }
 
-    /// A previous owner may still show a value from read repair, and become an owner again.
+    /// A previous owner may still show the value, and become an owner again.
     #[test]
     fn tombstone_of_a_write_that_never_arrived_is_kept_until_a_previous_owner_has_the_overwrite() {
         let store = MemoryStore::new();

@@ -212,14 +212,10 @@ impl Partition {
         Ok(joined)
     }
 
-    /// Merges the combined result of a quorum read. The clock is unchanged, since the result covers only one key.
-    ///
-    /// Dots that the owners have seen and removed stay in a residual until the clock catches up, because a third owner
-    /// may still show them. So cells can exist here without a clock; they are dropped unless this node becomes an
-    /// owner.
+    /// Merges another state of one key, which leaves the clock unchanged and the copy out of causal order. It is for the
+    /// repair of damage, and for a read that is rolled back afterwards.
     pub(crate) fn repair(&mut self, txn: &mut Txn<'_>, key: &KeyState, clock: &Context) -> Result<Merged, StoreError> {
         let mut joined = Merged::default();
-        self.cleanup.may_have_garbage = true;
         let mut open = self.open_lossy(txn, &key.key.0)?;
         let empty = CellState::default();
         let listed: Vec<_> = key.cells.iter().map(|(id, state)| (id.clone(), state)).collect();

@@ -81,7 +81,7 @@ impl Partition {
             self.is_alone() || self.checksums.summary().is_some_and(|summary| seen.covers(&summary.dots_ahead_of_clock))
         };
         if !txn.removes_prefix(&prefix, records)
-            || self.catch_up.inbound_stream.is_some()
+            || self.waiting.floor.is_some()
             || !self.damage.unreadable_paths.is_empty()
             || !is_covered()
         {

@@ -16,10 +16,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::error::StoreError;
 use crate::id::{Actor, Incarnation, NodeId};
 use crate::partition::Partition;
-use crate::store::Txn;
 
 impl Partition {
     /// Returns, for each node with retired incarnations in the clock, the incarnation that follows them: its current
@@ -48,9 +46,9 @@ impl Partition {
     }
 
     /// Seals or fills retired incarnations where that is possible now.
-    pub(super) fn retire_incarnations(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
-        if !self.cluster.is_replica || self.catch_up.inbound_stream.is_some() || self.catch_up.has_unfinished_stream {
-            return Ok(());
+    pub(super) fn retire_incarnations(&mut self) {
+        if !self.cluster.is_replica || !self.is_whole() || self.inbound().is_some() {
+            return;
         }
         for actor in self.actors_to_seal() {
             let Some(last) = predecessor(&actor) else { continue };
@@ -61,8 +59,8 @@ impl Partition {
                     .all(|node| self.peers.get(node).is_some_and(|it| it.clock.is_sealed(&actor)))
             };
             if !self.meta.clock.is_sealed(&actor) {
-                let is_retired = self.is_alone() || self.is_closed(&last);
-                if is_retired && self.covers_live_dots(txn, &last)? {
+                let is_sole_copy = self.is_alone() && !self.has_waiting();
+                if is_sole_copy || self.is_closed(&last) {
                     self.meta.clock.seal(&actor);
                     self.is_dirty = true;
                 } else {
@@ -74,35 +72,6 @@ impl Partition {
                 self.is_dirty = true;
             }
         }
-        Ok(())
-    }
-
-    /// Returns whether the clock covers every live dot of `last` and earlier incarnations. Read repair may have merged
-    /// a dot whose event was then lost everywhere. Verification rewrites such a value under a new dot, which ends the
-    /// wait.
-    fn covers_live_dots(&mut self, txn: &Txn<'_>, last: &Actor) -> Result<bool, StoreError> {
-        let uncovered = self.meta.clock.lacking(&self.cleanup.dots_ahead_of_clock.until(last));
-        if uncovered.is_empty() {
-            return Ok(true);
-        }
-        // This reads the whole partition, so back off exponentially.
-        self.cleanup.ahead_scan_attempts += 1;
-        if !self.cleanup.ahead_scan_attempts.is_power_of_two() {
-            return Ok(false);
-        }
-        for key in self.keys(txn)? {
-            // A damaged record may hold such a dot until it is repaired.
-            let Ok(open) = self.open(txn, &key) else { return Ok(false) };
-            for id in self.cell_ids(txn, &open)? {
-                let Ok(cell) = self.load_cell(txn, &open, id) else { return Ok(false) };
-                if cell.state.live.dots().any(|dot| uncovered.contains(dot)) {
-                    return Ok(false);
-                }
-            }
-        }
-        self.cleanup.dots_ahead_of_clock = self.cleanup.dots_ahead_of_clock.minus(&uncovered);
-        self.cleanup.ahead_scan_attempts = 0;
-        Ok(true)
     }
 
     /// Returns whether any retired incarnation is still to be sealed or filled.

@@ -91,7 +91,7 @@ impl Partition {
     pub(super) fn is_closed(&self, actor: &Actor) -> bool {
         let reports = self.stability.fence_reports.get(actor);
         let has_all = |node: &NodeId| match reports.and_then(|reports| reports.get(node)) {
-            _ if *node == self.me.node => self.is_stable(actor, &self.meta.clock),
+            _ if *node == self.me.node => self.is_stable(actor, &self.received_dots()),
             Some(report) => self.is_stable(actor, report),
             None => false,
         };
@@ -140,7 +140,7 @@ impl Partition {
         let has_it = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.clock.has_all_of(context));
         self.stability.stable_dots.has_all_of(context)
             && self.cluster.previous_owners.iter().all(has_it)
-            && self.catch_up.inbound_stream.is_none()
+            && self.waiting.floor.is_none()
     }
 
     /// Starts closing an earlier incarnation.
@@ -185,7 +185,8 @@ impl Partition {
             known.union(&peer.clock);
         }
         self.settle(txn, &stable, known)?;
-        self.retire_incarnations(txn)
+        self.retire_incarnations();
+        Ok(())
     }
 
     fn settle(&mut self, txn: &mut Txn<'_>, stable: &Context, known: Context) -> Result<(), StoreError> {

@@ -13,7 +13,8 @@ use crate::partition::expiry_index::{ExpiredKeys, TtlTotals};
 use crate::partition::field_index::DueFields;
 use crate::partition::lost::LostDots;
 use crate::partition::rank_index::RankIndexes;
-use crate::partition::stream::InboundStream;
+use crate::partition::sync::PageGrowth;
+use crate::partition::waiting::InboundStream;
 
 /// The last report from another replica.
 #[derive(Clone, Debug, Default)]
@@ -34,6 +35,8 @@ pub(crate) struct Peer {
     pub(crate) last_sent_clock: Option<(u64, Context)>,
     /// If it reported holding no data of this partition: the last dot counter that its incarnation had used in it.
     pub(super) minted_if_empty: Option<u64>,
+    /// Set while it pulls a backlog of several pages.
+    pub(super) page_growth: Option<PageGrowth>,
 }
 
 impl Peer {
@@ -72,14 +75,16 @@ pub(crate) struct Limits {
 /// The reasons why this copy may lack writes, and the transfers that bring them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CatchUp {
-    /// Whether this node has started, paused or lost contact with a majority, and not caught up since. Until it has, it
-    /// leaves coordination to another owner if it can, because it would decide on stale state.
+    /// Whether this node has started, paused, lost contact with a majority or begun a long transfer, and not caught up
+    /// since. Until it has, it leaves coordination to another owner if it can, because it would decide on stale state.
     pub(crate) may_be_stale: bool,
     /// The time of the start or pause that set `may_be_stale`, until this node has caught up with the reachable
     /// replicas. Zone-local requests check this instead while no majority is reachable.
     pub(crate) resumed_at_ms: Option<u64>,
-    /// Whether a transfer of the whole partition has left this copy incomplete, so that cluster-wide reads skip it.
-    pub(crate) has_unfinished_stream: bool,
+    /// Whether this replica applies pieces on arrival: while it bootstraps, or if too many deltas have waited.
+    pub(crate) is_eager: bool,
+    /// Whether the needs of a transfer may have been met since they were last checked.
+    pub(crate) may_close_transfer: bool,
     /// Whether this node missed a partition assignment under which others may have taken writes. If so, it catches up
     /// before it serves reads.
     pub(crate) has_skipped_layout: bool,
@@ -124,15 +129,10 @@ pub(crate) struct Damage {
 /// The state of the removal of garbage: residuals, records without a clock, and retired incarnations.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cleanup {
-    /// Whether records may exist despite an empty clock, left by a stream or repair before this node lost ownership.
+    /// Whether records may exist despite an empty clock, left by a transfer before this node lost ownership.
     pub(crate) may_have_garbage: bool,
     /// Whether some dots that were removed before their writes arrived may no longer need to be remembered.
     pub(super) has_residuals_to_prune: bool,
     /// Incarnations up to this one started so long ago that their predecessors' clock entries may be compacted.
     pub(crate) max_sealable_incarnation: Option<Incarnation>,
-    /// Dots that read repair has merged without adding them to the clock. While a sibling has one, the clock entry of
-    /// its incarnation cannot be compacted.
-    pub(crate) dots_ahead_of_clock: Context,
-    /// The number of attempts to show that no sibling has one of `dots_ahead_of_clock`, for backing off that scan.
-    pub(super) ahead_scan_attempts: u32,
 }

@@ -3,8 +3,7 @@
 //!
 //! Each range is merged as a whole: cells that only the receiver has are merged with empty ones. The *floor* is the
 //! sender's clock and residual at the start. It is part of the context of every cell that the cursor has passed, and is
-//! added to the clock only when the stream ends. Stream state is in memory only. After a crash the stream restarts, and
-//! cells merged so far are merely ahead of the clock.
+//! added to the clock only when the stream ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -18,27 +17,13 @@ use crate::operation::ByteString;
 use crate::pack::key;
 use crate::partition::Partition;
 use crate::partition::merge::Merged;
+use crate::partition::waiting::StreamFloor;
 use crate::record;
 use crate::store::Txn;
 
-/// A stream being received.
-#[derive(Clone, Debug)]
-pub(crate) struct InboundStream {
-    pub(crate) source: NodeId,
-    /// Whether the receiver is an owner that fell behind, rather than a new one.
-    pub(crate) has_fallen_behind: bool,
-    /// The source's clock at the start. Empty before its first answer.
-    pub(crate) start_clock: Context,
-    /// The dots that the source had removed partition-wide at the start, and that `start_clock` lacks.
-    pub(crate) start_residual: Context,
-    /// The last key and element received. `None` before the first range.
-    pub(crate) cursor: Option<Cursor>,
-    pub(crate) last_progress_ms: u64,
-}
-
-impl InboundStream {
+impl StreamFloor {
     /// Returns whether the cursor has passed this cell.
-    pub(crate) fn has_passed(&self, partition: PartitionId, key: &[u8], cell: &CellId) -> bool {
+    pub(super) fn has_passed(&self, partition: PartitionId, key: &[u8], cell: &CellId) -> bool {
         self.cursor.as_ref().is_some_and(|cursor| !is_after(cursor, partition, key, cell))
     }
 }
@@ -54,32 +39,6 @@ fn is_after(cursor: &Cursor, partition: PartitionId, key: &[u8], cell: &CellId) 
 }
 
 impl Partition {
-    /// Starts receiving a stream, and abandons any current one.
-    pub(crate) fn begin_stream(&mut self, source: NodeId, now_ms: u64, has_fallen_behind: bool) {
-        self.cleanup.may_have_garbage = true;
-        self.catch_up.has_unfinished_stream = true;
-        self.catch_up.inbound_stream = Some(InboundStream {
-            source,
-            has_fallen_behind,
-            start_clock: Context::new(),
-            start_residual: Context::new(),
-            cursor: None,
-            last_progress_ms: now_ms,
-        });
-    }
-
-    /// Returns the source, cursor and time of last progress of the incoming stream.
-    pub(crate) fn inbound(&self) -> Option<(NodeId, Option<&Cursor>, u64)> {
-        self.catch_up
-            .inbound_stream
-            .as_ref()
-            .map(|inbound| (inbound.source, inbound.cursor.as_ref(), inbound.last_progress_ms))
-    }
-
-    pub(crate) fn abandon_stream(&mut self) {
-        self.catch_up.inbound_stream = None;
-    }
-
     /// The range after `after`, for another replica.
     pub(crate) fn stream_range(
         &self,
@@ -205,61 +164,38 @@ impl Partition {
         Ok((KeyState { key: key.into(), residual, cells, whole: false, events: Vec::new() }, last_cell))
     }
 
-    /// Merges a range, and returns whether the stream is complete. A range that does not start at the cursor, such as a
-    /// late duplicate, is ignored.
-    pub(crate) fn apply_range(
+    /// Merges the next range of a stream.
+    pub(super) fn apply_range(
         &mut self,
         txn: &mut Txn<'_>,
-        from: NodeId,
+        source: NodeId,
         range: &StreamedRange,
-        now_ms: u64,
-    ) -> Result<Option<(Merged, bool)>, StoreError> {
-        let Some(inbound) = &mut self.catch_up.inbound_stream else { return Ok(None) };
-        if inbound.source != from || inbound.cursor != range.after {
-            return Ok(None);
-        }
-        if inbound.cursor.is_none() {
-            inbound.start_clock = range.clock.clone();
-            inbound.start_residual = range.residual.clone();
-        }
-        if !range.clock.covers(&inbound.start_clock) {
-            // The source has lost events of its starting clock, so the stream restarts.
-            let has_fallen_behind = inbound.has_fallen_behind;
-            self.begin_stream(from, now_ms, has_fallen_behind);
-            return Ok(None);
-        }
+    ) -> Result<Merged, StoreError> {
+        let first =
+            || StreamFloor { source, clock: range.clock.clone(), residual: range.residual.clone(), cursor: None };
+        let floor = self.waiting_mut().floor.get_or_insert_with(first);
+        debug_assert!(floor.source == source && floor.cursor == range.after, "ranges are applied in their order");
         self.store_residuals(txn, &range.noted)?;
         let joined = self.join_range(txn, range)?;
-        let Some(inbound) = &mut self.catch_up.inbound_stream else { return Ok(None) };
-        inbound.last_progress_ms = now_ms;
-        if range.upto.is_some() {
-            inbound.cursor.clone_from(&range.upto);
-            return Ok(Some((joined, false)));
+        self.waiting.floor.iter_mut().for_each(|floor| floor.cursor.clone_from(&range.upto));
+        // Only after the last range: the clock must not cover an event whose cells have yet to arrive.
+        if let Some(floor) = self.waiting.floor.take_if(|_| range.upto.is_none()) {
+            self.meta.residual.union(&floor.residual);
+            self.meta.clock.union(&floor.clock);
+            self.meta.residual.union(&range.residual);
+            self.announced.is_current = false;
+            self.track_partition_residual();
         }
-        let (clock, residual) = (std::mem::take(&mut inbound.start_clock), std::mem::take(&mut inbound.start_residual));
-        self.catch_up.inbound_stream = None;
-        self.catch_up.has_unfinished_stream = false;
-        // Only now, after the last range: the clock must not cover an event whose cells have yet to arrive.
-        self.meta.residual.union(&residual);
-        self.meta.clock.union(&clock);
-        self.meta.residual.union(&range.residual);
-        self.track_partition_residual();
-        self.is_dirty = true;
-        Ok(Some((joined, true)))
+        Ok(joined)
     }
 
     fn join_range(&mut self, txn: &mut Txn<'_>, range: &StreamedRange) -> Result<Merged, StoreError> {
         let mut joined = Merged::default();
         let no_context = Context::new();
         let no_cell = Cell::new();
-        // Find the range's dots that are ahead of the local clock. On a new owner that would be nearly all, and it
-        // serves few reads before the stream ends, so it counts only those that will be ahead then.
+        // Find the range's dots that will be ahead of the clock when the stream has ended.
         let mut covered = self.meta.clock.clone();
-        self.catch_up
-            .inbound_stream
-            .iter()
-            .filter(|it| !it.has_fallen_behind)
-            .for_each(|inbound| covered.union(&inbound.start_clock));
+        self.waiting.floor.iter().for_each(|floor| covered.union(&floor.clock));
         let ahead = covered.lacking(&range.clock);
         let by_key: BTreeMap<&[u8], &KeyState> = range.keys.iter().map(|state| (&state.key.0[..], state)).collect();
         for key in self.keys_in(txn, range)? {

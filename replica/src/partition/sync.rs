@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 
 use crate::context::Context;
 use crate::error::StoreError;
-use crate::id::Dot;
+use crate::id::{Dot, NodeId};
 use crate::message::{KeyState, MissingKeys};
 use crate::model::place::{CellId, Place};
 use crate::operation::ByteString;
@@ -22,11 +22,22 @@ use crate::store::Txn;
 /// More missing events than this are cheaper to stream.
 const MAX_PULLED_EVENTS: u64 = 65_536;
 
+/// A page grows to at most this many times its usual size.
+const MAX_PAGE_FACTOR: usize = 64;
+
+/// The last page of a pull that has more. The puller applies nothing before it has caught up, so if its backlog does not
+/// shrink from page to page, their size doubles.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PageGrowth {
+    page_bytes: usize,
+    /// One of the page's events, by which the next pull shows that the page has arrived.
+    sent_dot: Dot,
+    missing_events: u64,
+}
+
 /// The data that another replica lacks.
 #[derive(Debug)]
 pub(crate) enum Backlog {
-    /// Nothing.
-    None,
     /// These keys; `true` if there are more.
     Keys(Vec<KeyState>, bool),
     /// It must be streamed: the log does not reach back that far, or the whole partition is concerned.
@@ -34,21 +45,36 @@ pub(crate) enum Backlog {
 }
 
 impl Partition {
-    /// Returns the data that a replica with the clock `theirs` lacks.
-    pub(crate) fn backlog(&self, txn: &Txn<'_>, theirs: &Context) -> Result<Backlog, StoreError> {
+    /// Returns the next data that a replica with the clock `theirs` lacks.
+    pub(crate) fn backlog(&mut self, txn: &Txn<'_>, puller: NodeId, theirs: &Context) -> Result<Backlog, StoreError> {
         let missing = theirs.lacking(&self.meta.clock);
-        if missing.is_empty() {
-            return Ok(Backlog::None);
+        let answer_bytes = self.limits.answer_bytes;
+        let max_bytes = answer_bytes.saturating_mul(MAX_PAGE_FACTOR).min(self.limits.state_bytes / 2).max(answer_bytes);
+        let last_page = self.peers.get_mut(&puller).and_then(|peer| peer.page_growth.take());
+        let page_bytes = match last_page.filter(|last| theirs.contains(&last.sent_dot)) {
+            Some(last) if missing.len() >= last.missing_events => last.page_bytes.saturating_mul(2).min(max_bytes),
+            Some(last) => last.page_bytes,
+            None => answer_bytes,
+        };
+        let backlog = self.page_of_backlog(txn, &missing, page_bytes)?;
+        if let (Backlog::Keys(keys, true), Some(peer)) = (&backlog, self.peers.get_mut(&puller)) {
+            let sent = keys.first().and_then(|key| key.events.first());
+            peer.page_growth =
+                sent.map(|(dot, _)| PageGrowth { page_bytes, sent_dot: *dot, missing_events: missing.len() });
         }
+        Ok(backlog)
+    }
+
+    fn page_of_backlog(&self, txn: &Txn<'_>, missing: &Context, page_bytes: usize) -> Result<Backlog, StoreError> {
         if missing.len() > MAX_PULLED_EVENTS {
             return Ok(Backlog::Stream);
         }
-        let Some(touched) = self.touched_by(txn, &missing)? else { return Ok(Backlog::Stream) };
+        let Some(touched) = self.touched_by(txn, missing)? else { return Ok(Backlog::Stream) };
         let mut keys = Vec::new();
         let mut bytes = 0;
         let mut left = touched.len();
         for (key, events) in touched {
-            let Some(room) = self.limits.answer_bytes.checked_sub(bytes).filter(|room| *room > 0) else { break };
+            let Some(room) = page_bytes.checked_sub(bytes).filter(|room| *room > 0) else { break };
             let (state, is_all) = if events.iter().any(|(_, place)| matches!(place, Place::Key(_))) {
                 (self.whole_key_state(txn, key, events)?, true)
             } else {
@@ -56,8 +82,8 @@ impl Partition {
             };
             let cells: usize = state.cells.iter().map(size_of_cell).sum();
             let events: usize = state.events.iter().map(size_of_event).sum();
-            let can_be_streamed = state.cells.len() > 1 || events > self.limits.answer_bytes;
-            if cells + events > self.limits.answer_bytes && can_be_streamed {
+            let can_be_streamed = state.cells.len() > 1 || events > page_bytes;
+            if cells + events > page_bytes && can_be_streamed {
                 return Ok(Backlog::Stream);
             }
             bytes += cells + events;
@@ -141,7 +167,7 @@ impl Partition {
     }
 
     /// Applies an answer: merges the cells, then adds the events to the clock.
-    pub(crate) fn apply_missing(&mut self, txn: &mut Txn<'_>, missing: &MissingKeys) -> Result<Merged, StoreError> {
+    pub(super) fn apply_missing(&mut self, txn: &mut Txn<'_>, missing: &MissingKeys) -> Result<Merged, StoreError> {
         let MissingKeys { keys, clock, residual, .. } = missing;
         let mut joined = Merged::default();
         for key in keys {

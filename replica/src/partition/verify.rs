@@ -206,12 +206,9 @@ impl Checksums {
 }
 
 impl Partition {
-    /// Returns the checksums, unless they are unknown or the partition is bootstrapping.
+    /// Returns the checksums, unless they are unknown or the copy is not whole.
     pub(crate) fn tree(&self) -> Option<&HashTree> {
-        self.checksums
-            .tree
-            .as_ref()
-            .filter(|_| self.catch_up.inbound_stream.is_none() && !self.catch_up.has_unfinished_stream)
+        self.checksums.tree.as_ref().filter(|_| self.is_whole())
     }
 
     /// Returns the size of the key and cell records, if a scrub has read them all since the start.

@@ -3,6 +3,7 @@
 //! Some are checked on every answer and message. The others are checked on the nodes' contents after all faults have
 //! healed and the cluster has converged.
 
+mod causal_order;
 mod converged;
 mod counted;
 mod dots;
@@ -14,6 +15,7 @@ mod returned;
 mod sessions;
 mod siblings;
 
+pub(super) use causal_order::CausalOrderCheck;
 pub(super) use majorities::QuorumCheck;
 pub use sessions::Session;
 

@@ -69,7 +69,7 @@ impl World<'_> {
         let victim = if self.rng.percent(50) { original } else { copy };
         self.crash(victim);
         let elsewhere = self.durable_union(|other| other != victim);
-        self.oracle.gave_up(&self.durable_clock(victim).minus(&elsewhere));
+        self.oracle.gave_up(&self.durable_dots(victim).minus(&elsewhere));
         let node = &mut self.nodes[victim];
         node.is_decommissioned = true;
         // A placeholder, so that the id resolves to the other machine.

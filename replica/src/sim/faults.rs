@@ -2,9 +2,10 @@
 
 use uuid::Uuid;
 
+use crate::partition::Partition;
 use crate::sim::disk::Disk;
 use crate::sim::{Node, SimEvent, World, partition};
-use crate::{Actor, BatchSeq, Context, Core, Event, Incarnation, NodeId, Settings};
+use crate::{Actor, BatchSeq, Context, Event, Incarnation, MemoryStore, NodeId, Settings};
 
 /// A kind of injected fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -202,13 +203,13 @@ impl World<'_> {
 
     /// Returns whether other nodes have on disk everything that this node has.
     fn is_replicated(&self, n: usize) -> bool {
-        self.durable_union(|other| other != n && !self.is_twin(other)).has_all_of(&self.durable_clock(n))
+        self.durable_union(|other| other != n && !self.is_twin(other)).has_all_of(&self.durable_dots(n))
     }
 
-    /// The union of these nodes' durable clocks.
+    /// The union of the events on these nodes' disks.
     pub(super) fn durable_union(&self, which: impl Fn(usize) -> bool) -> Context {
         (0..self.nodes.len()).filter(|n| which(*n)).fold(Context::new(), |mut all, n| {
-            all.union(&self.durable_clock(n));
+            all.union(&self.durable_dots(n));
             all
         })
     }
@@ -242,12 +243,14 @@ impl World<'_> {
         self.nodes[n].is_restored = true;
     }
 
-    pub(super) fn durable_clock(&self, n: usize) -> Context {
+    /// The events on a node's disk: those that it has applied, and those of its held deltas.
+    pub(super) fn durable_dots(&self, n: usize) -> Context {
+        self.partition_in(n, self.nodes[n].disk.durable()).stored_dots()
+    }
+
+    pub(super) fn partition_in(&self, n: usize, records: &MemoryStore) -> Partition {
         let actor = Actor { node: self.nodes[n].id, incarnation: Incarnation(0) };
-        let durable = self.nodes[n].disk.durable();
-        let core = Core::new(actor, Settings::default(), [partition()].into_iter(), durable)
-            .expect("the simulated disk reads");
-        core.contents(partition(), durable).map(|contents| contents.clock).unwrap_or_default()
+        Partition::load(partition(), actor, Settings::default().limits(), records).expect("the simulated disk reads")
     }
 
     /// Loses a record at one owner while all owners agree, and starts a scrub. A read or write before the scrub would

@@ -123,7 +123,8 @@ impl World<'_> {
             Message::Delta(.., changes)
             | Message::DeltaFor(.., changes)
             | Message::DeltaWritten(.., changes)
-            | Message::Relay(.., changes) => {
+            | Message::Relay(.., changes)
+            | Message::OrderedDelta(.., changes) => {
                 changes.iter().for_each(|change| self.oracle.minted(change));
                 let author = self.nodes[from].id;
                 for clear in changes.iter().filter(|it| it.place == Place::Partition && it.dot.actor.node == author) {

@@ -6,7 +6,7 @@ use crate::sim::copies::RECONNECT_MS;
 use crate::sim::network::Packet;
 use crate::sim::{Boot, MANY_EVENTS, Node, START_WALL_MS, Sabotage, SimEvent, World, member, partition};
 use crate::{
-    Action, Callers, Capabilities, Cluster, ClusterAction, Context, Core, DEFAULT_REPLICAS, Durability, Event,
+    Action, Batch, Callers, Capabilities, Cluster, ClusterAction, Context, Core, DEFAULT_REPLICAS, Durability, Event,
     HEARTBEAT_MS, Incarnation, JobResult, Member, MemoryStore, Message, Now, Operation, PartitionId, PartitionSet,
     Presence, Request, Settings, TICK_MS,
 };
@@ -37,7 +37,10 @@ impl World<'_> {
         let settings = self.settings(n);
         let node = &mut self.nodes[n];
         let core = Core::new(node.actor(), settings, [partition()].into_iter(), &node.disk.visible);
-        let core = core.expect("the simulated disk reads").with_procedures(Arc::clone(&self.procedures));
+        let mut core = core.expect("the simulated disk reads").with_procedures(Arc::clone(&self.procedures));
+        if n % 3 == 1 {
+            core.set_waiting_limit(2_000);
+        }
         let filled = node.saved_members.nodes.get(&node.id).map_or(PartitionSet::none(), |own| own.filled.clone());
         let version = node.saved_members.nodes.get(&node.id).map_or(1, |own| own.version + 1);
         let own = Member { incarnation: node.incarnation, version, ..member(n, filled) };
@@ -124,12 +127,14 @@ impl World<'_> {
         node.pending_clears.clear();
         node.fetched_dots = Context::new();
         node.busy_until_ms = 0;
+        node.is_due_scheduled = false;
         if self.plan.sabotage == Some(Sabotage::ClockWithoutCells) {
             // The clock and its actor table.
             node.disk.crash_tearing(|key| matches!(key.first(), Some(b'M' | b'A')));
         } else {
             node.disk.crash(keep);
         }
+        self.record_lost_dots(|_, _| true);
         if self.plan.copies {
             self.hang_up_all(n);
         }
@@ -170,16 +175,34 @@ impl World<'_> {
             self.last_minted_ms = self.now_ms;
         }
         if new_dots.len() > MANY_EVENTS {
-            let of_others = self.durable_union(|other| other != n);
+            let mut stored = self.durable_union(|other| other != n);
+            // The event's batch is not written yet, so this has the deltas that it has applied.
+            stored.union(&self.partition_in(n, &self.nodes[n].disk.visible).stored_dots());
             let own = Context::everything_of(&self.nodes[n].actor());
-            self.oracle.filled(&new_dots.minus(&of_others).minus(&own));
+            self.oracle.filled(&new_dots.minus(&stored).minus(&own));
+        }
+        // A delta adds its own dots to the clock. Only a page, or a merge that adds none, can put cells ahead of it.
+        let has_page = |batch: &Batch| batch.edits.keys().any(|path| path.starts_with(b"P"));
+        let merges = |batch: &Batch| batch.keys().next().is_some() && (new_dots.is_empty() || has_page(batch));
+        let may_have_merged = actions.iter().any(|action| matches!(action, Action::Write(batch) if merges(batch)));
+        for action in &actions {
+            if let Action::Send(_, message) = action {
+                self.causal_order.on_write(message.changes(), &before);
+            }
         }
         for action in actions {
             self.perform(n, action);
         }
+        self.check_causal_order(n, may_have_merged);
         while let Some(job) = self.nodes[n].process.as_mut().and_then(|(core, _)| core.take_job()) {
             let result = job.run(&self.nodes[n].disk.visible);
             self.schedule_in(1..30, SimEvent::JobDone(self.boot(n), result));
+        }
+        let due_ms = self.nodes[n].process.as_ref().and_then(|(core, _)| core.due_ms());
+        if let Some(due_ms) = due_ms.filter(|_| !self.nodes[n].is_due_scheduled) {
+            self.nodes[n].is_due_scheduled = true;
+            let time_ms = due_ms.max(self.now_ms) + self.rng.between(1, 20);
+            self.schedule(time_ms, SimEvent::Due(self.boot(n)));
         }
         Some(result)
     }

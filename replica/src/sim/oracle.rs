@@ -33,12 +33,12 @@ impl Oracle {
         self.dots_lost_with_machines.is_some()
     }
 
-    /// Returns whether the event was lost with a machine, so that only its read repairs can remain.
+    /// Returns whether the event was lost with a machine, so that only what a broken transfer has brought can remain.
     pub(super) fn is_orphaned(&self, dot: &Dot, known: &Context) -> bool {
         self.has_lost_machine() && !known.contains(dot) && self.events.contains_key(dot)
     }
 
-    /// The lost events that affect this cell. Read repair may have spread their removals.
+    /// The lost events that affect this cell. A transfer that broke off may have spread their removals.
     pub(super) fn orphaned_events<'a>(
         &'a self,
         place: &'a (Vec<u8>, CellId),

@@ -1,5 +1,6 @@
 //! Small clusters driven manually through the public interface: stand-ins, repair of damaged records and more.
 
+mod causal_order;
 mod clock_skew;
 mod expiry;
 mod forwarding;

@@ -114,7 +114,14 @@ fn clearing_a_partition_keeps_a_concurrent_write_known_only_from_the_context_of_
     let all = [1, 2];
     let (mut first, mut second) = (Replica::new(1, &all, &all, 100), Replica::new(2, &all, &all, 100));
     let deltas = |sent: Vec<(NodeId, Message)>| -> Vec<Message> {
-        sent.into_iter().map(|(_, message)| message).filter(|message| matches!(message, Message::Delta(..))).collect()
+        // As from an earlier release, so that they are applied out of order.
+        let plain = |(_, message)| match message {
+            Message::OrderedDelta(.., changes) => {
+                Some(Message::Delta(Ticket(1), partition(), AckLevel::Memory, changes))
+            }
+            _ => None,
+        };
+        sent.into_iter().filter_map(plain).collect()
     };
     // A forward's receiver is the coordinator.
     let forward = |id, request| Event::Peer(node(9), Message::Forward(Ticket(id), request));
@@ -140,7 +147,7 @@ fn clearing_a_partition_keeps_a_concurrent_write_known_only_from_the_context_of_
 #[test]
 fn write_deleted_by_clearing_a_partition_stays_deleted_if_it_reaches_the_source_mid_full_sync() {
     let all = [1, 2, 3];
-    let (mut source, mut receiver) = (Replica::new(1, &all, &all, 100), Replica::new(2, &all, &all, 100));
+    let (mut source, mut receiver) = (Replica::new(1, &[1, 3], &all, 100), Replica::new(2, &[1, 3], &all, 100));
     let removed = set("t", dot(3, 1), &[]);
     let clear =
         Change { place: Place::Partition, dot: dot(4, 1), entry: None, seen: [dot(3, 1)].into_iter().collect() };
@@ -172,7 +179,7 @@ fn write_deleted_by_clearing_a_partition_stays_deleted_if_it_reaches_the_source_
 #[test]
 fn value_overwritten_during_a_full_sync_does_not_become_a_sibling_when_it_arrives_late() {
     let all = [1, 2, 3];
-    let (mut source, mut receiver) = (Replica::new(1, &all, &all, 100), Replica::new(2, &all, &all, 100));
+    let (mut source, mut receiver) = (Replica::new(1, &[1, 3], &all, 100), Replica::new(2, &[1, 3], &all, 100));
     let (keys, later) = ([1, 2, 3, 4, 5], |n| dot(3, 10 + n));
     for n in keys {
         source.receive_delta(set(&format!("k{n}"), dot(4, n), &[]));
@@ -232,26 +239,6 @@ fn late_anti_entropy_reply_is_ignored_after_the_node_dropped_its_copy_of_the_par
     assert_eq!(late.contents(), Contents::default());
 }
 
-/// A refused command must not end the bootstrap of its partition, or make the partition count in reads.
-#[test]
-fn owner_in_full_sync_still_does_not_count_in_read_quorums_after_a_wrongtype_error() {
-    let all = [1, 2, 3];
-    // The last owner: while bootstrapping, the others would forward commands to the next owner.
-    let serving = view(node(1), &all, &all).replicas(partition()).serving.clone();
-    let last = all.into_iter().find(|n| serving.last() == Some(&node(*n))).expect("it is one of them");
-    let other = all.into_iter().find(|n| *n != last).expect("there are three");
-    let mut receiver = Replica::new(last, &all, &all, 100);
-    receiver.receive_delta(set("text", dot(other, 1), &[]));
-    receiver.receive(node(other), Message::MustStream(partition()));
-    let fetch = || Message::Fetch(Ticket(5), partition(), "x".into(), Read::All, 1);
-    let counts = |replies: Vec<Message>| !matches!(replies[..], [Message::FetchedNothing(..)]);
-    assert!(!counts(receiver.receive(node(other), fetch())));
-    let refused =
-        receiver.receive(node(other), Message::Forward(Ticket(7), request("text", Write::Add(vec!["m".into()]))));
-    assert!(matches!(refused[..], [Message::Forwarded(_, _, Answer::Failed(Failure::WrongType))]), "{refused:?}");
-    assert!(!counts(receiver.receive(node(other), fetch())));
-}
-
 /// A node restored from an old disk sees dots of its own that it does not know. It must not mint until it has a new
 /// incarnation, or one dot would name two writes.
 #[test]
@@ -273,7 +260,7 @@ fn node_shown_its_own_dot_that_it_never_issued_refuses_writes_until_it_takes_a_n
         copy.handle(Event::Reincarnate(Incarnation(2)));
         let sent = copy.receive(node(2), write());
         let minted = sent.iter().find_map(|message| match message {
-            Message::Delta(.., changes) => changes.first().map(|change| change.dot),
+            Message::OrderedDelta(.., changes) => changes.first().map(|change| change.dot),
             _ => None,
         });
         let reborn = Actor { node: node(1), incarnation: Incarnation(2) };

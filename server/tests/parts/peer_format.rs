@@ -10,9 +10,9 @@ use std::fmt::Write as _;
 use crdt::{Content, Decimal, Mark, Tally};
 use replica::{
     AckLevel, Actor, Answer, ByteString, CellId, CellKind, Change, ClockNote, Cluster, ClusterId, Compared, Comparison,
-    Context, Cursor, Dot, Entry, Failure, Found, Gossip, Holder, Incarnation, KeyHash, KeyState, Member, Members,
-    Message, MissingKeys, NodeId, Observed, Operation, OwnerReport, Part, PartitionId, PartitionSet, PeerEntropy,
-    Place, Quorum, Read, Receipt, Request, Residual, Seen, StreamedRange, Ticket, Write, Written,
+    Context, Cursor, Delivery, Dot, Entry, Failure, Found, Gossip, Holder, Incarnation, KeyHash, KeyState, Member,
+    Members, Message, MissingKeys, NodeId, Observed, Operation, OwnerReport, Page, Part, PartitionId, PartitionSet,
+    PeerEntropy, Place, Quorum, Read, Receipt, Request, Residual, Seen, StreamedRange, Ticket, Write, Written,
 };
 use server::fault::Faults;
 use server::peer::{Capabilities, Hello, Lane, PeerFrame, Reply, Versions, Welcome};
@@ -287,6 +287,17 @@ fn frames() -> Vec<(&'static str, PeerFrame)> {
         ("echo", PeerFrame::Gossip(Gossip::Echo { digest: 7 })),
         ("compressed", PeerFrame::Compressed),
         ("quiet", PeerFrame::Quiet),
+    ]);
+    let ordered = |delivery| core(Message::OrderedDelta(partition, delivery, context().into(), vec![change()]));
+    let page =
+        MissingKeys { keys: Vec::new(), clock: context(), residual: Context::new(), more: true, asked_with: context() };
+    frames.extend([
+        ("ordered-delta", ordered(Delivery::Acknowledge(ticket, AckLevel::Disk))),
+        ("ordered-delta-for", ordered(Delivery::AcknowledgeTo(node(2), ticket, AckLevel::Memory))),
+        ("ordered-delta-written", ordered(Delivery::Written(ticket, AckLevel::Memory, Box::default()))),
+        ("ordered-relay", ordered(Delivery::Relay(vec![node(2)]))),
+        ("delta-waiting", core(Message::DeltaWaiting(ticket, partition, AckLevel::Disk))),
+        ("page-with-needs", core(Message::PageWithNeeds(partition, Page::Missing(Box::new(page)), context()))),
     ]);
     frames
 }

@@ -36,7 +36,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "map_reduce",
             "scripting",
             "data",
-            "rounds monitoring eviction",
+            "rounds monitoring eviction one_state",
             "authorize events requests",
             "limits",
             "spec",
@@ -62,15 +62,15 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "replica/src/partition",
         &[
-            "map",
-            "execute reduced state",
+            "map state",
+            "execute held reduced release transfer",
             "procedure stream sync verify",
             "keys merge",
             "cells eviction field_expiry field_index inspect ttl write",
             "clear expiry increment",
             "cursor damaged expiry_index pending removal write_elision",
             "open walk",
-            "actor_table_recovery bounds_cache lag log lost meter noted rank_index reach retire stability target",
+            "actor_table_recovery bounds_cache lag log lost meter needs noted rank_index reach retire stability target waiting",
         ],
     ),
     (

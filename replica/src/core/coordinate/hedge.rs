@@ -11,7 +11,7 @@ use crate::core::coordinate::{Awaited, Task};
 use crate::core::{Action, Core, Step};
 use crate::id::NodeId;
 use crate::message::{Message, Ticket};
-use crate::operation::{ByteString, Operation};
+use crate::operation::{ByteString, Operation, Read};
 use crate::quorum::{AckLevel, Holder, Part, QuorumState, Receipt};
 
 /// The shortest delay before a read hedges.
@@ -140,7 +140,7 @@ impl Core {
         let candidates = self.candidates(task.route());
         let mut queried = Receipt::default();
         let part = self.role_of(me, partition);
-        if part == Part::Owner && self.can_be_read(task.route()) {
+        if part == Part::Owner && self.can_be_read(task.partition) {
             queried.record(Holder { node: me, part, medium: AckLevel::Memory });
         }
         let mut targets = Vec::new();
@@ -187,7 +187,8 @@ impl Core {
         let Awaited::Read(reading) = &pending.awaited else { return };
         for node in from {
             let key = ByteString(reading.key.clone());
-            let read = reading.read.for_peers();
+            // A state without cells still has its clock.
+            let read = if reading.reads_any_key() { Read::Cells(Vec::new()) } else { reading.read.for_peers() };
             let fetch = Message::Fetch(ticket, pending.partition, key, read, reading.own_digest);
             step.out.push(Action::Send(*node, fetch));
         }

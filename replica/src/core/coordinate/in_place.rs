@@ -37,22 +37,32 @@ pub(in crate::core) struct OrderingQueue {
 
 impl Core {
     /// Returns whether this node is an owner with a readable copy of the partition.
-    pub(super) fn is_readable_owner(&self, route: Route) -> bool {
-        self.role_of(self.me.node, route.partition) == Part::Owner && self.can_be_read(route)
+    pub(super) fn is_readable_owner(&self, partition: PartitionId) -> bool {
+        self.role_of(self.me.node, partition) == Part::Owner && self.can_be_read(partition)
     }
 
-    /// Returns whether this node may coordinate reads in place of another. A non-replica gets everything from the
-    /// owners.
-    pub(super) fn can_read_locally(&self, route: Route) -> bool {
-        self.is_readable_owner(route) || !self.is_replica(route.partition)
+    /// Returns whether this node can read in place of a slow coordinator. An owner uses its own copy, unless a delta waits
+    /// there, which may be that of its client's last write. Any other node asks another owner.
+    pub(super) fn can_replace(&self, coordinator: NodeId, route: Route) -> bool {
+        match self.partitions.get(route.partition).filter(|local| local.cluster.is_replica) {
+            Some(local) => self.is_readable_owner(route.partition) && !local.has_waiting(),
+            None => self.other_owner(coordinator, route).is_some(),
+        }
+    }
+
+    /// Returns the first reachable owner other than the coordinator, slow ones last.
+    fn other_owner(&self, coordinator: NodeId, route: Route) -> Option<NodeId> {
+        let view = self.view.as_ref()?;
+        let others = view.replicas_on(route).serving.iter().filter(|it| **it != coordinator && view.alive.contains(it));
+        others.min_by_key(|node| self.hedges.is_slow(**node)).copied()
     }
 
     /// Returns whether this node executes a read itself because the coordinator is slow.
     pub(super) fn should_bypass(&self, coordinator: NodeId, request: &Request) -> bool {
         matches!(request.operation, Operation::Read(_))
             && self.hedges.is_slow(coordinator)
-            && self.can_read_locally(request.route())
-            && !self.is_behind_session(request)
+            && self.can_replace(coordinator, request.route())
+            && !self.must_park(request)
             && !self.has_forwarded_write(request.partition)
     }
 
@@ -65,10 +75,19 @@ impl Core {
         self.pending_requests.len() > MAX_PENDING_SEARCHED || self.pending_requests.values().any(is_forwarded_write)
     }
 
-    pub(super) fn read_locally(&mut self, step: &mut Step<'_>, origin: Origin, request: Request) {
+    pub(super) fn read_in_place_of(
+        &mut self,
+        step: &mut Step<'_>,
+        coordinator: NodeId,
+        origin: Origin,
+        request: Request,
+    ) {
         let route = request.route();
         let ticket = Ticket(self.next_ticket + 1);
-        self.coordinate(step, origin, request, None);
+        match self.other_owner(coordinator, route).filter(|_| !self.is_replica(route.partition)) {
+            Some(owner) => _ = self.forward(step, origin, owner, request),
+            None => self.coordinate(step, origin, request, None),
+        }
         if self.pending_requests.contains_key(&ticket) {
             self.ordering_queues.entry(route).or_default().reads_in_flight.push(ticket);
         }
@@ -85,8 +104,8 @@ impl Core {
         // The read must not see a later write either.
         let is_last = self.last_write_forwarded[usize::from(partition.number())] < ticket;
         let can_take_over = is_last
-            && self.can_read_locally(request.route())
-            && !self.is_behind_session(request)
+            && self.can_replace(to, request.route())
+            && !self.must_park(request)
             && !self.has_forwarded_write(partition);
         self.hedges.mark_slow(to);
         if can_take_over
@@ -98,7 +117,7 @@ impl Core {
             }) = self.pending_requests.remove(&ticket)
         {
             let request = with_time_left(step, *request, deadline_ms);
-            self.read_locally(step, origin, request);
+            self.read_in_place_of(step, to, origin, request);
         }
     }
 

@@ -1,18 +1,15 @@
-//! Read coordination: asks a quorum, merges the answers, and starts read repair. The other nodes receive a digest of
-//! this node's state, and answer in full only if theirs differs.
+//! Read coordination: asks a quorum, and merges the answers. The other nodes receive a digest of this node's state, and
+//! answer in full only if theirs differs. `lagging.rs` answers a read that has found a difference.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crdt::rules::number;
 
 use crate::context::Context;
-use crate::core::coordinate::session::WriteBack;
 use crate::core::coordinate::{Awaited, ForwarderRole, PendingRequest, Task};
 use crate::core::durability::WaitFor;
 use crate::core::{Core, Now, Step};
-use crate::error::StoreError;
-use crate::id::{Actor, Dot, NodeId, PartitionId};
+use crate::id::{Actor, Dot, NodeId};
 use crate::message::{KeyState, Ticket};
 use crate::model::place::{CellId, CellKind};
 use crate::operation::{Answer, ByteString, Exposure, Failure, Found, Operation, Read, Request};
@@ -22,28 +19,56 @@ use crate::quorum::{AckLevel, Holder, Part, QuorumCounts, QuorumState, Receipt};
 use crate::record::CellState;
 use crate::store::{Edits, Store, Txn};
 
+/// The digest of a call that may read any key. No node's matches it, so each answers with its clock.
+const ANY_KEY_DIGEST: u64 = u64::MAX;
+
+/// Returns whether a read is a call that may use any key of its partition.
+pub(super) fn reads_any_key(key: &[u8], read: &Read) -> bool {
+    key.is_empty() && matches!(read, Read::Call(_))
+}
+
 /// A read that waits for other nodes.
 #[derive(Debug)]
 pub(super) struct PendingRead {
     pub(super) key: Vec<u8>,
     pub(super) read: Read,
     /// The local result when the read arrived, without the values that `merged_state` holds.
-    local_result: Found,
+    pub(super) local_result: Found,
     /// The partition's clock when the read arrived.
     start_clock: Context,
     /// This node's last dot counter when the read arrived. The read must not see its later writes.
     start_dot_counter: u64,
-    /// Whether read repair had by then merged dots that `start_clock` lacks.
-    had_dots_ahead_of_clock: bool,
+    /// Whether this owner's copy is not whole, and so is left out.
+    pub(super) omits_own_copy: bool,
     pub(super) own_digest: u64,
-    differing_digests: BTreeMap<NodeId, u64>,
+    /// Whether another node's state has been merged into `merged_state`.
+    pub(super) has_merged: bool,
     /// The local state if the read names specific values or fields; the merged state once a node differs.
-    merged_state: Option<Box<KeyView>>,
+    pub(super) merged_state: Option<Box<KeyView>>,
+    /// The nodes that have shown events which this copy lacked, each with its clock.
+    pub(super) nodes_ahead: Vec<(NodeId, Context)>,
+    /// The union of the clocks of the owners among them whose states could not be merged.
+    pub(super) unmerged_clock: Context,
     /// The nodes that were asked.
     pub(super) queried_nodes: Vec<NodeId>,
     /// Whether there are further nodes to hedge to.
     pub(super) can_hedge: bool,
     started_ms: u64,
+}
+
+impl PendingRead {
+    pub(super) fn reads_any_key(&self) -> bool {
+        reads_any_key(&self.key, &self.read)
+    }
+
+    /// Takes the result from this node's copy alone.
+    pub(super) fn take_local_result(&mut self) -> Found {
+        let found = std::mem::take(&mut self.local_result);
+        match self.merged_state.take() {
+            Some(view) => Found { cells: view.into_cells(), ..found },
+            None => found,
+        }
+    }
 }
 
 impl Core {
@@ -62,7 +87,7 @@ impl Core {
         let partition = request.partition;
         let replicas = self.view.as_ref()?.replicas(partition);
         let is_alone = replicas.serving == [self.me.node] && replicas.owners_with_lost() == 1;
-        let may_be_read = is_alone && self.can_be_read(partition) && self.unflushed_batch_of(partition).is_none();
+        let may_be_read = is_alone && self.can_be_read_now(partition) && self.unflushed_batch_of(partition).is_none();
         let is_procedure_call = matches!(read, Read::Call(_));
         if !may_be_read || is_procedure_call || request.session.is_some() || request.quorum.need(1).max_count() > 1 {
             return None;
@@ -102,10 +127,17 @@ impl Core {
         let now_ms = step.now.wall_ms;
         let owns = self.role_of(me, partition) == Part::Owner;
         let own = Holder { node: me, part: self.role_of(me, partition), medium: AckLevel::Memory };
-        let can_answer = owns && self.can_be_read(task.route());
+        let can_answer = owns && self.can_be_read(task.partition);
+        let is_of_any_key = reads_any_key(&key, &read);
+        let sees_owner = self.view.as_ref().is_some_and(|view| view.coordinator(partition).is_some());
+        if is_of_any_key && !can_answer {
+            return Err(Box::new((Failure::NotAnOwner, key, read)));
+        }
+        let omits_own_copy = owns && !can_answer;
         let alone = can_answer.then(|| Receipt { holders: vec![own] }).filter(|own| self.is_quorum(task, own));
-        let immediate =
-            alone.or_else(|| self.quorum_with_forwarder(step, task, own, (&key, &read)).filter(|_| can_answer));
+        let immediate = alone.or_else(|| {
+            self.quorum_with_forwarder(step, task, own, (&key, &read)).filter(|_| can_answer && !is_of_any_key)
+        });
         let may_be_job = match &read {
             Read::Cells(_) => false,
             Read::Call(call) => self.procedures.may_become_job(&call.0),
@@ -131,8 +163,11 @@ impl Core {
         }
         let procedure = self.prepare_procedure(step, &read);
         let local_read = self.transact_within(step, partition, budget, |p, txn| {
-            let state =
-                |p: &Partition| (p.clock().clone(), p.minted(), !p.clock().has_all_of(&p.cleanup.dots_ahead_of_clock));
+            let state = |p: &Partition| (p.clock().clone(), p.minted());
+            if omits_own_copy {
+                let nothing = Box::new(KeyView::empty(&key, &read));
+                return Ok((0, Found::default(), Some(nothing), (Context::new(), p.minted())));
+            }
             if let Some(found) = found {
                 return Ok((p.read_digest(txn, &key, &read)?, found, None, state(p)));
             }
@@ -146,31 +181,29 @@ impl Core {
             let found = procedure.run(p, txn, found)?;
             Ok::<_, Failure>((digest, found, view, state(p)))
         });
-        let (own_digest, found, merged_state, (start_clock, start_counter, is_ahead_of_clock)) = match local_read {
+        let (own_digest, found, merged_state, (start_clock, start_counter)) = match local_read {
             Ok(local_read) => local_read,
             Err(failure) => return Err(Box::new((failure, key, read))),
         };
+        let own_digest = if is_of_any_key { ANY_KEY_DIGEST } else { own_digest };
         // A stand-in counts only if it has data and no owner is reachable.
-        let sees_owner = self.view.as_ref().is_some_and(|view| view.coordinator(partition).is_some());
         let counts = if owns { can_answer } else { own_digest != 0 && !sees_owner };
         let found = Found { seen: self.session_clock(partition, has_session), ..found };
-        let differing_digests = BTreeMap::new();
-        let queried_nodes = Vec::new();
-        let started_ms = step.now.mono_ms;
-        let can_hedge = false;
         let reading = PendingRead {
             key,
             read,
             local_result: found,
             start_clock,
             start_dot_counter: start_counter,
-            had_dots_ahead_of_clock: is_ahead_of_clock,
+            omits_own_copy,
             own_digest,
-            differing_digests,
+            has_merged: omits_own_copy,
             merged_state,
-            queried_nodes,
-            can_hedge,
-            started_ms,
+            nodes_ahead: Vec::new(),
+            unmerged_clock: Context::new(),
+            queried_nodes: Vec::new(),
+            can_hedge: false,
+            started_ms: step.now.mono_ms,
         };
         let ticket = self.new_ticket();
         let kept = reading.merged_state.as_ref().map_or(&reading.local_result.cells, |view| &view.state.cells);
@@ -236,57 +269,51 @@ impl Core {
         if pending.receipt.contains(from) || pending.declined_by.contains(&from) {
             return;
         }
-        let PendingRead {
-            key,
-            read,
-            own_digest,
-            differing_digests,
-            merged_state,
-            start_clock: own_clock,
-            start_dot_counter: start_counter,
-            had_dots_ahead_of_clock: is_ahead_of_clock,
-            ..
-        } = &mut **reading;
-        let mut their_digest = *own_digest;
-        // Ignore this node's own later writes: a read must not see the commands that follow it.
-        let me = self.me;
-        let then = *start_counter;
-        let now = self.partitions.get(pending.partition).map_or(then, |local| local.minted());
-        let since = dots_minted_between(me, then, now);
-        let has_new_events = |state: &KeyState, clock: &Context| {
+        let partition = pending.partition;
+        let Some(local) = self.partitions.get(partition) else { return };
+        let sees_owner = self.view.as_ref().is_some_and(|view| view.coordinator(partition).is_some());
+        let mut their_digest = reading.own_digest;
+        if let Some((state, clock)) = state {
+            // Ignore this node's own later writes: a read must not see the commands that follow it.
+            let since = dots_minted_between(self.me, reading.start_dot_counter, local.minted());
+            let since = if reading.omits_own_copy { Context::new() } else { since };
+            let own_clock = &reading.start_clock;
             let foreign = |theirs: &Context| !since.covers(&own_clock.lacking(theirs));
             let of_cells = |(_, cell): &(CellId, CellState)| {
                 foreign(&cell.residual) || cell.live.dots().any(|dot| !own_clock.contains(dot) && !since.contains(dot))
             };
-            *is_ahead_of_clock
-                || !clock.has_all_of(own_clock)
-                || foreign(clock)
-                || foreign(&state.residual)
-                || state.cells.iter().any(of_cells)
-        };
-        if let Some((state, clock)) = state.filter(|(state, clock)| has_new_events(state, clock)) {
-            if merged_state.is_none() {
-                let local = self.partitions.get(pending.partition);
-                let own =
-                    local.and_then(|p| p.view(&Txn::new(step.store, step.edits.clone()), key, read).ok().flatten());
-                // Too large to be compared, or damaged.
-                let Some(own) = own else { return self.on_declined(step, from, ticket) };
-                *merged_state = Some(Box::new(own));
-            }
+            let is_ahead = foreign(&clock) || foreign(&state.residual) || state.cells.iter().any(of_cells);
+            let differs = is_ahead || !clock.has_all_of(own_clock);
             let theirs = KeyView { state, clock };
-            their_digest = theirs.digest();
-            differing_digests.insert(from, their_digest);
-            if let Some(view) = merged_state {
-                view.join(&theirs.state, &theirs.clock);
+            if differs || reading.reads_any_key() {
+                their_digest = theirs.digest();
+            }
+            if is_ahead {
+                reading.nodes_ahead.push((from, theirs.clock.clone()));
+            }
+            let lacks_own_state = reading.merged_state.is_none() && local.is_in_step();
+            if !differs || (claimed_role == Part::StandIn && sees_owner) {
+                // A copy that is not an owner's may have a write without those before it. It is pulled from instead.
+            } else if reading.reads_any_key() || lacks_own_state {
+                reading.unmerged_clock.union(&theirs.clock);
+            } else {
+                if reading.merged_state.is_none() {
+                    let txn = Txn::new(step.store, step.edits.clone());
+                    // Too large to be compared, or damaged.
+                    let Ok(Some(own)) = local.view(&txn, &reading.key, &reading.read) else {
+                        return self.on_declined(step, from, ticket);
+                    };
+                    reading.merged_state = Some(Box::new(own));
+                }
+                reading.merged_state.iter_mut().for_each(|view| view.join(&theirs.state, &theirs.clock));
+                reading.has_merged = true;
             }
         }
-        let partition = pending.partition;
-        // A node that is an owner only in this node's view contributes its data, but does not count.
+        // A node that is an owner only in this node's view does not count.
         let stands_in = self.role_of(from, partition) == Part::StandIn;
         // Nor does a bootstrapping node count while an owner is reachable.
-        let is_filling = self.view.as_ref().is_some_and(|view| {
-            view.replicas(partition).filling.contains(&from) && view.coordinator(partition).is_some()
-        });
+        let is_filling =
+            sees_owner && self.view.as_ref().is_some_and(|it| it.replicas(partition).filling.contains(&from));
         if (their_digest == 0 && stands_in) || (claimed_role == Part::StandIn && !stands_in) || is_filling {
             self.on_declined(step, from, ticket);
         } else {
@@ -294,93 +321,24 @@ impl Core {
         }
     }
 
-    /// Answers a read with the merged state. If nodes differed, exchanges clocks with them, so that each pulls its
-    /// missing events without waiting for the next round (read repair).
-    pub(super) fn finish_read(&mut self, step: &mut Step<'_>, pending: PendingRequest) {
-        let PendingRequest {
-            origin, deadline_ms, partition, required_quorum: need, receipt, declined_by, awaited, ..
-        } = pending;
-        let Awaited::Read(reading) = awaited else { return };
-        let PendingRead {
-            read,
-            local_result: found,
-            own_digest,
-            differing_digests,
-            merged_state: view,
-            started_ms,
-            queried_nodes,
-            ..
-        } = *reading;
-        if !queried_nodes.is_empty() {
-            self.hedges.record_latency(step.now.mono_ms.saturating_sub(started_ms));
+    /// Ends a read that has its quorum.
+    pub(super) fn finish_read(&mut self, step: &mut Step<'_>, mut pending: PendingRequest) {
+        let Awaited::Read(reading) = &mut pending.awaited else { return };
+        if !reading.queried_nodes.is_empty() {
+            self.hedges.record_latency(step.now.mono_ms.saturating_sub(reading.started_ms));
         }
-        let view = match view {
-            Some(view) if !differing_digests.is_empty() => view,
-            own => {
-                let found = match own {
-                    Some(view) => Found { cells: view.into_cells(), ..found },
-                    None => found,
-                };
-                if may_be_partial(&read, &found, &receipt) {
-                    return step.out.push(origin.fail(self.no_quorum(partition, need, Vec::new(), false)));
-                }
-                let answer = origin.answer(Answer::Found(Found { receipt, ..found }));
-                return self.emit_after(step, WaitFor::Promised(self.last_batch_of(partition)), answer);
-            }
-        };
-        if let Some(cluster) = self.view.clone() {
-            let me = self.me.node;
-            for node in receipt.all().into_iter().filter(|node| *node != me) {
-                self.send_clock(step, &cluster, partition, node, true);
-            }
+        let writes_back = pending.required_quorum.write_back && !reading.unmerged_clock.is_empty();
+        if reading.has_merged || !reading.nodes_ahead.is_empty() || writes_back {
+            return self.finish_differing_read(step, pending);
         }
-        let mut merged_clock = view.clock.clone();
-        if let Some(own) = self.session_clock(partition, true) {
-            merged_clock.union(&own);
-        }
-        // Store the merged state now, so that a following write replaces all of it. The clock catches up when the
-        // events arrive.
-        let mut has_all = self.is_replica(partition);
-        if has_all && own_digest != view.digest() {
-            let joined = self.transact_or_warn(step, partition, |p, txn| {
-                p.cleanup.dots_ahead_of_clock.union(&merged_clock);
-                p.repair(txn, &view.state, &view.clock)
-            });
-            has_all = joined.is_some();
-            if let (Some(joined), Some(from)) = (joined, differing_digests.keys().next()) {
-                self.report_merges(step, *from, joined);
-            }
-        }
-        // The session has now seen the other nodes' clocks too.
-        let seen = found.seen.as_ref().map(|_| Box::new(merged_clock.clone()));
-        let reply = self.reply_from_merged(step, partition, &read, &view, has_all);
-        // A few cells do not determine the key's type. If the merge did not change them, the local record does.
-        let keeps_summary = matches!(read, Read::Cells(_)) && own_digest == view.digest();
-        let merged = view.found(step.now.wall_ms);
-        let found = if keeps_summary { Found { cells: merged.cells, ..found } } else { merged };
-        if may_be_partial(&read, &found, &receipt) {
+        let found = reading.take_local_result();
+        let is_partial = may_be_partial(&reading.read, &found, &pending.receipt);
+        let PendingRequest { origin, partition, required_quorum: need, receipt, .. } = pending;
+        if is_partial {
             return step.out.push(origin.fail(self.no_quorum(partition, need, Vec::new(), false)));
         }
-        let found = match reply {
-            Ok(reply) => Found { seen, said: reply, ..read.select_from(found) },
-            Err(failure) => return step.out.push(origin.fail(failure)),
-        };
-        if need.write_back {
-            return self.start_write_back(
-                step,
-                WriteBack {
-                    origin,
-                    deadline_ms,
-                    required_quorum: need,
-                    partition,
-                    result: found,
-                    merged_clock,
-                    declined_by,
-                },
-            );
-        }
-        let answer = Answer::Found(Found { receipt, ..found });
-        self.emit_after(step, WaitFor::Promised(self.last_batch_of(partition)), origin.answer(answer));
+        let answer = origin.answer(Answer::Found(Found { receipt, ..found }));
+        self.emit_after(step, WaitFor::Promised(self.last_batch_of(partition)), answer);
     }
 
     /// Prepares the read's procedure call, if it has one.
@@ -388,38 +346,11 @@ impl Core {
         let Read::Call(call) = read else { return ReadProcedure(None) };
         ReadProcedure(Some((call.clone(), Arc::clone(&self.procedures), self.env(step.now))))
     }
-
-    /// Runs the read's procedure on the merged state. If that state is not stored here, as on a stand-in, it is applied
-    /// temporarily and rolled back.
-    fn reply_from_merged(
-        &mut self,
-        step: &mut Step<'_>,
-        partition: PartitionId,
-        read: &Read,
-        view: &KeyView,
-        has_all: bool,
-    ) -> Result<ByteString, Failure> {
-        let procedure = self.prepare_procedure(step, read);
-        if procedure.0.is_none() {
-            return Ok(ByteString::default());
-        }
-        let reply = self.transact(step, partition, |p, txn| {
-            if !has_all {
-                p.repair(txn, &view.state, &view.clock)?;
-            }
-            let reply = procedure.run(p, txn, Found::default())?.said;
-            if has_all { Ok(reply) } else { Err(RolledBack::Reply(reply)) }
-        });
-        match reply {
-            Ok(reply) | Err(RolledBack::Reply(reply)) => Ok(reply),
-            Err(RolledBack::Failed(failure)) => Err(failure),
-        }
-    }
 }
 
 /// Returns whether only stand-ins answered, with a possibly partial value. They hold the whole of an overwritten cell,
 /// but only those additions to a collection or counter that were made during the netsplit.
-fn may_be_partial(read: &Read, found: &Found, receipt: &Receipt) -> bool {
+pub(super) fn may_be_partial(read: &Read, found: &Found, receipt: &Receipt) -> bool {
     if receipt.nodes(Part::Owner).next().is_some() {
         return false;
     }
@@ -450,23 +381,5 @@ impl ReadProcedure {
     pub(super) fn run(&self, partition: &mut Partition, txn: &mut Txn<'_>, found: Found) -> Result<Found, Failure> {
         let Some((call, procedures, env)) = &self.0 else { return Ok(found) };
         Ok(Found { said: partition.call_read_only(txn, call, procedures.as_ref(), *env)?, ..found })
-    }
-}
-
-/// An outcome passed as an error, so that the temporary merge is rolled back.
-enum RolledBack {
-    Reply(ByteString),
-    Failed(Failure),
-}
-
-impl From<Failure> for RolledBack {
-    fn from(failure: Failure) -> Self {
-        RolledBack::Failed(failure)
-    }
-}
-
-impl From<StoreError> for RolledBack {
-    fn from(error: StoreError) -> Self {
-        RolledBack::Failed(error.into())
     }
 }

@@ -1,5 +1,6 @@
 //! Routing: executes a request on this node, or forwards it to another.
 
+use crate::core::coordinate::read::reads_any_key;
 use crate::core::coordinate::{Awaited, ForwarderRole, PendingRequest, Task};
 use crate::core::{Action, Core, Event, Origin, RequestId, RetryPolicy, Step, TICK_MS};
 use crate::id::{NodeId, PartitionId};
@@ -44,12 +45,12 @@ impl Core {
         let substitute =
             coordinator.filter(|to| *to == self.me.node).and_then(|_| self.substitute_coordinator(&request));
         match substitute.or(coordinator) {
-            Some(to) if self.should_bypass(to, &request) => self.read_locally(step, origin, request),
-            Some(to) if to == self.me.node && (is_keyed || self.can_be_read(route)) => {
+            Some(to) if self.should_bypass(to, &request) => self.read_in_place_of(step, to, origin, request),
+            Some(to) if to == self.me.node && (is_keyed || self.can_be_read(route.partition)) => {
                 self.coordinate(step, origin, request, None);
             }
             // The coordinator knows every acknowledged write; this owner may receive one a moment later.
-            Some(_) if !is_keyed && request.quorum.nodes == Some(1) && serves && self.can_be_read(route) => {
+            Some(_) if !is_keyed && request.quorum.nodes == Some(1) && serves && self.can_be_read(route.partition) => {
                 self.coordinate(step, origin, request, None);
             }
             // A node with a partial copy must not answer a request about the whole partition.
@@ -63,9 +64,9 @@ impl Core {
                 }
             }
             Some(to) => {
-                let may_be_read_here = matches!(request.operation, Operation::Read(_)) && self.can_read_locally(route);
+                let may_be_hedged = matches!(request.operation, Operation::Read(_)) && self.can_replace(to, route);
                 let ticket = self.forward(step, origin, to, request);
-                if may_be_read_here {
+                if may_be_hedged {
                     self.hedges.start(ticket, step.now.mono_ms);
                 }
             }
@@ -118,7 +119,7 @@ impl Core {
             let timeout_ms = u32::try_from(self.timeout_ms(&request) * 3 / 4).ok();
             self.forward(step, origin, to, Request { timeout_ms, ..request });
         // A node with a partial copy must not answer a request about the whole partition.
-        } else if coordinates && (is_keyed || self.can_be_read(route)) {
+        } else if coordinates && (is_keyed || self.can_be_read(route.partition)) {
             self.coordinate(step, origin, request, share.map(|share| (from, share)));
         } else {
             step.out.push(origin.fail(Failure::NotAnOwner));
@@ -147,7 +148,7 @@ impl Core {
         });
         let is_current = match request.operation {
             Operation::Read(_) if route.locality == Locality::Cluster => !was_away,
-            Operation::Write(_) | Operation::Read(_) => !was_away && self.can_be_read(route),
+            Operation::Write(_) | Operation::Read(_) => !was_away && self.can_be_read(route.partition),
             _ => true,
         };
         match request.operation {
@@ -158,7 +159,7 @@ impl Core {
                 self.next_stand_in(request.partition)
             }
             _ if is_current => None,
-            _ if self.can_be_read(route) => self.next_owner(route, self.me.node),
+            _ if self.can_be_read(route.partition) => self.next_owner(route, self.me.node),
             _ => self.next_owner_anywhere(route, self.me.node),
         }
     }
@@ -180,7 +181,7 @@ impl Core {
         self.next_owner(route, after).or_else(|| owners.find(is_elsewhere).copied())
     }
 
-    fn forward(&mut self, step: &mut Step<'_>, origin: Origin, to: NodeId, mut request: Request) -> Ticket {
+    pub(super) fn forward(&mut self, step: &mut Step<'_>, origin: Origin, to: NodeId, mut request: Request) -> Ticket {
         // The coordinator times out first and names the silent nodes, unless this node counts the acknowledgements.
         let timeout_ms = self.timeout_ms(&request);
         request.timeout_ms = u32::try_from(timeout_ms).ok();
@@ -232,8 +233,8 @@ impl Core {
         let Operation::Read(read) = &request.operation else { return None };
         let partition = request.partition;
         let owns = self.role_of(self.me.node, partition) == Part::Owner;
-        let counts = owns && self.can_be_read(partition) && self.unflushed_batch_of(partition).is_none();
-        if !counts {
+        let counts = owns && self.can_be_read_now(partition) && self.unflushed_batch_of(partition).is_none();
+        if !counts || reads_any_key(&request.key, read) {
             return None;
         }
         self.transact_or_warn(step, partition, |p, txn| p.digest_and_size(txn, &request.key, read))
@@ -269,6 +270,7 @@ impl Core {
             view.coordinator(partition).filter(|node| *node != self.me.node)
         };
         let next = match failure {
+            Failure::NotAnOwner if matches!(request.operation, Operation::Read(_)) => earlier_owner(),
             Failure::Store(_) => self.next_owner_anywhere(request.route(), self.me.node).or_else(earlier_owner),
             Failure::StandInFull { .. } => {
                 self.partitions_without_hint_room.insert(partition);

@@ -1,4 +1,4 @@
-//! Requests that wait for nodes to catch up: sessions and write-back reads.
+//! Requests that wait for nodes to catch up: sessions, steps and write-back reads.
 //!
 //! A client sends the clock of everything that it has read and written, and the coordinator of its next request must
 //! have all of that first. This one rule gives the session all four guarantees of "Session Guarantees for Weakly
@@ -6,8 +6,9 @@
 //! monotonic writes. Other clients see its writes in order per cell. A coordinator that is behind pulls from the other
 //! replicas while the request waits. The request fails if no reachable node has the missing events.
 //!
-//! Invariant: the clock returned to a session covers everything that it was shown. So a request also waits while cells
-//! are ahead of the clock.
+//! Every request also waits here while its partition applies a step.
+
+use std::collections::BTreeSet;
 
 use crate::context::Context;
 use crate::core::durability::WaitFor;
@@ -41,36 +42,29 @@ pub(in crate::core) struct WriteBack {
 }
 
 impl Core {
-    /// Returns whether the session has seen events that are missing here, or could be shown cells that are ahead of the
-    /// clock. Cells are ahead during a bootstrap and just after a read repair.
-    pub(super) fn is_behind_session(&self, request: &Request) -> bool {
+    /// Returns whether the partition is in a step, or the request's session has seen events that are missing here. The
+    /// clock that a session gets must cover all that it is shown, so it also waits for the copy to be whole.
+    pub(super) fn must_park(&self, request: &Request) -> bool {
         let is_read_or_write = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
-        let local = self.partitions.get(request.partition);
-        match (&request.session, local) {
+        match (&request.session, self.partitions.get(request.partition)) {
+            (_, Some(local)) if local.is_in_step() => true,
             (Some(session), Some(local)) if is_read_or_write => {
-                let is_ahead = !local.clock().has_all_of(&local.cleanup.dots_ahead_of_clock)
-                    || !self.can_be_read(request.partition);
-                !local.clock().has_all_of(session) || is_ahead
+                !local.clock().has_all_of(session) || !self.can_be_read(request.partition)
             }
             _ => false,
         }
     }
 
-    /// Returns the clock for a session's answer, including dots merged ahead of the partition clock.
+    /// Returns the clock for a session's answer.
     pub(super) fn session_clock(&self, partition: PartitionId, has_session: bool) -> Option<Box<Context>> {
-        let local = self.partitions.get(partition);
-        local.filter(|_| has_session).map(|local| {
-            let mut seen = local.clock().clone();
-            seen.union(&local.cleanup.dots_ahead_of_clock);
-            Box::new(seen)
-        })
+        self.partitions.get(partition).filter(|_| has_session).map(|local| Box::new(local.clock().clone()))
     }
 
     /// Keeps a request until this node has caught up, and requests peer clocks.
-    pub(super) fn wait_for_session(&mut self, step: &mut Step<'_>, origin: Origin, request: Request) {
+    pub(super) fn park(&mut self, step: &mut Step<'_>, origin: Origin, request: Request) {
         let partition = request.partition;
         let deadline_ms = step.now.mono_ms.saturating_add(self.timeout_ms(&request));
-        let parked = self.session_waiters.entry(partition).or_default();
+        let parked = self.parked_requests.entry(partition).or_default();
         parked.push(QueuedRequest { origin, request, deadline_ms });
         if parked.len() == 1 {
             self.request_peer_clocks(step, partition);
@@ -85,8 +79,8 @@ impl Core {
     }
 
     fn request_peer_clocks(&mut self, step: &mut Step<'_>, partition: PartitionId) {
-        let Some(view) = self.view.clone() else { return };
-        if let Some(local) = self.partitions.get_mut(partition) {
+        let Some(view) = self.view.clone().filter(|_| !self.is_in_step(partition)) else { return };
+        if let Some(local) = self.partitions.get_mut(partition).filter(|local| !local.is_far_behind()) {
             // The node that was asked before may have failed.
             local.time_out_pull(step.now.mono_ms, PULL_TIMEOUT_MS);
         }
@@ -98,14 +92,17 @@ impl Core {
 
     /// Resumes the partition's waiting requests that can proceed now.
     pub(in crate::core) fn resume_waiters(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+        if !self.lagging_reads.is_empty() {
+            self.resume_lagging_reads(step, partition);
+        }
         if !self.pending_write_backs.is_empty() {
             self.try_finish_write_backs(step, partition);
         }
-        if self.session_waiters.is_empty() {
+        if self.parked_requests.is_empty() || self.is_in_step(partition) {
             return;
         }
-        for parked in self.session_waiters.remove(&partition).unwrap_or_default() {
-            if !self.is_behind_session(&parked.request) {
+        for parked in self.parked_requests.remove(&partition).unwrap_or_default() {
+            if !self.must_park(&parked.request) {
                 self.dispatch(step, parked);
             } else if parked.deadline_ms <= step.now.mono_ms {
                 let local = self.partitions.get(partition);
@@ -113,25 +110,50 @@ impl Core {
                 let missing = missing.map_or(0, |(session, local)| local.clock().lacking(session).events());
                 step.out.push(parked.origin.fail(Failure::Behind { missing }));
             } else {
-                self.session_waiters.entry(partition).or_default().push(parked);
+                self.parked_requests.entry(partition).or_default().push(parked);
             }
         }
     }
 
     /// Fails the requests that have timed out, and requests peer clocks again for the rest.
     pub(in crate::core) fn resume_all_waiters(&mut self, step: &mut Step<'_>) {
-        let waiting = self.session_waiters.keys().chain(self.pending_write_backs.keys()).copied();
-        for partition in waiting.collect::<std::collections::BTreeSet<_>>() {
-            self.resume_waiters(step, partition);
-            if self.session_waiters.contains_key(&partition) || self.pending_write_backs.contains_key(&partition) {
-                self.request_peer_clocks(step, partition);
+        for partition in self.partitions_with_waiters() {
+            if self.is_in_step(partition) {
+                self.wait_for_step(step, partition);
             }
+            self.resume_waiters(step, partition);
+        }
+        for partition in self.partitions_with_waiters() {
+            self.request_peer_clocks(step, partition);
+        }
+    }
+
+    fn partitions_with_waiters(&self) -> BTreeSet<PartitionId> {
+        self.parked_requests
+            .keys()
+            .chain(self.pending_write_backs.keys())
+            .chain(self.lagging_reads.keys())
+            .copied()
+            .collect()
+    }
+
+    /// A step ends by itself, so the time that it takes does not count against a local client's timeout. A node that has
+    /// forwarded a request keeps its own deadline.
+    fn wait_for_step(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+        let Some(parked) = self.parked_requests.get_mut(&partition) else { return };
+        for parked in parked.iter_mut().filter(|parked| matches!(parked.origin, Origin::Client(_))) {
+            let timeout_ms = parked.request.timeout_ms.map_or(self.settings.timeout_ms, u64::from);
+            parked.deadline_ms = step.now.mono_ms.saturating_add(timeout_ms);
+        }
+        let is_late = |parked: &mut QueuedRequest| parked.deadline_ms < step.now.mono_ms;
+        for QueuedRequest { origin, request, .. } in parked.extract_if(.., is_late).collect::<Vec<_>>() {
+            step.out.push(origin.fail(self.no_quorum(partition, request.quorum.need(1), Vec::new(), false)));
         }
     }
 
     /// Routes all parked requests again, since their coordinator may have changed.
     pub(in crate::core) fn reroute_waiters(&mut self, step: &mut Step<'_>) {
-        for parked in std::mem::take(&mut self.session_waiters).into_values().flatten() {
+        for parked in std::mem::take(&mut self.parked_requests).into_values().flatten() {
             self.dispatch(step, parked);
         }
     }

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use crate::context::MAX_RUN_EVENTS;
 use crate::core::coordinate::{Awaited, ForwarderRole, PendingRequest, Task};
-use crate::core::replicate::estimated_bytes;
+use crate::core::replicate::{Ack, estimated_bytes};
 use crate::core::{Action, Core, Origin, Step};
 use crate::id::{NodeId, PartitionId};
-use crate::message::{Change, IncarnationLimit, Message, Ticket};
+use crate::message::{Change, Delivery, IncarnationLimit, Message, Ticket};
 use crate::operation::{Answer, Exposure, Failure, Request, Write, Written};
 use crate::partition::{WriteEnv, WriteOp};
 use crate::quorum::{AckLevel, Holder, Nodes, QuorumCounts, QuorumKind, Receipt};
+use crate::residual::Residual;
 
 /// From this size on, the coordinator counts a write's acknowledgements itself, since its delta is a large message.
 pub(super) const LARGE_DELTA_BYTES: u64 = 32 * 1024;
@@ -47,7 +48,7 @@ impl Core {
             self.refused_hint_count += 1;
             return Err(Failure::StandInFull { limit_bytes });
         }
-        let env = WriteEnv { is_blind: !self.is_readable_owner(task.route()), ..self.env(step.now) };
+        let env = WriteEnv { is_blind: !self.is_readable_owner(task.partition), ..self.env(step.now) };
         let procedures = Arc::clone(&self.procedures);
         let op = WriteOp { write, env, procedures: procedures.as_ref() };
         let may_be_job = !env.is_blind && !matches!(write, Write::Call(call) if !procedures.may_become_job(&call.0));
@@ -93,7 +94,7 @@ impl Core {
             step.out.push(Action::Amnesia(None));
         }
         // A node with a partial copy cannot know that there was nothing to change.
-        if changes.is_empty() && !self.is_readable_owner(task.route()) {
+        if changes.is_empty() && !self.is_readable_owner(task.partition) {
             return Err(self.no_quorum(partition, need, Vec::new(), false));
         }
         written.seen = self.session_clock(partition, task.has_session);
@@ -102,9 +103,11 @@ impl Core {
         let ack_level = self.granted_ack_level(requested);
         let until = self.ack_condition(ack_level, seq);
         let others = self.write_recipients(task);
+        let needs = if changes.is_empty() { Residual::default() } else { self.take_delta_needs(partition) };
+        let delta = |delivery, changes| Message::OrderedDelta(partition, delivery, needs.clone(), changes);
         if !changes.is_empty() && self.view.as_ref().is_some_and(|view| view.has_zones()) {
             self.zone_lag_samples.record_delta(&changes);
-            self.send_to_other_zones(step, task.route(), &changes);
+            self.send_to_other_zones(step, task.route(), &needs, &changes);
         }
         let is_reachable = |node: &NodeId| self.view.as_ref().is_some_and(|view| view.alive.contains(node));
         if !changes.is_empty() && !others.iter().any(is_reachable) {
@@ -127,31 +130,33 @@ impl Core {
             && estimated_bytes(&changes) < LARGE_DELTA_BYTES
         {
             for node in others.into_iter().filter(|node| *node != ack_to) {
-                let delta = Message::DeltaFor(ack_to, ticket, partition, requested, changes.clone());
-                step.out.push(Action::Send(node, delta));
+                step.out.push(Action::Send(
+                    node,
+                    delta(Delivery::AcknowledgeTo(ack_to, ticket, requested), changes.clone()),
+                ));
             }
             let is_durable = self.awaited_batch(until).is_none();
             if is_durable {
                 let part = self.role_of(self.me.node, partition);
                 written.receipt.record(Holder { node: self.me.node, part, medium: ack_level });
             }
-            let delta = Message::DeltaWritten(ticket, partition, requested, Box::new(written), changes);
-            step.out.push(Action::Send(ack_to, delta));
+            step.out
+                .push(Action::Send(ack_to, delta(Delivery::Written(ticket, requested, Box::new(written)), changes)));
             if !is_durable {
-                self.acknowledge_write(step, ack_to, ticket, partition, requested);
+                self.acknowledge_write(step, partition, Ack { to: ack_to, ticket, level: requested });
             }
             return Ok(());
         }
         let ticket = self.new_ticket();
         let rest = std::iter::repeat_n(changes, others.len().saturating_sub(copies.len()));
         let deltas =
-            copies.into_iter().chain(rest).map(|changes| Message::Delta(ticket, partition, requested, changes));
+            copies.into_iter().chain(rest).map(|changes| delta(Delivery::Acknowledge(ticket, requested), changes));
         step.out.extend(others.into_iter().zip(deltas).map(|(node, delta)| Action::Send(node, delta)));
         let reservation = self.read_budget.reserve_if_large(written.said.0.len());
         let pending = PendingRequest { reservation, ..task.into_pending(step, Awaited::Write(Box::new(written))) };
         assert!(self.pending_requests.insert(ticket, pending).is_none(), "a ticket names one request");
         // Last, because this node's own acknowledgement may already complete the pending request.
-        self.acknowledge_write(step, self.me.node, ticket, partition, requested);
+        self.acknowledge_write(step, partition, Ack { to: self.me.node, ticket, level: requested });
         Ok(())
     }
 
@@ -163,20 +168,18 @@ impl Core {
     /// counts those.
     pub(super) fn forwarder_quorum(&self, request: &Request) -> Option<QuorumCounts> {
         let is_plain = request.quorum.kind == QuorumKind::Sloppy && request.session.is_none();
-        let view = self.view.as_ref().filter(|_| is_plain && self.is_readable_owner(request.route()))?;
+        let view = self.view.as_ref().filter(|_| is_plain && self.is_readable_owner(request.partition))?;
         let need = request.quorum.need(view.replicas_on(request.route()).majority());
         (need.max_count() <= 2).then_some(need)
     }
 
-    /// Handles the result and delta of a forwarded write.
+    /// Handles the result of a forwarded write.
     pub(in crate::core) fn on_written(
         &mut self,
         step: &mut Step<'_>,
         from: NodeId,
-        ticket: Ticket,
-        (partition, ack_level): (PartitionId, AckLevel),
+        (ticket, partition): (Ticket, PartitionId),
         mut written: Box<Written>,
-        changes: Vec<Change>,
     ) {
         let holders = std::mem::take(&mut written.receipt.holders);
         if let Some(pending) = self.pending_requests.get_mut(&ticket)
@@ -188,7 +191,6 @@ impl Core {
         for holder in holders {
             self.on_write_ack(step, holder.node, ticket, holder.medium, None);
         }
-        self.on_delta(step, (from, self.me.node), ticket, partition, ack_level, changes);
     }
 
     /// Returns the recipients of a write: all other replicas on its route, reachable or not, and the stand-ins.
@@ -216,6 +218,39 @@ impl Core {
             Some(theirs) => pending.other_layout_acks.push((by, theirs, ack_level)),
             None => self.count_response(step, by, ticket, ack_level),
         }
+    }
+
+    /// Records that a node has stored a write that it does not show yet. A strict quorum cannot use that, because a read
+    /// from that node would miss the write.
+    pub(in crate::core) fn on_delta_waiting(
+        &mut self,
+        step: &mut Step<'_>,
+        by: NodeId,
+        ticket: Ticket,
+        level: AckLevel,
+    ) {
+        let is_sloppy_write = |pending: &&mut PendingRequest| {
+            !pending.required_quorum.is_strict
+                && matches!(pending.awaited, Awaited::Write(_) | Awaited::Forwarded { read: None, .. })
+        };
+        if let Some(pending) = self.pending_requests.get_mut(&ticket).filter(is_sloppy_write) {
+            pending.waiting_acks.push((by, level));
+            self.try_finish(step, ticket);
+        }
+    }
+
+    /// Returns whether a write can reach its quorum only with nodes that do not show it yet.
+    pub(super) fn has_only_waiting_left(&self, pending: &PendingRequest) -> bool {
+        let has_answered = |node: &NodeId| {
+            let mut acks = pending.waiting_acks.iter().chain(&pending.bootstrap_acks);
+            pending.receipt.contains(*node) || pending.declined_by.contains(node) || acks.any(|(by, _)| by == node)
+        };
+        !pending.waiting_acks.is_empty() && self.candidates(pending.route()).iter().all(has_answered)
+    }
+
+    pub(super) fn count_waiting_acks(&mut self, step: &mut Step<'_>, ticket: Ticket) {
+        let acks = self.pending_requests.get_mut(&ticket).map(|pending| std::mem::take(&mut pending.waiting_acks));
+        acks.into_iter().flatten().for_each(|(by, level)| self.count_response(step, by, ticket, level));
     }
 
     /// Moves pending strict writes to the current placement. Only acknowledgements given under it count.

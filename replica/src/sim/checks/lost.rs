@@ -26,7 +26,7 @@ impl Oracle {
 
 impl FinalCell<'_> {
     pub(super) fn check_lost(&self) -> Result<(), String> {
-        // A write on a lost disk may have removed entries, and read repair may have spread that removal.
+        // A write on a lost disk may have removed entries, and a transfer that broke off may have spread that removal.
         let is_removed = |dot| {
             self.oracle.orphaned_events(self.key_and_cell, self.owners_clock).any(|event| event.seen.contains(dot))
         };

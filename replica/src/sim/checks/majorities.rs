@@ -74,7 +74,7 @@ impl Oracle {
         matches!(event.entry.as_ref()?.content, Content::Value { .. } | Content::Member).then_some(&event.place)
     }
 
-    fn has_ttl(&self, key: &[u8]) -> bool {
+    pub(super) fn has_ttl(&self, key: &[u8]) -> bool {
         self.events
             .values()
             .any(|event| matches!(&event.place, Place::Cell(of, cell) if cell.kind == CellKind::Deadline && of == key))

@@ -11,7 +11,7 @@ impl World<'_> {
         if self.plan.has_moves() {
             return;
         }
-        let has_all = |n: usize| self.nodes[n].is_restored || self.durable_clock(n).covers(&written.own.context);
+        let has_all = |n: usize| self.nodes[n].is_restored || self.durable_dots(n).covers(&written.own.context);
         let owners = self.nodes.iter().find_map(Node::view).map_or(Vec::new(), |view| self.owners_in(view));
         let all_have_it = owners.into_iter().all(has_all);
         let untruthful = |holder: &&Holder| {
@@ -19,7 +19,7 @@ impl World<'_> {
                 return false;
             }
             let node = self.nodes.iter().position(|node| node.id == holder.node);
-            node.is_some_and(|n| !has_all(n) && !self.durable_clock(n).is_empty())
+            node.is_some_and(|n| !has_all(n) && !self.durable_dots(n).is_empty())
         };
         let mut on_disk = written.receipt.holders.iter().filter(|holder| holder.medium == AckLevel::Disk);
         if let Some(holder) = on_disk.find(untruthful) {

@@ -62,7 +62,7 @@ fn delta_claiming_far_future_dots_of_a_third_node_is_ignored() {
     let set = request("k", Operation::Write(Write::Set(b"v".to_vec())));
     let (_, honest) = nodes.handle(0, Event::Client(RequestId(1), set)).remove(0);
     let (mut lie, before) = (honest.clone(), nodes.contents(1));
-    let Message::Delta(.., changes) = &mut lie else { panic!("the others are told: {lie:?}") };
+    let Message::OrderedDelta(.., changes) = &mut lie else { panic!("the others are told: {lie:?}") };
     changes[0].seen = far_future_context(nodes.id(2));
     assert_eq!(nodes.handle(1, Event::Peer(nodes.id(0), lie)), []);
     assert_eq!(nodes.contents(1), before);

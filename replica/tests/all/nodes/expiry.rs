@@ -103,12 +103,12 @@ fn fast_clock_on_a_peer_does_not_expire_keys_early() {
         at: Hlc((START_MS + 50_000) << 16),
         content: Content::Value { bytes: b"v".to_vec(), seen: Vec::new() },
     };
-    let dot = Dot::new(Actor { node: nodes.id(1), incarnation: Incarnation(1) }, 1_000);
+    let other = replica::NodeId(uuid::Uuid::from_u128(99));
+    let dot = Dot::new(Actor { node: other, incarnation: Incarnation(1) }, 1);
     let place = Place::Cell(b"other".to_vec(), CellId::value());
     let change = Change { place, dot, entry: Some(ahead), seen: Context::new() };
     let delta = Message::Delta(Ticket(1), partition(), AckLevel::Memory, vec![change]);
-    let other = nodes.id(1);
-    nodes.process(0, Event::Peer(other, delta));
+    (0..3).for_each(|at| nodes.process(at, Event::Peer(other, delta.clone())));
     assert_eq!(write(&mut nodes, 0, "k", Write::Increment(CellId::value(), 1)).number, Some(6));
 }
 

@@ -391,7 +391,8 @@ fn surviving_owner_of_two_keeps_coordinating_when_its_peer_restarts() {
     nodes.send(0, set("alone"));
     nodes.restart(1);
     nodes.up(&[0, 1]);
-    let answers = nodes.send(0, set("w"));
+    assert!(nodes.send(0, set("w")).is_empty(), "the peer lacks the earlier write");
+    let answers = nodes.answers_to(|nodes| nodes.pass_time(1));
     assert_eq!(writer(&nodes, &answers), 0);
 }
 

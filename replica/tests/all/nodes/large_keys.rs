@@ -43,6 +43,8 @@ fn deleting_a_large_key_with_one_storage_range_delete_equals_deleting_each_eleme
                 2 => both.iter_mut().for_each(|nodes| nodes.pass_time(25)),
                 _ => {
                     let (at, request) = (up[random.usize(..up.len())], random_write(&mut random));
+                    // A removal by prefix costs an empty sweep, which advances the hybrid clock within its millisecond.
+                    both.iter_mut().for_each(|nodes| nodes.sleep(1));
                     let [plain, by_prefix] = both.each_mut().map(|nodes| nodes.send(at, request.clone()));
                     assert_eq!(plain, by_prefix, "seed {seed}, step {step}: {request:?}");
                 }

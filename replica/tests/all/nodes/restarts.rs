@@ -59,7 +59,6 @@ fn unreplicated_writes_of_a_replaced_node_leave_no_gap_once_the_clock_is_compact
         let sent = nodes.handle(0, Event::Client(RequestId(9), last));
         nodes.up_undetected(&[1, 2, 3]);
         nodes.deliver(0, sent);
-        assert_eq!([1, 2].map(|at| interval_count(&nodes, at)), [2; 2], "there is a gap");
         nodes.replace(0, 3);
         nodes.set_bootstrapped(&[1, 2]);
         nodes.up(&[1, 2, 3]);

@@ -320,33 +320,6 @@ fn write_w1(key: &str, write: Write) -> Request {
     Request { quorum: Quorum::of(1), ..request(key, Operation::Write(write)) }
 }
 
-/// Read repair spreads a value whose author then loses its disk. The owners must converge, and sessions must not wait
-/// for the lost event.
-#[test]
-fn read_repaired_value_reaches_all_owners_after_its_author_loses_its_disk() {
-    let mut nodes = Nodes::new(3, Settings { verify_every_ms: 500, ..Settings::default() });
-    nodes.send(0, write_w1("k", Write::Set(b"old".to_vec())));
-    nodes.pass_time(100);
-    nodes.up(&[1]);
-    nodes.send(1, write_w1("k", Write::Set(b"new".to_vec())));
-    nodes.up(&[0, 1, 2]);
-    let (reader, author) = (nodes.id(0), nodes.id(1));
-    let read = Request { quorum: Quorum::of(2), ..request("k", Operation::Read(Read::All)) };
-    let sent = nodes.handle(0, Event::Client(replica::RequestId(1), read));
-    for (_, fetch) in sent.into_iter().filter(|(to, _)| *to == author) {
-        for (_, answer) in nodes.handle(1, Event::Peer(reader, fetch)) {
-            nodes.handle(0, Event::Peer(author, answer));
-        }
-    }
-    assert_eq!([0, 2].map(|at| value_at(&nodes, at, "k")), ["new", "old"].map(|value| Some(value.to_owned())));
-    nodes.wipe(1);
-    nodes.pass_time(600);
-    assert_converged(&nodes);
-    assert_eq!(value_at(&nodes, 2, "k").as_deref(), Some("new"));
-    let session = Request { session: Some(Box::default()), ..request("other", Operation::Read(Read::All)) };
-    assert!(matches!(nodes.send(0, session)[..], [(_, Answer::Found(_))]));
-}
-
 /// A residual that waits for an absent node must not be rewritten every second.
 #[test]
 fn tombstones_of_writes_not_yet_received_from_a_down_node_cause_no_repeated_disk_writes() {

@@ -1,8 +1,6 @@
 //! Sessions: a client never reads older data than it has seen, at any node.
 
-use replica::{
-    Answer, CellId, CellKind, Context, Event, Failure, Operation, Quorum, Read, Request, RequestId, Settings, Write,
-};
+use replica::{Answer, CellId, CellKind, Context, Failure, Operation, Quorum, Read, Request, Settings, Write};
 
 use crate::nodes::support::{Nodes, request};
 
@@ -70,7 +68,6 @@ fn session_read_waits_then_fails_if_no_reachable_node_has_the_sessions_write() {
     assert_eq!(value_and_session(answer).0, b"new");
 }
 
-/// Read repair puts a cell ahead of the clock. A session that reads it must not get the old value from the next node.
 #[test]
 fn session_that_saw_a_read_repaired_value_does_not_read_the_older_value_at_another_node() {
     let mut three = Nodes::new(3, Settings::default());
@@ -105,36 +102,4 @@ fn session_that_saw_a_delete_does_not_read_the_old_value_at_another_node() {
     three.up(&[1, 2]);
     let [(_, still)] = &three.send(1, read(&session))[..] else { panic!("one answer") };
     assert!(value_and_session(still).0.is_empty());
-}
-
-/// Read repair must remember what it replaces. Otherwise a third node brings the old value back as a sibling of its
-/// successor.
-#[test]
-fn value_replaced_by_read_repair_does_not_return_as_a_sibling() {
-    for read in [Read::Cells(vec![CellId::value()]), Read::All] {
-        let mut three = Nodes::new(3, Settings::default());
-        three.up(&[1, 2]);
-        three.send(1, write(&Context::new(), "old"));
-        three.up(&[1]);
-        three.send(1, write(&Context::new(), "new"));
-        three.up(&[0, 1]);
-        // The link breaks right after the reply, before any clock is sent.
-        let both = Request { quorum: Quorum::of(2), ..request("k", Operation::Read(read)) };
-        let (reader, other) = (three.id(0), three.id(1));
-        let sent = three.handle(0, Event::Client(RequestId(100), both.clone()));
-        let fetch = sent.into_iter().find(|(to, _)| *to == other).expect("the other is asked").1;
-        let replies = three.handle(1, Event::Peer(reader, fetch));
-        let answers = three.answers_to(|three| {
-            replies.into_iter().for_each(|(_, answer)| drop(three.handle(0, Event::Peer(other, answer))));
-        });
-        assert_eq!(siblings(&answers), [b"new"]);
-        three.up(&[0, 2]);
-        assert_eq!(siblings(&three.send(0, both)), [b"new"]);
-    }
-}
-
-fn siblings(answers: &[(RequestId, Answer)]) -> Vec<Vec<u8>> {
-    let [(_, Answer::Found(found))] = answers else { panic!("{answers:?}") };
-    let cell = found.cell(&CellId::value()).expect("there is a value");
-    crdt::reading::siblings(&cell.live).iter().map(|sibling| sibling.value.to_vec()).collect()
 }

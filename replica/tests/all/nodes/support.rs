@@ -25,6 +25,9 @@ struct Node {
     last_flushed: BatchSeq,
 }
 
+/// Decides whether a message is lost, given its sender and its receiver.
+type Loses = dyn FnMut(usize, usize, &Message) -> bool;
+
 pub(crate) struct Nodes {
     nodes: Vec<Node>,
     up: Vec<usize>,
@@ -45,6 +48,7 @@ pub(crate) struct Nodes {
     alarms: Vec<String>,
     sent_count: usize,
     pub(crate) removed_prefix_count: usize,
+    loses: Box<Loses>,
 }
 
 impl Nodes {
@@ -87,6 +91,7 @@ impl Nodes {
             alarms: Vec::new(),
             sent_count: 0,
             removed_prefix_count: 0,
+            loses: Box::new(|_, _, _| false),
         };
         nodes.up(&up);
         nodes.pass_time(20);
@@ -147,6 +152,11 @@ impl Nodes {
         self.up = up.to_vec();
     }
 
+    /// From now on, loses the messages that `loses` picks by their sender and receiver.
+    pub(crate) fn lose(&mut self, loses: impl FnMut(usize, usize, &Message) -> bool + 'static) {
+        self.loses = Box::new(loses);
+    }
+
     /// The answers to clients during `work`.
     pub(crate) fn answers_to(&mut self, work: impl FnOnce(&mut Self)) -> Vec<(RequestId, Answer)> {
         self.answers.clear();
@@ -169,13 +179,22 @@ impl Nodes {
 
     /// Restarts a node with an empty disk. Views still list it as holding the partition.
     pub(crate) fn wipe(&mut self, at: usize) {
+        self.nodes[at].store = MemoryStore::new();
+        self.reopen(at);
+    }
+
+    /// Restarts a node from its disk, so that it loses all that was only in memory.
+    pub(crate) fn reopen(&mut self, at: usize) {
         let incarnation = self.incarnations.entry(self.nodes[at].id).or_insert(Incarnation(1));
         incarnation.0 += 1;
         let (actor, node) = (Actor { node: self.nodes[at].id, incarnation: *incarnation }, &mut self.nodes[at]);
-        (node.store, node.last_written, node.last_flushed) = (MemoryStore::new(), BatchSeq(0), BatchSeq(0));
-        node.core =
-            Core::new(actor, self.settings, [partition()].into_iter(), &node.store).expect("an empty store reads");
+        (node.last_written, node.last_flushed) = (BatchSeq(0), BatchSeq(0));
+        node.core = Core::new(actor, self.settings, [partition()].into_iter(), &node.store).expect("the store reads");
         self.up(&self.up.clone());
+    }
+
+    pub(crate) fn core(&mut self, at: usize) -> &mut Core {
+        &mut self.nodes[at].core
     }
 
     fn ids(&self, indexes: &[usize]) -> Vec<NodeId> {
@@ -362,7 +381,11 @@ impl Nodes {
         let from = self.nodes[from].id;
         let mut queue: VecDeque<_> = sent.into_iter().map(|(to, message)| (from, to, message)).collect();
         while let Some((from, to, message)) = queue.pop_front() {
-            if let Some(at) = self.up.iter().copied().find(|at| self.nodes[*at].id == to) {
+            let index_of = |id: NodeId| self.nodes.iter().position(|node| node.id == id);
+            if let (Some(sender), Some(at)) = (index_of(from), index_of(to))
+                && self.up.contains(&at)
+                && !(self.loses)(sender, at, &message)
+            {
                 let replies = self.handle(at, Event::Peer(from, message));
                 queue.extend(replies.into_iter().map(|(next, message)| (to, next, message)));
             }

@@ -1,8 +1,8 @@
 //! Requests that stay in their zone, and the deltas that leave it.
 
 use replica::{
-    Answer, Context, Event, Failure, Locality, Message, NodeId, Operation, Part, Quorum, Read, Request, RequestId,
-    Settings, Write,
+    Answer, Context, Delivery, Event, Failure, Locality, Message, NodeId, Operation, Part, Quorum, Read, Request,
+    RequestId, Settings, Write,
 };
 
 use crate::nodes::support::{Nodes, partition, request};
@@ -53,7 +53,9 @@ fn local_quorum_succeeds_while_the_other_zone_is_down_but_undetected() {
 fn delta_crosses_to_another_zone_once_and_is_relayed_there() {
     let mut nodes = two_zones();
     let sent = nodes.handle(2, Event::Client(RequestId(9), set()));
-    assert!(matches!(&sent[..], [(to, Message::Relay(_, rest, _))] if *to == nodes.id(0) && *rest == [nodes.id(1)]));
+    assert!(
+        matches!(&sent[..], [(to, Message::OrderedDelta(_, Delivery::Relay(rest), ..))] if *to == nodes.id(0) && *rest == [nodes.id(1)])
+    );
     nodes.deliver(2, sent);
     assert_eq!((nodes.contents(1).cells.len(), nodes.contents(1)), (1, nodes.contents(2)));
     nodes.up(&[1, 2, 3]);

@@ -115,9 +115,11 @@ impl Rng {
 /// One operation of any type, in both forms.
 fn step(nodes: &mut Nodes, rng: &mut Rng) {
     let (at, is_delivered) = (rng.below(3), rng.below(2) == 0);
-    // Out-of-order deltas may carry more in cells: a key's removal covers all that its coordinator ever saw there.
-    let may_receive =
-        |to: &usize| *to == at || (is_delivered && nodes.in_memory_crdts[*to].covers(&nodes.in_memory_crdts[at]));
+    // A replica holds a delta that arrives out of order, and an object in memory applies it.
+    let clocks: Vec<_> = nodes.replicas.iter().map(|replica| replica.contents().clock).collect();
+    let is_current =
+        |to: usize| clocks[to].covers(&clocks[at]) && nodes.in_memory_crdts[to].covers(&nodes.in_memory_crdts[at]);
+    let may_receive = |to: &usize| *to == at || (is_delivered && is_current(*to));
     let up: Vec<usize> = (0..3).filter(may_receive).collect();
     let (name, amount) = (NAMES[rng.below(3)], rng.below(9) as i64 - 4);
     let (route, bytes) = ((at, up.as_slice()), |text: String| text.into_bytes());

@@ -173,7 +173,7 @@ impl Marks {
     /// The note after all unread entries up to an id were delivered, which had these dots.
     pub(crate) fn note_after_delivery(self, to: EntryId, delivered: &Context, keys: &Keys<'_, '_>) -> ByteString {
         let mut mark = Mark::now(to, keys);
-        // A read repair brings entries before the clock has them.
+        // Pages from a node of an earlier release can bring entries before the clock has them.
         if let Some((_, seen)) = &mut mark.seen {
             seen.union(delivered);
         }

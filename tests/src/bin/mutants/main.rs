@@ -3,6 +3,7 @@
 //!
 //! `cargo run --release -p dotted-tests --bin mutants`; with words, those whose names contain one of them.
 
+mod causal_order;
 mod rules;
 
 use std::path::{Path, PathBuf};
@@ -121,13 +122,6 @@ const MUTANTS: &[Mutant] = &[
         args: &[],
     },
     Mutant {
-        name: "read repair advances the clock",
-        file: "replica/src/partition/merge.rs",
-        guard: "        self.cleanup.may_have_garbage = true;\n",
-        replacement: "        self.cleanup.may_have_garbage = true;\n        self.meta.clock.union(clock);\n",
-        args: &[],
-    },
-    Mutant {
         name: "a reader forgets what had been replaced where it read",
         file: "replica/src/partition/merge.rs",
         guard: "let mut removed = self.meta.clock.lacking(clock).minus(&live);",
@@ -144,7 +138,7 @@ const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "a session is answered with less than it has seen",
         file: "replica/src/core/coordinate/session.rs",
-        guard: "!local.clock().has_all_of(session) || is_ahead",
+        guard: "!local.clock().has_all_of(session) || !self.can_be_read(request.partition)",
         replacement: "false",
         args: &[],
     },
@@ -179,15 +173,15 @@ const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "a stream counts what came after its start",
         file: "replica/src/partition/stream.rs",
-        guard: "        self.meta.clock.union(&clock);\n",
-        replacement: "        self.meta.clock.union(&range.clock);\n        drop(clock);\n",
+        guard: "self.meta.clock.union(&floor.clock);",
+        replacement: "self.meta.clock.union(&range.clock);",
         args: &[],
     },
     Mutant {
         name: "a late answer counts after its partition was dropped",
-        file: "replica/src/core/anti_entropy.rs",
-        guard: "local.is_pulling_from(from) && local.clock().covers(&missing.asked_with)",
-        replacement: "local.id == partition",
+        file: "replica/src/partition/transfer.rs",
+        guard: "!self.is_pulling_from(source) || !self.known_for(source).covers(&missing.asked_with)",
+        replacement: "false",
         args: BRIDGE,
     },
     Mutant {
@@ -221,8 +215,8 @@ const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "a write is held before it is on disk",
         file: "replica/src/core/replicate.rs",
-        guard: "self.emit_after(step, until, Action::Send(ack_to, ack));",
-        replacement: "step.out.push(Action::Send(ack_to, ack));",
+        guard: "self.emit_after(step, until, Action::Send(to, ack));",
+        replacement: "step.out.push(Action::Send(to, ack));",
         args: &[],
     },
     Mutant {
@@ -291,8 +285,8 @@ const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "the context of a busy partition is pruned by size",
         file: "replica/src/partition.rs",
-        guard: "        self.meta.clock.insert(dot);\n        self.is_dirty = true;\n",
-        replacement: "        self.meta.clock.insert(dot);\n        self.is_dirty = true;\n        if self.meta.clock.stretches().count() > 6 {\n            let mut rest = Context::new();\n            self.meta.clock.intervals().skip(1).for_each(|(node, run)| rest.push(node, run));\n            self.meta.clock = rest;\n        }\n",
+        guard: "        self.meta.clock.insert(dot);\n",
+        replacement: "        self.meta.clock.insert(dot);\n        if self.meta.clock.stretches().count() > 6 {\n            let mut rest = Context::new();\n            self.meta.clock.intervals().skip(1).for_each(|(node, run)| rest.push(node, run));\n            self.meta.clock = rest;\n        }\n",
         args: &[],
     },
     Mutant {
@@ -368,8 +362,8 @@ const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "runs are over before everybody has spoken for them",
         file: "replica/src/partition/retire.rs",
-        guard: "let is_retired = self.is_alone() || self.is_closed(&last);",
-        replacement: "let is_retired = last.incarnation < actor.incarnation;",
+        guard: "is_sole_copy || self.is_closed(&last)",
+        replacement: "is_sole_copy || last.incarnation < actor.incarnation",
         args: FIVE,
     },
     Mutant {
@@ -391,7 +385,8 @@ fn main() -> ExitCode {
         eprintln!("the workspace cannot be copied to {}: {why}", work_dir.display());
         return ExitCode::FAILURE;
     }
-    let chosen: Vec<&Mutant> = MUTANTS.iter().chain(rules::RULES).filter(is_chosen).collect();
+    let chosen: Vec<&Mutant> =
+        MUTANTS.iter().chain(rules::RULES).chain(causal_order::RULES).filter(is_chosen).collect();
     for (at, mutant) in chosen.iter().enumerate() {
         let found = try_one(mutant, &work_dir);
         let verdict = match &found {
@@ -489,7 +484,7 @@ mod tests {
     #[test]
     fn every_mutant_pattern_occurs_exactly_once_in_its_file() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
-        for mutant in MUTANTS.iter().chain(super::rules::RULES) {
+        for mutant in MUTANTS.iter().chain(super::rules::RULES).chain(super::causal_order::RULES) {
             let text = std::fs::read_to_string(root.join(mutant.file)).expect(mutant.file);
             assert_eq!(text.matches(mutant.guard).count(), 1, "{} in {}", mutant.name, mutant.file);
             assert_ne!(mutant.guard, mutant.replacement);

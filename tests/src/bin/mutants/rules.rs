@@ -2,7 +2,7 @@
 
 use super::Mutant;
 
-const GUARANTEES: &[&str] = &["test", "-p", "server", "--test", "guarantees"];
+pub(super) const GUARANTEES: &[&str] = &["test", "-p", "server", "--test", "guarantees"];
 
 pub(super) const RULES: &[Mutant] = &[
     Mutant {
@@ -92,7 +92,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "increments add to a blind value",
         file: "replica/src/core/coordinate/write.rs",
-        guard: "is_blind: !self.is_readable_owner(task.route())",
+        guard: "is_blind: !self.is_readable_owner(task.partition)",
         replacement: "is_blind: false",
         args: GUARANTEES,
     },

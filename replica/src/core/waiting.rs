@@ -1,0 +1,313 @@
+//! Drives the pieces that wait for their needs (`partition/waiting.rs`): holds deltas, acknowledges them, pulls what they
+//! need, and applies steps a slice at a time, so that other partitions are served meanwhile.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::context::Context;
+use crate::core::replicate::{Ack, estimated_bytes};
+use crate::core::{Action, Core, Step};
+use crate::error::StoreError;
+use crate::id::{Dot, NodeId, PartitionId};
+use crate::layout::View;
+use crate::message::{Change, Message, Ticket};
+use crate::operation::ByteString;
+use crate::partition::{Merged, Partition, Piece};
+use crate::store::{BatchSeq, Txn};
+
+/// A held delta starts a pull after this time. Until then, what it needs is usually on its way.
+const PULL_AFTER_MS: u64 = 50;
+/// A held delta is reported as waiting after this time, or at once if the copy is far behind.
+const REPORT_AFTER_MS: u64 = 200;
+/// The most held deltas whose arrival a core remembers. Older ones are reported as waiting, and not acknowledged later.
+const MAX_ARRIVALS: usize = 32_768;
+/// One slice of a step applies this many times the size of a page.
+const PAGES_PER_SLICE: usize = 4;
+/// The least size that a piece counts for in a slice, as a share of a page.
+const MAX_PIECES_PER_PAGE: usize = 256;
+/// The pause between two slices, which leaves time for clients.
+const SLICE_PAUSE_MS: u64 = 1;
+/// After this many slices, the next waits for the disk, which bounds the edits in memory.
+const SLICES_PER_FLUSH: u64 = 16;
+/// The default limit on the size of a core's held deltas.
+const HELD_LIMIT_BYTES: u64 = 256 * 1024 * 1024;
+
+/// The arrival of a delta that is held.
+#[derive(Debug)]
+struct Arrival {
+    first_dot: Dot,
+    from: NodeId,
+    ack: Ack,
+    at_ms: u64,
+    has_pulled: bool,
+    is_reported: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct WaitingPieces {
+    /// The partitions in which pieces wait, each with its recent arrivals, oldest first.
+    partitions: BTreeMap<PartitionId, VecDeque<Arrival>>,
+    /// The partitions that may have a piece to apply.
+    ready: BTreeSet<PartitionId>,
+    next_slice_ms: u64,
+    /// The number of full slices so far.
+    slice_count: u64,
+    /// The batch that must be on disk before the next slice.
+    awaited_batch: BatchSeq,
+    /// The number of arrivals and the size of the held deltas. Each tick recomputes them.
+    arrival_count: usize,
+    held_bytes: u64,
+    held_limit_bytes: Option<u64>,
+}
+
+impl WaitingPieces {
+    pub(super) fn mark_ready(&mut self, partition: PartitionId) {
+        self.ready.insert(partition);
+    }
+
+    /// Returns when the next slice is due.
+    pub(super) fn next_ms(&self, flushed_batch: BatchSeq) -> Option<u64> {
+        (!self.ready.is_empty() && self.awaited_batch <= flushed_batch).then_some(self.next_slice_ms)
+    }
+}
+
+impl Core {
+    /// Returns the size of the deltas and pages that are stored here, and wait for earlier writes.
+    #[must_use]
+    pub fn waiting_bytes(&self) -> u64 {
+        self.waiting.partitions.keys().filter_map(|id| self.partitions.get(*id)).map(Partition::waiting_bytes).sum()
+    }
+
+    /// Sets the approximate limit on the size of the deltas that wait for earlier writes. The default is 256 MiB.
+    pub fn set_waiting_limit(&mut self, bytes: u64) {
+        self.waiting.held_limit_bytes = Some(bytes);
+    }
+
+    /// Holds a delta whose needs are not met. Returns `false` if the delta is to be applied at once instead.
+    ///
+    /// At the limit, a transfer could not end without the deltas that arrive meanwhile. The copy then applies everything
+    /// on arrival, and is not read until it has caught up. Without a transfer, the delta is refused.
+    pub(super) fn hold_delta(
+        &mut self,
+        step: &mut Step<'_>,
+        partition: PartitionId,
+        (from, ack): (NodeId, Ack),
+        (needs, changes): (&Context, &[Change]),
+    ) -> bool {
+        let (Some(local), Some(first)) = (self.partitions.get_mut(partition), changes.first()) else { return false };
+        let is_full = self.waiting.held_bytes > self.waiting.held_limit_bytes.unwrap_or(HELD_LIMIT_BYTES);
+        if is_full && local.is_far_behind() && !local.is_in_step() {
+            local.catch_up.is_eager = true;
+            self.waiting.mark_ready(partition);
+            return false;
+        } else if is_full && !local.is_in_step() {
+            self.refuse_delta(step, partition, ack);
+            return true;
+        }
+        let is_far_behind = local.is_far_behind();
+        let has_silent_author = |dot: Dot| {
+            local.cluster.roster.has_fenced(&dot.actor)
+                || self.view.as_ref().is_some_and(|view| !view.alive.contains(&dot.actor.node))
+        };
+        let pulls_now = local.can_pull() && local.clock().lacking(needs).last_dots().any(has_silent_author);
+        self.transact_or_warn(step, partition, |p, txn| {
+            p.hold(txn, needs, changes);
+            Ok(())
+        });
+        self.waiting.held_bytes += estimated_bytes(changes);
+        let arrivals = self.waiting.partitions.entry(partition).or_default();
+        let at_ms = step.now.mono_ms;
+        let is_reported = is_far_behind;
+        arrivals.push_back(Arrival { first_dot: first.dot, from, ack, at_ms, has_pulled: pulls_now, is_reported });
+        let evicted = arrivals.pop_front_if(|_| self.waiting.arrival_count >= MAX_ARRIVALS);
+        self.waiting.arrival_count += usize::from(evicted.is_none());
+        let unreported = evicted.filter(|arrival| !arrival.is_reported).map(|arrival| arrival.ack);
+        for ack in unreported.into_iter().chain(is_far_behind.then_some(ack)) {
+            self.report_waiting(step, partition, ack);
+        }
+        if pulls_now {
+            self.pull(step, partition, from);
+        }
+        true
+    }
+
+    /// Applies a slice of each partition that is ready, if that is due.
+    pub(super) fn apply_ready(&mut self, step: &mut Step<'_>) {
+        if self.waiting.next_ms(self.flushed_batch).is_some_and(|next_ms| next_ms <= step.now.mono_ms) {
+            self.waiting.next_slice_ms = step.now.mono_ms + SLICE_PAUSE_MS;
+            let mut bytes_left = self.settings.answer_bytes.saturating_mul(PAGES_PER_SLICE);
+            while bytes_left > 0
+                && let Some(partition) = self.waiting.ready.pop_first()
+            {
+                self.apply_slice(step, partition, &mut bytes_left);
+            }
+            self.waiting.slice_count += u64::from(bytes_left == 0);
+            if bytes_left == 0 && self.waiting.slice_count.is_multiple_of(SLICES_PER_FLUSH) {
+                self.waiting.awaited_batch = self.last_batch;
+                self.wants_flush = true;
+            }
+        }
+    }
+
+    /// Applies what has stopped waiting in a partition, up to one slice. A step that has begun goes on at its own pace.
+    pub(super) fn apply_waiting(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+        let Some(local) = self.partitions.get(partition).filter(|local| local.has_waiting()) else { return };
+        if local.is_in_step() {
+            self.waiting.mark_ready(partition);
+        } else {
+            self.apply_slice(step, partition, &mut self.settings.answer_bytes.saturating_mul(PAGES_PER_SLICE));
+        }
+    }
+
+    fn apply_slice(&mut self, step: &mut Step<'_>, partition: PartitionId, bytes_left: &mut usize) {
+        self.waiting.partitions.entry(partition).or_default();
+        let mut finished = Vec::new();
+        let mut has_applied_delta = false;
+        // If the partition has a job, the next tick tries again.
+        while !self.jobs.is_busy(partition)
+            && let Some(Some(piece)) = self.transact_or_warn(step, partition, |p, txn| p.next_piece(txn, &mut finished))
+        {
+            if *bytes_left == 0 {
+                self.waiting.mark_ready(partition);
+                break;
+            }
+            let Some(bytes) = self.apply_piece(step, partition, piece) else { break };
+            has_applied_delta |= matches!(piece, Piece::Delta(_));
+            *bytes_left = bytes_left.saturating_sub(bytes.max(self.settings.answer_bytes / MAX_PIECES_PER_PAGE));
+        }
+        if has_applied_delta {
+            self.acknowledge_applied(step, partition);
+        }
+        if !self.jobs.is_busy(partition) {
+            finished.into_iter().for_each(|source| self.on_transfer_end(step, partition, source));
+            self.resume_waiters(step, partition);
+        }
+    }
+
+    /// Applies a piece and returns its size, unless that fails or becomes a job.
+    fn apply_piece(&mut self, step: &mut Step<'_>, partition: PartitionId, piece: Piece) -> Option<usize> {
+        let (source, budget) = match piece {
+            Piece::Delta(first) => (first.actor.node, self.record_budget(step, partition)),
+            Piece::Page(source) => (source, None),
+        };
+        let apply = move |local: &mut Partition, txn: &mut Txn<'_>| match piece {
+            Piece::Delta(first) => local.apply_held(txn, &first),
+            Piece::Page(source) => local.apply_page(txn, source),
+        };
+        let report = move |core: &mut Core, step: &mut Step<'_>, merged: Option<Merged>| match merged {
+            Some(merged) => core.report_merges(step, source, merged),
+            None => step.out.push(Action::Alarm(format!(
+                "partition {partition}: a stored write from node {source} is damaged, and will be fetched again"
+            ))),
+        };
+        match self.transact_within::<_, StoreError>(step, partition, budget, apply) {
+            Ok((merged, bytes)) => {
+                report(self, step, merged);
+                return Some(bytes);
+            }
+            Err(_) if step.is_over_budget => self.start_job(
+                partition,
+                (),
+                move |(), local, txn| Ok(apply(local, txn)?),
+                move |core, step, (), applied| {
+                    if let Some(Ok((merged, _))) = applied {
+                        report(core, step, merged);
+                        core.acknowledge_applied(step, partition);
+                        core.waiting.mark_ready(partition);
+                    }
+                },
+            ),
+            Err(error) => step.out.push(Action::Alarm(format!("partition {partition}: {error}"))),
+        }
+        None
+    }
+
+    fn acknowledge_applied(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+        let (Some(local), Some(arrivals)) =
+            (self.partitions.get(partition), self.waiting.partitions.get_mut(&partition))
+        else {
+            return;
+        };
+        let mut acks = Vec::new();
+        arrivals.retain(|arrival| {
+            let is_held = local.holds_delta(&arrival.first_dot);
+            acks.extend((!is_held && local.clock().contains(&arrival.first_dot)).then_some(arrival.ack));
+            is_held
+        });
+        acks.into_iter().for_each(|ack| self.acknowledge_write(step, partition, ack));
+    }
+
+    /// Pulls for the deltas that are still held, reports them as waiting, and checks the transfers again.
+    pub(super) fn watch_waiting(&mut self, step: &mut Step<'_>) {
+        let now_ms = step.now.mono_ms;
+        for partition in self.waiting.partitions.keys().copied().collect::<Vec<_>>() {
+            let (Some(local), Some(arrivals)) =
+                (self.partitions.get_mut(partition), self.waiting.partitions.get_mut(&partition))
+            else {
+                continue;
+            };
+            if !local.has_waiting() && arrivals.is_empty() {
+                self.waiting.partitions.remove(&partition);
+                continue;
+            }
+            local.catch_up.may_close_transfer = true;
+            let can_pull = local.can_pull() && local.cluster.is_replica;
+            let mut source = None;
+            let mut acks = Vec::new();
+            for arrival in arrivals.iter_mut() {
+                if can_pull
+                    && now_ms >= arrival.at_ms + PULL_AFTER_MS
+                    && !std::mem::replace(&mut arrival.has_pulled, true)
+                {
+                    source = Some(arrival.from);
+                }
+                if now_ms >= arrival.at_ms + REPORT_AFTER_MS && !std::mem::replace(&mut arrival.is_reported, true) {
+                    acks.push(arrival.ack);
+                }
+            }
+            arrivals.retain(|arrival| !arrival.is_reported || now_ms <= arrival.at_ms + self.settings.timeout_ms);
+            acks.into_iter().for_each(|ack| self.report_waiting(step, partition, ack));
+            source.into_iter().for_each(|source| self.pull(step, partition, source));
+            self.waiting.mark_ready(partition);
+        }
+        self.waiting.arrival_count = self.waiting.partitions.values().map(VecDeque::len).sum();
+        let locals = self.waiting.partitions.keys().filter_map(|id| self.partitions.get(*id));
+        self.waiting.held_bytes = locals.map(Partition::held_bytes).sum();
+    }
+
+    /// Asks all members for the events that this replica needs and no peer has reported (`partition/release.rs`).
+    pub(super) fn survey_members(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
+        let is_blocked =
+            |local: &Partition| local.cluster.is_replica && (local.has_waiting() || !local.needs_nothing());
+        if !self.partitions.get(partition).is_some_and(is_blocked)
+            || !view.members.current().all(|(node, _)| view.alive.contains(node))
+        {
+            return;
+        }
+        let new_ticket = self.new_ticket();
+        let Some(local) = self.partitions.get_mut(partition) else { return };
+        let Some((ticket, members)) = local.survey_members(new_ticket, step.now.mono_ms) else { return };
+        let own_clock = local.clock().clone();
+        for node in members {
+            match node == self.me.node {
+                true => self.on_survey_answer(step, partition, (node, ticket), &own_clock),
+                // Every release answers this with its clock.
+                false => step.out.push(Action::Send(node, Message::Inspect(ticket, partition, ByteString::default()))),
+            }
+        }
+    }
+
+    pub(super) fn on_survey_answer(
+        &mut self,
+        step: &mut Step<'_>,
+        partition: PartitionId,
+        answer: (NodeId, Ticket),
+        clock: &Context,
+    ) {
+        let next_round = (self.new_ticket(), step.now.mono_ms);
+        let has_released =
+            self.transact_or_warn(step, partition, |p, _| Ok(p.record_survey_answer(answer, clock, next_round)));
+        if has_released == Some(true) {
+            self.waiting.mark_ready(partition);
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Releases needs that no member can meet, so that no write waits for ever.
+//!
+//! An event is lost if its author crashed before storing or sending it, lost its disk, or was removed. A replica that
+//! waits for such an event asks every member for its clock, twice. The pause in between lets a member apply the event if
+//! it waits there. Each round has its own ticket, because an older answer could be from before the event.
+
+use std::collections::BTreeSet;
+
+use crate::context::Context;
+use crate::id::NodeId;
+use crate::message::Ticket;
+use crate::partition::Partition;
+use crate::partition::waiting::Transfer;
+
+/// The time for which a need is unmet before the members are asked, and the pause before they are asked again.
+const PAUSE_MS: u64 = 1_000;
+
+/// The search for events that no known clock has.
+#[derive(Clone, Debug)]
+pub(super) struct Survey {
+    ticket: Ticket,
+    /// The time at which the round begins.
+    start_ms: u64,
+    is_second_round: bool,
+    /// The members that have answered in this round.
+    answered: BTreeSet<NodeId>,
+    /// The events that are searched for.
+    wanted: Context,
+    /// The union of all answers.
+    reported: Context,
+}
+
+impl Partition {
+    /// Returns the needs that no piece here meets, and that no peer has reported.
+    fn unsupplied_needs(&self) -> Context {
+        let mut needs = self.known_needs_of_held();
+        needs.union(&self.waiting.needs);
+        self.waiting.transfers.values().for_each(|transfer| needs.union(&transfer.needs));
+        let mut supplied = self.received_dots();
+        supplied.union(&self.waiting.released);
+        self.waiting.transfers.get(&self.me.node).iter().for_each(|release| supplied.union(&release.dots));
+        self.peers.values().filter(|peer| peer.has_fresh_report).for_each(|peer| supplied.union(&peer.clock));
+        supplied.lacking(&needs)
+    }
+
+    /// Starts or continues the search. Returns its ticket and the members to ask. `new_ticket` is for a new round.
+    pub(crate) fn survey_members(&mut self, new_ticket: Ticket, now_ms: u64) -> Option<(Ticket, Vec<NodeId>)> {
+        let unsupplied = self.unsupplied_needs();
+        self.survey.take_if(|survey| survey.wanted.intersection(&unsupplied).is_empty());
+        if unsupplied.is_empty() {
+            return None;
+        }
+        let survey = self.survey.get_or_insert_with(|| {
+            Box::new(Survey {
+                ticket: new_ticket,
+                start_ms: now_ms + PAUSE_MS,
+                is_second_round: false,
+                answered: BTreeSet::new(),
+                wanted: unsupplied,
+                reported: Context::new(),
+            })
+        });
+        let silent = self.cluster.roster.incarnations.keys().filter(|node| !survey.answered.contains(node));
+        (survey.start_ms <= now_ms).then(|| (survey.ticket, silent.copied().collect()))
+    }
+
+    /// Records a member's answer. After the last one, releases the events that no member had. Returns whether it did.
+    pub(crate) fn record_survey_answer(
+        &mut self,
+        (from, ticket): (NodeId, Ticket),
+        clock: &Context,
+        (new_ticket, now_ms): (Ticket, u64),
+    ) -> bool {
+        let Some(survey) = self.survey.as_mut().filter(|survey| survey.ticket == ticket) else { return false };
+        survey.answered.insert(from);
+        survey.reported.union(clock);
+        if !self.cluster.roster.incarnations.keys().all(|node| survey.answered.contains(node)) {
+            return false;
+        }
+        if !survey.is_second_round {
+            survey.ticket = new_ticket;
+            survey.start_ms = now_ms + PAUSE_MS;
+            survey.is_second_round = true;
+            survey.answered.clear();
+            return false;
+        }
+        let lost = survey.reported.lacking(&survey.wanted);
+        let reported = std::mem::take(&mut survey.reported);
+        self.survey = None;
+        if lost.is_empty() || self.is_in_step() {
+            return false;
+        }
+        // The needs of a lost event are lost with it, so everything that any member has takes their place.
+        let me = self.me.node;
+        let incarnation = self.cluster.roster.incarnations.get(&me).copied();
+        let empty = Transfer { incarnation, ..Transfer::default() };
+        let release = self.waiting_mut().transfers.entry(me).or_insert(empty);
+        release.dots.union(&lost);
+        release.needs.union(&reported);
+        self.catch_up.may_close_transfer = true;
+        true
+    }
+}
