@@ -16,7 +16,7 @@
 //! | `map_reduce` | Jobs over all keys |
 //! | `scripting` | Lua scripts and functions |
 //! | `data` | The commands of each Redis type |
-//! | `rounds`, `monitoring`, `eviction` | Windows of requests; output for `MONITOR`; candidates for eviction |
+//! | `rounds`, `one_state`, `monitoring`, `eviction` | Windows of requests; joined requests; output for `MONITOR`; candidates for eviction |
 //! | `authorize`, `events`, `requests` | ACL checks; keyspace notifications; requests to the replicas |
 //! | `limits` | Size limits |
 //! | `spec` | Command specifications and the registry |
@@ -31,6 +31,7 @@ pub(crate) mod eviction;
 pub(crate) mod limits;
 pub mod map_reduce;
 mod monitoring;
+mod one_state;
 pub mod procedures;
 pub(crate) mod requests;
 pub(crate) mod rounds;

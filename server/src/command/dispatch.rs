@@ -14,7 +14,7 @@ use crate::command::requests::{call, call_across};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{self, Reentry, inner_of, resolve};
 use crate::command::spec::{Command, KeySpec, NO_KEYS, ONE_KEY, SECOND, effects, keyless_error};
-use crate::command::{authorize, events, table, transactions};
+use crate::command::{authorize, events, one_state, table, transactions};
 use crate::config::MAX_NAME_BYTES;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -122,7 +122,9 @@ pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut 
         return Reply::array(lines).into();
     }
     match command.on_connection {
-        Some(run) => as_one_call(command, arguments, session, node).unwrap_or_else(|| run(arguments, session, node)),
+        Some(run) if has_several_keys(command) => as_one_call(command, arguments, session, node)
+            .unwrap_or_else(|| one_state::join(run(arguments, session, node), node)),
+        Some(run) => run(arguments, session, node),
         None => call(arguments, session, node),
     }
 }
@@ -137,7 +139,7 @@ fn has_several_keys(command: &Command) -> bool {
 /// a request of its own.
 #[inline]
 fn as_one_call(command: &Command, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Option<Step> {
-    if !has_several_keys(command) || !node.spans_slots() || session.coverage.is_some() {
+    if !node.spans_slots() || session.coverage.is_some() {
         return None;
     }
     // These handlers need the connection, and make any such call themselves.

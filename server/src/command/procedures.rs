@@ -18,7 +18,7 @@ use crate::clients::notifications::Notifications;
 use crate::command::data::{key_pages, sorted};
 use crate::command::map_reduce::{self, Job};
 use crate::command::spec::registry::reentry;
-use crate::command::{events, eviction};
+use crate::command::{events, eviction, one_state};
 use crate::keyspace::dump::Dump;
 use crate::node::Node;
 use crate::node::publish::{on_commit, publishing_on_commit};
@@ -115,11 +115,35 @@ fn notify(keys: &mut Keys<'_, '_>, node: &Node) {
 /// Executes an encoded call, and encodes its reply.
 fn reply_to(call: &[u8], keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Vec<u8>, Failure> {
     let (database, call) = call::strip_envelopes(call);
-    let reply = within(Some(database), keys, |keys| match postcard::from_bytes(call) {
-        Ok(BorrowedCall::Command(words)) => (reentry().execute)(&Arguments::from_call(&words), keys, node),
-        Err(_) => execute(&postcard::from_bytes(call).map_err(|_| Failure::NotUnderstood)?, None, keys, node),
-    })?;
+    let reply = match postcard::from_bytes(call) {
+        Ok(BorrowedCall::Command(words)) => {
+            within(Some(database), keys, |keys| (reentry().execute)(&Arguments::from_call(&words), keys, node))?
+        }
+        Err(_) => match postcard::from_bytes(call).map_err(|_| Failure::NotUnderstood)? {
+            Call::Requests(names, operations) => {
+                return one_state::execute((names, operations), keys, |request, keys| {
+                    answer_joined(request, keys, node)
+                });
+            }
+            call => within(Some(database), keys, |keys| execute(&call, None, keys, node))?,
+        },
+    };
     Ok(postcard::to_allocvec(&reply).unwrap_or_default())
+}
+
+/// Answers one of several joined requests. A write notifies as it would alone.
+fn answer_joined(request: &Request, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Answer, Failure> {
+    within(None, keys, |keys| match &request.operation {
+        Operation::Write(write) if node.notifications.are_wanted() => {
+            events::around_write(&request.key, write, keys).map(Answer::Written).or_else(as_answer)
+        }
+        _ => answer_stored(request, keys, node),
+    })
+}
+
+/// Returns the answer for a failed request. A failure of the store stays one, so that the batch is rolled back.
+fn as_answer(failure: Failure) -> Result<Answer, Failure> {
+    if matches!(failure, Failure::Store(_)) { Err(failure) } else { Ok(Answer::Failed(failure)) }
 }
 
 fn execute(
@@ -162,6 +186,7 @@ fn execute(
         Call::Sample(count, policy) => within(None, keys, |keys| eviction::sample(*count, policy, keys, node)),
         Call::Flush(database) => flush(*database, keys),
         Call::ConfirmBucket(prefix, bits) => confirm_bucket(&prefix.0, *bits, keys, node),
+        Call::Requests(..) => Err(Failure::NotUnderstood),
     }
 }
 
@@ -256,11 +281,7 @@ fn answer_stored(request: &Request, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
         Operation::Census { with_ttls } => Ok(Answer::of_census(keys.census(*with_ttls)?, Receipt::default())),
         _ => Err(Failure::NotOfOneKey),
     };
-    match answer {
-        Err(failure @ Failure::Store(_)) => Err(failure),
-        Err(failure) => Ok(Answer::Failed(failure)),
-        Ok(answer) => Ok(answer),
-    }
+    answer.or_else(as_answer)
 }
 
 impl Node {

@@ -55,7 +55,12 @@ pub enum Call {
     ConfirmBucket(ByteString, u8),
     /// Removes the keys of a database, or of all, from every partition of a single node.
     Flush(Option<Namespace>),
+    /// Executes operations on the keys with these stored names, and returns their answers instead of a reply.
+    Requests(Vec<ByteString>, Vec<Operation>),
 }
+
+/// The first byte of a [`Call::Requests`].
+const REQUESTS: u8 = 14;
 
 /// The first bytes of the two envelopes around an encoded call. No [`Call`] starts with them.
 const IN_DATABASE: u8 = 0x7f;
@@ -119,6 +124,12 @@ impl Call {
     /// Returns whether an encoded call is a [`Call::Own`], without decoding it.
     pub(crate) fn is_application(call: &[u8]) -> bool {
         call.first() == Some(&5)
+    }
+
+    /// Returns the keys of an encoded [`Call::Requests`], without decoding its operations.
+    pub(crate) fn joined_keys(call: &[u8]) -> Option<Vec<&Bytes>> {
+        let (keys, _) = postcard::take_from_bytes(strip_envelopes(call).1.strip_prefix(&[REQUESTS])?).ok()?;
+        Some(keys)
     }
 
     /// Wraps the encoded call in a write.
@@ -190,6 +201,10 @@ mod tests {
         let arguments = Arguments::kept(&words);
         assert_eq!(encode_command(&arguments), Call::Command(words.clone()).encode());
         assert!(Call::is_application(&Call::Own("x".into()).encode().0));
+        assert_eq!(
+            Call::joined_keys(&Call::Requests(vec!["k".into()], Vec::new()).encode().0),
+            Some(vec![Bytes::new(b"k")])
+        );
         assert!(!Call::is_application(&encode_command(&arguments).0));
         assert_eq!(encode_command(&arguments.after(3)), Call::Command(Vec::new()).encode());
     }

@@ -23,6 +23,9 @@ impl Call {
             Call::Transaction { watched, commands } => {
                 watched.is_empty() && commands.iter().all(|words| is_plain(words, Flags::IDEMPOTENT))
             }
+            Call::Requests(_, operations) => {
+                operations.iter().all(|it| matches!(it, Operation::Write(write) if write.may_be_repeated()))
+            }
             _ => false,
         }
     }
@@ -56,6 +59,9 @@ pub(crate) fn adds_data(operation: &Operation) -> bool {
         Write::Call(call) => match Call::decode_inner(&call.0) {
             Some(Call::Command(words)) => any_adds_data(&[words]),
             Some(Call::Transaction { commands, .. }) => any_adds_data(&commands),
+            Some(Call::Requests(_, operations)) => {
+                operations.iter().any(|it| !matches!(it, Operation::Write(Write::Call(_))) && adds_data(it))
+            }
             call => matches!(call, Some(Call::Store(..) | Call::StoreAs(..))),
         },
         Set(_) | Put(..) | PutObserved(..) | PutIfCurrent(..) | Add(_) | Increment(..) | IncrementBy(..) => true,

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use replica::{Answer, Namespace, Operation, PartitionId, Request};
+use replica::{Answer, Namespace, Operation, PartitionId, Read, Request};
 use smallvec::SmallVec;
 
 use crate::clients::Client;
@@ -14,7 +14,7 @@ use crate::command::rounds;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::background::{Background, LARGE_CELLS};
-use crate::request::call::CrossSlot;
+use crate::request::call::{Call, CrossSlot};
 use crate::request::session_clock::Seen;
 use crate::request::step::{Finish, Step, Wait};
 use crate::resp::{Protocol, Reply};
@@ -124,8 +124,9 @@ impl InFlight {
             let next = finish(vec![budget.admit(answer)], node);
             return Gather::run_step(next, self, budget, node, worker);
         }
-        let may_repair = |request: &&Request| !node.is_standalone() && matches!(request.operation, Operation::Read(_));
-        requests.iter().filter(may_repair).for_each(|read| self.outbox.note_read(Namespace::split(&read.key).1));
+        if !node.is_standalone() {
+            requests.iter().for_each(|request| self.note_reads(request));
+        }
         let can_start_now =
             |it: &Request| !is_scan(&it.operation) && !is_clear(&it.operation) && worker.may_start_now(it);
         // Most commands are one request, which often needs no other node: it then needs no gathering.
@@ -154,6 +155,18 @@ impl InFlight {
         let gather = Rc::new(Gather { seen, ..Gather::new(requests.len(), finish, self, budget, node) });
         for (index, request) in requests.into_iter().enumerate() {
             worker.ask(request, &gather, index);
+        }
+    }
+
+    /// Records the keys that a request reads, so that the connection's later writes to them wait for it.
+    fn note_reads(&self, request: &Request) {
+        let note = |key: &[u8]| self.outbox.note_read(Namespace::split(key).1);
+        match &request.operation {
+            Operation::Read(Read::Call(call)) if request.key.is_empty() => {
+                Call::joined_keys(&call.0).map_or_else(|| note(b""), |keys| keys.into_iter().for_each(|key| note(key)));
+            }
+            Operation::Read(_) => note(&request.key),
+            _ => {}
         }
     }
 
