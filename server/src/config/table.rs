@@ -77,6 +77,9 @@ macro_rules! with_table {
                 /// Disconnect a client that has been idle for this many seconds, unless it is subscribed or blocked. 0:
                 /// never.
                 timeout as idle_s: SECONDS, "SECONDS", 0, 0..=i32::MAX as u64;
+                /// The maximum size, in bytes, of the writes from other nodes that wait here for earlier ones; 0 for
+                /// 4 GiB, or 256 MiB with --in-memory. Beyond it, a copy that is catching up is not read until it has.
+                waiting_max_bytes: Bytes, "BYTES", 0, 0..=1 << 40;
             }
             sync {
                 /// The number of messages that one device may send each second. A message counts once more for each 16

@@ -80,6 +80,8 @@ fn register_gauges(registry: &mut Registry, node: &Node, view: &View, keys: Opti
     gauge("peer_queue_bytes", "Bytes queued for other nodes", node.peers.queued_bytes() as i64);
     let stand_in = node.peers.counters.standing_bytes() as i64;
     gauge("standing_bytes", "Bytes held as a stand-in for unreachable owners", stand_in);
+    let waiting = node.peers.counters.waiting_bytes() as i64;
+    gauge("waiting_bytes", "Bytes of writes from other nodes that wait for earlier ones", waiting);
     let uptime = ConstGauge::new(node.started.elapsed().as_secs_f64());
     registry.register_with_unit("uptime", "Time since the node started", Unit::Seconds, uptime);
     let resident = ConstGauge::new(resident_bytes().0 as i64);

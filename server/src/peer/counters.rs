@@ -28,6 +28,8 @@ pub struct Counters {
     pub(crate) non_member_frames: Counter,
     pub(super) stand_in_refusals: Counter,
     pub(super) stand_in_bytes: Counter,
+    /// The size of the writes that wait here for earlier ones.
+    pub(crate) waiting_bytes: Counter,
     pub(crate) rejected_claims: Counter,
     pub(super) clocks_ahead: Counter,
     pub(crate) alarms: Counter,
@@ -39,6 +41,10 @@ impl Counters {
     #[must_use]
     pub fn standing_bytes(&self) -> u64 {
         self.stand_in_bytes.get()
+    }
+
+    pub(crate) fn waiting_bytes(&self) -> u64 {
+        self.waiting_bytes.get()
     }
 
     /// Returns the size of the frames sent to other zones, after compression.

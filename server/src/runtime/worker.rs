@@ -126,6 +126,8 @@ pub struct Worker {
     backlog_bytes: usize,
     /// The stand-in bytes last reported.
     stand_in_bytes: u64,
+    /// The same for the writes that wait for earlier ones.
+    waiting_bytes: u64,
 }
 
 /// A connection's handle to its worker and to the worker's admission control.
@@ -199,6 +201,7 @@ impl Worker {
             throttle,
             ticks: 0,
             stand_in_bytes: 0,
+            waiting_bytes: 0,
         })
     }
 
@@ -579,6 +582,9 @@ impl WorkerRef {
             // Send before storing, so that a killed node's disk normally holds no write that the other owners lack.
             worker.send_turn();
             let mut shard = worker.shards.lock(worker.index);
+            if shard.core.take_flush_request() {
+                shard.disk.request_sync();
+            }
             if let Some(piece) = shard.disk.next_piece() {
                 worker.node.peers.after_sending(move || piece.submit());
             }

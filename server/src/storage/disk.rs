@@ -75,6 +75,8 @@ enum Job {
         worker: usize,
         frozen: Arc<Frozen>,
     },
+    /// Syncs the batches before it, without waiting for the interval.
+    Sync,
     Record {
         key: Vec<u8>,
         value: Vec<u8>,

@@ -223,6 +223,7 @@ fn dotted(node: &Node) -> Lines {
         ("peer_protocol", Versions::OURS.newest.to_string()),
         ("peer_queue_bytes", node.peers.queued_bytes().to_string()),
         ("standing_bytes", node.peers.counters.standing_bytes().to_string()),
+        ("waiting_bytes", node.peers.counters.waiting_bytes().to_string()),
     ]
 }
 

@@ -16,7 +16,7 @@ use crate::net::arrival::Accepted;
 use crate::node::Node;
 use crate::node::mailbox::{FromPeer, ToWorker};
 use crate::os::clock;
-use crate::runtime::worker::settings::{cache_bytes, settings};
+use crate::runtime::worker::settings::{cache_bytes, settings, waiting_limit_bytes};
 use crate::runtime::worker::shards::{Shard, Shards};
 use crate::runtime::worker::{TURN_MESSAGES, Waiter, Worker, WorkerRef};
 use crate::storage::disk::Progress;
@@ -208,6 +208,7 @@ impl WorkerRef {
         {
             let Shard { core, disk } = &mut *worker.shards.lock(worker.index);
             core.set(Settings { stream_bytes_per_s, ..settings(&worker.node) });
+            core.set_waiting_limit(waiting_limit_bytes(&worker.node));
             disk.limit_memory(cache_bytes(&worker.node));
         }
         worker.handle(Event::Tick);
@@ -220,6 +221,8 @@ impl WorkerRef {
         worker.node.stats.count_hedges(core.take_hedges());
         let hint_stats = core.take_standing();
         worker.node.peers.note_hint_stats(std::mem::replace(&mut worker.stand_in_bytes, hint_stats.bytes), hint_stats);
+        let before_bytes = std::mem::replace(&mut worker.waiting_bytes, core.waiting_bytes());
+        worker.node.peers.counters.waiting_bytes.add(worker.waiting_bytes.wrapping_sub(before_bytes));
         worker.node.membership.zone_lags.note(worker.index, core.zone_lag(now_ms));
         worker.node.storage.scrubs.set_position(worker.index, core.scrubs());
     }

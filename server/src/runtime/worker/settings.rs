@@ -26,6 +26,16 @@ pub(super) fn cache_bytes(node: &Node) -> usize {
     }
 }
 
+/// Returns one worker's share of `waiting-max-bytes`.
+pub(super) fn waiting_limit_bytes(node: &Node) -> u64 {
+    let total_bytes = match node.config.waiting_max_bytes.get() {
+        0 if node.options.is_in_memory() => 256 << 20,
+        0 => 4 << 30,
+        bytes => bytes,
+    };
+    total_bytes / node.workers() as u64
+}
+
 pub(super) fn settings(node: &Node) -> Settings {
     let durability = match node.options.durability {
         _ if node.options.promises_no_disk() => replica::Durability::Volatile,

@@ -127,6 +127,7 @@ pub struct DiskView {
     /// The frames that are not in the log yet, with their sizes.
     in_flight: VecDeque<(BatchSeq, usize)>,
     in_flight_bytes: usize,
+    is_sync_requested: bool,
     current: RefCell<Generation>,
     /// The newest first.
     frozen: VecDeque<Arc<Frozen>>,
@@ -208,7 +209,15 @@ impl DiskView {
         if self.in_flight.len() < MAX_IN_FLIGHT && self.frame.bytes() >= self.in_flight_bytes {
             self.end_frame();
         }
+        if self.frame.bytes() == 0 && std::mem::take(&mut self.is_sync_requested) {
+            self.jobs.push(Job::Sync);
+        }
         self.take_piece()
+    }
+
+    /// Makes the disk thread sync as soon as it has the edits that are staged now.
+    pub(crate) fn request_sync(&mut self) {
+        self.is_sync_requested = true;
     }
 
     /// Takes all staged edits, however much is in flight.
@@ -380,6 +389,7 @@ impl Disk {
             jobs: Vec::new(),
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
+            is_sync_requested: false,
             current: RefCell::default(),
             frozen: VecDeque::new(),
             prefix_removed_at: None,

@@ -84,6 +84,7 @@ impl Writer {
         let mut bytes = 0;
         let mut last_seqs = BTreeMap::<usize, BatchSeq>::new();
         let mut checkpoint = None;
+        let mut is_sync_requested = false;
         let mut next = Some(first);
         while let Some(job) = next {
             let mut add = |(worker, seq, frame): (usize, BatchSeq, Frame)| {
@@ -96,6 +97,7 @@ impl Writer {
                 Job::Batch { worker, seq, frame } => add((worker, seq, frame)),
                 Job::AtomicBatches(batches) => batches.into_iter().for_each(add),
                 Job::Checkpoint { worker, frozen } => checkpoint = Some((worker, frozen)),
+                Job::Sync => is_sync_requested = true,
                 Job::Record { key, value, done } => {
                     own.insert(key, value);
                     waiting.extend(done);
@@ -114,6 +116,9 @@ impl Writer {
         }
         self.has_unsynced_records |= !is_synced && !own.is_empty();
         last_seqs.into_iter().for_each(|(worker, seq)| self.report(worker, seq));
+        if is_sync_requested {
+            self.sync();
+        }
         for done in waiting {
             // The caller may be gone.
             let _ = done.send(());

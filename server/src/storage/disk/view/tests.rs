@@ -105,6 +105,7 @@ impl Threads {
                     records.append(vec![frame], &mut std::iter::empty(), Sync::Later).unwrap();
                 }
                 Job::Checkpoint { worker, frozen } => self.checkpoints.push_back((frozen, self.pins[worker].take())),
+                Job::Sync => records.sync().unwrap(),
                 Job::Record { .. } => unreachable!("views send none"),
             }
         }
