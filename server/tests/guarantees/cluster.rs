@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use clap::{Args as _, FromArgMatches as _};
 use replica::{
@@ -19,12 +19,37 @@ use server::procedures::Commands;
 use server::resp::Reply;
 use server::session::Session;
 
+use crate::network::{Kind, Link, Network, plain};
+
 pub const START_MS: u64 = 1_800_000_000_000;
 pub const GRACE_MS: u64 = 4_000;
+/// Sizes of a page of catch-up: a cell or two, a few cells, and the default.
+pub const PAGE_BYTES: [usize; 3] = [150, 600, 256 * 1024];
+/// Longer than any timeout of a request.
+const ANSWER_MS: u64 = 30_000;
 
-/// Views by whose they are, the size of the cluster and who is alive. Making one takes longer than a scenario.
+/// Runs the commands in its arguments, each of which ends with `|`, and returns their replies.
+const SCRIPT: &str = "
+    local replies, words = {}, {}
+    for _, word in ipairs(ARGV) do
+        if word == '|' then
+            replies[#replies + 1] = redis.pcall(unpack(words))
+            words = {}
+        else
+            words[#words + 1] = word
+        end
+    end
+    return replies";
+
+/// The words that begin a transaction or a script of several commands, as in `MULTI GET x | GET y`.
+pub const GROUPS: [&str; 3] = ["MULTI", "EVAL", "EVAL_RO"];
+
 type Zones = BTreeMap<NodeId, String>;
+/// Views by whose they are, the size of the cluster, who is alive and the zones.
 type Views = BTreeMap<(NodeId, usize, Vec<NodeId>, Zones), Arc<View>>;
+
+/// A view for each size of a cluster, from which the others derive. Making one takes longer than a scenario.
+static PLACEMENTS: Mutex<BTreeMap<usize, View>> = Mutex::new(BTreeMap::new());
 
 thread_local! {
     /// Handlers take their settings from a node. Its own workers stay idle.
@@ -41,18 +66,27 @@ fn id(number: usize) -> NodeId {
     NodeId(uuid::Uuid::from_u128((number as u128 + 1) << 64 | 7))
 }
 
-fn view(me: NodeId, size: usize, alive: Vec<NodeId>, zones: Zones) -> Arc<View> {
+fn placement(size: usize) -> View {
     let with = |is_filled: &dyn Fn(NodeId) -> bool| {
         let (address, filled) =
             (([127, 0, 0, 1], 1).into(), |n| if is_filled(id(n)) { PartitionSet::all() } else { PartitionSet::none() });
         let member = |n| (id(n), Member::starting(format!("n{n}"), address, address, Incarnation(1), filled(n)));
         let members = Members { cluster: ClusterId(Some(id(0).0)), ..Members::new(3, (0..size).map(member).collect()) };
-        View::new(me, members, alive.iter().copied().collect())
+        View::new(id(0), members, (0..size).map(id).collect())
     };
     // A node that says that it holds the partition without owning it would count as a former owner.
     let make = || {
         let owners = with(&|_| true).replicas(NODE.with(|node| node.slots.partition_of(b"k"))).serving.clone();
-        Arc::new(with(&|node| owners.contains(&node)).with_zones(zones.clone()))
+        with(&|node| owners.contains(&node))
+    };
+    PLACEMENTS.lock().unwrap().entry(size).or_insert_with(make).clone()
+}
+
+fn view(me: NodeId, size: usize, alive: Vec<NodeId>, zones: Zones) -> Arc<View> {
+    let make = || {
+        let mut view = placement(size);
+        view.me = me;
+        Arc::new(view.with_alive(alive.iter().copied().collect()).with_zones(zones.clone()))
     };
     VIEWS
         .with_borrow_mut(|views| Arc::clone(views.entry((me, size, alive.clone(), zones.clone())).or_insert_with(make)))
@@ -69,6 +103,8 @@ struct Replica {
 pub struct Batch {
     pub node: usize,
     pub wall_ms: u64,
+    /// The time of the cluster, which has no skew.
+    pub now_ms: u64,
     pub changes: Vec<Change>,
     /// Did it remove what had expired, without a command?
     pub is_sweep: bool,
@@ -77,9 +113,18 @@ pub struct Batch {
 /// What came of a command.
 pub struct Outcome {
     pub reply: Vec<String>,
-    /// The time at its coordinator.
-    pub wall_ms: u64,
+    /// The times of the cluster at which it may have taken effect. There are several only if it had to wait.
+    pub times_ms: Vec<u64>,
+    /// The clock of its coordinator, less the time of the cluster.
+    pub offset_ms: u64,
     pub batches: Vec<Batch>,
+}
+
+impl Outcome {
+    /// The node that made the command's events, if it had any.
+    pub fn coordinator(&self) -> Option<usize> {
+        self.batches.iter().find(|batch| !batch.is_sweep).map(|batch| batch.node)
+    }
 }
 
 /// The last three nodes own the one partition, in their order.
@@ -99,29 +144,45 @@ pub struct Cluster {
     pub lossy: Option<usize>,
     /// The number of messages that were lost.
     pub lost: u64,
+    pub network: Network,
+    /// Does a millisecond pass before each [`Event::Due`], so that requests and faults can come between them?
+    pub is_due_work_slow: bool,
+    settings: Settings,
     rng: fastrand::Rng,
     /// Whether the event at hand is a request.
     is_request: bool,
     now_ms: u64,
     requests: u64,
     queue: VecDeque<(usize, Event)>,
-    answer: Option<Answer>,
+    answers: BTreeMap<RequestId, Answer>,
+    /// The times at which the current command's requests were handled or answered.
+    times_ms: Vec<u64>,
+    /// The link over which the latest page arrived.
+    last_page: Option<Link>,
     /// The node that the last request went to in the end.
     coordinator: usize,
     batches: Vec<Batch>,
 }
 
 impl Cluster {
+    /// The restarts of one node for which a cluster has incarnations of its own.
+    pub const MAX_RESTARTS: usize = 7;
+
     pub fn new(skews_ms: &[u64], zones: usize) -> Self {
+        Self::with(skews_ms, zones, Settings::default())
+    }
+
+    pub fn with(skews_ms: &[u64], zones: usize, settings: Settings) -> Self {
+        let settings = Settings { expiry_grace_ms: GRACE_MS, ..settings };
         let (node, size) = (NODE.with(Arc::clone), skews_ms.len());
         let (partition, all) = (node.slots.partition_of(b"k"), (0..size).map(id).collect::<Vec<_>>());
         let owners = view(id(0), size, all.clone(), Zones::new()).replicas(partition).serving.clone();
         let ids = all.iter().filter(|id| !owners.contains(id)).chain(&owners);
         // The node's caches outlive a cluster, and rely on dots that never repeat.
-        let first_run = NEXT_INCARNATION.replace(NEXT_INCARNATION.get() + 8);
+        let first_run = NEXT_INCARNATION.replace(NEXT_INCARNATION.get() + Self::MAX_RESTARTS as u32 + 1);
         let replica = |(id, skew_ms): (&NodeId, &u64)| {
             let (actor, store) = (Actor { node: *id, incarnation: Incarnation(first_run) }, MemoryStore::new());
-            Replica { actor, core: core(actor, partition, &store, &node), store, skew_ms: *skew_ms }
+            Replica { actor, core: core(actor, settings, partition, &store, &node), store, skew_ms: *skew_ms }
         };
         let replicas = ids.zip(skews_ms).map(replica).collect();
         let (cut, queue, batches) = Default::default();
@@ -135,12 +196,17 @@ impl Cluster {
             is_volatile: false,
             lossy: None,
             lost: 0,
+            network: Network::new(),
+            is_due_work_slow: false,
+            settings,
             rng: fastrand::Rng::with_seed(0),
             is_request: false,
             now_ms: 0,
             requests: 0,
             queue,
-            answer: None,
+            answers: BTreeMap::new(),
+            times_ms: Vec::new(),
+            last_page: None,
             coordinator: 0,
             batches,
         };
@@ -150,10 +216,17 @@ impl Cluster {
         cluster
     }
 
+    pub fn now_ms(&self) -> u64 {
+        self.now_ms
+    }
+
+    fn reaches(&self, node: usize, other: usize) -> bool {
+        self.isolated.contains(&other) == self.isolated.contains(&node) && !self.network.is_cut(node, other)
+    }
+
+    /// The nodes that this node reaches, itself among them.
     pub fn side(&self, node: usize) -> Vec<usize> {
-        (0..self.replicas.len())
-            .filter(|other| self.isolated.contains(other) == self.isolated.contains(&node))
-            .collect()
+        (0..self.replicas.len()).filter(|other| self.reaches(node, *other)).collect()
     }
 
     /// The owners on the side of this node.
@@ -171,15 +244,41 @@ impl Cluster {
     /// Cuts these nodes off; none: heals.
     pub fn split(&mut self, cut: &[usize]) {
         self.isolated = cut.to_vec();
-        (0..self.replicas.len()).for_each(|node| self.queue.push_back((node, Event::View(self.view(node)))));
+        self.announce_links();
+    }
+
+    /// Cuts the link between two nodes, which both go on reaching the others.
+    pub fn cut_link(&mut self, one: usize, other: usize) {
+        self.network.cut(one, other);
+        self.announce_links();
+    }
+
+    /// Gives each node its view, and loses the messages on links that are down.
+    fn announce_links(&mut self) {
+        let sides: Vec<Vec<usize>> = (0..self.replicas.len()).map(|node| self.side(node)).collect();
+        self.network.lose_in_flight(|link| !sides[link.from].contains(&link.to));
+        for node in 0..self.replicas.len() {
+            self.queue.push_back((node, Event::View(self.view(node))));
+        }
         self.deliver();
     }
 
+    /// Restarts a node, whose store keeps everything.
     pub fn restart(&mut self, node: usize) {
         let replica = &mut self.replicas[node];
         replica.actor.incarnation.0 += 1;
-        replica.core = core(replica.actor, self.partition, &replica.store, &self.node);
-        self.split(&self.isolated.clone());
+        replica.core = core(replica.actor, self.settings, self.partition, &replica.store, &self.node);
+        self.network.lose_in_flight(|link| link.to == node);
+        self.announce_links();
+    }
+
+    /// Do the owners have the same data, and every event that any node has?
+    pub fn has_converged(&self) -> bool {
+        let owners = &self.replicas[self.replicas.len() - 3..];
+        let clocks = || self.replicas.iter().filter_map(|replica| replica.core.clock(self.partition));
+        let has_all = |owner: &Replica| clocks().all(|it| owner.core.clock(self.partition).unwrap().has_all_of(it));
+        let contents = |owner: &Replica| owner.core.contents(self.partition, &owner.store).unwrap();
+        owners.iter().all(has_all) && owners[1..].iter().all(|owner| contents(owner) == contents(&owners[0]))
     }
 
     pub fn set_policy(&mut self, policy: &str) {
@@ -197,21 +296,58 @@ impl Cluster {
         actions.into_iter().for_each(|action| self.act(node, action));
         let changes = self.batches.pop().map_or(Vec::new(), |batch| batch.changes);
         self.deliver();
-        Batch { node, wall_ms: now.wall_ms, changes, is_sweep: false }
+        Batch { node, wall_ms: now.wall_ms, now_ms: now.mono_ms, changes, is_sweep: false }
     }
 
     /// Lets time pass, and gives what the nodes have removed by themselves.
     pub fn advance(&mut self, ms: u64) -> Vec<Batch> {
         let end_ms = self.now_ms + ms;
-        while (self.now_ms / TICK_MS + 1) * TICK_MS <= end_ms {
-            self.now_ms = (self.now_ms / TICK_MS + 1) * TICK_MS;
-            for node in 0..self.replicas.len() {
-                self.queue.push_back((node, Event::Tick));
-                self.deliver();
-            }
+        while self.now_ms < end_ms {
+            self.step(end_ms);
         }
-        self.now_ms = end_ms;
         std::mem::take(&mut self.batches)
+    }
+
+    /// Lets time pass until a page has arrived, but at most `ms`.
+    pub fn advance_to_next_page(&mut self, ms: u64) -> Option<Link> {
+        let end_ms = self.now_ms + ms;
+        self.last_page = None;
+        while self.now_ms < end_ms && self.last_page.is_none() {
+            self.step(end_ms);
+        }
+        self.batches.clear();
+        self.last_page
+    }
+
+    /// Goes to the next time at which something happens, or to `end_ms` if that is earlier.
+    fn step(&mut self, end_ms: u64) {
+        let tick_ms = (self.now_ms / TICK_MS + 1) * TICK_MS;
+        let due_ms = self.replicas.iter().filter_map(|replica| replica.core.due_ms());
+        let next_ms = due_ms.chain(self.network.next_arrival_ms()).fold(tick_ms.min(end_ms), u64::min);
+        self.now_ms = next_ms.max(self.now_ms + 1);
+        for node in 0..self.replicas.len() {
+            if self.now_ms == tick_ms {
+                self.queue.push_back((node, Event::Tick));
+            } else if self.is_due(node) {
+                self.queue.push_back((node, Event::Due));
+            }
+            self.deliver();
+        }
+        while let Some((link, message)) = self.network.receive(self.now_ms) {
+            self.arrive(link, message);
+            self.deliver();
+        }
+    }
+
+    fn is_due(&self, node: usize) -> bool {
+        self.replicas[node].core.due_ms().is_some_and(|due_ms| due_ms <= self.now_ms)
+    }
+
+    fn arrive(&mut self, link: Link, message: Message) {
+        if Kind::of(&message) == Kind::Page {
+            self.last_page = Some(link);
+        }
+        self.queue.push_back((link.to, Event::Peer(self.replicas[link.from].actor.node, message)));
     }
 
     fn wall_ms(&self, node: usize) -> u64 {
@@ -225,10 +361,11 @@ impl Cluster {
                 matches!(&event, Event::Client(..)) || matches!(&event, Event::Peer(_, it) if it.is_request());
             if self.is_request {
                 self.coordinator = node;
+                self.times_ms.push(self.now_ms);
             }
             let Replica { core, store, .. } = &mut self.replicas[node];
             core.handle(now, event, store, &mut actions);
-            if core.due_ms().is_some_and(|due_ms| due_ms <= now.mono_ms) {
+            if self.is_due(node) && !self.is_due_work_slow {
                 self.queue.push_back((node, Event::Due));
             }
             actions.into_iter().for_each(|action| self.act(node, action));
@@ -241,43 +378,92 @@ impl Cluster {
                 self.replicas[node].store.apply(&batch);
                 self.queue.push_back((node, Event::Flushed(batch.seq)));
             }
-            Action::Send(to, message) => {
-                if let Message::Delta(.., changes)
-                | Message::DeltaFor(.., changes)
-                | Message::DeltaWritten(.., changes)
-                | Message::Relay(.., changes) = &message
-                    && self.batches.iter().all(|batch| batch.changes != *changes)
-                {
-                    let is_sweep =
-                        matches!(message, Message::Delta(Ticket::NOBODY, ..)) && !(self.zones > 1 && self.is_request);
-                    self.batches.push(Batch { node, wall_ms: self.wall_ms(node), changes: changes.clone(), is_sweep });
-                }
-                let to = self.side(node).into_iter().find(|other| self.replicas[*other].actor.node == to);
-                let is_lossy = self.lossy.is_some_and(|lossy| to == Some(lossy) || node == lossy);
-                if is_lossy && is_replication(&message) && self.rng.bool() {
-                    self.lost += 1;
-                    return;
-                }
-                self.queue.extend(to.map(|to| (to, Event::Peer(self.replicas[node].actor.node, message))));
+            Action::Send(to, message) => self.send(node, to, message),
+            Action::Answer(id, answer) => {
+                self.times_ms.push(self.now_ms);
+                self.answers.insert(id, answer);
             }
-            Action::Answer(_, answer) => self.answer = Some(answer),
             Action::Alarm(what) => panic!("{what}"),
             _ => {}
         }
     }
 
-    fn submit(&mut self, node: usize, request: Request) -> Answer {
-        self.requests += 1;
-        self.queue.push_back((node, Event::Client(RequestId(self.requests), request)));
-        self.deliver();
-        self.answer.take().expect("no message is late, so no request waits")
+    fn send(&mut self, node: usize, to: NodeId, message: Message) {
+        let plain = plain(&message);
+        if let Some(plain) = &plain {
+            self.record_batch(node, plain);
+        }
+        let to = self.replicas.iter().position(|other| other.actor.node == to).filter(|to| self.reaches(node, *to));
+        let is_lossy = self.lossy.is_some_and(|lossy| to == Some(lossy) || node == lossy);
+        if is_lossy && plain.as_deref().is_some_and(is_replication) && self.rng.bool() {
+            self.lost += 1;
+            return;
+        }
+        let Some(link) = to.map(|to| Link { from: node, to }) else { return };
+        if let Some(message) = self.network.send(self.now_ms, link, message) {
+            self.arrive(link, message);
+        }
     }
 
-    fn reply(&mut self, node: usize, words: &[ByteString]) -> Reply {
-        let (mut session, select) =
-            (Session::without_connection(), ["SELECT".into(), self.database.to_string().into()]);
-        let _ = command::run(&Arguments::kept(&select), &mut session, &self.node);
-        self.reply_on(node, words, |_| session)
+    /// Records the events of a delta when their author first sends them.
+    fn record_batch(&mut self, node: usize, message: &Message) {
+        if let Message::Delta(.., changes)
+        | Message::DeltaFor(.., changes)
+        | Message::DeltaWritten(.., changes)
+        | Message::Relay(.., changes) = message
+            && changes.iter().all(|change| change.dot.actor == self.replicas[node].actor)
+            && self.batches.iter().all(|batch| batch.changes != *changes)
+        {
+            let is_sweep =
+                matches!(message, Message::Delta(Ticket::NOBODY, ..)) && !(self.zones > 1 && self.is_request);
+            let (wall_ms, now_ms) = (self.wall_ms(node), self.now_ms);
+            self.batches.push(Batch { node, wall_ms, now_ms, changes: changes.clone(), is_sweep });
+        }
+    }
+
+    /// Sends all requests at once, as the server does, and lets time pass until all are answered.
+    fn submit(&mut self, node: usize, requests: Vec<Request>) -> Vec<Answer> {
+        let count = requests.len();
+        for request in requests {
+            self.requests += 1;
+            self.queue.push_back((node, Event::Client(RequestId(self.requests), request)));
+            self.deliver();
+        }
+        let end_ms = self.now_ms + ANSWER_MS;
+        while self.answers.len() < count {
+            assert!(self.now_ms < end_ms, "a request is never answered");
+            self.step(end_ms);
+        }
+        std::mem::take(&mut self.answers).into_values().collect()
+    }
+
+    /// Runs a command after others that reply at once, on one session.
+    fn reply(&mut self, node: usize, before: &[Vec<ByteString>], words: &[ByteString]) -> Reply {
+        let select = vec!["SELECT".into(), self.database.to_string().into()];
+        self.reply_on(node, words, |node| {
+            let mut session = Session::without_connection();
+            for command in [&select].into_iter().chain(before) {
+                let _ = command::run(&Arguments::kept(command), &mut session, node);
+            }
+            session
+        })
+    }
+
+    /// Runs a command, or a transaction or script in the notation of [`GROUPS`]. `DOT.WITH` may precede them.
+    fn reply_to_group(&mut self, node: usize, words: &[ByteString]) -> Reply {
+        let is = |word: &ByteString, name: &str| word.0 == name.as_bytes();
+        let Some(at) = words.iter().position(|word| GROUPS.iter().any(|name| is(word, name))) else {
+            return self.reply(node, &[], words);
+        };
+        let (options, name, body) = (&words[..at], &words[at], &words[at + 1..]);
+        if is(name, "MULTI") {
+            let commands = body.split(|word| is(word, "|")).map(<[ByteString]>::to_vec);
+            let queued: Vec<_> = [vec![name.clone()]].into_iter().chain(commands).collect();
+            return self.reply(node, &queued, &[options, &["EXEC".into()]].concat());
+        }
+        let keys: Vec<ByteString> = body.iter().filter(|word| word.0.starts_with(b"{")).cloned().collect();
+        let head = [name.clone(), SCRIPT.into(), keys.len().to_string().into()];
+        self.reply(node, &[], &[options, &head, &keys, body, &["|".into()]].concat())
     }
 
     /// Sends a device's pull or push for the key `k`, and returns the answer or the error.
@@ -289,7 +475,7 @@ impl Cluster {
         }
     }
 
-    fn reply_on(&mut self, node: usize, words: &[ByteString], session: impl FnOnce(&Node) -> Session) -> Reply {
+    fn reply_on(&mut self, node: usize, words: &[ByteString], session: impl FnOnce(&Arc<Node>) -> Session) -> Reply {
         self.node.assume_view(self.view(node));
         let mut session = session(&self.node);
         session.quorums.locality = (self.zones > 1).then_some(replica::Locality::Zone);
@@ -297,9 +483,7 @@ impl Cluster {
         loop {
             step = match step {
                 Step::Reply(reply) => return reply,
-                Step::Ask(requests, finish) => {
-                    finish(requests.into_iter().map(|request| self.submit(node, request)).collect(), &self.node)
-                }
+                Step::Ask(requests, finish) => finish(self.submit(node, requests), &self.node),
                 _ => panic!("a session without a connection does not wait"),
             };
         }
@@ -310,7 +494,7 @@ impl Cluster {
     pub fn run(&mut self, node: usize, command: &str) -> Outcome {
         let words: Vec<&str> = command.split(' ').collect();
         let word = |word: &&str| match *word {
-            "<context>" => match self.reply(node, &["DOT.GET".into(), words[1].into()]) {
+            "<context>" => match self.reply(node, &[], &["DOT.GET".into(), words[1].into()]) {
                 Reply::Map(pairs) if pairs[0].1 != Reply::Null => flatten(pairs[0].1.clone()).concat().into(),
                 _ => "-".into(),
             },
@@ -319,8 +503,15 @@ impl Cluster {
             word => word.trim_matches('"').into(),
         };
         let words: Vec<ByteString> = words.iter().map(word).collect();
-        let reply = flatten(self.reply(node, &words));
-        Outcome { reply, wall_ms: self.wall_ms(self.coordinator), batches: std::mem::take(&mut self.batches) }
+        self.times_ms = vec![self.now_ms];
+        let reply = flatten(self.reply_to_group(node, &words));
+        let batches = std::mem::take(&mut self.batches);
+        let mut times_ms = match batches.iter().find(|batch| !batch.is_sweep) {
+            Some(written) => vec![written.now_ms],
+            None => std::mem::take(&mut self.times_ms),
+        };
+        times_ms.dedup();
+        Outcome { reply, times_ms, offset_ms: self.wall_ms(self.coordinator) - self.now_ms, batches }
     }
 }
 
@@ -330,8 +521,7 @@ fn is_replication(message: &Message) -> bool {
     matches!(message, Delta(..) | DeltaHeld(..) | Clock(..) | Pull(..) | Missing(..))
 }
 
-fn core(actor: Actor, partition: PartitionId, store: &MemoryStore, node: &Arc<Node>) -> Core {
-    let settings = Settings { expiry_grace_ms: GRACE_MS, ..Settings::default() };
+fn core(actor: Actor, settings: Settings, partition: PartitionId, store: &MemoryStore, node: &Arc<Node>) -> Core {
     Core::new(actor, settings, [partition].into_iter(), store).unwrap().with_procedures(Arc::new(Commands::of(node)))
 }
 

@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 
-use crate::cluster::START_MS;
+use crate::cluster::{GROUPS, PAGE_BYTES, START_MS};
 use crate::scenario::{Line, Scenario};
 
 /// Keys, commands and reads of one type.
@@ -19,12 +19,12 @@ const FAMILIES: [Family; 10] = [
          SETBIT @ $n 1; BITFIELD @ SET u8 0 7$n; BITOP OR @ @ %; DOT.SET @ - $v; DOT.SET @ - $v PX $t; DOT.DEL @ <context>; \
          DOT.RESOLVE @ LWW; DOT.RESOLVE @ BITOR; DOT.IMPORT @ string \"\" one two; RESTORE @ $t <dump> REPLACE; INCR @; \
          SET @ $v IFEQ $v; DELIFEQ @ $v; MSETEX 2 @ $v % $v PX $t",
-        "GET @; DOT.GET @",
+        "GET @; DOT.GET @; MGET @ %",
     ),
     Family(
         "n",
         "INCR @; DECR @; INCRBY @ $n; DECRBY @ $n; INCRBYFLOAT @ $x; SET @ $v; SET @ $n0; SET @ $n0 PX $t",
-        "GET @; DOT.GET @",
+        "GET @; DOT.GET @; MGET @ %; EXISTS @ %",
     ),
     Family(
         "h",
@@ -34,7 +34,7 @@ const FAMILIES: [Family; 10] = [
     Family(
         "e",
         "SADD @ $m; SADD @ p q; SREM @ $m; SPOP @; SMOVE @ % $m; SUNIONSTORE @ @ %; SINTERSTORE @ @ %; SDIFFSTORE @ @ %",
-        "SMEMBERS @; SCARD @; SISMEMBER @ p",
+        "SMEMBERS @; SCARD @; SISMEMBER @ p; SUNION @ %; SINTER @ %; SDIFF @ %; EXISTS @ %",
     ),
     Family(
         "z",
@@ -85,6 +85,11 @@ const GENERIC: &str = "PEXPIRE @ $t; PEXPIRE @ $t; PEXPIRE @ $t; EXPIRE @ $n; PE
 
 fn pick<'t>(rng: &mut Rng, list: &'t str) -> &'t str {
     rng.choice(list.split("; ").collect::<Vec<_>>()).unwrap()
+}
+
+/// Can the command be part of a transaction or script? The replies of the others are compared only in part.
+fn may_be_grouped(template: &str) -> bool {
+    !["DOT.", "XINFO", "XPENDING", "LINSERT"].iter().any(|name| template.starts_with(name))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -158,6 +163,7 @@ impl Generator {
                 let extra = self.extras[rng.usize(..self.extras.len())];
                 return self.extra(extra, node);
             }
+            32..42 => return self.group(node, own),
             _ if rng.u8(..10) < self.generic => pick(rng, GENERIC),
             _ => pick(rng, FAMILIES[of_command].1),
         };
@@ -167,6 +173,23 @@ impl Generator {
         }
         let key = usize::from(rng.u8(..5) == 0);
         self.push(node, template, own, key);
+    }
+
+    /// A transaction or script of a few commands on the two keys of a family.
+    fn group(&mut self, node: usize, family: usize) {
+        let rng = &mut self.rng;
+        let name = GROUPS[rng.usize(..GROUPS.len())];
+        let Family(_, writes, reads) = FAMILIES[family];
+        let lists = if name == "EVAL_RO" { &[reads][..] } else { &[writes, writes, GENERIC, reads] };
+        let count = rng.usize(2..4);
+        let any = std::iter::repeat_with(|| {
+            let list = lists[rng.usize(..lists.len())];
+            pick(rng, list)
+        });
+        let is_allowed = |it: &&str| may_be_grouped(it) && !(name == "EVAL_RO" && it.starts_with("XREADGROUP"));
+        let templates: Vec<&str> = any.filter(is_allowed).take(count).collect();
+        let key = usize::from(rng.u8(..5) == 0);
+        self.push(node, &format!("{name} {}", templates.join(" | ")), family, key);
     }
 
     fn read_all(&mut self) {
@@ -212,5 +235,7 @@ pub fn scenario(seed: u64) -> Scenario {
     (0..4).for_each(|_| generator.step(&[]));
     generator.lines.push(Line::Sleep(3_000));
     generator.read_all();
-    Scenario { name: format!("seed-{seed}"), skews_ms, zones: [1, 2, 1, 3][seed as usize % 4], lines: generator.lines }
+    let zones = [1, 2, 1, 3][seed as usize % 4];
+    let page_bytes = PAGE_BYTES[seed as usize % PAGE_BYTES.len()];
+    Scenario { name: format!("seed-{seed}"), skews_ms, zones, page_bytes, lines: generator.lines }
 }

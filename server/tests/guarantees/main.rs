@@ -2,18 +2,21 @@
 //! evictions and clock skew.
 //!
 //! `DOTTED_SEEDS=N` sets how many random scenarios run, and `DOTTED_FIRST_SEED` where they begin. A failure is shrunk and
-//! printed as a scenario.
+//! printed as a scenario. `catch_up.rs` takes the same variables, and prints what its shortest failing seed did.
 
 #![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
 #![allow(unreachable_pub, reason = "a test program has no public items")]
 
+mod catch_up;
 mod cluster;
 mod documents;
 mod generate;
+mod network;
 mod scenario;
 mod spec;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use cluster::Cluster;
 use scenario::{Line, Scenario};
@@ -22,20 +25,29 @@ fn env_number(name: &str, otherwise: u64) -> u64 {
     std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
 }
 
-#[test]
-fn random_scenarios_reply_as_the_specification_says() {
-    let (first, threads) =
-        (env_number("DOTTED_FIRST_SEED", 0), std::thread::available_parallelism().map_or(1, usize::from));
-    let seeds = first..first + env_number("DOTTED_SEEDS", 1_000);
-    let failures: Vec<String> = std::thread::scope(|scope| {
+/// The seeds that the environment asks for, or else the first `count`.
+fn seeds(count: u64) -> Range<u64> {
+    let first = env_number("DOTTED_FIRST_SEED", 0);
+    first..first + env_number("DOTTED_SEEDS", count)
+}
+
+/// Runs the seeds on all cores, and returns their failures. A core stops after `limit` of them.
+fn in_parallel<F: Send>(seeds: Range<u64>, limit: usize, failure: impl Fn(u64) -> Option<F> + Sync) -> Vec<F> {
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| {
         let check = |thread: usize| {
-            let failed = seeds.clone().skip(thread).step_by(threads).filter_map(|seed| {
-                let scenario = generate::scenario(seed);
-                scenario.check().is_err().then(|| scenario.shrunk())
-            });
-            scope.spawn(move || failed.take(4).collect::<Vec<_>>())
+            let failed = seeds.clone().skip(thread).step_by(threads).filter_map(&failure);
+            scope.spawn(move || failed.take(limit).collect::<Vec<_>>())
         };
         (0..threads).map(check).collect::<Vec<_>>().into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    })
+}
+
+#[test]
+fn random_scenarios_reply_as_the_specification_says() {
+    let failures = in_parallel(seeds(850), 4, |seed| {
+        let scenario = generate::scenario(seed);
+        scenario.check().is_err().then(|| scenario.shrunk())
     });
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
 }

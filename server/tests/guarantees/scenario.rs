@@ -3,19 +3,23 @@
 //! ```text
 //! == name N              N nodes, named a, b, c ..; of five, a and b own none of the keys
 //! == name N Z            the same in Z zones, with local commands
+//! == name N Z P          the same with pages of P bytes
 //! a: COMMAND => REPLY    sent to node a; the reply is optional, and is JSON without nesting
+//! a: MULTI ONE | TWO     two commands in a transaction; with EVAL or EVAL_RO, in a script
 //! a: SELECT 1            later commands to any node use this database
 //! cut a b | heal | sleep SECONDS | restart a
 //! lose c                 until the next cut, restart or eviction, c loses half of the messages that no reply waits for
+//! miss c                 c misses the next write, and cannot fetch it before `cut c`
 //! policy volatile-lru    the eviction policy of all nodes
 //! evict a KEY            a is out of memory, and picks this key
 //! ```
 
 use std::collections::BTreeMap;
 
-use replica::{CellKind, Place};
+use replica::{CellKind, Place, Settings};
 
-use crate::cluster::{Batch, Cluster, GRACE_MS};
+use crate::cluster::{Batch, Cluster, GRACE_MS, GROUPS, Outcome};
+use crate::network::Missed;
 use crate::spec::{History, Moment, Side, in_other_database};
 
 #[derive(Clone)]
@@ -26,6 +30,7 @@ pub enum Line {
     Sleep(u64),
     Restart(usize),
     Lose(usize),
+    Miss(usize),
     Policy(String),
     Evict(usize, String),
 }
@@ -36,6 +41,7 @@ pub struct Scenario {
     /// How far each node's clock is ahead.
     pub skews_ms: Vec<u64>,
     pub zones: usize,
+    pub page_bytes: usize,
     pub lines: Vec<Line>,
 }
 
@@ -52,7 +58,7 @@ impl Scenario {
     pub fn parse(text: &str) -> Self {
         let (head, rest) = text.split_once('\n').unwrap();
         let (name, nodes) = head.strip_prefix("== ").unwrap().split_once(' ').unwrap();
-        let (nodes, zones) = nodes.split_once(' ').unwrap_or((nodes, "1"));
+        let sizes: Vec<usize> = nodes.split(' ').map(|size| size.parse().unwrap()).collect();
         let node = |name: &str| usize::from(name.as_bytes()[0] - b'a');
         let line = |line: &str| match line.split_once(' ') {
             None => Line::Heal,
@@ -60,6 +66,7 @@ impl Scenario {
             Some(("sleep", seconds)) => Line::Sleep((seconds.parse::<f64>().unwrap() * 1_000.0) as u64),
             Some(("restart", name)) => Line::Restart(node(name)),
             Some(("lose", name)) => Line::Lose(node(name)),
+            Some(("miss", name)) => Line::Miss(node(name)),
             Some(("policy", policy)) => Line::Policy(policy.to_owned()),
             Some(("evict", rest)) => Line::Evict(node(rest), rest[2..].to_owned()),
             Some((name, rest)) => {
@@ -70,8 +77,9 @@ impl Scenario {
         };
         Self {
             name: name.to_owned(),
-            skews_ms: vec![0; nodes.parse().unwrap()],
-            zones: zones.parse().unwrap(),
+            skews_ms: vec![0; sizes[0]],
+            zones: sizes.get(1).copied().unwrap_or(1),
+            page_bytes: sizes.get(2).copied().unwrap_or(Settings::default().answer_bytes),
             lines: rest.lines().map(line).collect(),
         }
     }
@@ -86,15 +94,17 @@ impl Scenario {
             Line::Sleep(ms) => format!("sleep {}", *ms as f64 / 1_000.0),
             Line::Restart(node) => format!("restart {}", name(node)),
             Line::Lose(node) => format!("lose {}", name(node)),
+            Line::Miss(node) => format!("miss {}", name(node)),
             Line::Policy(policy) => format!("policy {policy}"),
             Line::Evict(node, key) => format!("evict {} {key}", name(node)),
         };
         let lines = self.lines[..=*at].iter().map(line).collect::<Vec<_>>().join("\n");
         let (name, skews) = (&self.name, &self.skews_ms);
         format!(
-            "== {name} {} {}\n{lines} => {expected:?}\n# It gave {given:?}. Clocks are {skews:?} ms ahead.\n",
+            "== {name} {} {} {}\n{lines} => {expected:?}\n# It gave {given:?}. Clocks are {skews:?} ms ahead.\n",
             skews.len(),
-            self.zones
+            self.zones,
+            self.page_bytes
         )
     }
 
@@ -124,7 +134,13 @@ impl Scenario {
     }
 
     pub fn check(&self) -> Result<(), Mismatch> {
-        let mut run = Run { cluster: Cluster::new(&self.skews_ms, self.zones), sides: Default::default(), facts: 0 };
+        let settings = Settings { answer_bytes: self.page_bytes, ..Settings::default() };
+        let mut run = Run {
+            cluster: Cluster::with(&self.skews_ms, self.zones, settings),
+            sides: Default::default(),
+            before_miss: None,
+            facts: 0,
+        };
         for (at, line) in self.lines.iter().enumerate() {
             run.line(line).map_err(|(expected, given)| Mismatch(at, expected, given))?;
         }
@@ -145,6 +161,8 @@ fn flat(json: &serde_json::Value) -> Vec<String> {
 struct Run {
     cluster: Cluster,
     sides: [History; 2],
+    /// What a node shows that has missed a write: nothing that followed it.
+    before_miss: Option<History>,
     facts: u32,
 }
 
@@ -162,10 +180,11 @@ impl Run {
                 self.stop_losing()?;
                 self.advance(SETTLE_MS)?;
                 self.cluster.split(nodes);
+                self.cluster.network.missed = None;
                 let rest = (0..).find(|node| !nodes.contains(node)).unwrap();
                 let known = std::mem::take(&mut self.sides[0]);
                 let of = |node| if self.cluster.owners(node).is_empty() { History::default() } else { known.clone() };
-                self.sides = [of(rest), of(nodes[0])];
+                self.sides = [of(rest), self.before_miss.take().unwrap_or_else(|| of(nodes[0]))];
                 1_000
             }
             Line::Cut(_) => 0,
@@ -187,6 +206,11 @@ impl Run {
                 let owners = self.cluster.owners(*node);
                 self.cluster.lossy =
                     (owners.len() == 3 && owners[0] != *node && self.cluster.zones == 1).then_some(*node);
+                0
+            }
+            Line::Miss(node) => {
+                self.before_miss = Some(self.sides[0].clone());
+                self.cluster.network.missed = Some(Missed { node: *node, has_lost_delta: false });
                 0
             }
             Line::Policy(policy) => {
@@ -237,12 +261,12 @@ impl Run {
 
     fn advance(&mut self, ms: u64) -> Checked {
         let sweeps = self.cluster.advance(ms);
-        self.check_sweeps(sweeps)
+        self.check_sweeps(&sweeps)
     }
 
     /// When expired keys are removed is up to the nodes, within the rule.
-    fn check_sweeps(&mut self, sweeps: Vec<Batch>) -> Checked {
-        for Batch { node, wall_ms, changes, .. } in sweeps {
+    fn check_sweeps<'b>(&mut self, sweeps: impl IntoIterator<Item = &'b Batch>) -> Checked {
+        for &Batch { node, wall_ms, ref changes, .. } in sweeps {
             let owners = self.cluster.owners(node).len();
             let until_ms = [0, 0, wall_ms - GRACE_MS, wall_ms][owners];
             let mut keys: Vec<_> = changes.iter().filter_map(|change| change.place.key()).collect();
@@ -251,7 +275,7 @@ impl Run {
                 let mut of_key = changes.iter().filter(|change| change.place.key() == Some(key.as_bytes()));
                 let is_of_ttls = |place: &Place| matches!(place, Place::Cell(_, id) if id.kind == CellKind::Deadline);
                 let only_forgets = of_key.all(|change| is_of_ttls(&change.place) && change.entry.is_none());
-                if !self.side(node, wall_ms, &changes).sweep(&key, until_ms, owners == 3, only_forgets) {
+                if !self.side(node, wall_ms, changes).sweep(&key, until_ms, owners == 3, only_forgets) {
                     return Err((Vec::new(), vec![format!("{key} was removed too early")]));
                 }
             }
@@ -260,29 +284,53 @@ impl Run {
     }
 
     fn command(&mut self, node: usize, command: &str, documented: Option<&[String]>) -> Checked {
+        // Transactions and scripts are specified only with an owner in reach.
+        if self.cluster.owners(node).is_empty() && command.split(' ').any(|word| GROUPS.contains(&word)) {
+            return self.advance(COMMAND_MS);
+        }
         let outcome = self.cluster.run(node, command);
+        // A command that had to wait must be right for one of the times at which it was worked on.
+        let (last_ms, earlier_ms) = outcome.times_ms.split_last().unwrap();
+        for at_ms in earlier_ms {
+            let before = (self.sides.clone(), self.facts);
+            if self.check_outcome((node, command), documented, &outcome, *at_ms).is_ok() {
+                return self.advance(COMMAND_MS);
+            }
+            (self.sides, self.facts) = before;
+        }
+        self.check_outcome((node, command), documented, &outcome, *last_ms)?;
+        self.advance(COMMAND_MS)
+    }
+
+    /// Checks a command as if it took effect at this time of the cluster.
+    fn check_outcome(
+        &mut self,
+        (node, command): (usize, &str),
+        documented: Option<&[String]>,
+        outcome: &Outcome,
+        at_ms: u64,
+    ) -> Checked {
         let (mut changes, mut after) = (Vec::<replica::Change>::new(), Vec::new());
-        for batch in outcome.batches {
+        for batch in &outcome.batches {
             let is_written = |swept: &replica::Change| {
                 changes.iter().any(|own| own.place.key().is_none_or(|key| swept.place.key() == Some(key)))
             };
             match batch.is_sweep {
-                true if batch.changes.iter().any(is_written) => after.push(batch),
-                true => self.check_sweeps(vec![batch])?,
-                false => changes.extend(batch.changes),
+                true if batch.now_ms > at_ms || batch.changes.iter().any(is_written) => after.push(batch),
+                true => self.check_sweeps([batch])?,
+                false => changes.extend_from_slice(&batch.changes),
             }
         }
-        let given = normalize(command, outcome.reply);
+        let given = normalize(command, outcome.reply.clone());
         let swaps = self.cluster.database == 1;
-        let mut side = self.side(node, outcome.wall_ms, &changes);
+        let mut side = self.side(node, at_ms + outcome.offset_ms, &changes);
         let expected = if swaps { side.reply_in_database_1(command, &given) } else { side.reply(command, &given) };
         for expected in [&expected[..]].into_iter().chain(documented) {
             if expected.len() != given.len() || !expected.iter().zip(&given).all(|(x, y)| is_same(command, x, y)) {
                 return Err((expected.to_vec(), given));
             }
         }
-        self.check_sweeps(after)?;
-        self.advance(COMMAND_MS)
+        self.check_sweeps(after)
     }
 }
 

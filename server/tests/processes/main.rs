@@ -9,6 +9,7 @@ mod backup_and_import;
 mod bad_input;
 mod bench_tool;
 mod buckets;
+mod causal_order;
 mod clients;
 mod command_memory_limit;
 mod command_timeouts;

@@ -50,6 +50,9 @@ impl Side<'_> {
     /// Executes a command, and gives its reply. `given` settles what is open: which member `SPOP` takes, and whether a node
     /// with no owner in reach refuses what it may refuse.
     pub fn reply(&mut self, command: &str, given: &[String]) -> Vec<String> {
+        if let Some(("MULTI" | "EVAL" | "EVAL_RO", commands)) = command.split_once(' ') {
+            return self.reply_to_group(commands, given);
+        }
         let words: Vec<&str> = command.split(' ').collect();
         let is_among = |names: &str| names.split_whitespace().any(|name| name == words[0]);
         let is_accepted =
@@ -65,6 +68,15 @@ impl Side<'_> {
             *self.history = before;
             vec![format!("-{code}")]
         })
+    }
+
+    /// The commands of a transaction or script run at one moment. One that fails does not stop the others.
+    fn reply_to_group(&mut self, commands: &str, given: &[String]) -> Vec<String> {
+        let mut replies = Vec::new();
+        for command in commands.split(" | ") {
+            replies.extend(self.reply(command, given.get(replies.len()..).unwrap_or_default()));
+        }
+        replies
     }
 
     /// As [`Self::reply`], after `SELECT 1`.
@@ -191,6 +203,10 @@ impl Side<'_> {
         };
         match *words {
             ["DEL" | "UNLINK", key] => (flag(self.exists(key)), self.delete(key)).0,
+            ["EXISTS", ref keys @ ..] => one(keys.iter().filter(|key| self.exists(key)).count()),
+            ["MGET", ref keys @ ..] => {
+                Ok(keys.iter().map(|key| self.string(key).ok().flatten().unwrap_or("nil".to_owned())).collect())
+            }
             ["FLUSHALL"] => (all(self).iter().for_each(|key| self.replace(self.live(key))), one("OK")).1,
             ["FLUSHDB"] => (keys(self).iter().for_each(|key| self.replace(self.live(key))), one("OK")).1,
             ["MOVE", key, _] if !self.exists(key) || self.exists(&in_other_database(key)) => one(0),
@@ -372,7 +388,7 @@ impl Side<'_> {
             ["SREM", _, name] => one(self.remove(key, Type::Set, &[name.to_owned()])),
             ["SPOP", _] if members.is_empty() => one("nil"),
             ["SPOP", _] => {
-                let taken = members.get(&given[0]).or(members.first()).unwrap();
+                let taken = given.first().and_then(|member| members.get(member)).or(members.first()).unwrap();
                 (self.remove(key, Type::Set, std::slice::from_ref(taken)), one(taken)).1
             }
             ["SMOVE", ..] if members.is_empty() => one(0),
@@ -381,11 +397,14 @@ impl Side<'_> {
                 self.remove(key, Type::Set, &[name.to_owned()]);
                 (self.put(to, Type::Set, name, ""), one(1)).1
             }
-            [command, _, x, y] => {
+            [command, .., x, y] => {
                 let (x, y) = (of(x)?, of(y)?);
                 let result = [&x | &y, &x & &y, &x - &y]
                     [["SUN", "SIN", "SDI"].iter().position(|it| command.starts_with(it)).unwrap()]
                 .clone();
+                if !command.ends_with("STORE") {
+                    return Ok(result.into_iter().collect());
+                }
                 self.store(key, Type::Set, result.into_iter().map(|name| (name, String::new())).collect())
             }
             _ => panic!("{words:?} is not specified"),

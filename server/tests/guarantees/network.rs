@@ -1,0 +1,141 @@
+//! The links between the nodes of a simulated cluster. By default they deliver every message at once and in order.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use fastrand::Rng;
+use replica::{Capabilities, Message};
+
+/// The longest extra delay of a message that is late. It is well below the timeout of a request.
+const LATE_MS: u64 = 400;
+
+/// The message in the form that a node without causal order is sent. Match on this, and deliver the original.
+pub fn plain(message: &Message) -> Option<Cow<'_, Message>> {
+    message.understood(Capabilities(2 * Capabilities::DOCUMENTS.0 - 1))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Delta,
+    /// An answer to a pull, or a range of a stream.
+    Page,
+    Other,
+}
+
+impl Kind {
+    pub fn of(message: &Message) -> Self {
+        match plain(message).as_deref() {
+            Some(Message::Delta(..) | Message::DeltaFor(..) | Message::DeltaWritten(..) | Message::Relay(..)) => {
+                Self::Delta
+            }
+            Some(Message::Missing(..) | Message::Streamed(..)) => Self::Page,
+            _ => Self::Other,
+        }
+    }
+}
+
+/// How all links treat messages. Delays are random, so messages overtake each other.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Quality {
+    /// The longest usual delay of a message that is no page.
+    pub message_ms: u64,
+    /// The longest usual delay of a page.
+    pub page_ms: u64,
+    /// The share of deltas and pages that are late.
+    pub late_percent: u8,
+    /// The share of deltas and pages that are lost.
+    pub lost_percent: u8,
+}
+
+#[derive(Clone, Copy)]
+pub struct Link {
+    pub from: usize,
+    pub to: usize,
+}
+
+/// A node that loses the next delta, and every page.
+pub struct Missed {
+    pub node: usize,
+    pub has_lost_delta: bool,
+}
+
+pub struct Network {
+    pub missed: Option<Missed>,
+    pub quality: Quality,
+    /// The number of deltas that were lost on links that are up.
+    pub lost_deltas: u64,
+    pub rng: Rng,
+    /// The links that are cut, in both directions.
+    cut: BTreeSet<(usize, usize)>,
+    /// By the time of arrival and the order of sending.
+    in_flight: BTreeMap<(u64, u64), (Link, Message)>,
+    sent: u64,
+}
+
+impl Network {
+    pub fn new() -> Self {
+        let (quality, cut, in_flight) = Default::default();
+        Self { missed: None, quality, lost_deltas: 0, rng: Rng::with_seed(0), cut, in_flight, sent: 0 }
+    }
+
+    pub fn is_cut(&self, one: usize, other: usize) -> bool {
+        self.cut.contains(&(one, other))
+    }
+
+    pub fn cut(&mut self, one: usize, other: usize) {
+        self.cut.extend([(one, other), (other, one)]);
+    }
+
+    pub fn heal(&mut self) {
+        self.cut.clear();
+    }
+
+    /// Loses the messages that are on their way over these links.
+    pub fn lose_in_flight(&mut self, is_down: impl Fn(Link) -> bool) {
+        self.in_flight.retain(|_, (link, _)| !is_down(*link));
+    }
+
+    /// Takes a message, and gives it back if it arrives at once.
+    pub fn send(&mut self, now_ms: u64, link: Link, message: Message) -> Option<Message> {
+        let kind = Kind::of(&message);
+        if let Some(missed) = self.missed.as_mut().filter(|missed| missed.node == link.to)
+            && (kind == Kind::Page || (kind == Kind::Delta && !std::mem::replace(&mut missed.has_lost_delta, true)))
+        {
+            return None;
+        }
+        let Some(delay_ms) = self.delay_ms(kind) else {
+            self.lost_deltas += u64::from(kind == Kind::Delta);
+            return None;
+        };
+        if delay_ms == 0 {
+            return Some(message);
+        }
+        self.sent += 1;
+        self.in_flight.insert((now_ms + delay_ms, self.sent), (link, message));
+        None
+    }
+
+    /// The delay of the next message, unless it is lost.
+    fn delay_ms(&mut self, kind: Kind) -> Option<u64> {
+        let Quality { message_ms, page_ms, late_percent, lost_percent } = self.quality;
+        let usual_ms = match kind {
+            Kind::Page => self.rng.u64(page_ms.min(1)..=page_ms),
+            Kind::Delta | Kind::Other => self.rng.u64(..=message_ms),
+        };
+        match self.rng.u8(..100) {
+            _ if kind == Kind::Other => Some(usual_ms),
+            roll if roll < lost_percent => None,
+            roll if roll < lost_percent + late_percent => Some(usual_ms + self.rng.u64(..LATE_MS)),
+            _ => Some(usual_ms),
+        }
+    }
+
+    pub fn next_arrival_ms(&self) -> Option<u64> {
+        self.in_flight.first_key_value().map(|((arrival_ms, _), _)| *arrival_ms)
+    }
+
+    /// Takes the next message that has arrived by now.
+    pub fn receive(&mut self, now_ms: u64) -> Option<(Link, Message)> {
+        self.in_flight.first_entry().filter(|first| first.key().0 <= now_ms).map(|first| first.remove())
+    }
+}
