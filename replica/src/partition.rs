@@ -36,6 +36,7 @@ mod meter;
 mod needs;
 mod noted;
 mod open;
+mod page_size;
 mod pending;
 pub(crate) mod procedure;
 mod rank_index;
@@ -65,6 +66,7 @@ pub use keys::Keys;
 pub use merge::MergeNote;
 pub(crate) use merge::Merged;
 pub use noted::{Noted, WriteNote};
+pub(crate) use page_size::Receiver;
 pub(crate) use pending::{Sweep, WriteEnv};
 pub(crate) use rank_index::IndexBudget;
 pub(crate) use reach::CallSpan;
@@ -386,7 +388,7 @@ impl Partition {
             is_serving: note.serves,
             last_sent_clock: peer.last_sent_clock.take(),
             minted_if_empty: note.retired,
-            page_growth: peer.page_growth,
+            last_page: peer.last_page,
         };
     }
 

@@ -12,7 +12,7 @@
 //! 'T' p:2 at:8 len:4 key field                    -> nothing    the expiry index of hash fields
 //! 'F' p:2                                         -> [NodeId]   previous owners that may still serve, and the placement
 //! 'N' p:2                                         -> Waiting    unmet needs, and the transfers that wait; usually absent
-//! 'H' p:2 node:16 incarnation:4 first:8 last:8    -> changes    a held delta, after its needs
+//! 'H' p:2 node:16 incarnation:4 counter:8         -> a held delta by its first dot: its last counter, needs and changes
 //! 'P' p:2 source:16 number:8                      -> Page       a page of a transfer that waits
 //! ```
 //! Numbers in keys are big-endian. `h` is 48 bits of the key's hash, so that a scan cursor fits in a number. A value is
@@ -293,19 +293,6 @@ pub(crate) fn pages(partition: PartitionId) -> Vec<u8> {
 
 pub(crate) fn page(partition: PartitionId, source: NodeId, number: u64) -> Vec<u8> {
     extended(pages(partition), [source.0.as_bytes(), &number.to_be_bytes()])
-}
-
-/// The record of a held delta, given its first and last dot.
-pub(crate) fn held_delta(partition: PartitionId, first: &Dot, last: &Dot) -> Vec<u8> {
-    extended(DotTable::Held.record(partition, first), [&last.counter.to_be_bytes()])
-}
-
-/// The first and last dot in the key of a held delta.
-pub(crate) fn held_dots_in(record: &[u8]) -> Result<(Dot, Dot), StoreError> {
-    let damaged = || StoreError("a held delta has a damaged key".to_owned());
-    let (first, last) = record.split_last_chunk().ok_or_else(damaged)?;
-    let first = DotTable::dot_in(first)?;
-    Ok((first, Dot { counter: u64::from_be_bytes(*last), ..first }))
 }
 
 /// The prefix of the expiry index, which is ordered by time.

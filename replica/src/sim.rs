@@ -320,6 +320,8 @@ struct World<'c> {
     actor_machines: BTreeMap<Actor, usize>,
     /// The dots known to the node that may be about to remove all keys. The removal is checked against them.
     dots_known_before_clear: Context,
+    /// The dots of the delta that a node is handling.
+    arriving_dots: Context,
     /// The time at which a node last created a dot.
     last_minted_ms: u64,
     pending_requests: BTreeMap<RequestId, Request>,
@@ -364,6 +366,7 @@ impl<'c> World<'c> {
             duplicate_id_nodes: None,
             actor_machines: BTreeMap::new(),
             dots_known_before_clear: Context::new(),
+            arriving_dots: Context::new(),
             last_minted_ms: 0,
             pending_requests: BTreeMap::new(),
             last_request_id: 0,

@@ -11,7 +11,7 @@ use crate::core::{ANSWER_TIMEOUT_MS, Action, Core, Step};
 use crate::id::{Actor, Incarnation, NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::{ClockNote, Message, MissingKeys, Page};
-use crate::partition::{Backlog, Partition};
+use crate::partition::{Backlog, Partition, Receiver};
 
 /// A stream without progress for this long is restarted, possibly from another source.
 const STREAM_STALL_MS: u64 = 600_000;
@@ -219,8 +219,9 @@ impl Core {
         if self.repairs_in_flight.is_in_flight(from, partition, &request, now_ms) {
             return;
         }
+        let receiver = self.receiver(step, from);
         let backlog = self.transact_or_warn(step, partition, |p, txn| {
-            Ok((p.backlog(txn, from, clock)?, p.clock().clone(), p.residual().clone()))
+            Ok((p.backlog(txn, receiver, clock)?, p.clock().clone(), p.residual().clone()))
         });
         match backlog {
             None => {}
@@ -232,6 +233,14 @@ impl Core {
                 let missing = Box::new(MissingKeys { keys, clock: own, residual, more, asked_with: clock.clone() });
                 self.send_page(step, partition, from, Page::Missing(missing));
             }
+        }
+    }
+
+    pub(super) fn receiver(&self, step: &Step<'_>, node: NodeId) -> Receiver {
+        Receiver {
+            node,
+            is_remote: self.view.as_ref().is_some_and(|view| view.is_remote(node)),
+            now_ms: step.now.mono_ms,
         }
     }
 

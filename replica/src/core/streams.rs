@@ -74,7 +74,10 @@ impl Core {
         while self.outbound_streams.next_send_us <= now_us
             && let Some(RangeRequest { requester: to, partition, after }) = self.outbound_streams.next()
         {
-            let streamed = self.transact_or_warn(step, partition, |p, txn| p.stream_range(txn, after));
+            let max_bytes =
+                (self.settings.stream_bytes_per_s / (1_000_000 / MAX_RANGE_DELAY_US)).try_into().unwrap_or(usize::MAX);
+            let receiver = (self.receiver(step, to), max_bytes);
+            let streamed = self.transact_or_warn(step, partition, |p, txn| p.stream_range(txn, receiver, after));
             let Some((range, bytes)) = streamed else {
                 // The scrub finds the damage and starts its repair.
                 self.start_scrub();

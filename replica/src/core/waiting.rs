@@ -163,9 +163,15 @@ impl Core {
         let mut finished = Vec::new();
         let mut has_applied_delta = false;
         // If the partition has a job, the next tick tries again.
-        while !self.jobs.is_busy(partition)
-            && let Some(Some(piece)) = self.transact_or_warn(step, partition, |p, txn| p.next_piece(txn, &mut finished))
-        {
+        while !self.jobs.is_busy(partition) {
+            let piece = match self.transact(step, partition, |p, txn| p.next_piece(txn, &mut finished)) {
+                Ok(Some(piece)) => piece,
+                Ok(None) => break,
+                Err(error) => {
+                    self.abandon_transfers(step, partition, &error);
+                    break;
+                }
+            };
             if *bytes_left == 0 {
                 self.waiting.mark_ready(partition);
                 break;
@@ -179,8 +185,9 @@ impl Core {
         }
         if !self.jobs.is_busy(partition) {
             finished.into_iter().for_each(|source| self.on_transfer_end(step, partition, source));
-            self.resume_waiters(step, partition);
         }
+        // During a job too, so that they join its queue ahead of later requests.
+        self.resume_waiters(step, partition);
     }
 
     /// Applies a piece and returns its size, unless that fails or becomes a job.
@@ -208,17 +215,28 @@ impl Core {
                 partition,
                 (),
                 move |(), local, txn| Ok(apply(local, txn)?),
-                move |core, step, (), applied| {
-                    if let Some(Ok((merged, _))) = applied {
+                move |core, step, (), applied| match applied {
+                    Some(Ok((merged, _))) => {
                         report(core, step, merged);
                         core.acknowledge_applied(step, partition);
                         core.waiting.mark_ready(partition);
                     }
+                    Some(Err(failure)) => core.abandon_transfers(step, partition, &format!("{failure:?}")),
+                    None => core.waiting.mark_ready(partition),
                 },
             ),
-            Err(error) => step.out.push(Action::Alarm(format!("partition {partition}: {error}"))),
+            Err(error) => self.abandon_transfers(step, partition, &error),
         }
         None
+    }
+
+    /// Ends a step that the store has failed, so that requests do not wait for it for ever.
+    fn abandon_transfers(&mut self, step: &mut Step<'_>, partition: PartitionId, error: &dyn std::fmt::Display) {
+        step.out.push(Action::Alarm(format!("partition {partition}: {error}")));
+        self.transact_or_warn(step, partition, |p, txn| {
+            p.abandon_transfers(txn);
+            Ok(())
+        });
     }
 
     fn acknowledge_applied(&mut self, step: &mut Step<'_>, partition: PartitionId) {

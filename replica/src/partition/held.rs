@@ -15,27 +15,41 @@ use crate::partition::waiting::HeldDeltas;
 use crate::record::{self, DotTable};
 use crate::store::Txn;
 
-/// The first and last dot of a held delta, and its record.
-type HeldRecord = (Dot, Dot, Vec<u8>);
+/// The start of a held delta's record.
+struct Head {
+    last: Dot,
+    needs: Context,
+}
+
+impl Head {
+    /// Decodes the start of the record with this first dot, without its changes.
+    fn of(first: &Dot, record: &[u8]) -> Option<Self> {
+        let ((counter, needs), _) = postcard::take_from_bytes(record::check_version(record).ok()?).ok()?;
+        Some(Self { last: Dot { counter, ..*first }, needs: with_previous_dot(&needs, first) })
+    }
+}
+
+/// Visits each held delta with its first dot and size. A damaged one has no head.
+fn scan_held(
+    partition: PartitionId,
+    txn: &Txn<'_>,
+    mut visit: impl FnMut(Dot, Option<Head>, usize),
+) -> Result<(), StoreError> {
+    txn.scan_uncached(&DotTable::Held.prefix(partition), &mut |path, record| {
+        DotTable::dot_in(path).into_iter().for_each(|first| visit(first, Head::of(&first, record), record.len()));
+        ControlFlow::Continue(())
+    })
+}
 
 impl HeldDeltas {
     pub(super) fn load(partition: PartitionId, txn: &Txn<'_>) -> Result<Self, StoreError> {
         let mut held = Self::default();
-        txn.scan_uncached(&DotTable::Held.prefix(partition), &mut |path, record| {
-            if let Ok((first, last)) = record::held_dots_in(path) {
-                held.dots.insert_stretch(&first, &last);
-                held.bytes += record.len() as u64;
-            }
-            ControlFlow::Continue(())
+        scan_held(partition, txn, |first, head, bytes| {
+            held.dots.insert_stretch(&first, &head.map_or(first, |head| head.last));
+            held.bytes += bytes as u64;
         })?;
         Ok(held)
     }
-}
-
-/// Decodes the needs in a held delta's record, without its changes.
-fn needs_in(record: &[u8], first: &Dot) -> Option<Context> {
-    let (needs, _) = postcard::take_from_bytes(record::check_version(record).ok()?).ok()?;
-    Some(with_previous_dot(&needs, first))
 }
 
 fn dots_between(first: &Dot, last: &Dot) -> Context {
@@ -64,10 +78,10 @@ impl Partition {
         if changes.iter().any(|change| self.held.dots.contains(&change.dot)) {
             return;
         }
-        let record = record::encode(&(needs, changes));
+        let record = record::encode(&(last.dot.counter, needs, changes));
         self.held.dots.insert_stretch(&first.dot, &last.dot);
         self.held.bytes += record.len() as u64;
-        txn.put(record::held_delta(self.id, &first.dot, &last.dot), record);
+        txn.put(DotTable::Held.record(self.id, &first.dot), record);
     }
 
     /// Applies a delta, and remembers those of its needs that are not met.
@@ -102,7 +116,8 @@ impl Partition {
             }
         }
         for first in unread {
-            let needs = self.read_held(txn, &first)?.and_then(|(.., record)| needs_in(&record, &first));
+            let record = txn.get(&DotTable::Held.record(self.id, &first))?;
+            let needs = record.and_then(|record| Head::of(&first, &record)).map(|head| head.needs);
             match needs.filter(|needs| !self.unmet(needs).is_empty()) {
                 Some(needs) => self.held.blocked.insert(first, needs),
                 None => return Ok(Some(first)),
@@ -111,36 +126,25 @@ impl Partition {
         Ok(None)
     }
 
-    fn read_held(&self, txn: &Txn<'_>, first: &Dot) -> Result<Option<HeldRecord>, StoreError> {
-        let prefix = DotTable::Held.record(self.id, first);
-        let mut found = None;
-        txn.scan(&prefix, &prefix, &mut |path, record| {
-            found = record::held_dots_in(path).ok().map(|(first, last)| (first, last, record.to_vec()));
-            ControlFlow::Break(())
-        })?;
-        Ok(found)
-    }
-
     /// Applies and deletes a held delta, and returns its size too. One that is damaged is only deleted, and pulled again.
     pub(crate) fn apply_held(&mut self, txn: &mut Txn<'_>, first: &Dot) -> Result<(Option<Merged>, usize), StoreError> {
-        let (_, last, record) = self.read_held(txn, first)?.unwrap_or((*first, *first, Vec::new()));
-        let merged = match record::decode::<(Context, Vec<Change>)>(&record) {
-            Ok((needs, changes)) => {
-                txn.check_budget(changes.len() as u64)?;
-                Some(self.apply_ordered(txn, Some(&needs), &changes)?)
-            }
-            Err(_) => {
-                self.abandon_transfers(txn);
-                None
-            }
+        let path = DotTable::Held.record(self.id, first);
+        let record = txn.get(&path)?.unwrap_or_default();
+        txn.remove(path);
+        let Ok((counter, needs, changes)) = record::decode::<(u64, Context, Vec<Change>)>(&record) else {
+            self.abandon_transfers(txn);
+            // The damaged record does not say which dots it had.
+            self.held = HeldDeltas::load(self.id, txn)?;
+            return Ok((None, record.len()));
         };
+        txn.check_budget(changes.len() as u64)?;
+        let merged = self.apply_ordered(txn, Some(&needs), &changes)?;
         // The summary is not rolled back, so it changes last.
         txn.check_budget(0)?;
-        txn.remove(record::held_delta(self.id, first, &last));
-        self.held.dots = self.held.dots.minus(&dots_between(first, &last));
+        self.held.dots = self.held.dots.minus(&dots_between(first, &Dot { counter, ..*first }));
         self.held.bytes = self.held.bytes.saturating_sub(record.len() as u64);
         self.held.blocked.remove(first);
-        Ok((merged, record.len()))
+        Ok((Some(merged), record.len()))
     }
 
     /// Returns the needs of the held deltas that have any of these events. O(held deltas).
@@ -149,14 +153,11 @@ impl Partition {
         if self.held.dots.intersection(events).is_empty() {
             return Ok(needs);
         }
-        txn.scan_uncached(&DotTable::Held.prefix(self.id), &mut |path, record| {
-            if let Ok((first, last)) = record::held_dots_in(path)
-                && !dots_between(&first, &last).intersection(events).is_empty()
-            {
-                needs.insert_stretch(&first, &last);
-                needs_in(record, &first).iter().for_each(|of_delta| needs.union(of_delta));
+        scan_held(self.id, txn, |first, head, _| {
+            if let Some(head) = head.filter(|head| !dots_between(&first, &head.last).intersection(events).is_empty()) {
+                needs.insert_stretch(&Dot { counter: 1, ..first }, &head.last);
+                needs.union(&head.needs);
             }
-            ControlFlow::Continue(())
         })?;
         Ok(needs)
     }

@@ -60,6 +60,13 @@ pub trait Procedures: fmt::Debug + Send + Sync {
         false
     }
 
+    /// Returns whether a call is right whatever its keys hold. Only such a call runs on an owner whose copy has a part of
+    /// a write, which it has only if too many writes have waited during a transfer, or after damage.
+    fn is_blind(&self, call: &[u8]) -> bool {
+        let _ = call;
+        false
+    }
+
     /// Returns whether a call may be rolled back for its length and run again as a [`Job`](crate::Job), on another thread.
     /// It must then have no effects outside its keys.
     fn may_become_job(&self, call: &[u8]) -> bool {

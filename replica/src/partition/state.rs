@@ -12,8 +12,8 @@ use crate::partition::expiry::ExpiryCache;
 use crate::partition::expiry_index::{ExpiredKeys, TtlTotals};
 use crate::partition::field_index::DueFields;
 use crate::partition::lost::LostDots;
+use crate::partition::page_size::LastPage;
 use crate::partition::rank_index::RankIndexes;
-use crate::partition::sync::PageGrowth;
 use crate::partition::waiting::InboundStream;
 
 /// The last report from another replica.
@@ -35,8 +35,8 @@ pub(crate) struct Peer {
     pub(crate) last_sent_clock: Option<(u64, Context)>,
     /// If it reported holding no data of this partition: the last dot counter that its incarnation had used in it.
     pub(super) minted_if_empty: Option<u64>,
-    /// Set while it pulls a backlog of several pages.
-    pub(super) page_growth: Option<PageGrowth>,
+    /// Set during a transfer to it.
+    pub(super) last_page: Option<LastPage>,
 }
 
 impl Peer {

@@ -17,6 +17,7 @@ use crate::operation::ByteString;
 use crate::pack::key;
 use crate::partition::Partition;
 use crate::partition::merge::Merged;
+use crate::partition::page_size::Receiver;
 use crate::partition::waiting::StreamFloor;
 use crate::record;
 use crate::store::Txn;
@@ -39,12 +40,14 @@ fn is_after(cursor: &Cursor, partition: PartitionId, key: &[u8], cell: &CellId) 
 }
 
 impl Partition {
-    /// The range after `after`, for another replica.
+    /// The range after `after`, for another replica, and its size. A range grows to at most `max_bytes`.
     pub(crate) fn stream_range(
-        &self,
+        &mut self,
         txn: &Txn<'_>,
+        (to, max_bytes): (Receiver, usize),
         after: Option<Cursor>,
     ) -> Result<(StreamedRange, usize), StoreError> {
+        let page_bytes = self.next_page_bytes(to, None).min(max_bytes).max(self.limits.answer_bytes);
         let mut keys = Vec::new();
         let mut bytes = 0;
         let mut upto = None;
@@ -53,9 +56,9 @@ impl Partition {
         // A page of keys: a key is at least this large, so that no more are ever needed.
         txn.scan(&record::keys(self.id), &start, &mut |path, _| {
             paths.push(path.to_vec());
-            if paths.len() > self.limits.answer_bytes / 32 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if paths.len() > page_bytes / 32 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        let mut more = paths.len() > self.limits.answer_bytes / 32;
+        let mut more = paths.len() > page_bytes / 32;
         if more {
             paths.pop();
         }
@@ -66,15 +69,18 @@ impl Partition {
                 continue;
             }
             let (state, last_cell) =
-                self.stream_key(txn, key, resumed.and_then(|cursor| cursor.cell.as_ref()), &mut bytes)?;
+                self.stream_key(txn, key, resumed.and_then(|cursor| cursor.cell.as_ref()), (&mut bytes, page_bytes))?;
             keys.push(state);
             upto = Some(Cursor { key: ByteString(key.to_vec()), cell: last_cell });
-            if bytes >= self.limits.answer_bytes {
+            if bytes >= page_bytes {
                 more |= index + 1 < paths.len() || upto.as_ref().is_some_and(|cursor| cursor.cell.is_some());
                 break;
             }
         }
         let upto = upto.or_else(|| after.clone()).filter(|_| more);
+        if !more {
+            self.end_pages(to.node);
+        }
         let noted = if after.is_none() { self.all_residuals(txn)? } else { Vec::new() };
         let (clock, residual) = (self.meta.clock.clone(), self.meta.residual.clone());
         Ok((StreamedRange { after, upto, keys, clock, residual, noted }, bytes))
@@ -127,7 +133,7 @@ impl Partition {
         txn: &Txn<'_>,
         key: &[u8],
         from: Option<&CellId>,
-        bytes: &mut usize,
+        (bytes, page_bytes): (&mut usize, usize),
     ) -> Result<(KeyState, Option<CellId>), StoreError> {
         let open = self.open(txn, key)?;
         let mut cells = Vec::new();
@@ -145,7 +151,7 @@ impl Partition {
             match read {
                 Ok((id, _)) if from == Some(&id) => {}
                 Ok((id, state)) => {
-                    if *bytes >= self.limits.answer_bytes && !cells.is_empty() {
+                    if *bytes >= page_bytes && !cells.is_empty() {
                         last_cell = cells.last().map(|(last, _): &(CellId, _)| last.clone());
                         return ControlFlow::Break(());
                     }

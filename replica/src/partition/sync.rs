@@ -9,31 +9,19 @@ use std::ops::ControlFlow;
 
 use crate::context::Context;
 use crate::error::StoreError;
-use crate::id::{Dot, NodeId};
+use crate::id::Dot;
 use crate::message::{KeyState, MissingKeys};
 use crate::model::place::{CellId, Place};
 use crate::operation::ByteString;
 use crate::pack::key;
 use crate::partition::Partition;
 use crate::partition::merge::Merged;
+use crate::partition::page_size::Receiver;
 use crate::record::{self, CellState, DotTable};
 use crate::store::Txn;
 
 /// More missing events than this are cheaper to stream.
 const MAX_PULLED_EVENTS: u64 = 65_536;
-
-/// A page grows to at most this many times its usual size.
-const MAX_PAGE_FACTOR: usize = 64;
-
-/// The last page of a pull that has more. The puller applies nothing before it has caught up, so if its backlog does not
-/// shrink from page to page, their size doubles.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct PageGrowth {
-    page_bytes: usize,
-    /// One of the page's events, by which the next pull shows that the page has arrived.
-    sent_dot: Dot,
-    missing_events: u64,
-}
 
 /// The data that another replica lacks.
 #[derive(Debug)]
@@ -46,21 +34,12 @@ pub(crate) enum Backlog {
 
 impl Partition {
     /// Returns the next data that a replica with the clock `theirs` lacks.
-    pub(crate) fn backlog(&mut self, txn: &Txn<'_>, puller: NodeId, theirs: &Context) -> Result<Backlog, StoreError> {
+    pub(crate) fn backlog(&mut self, txn: &Txn<'_>, to: Receiver, theirs: &Context) -> Result<Backlog, StoreError> {
         let missing = theirs.lacking(&self.meta.clock);
-        let answer_bytes = self.limits.answer_bytes;
-        let max_bytes = answer_bytes.saturating_mul(MAX_PAGE_FACTOR).min(self.limits.state_bytes / 2).max(answer_bytes);
-        let last_page = self.peers.get_mut(&puller).and_then(|peer| peer.page_growth.take());
-        let page_bytes = match last_page.filter(|last| theirs.contains(&last.sent_dot)) {
-            Some(last) if missing.len() >= last.missing_events => last.page_bytes.saturating_mul(2).min(max_bytes),
-            Some(last) => last.page_bytes,
-            None => answer_bytes,
-        };
+        let page_bytes = self.next_page_bytes(to, Some(missing.len()));
         let backlog = self.page_of_backlog(txn, &missing, page_bytes)?;
-        if let (Backlog::Keys(keys, true), Some(peer)) = (&backlog, self.peers.get_mut(&puller)) {
-            let sent = keys.first().and_then(|key| key.events.first());
-            peer.page_growth =
-                sent.map(|(dot, _)| PageGrowth { page_bytes, sent_dot: *dot, missing_events: missing.len() });
+        if !matches!(backlog, Backlog::Keys(_, true)) {
+            self.end_pages(to.node);
         }
         Ok(backlog)
     }

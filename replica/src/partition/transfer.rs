@@ -155,7 +155,7 @@ impl Partition {
 
     /// Discards all pages after a piece was found damaged, since they may rely on it. An unfinished step leaves its goal
     /// to be pulled.
-    pub(super) fn abandon_transfers(&mut self, txn: &mut Txn<'_>) {
+    pub(crate) fn abandon_transfers(&mut self, txn: &mut Txn<'_>) {
         if let Some(goal) = self.waiting_mut().step_goal.take() {
             self.add_needs(&goal);
         }

@@ -143,6 +143,8 @@ impl World<'_> {
 
     pub(super) fn core_event(&mut self, n: usize, event: Event) {
         self.dots_known_before_clear = self.dots_before_clear(n, &event);
+        let changes = if let Event::Peer(_, message) = &event { message.changes() } else { &[] };
+        self.arriving_dots = changes.iter().map(|change| change.dot).collect();
         self.on_core(n, |core, now, store, actions| core.handle(now, event, store, actions));
     }
 
@@ -176,8 +178,9 @@ impl World<'_> {
         }
         if new_dots.len() > MANY_EVENTS {
             let mut stored = self.durable_union(|other| other != n);
-            // The event's batch is not written yet, so this has the deltas that it has applied.
+            // The event's batch is not written yet, so this has the held deltas that it has applied.
             stored.union(&self.partition_in(n, &self.nodes[n].disk.visible).stored_dots());
+            stored.union(&self.arriving_dots);
             let own = Context::everything_of(&self.nodes[n].actor());
             self.oracle.filled(&new_dots.minus(&stored).minus(&own));
         }

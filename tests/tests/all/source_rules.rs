@@ -70,7 +70,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "clear expiry increment",
             "cursor damaged expiry_index pending removal write_elision",
             "open walk",
-            "actor_table_recovery bounds_cache lag log lost meter needs noted rank_index reach retire stability target waiting",
+            "actor_table_recovery bounds_cache lag log lost meter needs noted page_size rank_index reach retire stability target waiting",
         ],
     ),
     (

@@ -327,8 +327,7 @@ impl Core {
         if !reading.queried_nodes.is_empty() {
             self.hedges.record_latency(step.now.mono_ms.saturating_sub(reading.started_ms));
         }
-        let writes_back = pending.required_quorum.write_back && !reading.unmerged_clock.is_empty();
-        if reading.has_merged || !reading.nodes_ahead.is_empty() || writes_back {
+        if reading.has_merged || !reading.nodes_ahead.is_empty() || !reading.unmerged_clock.is_empty() {
             return self.finish_differing_read(step, pending);
         }
         let found = reading.take_local_result();

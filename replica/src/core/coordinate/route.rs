@@ -260,8 +260,8 @@ impl Core {
         }
     }
 
-    /// Handles a request that failed locally and changed nothing. Forwards it to the next owner if a record is
-    /// unreadable, or to the next stand-in if this one is full.
+    /// Handles a request that failed locally and changed nothing. Forwards it to the next owner if a record or this
+    /// copy is unreadable, or to the next stand-in if this one is full.
     pub(super) fn fail_or_forward(&mut self, step: &mut Step<'_>, origin: Origin, request: Request, failure: Failure) {
         let partition = request.partition;
         // A local client's request may also go to an owner earlier in the preference list.
@@ -270,8 +270,10 @@ impl Core {
             view.coordinator(partition).filter(|node| *node != self.me.node)
         };
         let next = match failure {
-            Failure::NotAnOwner if matches!(request.operation, Operation::Read(_)) => earlier_owner(),
-            Failure::Store(_) => self.next_owner_anywhere(request.route(), self.me.node).or_else(earlier_owner),
+            Failure::NotAnOwner | Failure::NoQuorum { .. } if self.can_be_read(partition) => None,
+            Failure::Store(_) | Failure::NotAnOwner | Failure::NoQuorum { .. } => {
+                self.next_owner_anywhere(request.route(), self.me.node).or_else(earlier_owner)
+            }
             Failure::StandInFull { .. } => {
                 self.partitions_without_hint_room.insert(partition);
                 self.substitute_coordinator(&request)

@@ -46,8 +46,13 @@ impl Core {
     /// clock that a session gets must cover all that it is shown, so it also waits for the copy to be whole.
     pub(super) fn must_park(&self, request: &Request) -> bool {
         let is_read_or_write = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
+        // A step can take long, and operators must see the node meanwhile.
+        let is_monitoring = matches!(
+            request.operation,
+            Operation::Weigh | Operation::Explain | Operation::ExplainStored | Operation::Census { with_ttls: true }
+        );
         match (&request.session, self.partitions.get(request.partition)) {
-            (_, Some(local)) if local.is_in_step() => true,
+            (_, Some(local)) if local.is_in_step() => !is_monitoring,
             (Some(session), Some(local)) if is_read_or_write => {
                 !local.clock().has_all_of(session) || !self.can_be_read(request.partition)
             }

@@ -10,7 +10,7 @@ use crate::id::{NodeId, PartitionId};
 use crate::message::{Change, Delivery, IncarnationLimit, Message, Ticket};
 use crate::operation::{Answer, Exposure, Failure, Request, Write, Written};
 use crate::partition::{WriteEnv, WriteOp};
-use crate::quorum::{AckLevel, Holder, Nodes, QuorumCounts, QuorumKind, Receipt};
+use crate::quorum::{AckLevel, Holder, Nodes, Part, QuorumCounts, QuorumKind, Receipt};
 use crate::residual::Residual;
 
 /// From this size on, the coordinator counts a write's acknowledgements itself, since its delta is a large message.
@@ -40,6 +40,11 @@ impl Core {
         if local.is_some_and(|local| write.exceeds(&IncarnationLimit::at(step.now.wall_ms, &local.cluster.roster))) {
             let why = "BADCONTEXT the context names an incarnation that cannot have started: read the key again";
             return Err(Failure::Application(why.as_bytes().into()));
+        }
+        let is_torn =
+            local.is_some_and(|it| !it.needs_nothing()) && self.role_of(self.me.node, partition) == Part::Owner;
+        if is_torn && matches!(write, Write::Call(call) if !self.procedures.is_blind(&call.0)) {
+            return Err(self.no_quorum(partition, task.required_quorum, Vec::new(), false));
         }
         let stands_in = !self.is_replica(partition);
         let limit_bytes = self.settings.stand_in_bytes;

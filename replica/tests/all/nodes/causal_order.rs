@@ -449,3 +449,31 @@ fn write_of_a_stand_in_follows_its_earlier_one_that_it_has_handed_off() {
     nodes.pass_time(50);
     assert_eq!(keys(&nodes, 1), "");
 }
+
+#[test]
+fn owner_that_has_given_up_its_old_copy_runs_no_call_that_depends_on_the_data() {
+    let mut nodes = with_missed_batch(false);
+    nodes.core(1).set_waiting_limit(0);
+    nodes.lose(after_pages(3));
+    nodes.pass_time(11);
+    (0..3).for_each(|number| write_reaching(&mut nodes, 0, set(&format!("k{number}")), &[1]));
+    nodes.up(&[1]);
+    let answers = nodes.send(1, request("batch", Operation::Write(Write::Call("rename".into()))));
+    assert!(
+        matches!(answers[..], [(_, Answer::Failed(Failure::NoQuorum { may_take_effect: false, .. }))]),
+        "{answers:?}"
+    );
+    assert!(is_written(&nodes.send(1, set("blind"))));
+}
+
+#[test]
+fn delta_waits_for_what_its_author_had_received_by_a_stream() {
+    let mut nodes = with_missed_batch(true);
+    nodes.up(&[0, 1, 2]);
+    write_reaching(&mut nodes, 1, set("before"), &[0, 2]);
+    nodes.lose(|_, to, message| to == 2 && !is_delta(message));
+    nodes.pass_time(100);
+    write_reaching(&mut nodes, 1, set("after"), &[2]);
+    assert!(keys(&nodes, 1).contains("batch"));
+    assert_eq!(keys(&nodes, 2), "before gone");
+}

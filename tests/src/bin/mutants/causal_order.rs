@@ -25,7 +25,7 @@ pub(super) const RULES: &[Mutant] = &[
         file: "replica/src/partition/stream.rs",
         guard: "self.announced.is_current = false",
         replacement: "()",
-        args: THREE,
+        args: NODES,
     },
     Mutant {
         name: "a stand-in forgets the needs of a delta",
@@ -92,16 +92,16 @@ pub(super) const RULES: &[Mutant] = &[
     },
     Mutant {
         name: "pages do not grow",
-        file: "replica/src/partition/sync.rs",
-        guard: "missing.len() >= last.missing_events",
+        file: "replica/src/partition/page_size.rs",
+        guard: "is_falling_behind || is_latency_bound",
         replacement: "false",
         args: NODES,
     },
     Mutant {
         name: "a copy is read during a step",
         file: "replica/src/core/coordinate/session.rs",
-        guard: "local.is_in_step() => true",
-        replacement: "local.is_in_step() && false => true",
+        guard: "=> !is_monitoring",
+        replacement: "=> is_monitoring",
         args: NODES,
     },
     Mutant {
@@ -117,6 +117,13 @@ pub(super) const RULES: &[Mutant] = &[
         guard: "(local.needs_nothing() || !local.cluster.is_replica)",
         replacement: "true",
         args: THREE,
+    },
+    Mutant {
+        name: "a copy with unmet needs runs any call",
+        file: "replica/src/core/coordinate/write.rs",
+        guard: "!self.procedures.is_blind(&call.0)",
+        replacement: "call.0.is_empty()",
+        args: NODES,
     },
     Mutant {
         name: "a restart forgets what waits",
