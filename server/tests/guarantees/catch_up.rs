@@ -100,6 +100,11 @@ fn numbers<T: std::str::FromStr>(reply: &[String]) -> Vec<T> {
     reply.iter().filter_map(|word| word.parse().ok()).collect()
 }
 
+/// The node that made a command's events, if it had any. No key here has a TTL, so no batch is a sweep.
+fn coordinator(outcome: &Outcome) -> Option<usize> {
+    outcome.batches.first().map(|batch| batch.node)
+}
+
 fn is_error(word: &str) -> bool {
     word.starts_with('-') && word.parse::<i64>().is_err()
 }
@@ -167,7 +172,7 @@ impl Run {
         let outcome = self.cluster.run(node, &whole);
         self.log(format!("{}: {whole} => {}", name(node), outcome.reply.join(" ")));
         // A write may miss its quorum if its own delta is lost. The loss of an earlier delta or of a page is no excuse.
-        let has_lost_delta = outcome.coordinator().is_some() && self.cluster.network.lost_deltas > lost_before;
+        let has_lost_delta = coordinator(&outcome).is_some() && self.cluster.network.lost_deltas > lost_before;
         let is_expected = |error: &String| match error.as_str() {
             "-NOQUORUM" => !self.reaches_owner(node) || has_lost_delta,
             // There may be nothing to rename.
@@ -220,7 +225,7 @@ impl Run {
         let add = ["HINCRBY {t}bank ", "INCRBY {t}"][bank];
         let form = self.pick(&["MULTI", "EVAL"]);
         let command = format!("{form} {add}{} -{amount} | {add}{} {amount}", ACCOUNTS[from], ACCOUNTS[to]);
-        if self.write(node, &command).coordinator().is_some() {
+        if coordinator(&self.write(node, &command)).is_some() {
             self.balances[bank][from] -= amount;
             self.balances[bank][to] += amount;
         }
@@ -267,7 +272,7 @@ impl Run {
         };
         let outcome = self.write(node, &command);
         let has_read = numbers(&outcome.reply[..outcome.reply.len() - 1]);
-        self.notes.push(Note { key, coordinator: outcome.coordinator(), has_read });
+        self.notes.push(Note { key, coordinator: coordinator(&outcome), has_read });
     }
 
     // Reads

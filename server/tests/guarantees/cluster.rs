@@ -120,13 +120,6 @@ pub struct Outcome {
     pub batches: Vec<Batch>,
 }
 
-impl Outcome {
-    /// The node that made the command's events, if it had any.
-    pub fn coordinator(&self) -> Option<usize> {
-        self.batches.iter().find(|batch| !batch.is_sweep).map(|batch| batch.node)
-    }
-}
-
 /// The last three nodes own the one partition, in their order.
 pub struct Cluster {
     node: Arc<Node>,
