@@ -123,7 +123,7 @@ pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut 
     }
     match command.on_connection {
         Some(run) if has_several_keys(command) => as_one_call(command, arguments, session, node)
-            .unwrap_or_else(|| one_state::join(run(arguments, session, node), node)),
+            .unwrap_or_else(|| one_state::join_step(run(arguments, session, node), node)),
         Some(run) => run(arguments, session, node),
         None => call(arguments, session, node),
     }

@@ -76,6 +76,10 @@ impl Procedures for Commands {
         Call::decode_inner(call).is_some_and(|call| call.is_idempotent())
     }
 
+    fn is_blind(&self, call: &[u8]) -> bool {
+        Call::decode_inner(call).is_some_and(|call| call.is_blind())
+    }
+
     fn may_become_job(&self, call: &[u8]) -> bool {
         !Call::is_application(call)
     }
@@ -134,7 +138,7 @@ fn reply_to(call: &[u8], keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Ve
 /// Answers one of several joined requests. A write notifies as it would alone.
 fn answer_joined(request: &Request, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Answer, Failure> {
     within(None, keys, |keys| match &request.operation {
-        Operation::Write(write) if node.notifications.are_wanted() => {
+        Operation::Write(write) if node.notifications.are_wanted() && !matches!(write, Write::Call(_)) => {
             events::around_write(&request.key, write, keys).map(Answer::Written).or_else(as_answer)
         }
         _ => answer_stored(request, keys, node),

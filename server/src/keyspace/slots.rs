@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock};
 
-use replica::{Actor, Capabilities, Decisions, Namespace, Operation, PARTITIONS, PartitionId, Request};
+use replica::{Actor, Capabilities, Decisions, Operation, PARTITIONS, PartitionId, Request};
 
 /// The cluster metadata entry that turns on one-slot mode. On overflow, the greatest names are dropped first.
 const ONE_SLOT_ENTRY: &[u8] = b"all-in-one-slot";
@@ -140,13 +140,14 @@ impl Slots {
     /// Returns whether a request would write a key of a closed bucket, or would use a key of a one-slot bucket elsewhere
     /// because its sender has not heard of the bucket yet.
     #[inline]
-    pub(crate) fn refuses(&self, request: &Request) -> bool {
-        if !self.has_buckets.load(Ordering::Relaxed) || request.key.is_empty() {
-            return false;
-        }
-        let key = Namespace::split(&request.key).1;
-        self.partition_of(key) != request.partition
-            || (matches!(request.operation, Operation::Write(_)) && self.is_closed(key))
+    pub(crate) fn refuses<'r, K>(&self, request: &'r Request, keys_of: impl FnOnce(&'r Request) -> K) -> bool
+    where
+        K: Iterator<Item = &'r [u8]>,
+    {
+        let is_write = matches!(request.operation, Operation::Write(_));
+        self.has_buckets.load(Ordering::Relaxed)
+            && keys_of(request)
+                .any(|key| self.partition_of(key) != request.partition || (is_write && self.is_closed(key)))
     }
 
     /// The partition of a key.
@@ -167,5 +168,23 @@ impl Slots {
         let mut keys = keys.into_iter().peekable();
         let first = keys.next().filter(|_| keys.peek().is_some()).map(|key| self.of(key));
         keys.all(|key| Some(self.of(key)) == first)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use replica::Write;
+
+    use super::*;
+
+    #[test]
+    fn request_without_a_key_of_its_own_is_refused_if_one_of_its_joined_keys_is_in_a_closed_bucket() {
+        let slots = Slots::new(false);
+        let closed = BucketSlot { is_closed: true, ..BucketSlot::default() };
+        slots.buckets.write().expect("it is not poisoned").push((b"jobs:".to_vec(), closed));
+        slots.has_buckets.store(true, Ordering::Relaxed);
+        let request = Request::new(slots.partition_of(b"{t}"), "", Operation::Write(Write::Call("".into())));
+        assert!(!slots.refuses(&request, |_| [&b"{t}a"[..], b"{t}b"].into_iter()));
+        assert!(slots.refuses(&request, |_| [&b"{t}a"[..], b"jobs:{t}"].into_iter()));
     }
 }

@@ -1,6 +1,6 @@
 //! The wire form of a command or transaction that executes on its keys' coordinator.
 
-use replica::{ByteString, CellId, KeyHash, Namespace, Observed, Operation, PartitionId, Write};
+use replica::{ByteString, CellId, KeyHash, Namespace, Observed, Operation, PartitionId, Read, Request, Write};
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 
@@ -61,6 +61,20 @@ pub enum Call {
 
 /// The first byte of a [`Call::Requests`].
 const REQUESTS: u8 = 14;
+
+/// Returns the stored names in a [`Call::Requests`], without decoding its operations.
+pub(crate) fn joined_keys(operation: &Operation) -> Option<Vec<&[u8]>> {
+    let (Operation::Read(Read::Call(call)) | Operation::Write(Write::Call(call))) = operation else { return None };
+    let (keys, _) = postcard::take_from_bytes(strip_envelopes(&call.0).1.strip_prefix(&[REQUESTS])?).ok()?;
+    Some(keys)
+}
+
+/// Iterates over the keys that a request names, without their databases: its own, or those of a [`Call::Requests`].
+pub(crate) fn keys_of(request: &Request) -> impl Iterator<Item = &[u8]> {
+    let own = Some(request.key.as_slice()).filter(|key| !key.is_empty());
+    let joined = if own.is_none() { joined_keys(&request.operation) } else { None };
+    own.into_iter().chain(joined.into_iter().flatten()).map(|key| Namespace::split(key).1)
+}
 
 /// The first bytes of the two envelopes around an encoded call. No [`Call`] starts with them.
 const IN_DATABASE: u8 = 0x7f;
@@ -124,12 +138,6 @@ impl Call {
     /// Returns whether an encoded call is a [`Call::Own`], without decoding it.
     pub(crate) fn is_application(call: &[u8]) -> bool {
         call.first() == Some(&5)
-    }
-
-    /// Returns the keys of an encoded [`Call::Requests`], without decoding its operations.
-    pub(crate) fn joined_keys(call: &[u8]) -> Option<Vec<&Bytes>> {
-        let (keys, _) = postcard::take_from_bytes(strip_envelopes(call).1.strip_prefix(&[REQUESTS])?).ok()?;
-        Some(keys)
     }
 
     /// Wraps the encoded call in a write.
@@ -201,10 +209,8 @@ mod tests {
         let arguments = Arguments::kept(&words);
         assert_eq!(encode_command(&arguments), Call::Command(words.clone()).encode());
         assert!(Call::is_application(&Call::Own("x".into()).encode().0));
-        assert_eq!(
-            Call::joined_keys(&Call::Requests(vec!["k".into()], Vec::new()).encode().0),
-            Some(vec![Bytes::new(b"k")])
-        );
+        let joined = Operation::Write(Call::Requests(vec!["k".into()], Vec::new()).to_write());
+        assert_eq!(joined_keys(&joined), Some(vec![&b"k"[..]]));
         assert!(!Call::is_application(&encode_command(&arguments).0));
         assert_eq!(encode_command(&arguments.after(3)), Call::Command(Vec::new()).encode());
     }

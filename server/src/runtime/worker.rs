@@ -19,8 +19,8 @@ use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use replica::{
-    Action, Actor, Answer, Core, Event, Failure, Job, Locate, Message, Namespace, NodeId, Now, Operation, PARTITIONS,
-    PartitionId, Request, RequestId,
+    Action, Actor, Answer, Core, Event, Failure, Job, Locate, Message, NodeId, Now, Operation, PARTITIONS, PartitionId,
+    Request, RequestId,
 };
 use tokio::sync::oneshot;
 
@@ -34,7 +34,7 @@ use crate::node::mailbox::{FromPeer, ToWorker, worker_of};
 use crate::os::clock;
 use crate::peer::transit::TransitDelay;
 use crate::peer::{CreditGuard, PeerFrame};
-use crate::request::call::CrossSlot;
+use crate::request::call::{CrossSlot, keys_of};
 use crate::resp::Reply;
 use crate::runtime::throttle::Throttle;
 use crate::runtime::worker::bulk::BulkQueue;
@@ -347,12 +347,12 @@ impl Worker {
         else {
             return false;
         };
-        if self.node.tracks_access() && !request.key.is_empty() {
-            self.node.touch([Namespace::split(&request.key).1]);
+        if self.node.tracks_access() {
+            self.node.touch(keys_of(request));
         }
         let Request { partition, operation, .. } = request;
         let failure = match self.excess_backlog() {
-            _ if self.node.slots.refuses(request) => Failure::NotAnOwner,
+            _ if self.node.slots.refuses(request, keys_of) => Failure::NotAnOwner,
             _ if !matches!(operation, Operation::Write(_)) => return false,
             _ if delay.may_have_timed_out => {
                 self.node.peers.counters.dropped_late.add(1);
@@ -465,7 +465,7 @@ impl Worker {
             self.start_cross_slot(id, request, client);
             return self.perform_actions();
         }
-        if self.node.slots.refuses(&request) {
+        if self.node.slots.refuses(&request, keys_of) {
             self.actions.push(Action::Answer(id, Answer::Failed(Failure::NotAnOwner)));
             return self.perform_actions();
         }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 
-use crate::support::{Client, Process, TIMEOUT, Value, chained_nodes, until_synced, values_of};
+use crate::support::{Client, Process, TIMEOUT, Value, chained_nodes, in_memory, until_synced, values_of};
 
 const TOTAL: i64 = 1_000;
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -271,4 +271,13 @@ fn bank_on_three_nodes_keeps_its_total_in_every_reply_through_cuts_and_restarts(
 fn bank_in_two_zones_keeps_its_total_in_every_reply_through_cuts_and_restarts() {
     let data = tempfile::tempdir().unwrap();
     Bank::open::<2>(data.path(), |name| vec!["--zone", name, "--locality", "zone", "--replicas-per-zone", "1"]).run();
+}
+
+#[test]
+fn command_with_several_keys_in_one_slot_has_a_receipt_for_each() {
+    let node = in_memory(&[]);
+    let mut client = node.client();
+    let receipt_count = |reply: String| reply.matches("owners\n").count();
+    assert_eq!(receipt_count(client.run("DOT.WITH RECEIPT MSET {t}a 1 {t}b 2")), 2);
+    assert_eq!(receipt_count(client.run("DOT.WITH RECEIPT MGET {t}a {t}b {t}c")), 3);
 }

@@ -20,6 +20,7 @@ use crate::acl::Access;
 use crate::command::data::blocking::{parse_timeout_ms, pause, poll_interval};
 use crate::command::data::streams::writes::{xadd, xdel, xsetid, xtrim};
 use crate::command::limits::check_name;
+use crate::command::one_state;
 use crate::command::requests::{ask, read_kind, request, request_with};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
@@ -432,12 +433,13 @@ async fn wait(
     let keys = reading.keys();
     let waiting = node.waiting_clients.enter(&keys, client, None);
     loop {
-        let polls: Vec<_> = reading.requests(node).into_iter().map(|request| Seen::ask(seen, node, request)).collect();
+        let (requests, joined) = one_state::join(reading.requests(node), node);
+        let polls: Vec<_> = requests.into_iter().map(|request| Seen::ask(seen, node, request)).collect();
         let mut answers = Vec::with_capacity(polls.len());
         for answer in polls {
             answers.push(answer.await);
         }
-        match reading.take(&answers, node) {
+        match reading.take(&one_state::split(answers, joined, node), node) {
             Err(refused) => return refused,
             Ok(read) if !read.is_empty() => return Reply::Keyed(read),
             Ok(_) => {}

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use replica::{AckLevel, Answer, Operation, Part, Read, Receipt, View};
+use replica::{AckLevel, Answer, Operation, Part, Read, Receipt, Request, View};
 
 use crate::command::dot::named;
 use crate::command::spec::registry::reentry;
 use crate::command::spec::{Command, IN_TURN, KeySpec, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::call::joined_keys;
 use crate::request::options::{WithOptions, with_options};
 use crate::request::session::{Continuation, Coverage, Session};
 use crate::request::step::Step;
@@ -111,9 +112,14 @@ impl Receipts {
         match step {
             Step::Ask(requests, finish) => {
                 let are_pre_reads = requests.iter().all(|it| matches!(it.operation, Operation::Read(Read::Summary)));
+                // Joined requests share one answer.
+                let count = |request: &Request| joined_keys(&request.operation).map_or(1, |keys| keys.len());
+                let counts: Vec<usize> = requests.iter().map(count).collect();
                 let recording = move |answers: Vec<Answer>, node: &Arc<Node>| {
                     let before = self.per_key.len();
-                    answers.iter().for_each(|answer| self.record(answer));
+                    let each =
+                        answers.iter().zip(counts).flat_map(|(answer, count)| std::iter::repeat_n(answer, count));
+                    each.for_each(|answer| self.record(answer));
                     let next = finish(answers, node);
                     // Drop the receipts of reads that only prepared a conditional write.
                     if are_pre_reads && matches!(next, Step::Ask(..)) {

@@ -31,11 +31,14 @@ impl Call {
     }
 
     /// Returns whether the call is a blind write, which does not depend on current values.
-    fn is_blind(&self) -> bool {
+    pub(crate) fn is_blind(&self) -> bool {
         match self {
             Call::Command(words) => are_all_blind(std::slice::from_ref(words)),
             Call::Transaction { watched, commands } => watched.is_empty() && are_all_blind(commands),
             Call::OnBehalfOf { call, .. } => is_blind(&Write::Call(call.clone())),
+            Call::Requests(_, operations) => {
+                operations.iter().all(|it| matches!(it, Operation::Write(write) if !matches!(write, Write::Call(_))))
+            }
             _ => false,
         }
     }

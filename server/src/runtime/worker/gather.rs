@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use replica::{Answer, Namespace, Operation, PartitionId, Read, Request};
+use replica::{Answer, Namespace, Operation, PartitionId, Request};
 use smallvec::SmallVec;
 
 use crate::clients::Client;
@@ -14,7 +14,7 @@ use crate::command::rounds;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::background::{Background, LARGE_CELLS};
-use crate::request::call::{Call, CrossSlot};
+use crate::request::call::{self, CrossSlot};
 use crate::request::session_clock::Seen;
 use crate::request::step::{Finish, Step, Wait};
 use crate::resp::{Protocol, Reply};
@@ -160,13 +160,12 @@ impl InFlight {
 
     /// Records the keys that a request reads, so that the connection's later writes to them wait for it.
     fn note_reads(&self, request: &Request) {
-        let note = |key: &[u8]| self.outbox.note_read(Namespace::split(key).1);
-        match &request.operation {
-            Operation::Read(Read::Call(call)) if request.key.is_empty() => {
-                Call::joined_keys(&call.0).map_or_else(|| note(b""), |keys| keys.into_iter().for_each(|key| note(key)));
-            }
-            Operation::Read(_) => note(&request.key),
-            _ => {}
+        if !matches!(request.operation, Operation::Read(_)) {
+            return;
+        }
+        match request.key.is_empty().then(|| call::joined_keys(&request.operation)).flatten() {
+            Some(keys) => keys.into_iter().for_each(|key| self.outbox.note_read(Namespace::split(key).1)),
+            None => self.outbox.note_read(Namespace::split(&request.key).1),
         }
     }
 
