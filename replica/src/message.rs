@@ -272,7 +272,7 @@ pub enum Message {
     PageWithNeeds(PartitionId, Page, Context),
 }
 
-/// What the receiver of a [`Message::OrderedDelta`] does besides applying it.
+/// The action that a [`Message::OrderedDelta`] asks of its receiver, besides applying it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Delivery {
