@@ -43,7 +43,7 @@ pub(super) struct PendingRequest {
     required_quorum: QuorumCounts,
     /// The nodes that have acknowledged or answered.
     receipt: Receipt,
-    /// The nodes that have declined.
+    /// The nodes that have declined, or were down when a write was sent.
     declined_by: Vec<NodeId>,
     /// The kind of request, with its result so far.
     awaited: Awaited,

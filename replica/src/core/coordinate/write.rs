@@ -115,6 +115,8 @@ impl Core {
             self.send_to_other_zones(step, task.route(), &needs, &changes);
         }
         let is_reachable = |node: &NodeId| self.view.as_ref().is_some_and(|view| view.alive.contains(node));
+        // A node that is down misses the delta, so a sloppy quorum must not wait for it if it returns.
+        let declined_by = others.iter().copied().filter(|node| !need.is_strict && !is_reachable(node)).collect();
         if !changes.is_empty() && !others.iter().any(is_reachable) {
             self.record_sole_write(partition);
         }
@@ -158,7 +160,8 @@ impl Core {
             copies.into_iter().chain(rest).map(|changes| delta(Delivery::Acknowledge(ticket, requested), changes));
         step.out.extend(others.into_iter().zip(deltas).map(|(node, delta)| Action::Send(node, delta)));
         let reservation = self.read_budget.reserve_if_large(written.said.0.len());
-        let pending = PendingRequest { reservation, ..task.into_pending(step, Awaited::Write(Box::new(written))) };
+        let awaited = Awaited::Write(Box::new(written));
+        let pending = PendingRequest { reservation, declined_by, ..task.into_pending(step, awaited) };
         assert!(self.pending_requests.insert(ticket, pending).is_none(), "a ticket names one request");
         // Last, because this node's own acknowledgement may already complete the pending request.
         self.acknowledge_write(step, partition, Ack { to: self.me.node, ticket, level: requested });

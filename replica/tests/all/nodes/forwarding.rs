@@ -436,3 +436,15 @@ fn scan_reply_names_the_owner_that_served_it_even_when_a_corrupt_record_forced_a
     assert_eq!(nodes.tamper(0, b'K', b"cart", Some(replica::DAMAGED)), 1);
     assert_eq!(scanned_by(&mut nodes), nodes.id(1));
 }
+
+/// The owner was down when the delta was sent, so it will never acknowledge.
+#[test]
+fn write_does_not_wait_for_an_owner_that_returns_before_the_local_flush() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    nodes.up(&[0]);
+    nodes.hold_flushes();
+    assert!(nodes.send(0, set("v")).is_empty());
+    nodes.up(&[0, 1]);
+    let answers = nodes.flush(0);
+    assert!(matches!(answers[..], [(_, Answer::Written(_))]), "{answers:?}");
+}
