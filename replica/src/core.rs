@@ -2,6 +2,7 @@
 
 mod active_expiry;
 mod anti_entropy;
+mod checkpoint;
 mod clock;
 mod coordinate;
 mod cross_partition;
@@ -19,11 +20,13 @@ mod replicate;
 mod sole_writes;
 mod streams;
 mod transaction;
+mod turn;
 mod verify;
 mod view;
 mod waiting;
 mod zones;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -31,6 +34,7 @@ use causal::HybridClock;
 
 use crate::context::Context;
 use crate::core::active_expiry::ActiveExpiry;
+use crate::core::checkpoint::Output;
 use crate::core::clock::MAX_DRIFT_MS;
 use crate::core::coordinate::{Hedges, LaggingRead, OrderingQueue, PendingRequest, QueuedRequest, WriteBack};
 use crate::core::durability::Deferred;
@@ -50,10 +54,11 @@ use crate::partition::procedure::{NoProcedures, Procedures};
 use crate::partition::{IndexBudget, Limits, Partition, Partitions};
 use crate::quorum::Route;
 use crate::record;
-use crate::store::{Batch, BatchSeq, Edits, Store};
+use crate::store::{BatchSeq, Store, Table, Txn};
 
 pub use crate::operation::RequestId;
 pub use crate::partition::inspect::Contents;
+pub use checkpoint::TableUsage;
 pub use coordinate::HedgeCount;
 pub use cross_partition::{CrossCall, CrossJob, CrossJobResult, Crossed};
 pub use eviction::Usage;
@@ -63,6 +68,7 @@ pub use interface::{
 pub use jobs::{Job, JobOutcome, JobResult};
 pub use read_budget::{ReadBudget, Reservation};
 pub use sole_writes::SoleWrites;
+pub use turn::{Declined, Executed, Turn};
 pub use zones::ZoneLag;
 
 /// A partition is compared with its other replicas once in so many ticks.
@@ -80,7 +86,13 @@ pub struct Core {
     settings: Settings,
     /// The members, partition owners and live nodes. `None` until the first [`Event::View`].
     view: Option<Arc<View>>,
+    /// Whether the view has this node as the only member, and as the owner of every partition.
+    is_only_node: bool,
     partitions: Partitions,
+    /// The records of the partitions that are in memory.
+    table: RefCell<Table>,
+    /// The way in which changes reach the store.
+    output: Output,
     /// The requests that wait for other nodes.
     pending_requests: BTreeMap<Ticket, PendingRequest>,
     /// Unanswered client writes that were sent again after their coordinator failed, and may already be applied.
@@ -176,6 +188,9 @@ impl Core {
             me,
             settings,
             view: None,
+            is_only_node: false,
+            table: RefCell::new(Table::new(partitions.iter().map(|partition| partition.id))),
+            output: Output::default(),
             partitions: Partitions::new(partitions),
             pending_requests: BTreeMap::new(),
             retried_writes: BTreeSet::new(),
@@ -246,14 +261,18 @@ impl Core {
         self.settings = settings;
     }
 
-    /// Handles one event and appends the resulting actions to `out`.
+    /// Handles one event and appends the resulting actions to `out`. It is a [turn](Core::turn) of that one event.
     pub fn handle(&mut self, now: Now, event: Event, store: &dyn Store, out: &mut Vec<Action>) {
-        let batch_before = self.last_batch;
+        self.turn(now, store, out).handle(event);
+    }
+
+    fn on_event(&mut self, step: &mut Step<'_>, event: Event) {
+        let now = step.now;
+        let first_action_index = step.out.len();
         if now.mono_ms > self.last_event_ms + PAUSE_THRESHOLD_MS {
             self.on_process_pause(now.mono_ms);
         }
         self.last_event_ms = now.mono_ms;
-        let mut step = Step::new(now, store, out);
         // Most events concern one partition.
         let mut only_partition = match &event {
             Event::Client(_, request) => Some(request.partition),
@@ -261,19 +280,19 @@ impl Core {
             _ => None,
         };
         match event {
-            Event::Client(id, request) => self.on_client(&mut step, id, request),
+            Event::Client(id, request) => self.on_client(step, id, request),
             Event::Peer(from, message) => {
                 if let Some(message) = self.jobs.admit(from, message, now) {
                     let partition = message.partition();
-                    self.on_peer(&mut step, from, message);
-                    self.resume_waiters(&mut step, partition);
+                    self.on_peer(step, from, message);
+                    self.resume_waiters(step, partition);
                 }
             }
-            Event::Flushed(seq) => self.on_flushed(&mut step, seq),
-            Event::Tick => self.on_tick(&mut step),
+            Event::Flushed(seq) => self.on_flushed(step, seq),
+            Event::Tick => self.on_tick(step),
             Event::Due => {}
-            Event::View(view) => self.on_view(&mut step, view),
-            Event::Ended(node) => self.on_node_exit(&mut step, node),
+            Event::View(view) => self.on_view(step, view),
+            Event::Ended(node) => self.on_node_exit(step, node),
             Event::Scrub => self.start_scrub(),
             Event::Reincarnate(incarnation) => {
                 self.me.incarnation = incarnation;
@@ -283,20 +302,18 @@ impl Core {
             }
         }
         if self.due_ms().is_some_and(|due_ms| due_ms <= now.mono_ms) {
-            self.send_hedges(&mut step);
-            self.send_streams(&mut step);
-            self.sweep_next(&mut step);
-            self.apply_ready(&mut step);
+            self.send_hedges(step);
+            self.send_streams(step);
+            self.sweep_next(step);
+            self.apply_ready(step);
             only_partition = None;
         }
         if !self.ordering_queues.is_empty() {
-            self.dispatch_queued(&mut step, only_partition);
+            self.dispatch_queued(step, only_partition);
         }
         if !self.retried_writes.is_empty() {
-            self.mark_retries_uncertain(&mut step.out[step.first_action_index..]);
+            self.mark_retries_uncertain(&mut step.out[first_action_index..]);
         }
-        assert!(step.edits.is_empty() || self.last_batch > batch_before, "each batch has a new number");
-        step.finish(self.last_batch);
     }
 
     /// Returns the monotonic time at which the shell should send [`Event::Due`], unless another event comes first.
@@ -317,7 +334,16 @@ impl Core {
     /// # Errors
     /// [`StoreError`] if a record cannot be read.
     pub fn contents(&self, partition: PartitionId, store: &dyn Store) -> Result<Contents, StoreError> {
-        self.partitions.get(partition).map_or(Ok(Contents::default()), |local| local.contents(store))
+        self.partitions
+            .get(partition)
+            .map_or(Ok(Contents::default()), |local| local.contents(&Txn::new(store, &self.table)))
+    }
+
+    /// Returns the number of records in a partition's log of dots.
+    #[cfg(feature = "world")]
+    pub(crate) fn log_entries(&self, partition: PartitionId, store: &dyn Store) -> usize {
+        let report = self.partitions.get(partition).map(|local| local.explain(&Txn::new(store, &self.table), b""));
+        report.and_then(Result::ok).map_or(0, |report| report.log_entries as usize)
     }
 
     /// The clock of a partition, if this core keeps it.
@@ -376,12 +402,11 @@ impl Core {
 
     fn on_tick(&mut self, step: &mut Step<'_>) {
         self.tick_count += 1;
-        // This comes first, because a round does not see earlier changes of the same event.
         let mut due = std::mem::take(&mut self.partitions_to_sync);
         let in_turn = ((self.tick_count % TICKS_PER_ROUND) as u16..PARTITIONS).step_by(TICKS_PER_ROUND as usize);
         due.extend(in_turn.filter_map(PartitionId::new).filter(|partition| self.has_partition(*partition)));
         for partition in due {
-            self.with_separate_edits(step, |this, step| this.sync_partition(step, partition));
+            self.sync_partition(step, partition);
         }
         self.watch_waiting(step);
         self.expire_requests(step);
@@ -425,14 +450,15 @@ impl Settings {
     }
 }
 
-/// One event being handled: the clocks and the store it came with, the actions and the edits so far.
+/// A turn in progress: the clocks and the store it came with, and the actions so far.
 struct Step<'s> {
     now: Now,
     store: &'s dyn Store,
     out: &'s mut Vec<Action>,
-    /// The index in `out` of this event's first action.
+    /// The index in `out` of the turn's first action.
     first_action_index: usize,
-    edits: Edits,
+    /// Whether the turn has changed anything, and so has numbered its batch.
+    has_batch: bool,
     /// Whether long work may be moved to another thread. False while the result of such work is handled.
     may_start_jobs: bool,
     /// Whether the last attempt failed because it read or edited too many records, and must move to another thread.
@@ -447,17 +473,9 @@ impl<'s> Step<'s> {
             store,
             out,
             first_action_index: first_action,
-            edits: Edits::new(),
+            has_batch: false,
             may_start_jobs: true,
             is_over_budget: false,
-        }
-    }
-
-    /// Emits the event's edits as one batch. It precedes the event's other actions, so that the shell has applied the
-    /// edits before any client or peer can learn of them.
-    fn finish(self, seq: BatchSeq) {
-        if !self.edits.is_empty() {
-            self.out.insert(self.first_action_index, Action::Write(Batch { seq, edits: self.edits }));
         }
     }
 }

@@ -77,6 +77,7 @@ mod residual;
 #[cfg(feature = "world")]
 pub mod sim;
 mod store;
+pub mod wal;
 
 #[cfg(feature = "world")]
 #[doc(hidden)]
@@ -91,9 +92,9 @@ pub use cluster_metadata::{
 };
 pub use context::{Context, MAX_RUN_EVENTS};
 pub use core::{
-    Action, Contents, Core, CrossCall, CrossJob, CrossJobResult, Crossed, Durability, Event, HedgeCount, HintStats,
-    Job, JobOutcome, JobResult, LAST_WORDS_MS, MergeReport, Now, ReadBudget, RequestId, Reservation, RetryPolicy,
-    Settings, SoleWrites, TICK_MS, Usage, ZoneLag,
+    Action, Contents, Core, CrossCall, CrossJob, CrossJobResult, Crossed, Declined, Durability, Event, Executed,
+    HedgeCount, HintStats, Job, JobOutcome, JobResult, LAST_WORDS_MS, MergeReport, Now, ReadBudget, RequestId,
+    Reservation, RetryPolicy, Settings, SoleWrites, TICK_MS, TableUsage, Turn, Usage, ZoneLag,
 };
 pub use coverage::Sweep;
 pub use detector::HEARTBEAT_MS;
@@ -119,7 +120,8 @@ pub use operation::{
 };
 pub use partition::procedure::{Mapped, NoProcedures, Procedures};
 pub use partition::{
-    Evictable, Evicted, EvictionCandidate, Keys, Locate, MergeNote, Noted, Start, VisitCell, WriteNote, introduce_anew,
+    Evictable, Evicted, EvictionCandidate, Keys, Locate, MergeNote, Noted, Replay, Start, VisitCell, WriteNote,
+    introduce_anew,
 };
 pub use placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Move, Owners, Plan, Role, plan};
 pub use quorum::{AckLevel, Holder, Locality, Part, Quorum, QuorumKind, Receipt};

@@ -61,7 +61,8 @@ impl ActorTable {
     }
 
     /// The number of an actor; the next free one if it has none. O(log actors).
-    fn number(&mut self, actor: &Actor) -> u64 {
+    #[inline]
+    pub(crate) fn number(&mut self, actor: &Actor) -> u64 {
         if let Some(back) = self.actors.iter().rev().take(RECENT_ACTORS).position(|known| known == actor) {
             return (self.actors.len() - 1 - back) as u64;
         }

@@ -12,7 +12,6 @@
 //! Data Stores* (2015) and *DottedDB* (2017), extended with deltas, removals that mint a dot, and streams.
 
 mod actor_table_recovery;
-mod bounds_cache;
 mod cells;
 mod clear;
 mod cursor;
@@ -32,6 +31,7 @@ mod log;
 mod lost;
 mod map;
 mod merge;
+mod meta;
 mod meter;
 mod needs;
 mod noted;
@@ -44,6 +44,7 @@ mod reach;
 pub(crate) mod reduced;
 mod release;
 mod removal;
+pub(crate) mod replay;
 mod retire;
 mod stability;
 mod state;
@@ -60,7 +61,7 @@ mod write_elision;
 
 pub use actor_table_recovery::introduce_anew;
 pub use eviction::{Evictable, Evicted, EvictionCandidate};
-pub(crate) use execute::{SpanOutcome, WriteOp};
+pub(crate) use execute::{Executed, SpanOutcome, WriteOp};
 pub(crate) use inspect::KeyView;
 pub use keys::Keys;
 pub use merge::MergeNote;
@@ -71,11 +72,13 @@ pub(crate) use pending::{Sweep, WriteEnv};
 pub(crate) use rank_index::IndexBudget;
 pub(crate) use reach::CallSpan;
 pub use reach::Locate;
+pub use replay::Replay;
 pub(crate) use state::{Limits, PartitionView, Peer};
 pub(crate) use sync::Backlog;
 pub(crate) use waiting::Piece;
 pub use walk::{Start, VisitCell};
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
@@ -88,14 +91,17 @@ use crate::pack::{ActorTable, key};
 use crate::partition::lag::LagSamples;
 use crate::partition::log::DotLog;
 use crate::partition::lost::LostDots;
+use crate::partition::meta::LiveMeta;
 use crate::partition::release::Survey;
+use crate::partition::replay::load_actors;
 use crate::partition::stability::Stability;
 use crate::partition::state::{Caches, CatchUp, Cleanup, Damage};
 use crate::partition::verify::Checksums;
 use crate::partition::waiting::{Announced, HeldDeltas, Waiting};
 use crate::partition::write_elision::ObservedCounter;
 use crate::record::{self, DotTable, Meta};
-use crate::store::{BatchSeq, Store, Txn};
+use crate::store::{BatchSeq, Store, Table, Txn};
+use crate::wal;
 
 pub(crate) use verify::{NO_TICKET, ScrubReport};
 
@@ -104,9 +110,11 @@ pub(crate) use verify::{NO_TICKET, ScrubReport};
 #[repr(C)]
 pub(crate) struct Partition {
     pub(crate) id: PartitionId,
-    /// Whether the core's current step has changed anything, so that `meta` must be stored with its edits.
+    /// Whether the current transaction has changed anything.
     is_dirty: bool,
-    /// The same for `waiting`.
+    /// Whether any transaction has since the last checkpoint, so that the next one stores `meta`.
+    is_meta_unstored: bool,
+    /// Whether the current transaction has changed `waiting`.
     is_waiting_dirty: bool,
     me: Actor,
     /// The last storage batch that changed this partition. An answer to a read may have to wait for its flush.
@@ -120,7 +128,7 @@ pub(crate) struct Partition {
     /// Maps the numbers in records to actors.
     actors: ActorTable,
     /// The stored per-partition record: the version vector, removed dots that it lacks, and key counts.
-    meta: Meta,
+    meta: LiveMeta,
     announced: Announced,
     waiting: Waiting,
     held: HeldDeltas,
@@ -165,8 +173,8 @@ impl Partitions {
         self.0[usize::from(id.number())].as_deref_mut()
     }
 
-    pub(crate) fn take(&mut self, id: PartitionId) -> Option<Box<Partition>> {
-        self.0[usize::from(id.number())].take()
+    pub(crate) fn into_boxes(self) -> impl Iterator<Item = Box<Partition>> {
+        self.0.into_iter().flatten()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Partition> {
@@ -180,11 +188,14 @@ impl Partitions {
 
 impl Partition {
     pub(crate) fn load(id: PartitionId, me: Actor, limits: Limits, store: &dyn Store) -> Result<Self, StoreError> {
-        let txn = Txn::new(store, BTreeMap::new());
-        let (actors, meta) = Self::load_meta(id, &txn)?;
+        let table = RefCell::new(Table::new([id]));
+        let txn = Txn::new(store, &table);
+        let actors = load_actors(id, |prefix, visit| txn.scan(prefix, prefix, visit))??;
+        let meta = txn.get(&record::meta(id))?.map_or(Ok(Meta::default()), |it| key::unpack_meta(&it, &actors))?;
         let mut partition = Self {
             id,
             is_dirty: false,
+            is_meta_unstored: false,
             is_waiting_dirty: false,
             me,
             last_batch: BatchSeq::default(),
@@ -192,8 +203,7 @@ impl Partition {
             cluster: PartitionView { is_replica: true, ..PartitionView::default() },
             limits,
             actors,
-            // The stored count belongs to an earlier incarnation.
-            meta: Meta { dot_counter_at_drop: 0, ..meta },
+            meta: LiveMeta::new(meta),
             announced: Announced::default(),
             waiting: Waiting::default(),
             held: HeldDeltas::load(id, &txn)?,
@@ -223,29 +233,15 @@ impl Partition {
         Ok(())
     }
 
+    fn meta_mut(&mut self) -> &mut Meta {
+        self.is_dirty = true;
+        self.meta.edit()
+    }
+
     fn waiting_mut(&mut self) -> &mut Waiting {
         self.is_dirty = true;
         self.is_waiting_dirty = true;
         &mut self.waiting
-    }
-
-    fn load_meta(id: PartitionId, txn: &Txn<'_>) -> Result<(ActorTable, Meta), StoreError> {
-        let prefix = record::actor_table(id);
-        let mut actors = Vec::new();
-        let mut damaged = None;
-        txn.scan(&prefix, &prefix, &mut |path, actor| {
-            let expected = record::actor_entry(id, actors.len() as u32);
-            match record::decode::<Actor>(actor) {
-                Ok(actor) if path == expected => actors.push(actor),
-                Ok(_) => damaged = Some(StoreError(format!("partition {id}: actor {} is missing", actors.len()))),
-                Err(error) => damaged = Some(error),
-            }
-            if damaged.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        })?;
-        let table = damaged.map_or(Ok(ActorTable::from_actors(actors)), Err)?;
-        let meta = txn.get(&record::meta(id))?;
-        let meta = meta.map_or(Ok(Meta::default()), |bytes| key::unpack_meta(&bytes, &table))?;
-        Ok((table, meta))
     }
 
     /// Returns a copy for a job, which takes the large caches with it.
@@ -277,10 +273,15 @@ impl Partition {
         self.caches.rank_indexes.get_mut().set_budget(budget);
     }
 
-    /// Ends an event that failed before it changed anything. Drops the rank indexes that it built.
-    pub(crate) fn abort_event(&mut self) {
+    /// Ends a transaction that has failed, and whose edits are rolled back.
+    pub(crate) fn abort(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
+        // A request that was refused has changed nothing; a store that failed half-way may have.
+        if self.is_dirty {
+            return self.roll_back(txn);
+        }
         self.checksums.commit();
         self.caches.rank_indexes.get_mut().roll_back();
+        Ok(())
     }
 
     /// Ages caches and lag samples by one round.
@@ -298,7 +299,7 @@ impl Partition {
     pub(crate) fn set_actor(&mut self, me: Actor) {
         self.me = me;
         self.announced = Announced::default();
-        self.meta.dot_counter_at_drop = 0;
+        self.meta.reset_dot_counter();
     }
 
     pub(crate) fn set_view(&mut self, view: PartitionView) {
@@ -320,8 +321,7 @@ impl Partition {
 
     /// Adds to the bytes held for unreachable owners.
     pub(crate) fn add_hint_bytes(&mut self, bytes: u64) {
-        self.meta.hint_bytes += bytes;
-        self.is_dirty = true;
+        self.meta_mut().hint_bytes += bytes;
     }
 
     /// Returns the approximate bytes held for unreachable owners.
@@ -413,17 +413,10 @@ impl Partition {
         self.catch_up.pending_pull.is_some_and(|(source, _)| source == node)
     }
 
-    /// Returns whether the current event has changed anything.
-    pub(crate) fn is_dirty(&self) -> bool {
-        self.is_dirty
-    }
-
-    /// Reloads the state from the store, after an event that failed half-way.
-    pub(crate) fn roll_back(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
-        // The stored count may belong to an earlier incarnation.
-        let minted = self.meta.dot_counter_at_drop;
-        (self.actors, self.meta) = Self::load_meta(self.id, txn)?;
-        self.meta.dot_counter_at_drop = minted;
+    /// Restores the state after a transaction that failed half-way. Its edits must be rolled back already.
+    fn roll_back(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
+        self.meta.roll_back();
+        self.actors = load_actors(self.id, |prefix, visit| txn.scan(prefix, prefix, visit))??;
         self.load_waiting(txn)?;
         self.is_dirty = false;
         self.checksums.invalidate();
@@ -438,7 +431,6 @@ impl Partition {
         self.stability = Stability::default();
         self.log = DotLog::default();
         self.damage.lost_dots = LostDots::default();
-        self.caches.name_bounds.get_mut().clear();
         self.forget_expiry_caches();
     }
 
@@ -450,7 +442,9 @@ impl Partition {
     /// Adds an event to the clock, and logs its place until every replica has it.
     fn add_to_clock(&mut self, txn: &mut Txn<'_>, dot: Dot, place: &Place) {
         debug_assert!(!self.meta.clock.contains(&dot), "an event is applied only once");
-        self.meta.clock.insert(dot);
+        self.meta.add_dot(dot);
+        // A replay packs the clock, and must not number an actor itself.
+        self.actors.number(&dot.actor);
         if dot.actor != self.me {
             self.announced.is_current = false;
         } else if !self.announced.is_current && self.is_eager() {
@@ -458,28 +452,43 @@ impl Partition {
             self.add_needs(&needs::with_previous_dot(&Context::new(), &dot));
         }
         self.is_dirty = true;
-        if !self.is_alone() {
-            self.log(txn, dot, place);
-        }
+        if self.is_alone() { txn.log_dot(self.id, &dot, &[]) } else { self.log(txn, dot, place) }
     }
 
-    /// Adds the partition's metadata record to the event's edits, so that clock and cells share one batch.
-    pub(crate) fn save_meta(&mut self, txn: &mut Txn<'_>) {
+    /// Ends a transaction that has succeeded, so that the clock and the cells share one batch. Returns whether it has
+    /// changed the partition.
+    #[inline]
+    pub(crate) fn commit(&mut self, txn: &mut Txn<'_>) -> bool {
         self.caches.rank_indexes.get_mut().commit();
-        if std::mem::take(&mut self.is_dirty) {
-            if !self.meta.residual.is_empty() {
-                self.meta.residual = self.meta.residual.minus(&self.meta.clock);
-            }
-            self.prune_needs();
-            match std::mem::take(&mut self.is_waiting_dirty) {
-                true if self.waiting == Waiting::default() => txn.remove(record::waiting(self.id)),
-                true => txn.put(record::waiting(self.id), record::encode(&self.waiting)),
-                false => {}
-            }
-            txn.put(record::meta(self.id), key::pack_meta(&self.meta, &mut self.actors));
-            for (number, actor) in self.actors.take_unstored() {
-                txn.put(record::actor_entry(self.id, number), record::encode(&actor));
-            }
+        if !self.is_dirty {
+            return false;
+        }
+        if !self.meta.residual.is_empty() {
+            self.meta_mut().residual = self.meta.residual.minus(&self.meta.clock);
+        }
+        self.prune_needs();
+        match std::mem::take(&mut self.is_waiting_dirty) {
+            true if self.waiting == Waiting::default() => txn.remove(&record::waiting(self.id)),
+            true => txn.put(&record::waiting(self.id), &record::encode(&self.waiting)),
+            false => {}
+        }
+        if self.meta.commit() {
+            txn.log(&record::meta(self.id), &key::pack_meta(&self.meta, &mut self.actors));
+        }
+        for (number, actor) in self.actors.take_unstored() {
+            txn.put(&record::actor_entry(self.id, number), &record::encode(&actor));
+        }
+        self.is_dirty = false;
+        self.is_meta_unstored = true;
+        true
+    }
+
+    /// Passes all changes since the last checkpoint to `visit`.
+    pub(crate) fn take_changes(&mut self, table: &mut Table, visit: &mut dyn FnMut(wal::Change<'_>)) {
+        table.take_dirty(self.id, visit);
+        if std::mem::take(&mut self.is_meta_unstored) {
+            visit(wal::Change::edit(&record::meta(self.id), Some(&key::pack_meta(&self.meta, &mut self.actors))));
+            assert!(self.actors.take_unstored().next().is_none(), "the log has every actor of the clock");
         }
     }
 
@@ -503,11 +512,12 @@ impl Partition {
                 ControlFlow::Continue(())
             })?;
             self.is_dirty |= !paths.is_empty();
-            paths.into_iter().for_each(|path| txn.remove(path));
+            paths.into_iter().for_each(|path| txn.remove(&path));
         }
-        self.is_dirty |= self.holds_anything();
         self.actors = ActorTable::default();
-        self.meta = Meta { dot_counter_at_drop: self.minted(), ..Meta::default() };
+        if self.is_dirty || self.holds_anything() {
+            *self.meta_mut() = Meta { dot_counter_at_drop: self.minted(), ..Meta::default() };
+        }
         self.checksums = Checksums::default();
         self.caches.rank_indexes.get_mut().clear();
         self.forget_derived_state();

@@ -529,6 +529,9 @@ impl<'c> World<'c> {
                 if self.nodes[boot.node].boot_id != boot.id => {}
             SimEvent::Tick(boot) => {
                 self.core_event(boot.node, Event::Tick);
+                if self.rng.percent(60) {
+                    self.advance_checkpoint(boot.node);
+                }
                 self.schedule(self.now_ms + TICK_MS, SimEvent::Tick(boot));
             }
             SimEvent::Due(boot) => {

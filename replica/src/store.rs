@@ -1,5 +1,8 @@
 //! The storage interface. An event reads records while it is handled, and writes one atomic batch at the end.
 
+mod scan;
+mod table;
+mod tree;
 mod txn;
 
 use std::cmp::Ordering;
@@ -10,7 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::StoreError;
 use crate::record::{self, PREFIX_REMOVAL};
+use crate::wal::Change;
 
+pub(crate) use table::{DATA_TABLES, Table};
 pub(crate) use txn::Txn;
 
 /// An ordered map of byte strings.
@@ -46,8 +51,7 @@ pub trait Store {
     /// As [`Store::scan`].
     fn scan_back(&self, prefix: &[u8], before: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreError>;
 
-    /// Visits the records with the given prefix as [`Store::scan`] does, but bypasses any cache of scans. The scrub
-    /// uses it to find damage.
+    /// Visits the records with the given prefix as [`Store::scan`] does, but bypasses any cache of scans.
     ///
     /// # Errors
     /// As [`Store::scan`].
@@ -81,6 +85,12 @@ pub struct BatchSeq(pub u64);
 
 /// Records to put, or to remove where there is no value.
 pub(crate) type Edits = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+
+/// Adds a change to edits, which must have no earlier one under a prefix that it removes.
+pub(crate) fn add_edit(edits: &mut Edits, change: Change<'_>) {
+    let key = if change.is_prefix { [PREFIX_REMOVAL, change.key].concat() } else { change.key.to_vec() };
+    edits.insert(key, change.value.map(<[u8]>::to_vec));
+}
 
 /// The writes of one event, which reach the disk atomically.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -174,13 +184,15 @@ impl MemoryStore {
     pub fn apply(&mut self, batch: &Batch) {
         // Prefix removals sort first, so they spare the records that the same batch puts.
         for (key, edit) in &batch.edits {
-            if let Some(prefix) = removed_prefix(key) {
-                self.records.retain(|key, _| !key.starts_with(prefix));
-            }
-            match edit {
-                Some(value) => self.records.insert(key.clone(), value.clone()),
-                None => self.records.remove(key),
-            };
+            self.change(removed_prefix(key).map_or(Change::edit(key, edit.as_deref()), Change::remove_prefix));
+        }
+    }
+
+    pub(crate) fn change(&mut self, change: Change<'_>) {
+        match change.value {
+            Some(value) => drop(self.records.insert(change.key.to_vec(), value.to_vec())),
+            None if change.is_prefix => self.records.retain(|key, _| !key.starts_with(change.key)),
+            None => drop(self.records.remove(change.key)),
         }
     }
 

@@ -3,20 +3,24 @@
 //! Nothing is replicated then, so a call can change any partitions of any of the node's cores in one transaction. The
 //! shell gives it exclusive use of those cores, and must make their batches durable together.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
+use crate::context::MAX_RUN_EVENTS;
+use crate::core::checkpoint::take_edits;
 use crate::core::coordinate::CALL_BYTES_PER_RECORD;
 use crate::core::durability::WaitFor;
-use crate::core::{Action, Core, Now, RequestId, Step};
+use crate::core::{Action, Core, Declined, Executed, Now, RequestId, Step};
 use crate::id::PartitionId;
-use crate::operation::{Answer, Failure, Written};
+use crate::operation::{Answer, ByteString, Failure, Written};
 use crate::partition::procedure::Procedures;
-use crate::partition::{CallSpan, Locate, Partition, Partitions, SpanOutcome, WriteEnv};
+use crate::partition::{self, CallSpan, Keys, Locate, Partitions, SpanOutcome, WriteEnv};
 use crate::quorum::{AckLevel, Holder, Part, Quorum, Receipt};
-use crate::record::{self, partition_of_record};
-use crate::store::{Batch, Edits, Store, Txn};
+use crate::store::{Batch, Edits, Store, Table, Txn};
 
 /// A [call](Procedures::call) that may use the keys of any partition.
 #[derive(Clone)]
@@ -41,7 +45,7 @@ pub enum Crossed {
     /// The call has ended.
     Done {
         /// The batch of each core, if it has one. The shell must write all or none, and may report one as flushed only
-        /// with the others. A batch of the first core may be empty.
+        /// with the others. A batch of the first core may be empty, and so are all of cores with a [log](Core::use_wal).
         batches: Vec<Option<Batch>>,
         /// The answer, unless the first core holds it until its batch is flushed.
         answer: Option<Answer>,
@@ -61,10 +65,9 @@ pub enum Crossed {
 pub struct CrossJob {
     /// The procedure to run, with its arguments and the partitions that it needs.
     call: CrossCall,
-    /// Copies of the partitions that it works on, each with the index of its core.
-    partition_copies: Vec<(usize, Box<Partition>)>,
-    /// The number of [`Core`]s that take part. The edits are split into one batch for each.
-    core_count: usize,
+    /// For each core, copies of the partitions that the call works on, and their table.
+    shares: Vec<(Partitions, RefCell<Table>)>,
+    uses_wal: bool,
     env: WriteEnv,
     procedures: Arc<dyn Procedures>,
 }
@@ -75,6 +78,7 @@ pub struct CrossJobResult {
     job: CrossJob,
     /// `None` if it needed a partition that it did not have.
     outcome: Option<Result<Written, Failure>>,
+    spanned: SpanOutcome,
     edits_by_core: Vec<Edits>,
 }
 
@@ -96,36 +100,32 @@ impl fmt::Debug for CrossJobResult {
     }
 }
 
-/// Divides edits among cores.
-fn split_by_core(edits: Edits, cores: usize, core_of: impl Fn(PartitionId) -> Option<usize>) -> Vec<Edits> {
-    if cores == 1 {
-        return vec![edits];
-    }
-    let mut parts = vec![Vec::new(); cores];
-    for edit in edits {
-        parts[partition_of_record(&edit.0).and_then(&core_of).unwrap_or(0)].push(edit);
-    }
-    parts.into_iter().map(Edits::from_iter).collect()
+fn into_written((reply, written): partition::Executed<Vec<u8>>) -> Written {
+    Written { said: ByteString(reply), ..written }
 }
 
 impl CrossJob {
     /// Iterates over the partitions whose records it reads. The shell must [release](Core::release_partition) each after
     /// the job.
     pub fn partitions(&self) -> impl Iterator<Item = PartitionId> + '_ {
-        self.partition_copies.iter().map(|(_, copy)| copy.id)
+        self.shares.iter().flat_map(|(copies, _)| copies.iter().map(|copy| copy.id))
     }
 
     /// Does the work. `store` must hold the records of its partitions.
     pub fn run(mut self, store: &dyn Store) -> CrossJobResult {
-        let core_of: BTreeMap<PartitionId, usize> = self.partition_copies.iter().map(|(at, it)| (it.id, *at)).collect();
-        let mut locals = Partitions::new(self.partition_copies.drain(..).map(|(_, copy)| copy));
-        let mut txn = Txn::new(store, Edits::new());
-        let span = CallSpan::new(vec![&mut locals], Vec::new(), &*self.call.locate, self.call.partitions[0]);
-        let ran = span.map(|span| span.call(&mut txn, &self.call.call, &*self.procedures, self.env));
-        let outcome = ran.filter(|(_, spanned)| spanned.unavailable_partition.is_none()).map(|(written, _)| written);
-        let edits = split_by_core(txn.into_edits(), self.core_count, |id| core_of.get(&id).copied());
-        self.partition_copies = core_of.into_iter().filter_map(|(id, at)| Some((at, locals.take(id)?))).collect();
-        CrossJobResult { job: self, outcome, edits_by_core: edits }
+        let (copies, tables): (_, Vec<_>) = self.shares.iter_mut().map(|(copies, table)| (copies, &*table)).unzip();
+        let env = (self.env, self.procedures.is_watched());
+        let (written, spanned) = CallSpan::new(copies, &[], &*self.call.locate, self.call.partitions[0]).execute(
+            &mut Txn::across(store, &tables),
+            env,
+            |keys| self.procedures.call(&self.call.call, keys),
+        );
+        let outcome = spanned.unavailable_partition.is_none().then(|| written.map(into_written));
+        let mut edits_by_core = vec![Edits::new(); self.shares.len()];
+        for ((copies, table), edits) in self.shares.iter_mut().zip(&mut edits_by_core).filter(|_| !self.uses_wal) {
+            copies.iter_mut().for_each(|copy| take_edits(copy, table.get_mut(), edits));
+        }
+        CrossJobResult { job: self, outcome, spanned, edits_by_core }
     }
 }
 
@@ -138,6 +138,97 @@ impl CrossJobResult {
 }
 
 impl Core {
+    /// As [`Turn::execute`](crate::Turn::execute), with the keys of all partitions of these cores, which must have a
+    /// [log](Core::use_wal). `store` must hold the records of all. The shell must store their logs atomically.
+    ///
+    /// # Errors
+    /// [`Declined`] unless this is the only node, and the work is short, succeeds and needs no other core.
+    ///
+    /// # Panics
+    /// If there is no core, or one has no log.
+    pub fn execute_across<R>(
+        cores: &mut [&mut Core],
+        now: Now,
+        (home, locate): (PartitionId, &Locate),
+        store: &dyn Store,
+        work: impl FnOnce(&mut Keys<'_, '_>) -> Result<R, Failure>,
+    ) -> Result<Executed<R>, Declined> {
+        assert!(cores.iter().all(|core| core.output.uses_wal), "only a log reports the changes");
+        let has_dots = |core: &&mut Core| core.partitions.get(home).is_none_or(|it| it.minted() < MAX_RUN_EVENTS / 2);
+        if !cores.iter().all(|core| core.executes_at_once() && has_dots(core)) {
+            return Err(Declined::NeedsRequest);
+        }
+        let busy = Self::busy_partitions(cores);
+        let env = Self::shared_env(cores, now);
+        let budget = cores[0].settings.job_records;
+        let (outcome, spanned) = Self::attempt_across(cores, (home, locate, &busy), store, (env, budget), work);
+        Self::number_batches(cores, &spanned);
+        match (spanned.unavailable_partition, outcome) {
+            (Some(missed), _) if !busy.contains(&missed) => Err(Declined::NeedsAllCores),
+            (_, Ok((result, written))) => Ok(Executed { result, dots: written.own.context }),
+            (None, Err(failure)) if !spanned.is_over_budget => Err(Declined::Failed(failure)),
+            _ => Err(Declined::NeedsRequest),
+        }
+    }
+
+    fn busy_partitions(cores: &[&mut Core]) -> Vec<PartitionId> {
+        let mut busy = Vec::new();
+        cores.iter().filter(|core| !core.jobs.is_idle()).for_each(|core| busy.extend(core.jobs.partitions()));
+        busy
+    }
+
+    /// Returns the time of a call, which follows the earlier writes of every core, and precedes their later ones.
+    fn shared_env(cores: &mut [&mut Core], now: Now) -> WriteEnv {
+        let (first, others) = cores.split_first_mut().expect("there is a core");
+        let mut env = first.env(now);
+        if !others.is_empty() {
+            others.iter_mut().for_each(|core| env.timestamp = env.timestamp.max(core.env(now).timestamp));
+            cores.iter_mut().for_each(|core| core.observe_hlc(env.timestamp, now.wall_ms));
+        }
+        env
+    }
+
+    /// Executes work in place, within a budget of records.
+    fn attempt_across<R>(
+        cores: &mut [&mut Core],
+        (home, locate, busy): (PartitionId, &Locate, &[PartitionId]),
+        store: &dyn Store,
+        (env, budget): (WriteEnv, Option<u64>),
+        work: impl FnOnce(&mut Keys<'_, '_>) -> Result<R, Failure>,
+    ) -> (Result<partition::Executed<R>, Failure>, SpanOutcome) {
+        let takes_notes = cores[0].procedures.is_watched();
+        let mut partitions = SmallVec::new();
+        let mut tables = SmallVec::<[_; 2]>::new();
+        for core in cores {
+            partitions.push(&mut core.partitions);
+            tables.push(&core.table);
+        }
+        let mut txn = Txn::across(store, &tables);
+        txn.set_budget(budget);
+        CallSpan::new(partitions, busy, locate, home).execute(&mut txn, (env, takes_notes), work)
+    }
+
+    /// Gives each core that a call has changed a new batch, and returns which those are.
+    fn number_batches(cores: &mut [&mut Core], spanned: &SpanOutcome) -> SmallVec<[bool; 8]> {
+        let number_batch = |core: &mut &mut Core| {
+            for (id, before) in &spanned.touched_partitions {
+                core.partitions.get(*id).into_iter().for_each(|it| core.storage_usage.adjust(*before, it.size()));
+            }
+            let mut has_batch = false;
+            for id in &spanned.changed_partitions {
+                let Some(local) = core.partitions.get_mut(*id) else { continue };
+                core.last_batch.0 += u64::from(!std::mem::replace(&mut has_batch, true));
+                core.output.note_commit(*id, true, true);
+                local.last_batch = core.last_batch;
+            }
+            if core.output.uses_wal {
+                core.table.get_mut().evict();
+            }
+            has_batch
+        };
+        cores.iter_mut().map(number_batch).collect()
+    }
+
     /// Executes a call on the partitions of these cores, of which the first answers. `store` must hold the records of all.
     ///
     /// # Panics
@@ -164,59 +255,56 @@ impl Core {
             let answered = vec![cores[0].me.node];
             return failed(Failure::NoQuorum { needed: 1, answered, silent: Vec::new(), may_take_effect: false });
         }
-        let busy: Vec<PartitionId> = cores.iter().flat_map(|core| core.jobs.partitions()).collect();
+        let busy = Self::busy_partitions(cores);
         if call.partitions.iter().any(|partition| busy.contains(partition)) {
             return Crossed::Busy;
         }
-        // The call's timestamp must follow the earlier writes of every core, and precede their later ones.
-        let envs: Vec<WriteEnv> = cores.iter_mut().map(|core| core.env(now)).collect();
-        let env = WriteEnv { timestamp: envs.iter().map(|it| it.timestamp).max().unwrap_or_default(), ..envs[0] };
-        cores.iter_mut().for_each(|core| core.observe_hlc(env.timestamp, now.wall_ms));
+        let env = Self::shared_env(cores, now);
         let procedures = Arc::clone(&cores[0].procedures);
-        let mut txn = Txn::new(store, Edits::new());
-        txn.set_budget(cores[0].settings.job_records.filter(|_| may_be_job && procedures.may_become_job(&call.call)));
+        let budget = cores[0].settings.job_records.filter(|_| may_be_job && procedures.may_become_job(&call.call));
         let mut needed: BTreeSet<PartitionId> = call.partitions.iter().copied().collect();
-        if txn.check_budget(call.call.len() as u64 / CALL_BYTES_PER_RECORD).is_ok() {
-            let locals = cores.iter_mut().map(|core| &mut core.partitions).collect();
-            let Some(span) = CallSpan::new(locals, busy.clone(), &*call.locate, call.partitions[0]) else {
-                return Crossed::NeedsAllCores;
-            };
-            let (written, spanned) = span.call(&mut txn, &call.call, &*procedures, env);
+        if budget.is_none_or(|records| call.call.len() as u64 / CALL_BYTES_PER_RECORD <= records) {
+            let reach = (call.partitions[0], &*call.locate, &busy[..]);
+            let (written, spanned) =
+                Self::attempt_across(cores, reach, store, (env, budget), |keys| procedures.call(&call.call, keys));
             match spanned.unavailable_partition {
                 Some(missed) if busy.contains(&missed) => return Crossed::Busy,
                 Some(_) => return Crossed::NeedsAllCores,
-                None if spanned.is_over_budget => needed.extend(spanned.touched_partitions),
-                None => {
-                    let edits = split_by_core(txn.into_edits(), cores.len(), |id| {
-                        cores.iter().position(|it| it.has_partition(id))
-                    });
-                    return Self::commit_across(cores, now, call, (written, &spanned), edits, store);
-                }
+                None if spanned.is_over_budget => needed.extend(spanned.touched_partitions.iter().map(|(id, _)| id)),
+                None => return Self::commit_across(cores, now, call, (written.map(into_written), &spanned), store),
             }
         }
-        let mut reserve = |id| cores.iter_mut().enumerate().find_map(|(at, core)| Some((at, core.reserve(id)?)));
-        let partition_copies = needed.into_iter().filter_map(&mut reserve).collect();
-        Crossed::Long(CrossJob { call: call.clone(), partition_copies, core_count: cores.len(), env, procedures })
+        let reserve = |core: &mut &mut Core| {
+            let ids: Vec<PartitionId> = needed.iter().copied().filter(|id| core.has_partition(*id)).collect();
+            let table = RefCell::new(core.fork_table(&ids));
+            (Partitions::new(ids.into_iter().filter_map(|id| core.reserve(id))), table)
+        };
+        let shares = cores.iter_mut().map(reserve).collect();
+        Crossed::Long(CrossJob { call: call.clone(), shares, uses_wal: cores[0].output.uses_wal, env, procedures })
     }
 
     /// Commits the result of a job, given the same cores in the same order. Gives [`Crossed::Busy`] if the result is
     /// discarded: the call must then be made again, without becoming a job.
     pub fn finish_across(cores: &mut [&mut Core], now: Now, result: CrossJobResult, store: &dyn Store) -> Crossed {
-        let CrossJobResult { job, outcome, edits_by_core: edits } = result;
-        let Some(outcome) =
-            outcome.filter(|_| job.partition_copies.iter().all(|(at, it)| cores[*at].is_reservation_valid(it.id)))
-        else {
+        let CrossJobResult { job, outcome, spanned, edits_by_core } = result;
+        let is_valid = |(core, (copies, _)): (&&mut Core, &(Partitions, _))| {
+            copies.iter().all(|copy| core.is_reservation_valid(copy.id))
+        };
+        let Some(outcome) = outcome.filter(|_| cores.iter().zip(&job.shares).all(is_valid)) else {
             return Crossed::Busy;
         };
-        let touched = job.partitions().collect();
-        for (at, copy) in job.partition_copies.into_iter().filter(|_| outcome.is_ok()) {
-            if let Some(local) = cores[at].partitions.get_mut(copy.id) {
-                local.replace_with(*copy);
+        let results = cores.iter_mut().zip(job.shares).zip(edits_by_core).filter(|_| outcome.is_ok());
+        for ((core, (copies, table)), edits) in results {
+            for copy in copies.into_boxes() {
+                if let Some(local) = core.partitions.get_mut(copy.id) {
+                    local.replace_with(*copy);
+                }
             }
+            core.adopt(table.into_inner(), edits);
         }
+        let crossed = Self::commit_across(cores, now, &job.call, (outcome, &spanned), store);
         cores.iter_mut().for_each(|core| core.recompute_usage());
-        let spanned = SpanOutcome { touched_partitions: touched, ..SpanOutcome::default() };
-        Self::commit_across(cores, now, &job.call, (outcome, &spanned), edits, store)
+        crossed
     }
 
     /// Numbers the batches, and holds the answer until all that the call has read or written is as durable as promised.
@@ -225,30 +313,19 @@ impl Core {
         now: Now,
         call: &CrossCall,
         (written, spanned): (Result<Written, Failure>, &SpanOutcome),
-        edits: Vec<Edits>,
         store: &dyn Store,
     ) -> Crossed {
         let requested = if call.quorum.need(1).on_disk > 0 { AckLevel::Disk } else { AckLevel::Memory };
         let ack_level = cores[0].granted_ack_level(requested);
         let mut batches = Vec::with_capacity(cores.len());
         let mut awaited = Vec::with_capacity(cores.len());
-        for (core, edits) in cores.iter_mut().zip(edits) {
-            core.last_batch.0 += u64::from(!edits.is_empty());
-            for (id, before) in &spanned.sizes_before {
-                if let Some(local) = core.partitions.get_mut(*id) {
-                    core.storage_usage.adjust(*before, local.size());
-                }
-            }
-            for id in &spanned.touched_partitions {
-                if let Some(local) = core.partitions.get_mut(*id)
-                    && edits.contains_key(&record::meta(*id))
-                {
-                    local.last_batch = core.last_batch;
-                }
-            }
-            let last = spanned.touched_partitions.iter().map(|id| core.last_batch_of(*id)).max().unwrap_or_default();
-            awaited.push(core.awaited_batch(core.ack_condition(ack_level, last)));
-            batches.push((!edits.is_empty()).then_some(Batch { seq: core.last_batch, edits }));
+        for (has_batch, core) in Self::number_batches(cores, spanned).into_iter().zip(cores.iter_mut()) {
+            let last = spanned.touched_partitions.iter().map(|(id, _)| core.last_batch_of(*id)).max();
+            awaited.push(core.awaited_batch(core.ack_condition(ack_level, last.unwrap_or_default())));
+            batches.push(has_batch.then(|| match core.output.uses_wal {
+                true => Batch { seq: core.last_batch, edits: Edits::new() },
+                false => core.take_batch(),
+            }));
         }
         let first = &mut *cores[0];
         if awaited[1..].iter().any(Option::is_some) {

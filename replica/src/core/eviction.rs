@@ -61,7 +61,7 @@ impl Core {
         let removed = self.transact(&mut step, partition, |p, txn| p.evict(txn, key, which, env));
         let Ok((evicted, changes)) = removed else { return Evicted::Nothing };
         self.send_unacknowledged(&mut step, partition, &changes);
-        step.finish(self.last_batch);
+        self.end_turn(&mut step);
         evicted
     }
 }

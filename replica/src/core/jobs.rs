@@ -1,23 +1,25 @@
 //! Jobs: work on a large key runs on another thread, so that the core serves other partitions meanwhile.
 //!
 //! A request first runs in place, with a budget of records. If that is spent, the attempt is rolled back and becomes a
-//! [`Job`], which works on a copy of the partition. Until the job ends, events that could change the partition wait,
+//! [`Job`], which works on a copy of the partition and a snapshot of its table. Until the job ends, events that could change the partition wait,
 //! and background work skips it. The copy then replaces the partition, and its edits are one atomic batch.
 //!
 //! Correctness does not depend on that waiting: if the partition or the view has changed after all, the job's result is
 //! discarded, and the work is done again in place.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use crate::core::checkpoint::take_edits;
 use crate::core::{Action, Core, Event, Now, Step};
 use crate::id::{Actor, NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Message;
 use crate::operation::Failure;
 use crate::partition::Partition;
-use crate::store::{BatchSeq, Edits, Store, Txn};
+use crate::store::{BatchSeq, Edits, Store, Table, Txn};
 
 /// The continuation of a job. Its last argument says whether the result was committed.
 type Continuation = Box<dyn FnOnce(&mut Core, &mut Step<'_>, bool) + Send>;
@@ -29,6 +31,8 @@ type Work = Box<dyn FnOnce(&mut Partition, &mut Txn<'_>) -> (Continuation, bool)
 #[must_use = "its partition waits until it is finished"]
 pub struct Job {
     partition_copy: Box<Partition>,
+    table: Table,
+    uses_wal: bool,
     work: Work,
 }
 
@@ -36,7 +40,9 @@ pub struct Job {
 #[must_use = "its partition waits until it is finished"]
 pub struct JobResult {
     partition_copy: Box<Partition>,
-    is_ok: bool,
+    /// The table with the job's changes, unless it has failed.
+    table: Option<Table>,
+    /// Without a log: the changes as edits.
     edits: Edits,
     /// The rest of the request, which the core runs on its own thread when it takes this result.
     continuation: Continuation,
@@ -61,23 +67,25 @@ impl Job {
         self.partition_copy.id
     }
 
-    /// Does the work. `store` must hold the partition's records, with all batches that the core has written.
+    /// Does the work. `store` must hold the partition's records, with all batches or checkpoints that the core has
+    /// written.
     pub fn run(self, store: &dyn Store) -> JobResult {
-        let Self { partition_copy: mut partition, work } = self;
-        let mut txn = Txn::new(store, Edits::new());
+        let Self { partition_copy: mut partition, table, uses_wal, work } = self;
+        let table = RefCell::new(table);
+        let mut txn = Txn::new(store, &table);
         let (continuation, is_ok) = work(&mut partition, &mut txn);
-        partition.save_meta(&mut txn);
-        JobResult {
-            partition_copy: partition,
-            is_ok,
-            edits: if is_ok { txn.into_edits() } else { Edits::new() },
-            continuation,
-        }
+        partition.commit(&mut txn);
+        txn.commit();
+        let mut table = is_ok.then(|| table.into_inner());
+        let mut edits = Edits::new();
+        table.iter_mut().filter(|_| !uses_wal).for_each(|table| take_edits(&mut partition, table, &mut edits));
+        JobResult { partition_copy: partition, table, edits, continuation }
     }
 }
 
 impl JobResult {
-    /// Returns the edits of the batch that [`Core::finish_job`] writes first if it commits the result.
+    /// Returns the edits of the batch that [`Core::finish_job`] writes first if it commits the result. A core
+    /// with a [log](Core::use_wal) has none.
     #[must_use]
     pub fn edits(&self) -> &BTreeMap<Vec<u8>, Option<Vec<u8>>> {
         &self.edits
@@ -114,8 +122,13 @@ pub(super) struct Jobs {
 }
 
 impl Jobs {
+    #[inline]
     pub(super) fn is_busy(&self, partition: PartitionId) -> bool {
-        self.running.contains_key(&partition)
+        !self.running.is_empty() && self.running.contains_key(&partition)
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.running.is_empty()
     }
 
     pub(super) fn partitions(&self) -> impl Iterator<Item = PartitionId> + '_ {
@@ -159,7 +172,7 @@ impl Core {
 
     /// Ends a job, and appends the resulting actions to `out`.
     pub fn finish_job(&mut self, now: Now, result: JobResult, store: &dyn Store, out: &mut Vec<Action>) -> JobOutcome {
-        let JobResult { partition_copy: copy, is_ok, edits, continuation } = result;
+        let JobResult { partition_copy: copy, table, edits, continuation } = result;
         let is_committed = self.is_reservation_valid(copy.id);
         let waiting = self.release_partition(now, copy.id);
         let Some(local) = self.partitions.get_mut(copy.id) else {
@@ -167,21 +180,32 @@ impl Core {
         };
         let mut step = Step::new(now, store, out);
         step.may_start_jobs = false;
-        if is_committed && is_ok {
+        if let Some(table) = table.filter(|_| is_committed) {
+            let id = copy.id;
             local.replace_with(*copy);
-            if !edits.is_empty() {
-                self.last_batch.0 += 1;
-                local.last_batch = self.last_batch;
-                step.edits = edits;
+            if self.adopt(table, edits) {
+                let seq = step.number_batch(&mut self.last_batch);
+                self.partitions.get_mut(id).into_iter().for_each(|local| local.last_batch = seq);
             }
         }
         self.recompute_usage();
         continuation(self, &mut step, is_committed);
-        step.finish(self.last_batch);
+        self.end_turn(&mut step);
         JobOutcome { is_committed, waiting }
     }
 
-    /// Makes events on a partition wait, and returns a copy of it for a job.
+    /// Takes the changes of a job. Returns whether they need a batch.
+    pub(super) fn adopt(&mut self, table: Table, edits: Edits) -> bool {
+        if !self.output.uses_wal {
+            self.output.job_edits = edits;
+            return !self.output.job_edits.is_empty();
+        }
+        let has_logged = !table.wal.is_empty();
+        self.table.get_mut().adopt(table);
+        has_logged
+    }
+
+    /// Makes events on a partition wait, and returns a copy of it for a job. Its table must be forked first.
     pub(super) fn reserve(&mut self, partition: PartitionId) -> Option<Box<Partition>> {
         let local = self.partitions.get_mut(partition)?;
         let running = RunningJob {
@@ -234,12 +258,16 @@ impl Core {
         work: impl FnOnce(&I, &mut Partition, &mut Txn<'_>) -> Result<R, Failure> + Send + 'static,
         then: impl FnOnce(&mut Core, &mut Step<'_>, I, Option<Result<R, Failure>>) + Send + 'static,
     ) {
+        if !self.has_partition(partition) {
+            return;
+        }
+        let table = self.fork_table(&[partition]);
         let Some(copy) = self.reserve(partition) else { return };
         let work: Work = Box::new(move |partition, txn| {
             let outcome = work(&input, partition, txn);
             let is_ok = outcome.is_ok();
             (Box::new(move |core, step, is_committed| then(core, step, input, is_committed.then_some(outcome))), is_ok)
         });
-        self.jobs.unstarted.push(Job { partition_copy: copy, work });
+        self.jobs.unstarted.push(Job { partition_copy: copy, table, uses_wal: self.output.uses_wal, work });
     }
 }

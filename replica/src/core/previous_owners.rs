@@ -17,6 +17,7 @@ use crate::id::{NodeId, PartitionId};
 use crate::layout::{Replicas, View};
 use crate::message::Message;
 use crate::record;
+use crate::store::Txn;
 
 impl Core {
     /// Updates the previous owners after a view change.
@@ -90,11 +91,11 @@ impl Core {
     /// Stores a partition's previous owners. No answer waits for this write.
     fn store_previous_owners(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let Some(view) = &self.view else { return };
-        if step.edits.is_empty() {
-            self.last_batch.0 += 1;
-        }
         let encoded = record::encode(&(self.previous_owners.of(partition), view.placement));
-        step.edits.insert(record::previous_owners(partition), Some(encoded));
+        let mut txn = Txn::new(step.store, &self.table);
+        txn.put(&record::previous_owners(partition), &encoded);
+        self.output.note_commit(partition, true, txn.commit());
+        step.number_batch(&mut self.last_batch);
     }
 }
 

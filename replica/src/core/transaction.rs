@@ -4,7 +4,7 @@ use crate::core::{Action, Core, Step};
 use crate::error::StoreError;
 use crate::id::PartitionId;
 use crate::partition::Partition;
-use crate::store::Txn;
+use crate::store::{BatchSeq, Txn};
 
 impl Core {
     /// Runs `work` on a partition and adds what it changed to the event's batch. If it fails, nothing has changed.
@@ -18,6 +18,7 @@ impl Core {
     }
 
     /// As [`Self::transact`], but fails and sets `step.is_over_budget` if `work` needs more records than `budget`.
+    #[inline]
     pub(super) fn transact_within<R, E: From<StoreError>>(
         &mut self,
         step: &mut Step<'_>,
@@ -29,10 +30,7 @@ impl Core {
         let Some(local) = self.partitions.get_mut(partition) else {
             return Err(StoreError(format!("partition {partition} is not kept by this core")).into());
         };
-        // The event's earlier edits are not in the store yet, so they are read through the transaction.
-        let is_first = step.edits.is_empty();
-        let mut txn = Txn::new(step.store, std::mem::take(&mut step.edits));
-        let start = txn.savepoint();
+        let mut txn = Txn::new(step.store, &self.table);
         let size = local.size();
         txn.set_budget(budget);
         // The work may have ignored a failed read.
@@ -42,29 +40,18 @@ impl Core {
         let outcome = match outcome {
             Ok(result) => {
                 // The clock joins the batch of the cells, so that no crash leaves one without the other (invariant 2).
-                local.save_meta(&mut txn);
-                let has_changed = txn.has_changed_since(&start);
-                self.last_batch.0 += u64::from(is_first && has_changed);
-                if has_changed {
-                    local.last_batch = self.last_batch;
+                let is_edited = local.commit(&mut txn) || txn.is_edited();
+                if self.output.note_commit(partition, is_edited, txn.commit()) {
+                    local.last_batch = step.number_batch(&mut self.last_batch);
                 }
                 Ok(result)
             }
             Err(error) => {
-                txn.roll_back(&start);
-                // A request that was refused has changed nothing; a store that failed half-way may have.
-                let rolled_back = match local.is_dirty() {
-                    true => local.roll_back(&txn),
-                    false => {
-                        local.abort_event();
-                        Ok(())
-                    }
-                };
-                Err(rolled_back.map_or_else(E::from, |()| error))
+                txn.abort();
+                Err(local.abort(&txn).map_or_else(E::from, |()| error))
             }
         };
         self.storage_usage.adjust(size, local.size());
-        step.edits = txn.into_edits();
         outcome
     }
 
@@ -83,14 +70,13 @@ impl Core {
             }
         }
     }
+}
 
-    /// Runs `work` with an empty set of edits, and merges them into the event's batch afterwards. The work does not see
-    /// the event's earlier edits, so it must concern another partition.
-    pub(super) fn with_separate_edits(&mut self, step: &mut Step<'_>, work: impl FnOnce(&mut Self, &mut Step<'_>)) {
-        let earlier = std::mem::take(&mut step.edits);
-        work(self, step);
-        let own = std::mem::replace(&mut step.edits, earlier);
-        debug_assert!(own.keys().all(|path| !step.edits.contains_key(path)), "the work missed an earlier edit");
-        step.edits.extend(own);
+impl Step<'_> {
+    /// Returns the number of the turn's batch, which follows `last_batch` if it is new.
+    #[inline]
+    pub(super) fn number_batch(&mut self, last_batch: &mut BatchSeq) -> BatchSeq {
+        last_batch.0 += u64::from(!std::mem::replace(&mut self.has_batch, true));
+        *last_batch
     }
 }

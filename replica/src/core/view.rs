@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::core::{Action, Core, Step};
 use crate::layout::View;
 use crate::message::claims::{DepartedNode, Roster};
-use crate::partition::PartitionView;
+use crate::partition::{Partition, PartitionView};
 
 impl Core {
     /// Marks owned partitions as stale after a process pause, during which other nodes may have taken writes.
@@ -42,6 +42,9 @@ impl Core {
                 roster: Arc::clone(&roster),
             });
         }
+        let is_only_owner = |id| view.replicas(id).serving == [me] && view.replicas(id).owners_with_lost() == 1;
+        let has_others = |local: &Partition| local.has_other_replicas() || !is_only_owner(local.id);
+        self.is_only_node = view.is_alone() && !self.partitions.iter().any(has_others);
         let before = self.view.replace(Arc::clone(&view));
         let liveness_changed = before.as_ref().map(|before| &before.alive ^ &view.alive).unwrap_or_default();
         self.update_previous_owners(step, before.as_deref(), &view);

@@ -72,11 +72,6 @@ impl CellKind {
     pub(crate) fn may_have_siblings(self) -> bool {
         self != Self::Member && self.makes_key()
     }
-
-    /// Returns whether cells of this kind are read and removed at the ends of their order.
-    pub(crate) fn is_queue_like(self) -> bool {
-        matches!(self, Self::Item | Self::Entry)
-    }
 }
 
 /// The number of present cells of each collection kind in a key.

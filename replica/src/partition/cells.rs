@@ -39,7 +39,7 @@ impl Partition {
     ) -> Result<Result<(), StoreError>, StoreError> {
         let path = record::hashed_key_record(self.id, open.hashed());
         let mut decoded = Ok(());
-        txn.read(&path, &mut |stored| decoded = stored.map_or(Ok(()), |it| self.decode_key(open, &path, it, digest)))?;
+        txn.read(&path, |stored| decoded = stored.map_or(Ok(()), |it| self.decode_key(open, &path, it, digest)))?;
         open.path = path;
         Ok(decoded)
     }
@@ -75,13 +75,11 @@ impl Partition {
         if !open.record.residual.is_empty() {
             self.index_residual(txn, &open.key, None, &open.record.residual);
         }
-        match present {
-            (false, true) => self.meta.live_keys += 1,
-            (true, false) => self.meta.live_keys = self.meta.live_keys.saturating_sub(1),
-            _ => {}
-        }
         let namespace = Namespace::split(&open.key).0;
-        self.meta.keys_by_namespace.update(namespace, present);
+        if present.0 != present.1 {
+            self.meta.count_key(namespace, present.1);
+            txn.log_counts(self.id, self.meta.live_keys, &self.meta.keys_by_namespace.0);
+        }
         self.caches.expired_keys.get_mut().note_change(open);
         let path = std::mem::take(&mut open.path);
         let path = if path.is_empty() { record::hashed_key_record(self.id, open.hashed()) } else { path };
@@ -96,8 +94,8 @@ impl Partition {
             grown,
         );
         match record {
-            Some(record) => txn.put(path, record),
-            None if open.is_stored => txn.remove(path),
+            Some(record) => txn.put(&path, &record),
+            None if open.is_stored => txn.remove(&path),
             None => {}
         }
         self.is_dirty = true;
@@ -209,9 +207,6 @@ impl Partition {
             *count = (*count + u64::from(present)).saturating_sub(u64::from(cell.was_present));
         }
         let keep = !cell.state.is_empty();
-        if present && cell.id.kind.is_queue_like() {
-            self.caches.name_bounds.get_mut().add(&open.key, cell.id.kind, &cell.id.name);
-        }
         if self.caches.rank_indexes.get_mut().may_have(&open.key) {
             let sort_key = SortKey::of(cell.id.kind, &cell.state.live);
             self.caches.rank_indexes.get_mut().update(
@@ -236,9 +231,9 @@ impl Partition {
             (true, _) => {
                 let record = key::pack_cell(&cell.state, &mut self.actors);
                 open.size_delta_bytes += size_of(&path, &record);
-                txn.put(path, record);
+                txn.put(&path, &record);
             }
-            (false, true) => txn.remove(path),
+            (false, true) => txn.remove(&path),
             (false, false) => {}
         }
     }

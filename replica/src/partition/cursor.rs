@@ -90,25 +90,29 @@ impl CellCursor {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
+
     use super::{PAGE_BYTES, RecordCursor};
-    use crate::store::{Batch, BatchSeq, Edits, MemoryStore, Txn};
+    use crate::id::PartitionId;
+    use crate::store::{Batch, BatchSeq, MemoryStore, Table, Txn};
 
     #[test]
     fn cursor_yields_each_record_once_while_records_are_edited() {
         for value_bytes in [0, PAGE_BYTES / 3, PAGE_BYTES] {
-            let inside: Vec<Vec<u8>> = (0..7).map(|zeros| [b"p".as_slice(), &vec![0; zeros]].concat()).collect();
-            let all = inside.iter().cloned().chain([b"o".to_vec(), b"q".to_vec()]);
+            let inside: Vec<Vec<u8>> = (0..7).map(|zeros| [b"C\0\0p".as_slice(), &vec![0; zeros]].concat()).collect();
+            let all = inside.iter().cloned().chain([b"C\0\0o".to_vec(), b"C\0\0q".to_vec()]);
             let mut store = MemoryStore::new();
             store.apply(&Batch {
                 seq: BatchSeq(1),
                 edits: all.map(|path| (path, Some(vec![1; value_bytes]))).collect(),
             });
-            let mut txn = Txn::new(&store, Edits::new());
-            let mut records = RecordCursor::new(b"p".into());
+            let table = RefCell::new(Table::new(PartitionId::new(0)));
+            let mut txn = Txn::new(&store, &table);
+            let mut records = RecordCursor::new(b"C\0\0p".into());
             let mut given = vec![];
             while let Some((path, record)) = records.next(&txn).unwrap() {
                 given.push(path.clone());
-                if given.len() % 2 == 0 { txn.remove(path) } else { txn.put(path, record) }
+                if given.len() % 2 == 0 { txn.remove(&path) } else { txn.put(&path, &record) }
             }
             assert_eq!(given, inside);
         }

@@ -66,14 +66,14 @@ impl Partition {
             if record::changed_key(&path).is_some() {
                 let is_damaged = key::unpack(&stored, &self.actors).is_err();
                 if is_damaged && self.recount(txn, &key)?.record.cell_count == 0 {
-                    txn.remove(path);
+                    txn.remove(&path);
                 }
             } else if key::unpack_cell(&stored, &self.actors).is_err()
                 && let Ok(mut open) = self.open(txn, &key)
             {
                 open.size_delta_bytes -= size_of(&path, &stored);
                 open.record.cell_count = open.record.cell_count.saturating_sub(1);
-                txn.remove(path);
+                txn.remove(&path);
                 self.close(txn, open);
             }
         }
@@ -95,7 +95,8 @@ impl Partition {
         let mut actual = KeyRecord::default();
         let mut bytes = 0;
         let mut damaged_cells = Vec::new();
-        txn.scan_uncached(&record::cells(self.id, key), &mut |path, record| {
+        let prefix = record::cells(self.id, key);
+        txn.scan_stored(&prefix, &prefix, &mut |path, record| {
             bytes += (path.len() + record.len()) as u64;
             actual.cell_count += 1;
             match record::cell_in(path).and_then(|id| Ok((id, key::unpack_cell(record, &self.actors)?))) {

@@ -1,7 +1,5 @@
 //! The entry points of writes and calls. They give the application's procedures access to the keys.
 
-use std::collections::BTreeSet;
-
 use crate::id::PartitionId;
 use crate::message::Change;
 use crate::operation::{ByteString, Failure, Write, Written};
@@ -9,7 +7,7 @@ use crate::partition::Partition;
 use crate::partition::keys::Keys;
 use crate::partition::pending::{PendingWrite, WriteEnv};
 use crate::partition::procedure::Procedures;
-use crate::partition::reach::{CallScope, CallSpan, Sizes};
+use crate::partition::reach::{CallScope, CallSpan, Touched};
 use crate::store::Txn;
 
 /// A write with its time and the application's procedures.
@@ -49,6 +47,23 @@ impl Partition {
         outcome.map(|()| (pending.outcome, pending.changes))
     }
 
+    /// Passes the keys to `work`.
+    #[inline]
+    pub(crate) fn execute<R>(
+        &mut self,
+        txn: &mut Txn<'_>,
+        (env, takes_notes): (WriteEnv, bool),
+        work: impl FnOnce(&mut Keys<'_, '_>) -> Result<R, Failure>,
+    ) -> Result<Executed<R>, Failure> {
+        let mut pending = PendingWrite::with_notes(env, takes_notes);
+        self.checksums.begin();
+        let mut keys = Keys::new(self, txn, &mut pending);
+        let result = work(&mut keys);
+        let result = keys.finish(result);
+        self.end_write(txn, result.as_ref().err());
+        Ok((result?, pending.outcome))
+    }
+
     /// Runs a read-only procedure and returns its reply.
     pub(crate) fn call_read_only(
         &mut self,
@@ -64,101 +79,60 @@ impl Partition {
     }
 }
 
-impl CallSpan<'_> {
-    /// Executes a call, and adds the metadata of the partitions that it has changed to its edits. If it fails, or has
-    /// missed a partition, it is rolled back. `txn` must be empty.
-    pub(crate) fn call(
-        self,
-        txn: &mut Txn<'_>,
-        call: &[u8],
-        procedures: &dyn Procedures,
-        env: WriteEnv,
-    ) -> (Result<Written, Failure>, SpanOutcome) {
-        let start = txn.savepoint();
-        let mut pending = PendingWrite::with_notes(env, procedures.is_watched());
-        // `Keys` needs all its borrows to be equally short.
-        let CallSpan {
-            partitions_by_core: mut cores,
-            busy_partitions: held_by_jobs,
-            partition_of: locate,
-            last_used_partition: current,
-            touched_partitions: touched,
-            sizes_before,
-            unavailable_partition: unavailable,
-        } = self;
-        let borrowed = cores.iter_mut().map(|core| &mut **core).collect();
-        let span = CallSpan {
-            partitions_by_core: borrowed,
-            busy_partitions: held_by_jobs,
-            partition_of: locate,
-            last_used_partition: current,
-            touched_partitions: touched,
-            sizes_before,
-            unavailable_partition: unavailable,
-        };
-        let mut keys = Keys::within(CallScope::Many(Box::new(span)), txn, &mut pending);
-        let reply = procedures.call(call, &mut keys);
-        let reply = keys.finish(reply);
-        let CallScope::Many(span) = keys.into_partitions() else { unreachable!("the reach of a call does not change") };
-        let CallSpan {
-            busy_partitions: held_by_jobs,
-            last_used_partition: current,
-            touched_partitions: touched,
-            sizes_before,
-            unavailable_partition: unavailable,
-            ..
-        } = *span;
-        let mut span = CallSpan {
-            partitions_by_core: cores,
-            busy_partitions: held_by_jobs,
-            partition_of: locate,
-            last_used_partition: current,
-            touched_partitions: touched,
-            sizes_before,
-            unavailable_partition: unavailable,
-        };
-        let mut reply = match span.unavailable_partition.get() {
+/// The result of some work on the keys, and the sum of its writes.
+pub(crate) type Executed<R> = (R, Written);
+
+impl<'s> CallSpan<'s> {
+    /// Passes the keys of all partitions to `work`, and ends the transaction. If the work fails, or has missed a
+    /// partition, it is rolled back.
+    pub(crate) fn execute<R>(
+        &mut self,
+        txn: &mut Txn<'s>,
+        (env, takes_notes): (WriteEnv, bool),
+        work: impl FnOnce(&mut Keys<'_, '_>) -> Result<R, Failure>,
+    ) -> (Result<Executed<R>, Failure>, SpanOutcome) {
+        let mut pending = PendingWrite::with_notes(env, takes_notes);
+        let mut result = Err(Failure::NotOfOneKey);
+        if self.enter_home() {
+            let mut keys = Keys::within(CallScope::Many(self), txn, &mut pending);
+            let unchecked = work(&mut keys);
+            result = keys.finish(unchecked);
+        }
+        let unavailable_partition = self.unavailable_partition.get();
+        let mut result = match unavailable_partition {
             Some(_) => Err(Failure::NotOfOneKey),
-            None => reply.and_then(|reply| Ok(txn.check_budget(0).map(|()| reply)?)),
+            None => result.and_then(|result| Ok(txn.check_budget(0).map(|()| result)?)),
         };
         let is_over_budget = txn.is_over_budget();
-        let touched = span.touched_partitions.take();
-        let sizes = std::mem::take(&mut span.sizes_before);
-        for id in sizes.keys() {
-            span.get_mut(*id).into_iter().for_each(|it| it.end_write(txn, reply.as_ref().err()));
+        let touched_partitions = self.touched_partitions.take();
+        for (id, _) in &touched_partitions {
+            self.get_mut(*id).into_iter().for_each(|it| it.end_write(txn, result.as_ref().err()));
         }
         txn.set_budget(None);
-        if reply.is_err() {
-            txn.roll_back(&start);
+        if result.is_err() {
+            txn.abort();
         }
-        for id in &touched {
-            let Some(partition) = span.get_mut(*id) else { continue };
-            match &reply {
-                Ok(_) => partition.save_meta(txn),
-                Err(_) if partition.is_dirty() => reply = partition.roll_back(txn).map_err(Failure::from).and(reply),
-                Err(_) => partition.abort_event(),
+        let mut changed_partitions = smallvec::SmallVec::new();
+        for (id, _) in &touched_partitions {
+            let Some(partition) = self.get_mut(*id) else { continue };
+            match &result {
+                Ok(_) if partition.commit(txn) => changed_partitions.push(*id),
+                Ok(_) => {}
+                Err(_) => result = partition.abort(txn).map_err(Failure::from).and(result),
             }
             partition.mark_observed();
         }
-        let written = reply.map(|reply| Written { said: ByteString(reply), ..pending.outcome });
-        (
-            written,
-            SpanOutcome {
-                touched_partitions: touched,
-                sizes_before: sizes,
-                unavailable_partition: span.unavailable_partition.get(),
-                is_over_budget,
-            },
-        )
+        txn.commit();
+        let outcome = SpanOutcome { touched_partitions, changed_partitions, unavailable_partition, is_over_budget };
+        (result.map(|result| (result, pending.outcome)), outcome)
     }
 }
 
 /// The partitions that a call has used or needed.
 #[derive(Debug, Default)]
 pub(crate) struct SpanOutcome {
-    /// The bytes and record count of each partition before the procedure could first change it.
-    pub(crate) sizes_before: Sizes,
-    pub(crate) touched_partitions: BTreeSet<PartitionId>,
+    pub(crate) touched_partitions: Touched,
+    pub(crate) changed_partitions: smallvec::SmallVec<[PartitionId; 16]>,
     pub(crate) unavailable_partition: Option<PartitionId>,
     /// Whether it failed because it read or edited more records than allowed on this thread.
     pub(crate) is_over_budget: bool,

@@ -65,8 +65,8 @@ impl Partition {
     /// Keeps the index in step with a key's TTL cell.
     pub(super) fn reindex_ttl(&mut self, txn: &mut Txn<'_>, key: &[u8], before_ms: Option<u64>, after_ms: Option<u64>) {
         if before_ms != after_ms {
-            before_ms.into_iter().for_each(|at_ms| txn.remove(record::expiry_entry(self.id, at_ms, key)));
-            after_ms.into_iter().for_each(|at_ms| txn.put(record::expiry_entry(self.id, at_ms, key), Vec::new()));
+            before_ms.into_iter().for_each(|at_ms| txn.remove(&record::expiry_entry(self.id, at_ms, key)));
+            after_ms.into_iter().for_each(|at_ms| txn.put(&record::expiry_entry(self.id, at_ms, key), &[]));
             self.caches.next_expiry_ms = self.caches.next_expiry_ms.into_iter().chain(after_ms).min();
             if let Some(totals) = self.caches.ttl_counts_and_sums.get_mut() {
                 let (keys, sum_ms) = &mut totals[Namespace::split(key).0.index()];

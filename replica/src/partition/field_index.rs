@@ -79,8 +79,8 @@ impl Partition {
         after_ms: Option<u64>,
     ) {
         if before_ms != after_ms {
-            before_ms.into_iter().for_each(|at_ms| txn.remove(record::field_entry(self.id, at_ms, key, field)));
-            after_ms.into_iter().for_each(|at_ms| txn.put(record::field_entry(self.id, at_ms, key, field), Vec::new()));
+            before_ms.into_iter().for_each(|at_ms| txn.remove(&record::field_entry(self.id, at_ms, key, field)));
+            after_ms.into_iter().for_each(|at_ms| txn.put(&record::field_entry(self.id, at_ms, key, field), &[]));
         }
         let due = self.caches.due_fields.get_mut();
         if let Some(at_ms) = before_ms

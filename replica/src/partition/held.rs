@@ -35,7 +35,8 @@ fn scan_held(
     txn: &Txn<'_>,
     mut visit: impl FnMut(Dot, Option<Head>, usize),
 ) -> Result<(), StoreError> {
-    txn.scan_uncached(&DotTable::Held.prefix(partition), &mut |path, record| {
+    let prefix = DotTable::Held.prefix(partition);
+    txn.scan(&prefix, &prefix, &mut |path, record| {
         DotTable::dot_in(path).into_iter().for_each(|first| visit(first, Head::of(&first, record), record.len()));
         ControlFlow::Continue(())
     })
@@ -81,7 +82,7 @@ impl Partition {
         let record = record::encode(&(last.dot.counter, needs, changes));
         self.held.dots.insert_stretch(&first.dot, &last.dot);
         self.held.bytes += record.len() as u64;
-        txn.put(DotTable::Held.record(self.id, &first.dot), record);
+        txn.put(&DotTable::Held.record(self.id, &first.dot), &record);
     }
 
     /// Applies a delta, and remembers those of its needs that are not met.
@@ -130,7 +131,7 @@ impl Partition {
     pub(crate) fn apply_held(&mut self, txn: &mut Txn<'_>, first: &Dot) -> Result<(Option<Merged>, usize), StoreError> {
         let path = DotTable::Held.record(self.id, first);
         let record = txn.get(&path)?.unwrap_or_default();
-        txn.remove(path);
+        txn.remove(&path);
         let Ok((counter, needs, changes)) = record::decode::<(u64, Context, Vec<Change>)>(&record) else {
             self.abandon_transfers(txn);
             // The damaged record does not say which dots it had.

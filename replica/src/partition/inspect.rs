@@ -564,13 +564,12 @@ impl Partition {
     }
 
     /// The live cells and the clock, for comparing replicas.
-    pub(crate) fn contents(&self, store: &dyn crate::store::Store) -> Result<Contents, StoreError> {
-        let txn = Txn::new(store, crate::store::Edits::new());
-        let mut cells = std::collections::BTreeMap::new();
-        for key in self.keys(&txn)? {
-            let open = self.open(&txn, &key)?;
-            for id in self.cell_ids(&txn, &open)? {
-                cells.insert((key.clone(), id.clone()), self.load_cell(&txn, &open, id)?.state);
+    pub(crate) fn contents(&self, txn: &Txn<'_>) -> Result<Contents, StoreError> {
+        let mut cells = BTreeMap::new();
+        for key in self.keys(txn)? {
+            let open = self.open(txn, &key)?;
+            for id in self.cell_ids(txn, &open)? {
+                cells.insert((key.clone(), id.clone()), self.load_cell(txn, &open, id)?.state);
             }
         }
         Ok(Contents { clock: self.meta.clock.clone(), residual: self.meta.residual.clone(), cells })

@@ -37,7 +37,7 @@ use crate::store::Txn;
 /// that limit its reads and writes fail, and the call ends with [`Failure::TooMuch`] whatever the procedure returns.
 pub struct Keys<'a, 's> {
     /// The partition, or partitions, that the procedure can use.
-    partitions: CallScope<'a>,
+    partitions: CallScope<'a, 's>,
     /// The namespace of the keys that the procedure names. With `None` it gives their stored names.
     namespace: Option<Namespace>,
     /// The first partition that the procedure wrote to.
@@ -63,7 +63,7 @@ impl<'a, 's> Keys<'a, 's> {
         Self::within(CallScope::One(partition), txn, pending)
     }
 
-    pub(super) fn within(partitions: CallScope<'a>, txn: &'a mut Txn<'s>, pending: &'a mut PendingWrite) -> Self {
+    pub(super) fn within(partitions: CallScope<'a, 's>, txn: &'a mut Txn<'s>, pending: &'a mut PendingWrite) -> Self {
         let meter = MemoryMeter::new(partitions.current().limits.request_bytes);
         Self {
             partitions,
@@ -75,10 +75,6 @@ impl<'a, 's> Keys<'a, 's> {
             memory_meter: meter,
             delta_bytes: 0,
         }
-    }
-
-    pub(super) fn into_partitions(self) -> CallScope<'a> {
-        self.partitions
     }
 
     /// Returns the stored name of a key, and makes its partition the current one.
@@ -459,23 +455,11 @@ impl<'a, 's> Keys<'a, 's> {
         self.end_write(own)
     }
 
-    /// Returns a lower ([`Start::First`]) or upper ([`Start::Last`]) bound on the names of the present cells of a kind.
-    /// The bound is cached, and may name a cell that has since been removed. Returns `None` if there is neither a bound
-    /// nor a cell.
+    /// Returns the name of the first present cell of a kind that a walk from `start` visits.
     ///
     /// # Errors
     /// As [`Keys::read`].
     pub fn outermost(&self, key: &[u8], kind: CellKind, start: Start<'_>) -> Result<Option<Vec<u8>>, StoreError> {
-        let stored = self.locate(key)?;
-        let bounds = &self.partitions.current().caches.name_bounds;
-        let known = match start {
-            Start::First => bounds.borrow().first(&stored, kind).map(<[u8]>::to_vec),
-            Start::Last => bounds.borrow().last(&stored, kind).map(<[u8]>::to_vec),
-            Start::From(_) | Start::After(_) | Start::Before(_) => None,
-        };
-        if known.is_some() {
-            return Ok(known);
-        }
         let mut found = None;
         self.walk(key, kind, start, &mut |name, _| {
             found = Some(name.to_vec());

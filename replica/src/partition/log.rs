@@ -89,7 +89,8 @@ impl Partition {
             self.log.recent_entries.pop_front();
         }
         self.log.recent_entries.push_back((dot, place.len()));
-        txn.put(path, place);
+        txn.edit_derived(&path, Some(&place));
+        txn.log_dot(self.id, &dot, &place);
     }
 
     /// Returns the size of the log, as far as it has been measured.
@@ -184,7 +185,7 @@ impl Partition {
                 let path = DotTable::Log.record(self.id, &dot);
                 self.log.measured_bytes =
                     self.log.measured_bytes.saturating_sub(self.log.measured_size(&path, place_bytes));
-                txn.remove(path);
+                txn.edit_derived(&path, None);
             } else {
                 self.log.recent_entries.push_back((dot, place_bytes));
             }
@@ -220,7 +221,7 @@ impl Partition {
             }
         }
         self.log.measured_bytes = self.log.measured_bytes.saturating_sub(bytes);
-        paths.into_iter().for_each(|path| txn.remove(path));
+        paths.iter().for_each(|path| txn.edit_derived(path, None));
         Ok(done)
     }
 }

@@ -94,8 +94,9 @@ impl Partition {
                 if droppable.is_empty() {
                     self.damage.lost_dots.closed_authors = None;
                 }
-                self.meta.residual = self.meta.residual.minus(&droppable);
-                self.is_dirty |= !droppable.is_empty();
+                if !droppable.is_empty() {
+                    self.meta_mut().residual = self.meta.residual.minus(&droppable);
+                }
                 self.damage.lost_dots.droppable_dots = droppable;
             }
             Some(_) => {}
@@ -109,7 +110,7 @@ impl Partition {
     /// Records that a place has a residual.
     pub(super) fn index_residual(&mut self, txn: &mut Txn<'_>, key: &[u8], id: Option<&CellId>, residual: &Context) {
         let place = id.map_or(Place::Key(key.to_vec()), |id| Place::Cell(key.to_vec(), id.clone()));
-        txn.put(record::residual(self.id, key, id), record::encode(&place));
+        txn.put(&record::residual(self.id, key, id), &record::encode(&place));
         self.cleanup.has_residuals_to_prune = true;
         self.damage.lost_dots.add_authors(authors(residual).filter(|actor| self.cluster.roster.has_fenced(actor)));
     }
@@ -176,7 +177,7 @@ impl Partition {
                 self.damage.lost_dots.add_authors(authors(same).filter(|actor| self.cluster.roster.has_fenced(actor)));
                 continue;
             }
-            txn.remove(path);
+            txn.remove(&path);
             if let Some(mut open) = open {
                 cell.into_iter().for_each(|cell| self.store_cell(txn, &mut open, cell));
                 self.close(txn, open);
@@ -199,7 +200,7 @@ mod tests {
     use crate::message::{Change, ClockNote};
     use crate::model::place::{CellId, Place};
     use crate::partition::{Partition, PartitionView};
-    use crate::store::{Edits, MemoryStore, Txn};
+    use crate::store::{MemoryStore, Table, Txn};
 
     fn actor(node: u128, incarnation: u32) -> Actor {
         Actor { node: NodeId(Uuid::from_u128(node)), incarnation: Incarnation(incarnation) }
@@ -255,7 +256,8 @@ mod tests {
     fn tombstone_of_a_write_that_never_arrived_is_dropped_once_every_replica_has_the_overwrite() {
         let store = MemoryStore::new();
         let mut partition = partition(&store, &[]);
-        let mut txn = Txn::new(&store, Edits::new());
+        let table = std::cell::RefCell::new(Table::new([partition.id]));
+        let mut txn = Txn::new(&store, &table);
         let clock = overwrite_lost_dot(&mut partition, &mut txn);
         report(&mut partition, actor(2, 2).node, &Context::new());
         assert!(keeps_residual(&mut partition, &mut txn), "the other might bring it back");
@@ -269,7 +271,8 @@ mod tests {
         let store = MemoryStore::new();
         let previous = actor(3, 1).node;
         let mut partition = partition(&store, &[previous]);
-        let mut txn = Txn::new(&store, Edits::new());
+        let table = std::cell::RefCell::new(Table::new([partition.id]));
+        let mut txn = Txn::new(&store, &table);
         let clock = overwrite_lost_dot(&mut partition, &mut txn);
         report(&mut partition, actor(2, 2).node, &clock);
         report(&mut partition, previous, &Context::new());

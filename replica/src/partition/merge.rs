@@ -157,7 +157,10 @@ impl Partition {
             self.discard_in_cells(txn, &mut open, seen)?;
             self.close(txn, open);
         }
-        self.meta.residual.union(&self.meta.clock.lacking(seen));
+        let lacking = self.meta.clock.lacking(seen);
+        if !lacking.is_empty() {
+            self.meta_mut().residual.union(&lacking);
+        }
         Ok(())
     }
 

@@ -1,7 +1,8 @@
 //! The partitions that a call can reach: its own, or on a single node any of them.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+
+use smallvec::SmallVec;
 
 use crate::error::StoreError;
 use crate::id::PartitionId;
@@ -11,50 +12,50 @@ use crate::partition::{Partition, Partitions};
 /// A function that gives the partition of a key, named without its namespace.
 pub type Locate = dyn Fn(&[u8]) -> PartitionId + Send + Sync;
 
-/// Partitions with their [sizes](Partition::size) before a call.
-pub(super) type Sizes = BTreeMap<PartitionId, (u64, u64)>;
+/// Partitions that a call has used, with their [sizes](Partition::size) before it.
+pub(crate) type Touched = SmallVec<[(PartitionId, (u64, u64)); 10]>;
 
 /// The partitions of one or more cores, during one call.
-pub(crate) struct CallSpan<'a> {
-    pub(super) partitions_by_core: Vec<&'a mut Partitions>,
+pub(crate) struct CallSpan<'s> {
+    partitions_by_core: SmallVec<[&'s mut Partitions; 2]>,
     /// Partitions that another thread is working on, which the procedure must not use.
-    pub(super) busy_partitions: Vec<PartitionId>,
-    pub(super) partition_of: &'a Locate,
+    busy_partitions: &'s [PartitionId],
+    partition_of: &'s Locate,
     /// The partition that was used last.
-    pub(super) last_used_partition: Cell<PartitionId>,
-    pub(super) touched_partitions: RefCell<BTreeSet<PartitionId>>,
-    /// The bytes and record count of each partition before the procedure could first change it.
-    pub(super) sizes_before: Sizes,
+    last_used_partition: Cell<PartitionId>,
+    pub(super) touched_partitions: RefCell<Touched>,
     /// The first partition that was needed and is busy or absent.
     pub(super) unavailable_partition: Cell<Option<PartitionId>>,
 }
 
 /// The partitions of a call.
-pub(super) enum CallScope<'a> {
+pub(super) enum CallScope<'a, 's> {
     One(&'a mut Partition),
-    Many(Box<CallSpan<'a>>),
+    Many(&'a mut CallSpan<'s>),
 }
 
-impl<'a> CallSpan<'a> {
-    /// Creates a span whose first partition is `home`. Returns `None` if that is busy or absent.
+impl<'s> CallSpan<'s> {
+    /// Creates a span whose first partition is `home`.
     pub(crate) fn new(
-        cores: Vec<&'a mut Partitions>,
-        held_by_jobs: Vec<PartitionId>,
-        locate: &'a Locate,
+        partitions_by_core: SmallVec<[&'s mut Partitions; 2]>,
+        busy_partitions: &'s [PartitionId],
+        partition_of: &'s Locate,
         home: PartitionId,
-    ) -> Option<Self> {
-        let current = Cell::new(home);
-        let (touched, sizes_before, unavailable) = Default::default();
-        let span = Self {
-            partitions_by_core: cores,
-            busy_partitions: held_by_jobs,
-            partition_of: locate,
-            last_used_partition: current,
-            touched_partitions: touched,
-            sizes_before,
-            unavailable_partition: unavailable,
-        };
-        span.enter(home).is_ok().then_some(span)
+    ) -> Self {
+        let (touched_partitions, unavailable_partition) = Default::default();
+        Self {
+            partitions_by_core,
+            busy_partitions,
+            partition_of,
+            last_used_partition: Cell::new(home),
+            touched_partitions,
+            unavailable_partition,
+        }
+    }
+
+    /// Enters the first partition, and returns whether it is in reach.
+    pub(super) fn enter_home(&self) -> bool {
+        self.enter(self.last_used_partition.get()).is_ok()
     }
 
     fn get(&self, id: PartitionId) -> Option<&Partition> {
@@ -71,15 +72,15 @@ impl<'a> CallSpan<'a> {
             self.unavailable_partition.set(self.unavailable_partition.get().or(Some(id)));
             return Err(StoreError(format!("partition {id} is out of the call's reach")));
         };
-        if self.touched_partitions.borrow_mut().insert(id) {
-            partition.observe_all();
+        if !partition.observe_all() {
+            self.touched_partitions.borrow_mut().push((id, partition.size()));
         }
         self.last_used_partition.set(id);
         Ok(())
     }
 }
 
-impl CallScope<'_> {
+impl CallScope<'_, '_> {
     /// Returns the partition that was used last.
     #[inline]
     pub(super) fn current(&self) -> &Partition {
@@ -97,13 +98,9 @@ impl CallScope<'_> {
         match self {
             CallScope::One(partition) => partition,
             CallScope::Many(span) => {
-                let id = span.last_used_partition.get();
-                let found = span.partitions_by_core.iter_mut().find_map(|core| core.get_mut(id));
+                let found = span.get_mut(span.last_used_partition.get());
                 let partition = found.expect("only a partition in reach becomes current");
-                span.sizes_before.entry(id).or_insert_with(|| {
-                    partition.checksums.begin();
-                    partition.size()
-                });
+                partition.checksums.begin_once();
                 partition
             }
         }

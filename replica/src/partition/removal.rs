@@ -142,7 +142,6 @@ impl Partition {
         record.has_ttl = false;
         record.digest = record.value_digest;
         self.caches.rank_indexes.get_mut().invalidate(&open.key);
-        self.caches.name_bounds.get_mut().clear();
         // Storing the TTL cell takes the key out of the expiry index.
         let ttl = OpenCell { old_expiry_ms: ttl.old_expiry_ms, ..OpenCell::absent(ttl.id) };
         self.store_cell(txn, open, ttl);
@@ -162,12 +161,10 @@ impl Partition {
         if self.has_field_ttls(txn)? {
             txn.remove_prefix(&record::field_index(self.id));
         }
-        self.meta.keys_by_namespace.0.clear();
-        self.meta.live_keys = 0;
-        self.is_dirty = true;
+        self.meta_mut().keys_by_namespace.0.clear();
+        self.meta_mut().live_keys = 0;
         self.checksums.clear();
         self.forget_expiry_caches();
-        self.caches.name_bounds.get_mut().clear();
         self.caches.rank_indexes.get_mut().clear();
         Ok(true)
     }

@@ -61,15 +61,13 @@ impl Partition {
             if !self.meta.clock.is_sealed(&actor) {
                 let is_sole_copy = self.is_alone() && !self.has_waiting();
                 if is_sole_copy || self.is_closed(&last) {
-                    self.meta.clock.seal(&actor);
-                    self.is_dirty = true;
+                    self.meta_mut().clock.seal(&actor);
                 } else {
                     self.start_closing(last);
                 }
             } else if all_have_sealed() {
                 // A replica without the seal could take the filled gaps for events that it lacks.
-                self.meta.clock.fill(&actor);
-                self.is_dirty = true;
+                self.meta_mut().clock.fill(&actor);
             }
         }
     }

@@ -210,7 +210,7 @@ impl Partition {
     /// Indexes a counter reset until it has settled.
     pub(super) fn index_reset(&mut self, txn: &mut Txn<'_>, dot: &Dot, place: &Place) {
         self.stability.has_no_counter_resets = false;
-        txn.put(DotTable::Resets.record(self.id, dot), record::encode(place));
+        txn.put(&DotTable::Resets.record(self.id, dot), &record::encode(place));
     }
 
     /// Deletes the resets that every replica has and that no late increment can need. A reset stays while a live tally
@@ -262,7 +262,7 @@ impl Partition {
             if !needed {
                 cell.state.live.retain(|live, _| *live != dot);
                 self.store_cell(txn, &mut open, cell);
-                txn.remove(path);
+                txn.remove(&path);
             }
             self.close(txn, open);
         }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use crate::context::Context;
 use crate::id::{Incarnation, NodeId};
 use crate::message::claims::Roster;
-use crate::partition::bounds_cache::BoundsCache;
 use crate::partition::expiry::ExpiryCache;
 use crate::partition::expiry_index::{ExpiredKeys, TtlTotals};
 use crate::partition::field_index::DueFields;
@@ -111,8 +110,6 @@ pub(super) struct Caches {
     pub(super) due_fields: RefCell<DueFields>,
     /// Whether none, part or all of each large key has expired.
     pub(super) expiry_states: RefCell<ExpiryCache>,
-    /// The first and last positions of each list, and ids of each Redis stream, to save a scan.
-    pub(super) name_bounds: RefCell<BoundsCache>,
 }
 
 /// Records and events that were found unreadable or lost, until they are repaired.

@@ -186,9 +186,10 @@ impl Partition {
         self.waiting.floor.iter_mut().for_each(|floor| floor.cursor.clone_from(&range.upto));
         // Only after the last range: the clock must not cover an event whose cells have yet to arrive.
         if let Some(floor) = self.waiting.floor.take_if(|_| range.upto.is_none()) {
-            self.meta.residual.union(&floor.residual);
-            self.meta.clock.union(&floor.clock);
-            self.meta.residual.union(&range.residual);
+            let meta = self.meta_mut();
+            meta.residual.union(&floor.residual);
+            meta.clock.union(&floor.clock);
+            meta.residual.union(&range.residual);
             self.announced.is_current = false;
             self.track_partition_residual();
         }

@@ -137,7 +137,7 @@ impl Partition {
         if matches!(page, Page::Range(_)) || !page.keys().is_empty() {
             let record = record::encode(page);
             transfer.bytes += record.len() as u64;
-            txn.put(record::page(id, source, transfer.pages.end), record);
+            txn.put(&record::page(id, source, transfer.pages.end), &record);
             transfer.pages.end += 1;
         }
         transfer
@@ -148,7 +148,7 @@ impl Partition {
             let waiting = self.waiting_mut();
             waiting.floor.take_if(|floor| floor.source == source);
             let pages = waiting.transfers.remove(&source).map_or(0..0, |transfer| transfer.pages);
-            pages.for_each(|number| txn.remove(record::page(self.id, source, number)));
+            pages.for_each(|number| txn.remove(&record::page(self.id, source, number)));
         }
         self.catch_up.inbound_stream.take_if(|stream| stream.source == source);
     }
@@ -292,7 +292,7 @@ impl Partition {
         let record = txn.get(&path)?.unwrap_or_default();
         transfer.pages.start += 1;
         transfer.bytes = transfer.bytes.saturating_sub(record.len() as u64);
-        txn.remove(path);
+        txn.remove(&path);
         let merged = match record::decode(&record) {
             Ok(Page::Missing(missing)) => Some(self.apply_missing(txn, &missing)?),
             Ok(Page::Range(range)) => Some(self.apply_range(txn, source, &range)?),

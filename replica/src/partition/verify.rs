@@ -115,6 +115,19 @@ pub(crate) struct ScrubReport {
     pub(crate) damage: Vec<String>,
 }
 
+/// The path of a key's record, and the record unless it is lost.
+type KeyToScrub = (Vec<u8>, Option<Vec<u8>>);
+
+impl ScrubReport {
+    /// Adds the records that the store has lost while the table had them.
+    fn with_restored(mut self, txn: &Txn<'_>) -> Self {
+        if let records @ 1.. = txn.take_restored() {
+            self.damage.push(format!("{records} stored records were lost or changed; they are restored from memory"));
+        }
+        self
+    }
+}
+
 impl Checksums {
     /// Returns the summary of the cells, once a scrub has read them all.
     pub(super) fn summary(&self) -> Option<&CellSummary> {
@@ -131,6 +144,13 @@ impl Checksums {
         self.undo_log.clear();
         self.is_recording_undo = true;
         self.is_rolled_back = false;
+    }
+
+    /// Starts recording, unless that is under way.
+    pub(super) fn begin_once(&mut self) {
+        if !self.is_recording_undo {
+            self.begin();
+        }
     }
 
     /// Commits the write's changes.
@@ -226,28 +246,38 @@ impl Partition {
         }
     }
 
-    /// Returns the paths of the keys that the scrub reads next: one more than `max_keys`, if there are as many.
-    fn next_to_scrub(&mut self, txn: &Txn<'_>, max_keys: usize) -> Result<Vec<Vec<u8>>, StoreError> {
+    /// Returns the records of the keys that the scrub reads next, up to the first that spends the budget, and whether
+    /// more follow.
+    fn next_to_scrub(&mut self, txn: &Txn<'_>, budget_bytes: usize) -> Result<(Vec<KeyToScrub>, bool), StoreError> {
         let prefix = record::keys(self.id);
-        let mut paths = Vec::new();
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        let mut has_more = false;
         let last = self.checksums.scrub.get_or_insert_default().last_path.clone();
-        txn.scan(&prefix, last.as_deref().unwrap_or(&prefix), &mut |path, _| {
-            if last.as_deref() != Some(path) {
-                paths.push(path.to_vec());
-            }
-            if paths.len() > max_keys { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        })?;
-        Ok(paths)
+        txn.scan_stored(
+            &prefix,
+            &last.map_or(prefix.clone(), |last| [&last[..], &[0]].concat()),
+            &mut |path, stored| {
+                has_more = bytes >= budget_bytes && !records.is_empty();
+                if has_more {
+                    return ControlFlow::Break(());
+                }
+                bytes += KEY_COST_BYTES + stored.len();
+                records.push((path.to_vec(), Some(stored.to_vec())));
+                ControlFlow::Continue(())
+            },
+        )?;
+        Ok((records, has_more))
     }
 
     /// Scrubs the next key, however large it is.
     pub(crate) fn scrub_next_key(&mut self, txn: &mut Txn<'_>) -> Result<ScrubReport, StoreError> {
         let mut report = ScrubReport::default();
-        for path in self.next_to_scrub(txn, 0)? {
-            self.adopt_orphans(txn, Some(&path), &mut report)?;
-            self.scrub_path(txn, path, &mut report)?;
+        for next in self.next_to_scrub(txn, 0)?.0 {
+            self.adopt_orphans(txn, Some(&next.0), &mut report)?;
+            self.scrub_path(txn, next, &mut report)?;
         }
-        Ok(report)
+        Ok(report.with_restored(txn))
     }
 
     /// Continues the scrub for about `budget_bytes`, or up to a key with more than `max_cells`.
@@ -258,18 +288,20 @@ impl Partition {
         max_cells: u64,
     ) -> Result<ScrubReport, StoreError> {
         let mut report = ScrubReport::default();
-        let paths = self.next_to_scrub(txn, budget_bytes / KEY_COST_BYTES + 1)?;
-        let mut left = paths.len();
-        for path in paths {
+        let (records, has_more) = self.next_to_scrub(txn, budget_bytes)?;
+        let mut left = records.len() + usize::from(has_more);
+        for next in records {
             if report.scanned_bytes >= budget_bytes {
                 break;
             }
-            if max_cells < u64::MAX && self.has_more_cells(txn, record::key_in(&path)?, max_cells) {
-                return Ok(ScrubReport { is_at_large_key: true, ..report });
+            let decoded = next.1.as_ref().and_then(|stored| key::unpack(stored, &self.actors).ok());
+            if decoded.is_some_and(|record| record.cell_count > max_cells) {
+                report.is_at_large_key = true;
+                break;
             }
             left -= 1;
-            self.adopt_orphans(txn, Some(&path), &mut report)?;
-            self.scrub_path(txn, path, &mut report)?;
+            self.adopt_orphans(txn, Some(&next.0), &mut report)?;
+            self.scrub_path(txn, next, &mut report)?;
         }
         if left == 0 {
             self.adopt_orphans(txn, None, &mut report)?;
@@ -283,17 +315,23 @@ impl Partition {
             self.checksums.tree = Some(tree);
             self.checksums.record_bytes = record_bytes;
             self.checksums.cell_count = cell_count;
-            self.is_dirty |= self.meta.live_keys != live_keys || self.meta.keys_by_namespace != keys_by_namespace;
-            self.meta.live_keys = live_keys;
-            self.meta.keys_by_namespace = keys_by_namespace;
+            if self.meta.live_keys != live_keys || self.meta.keys_by_namespace != keys_by_namespace {
+                self.meta_mut().live_keys = live_keys;
+                self.meta_mut().keys_by_namespace = keys_by_namespace;
+            }
         }
-        Ok(report)
+        Ok(report.with_restored(txn))
     }
 
     /// Scrubs one key.
-    fn scrub_path(&mut self, txn: &mut Txn<'_>, path: Vec<u8>, report: &mut ScrubReport) -> Result<(), StoreError> {
+    fn scrub_path(
+        &mut self,
+        txn: &mut Txn<'_>,
+        (path, stored): KeyToScrub,
+        report: &mut ScrubReport,
+    ) -> Result<(), StoreError> {
         let key = record::key_in(&path)?.to_vec();
-        let (digest, is_present, (bytes, cells)) = self.scrub_key(txn, &path, &key, report)?;
+        let (digest, is_present, (bytes, cells)) = self.scrub_key(txn, (&path, stored.as_deref()), &key, report)?;
         if let Some(pass) = &mut self.checksums.scrub {
             pass.record_bytes += bytes;
             pass.cell_count += cells;
@@ -328,7 +366,7 @@ impl Partition {
                 return Ok(());
             }
             report.damage.push(format!("the record of key {:?} is missing", String::from_utf8_lossy(&key)));
-            self.scrub_path(txn, path, report)?;
+            self.scrub_path(txn, (path, None), report)?;
         }
     }
 
@@ -337,21 +375,21 @@ impl Partition {
     fn scrub_key(
         &mut self,
         txn: &mut Txn<'_>,
-        path: &[u8],
+        (path, stored): (&[u8], Option<&[u8]>),
         key: &[u8],
         report: &mut ScrubReport,
     ) -> Result<(u64, bool, (u64, u64)), StoreError> {
         let name = || String::from_utf8_lossy(key).into_owned();
         // Leave an undecodable record in place until it is rewritten, so that it is not mistaken for a removal.
-        let stored = txn.get(path)?;
-        let mut bytes = stored.as_ref().map_or(0, |record| (path.len() + record.len()) as u64);
-        let stored = stored.map(|bytes| key::unpack(&bytes, &self.actors));
-        if let Some(Err(why)) = stored {
-            report.damage.push(format!("the record of key {:?} is unreadable ({why})", name()));
-            self.damage.unreadable_paths.insert(path.to_vec());
-            return Ok((0, true, (0, 0)));
-        }
-        let mut open = self.open(txn, key)?;
+        let mut bytes = stored.map_or(0, |record| (path.len() + record.len()) as u64);
+        let mut open = match stored.map_or(Ok(OpenKey::absent(key)), |it| self.open_record(path.to_vec(), it)) {
+            Ok(open) => open,
+            Err(why) => {
+                report.damage.push(format!("the record of key {:?} is unreadable ({why})", name()));
+                self.damage.unreadable_paths.insert(path.to_vec());
+                return Ok((0, true, (0, 0)));
+            }
+        };
         let mut summary = self.checksums.cell_summary.clone();
         summary.add(key, &open.record.value.live, &self.meta.clock);
         let Recount { record: actual, bytes: of_cells, damaged_cells } =

@@ -59,17 +59,9 @@ impl Partition {
     ) -> Result<(), StoreError> {
         let path = |name: &[u8]| record::cell(self.id, key, &CellId { kind, name: name.to_vec() });
         let prefix = path(b"");
-        let has_bounds = kind.is_queue_like();
         let mut damaged = None;
-        let mut reached = None;
         let mut each = |path: &[u8], bytes: &[u8]| match key::unpack_cell(bytes, &self.actors) {
-            Ok(cell) if crdt::reading::is_present(&cell.live) => {
-                let name = &path[prefix.len()..];
-                if has_bounds && reached.is_none() {
-                    reached = Some(name.to_vec());
-                }
-                visit(name, &cell)
-            }
+            Ok(cell) if crdt::reading::is_present(&cell.live) => visit(&path[prefix.len()..], &cell),
             Ok(_) => ControlFlow::Continue(()),
             Err(error) => {
                 damaged = Some(error);
@@ -77,28 +69,11 @@ impl Partition {
             }
         };
         match start {
-            Start::First => {
-                let known = self.caches.name_bounds.borrow().first(key, kind).map(path);
-                txn.scan(&prefix, known.as_ref().unwrap_or(&prefix), &mut each)?;
-            }
+            Start::First => txn.scan(&prefix, &prefix, &mut each)?,
             Start::From(name) => txn.scan(&prefix, &path(name), &mut each)?,
             Start::After(name) => txn.scan(&prefix, &[&path(name)[..], &[0]].concat(), &mut each)?,
-            Start::Last => {
-                // The exclusive bound is the smallest name after the last one.
-                let known =
-                    self.caches.name_bounds.borrow().last(key, kind).map(|last| [&path(last)[..], &[0]].concat());
-                txn.scan_back(&prefix, known.as_deref(), &mut each)?;
-            }
+            Start::Last => txn.scan_back(&prefix, None, &mut each)?,
             Start::Before(name) => txn.scan_back(&prefix, Some(&path(name)), &mut each)?,
-        }
-        match (start, reached) {
-            (Start::First, Some(name)) if damaged.is_none() => {
-                self.caches.name_bounds.borrow_mut().set_first(key, kind, &name)
-            }
-            (Start::Last, Some(name)) if damaged.is_none() => {
-                self.caches.name_bounds.borrow_mut().set_last(key, kind, &name)
-            }
-            _ => {}
         }
         damaged.map_or(Ok(()), Err)
     }

@@ -18,7 +18,7 @@ use crate::partition::pending::{PendingWrite, Put};
 use crate::partition::rank_index::{EAGER_INDEX_SCORES, SortKey};
 use crate::partition::removal::is_counter_content;
 use crate::partition::target::Target;
-use crate::record::value_bytes;
+use crate::record::{self, value_bytes};
 use crate::store::Txn;
 
 impl Partition {
@@ -97,6 +97,9 @@ impl Partition {
         let wanted = target.kind();
         let mut open = OpenKey::absent(key);
         self.load_key(txn, &mut open, Digest::Wanted)??;
+        if !open.is_stored && wanted.is_some_and(|kind| kind != CellKind::Value) {
+            txn.assume_empty(&record::cells(self.id, key));
+        }
         let mut ttls = self.ttls(txn, &open)?;
         let due = ttls.take_if(|ttls| ttls.passed(pending.now_ms()) > 0);
         // Expired entries stay if the write is refused. A write that accepts any type never is.
@@ -118,7 +121,6 @@ impl Partition {
                 self.meta = meta;
                 self.is_dirty = dirty;
                 self.forget_expiry_caches();
-                self.caches.name_bounds.get_mut().clear();
                 self.caches.rank_indexes.get_mut().roll_back();
             }
             return Err(refused);

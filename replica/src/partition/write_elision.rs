@@ -30,9 +30,10 @@ impl Partition {
         self.max_observed_counter.0.set(self.minted());
     }
 
-    /// Treats every event as observed as soon as it is minted, until [`Partition::mark_observed`].
-    pub(super) fn observe_all(&self) {
-        self.max_observed_counter.0.set(u64::MAX);
+    /// Treats every event as observed as soon as it is minted, until [`Partition::mark_observed`]. Returns whether
+    /// that was the case already.
+    pub(crate) fn observe_all(&self) -> bool {
+        self.max_observed_counter.0.replace(u64::MAX) == u64::MAX
     }
 
     /// Runs `work` with every event treated as observed as soon as it is minted.

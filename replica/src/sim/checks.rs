@@ -51,7 +51,7 @@ impl World<'_> {
 
     pub(super) fn contents(&self, n: usize) -> Contents {
         let node = &self.nodes[n];
-        let contents = node.process.as_ref().map(|(core, _)| core.contents(partition(), &node.disk.visible));
+        let contents = node.process.as_ref().map(|(core, _)| core.contents(partition(), &node.disk.store));
         contents.and_then(Result::ok).unwrap_or_default()
     }
 }

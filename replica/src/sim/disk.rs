@@ -1,21 +1,62 @@
-//! A simulated disk with a page cache.
+//! A simulated disk: a write-ahead log with a page cache, and a store that gets checkpoints.
 //!
-//! A write is visible at once, and durable after a sync. A crash keeps a prefix of the unsynced batches, and never part
-//! of a batch. The storage engines give the same guarantee for any set of lost and torn sectors, which their own tests
-//! check.
+//! A batch is durable after a sync. A crash keeps a prefix of the unsynced batches, and never part of a batch. The server's
+//! log gives the same guarantee for any set of lost and torn sectors, which its own tests check. Of a checkpoint that is
+//! being stored, a crash keeps any part. The next start replays the log above that.
 
 use std::collections::VecDeque;
 
-use crate::{Batch, BatchSeq, MemoryStore};
+use crate::pack::key;
+use crate::partition::replay::load_actors;
+use crate::record::{self, Meta};
+use crate::sim::partition;
+use crate::wal::{Change, Changes};
+use crate::{BatchSeq, MemoryStore, Replay, Store as _};
+
+/// A checkpoint under way.
+#[derive(Clone, Debug)]
+pub(crate) struct Checkpoint {
+    /// The number of batches of the log that it covers.
+    covered_batches: usize,
+    /// Once it is complete: its changes, and the last batch that must be synced before they are stored.
+    pub(crate) changes: Option<(Vec<u8>, BatchSeq)>,
+}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
-    /// The records that the node reads: the durable ones, with the unsynced batches applied.
-    pub(crate) visible: MemoryStore,
+    /// The records that the node reads: those of its checkpoints.
+    pub(crate) store: MemoryStore,
+    /// The synced batches since the start of the last stored checkpoint.
+    log: Vec<Vec<u8>>,
+    unsynced: VecDeque<(BatchSeq, Vec<u8>)>,
+    pub(crate) checkpoint: Option<Checkpoint>,
+    /// The records of all synced batches, for the checks.
     durable: MemoryStore,
-    unsynced: VecDeque<Batch>,
+    /// Whether a record was corrupted, so that the store may differ from the log.
+    is_corrupt: bool,
     /// How many more batches fit, if it is about to be full.
     pub(crate) batches_until_full: Option<usize>,
+}
+
+/// Applies the changes that `keeps` picks from a log.
+fn replay<'w>(store: &mut MemoryStore, batches: impl IntoIterator<Item = &'w Vec<u8>>, keeps: impl Fn(&[u8]) -> bool) {
+    let mut replay = Replay::default();
+    for change in batches.into_iter().flat_map(|batch| Changes::new(batch).iter()) {
+        replay.apply(change, &mut |change| keeps(change.key).then(|| store.change(change)).unwrap_or_default());
+    }
+    for (key, record) in replay.finish(store).expect("the simulated disk reads") {
+        store.change(Change::edit(&key, Some(&record)));
+    }
+}
+
+/// Returns the records without what only checkpoints change: the log of dots, and the dot counter of a past incarnation.
+fn comparable(store: &MemoryStore) -> (MemoryStore, Option<Meta>) {
+    let actors = load_actors(partition(), |prefix, visit| store.scan(prefix, prefix, visit)).and_then(|it| it);
+    let meta = store.get(&record::meta(partition())).expect("the simulated disk reads");
+    let meta = meta.map(|it| key::unpack_meta(&it, &actors.expect("the actors decode")).expect("the clock decodes"));
+    let mut rest = store.clone();
+    [b"L", b"M"].into_iter().for_each(|table| rest.change(Change::remove_prefix(table)));
+    (rest, meta.map(|meta| Meta { dot_counter_at_drop: 0, ..meta }))
 }
 
 impl Disk {
@@ -26,16 +67,18 @@ impl Disk {
 
     /// Creates a disk on which these records are durable.
     pub(crate) fn holding(records: MemoryStore) -> Self {
-        Self { visible: records.clone(), durable: records, ..Self::default() }
+        Self { store: records.clone(), durable: records, ..Self::default() }
     }
 
-    pub(crate) fn write(&mut self, batch: Batch) {
-        self.visible.apply(&batch);
-        self.unsynced.push_back(batch);
+    pub(crate) fn write(&mut self, seq: BatchSeq, batch: Vec<u8>) {
+        self.unsynced.push_back((seq, batch));
     }
 
-    pub(crate) fn last_written(&self) -> Option<BatchSeq> {
-        self.unsynced.back().map(|batch| batch.seq)
+    /// Returns the records of all batches, synced or not.
+    pub(crate) fn written(&self) -> MemoryStore {
+        let mut written = self.durable.clone();
+        replay(&mut written, self.unsynced.iter().map(|(_, batch)| batch), |_| true);
+        written
     }
 
     /// Takes the space for one batch, and returns whether there was any.
@@ -47,34 +90,63 @@ impl Disk {
 
     /// Syncs batches up to `upto`, and returns whether all of them fit.
     pub(crate) fn sync(&mut self, upto: BatchSeq) -> bool {
-        while self.unsynced.front().is_some_and(|batch| batch.seq <= upto) {
-            if !self.reserve_batch() {
-                return false;
-            }
-            if let Some(batch) = self.unsynced.pop_front() {
-                self.durable.apply(&batch);
-            }
-        }
+        let due = self.unsynced.iter().take_while(|(seq, _)| *seq <= upto).count();
+        let fitting = (0..due).take_while(|_| self.reserve_batch()).count();
+        self.keep(fitting);
+        fitting == due
+    }
+
+    /// Makes this many of the unsynced batches durable.
+    fn keep(&mut self, batches: usize) {
+        let first = self.log.len();
+        self.log.extend(self.unsynced.drain(..batches).map(|(_, batch)| batch));
+        // The checks need no log of dots, whose pruning is not logged.
+        replay(&mut self.durable, &self.log[first..], |key| key[0] != b'L');
+    }
+
+    pub(crate) fn begin_checkpoint(&mut self) {
+        self.checkpoint = Some(Checkpoint { covered_batches: self.log.len() + self.unsynced.len(), changes: None });
+    }
+
+    /// Takes the checkpoint, if it is complete and the log is synced far enough.
+    fn take_storable(&mut self) -> Option<(usize, Vec<u8>)> {
+        let is_synced = |last: &BatchSeq| self.unsynced.front().is_none_or(|(next, _)| next > last);
+        let checkpoint = self.checkpoint.take_if(|it| it.changes.as_ref().is_some_and(|(_, last)| is_synced(last)))?;
+        Some((checkpoint.covered_batches, checkpoint.changes?.0))
+    }
+
+    /// Stores the checkpoint if it may, and drops the log that it covers. Returns whether it did.
+    pub(crate) fn store_checkpoint(&mut self) -> bool {
+        let Some((covered_batches, changes)) = self.take_storable() else { return false };
+        Changes::new(&changes).iter().for_each(|change| self.store.change(change));
+        self.log.drain(..covered_batches);
         true
     }
 
-    /// The machine stops; `kept` of the unsynced batches happen to have reached the disk, if there was room.
-    pub(crate) fn crash(&mut self, kept: usize) {
-        let kept = kept.min(self.batches_until_full.unwrap_or(usize::MAX));
-        for batch in self.unsynced.drain(..).take(kept) {
-            self.durable.apply(&batch);
+    /// The machine stops. `kept` of the unsynced batches happen to have reached the disk, if there was room, and those
+    /// changes of a checkpoint that `is_stored` picks. Returns whether the replay arrives at the records of the log.
+    pub(crate) fn crash(&mut self, kept: usize, mut is_stored: impl FnMut() -> bool) -> bool {
+        if let Some((_, changes)) = self.take_storable() {
+            Changes::new(&changes).iter().filter(|_| is_stored()).for_each(|change| self.store.change(change));
         }
-        self.visible = self.durable.clone();
+        self.keep(kept.min(self.batches_until_full.unwrap_or(usize::MAX)));
+        self.restart();
+        self.is_corrupt || comparable(&self.store) == comparable(&self.durable)
     }
 
-    /// A crash that no real engine here allows: of the unsynced batches, only the records that `reached` picks
-    /// are on disk.
+    fn restart(&mut self) {
+        replay(&mut self.store, &std::mem::take(&mut self.log), |_| true);
+        self.unsynced.clear();
+        self.checkpoint = None;
+    }
+
+    /// A crash that no real log here allows: of the unsynced batches, only the clocks and the records that `reached`
+    /// picks are on disk.
     pub(crate) fn crash_tearing(&mut self, reached: impl Fn(&[u8]) -> bool) {
-        for mut batch in self.unsynced.drain(..) {
-            batch.edits.retain(|key, _| reached(key));
-            self.durable.apply(&batch);
-        }
-        self.visible = self.durable.clone();
+        let unsynced = std::mem::take(&mut self.unsynced);
+        self.restart();
+        replay(&mut self.store, unsynced.iter().map(|(_, batch)| batch), reached);
+        self.durable = self.store.clone();
     }
 
     pub(crate) fn unsynced(&self) -> usize {
@@ -87,9 +159,8 @@ impl Disk {
 
     /// Silently deletes a record, or overwrites it with `instead`.
     pub(crate) fn corrupt(&mut self, key: &[u8], instead: Option<&[u8]>) {
-        let edits = std::collections::BTreeMap::from([(key.to_vec(), instead.map(<[u8]>::to_vec))]);
-        let batch = Batch { seq: BatchSeq::default(), edits };
-        self.visible.apply(&batch);
-        self.durable.apply(&batch);
+        self.store.change(Change::edit(key, instead));
+        self.durable.change(Change::edit(key, instead));
+        self.is_corrupt = true;
     }
 }

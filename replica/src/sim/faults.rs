@@ -264,7 +264,7 @@ impl World<'_> {
         }
         let mut paths = Vec::new();
         let table = [b'K', b'C'][self.rng.below(2)];
-        let scanned = crate::Store::scan(&self.nodes[victim].disk.visible, &[table], &[table], &mut |path, _| {
+        let scanned = crate::Store::scan(&self.nodes[victim].disk.store, &[table], &[table], &mut |path, _| {
             paths.push(path.to_vec());
             std::ops::ControlFlow::Continue(())
         });

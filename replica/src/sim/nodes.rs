@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use crate::sim::copies::RECONNECT_MS;
+use crate::sim::disk::Checkpoint;
 use crate::sim::network::Packet;
 use crate::sim::{Boot, MANY_EVENTS, Node, START_WALL_MS, Sabotage, SimEvent, World, member, partition};
+use crate::wal::Changes;
 use crate::{
-    Action, Batch, Callers, Capabilities, Cluster, ClusterAction, Context, Core, DEFAULT_REPLICAS, Durability, Event,
-    HEARTBEAT_MS, Incarnation, JobResult, Member, MemoryStore, Message, Now, Operation, PartitionId, PartitionSet,
-    Presence, Request, Settings, TICK_MS,
+    Action, BatchSeq, Callers, Capabilities, Cluster, ClusterAction, Context, Core, DEFAULT_REPLICAS, Durability,
+    Event, HEARTBEAT_MS, Incarnation, JobResult, Member, MemoryStore, Message, Now, Operation, PartitionId,
+    PartitionSet, Presence, Request, Settings, TICK_MS,
 };
 
 impl World<'_> {
@@ -36,8 +38,11 @@ impl World<'_> {
         node.boot_id += 1;
         let settings = self.settings(n);
         let node = &mut self.nodes[n];
-        let core = Core::new(node.actor(), settings, [partition()].into_iter(), &node.disk.visible);
+        let core = Core::new(node.actor(), settings, [partition()].into_iter(), &node.disk.store);
         let mut core = core.expect("the simulated disk reads").with_procedures(Arc::clone(&self.procedures));
+        core.use_wal(&node.disk.store).expect("the simulated disk reads");
+        // Most tables hold a few keys, so that they evict all the time.
+        core.set_table_limit([1, 2_000, 6_000, usize::MAX][(n + node.boot_id as usize / 2) % 4]);
         if n % 3 == 1 {
             core.set_waiting_limit(2_000);
         }
@@ -131,8 +136,8 @@ impl World<'_> {
         if self.plan.sabotage == Some(Sabotage::ClockWithoutCells) {
             // The clock and its actor table.
             node.disk.crash_tearing(|key| matches!(key.first(), Some(b'M' | b'A')));
-        } else {
-            node.disk.crash(keep);
+        } else if !node.disk.crash(keep, || self.rng.percent(50)) {
+            self.violation = Some(format!("node {n} has not recovered the records of its log"));
         }
         self.record_lost_dots(|_, _| true);
         if self.plan.copies {
@@ -170,7 +175,10 @@ impl World<'_> {
         let (core, _) = node.process.as_mut()?;
         let mut actions = Vec::new();
         let before = core.clock(partition()).cloned().unwrap_or_default();
-        let result = work(core, now, &node.disk.visible, &mut actions);
+        let batch_before = core.pending_wal().0;
+        let result = work(core, now, &node.disk.store, &mut actions);
+        let (seq, batch) = (core.pending_wal().0, core.take_wal(Vec::new()));
+        assert!(seq > batch_before || batch.is_empty(), "each batch has a new number");
         // Retiring incarnations fills gaps in the clock, which may cover events that were lost with a disk.
         let new_dots = core.clock(partition()).map_or_else(Context::new, |clock| clock.minus(&before));
         if new_dots.stretches().any(|(first, _)| first.actor.node == self.nodes[n].id) {
@@ -179,15 +187,18 @@ impl World<'_> {
         if new_dots.len() > MANY_EVENTS {
             let mut stored = self.durable_union(|other| other != n);
             // The event's batch is not written yet, so this has the held deltas that it has applied.
-            stored.union(&self.partition_in(n, &self.nodes[n].disk.visible).stored_dots());
+            stored.union(&self.partition_in(n, &self.nodes[n].disk.written()).stored_dots());
             stored.union(&self.arriving_dots);
             let own = Context::everything_of(&self.nodes[n].actor());
             self.oracle.filled(&new_dots.minus(&stored).minus(&own));
         }
         // A delta adds its own dots to the clock. Only a page, or a merge that adds none, can put cells ahead of it.
-        let has_page = |batch: &Batch| batch.edits.keys().any(|path| path.starts_with(b"P"));
-        let merges = |batch: &Batch| batch.keys().next().is_some() && (new_dots.is_empty() || has_page(batch));
-        let may_have_merged = actions.iter().any(|action| matches!(action, Action::Write(batch) if merges(batch)));
+        let changes = Changes::new(&batch);
+        let has_page = || changes.iter().any(|change| change.key.starts_with(b"P"));
+        let may_have_merged = changes.keys().next().is_some() && (new_dots.is_empty() || has_page());
+        if seq > batch_before {
+            self.write(n, seq, batch);
+        }
         for action in &actions {
             if let Action::Send(_, message) = action {
                 self.causal_order.on_write(message.changes(), &before);
@@ -198,7 +209,7 @@ impl World<'_> {
         }
         self.check_causal_order(n, may_have_merged);
         while let Some(job) = self.nodes[n].process.as_mut().and_then(|(core, _)| core.take_job()) {
-            let result = job.run(&self.nodes[n].disk.visible);
+            let result = job.run(&self.nodes[n].disk.store);
             self.schedule_in(1..30, SimEvent::JobDone(self.boot(n), result));
         }
         let due_ms = self.nodes[n].process.as_ref().and_then(|(core, _)| core.due_ms());
@@ -250,18 +261,33 @@ impl World<'_> {
         known
     }
 
+    /// Appends a batch to a node's log, and schedules its sync.
+    fn write(&mut self, n: usize, seq: BatchSeq, batch: Vec<u8>) {
+        self.nodes[n].disk.write(seq, batch);
+        let busy = if self.rng.percent(5) { self.rng.between(50, 1_500) } else { 0 };
+        let start_ms = self.now_ms.max(self.nodes[n].faults.sync_stall_until_ms);
+        let done = start_ms + self.rng.between(1, 20) + busy;
+        self.schedule(done, SimEvent::Sync(self.boot(n), seq));
+    }
+
+    /// Takes a node's checkpoint one stage further: begins it, takes its changes, or stores them.
+    pub(super) fn advance_checkpoint(&mut self, n: usize) {
+        let Node { process: Some((core, _)), disk, .. } = &mut self.nodes[n] else { return };
+        match &mut disk.checkpoint {
+            None => {
+                core.begin_checkpoint();
+                disk.begin_checkpoint();
+            }
+            Some(Checkpoint { changes: changes @ None, .. }) => {
+                *changes = core.continue_checkpoint(1).map(|changes| (changes, core.pending_wal().0));
+            }
+            Some(_) => disk.store_checkpoint().then(|| core.end_checkpoint()).unwrap_or_default(),
+        }
+    }
+
     pub(super) fn perform(&mut self, n: usize, action: Action) {
         match action {
-            Action::Write(batch) => {
-                self.nodes[n].disk.write(batch);
-                // A sync takes everything written by the time it begins.
-                if let Some(upto) = self.nodes[n].disk.last_written() {
-                    let busy = if self.rng.percent(5) { self.rng.between(50, 1_500) } else { 0 };
-                    let start_ms = self.now_ms.max(self.nodes[n].faults.sync_stall_until_ms);
-                    let done = start_ms + self.rng.between(1, 20) + busy;
-                    self.schedule(done, SimEvent::Sync(self.boot(n), upto));
-                }
-            }
+            Action::Write(_) => unreachable!("the core has a log"),
             Action::Send(to, message) => self.send(n, to, Packet::Core(Box::new(message))),
             Action::Answer(id, answer) => self.on_answer(id, answer),
             Action::Filled(partition, placement) => {

@@ -108,15 +108,19 @@ impl WaitingClients {
 
     /// Wakes the readers of the keys that a batch changes, and the first client of each queue.
     pub fn wake(&self, batch: &Batch) {
-        if self.count() > 0 {
-            self.with(|all| {
-                let cleared = all.by_key.keys().map(Vec::as_slice);
-                for key in batch.keys().chain(batch.clears().then_some(cleared).into_iter().flatten()) {
-                    let firsts = CellKind::COLLECTIONS.into_iter().filter_map(|kind| all.queue(key, Some(kind)).next());
-                    all.queue(key, None).chain(firsts).for_each(|blocked| blocked.wake.notify_one());
-                }
-            });
-        }
+        self.wake_keys(batch.keys(), batch.clears());
+    }
+
+    /// As [`Self::wake`], given the stored names of the changed keys, and whether any other may be removed.
+    pub(crate) fn wake_keys<'k>(&self, keys: impl Iterator<Item = &'k [u8]>, clears: bool) {
+        self.with(|all| {
+            let wake = |key: &[u8]| {
+                let firsts = CellKind::COLLECTIONS.into_iter().filter_map(|kind| all.queue(key, Some(kind)).next());
+                all.queue(key, None).chain(firsts).for_each(|blocked| blocked.wake.notify_one());
+            };
+            keys.for_each(wake);
+            all.by_key.keys().filter(|_| clears).for_each(|key| wake(key));
+        });
     }
 }
 

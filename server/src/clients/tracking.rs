@@ -157,14 +157,14 @@ impl Tracking {
 
     /// Invalidates the keys that a batch changes. `writer` is the client that wrote all of them, if known.
     pub fn note(&self, batch: &Batch, writer: Option<u64>) {
-        self.note_all([batch], writer);
+        self.note_keys(batch.keys(), writer);
     }
 
-    /// As [`Tracking::note`], for the batches of one command. As in Redis, a key is tracked by its name in all databases.
+    /// As [`Tracking::note`], given the stored names that one command changes. As in Redis, a key is tracked by its name
+    /// in all databases.
     #[inline]
-    pub(crate) fn note_all<'b>(&self, batches: impl IntoIterator<Item = &'b Batch>, writer: Option<u64>) {
+    pub(crate) fn note_keys<'k>(&self, stored: impl Iterator<Item = &'k [u8]>, writer: Option<u64>) {
         if self.invalidates_by_key() {
-            let stored = batches.into_iter().flat_map(Batch::keys);
             let changed: BTreeSet<&[u8]> = stored.map(|key| Namespace::split(key).1).collect();
             self.with(|tables| tables.invalidate_changed(&Vec::from_iter(changed), writer));
         }

@@ -65,7 +65,7 @@ pub enum ToWorker {
     Accept(std::net::TcpStream, Option<TlsAcceptor>, ConnectionPermit),
     /// Mint under another incarnation.
     Reincarnate(Incarnation),
-    /// The node is shutting down: submit all staged writes to the disk, then signal.
+    /// The node is shutting down: stop, submit all writes to the disk and checkpoint them, then signal.
     HandOver(oneshot::Sender<()>),
     /// One of many requests of a command that runs outside a worker's turn.
     AskWithin {

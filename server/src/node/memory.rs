@@ -1,8 +1,9 @@
 //! The size of a node's keys, its limits (`maxmemory`, `maxdisk`), and how recently and often keys were used.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
 use std::sync::{PoisonError, RwLock};
+use std::time::Duration;
 
 use replica::{Evictable, Usage};
 use tokio::sync::Notify;
@@ -13,8 +14,10 @@ use crate::resp::Reply;
 
 /// The memory of a node's partitions without any key.
 const EMPTY_BYTES: u64 = 1 << 20;
-/// The memory of a record besides its bytes: its share of the ordered map, and two allocations.
-const RECORD_BYTES: u64 = 96;
+/// The memory of a record in the table besides its bytes.
+const RECORD_BYTES: u64 = 12;
+/// The longest that a command waits for a checkpoint. After that the disk's backlog limits the writers.
+const MAX_CHECKPOINT_WAIT: Duration = Duration::from_secs(1);
 /// Eviction goes on to one part in this many below the limit, so that not every write waits for it.
 const SLACK_DIVISOR: u64 = 64;
 
@@ -35,6 +38,7 @@ struct WorkerUsage {
     records: AtomicU64,
     keys: AtomicU64,
     coordinated_keys: AtomicU64,
+    is_checkpoint_behind: AtomicBool,
 }
 
 /// The shared state of a node's memory limit.
@@ -47,6 +51,9 @@ pub(crate) struct Memory {
     pub(crate) eviction_needed: Notify,
     pub(crate) eviction_done: Notify,
     access_table: RwLock<AccessTable>,
+    /// The number of workers with too many dirty records, and the notification of its changes.
+    workers_behind: AtomicUsize,
+    checkpoint_done: Notify,
 }
 
 /// An estimate of when, or how often, each key was used. A key has two counters, which it may share with other keys,
@@ -89,7 +96,42 @@ impl Memory {
     pub(crate) fn new(workers: usize) -> Self {
         let by_worker = (0..workers).map(|_| WorkerUsage::default());
         let (is_eviction_stuck, eviction_needed, eviction_done, access_table) = Default::default();
-        Self { by_worker: by_worker.collect(), is_eviction_stuck, eviction_needed, eviction_done, access_table }
+        let (workers_behind, checkpoint_done) = Default::default();
+        let by_worker = by_worker.collect();
+        Self {
+            by_worker,
+            is_eviction_stuck,
+            eviction_needed,
+            eviction_done,
+            access_table,
+            workers_behind,
+            checkpoint_done,
+        }
+    }
+
+    /// Records whether writers must wait for a worker's checkpoint.
+    pub(crate) fn note_checkpoint_behind(&self, worker: usize, is_behind: bool) {
+        let was_behind = &self.by_worker[worker].is_checkpoint_behind;
+        if was_behind.load(Relaxed) != is_behind && was_behind.swap(is_behind, Relaxed) != is_behind {
+            self.workers_behind.fetch_add(if is_behind { 1 } else { usize::MAX }, Relaxed);
+            self.checkpoint_done.notify_waiters();
+        }
+    }
+
+    /// Returns whether commands that add data must wait for a checkpoint.
+    #[inline]
+    pub(crate) fn awaits_checkpoint(&self) -> bool {
+        self.workers_behind.load(Relaxed) > 0
+    }
+
+    /// Waits until no worker has too many dirty records, or for a while.
+    pub(crate) async fn wait_for_checkpoint(&self) {
+        let caught_up = async {
+            while let (checkpoint_done, true) = (self.checkpoint_done.notified(), self.awaits_checkpoint()) {
+                checkpoint_done.await;
+            }
+        };
+        let _ = tokio::time::timeout(MAX_CHECKPOINT_WAIT, caught_up).await;
     }
 
     /// Records the size of a worker's keys.

@@ -4,7 +4,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use replica::{Batch, Namespace, NodeId, View};
+use std::collections::BTreeSet;
+
+use replica::wal::Changes;
+use replica::{Namespace, NodeId, View};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::clients::rooms::{Member, News, Presence, Room};
@@ -20,18 +23,19 @@ const PULL_S: u64 = 60;
 impl Node {
     /// Wakes the clients and devices that wait for the keys that a batch changes.
     #[inline]
-    pub(crate) fn wake(&self, batch: &Batch) {
-        self.waiting_clients.wake(batch);
+    pub(crate) fn wake(&self, changes: Changes<'_>) {
+        if self.waiting_clients.count() > 0 {
+            self.waiting_clients.wake_keys(changes.keys(), changes.clears());
+        }
         if self.sync.rooms.has_any() {
-            self.wake_rooms(batch);
+            self.wake_rooms(changes);
         }
     }
 
-    fn wake_rooms(&self, batch: &Batch) {
+    fn wake_rooms(&self, changes: Changes<'_>) {
         self.sync.rooms.with(|all| {
-            let cleared = batch.clears().then(|| all.keys().map(Vec::as_slice)).into_iter().flatten();
-            let mut keys: Vec<&[u8]> = batch.keys().filter(|key| all.contains_key(*key)).chain(cleared).collect();
-            keys.dedup();
+            let cleared = changes.clears().then(|| all.keys().map(Vec::as_slice)).into_iter().flatten();
+            let keys: BTreeSet<&[u8]> = changes.keys().filter(|key| all.contains_key(*key)).chain(cleared).collect();
             for key in keys {
                 all[key].wake(true);
                 self.notify_watchers(key, &all[key], &News::Changed(key.into()), self.id);

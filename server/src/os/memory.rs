@@ -1,25 +1,61 @@
-//! The process's memory: its use, and freeing it.
+//! The process's memory: its use and its limit.
 
+use std::path::Path;
 use std::sync::LazyLock;
-use std::sync::mpsc::{Sender, channel};
 
-/// Drops a value on another thread. Freeing a million allocations takes tens of milliseconds.
-pub(crate) fn free_in_background(value: impl Send + 'static) {
-    static QUEUE: LazyLock<Sender<Box<dyn Send>>> = LazyLock::new(|| {
-        let (queue, values) = channel();
-        // Without the thread, sending fails and drops the value.
-        let _ = std::thread::Builder::new().name("free".to_owned()).spawn(|| values.into_iter().for_each(drop));
-        queue
+/// The memory that is assumed if the system does not report any.
+const ASSUMED_BYTES: u64 = 1 << 30;
+
+/// Returns a size that a file of `/proc` gives in kibibytes, in bytes.
+fn size_in(text: &str, name: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
+    line.trim_end_matches("kB").trim().parse::<u64>().ok().map(|kibibytes| kibibytes * 1024)
+}
+
+/// Returns the memory of the machine, or the limit of the process's control group if that is lower.
+pub(crate) fn available_bytes() -> u64 {
+    static BYTES: LazyLock<u64> = LazyLock::new(|| available_below(Path::new("/")));
+    *BYTES
+}
+
+fn available_below(root: &Path) -> u64 {
+    let read = |path: &Path| std::fs::read_to_string(root.join(path)).unwrap_or_default();
+    let groups = read("proc/self/cgroup".as_ref());
+    // A line is `0::/path` in version 2 of control groups, and `4:memory:/path` in version 1.
+    let groups = groups.lines().filter_map(|line| match line.split_once(':')?.1.split_once(":/")? {
+        ("", path) => Some(("sys/fs/cgroup", path, "memory.max")),
+        ("memory", path) => Some(("sys/fs/cgroup/memory", path, "memory.limit_in_bytes")),
+        _ => None,
     });
-    let _ = QUEUE.send(Box::new(value));
+    let files = groups.flat_map(|(mount, path, name)| {
+        Path::new(path).ancestors().map(move |group| Path::new(mount).join(group).join(name))
+    });
+    let limits = files.filter_map(|file| read(&file).trim().parse().ok());
+    limits.fold(size_in(&read("proc/meminfo".as_ref()), "MemTotal:").unwrap_or(ASSUMED_BYTES), u64::min)
 }
 
 /// Returns the current and the peak resident size in bytes, or 0 if the system does not report them.
 pub(crate) fn resident_bytes() -> (u64, u64) {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let kibibytes = |name: &str| {
-        let line = status.lines().find_map(|line| line.strip_prefix(name));
-        line.and_then(|line| line.trim_end_matches("kB").trim().parse::<u64>().ok()).unwrap_or(0)
-    };
-    (kibibytes("VmRSS:") * 1024, kibibytes("VmHWM:") * 1024)
+    (size_in(&status, "VmRSS:").unwrap_or(0), size_in(&status, "VmHWM:").unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn available_memory_is_the_least_of_the_machine_and_the_enclosing_control_groups() {
+        let root = tempfile::tempdir().unwrap();
+        let available_with = |path: &str, text: &str| {
+            let path = root.path().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).and_then(|()| std::fs::write(path, text)).unwrap();
+            available_below(root.path())
+        };
+        assert_eq!(available_with("proc/self/cgroup", "4:memory:/old\n0::/pod/node\n"), ASSUMED_BYTES);
+        assert_eq!(available_with("proc/meminfo", "MemTotal:    8000 kB\n"), 8_192_000);
+        assert_eq!(available_with("sys/fs/cgroup/pod/node/memory.max", "max\n"), 8_192_000);
+        assert_eq!(available_with("sys/fs/cgroup/pod/memory.max", "5000000\n"), 5_000_000);
+        assert_eq!(available_with("sys/fs/cgroup/memory/memory.limit_in_bytes", "4000000\n"), 4_000_000);
+    }
 }

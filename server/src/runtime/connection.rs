@@ -352,6 +352,14 @@ impl Connection {
                         self.wait_for(async move { node.wait_for_eviction().await });
                         break;
                     }
+                    if self.node.memory.awaits_checkpoint()
+                        && !self.is_delayed.get()
+                        && dispatch::may_add_data(&arguments)
+                    {
+                        let node = Arc::clone(&self.node);
+                        self.wait_for(async move { node.memory.wait_for_checkpoint().await });
+                        break;
+                    }
                     self.outbox.has_unrouted.set(self.outbox.has_unrouted.get() && self.outbox.in_flight() > 0);
                     let may_overtake = match self.node.is_standalone() {
                         true => self.outbox.has_unrouted.get() && dispatch::may_cross_slots(&arguments, &self.node),

@@ -40,9 +40,9 @@ use crate::runtime::throttle::Throttle;
 use crate::runtime::worker::bulk::BulkQueue;
 use crate::runtime::worker::cross_slot::PendingCall;
 use crate::runtime::worker::gather::Gather;
-use crate::runtime::worker::settings::settings;
+use crate::runtime::worker::settings::{cache_bytes, settings};
 use crate::runtime::worker::shards::{Shard, Shards};
-use crate::storage::disk::stack::PrefixRemovals;
+use crate::storage::engine::store::PrefixRemovals;
 
 /// The maximum number of messages that one turn takes from the inbox.
 const TURN_MESSAGES: usize = 512;
@@ -113,6 +113,8 @@ pub struct Worker {
     writers: foldhash::HashMap<RequestId, u64>,
     ready_answers: VecDeque<(Rc<Gather>, usize, Answer)>,
     is_delivering: bool,
+    /// The node is shutting down, and its last checkpoint must be complete.
+    is_stopped: bool,
     /// Credit for the peer messages of this turn, and for all that arrive while the disk is behind.
     credit_guards: Vec<Arc<CreditGuard>>,
     bulk: BulkQueue,
@@ -143,36 +145,38 @@ impl Node {
 }
 
 impl Shard {
-    /// Stages the batch among an event's actions, and takes the event's jobs. Returns the disk backlog.
+    /// Tells clients of an event's changes, and takes its jobs. Returns the disk backlog.
     #[inline]
     fn commit(
         &mut self,
         (worker, node): (usize, &Node),
-        actions: &mut Vec<Action>,
         jobs: &mut Vec<(Job, Option<u64>)>,
         writer: Option<u64>,
     ) -> usize {
-        if let Some(Action::Write(_)) = actions.first()
-            && let Action::Write(batch) = actions.remove(0)
-        {
-            node.wake(&batch);
-            node.tracking.note(&batch, writer);
-            self.disk.stage(batch);
+        let changes = self.core.take_changes();
+        if !changes.is_empty() {
+            node.wake(changes);
+            node.tracking.note_keys(changes.keys(), writer);
             node.memory.note(worker, self.core.usage());
         }
         jobs.extend(std::iter::from_fn(|| self.core.take_job()).map(|job| (job, writer)));
-        self.disk.backlog_bytes()
+        self.disk.backlog_bytes(&self.core)
     }
 }
 
 impl Worker {
     fn new(index: usize, node: Arc<Node>, shards: Shards) -> Result<Self, Error> {
-        let disk = node.disk.view(index);
+        let weak = Arc::downgrade(&node);
+        let wake =
+            move || weak.upgrade().into_iter().for_each(|it| it.send_to_worker(index, ToWorker::Event(Event::Due)));
+        let mut disk = node.disk.for_core(index, Arc::new(wake));
         let share = (0..PARTITIONS).filter_map(PartitionId::new).filter(|p| worker_of(*p, node.workers()) == index);
         let actor = Actor { node: node.id, incarnation: node.incarnation() };
-        let core = Core::new(actor, settings(&node), share, &disk);
+        let core = Core::new(actor, settings(&node), share, &disk.store);
+        let core = core.and_then(|mut core| core.use_wal(&disk.store).map(|()| core));
         let core = core.map_err(|why| Error::DamagedData { path: node.options.data.clone(), why: why.to_string() })?;
-        let core = core.with_procedures(Arc::new(Commands::of(&node))).with_read_budget(node.read_budget.clone());
+        let mut core = core.with_procedures(Arc::new(Commands::of(&node))).with_read_budget(node.read_budget.clone());
+        disk.limit_memory(&mut core, cache_bytes(&node));
         shards.set(index, Shard { core, disk });
         let throttle = Throttle::new(&node.latencies);
         let shared = Arc::clone(&node);
@@ -194,6 +198,7 @@ impl Worker {
             writers: foldhash::HashMap::default(),
             ready_answers: VecDeque::new(),
             is_delivering: false,
+            is_stopped: false,
             credit_guards: Vec::new(),
             bulk: BulkQueue::default(),
             deferred: VecDeque::new(),
@@ -220,13 +225,16 @@ impl Worker {
 
     /// Handles an event. `writer` is the client that causes its writes, if known.
     fn handle_at(&mut self, now: Now, event: Event, writer: Option<u64>) {
+        if self.is_stopped && !matches!(event, Event::Flushed(_)) {
+            return;
+        }
         // Also needed in connection tasks, whose panics the runtime would catch.
         let _abort_on_panic = AbortOnPanic;
         let mut shard = self.shards.lock(self.index);
         let Shard { core, disk } = &mut *shard;
-        disk.prefix_removals = self.node.prefix_removals();
-        core.handle(now, event, disk, &mut self.actions);
-        self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.actions, &mut self.jobs, writer);
+        disk.store.prefix_removals = self.node.prefix_removals();
+        core.handle(now, event, &disk.store, &mut self.actions);
+        self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.jobs, writer);
         drop(shard);
         self.perform_actions();
     }
@@ -238,17 +246,15 @@ impl Worker {
             let writer = if let Event::Client(id, _) = &event { self.writers.get(id).copied() } else { None };
             for (event, writer) in writer.map(|_| (Event::Due, None)).into_iter().chain([(event, writer)]) {
                 let Shard { core, disk } = &mut *shard;
-                let mut actions = Vec::new();
-                core.handle(self.now_at(Instant::now()), event, disk, &mut actions);
-                self.backlog_bytes = shard.commit((self.index, &self.node), &mut actions, &mut self.jobs, writer);
-                self.actions.append(&mut actions);
+                core.handle(self.now_at(Instant::now()), event, &disk.store, &mut self.actions);
+                self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.jobs, writer);
             }
         }
         drop(shard);
         self.perform_actions();
     }
 
-    /// Performs the core's actions, whose batch is staged already.
+    /// Performs the core's actions.
     fn perform_actions(&mut self) {
         let mut actions = std::mem::take(&mut self.actions);
         for action in actions.drain(..) {
@@ -258,7 +264,7 @@ impl Worker {
                 self.writers.remove(id);
             }
             match action {
-                Action::Write(_) => unreachable!("a batch is staged under the shard's lock"),
+                Action::Write(_) => unreachable!("the core has a log"),
                 Action::Send(to, message) => self.send(to, message),
                 Action::Answer(id, answer) if id == self.inline_request.0 => self.inline_request.1 = Some(answer),
                 Action::Answer(id, answer) => self.answer(id, answer),
@@ -494,7 +500,7 @@ impl WorkerRef {
         // It must not overtake a deferred write.
         let may_start = is_local && worker.deferred.is_empty() && matches!(request.operation, Operation::Read(_));
         let shard = may_start.then(|| worker.shards.lock(worker.index))?;
-        read(&shard.core, worker.now_at(at), request, &shard.disk)
+        read(&shard.core, worker.now_at(at), request, &shard.disk.store)
     }
 
     /// Returns whether [`WorkerRef::start_now`] may take a request: it is this worker's, and nothing holds it up.
@@ -582,20 +588,23 @@ impl WorkerRef {
             // Send before storing, so that a killed node's disk normally holds no write that the other owners lack.
             worker.send_turn();
             let mut shard = worker.shards.lock(worker.index);
-            if shard.core.take_flush_request() {
-                shard.disk.request_sync();
+            let Shard { core, disk } = &mut *shard;
+            if core.take_flush_request() {
+                disk.request_sync();
             }
-            if let Some(piece) = shard.disk.next_piece() {
+            if let Some(piece) = disk.next_piece(core) {
                 worker.node.peers.after_sending(move || piece.submit());
             }
-            worker.backlog_bytes = shard.disk.backlog_bytes();
+            worker.backlog_bytes = disk.backlog_bytes(core);
+            let is_behind = disk.is_behind(core);
+            worker.node.memory.note_checkpoint_behind(worker.index, is_behind);
             drop(shard);
             if worker.node.awaits_eviction() {
                 worker.node.memory.eviction_needed.notify_one();
             }
             let is_busy = worker.excess_backlog().is_some();
             worker.node.set_busy(worker.index, is_busy);
-            if !is_busy {
+            if !is_busy && !is_behind {
                 worker.credit_guards.clear();
             }
         }

@@ -16,8 +16,8 @@ use replica::{Actor, Batch, BatchSeq, Core, Decisions, Members, PartitionId, Par
 use crate::config::{ServeOptions, WhenDamaged};
 use crate::error::Error;
 use crate::node::Node;
-use crate::storage::disk::Disk;
 use crate::storage::engine::logged::Logged;
+use crate::storage::engine::store::EngineStore;
 use crate::storage::engine::{self, EVERYTHING, Engine, EngineError, EngineKind, Loss, Mended, Sync, Wanted};
 use crate::storage::identity::{self, DECISIONS, IDENTITY, Identity, MEMBERS};
 use crate::storage::losses::Losses;
@@ -111,7 +111,7 @@ fn read_node_records(records: &dyn Engine) -> Result<NodeRecords, EngineError> {
 /// # Errors
 /// If the failure is the system's: too many open files, for example, is not damage.
 fn first_unreadable(records: &Arc<dyn Engine>) -> Result<Option<(PartitionId, replica::StoreError)>, EngineError> {
-    let view = Disk::read_only(Arc::clone(records));
+    let view = EngineStore::new(Arc::clone(records));
     let dummy = Identity::fresh();
     let dummy = Actor { node: dummy.node, incarnation: dummy.incarnation };
     let load =
@@ -333,7 +333,7 @@ fn rebuild_actor_table(
     records: &Arc<dyn Engine>,
 ) -> Result<bool, EngineError> {
     let me = Actor { node: identity.node, incarnation: identity.incarnation };
-    let names = replica::introduce_anew(partition, me, &Disk::read_only(Arc::clone(records))).unwrap_or_default();
+    let names = replica::introduce_anew(partition, me, &EngineStore::new(Arc::clone(records))).unwrap_or_default();
     let mut edits = names.iter().map(|(key, name)| (key.as_slice(), Some(name.as_slice())));
     records.write(&mut edits, Sync::Later)?;
     Ok(!names.is_empty())

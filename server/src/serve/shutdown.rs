@@ -28,15 +28,17 @@ impl Node {
                 () = run(self) => {}
                 () = signals.next() => {}
             }
-            for worker in 0..self.workers() {
+            let hand_over = |worker| {
                 let (done, handed_over) = oneshot::channel();
                 self.send_to_worker(worker, ToWorker::HandOver(done));
-                // A worker exits only with the process.
-                let _ = handed_over.await;
-            }
+                handed_over
+            };
+            // A worker exits only with the process.
+            futures_util::future::join_all((0..self.workers()).map(hand_over)).await;
         });
         // This write queues behind all pending ones, and is synced.
         self.save_members();
+        self.disk.close();
     }
 }
 

@@ -1,18 +1,19 @@
 //! A node's disk, or its in-memory substitute: the handle to its records and to the threads that write them.
 //!
-//! Each worker reads and writes hot records in memory, through a [`DiskView`]. The disk thread (`writer`) logs everything
-//! that arrived while it was busy as one batch with one sync (group commit). The checkpoint thread (`checkpointer`)
-//! copies the workers' frozen generations into the engine. An engine without a log gets each batch written through.
+//! Each worker's core keeps its changes in its table, and describes them in log records (`core_disk`). The disk thread
+//! (`writer`) logs everything that arrived while it was busy as one batch with one sync (group commit). The checkpoint
+//! thread (`checkpointer`) copies the cores' dirty records into the engine. A node without a disk needs neither: its
+//! tables hold the only copy.
 
+mod appender;
 mod checkpointer;
-mod range_cache;
-pub(crate) mod stack;
-pub(crate) mod view;
+pub(crate) mod core_disk;
+mod view;
 mod writer;
 
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::{Sender, channel};
 
 use clap::ValueEnum;
@@ -24,10 +25,10 @@ use crate::storage::disk::writer::Writer;
 use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::logged::{LogStats, Logged};
 use crate::storage::engine::{Engine, EngineError, Pace};
-use crate::storage::generation::Generation;
 use crate::telemetry::latency::Histogram;
 
-pub use view::{DiskView, Piece};
+pub use appender::Piece;
+pub use view::DiskView;
 
 /// The exit code when the disk fails: `EX_IOERR` of sysexits.h.
 const EXIT_DISK: i32 = 74;
@@ -55,12 +56,11 @@ pub enum Progress {
 /// The disk thread's callback, given a worker's index and its progress.
 pub type OnProgress = Box<dyn Fn(usize, Progress) + Send>;
 
-/// A generation that no longer changes.
-#[derive(Default)]
-struct Frozen {
-    generation: Generation,
-    /// Whether the engine has its edits.
-    is_checkpointed: AtomicBool,
+/// A core's complete checkpoint.
+struct Checkpoint {
+    changes: Frame,
+    /// Called once the engine has the changes.
+    on_stored: Box<dyn FnOnce() + Send>,
 }
 
 enum Job {
@@ -71,10 +71,9 @@ enum Job {
     },
     /// The batches of several workers, which are written atomically.
     AtomicBatches(Vec<(usize, BatchSeq, Frame)>),
-    Checkpoint {
-        worker: usize,
-        frozen: Arc<Frozen>,
-    },
+    /// The worker's next checkpoint covers its batches so far.
+    BeginCheckpoint(usize),
+    Checkpoint(usize, Checkpoint),
     /// Syncs the batches before it, without waiting for the interval.
     Sync,
     Record {
@@ -89,7 +88,7 @@ enum Job {
 pub struct Disk {
     records: Arc<dyn Engine>,
     jobs: Sender<Job>,
-    /// How often the workers were asked to freeze their generations; `None` if batches are written through.
+    /// How often the workers were asked for checkpoints; `None` if batches are written through.
     checkpoint_requests: Option<Arc<AtomicU64>>,
     /// The records with their write-ahead log, if they have one.
     log: Option<Arc<Logged>>,
@@ -144,6 +143,11 @@ impl Disk {
         let (done, wait) = channel();
         self.send(Job::Record { key: key.to_vec(), value, done: Some(done) });
         let _ = wait.recv();
+    }
+
+    /// Empties the log, as far as the workers have checkpointed it.
+    pub(crate) fn close(&self) {
+        self.log.iter().for_each(|log| log.close().unwrap_or_else(|why| exit_on_failure(&why)));
     }
 
     /// Returns whether damage was found, which the next start repairs.

@@ -25,6 +25,7 @@ mod memory;
 mod redb;
 pub(crate) mod repair;
 mod salvage;
+pub(crate) mod store;
 mod unreadable;
 
 use std::fmt;
@@ -336,6 +337,9 @@ pub(crate) fn scan_span(
     direction: Direction,
     visit: &mut VisitRecord<'_>,
 ) -> Result<(), EngineError> {
+    if end.is_some_and(|end| end <= from) {
+        return Ok(());
+    }
     let from = if from.is_empty() { Bound::Unbounded } else { Bound::Included(from) };
     let range = (from, end.map_or(Bound::Unbounded, Bound::Excluded));
     if direction == Direction::Ascending { engine.scan(range, visit) } else { engine.scan_back(range, visit) }

@@ -52,6 +52,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "application cluster_metadata message",
             "operation",
             "store",
+            "wal",
             "record",
             "layout residual",
             "context detector hash_tree model placement quorum",
@@ -70,7 +71,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "clear expiry increment",
             "cursor damaged expiry_index pending removal write_elision",
             "open walk",
-            "actor_table_recovery bounds_cache lag log lost meter needs noted page_size rank_index reach retire stability target waiting",
+            "actor_table_recovery lag log lost meta meter needs noted page_size rank_index reach replay retire stability target waiting",
         ],
     ),
     (

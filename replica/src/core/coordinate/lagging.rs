@@ -14,7 +14,7 @@ use crate::error::StoreError;
 use crate::id::PartitionId;
 use crate::operation::{Answer, ByteString, Failure, Found, Read};
 use crate::partition::{KeyView, Partition};
-use crate::store::{Edits, MemoryStore, Txn};
+use crate::store::{MemoryStore, Table, Txn};
 
 /// The longest wait for a pull. A read also waits for at most half of its remaining time.
 const MAX_WAIT_MS: u64 = 1_000;
@@ -169,7 +169,7 @@ impl Core {
             let store = MemoryStore::new();
             run(
                 &mut Partition::load(partition, self.me, self.settings.limits(), &store)?,
-                &mut Txn::new(&store, Edits::new()),
+                &mut Txn::new(&store, &std::cell::RefCell::new(Table::new([partition]))),
             )
         } else {
             self.transact(step, partition, run)

@@ -17,7 +17,7 @@ use crate::partition::procedure::Procedures;
 use crate::partition::{KeyView, Partition, WriteEnv};
 use crate::quorum::{AckLevel, Holder, Part, QuorumCounts, QuorumState, Receipt};
 use crate::record::CellState;
-use crate::store::{Edits, Store, Txn};
+use crate::store::{Store, Txn};
 
 /// The digest of a call that may read any key. No node's matches it, so each answers with its clock.
 const ANY_KEY_DIGEST: u64 = u64::MAX;
@@ -96,7 +96,7 @@ impl Core {
         if request.tells == Exposure::Events {
             local.mark_observed();
         }
-        let mut txn = Txn::new(store, Edits::new());
+        let mut txn = Txn::new(store, &self.table);
         txn.set_budget(self.settings.job_records);
         let found = local.read(&txn, &request.key, read, now.wall_ms);
         // A job takes effect as of its start, when the key may not have expired yet.
@@ -298,7 +298,7 @@ impl Core {
                 reading.unmerged_clock.union(&theirs.clock);
             } else {
                 if reading.merged_state.is_none() {
-                    let txn = Txn::new(step.store, step.edits.clone());
+                    let txn = Txn::new(step.store, &self.table);
                     // Too large to be compared, or damaged.
                     let Ok(Some(own)) = local.view(&txn, &reading.key, &reading.read) else {
                         return self.on_declined(step, from, ticket);

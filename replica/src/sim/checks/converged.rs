@@ -1,11 +1,9 @@
 //! Owners converge to equal clocks with one interval per node, no tombstones and empty logs. Other nodes keep nothing.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 use crate::sim::checks::FinalCell;
-use crate::sim::{Oracle, World};
-use crate::store::Store as _;
+use crate::sim::{Node, Oracle, World, partition};
 use crate::{Contents, Context, NodeId};
 
 /// Returns whether the clock has one interval per node, however often the node has restarted.
@@ -35,12 +33,8 @@ impl World<'_> {
     }
 
     pub(in crate::sim) fn log_entries(&self, n: usize) -> usize {
-        let mut entries = 0;
-        let counted = self.nodes[n].disk.visible.scan(b"L", b"L", &mut |_, _| {
-            entries += 1;
-            ControlFlow::Continue(())
-        });
-        counted.map_or(0, |()| entries)
+        let Node { process, disk, .. } = &self.nodes[n];
+        process.as_ref().map_or(0, |(core, _)| core.log_entries(partition(), &disk.store))
     }
 }
 

@@ -2,23 +2,24 @@
 //! that the call needs, executes it there, and has the disk write all their batches atomically.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Deref;
 use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
+use replica::wal::Changes;
 use replica::{
     Action, Answer, Core, CrossCall, CrossJob, CrossJobResult, Crossed, Event, Failure, Operation, PartitionId,
-    Request, RequestId, Store, StoreError, Visit, Write, partition_of_record,
+    Request, RequestId, Write,
 };
+use smallvec::SmallVec;
 
+use crate::node::Node;
 use crate::node::mailbox::{ToWorker, worker_of};
 use crate::node::publish::{Effect, deferring_effects};
-use crate::os::memory::free_in_background;
 use crate::request::call::CrossSlot;
-use crate::runtime::worker::jobs::{JOB_PERMITS, MIN_PREPARED_EDITS};
+use crate::runtime::worker::jobs::JOB_PERMITS;
 use crate::runtime::worker::shards::{Shard, Shards};
 use crate::runtime::worker::{AbortOnPanic, Worker, WorkerRef};
-use crate::storage::disk::view::{DiskView, Piece, Prepared};
+use crate::storage::disk::core_disk::CoreDisk;
 
 /// The pause before a call whose partitions belong to a job is tried again.
 const RETRY_DELAY: Duration = Duration::from_millis(1);
@@ -36,45 +37,32 @@ pub(super) struct PendingCall {
     job: Option<CrossJob>,
 }
 
-/// The result of a job, its prepared edits for each core, and its deferred effects.
-type FinishedJob = (CrossJobResult, Vec<Option<Prepared>>, Vec<Effect>);
-
-/// The stores of several partitions as one.
-struct RoutedStore<F>(F);
-
-impl<S: Deref<Target: Store>, F: Fn(PartitionId) -> Option<S>> RoutedStore<F> {
-    fn of(&self, key: &[u8]) -> Result<S, StoreError> {
-        partition_of_record(key).and_then(&self.0).ok_or_else(|| StoreError("a record is out of reach".to_owned()))
-    }
-}
-
-impl<S: Deref<Target: Store>, F: Fn(PartitionId) -> Option<S>> Store for RoutedStore<F> {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.of(key)?.get(key)
-    }
-
-    fn read(&self, key: &[u8], read: &mut dyn FnMut(Option<&[u8]>)) -> Result<(), StoreError> {
-        self.of(key)?.read(key, read)
-    }
-
-    fn scan(&self, prefix: &[u8], from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        self.of(prefix)?.scan(prefix, from, visit)
-    }
-
-    fn scan_back(&self, prefix: &[u8], before: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        self.of(prefix)?.scan_back(prefix, before, visit)
-    }
-
-    fn removes_prefix(&self, prefix: &[u8], records: u64) -> bool {
-        self.of(prefix).is_ok_and(|store| store.removes_prefix(prefix, records))
-    }
-}
+/// The result of a job, and its deferred effects.
+type FinishedJob = (CrossJobResult, Vec<Effect>);
 
 /// Locks the shards of these workers, and returns them in the same order.
 fn lock<'s>(shards: &'s Shards, workers: &[usize]) -> Vec<MutexGuard<'s, Shard>> {
     let mut locked: BTreeMap<usize, _> =
         BTreeSet::from_iter(workers).into_iter().map(|worker| (*worker, shards.lock(*worker))).collect();
     workers.iter().filter_map(|worker| locked.remove(worker)).collect()
+}
+
+impl Node {
+    /// Tells clients of the changes of a cross-slot call. The logs of several workers go to the disk at once, atomically.
+    pub(super) fn commit_across(&self, workers: &[usize], locked: &mut [MutexGuard<'_, Shard>], writer: Option<u64>) {
+        for (worker, shard) in workers.iter().zip(locked.iter()) {
+            self.memory.note(*worker, shard.core.usage());
+        }
+        let changes: SmallVec<[_; 4]> = locked.iter_mut().map(|shard| shard.core.take_changes()).collect();
+        changes.iter().for_each(|changes| self.wake(*changes));
+        self.tracking.note_keys(changes.into_iter().flat_map(Changes::keys), writer);
+        // Batches that the call has only read from may be waiting too, and must not be flushed after its own.
+        if locked.len() > 1
+            && let Some(piece) = CoreDisk::atomic_piece(locked.iter_mut().map(|shard| shard.parts()))
+        {
+            self.peers.after_sending(move || piece.submit());
+        }
+    }
 }
 
 impl Worker {
@@ -99,45 +87,19 @@ impl Worker {
         let now = self.now_at(Instant::now());
         let all = self.node.workers();
         let mut locked = lock(&shards, &pending.workers);
-        locked.iter_mut().for_each(|shard| shard.disk.prefix_removals = self.node.prefix_removals());
-        let (mut cores, mut disks): (Vec<&mut Core>, Vec<&mut DiskView>) =
-            locked.iter_mut().map(|shard| &mut **shard).map(|Shard { core, disk }| (core, disk)).unzip();
-        let store = RoutedStore(|partition| {
-            pending.workers.iter().position(|worker| *worker == worker_of(partition, all)).map(|at| &*disks[at])
-        });
-        let (outcome, mut prepared, effects) = match finished {
-            Some((result, prepared, effects)) => {
-                (Core::finish_across(&mut cores, now, result, &store), prepared, effects)
-            }
-            None => {
-                let call = || Core::call_across(&mut cores, now, &pending.call, &store, pending.may_be_job);
-                let (outcome, effects) = deferring_effects(call);
-                (outcome, Vec::new(), effects)
-            }
+        let mut store = locked[0].disk.store.clone();
+        store.prefix_removals = self.node.prefix_removals();
+        let mut cores: Vec<&mut Core> = locked.iter_mut().map(|shard| &mut shard.core).collect();
+        let (outcome, effects) = match finished {
+            Some((result, effects)) => (Core::finish_across(&mut cores, now, result, &store), effects),
+            None => deferring_effects(|| Core::call_across(&mut cores, now, &pending.call, &store, pending.may_be_job)),
         };
         let id = pending.call.id;
         match outcome {
             Crossed::Done { batches, answer } => {
                 let writer = pending.client.filter(|_| self.node.tracking.count() > 0);
-                self.node.tracking.note_all(batches.iter().flatten(), writer);
-                let has_batch: Vec<bool> = batches.iter().map(Option::is_some).collect();
-                for (at, batch) in batches.into_iter().enumerate().filter_map(|(at, batch)| Some((at, batch?))) {
-                    self.node.wake(&batch);
-                    self.node.memory.note(pending.workers[at], cores[at].usage());
-                    match prepared.get_mut(at).and_then(Option::take) {
-                        Some(prepared) => {
-                            disks[at].stage_prepared(batch.seq, prepared);
-                            free_in_background(batch);
-                        }
-                        None => disks[at].stage(batch),
-                    }
-                }
-                // Batches that the call has only read from may be staged too, and must not be flushed after its own.
-                if disks.len() > 1
-                    && has_batch.contains(&true)
-                    && let Some(piece) = Piece::atomic(disks.into_iter())
-                {
-                    self.node.peers.after_sending(move || piece.submit());
+                if batches.iter().any(Option::is_some) {
+                    self.node.commit_across(&pending.workers, &mut locked, writer);
                 }
                 drop(locked);
                 effects.into_iter().for_each(|effect| effect(&self.node));
@@ -192,18 +154,14 @@ impl WorkerRef {
 
     async fn run(&self, job: CrossJob, pending: PendingCall) {
         let _permit = JOB_PERMITS.acquire().await;
-        let shards = self.0.borrow().shards.clone();
         let node = Arc::clone(&self.0.borrow().node);
-        let snapshot = |it: PartitionId| (it, shards.lock(worker_of(it, node.workers())).disk.snapshot(it));
-        let snapshots: BTreeMap<PartitionId, _> = job.partitions().map(snapshot).collect();
+        let mut store = self.with_shard(|shard| shard.disk.store.clone());
+        store.prefix_removals = node.prefix_removals();
         let mut reserved = vec![Vec::new(); node.workers()];
         job.partitions().for_each(|partition| reserved[worker_of(partition, node.workers())].push(partition));
         let task = tokio::task::spawn_blocking(move || {
             let _abort_on_panic = AbortOnPanic;
-            let (result, effects) = deferring_effects(|| job.run(&RoutedStore(|partition| snapshots.get(&partition))));
-            let prepare = |edits: &BTreeMap<_, _>| (edits.len() >= MIN_PREPARED_EDITS).then(|| Prepared::of(edits));
-            let prepared = result.edits().iter().map(prepare).collect();
-            (result, prepared, effects)
+            deferring_effects(|| job.run(&store))
         });
         // It fails only when the runtime shuts down.
         let Ok(finished) = task.await else { return };

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use replica::{Event, Evicted, Message, PartitionId, Settings, TICK_MS};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::oneshot;
 
 use crate::clients::ConnectionPermit;
 use crate::clients::admission::HELD_BYTES;
@@ -20,7 +21,6 @@ use crate::runtime::worker::settings::{cache_bytes, settings, waiting_limit_byte
 use crate::runtime::worker::shards::{Shard, Shards};
 use crate::runtime::worker::{TURN_MESSAGES, Waiter, Worker, WorkerRef};
 use crate::storage::disk::Progress;
-use crate::storage::disk::view::Piece;
 
 /// The function that serves a client's connection until it closes.
 type Serve<F> = fn(Accepted, WorkerRef, Arc<Node>) -> F;
@@ -30,6 +30,9 @@ const TURN_TIME: Duration = Duration::from_millis(5);
 
 /// The time per turn for low-priority messages. The last message may overrun.
 const BULK_TURN_TIME: Duration = Duration::from_millis(1);
+
+/// The time that a shutdown waits for the last checkpoint.
+const LAST_CHECKPOINT_TIME: Duration = Duration::from_secs(10);
 
 const TICKS_PER_SECOND: u64 = 1_000 / TICK_MS;
 
@@ -94,7 +97,7 @@ impl WorkerRef {
                 let (Progress::Readable(seq) | Progress::Flushed(seq)) = progress;
                 let mut shard = worker.shards.lock(worker.index);
                 shard.disk.readable(seq);
-                worker.backlog_bytes = shard.disk.backlog_bytes();
+                worker.backlog_bytes = shard.disk.backlog_bytes(&shard.core);
                 drop(shard);
                 if matches!(progress, Progress::Flushed(_)) {
                     worker.handle(Event::Flushed(seq));
@@ -129,16 +132,26 @@ impl WorkerRef {
             ToWorker::Release(partitions) => worker.release(partitions),
             ToWorker::HandOver(done) => {
                 worker.send_turn();
-                let mut shard = worker.shards.lock(worker.index);
-                let rest = shard.disk.rest();
-                worker.node.peers.after_sending(move || {
-                    rest.into_iter().for_each(Piece::submit);
-                    // The caller may have given up.
-                    let _ = done.send(());
-                });
+                worker.is_stopped = true;
+                tokio::task::spawn_local(self.clone().hand_over(done));
             }
             ToWorker::Reincarnate(incarnation) => worker.handle(Event::Reincarnate(incarnation)),
         }
+    }
+
+    /// Submits the rest of the log, and waits for its checkpoint unless that takes too long. The log has all writes anyway.
+    async fn hand_over(self, done: oneshot::Sender<()>) {
+        let began = Instant::now();
+        let node = Arc::clone(&self.0.borrow().node);
+        let submit_rest = |Shard { core, disk }: &mut Shard| {
+            disk.rest(core).into_iter().for_each(|piece| node.peers.after_sending(move || piece.submit()));
+            disk.is_checkpointed(core)
+        };
+        while !self.with_shard(submit_rest) && began.elapsed() < LAST_CHECKPOINT_TIME {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        // The caller may have given up.
+        node.peers.after_sending(move || _ = done.send(()));
     }
 
     fn accept<F: Future<Output = ()> + 'static>(
@@ -181,7 +194,7 @@ impl WorkerRef {
 
     fn has_bulk(&self) -> bool {
         let worker = self.0.borrow();
-        worker.bulk.has_any(worker.shards.lock(worker.index).disk.staged_bytes())
+        worker.bulk.has_any(worker.shards.lock(worker.index).core.pending_wal().1)
     }
 
     fn tick(&self) {
@@ -209,7 +222,7 @@ impl WorkerRef {
             let Shard { core, disk } = &mut *worker.shards.lock(worker.index);
             core.set(Settings { stream_bytes_per_s, ..settings(&worker.node) });
             core.set_waiting_limit(waiting_limit_bytes(&worker.node));
-            disk.limit_memory(cache_bytes(&worker.node));
+            disk.limit_memory(core, cache_bytes(&worker.node));
         }
         worker.handle(Event::Tick);
         let now_ms = worker.now_at(Instant::now()).mono_ms;
@@ -230,7 +243,7 @@ impl WorkerRef {
 
 impl Worker {
     fn next_bulk(&mut self) -> Option<FromPeer> {
-        self.bulk.next(self.shards.lock(self.index).disk.staged_bytes())
+        self.bulk.next(self.shards.lock(self.index).core.pending_wal().1)
     }
 
     /// Evicts these keys in turn until the node has room. Returns how many it removed.
@@ -244,8 +257,8 @@ impl Worker {
             let mut shard = self.shards.lock(self.index);
             let Shard { core, disk } = &mut *shard;
             let evictable = self.node.config.eviction().evictable();
-            let outcome = core.evict_from(evictable, now, (partition, &key), disk, &mut self.actions);
-            self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.actions, &mut self.jobs, None);
+            let outcome = core.evict_from(evictable, now, (partition, &key), &disk.store, &mut self.actions);
+            self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.jobs, None);
             drop(shard);
             self.perform_actions();
             evicted += usize::from(outcome != Evicted::Nothing);

@@ -3,8 +3,8 @@
 use replica::{RetryPolicy, Settings};
 
 use crate::node::{Node, budget};
+use crate::os::memory::available_bytes;
 use crate::storage::disk::Durability;
-use crate::storage::disk::view::CACHE_BYTES;
 
 /// Work on more records than this, about 10 ms of it, leaves the worker's thread.
 const JOB_RECORDS: u64 = 16_384;
@@ -15,15 +15,15 @@ const MIN_CACHE_BYTES: usize = 1024 * 1024;
 /// The pace of the first scrub if the keys have a limit: until it ends, their size is not known.
 const FIRST_SCRUB_BYTES_PER_S: u64 = 128 * 1024 * 1024;
 
-/// Returns one worker's memory for hot records. Under `maxmemory` the default is at most that limit, and an eighth of it
-/// if the engine has all records in memory too.
+/// Returns the limit of one worker's table. The default is a quarter of the machine's memory, and at most a part of
+/// `maxmemory` that leaves room for checkpoints and the engine's cache.
 pub(super) fn cache_bytes(node: &Node) -> usize {
-    let share = |bytes: u64| (bytes as usize / node.workers()).max(MIN_CACHE_BYTES);
-    match (node.config.cache_bytes.get(), node.config.max_memory.get()) {
-        (0, 0) => CACHE_BYTES,
-        (0, limit) => share(if node.options.is_in_memory() { limit / 8 } else { limit }).min(CACHE_BYTES),
-        (bytes, _) => share(bytes),
-    }
+    let total_bytes = match (node.config.cache_bytes.get(), node.config.max_memory.get()) {
+        (0, 0) => available_bytes() / 4,
+        (0, limit) => (available_bytes() / 4).min(limit / 2),
+        (bytes, _) => bytes,
+    };
+    (total_bytes as usize / node.workers()).max(MIN_CACHE_BYTES)
 }
 
 /// Returns one worker's share of `waiting-max-bytes`.

@@ -7,12 +7,18 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use replica::Core;
 
-use crate::storage::disk::view::DiskView;
+use crate::storage::disk::core_disk::CoreDisk;
 
 /// One worker's partitions and their records.
 pub(crate) struct Shard {
     pub(super) core: Core,
-    pub(super) disk: DiskView,
+    pub(super) disk: CoreDisk,
+}
+
+impl Shard {
+    pub(super) fn parts(&mut self) -> (&mut CoreDisk, &mut Core) {
+        (&mut self.disk, &mut self.core)
+    }
 }
 
 /// The shards of all workers.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
@@ -13,7 +12,7 @@ use crate::storage::disk::{Durability, Job, OnProgress, Progress, exit_on_failur
 use crate::storage::engine::checkpoint::purge;
 use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::{Engine, EngineError, Sync};
-use crate::storage::generation::{Generation, Origin};
+use crate::storage::generation::Generation;
 use crate::telemetry::latency::Histogram;
 
 /// How often `--durability interval` syncs.
@@ -76,7 +75,7 @@ impl Writer {
         }
     }
 
-    /// Writes a job and those queued behind it as one batch. A checkpoint ends the batch.
+    /// Writes a job and those queued behind it as one batch. A job of a checkpoint ends the batch.
     fn write(&mut self, first: Job, queue: &Receiver<Job>) {
         let mut frames = Vec::new();
         let mut own = BTreeMap::new();
@@ -96,7 +95,7 @@ impl Writer {
             match job {
                 Job::Batch { worker, seq, frame } => add((worker, seq, frame)),
                 Job::AtomicBatches(batches) => batches.into_iter().for_each(add),
-                Job::Checkpoint { worker, frozen } => checkpoint = Some((worker, frozen)),
+                Job::BeginCheckpoint(_) | Job::Checkpoint(..) => checkpoint = Some(job),
                 Job::Sync => is_sync_requested = true,
                 Job::Record { key, value, done } => {
                     own.insert(key, value);
@@ -123,11 +122,11 @@ impl Writer {
             // The caller may be gone.
             let _ = done.send(());
         }
-        // The checkpoint follows the commit, which has the last frames of its generation.
+        // The checkpoint follows the commit, which has the last frames before it.
         match (checkpoint, &mut self.checkpointer) {
-            (Some((worker, frozen)), Some(checkpointer)) => checkpointer.checkpoint(worker, frozen),
-            (Some((_, frozen)), None) => frozen.is_checkpointed.store(true, Ordering::Release),
-            (None, _) => {}
+            (Some(Job::BeginCheckpoint(worker)), Some(checkpointer)) => checkpointer.begin(worker),
+            (Some(Job::Checkpoint(worker, it)), Some(checkpointer)) => checkpointer.checkpoint(worker, it),
+            (checkpoint, _) => debug_assert!(checkpoint.is_none(), "only a node with a log makes checkpoints"),
         }
     }
 
@@ -143,9 +142,9 @@ impl Writer {
             return checkpointer.append(last_seqs.keys().copied(), frames, &mut own, sync);
         }
         let mut changes = Generation::default();
-        frames.iter().for_each(|frame| frame.apply(&mut changes));
-        own.for_each(|edit| changes.put(edit, Origin::Edited));
-        purge(&changes, self.records.as_ref(), PURGE_CHUNK_BYTES)?;
+        frames.iter().flat_map(|frame| frame.changes().iter()).for_each(|change| changes.apply(change));
+        own.for_each(|edit| changes.put(edit));
+        purge(changes.removed_prefixes().iter().map(Vec::as_slice), self.records.as_ref(), PURGE_CHUNK_BYTES)?;
         self.records.write(&mut changes.edits(), sync)
     }
 
@@ -181,11 +180,11 @@ mod tests {
     use std::sync::mpsc::channel;
 
     use replica::Store as _;
+    use replica::wal::Change;
 
     use super::*;
-    use crate::storage::disk::Disk;
     use crate::storage::engine::fake::FakeEngine;
-    use crate::storage::engine::log::format::Change;
+    use crate::storage::engine::store::EngineStore;
 
     fn writer(records: Arc<dyn Engine>, durability: Durability) -> Writer {
         Writer::new(records, None, durability, Box::new(|_, _| {}))
@@ -195,7 +194,7 @@ mod tests {
     #[test]
     fn engine_scans_stay_within_the_prefix() {
         let spy = Arc::new(FakeEngine::default());
-        let view = Disk::read_only(Arc::clone(&spy) as Arc<dyn Engine>);
+        let view = EngineStore::new(Arc::clone(&spy) as Arc<dyn Engine>);
         let mut visit = |_: &[u8], _: &[u8]| std::ops::ControlFlow::Continue(());
         view.scan(b"ab", b"", &mut visit).unwrap();
         view.scan(b"ab", b"abc", &mut visit).unwrap();
@@ -206,24 +205,6 @@ mod tests {
         let range = |from: &str, upto: &str| (Bound::Included(from.into()), Bound::Excluded(upto.into()));
         let expected = [range("ab", "ac"), range("abc", "ac"), range("ab", "ac"), range("ab", "abc")];
         assert_eq!(*spy.scans.lock().unwrap(), expected);
-    }
-
-    #[test]
-    fn repeated_cell_scan_uses_the_range_cache_and_uncached_scan_bypasses_it() {
-        let spy = Arc::new(FakeEngine::default());
-        let mut view = Disk::read_only(Arc::clone(&spy) as Arc<dyn Engine>);
-        let mut found = Vec::new();
-        let mut visit = |key: &[u8], _: &[u8]| {
-            found.push(key.to_vec());
-            std::ops::ControlFlow::Continue(())
-        };
-        view.scan(b"Cppkey", b"", &mut visit).unwrap();
-        view.stage(replica::Batch { seq: BatchSeq(1), edits: [(b"Cppkey1".to_vec(), Some(Vec::new()))].into() });
-        view.scan_back(b"Cppkey", None, &mut visit).unwrap();
-        assert_eq!(spy.scans.lock().unwrap().len(), 1);
-        view.scan_uncached(b"Cppkey", &mut visit).unwrap();
-        assert_eq!(spy.scans.lock().unwrap().len(), 2);
-        assert_eq!(found, [b"Cppkey1"; 2]);
     }
 
     /// Otherwise a node without data could lose its member list in a power loss, and start a cluster of its own.
@@ -246,7 +227,7 @@ mod tests {
         let (old, new) = (Some(b"old".to_vec()), Some(b"new".to_vec()));
         let frame = |edits: &[&Option<Vec<u8>>]| {
             let mut frame = Frame::default();
-            (0..).zip(edits).for_each(|(key, edit)| frame.push(Change::Edit((&[key], edit.as_deref()))));
+            (0..).zip(edits).for_each(|(key, edit)| frame.push(Change::edit(&[key], edit.as_deref())));
             frame
         };
         let frames = vec![frame(&[&old, &old, &None, &old]), frame(&[&new, &None, &new])];

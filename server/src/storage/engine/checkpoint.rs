@@ -1,9 +1,10 @@
-//! Copies a generation's changes into an engine: first the purge of its removed prefixes, then its edits in key order.
+//! Copies changes into an engine: first the purge of the removed prefixes, then the edits in key order.
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::ControlFlow;
 
 use replica::prefix_end;
+use replica::wal::Changes;
 
 use crate::storage::engine::{Engine, EngineError, Sync};
 use crate::storage::generation::{Edit, Generation};
@@ -13,16 +14,52 @@ pub(super) const CHUNK_BYTES: usize = 16 * 1024 * 1024;
 /// The memory of an edit in a chunk, besides its key and value.
 const EDIT_BYTES: usize = 64;
 
-/// Removes the records that the generation's removed prefixes hide.
+/// Changes in the order in which an engine takes them.
+#[derive(Default)]
+pub(crate) struct Sorted<'c> {
+    removed_prefixes: Vec<&'c [u8]>,
+    /// In key order, each key once.
+    edits: Vec<Edit<'c>>,
+}
+
+impl<'c> Sorted<'c> {
+    pub(crate) fn of_generation(generation: &'c Generation) -> Self {
+        let removed_prefixes = generation.removed_prefixes().iter().map(Vec::as_slice).collect();
+        Self { removed_prefixes, edits: generation.edits().collect() }
+    }
+
+    /// Sorts a core's checkpoint. Of two edits of a key the later counts, and no edit precedes the removal of its prefix.
+    pub(crate) fn of_checkpoint(changes: Changes<'c>) -> Self {
+        let removed_prefixes = changes.iter().filter(|it| it.is_prefix).map(|it| it.key).collect();
+        let mut edits: Vec<_> = changes.iter().filter(|it| !it.is_prefix).map(|it| (it.key, it.value)).collect();
+        edits.sort_by_key(|(key, _)| *key);
+        edits.dedup_by(|later, earlier| (later.0 == earlier.0).then(|| *earlier = *later).is_some());
+        Self { removed_prefixes, edits }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.removed_prefixes.is_empty() && self.edits.is_empty()
+    }
+}
+
+/// Removes the records with these prefixes.
 ///
 /// # Errors
 /// Those of the engine.
-pub(crate) fn purge(generation: &Generation, engine: &dyn Engine, chunk_bytes: usize) -> Result<(), EngineError> {
+pub(crate) fn purge<'p>(
+    prefixes: impl Iterator<Item = &'p [u8]>,
+    engine: &dyn Engine,
+    chunk_bytes: usize,
+) -> Result<(), EngineError> {
     let remove = |keys: &[Vec<u8>]| engine.write(&mut keys.iter().map(|key| (key.as_slice(), None)), Sync::Later);
     let mut keys = Vec::new();
     let mut bytes = 0;
-    for prefix in generation.removed_prefixes() {
-        let mut from = Included(prefix.clone());
+    // An engine takes the keys of a write in order, each once.
+    let mut prefixes: Vec<&[u8]> = prefixes.collect();
+    prefixes.sort_unstable();
+    prefixes.dedup_by(|later, earlier| later.starts_with(earlier));
+    for prefix in prefixes {
+        let mut from = Included(prefix.to_vec());
         let end = prefix_end(prefix);
         loop {
             let range = (from.as_ref().map(Vec::as_slice), end.as_deref().map_or(Unbounded, Excluded));
@@ -43,19 +80,16 @@ pub(crate) fn purge(generation: &Generation, engine: &dyn Engine, chunk_bytes: u
     if keys.is_empty() { Ok(()) } else { remove(&keys) }
 }
 
-/// Writes a generation's changes in chunks, and returns the last chunk, which the caller must write. Until then the
-/// generation must stay readable, and in the log.
+/// Writes changes in chunks, and returns the last chunk, which the caller must write. Until then the changes must stay
+/// readable, and in the log.
 ///
 /// # Errors
 /// Those of the engine.
-pub(super) fn write_all_but_last<'g>(
-    generation: &'g Generation,
-    engine: &dyn Engine,
-) -> Result<Vec<Edit<'g>>, EngineError> {
-    purge(generation, engine, CHUNK_BYTES)?;
+pub(super) fn write_all_but_last<'c>(changes: Sorted<'c>, engine: &dyn Engine) -> Result<Vec<Edit<'c>>, EngineError> {
+    purge(changes.removed_prefixes.into_iter(), engine, CHUNK_BYTES)?;
     let mut chunk = Vec::new();
     let mut bytes = 0;
-    for (key, value) in generation.edits() {
+    for (key, value) in changes.edits {
         // A job that was pushed and popped since the last checkpoint needs no tombstone.
         if value.is_none() && engine.get(key) == Ok(None) {
             continue;

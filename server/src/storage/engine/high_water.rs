@@ -21,8 +21,10 @@ use crate::storage::engine::Engine;
 use crate::storage::engine::batch_number::BATCH_KEY;
 
 const MAGIC: &[u8; 4] = b"dtlg";
-/// The version of a store with a log. Earlier releases refuse it, instead of ignoring the log.
-const VERSION: u8 = 3;
+/// The version of a store whose log may have events. Earlier releases refuse it, instead of taking those for damage.
+const VERSION: u8 = 4;
+/// The version of a store with any other log. Release 0.1.0 refuses it, instead of ignoring the log.
+const VERSION_WITHOUT_EVENTS: u8 = 3;
 /// Versions 1 and 2 are those of stores without one.
 const VERSION_WITHOUT_LOG: u8 = 2;
 const SLOT_BYTES: u64 = 4096;
@@ -43,6 +45,8 @@ pub(super) struct Entry {
     pub(super) synced: u64,
     /// Whether batches go to the log. If not, the store must be migrated.
     pub(super) has_log: bool,
+    /// Whether the log may have the events of clocks.
+    pub(super) has_events: bool,
     /// Without a log: a lower bound for the next batch's sequence number in fjall's journal.
     pub(super) min_seqno: u64,
     /// Whether a damaged record was found.
@@ -64,7 +68,8 @@ impl Entry {
 
     fn encode(&self, turn: u64) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
-        out.extend([if self.has_log { VERSION } else { VERSION_WITHOUT_LOG }, u8::from(self.is_suspect)]);
+        let with_log = if self.has_events { VERSION } else { VERSION_WITHOUT_EVENTS };
+        out.extend([if self.has_log { with_log } else { VERSION_WITHOUT_LOG }, u8::from(self.is_suspect)]);
         for number in [self.store_id, turn, self.written, self.synced, self.min_seqno] {
             out.extend(number.to_be_bytes());
         }
@@ -87,9 +92,10 @@ impl Entry {
         let [store_id, turn, written, synced, min_seqno] = numbers else { return Err(Unreadable::Damaged) };
         let [store_id, turn, written, synced, min_seqno] =
             [store_id, turn, written, synced, min_seqno].map(|bytes| u64::from_be_bytes(*bytes));
-        let has_log = head[4] == VERSION;
+        let has_log = head[4] >= VERSION_WITHOUT_EVENTS;
+        let has_events = head[4] == VERSION;
         let is_suspect = head[5] != 0;
-        Ok((turn, Self { store_id, written, synced, min_seqno, has_log, is_suspect, boot_id: *boot_id }))
+        Ok((turn, Self { store_id, written, synced, min_seqno, has_log, has_events, is_suspect, boot_id: *boot_id }))
     }
 }
 
@@ -204,6 +210,17 @@ impl Ledger {
             state.synced_at = Instant::now();
         }
         Ok(())
+    }
+
+    /// Records whether the log may have events, in both slots, unless that is the case already.
+    ///
+    /// # Errors
+    /// If it cannot be written.
+    pub(super) fn set_has_events(&self, has_events: bool) -> io::Result<()> {
+        if self.entry().has_events == has_events {
+            return Ok(());
+        }
+        (0..2).try_for_each(|_| self.update(|entry| entry.has_events = has_events).and_then(|()| self.file.sync_data()))
     }
 
     /// Records that the store has a log and that all batches up to `last` are synced, in both slots.

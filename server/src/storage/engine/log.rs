@@ -14,10 +14,9 @@ use std::sync::{Arc, Weak};
 
 use crate::storage::engine::high_water::Ledger;
 use crate::storage::engine::log::format::{Frame, Item, items};
-use crate::storage::engine::log::replay::{Replayed, replay};
+use crate::storage::engine::log::replay::{Replayed, Replaying, replay};
 use crate::storage::engine::unreadable::used_bytes;
 use crate::storage::engine::{EngineError, Sync};
-use crate::storage::generation::Generation;
 
 /// The size from which the next batch starts a new segment.
 const SEGMENT_BYTES: u64 = 32 * 1024 * 1024;
@@ -133,7 +132,7 @@ impl Log {
         folder: &Path,
         ledger: Arc<Ledger>,
         (checkpointed, required): (u64, u64),
-    ) -> Result<(Self, Generation), EngineError> {
+    ) -> Result<(Self, Replaying), EngineError> {
         let store_id = ledger.entry().store_id;
         let Replayed { mut segments, changes, last: last_batch } = replay(folder, store_id, checkpointed, required)?;
         let (active, file) = match segments.pop() {
@@ -205,6 +204,11 @@ impl Log {
                 .step_by(ZERO_PAGE.len())
                 .try_for_each(|at| self.file.write_all_at(&ZERO_PAGE, at));
         }
+    }
+
+    /// Records in the ledger whether the log may have events, which release 0.2.0 cannot replay.
+    pub(super) fn set_has_events(&self, has_events: bool) -> io::Result<()> {
+        self.ledger.set_has_events(has_events)
     }
 
     /// Syncs all batches to disk.

@@ -1,7 +1,7 @@
 //! An engine behind a write-ahead log. The engine holds a checkpoint, and the log every change since.
 //!
 //! There are two ways to write. [`Engine::write`] logs a batch and keeps it readable here. A worker keeps its own changes
-//! readable: it only [appends](Logged::append) them, and later hands its generation over for a
+//! readable: it only [appends](Logged::append) them, and later hands its dirty records over for a
 //! [checkpoint](Logged::checkpoint).
 //!
 //! Workers checkpoint independently, so the engine may be ahead of the number that it records. That is harmless, because
@@ -12,14 +12,18 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
+use replica::Replay;
+use replica::wal::Change;
+
 use crate::storage::engine::checked::Checked;
-use crate::storage::engine::checkpoint::{CHUNK_BYTES, write_all_but_last};
+use crate::storage::engine::checkpoint::{CHUNK_BYTES, Sorted, write_all_but_last};
 use crate::storage::engine::high_water::Ledger;
-use crate::storage::engine::log::format::{Change, Frame};
+use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::log::{Log, Pin, delete_before};
 use crate::storage::engine::long_keys::LongKeys;
+use crate::storage::engine::store::EngineStore;
 use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, scan_span};
-use crate::storage::generation::{self, Direction, Generation, Origin, Span};
+use crate::storage::generation::{self, Direction, Generation, Span};
 
 /// The size of the log at which a checkpoint is due. A start reads this much.
 pub(crate) const MAX_LOG_BYTES: u64 = 128 * 1024 * 1024;
@@ -57,15 +61,32 @@ impl Logged {
         let checked = Arc::new(checked);
         let required = ledger.entry().last_required().max(info.synced);
         let (log, changes) = Log::open(folder, ledger, (info.number, required))?;
-        Ok(Self {
+        let this = Self {
             folder: folder.to_owned(),
             tables: LongKeys::wrap(Arc::clone(&checked) as Arc<dyn Engine>),
             checked,
             stats: Mutex::new(LogStats { bytes: log.bytes(), ..LogStats::default() }),
             log: Mutex::new(log),
-            recent: RwLock::new([Arc::new(changes), Arc::default()]),
+            recent: RwLock::new([Arc::new(changes.records), Arc::default()]),
             is_checkpoint_unfinished: Mutex::new(false),
-        })
+        };
+        this.finish_replay(changes.replay).map(|()| this)
+    }
+
+    /// Adds the clocks that the events of a replayed log have advanced. All its other changes must be readable.
+    ///
+    /// # Errors
+    /// As [`Engine::get`].
+    pub(super) fn finish_replay(&self, replay: Replay) -> Result<(), EngineError> {
+        let clocks =
+            replay.finish(&EngineStore::new(self as &dyn Engine)).map_err(|why| match self.has_met_damage() {
+                true => EngineError::Damaged(why.0),
+                false => EngineError::Failed(why.0),
+            })?;
+        self.change_recent(|[latest, _]| {
+            clocks.iter().for_each(|(key, it)| Arc::make_mut(latest).put((key, Some(it))))
+        });
+        Ok(())
     }
 
     /// Returns the engine, whose keys have a limited length.
@@ -115,60 +136,74 @@ impl Logged {
     /// # Errors
     /// As [`Engine::write`].
     pub(crate) fn append(&self, mut frames: Vec<Frame>, edits: &mut Edits<'_>, sync: Sync) -> Result<(), EngineError> {
+        let has_frames = !frames.is_empty();
         let edits: Vec<_> = edits.collect();
         if !edits.is_empty() {
             let mut frame = Frame::default();
-            edits.iter().for_each(|edit| frame.push(Change::Edit(*edit)));
+            edits.iter().for_each(|(key, value)| frame.push(Change::edit(key, *value)));
             frames.push(frame);
         }
         let mut log = self.log();
+        if has_frames {
+            log.set_has_events(true).map_err(|error| self.engine_error(error))?;
+        }
         log.append(frames, sync).map_err(|error| self.engine_error(error))?;
         self.lock_stats().bytes = log.bytes();
         // The log stays locked, so that no checkpoint covers the batch before its edits are among the recent changes.
         if !edits.is_empty() {
             self.change_recent(|[latest, _]| {
                 let latest = Arc::make_mut(latest);
-                edits.into_iter().for_each(|edit| latest.put(edit, Origin::Edited));
+                edits.into_iter().for_each(|edit| latest.put(edit));
             });
         }
         Ok(())
     }
 
-    /// Writes the recent changes and then a generation to the engine, and deletes the segments that are no longer
-    /// needed. `pin` is that of the generation's first batch.
+    /// Writes the recent changes and then a worker's to the engine, and deletes the segments that are no longer
+    /// needed. `pin` is that of the first batch that the worker's changes cover.
     ///
     /// # Errors
     /// As [`Engine::write`].
-    pub(crate) fn checkpoint(&self, generation: &Generation, pin: Option<Pin>) -> Result<(), EngineError> {
+    pub(crate) fn checkpoint(&self, changes: Sorted<'_>, pin: Option<Pin>) -> Result<(), EngineError> {
         let mut is_unfinished = self.is_checkpoint_unfinished.lock().unwrap_or_else(PoisonError::into_inner);
         // A failed checkpoint has dropped its pin, so another would cover changes that only the log holds.
         if std::mem::replace(&mut *is_unfinished, true) {
             return Err(EngineError::Failed("an earlier checkpoint failed".to_owned()));
         }
-        // The pin goes only under this lock, or another checkpoint could cover the generation without writing it. It
+        // The pin goes only under this lock, or another checkpoint could cover the changes without writing them. It
         // goes before the unpinned number is read, so that this one does cover it.
         drop(pin);
         let (covered, recent) = self.begin_checkpoint()?;
-        // The recent changes come first: those that were replayed are older than the generation's.
-        let mut last = write_all_but_last(&recent, self.tables.as_ref())?;
-        if generation.is_edited() {
-            // The generation's purge must find these records.
+        // The recent changes come first: those that were replayed are older than the worker's.
+        let mut last = write_all_but_last(Sorted::of_generation(&recent), self.tables.as_ref())?;
+        if !changes.is_empty() {
+            // The purge must find these records.
             if !last.is_empty() {
                 self.tables.write(&mut last.drain(..), Sync::Disk)?;
             }
-            last = write_all_but_last(generation, self.tables.as_ref())?;
+            last = write_all_but_last(changes, self.tables.as_ref())?;
         }
         // The number is stored atomically with the next write. With any but the last, a crash would leave it claiming
         // changes that the engine lacks.
         self.checked.set_checkpointed(covered);
         self.tables.write(&mut last.into_iter(), Sync::Disk)?;
         *is_unfinished = false;
-        // Readers need the frozen changes until the engine has them. Kept longer, they would hide the generation's.
+        // Readers need the frozen changes until the engine has them. Kept longer, they would hide the worker's.
         self.change_recent(|[_, frozen]| *frozen = Arc::default());
         // Segments go only once the number is on disk, or a replay would need them. The log forgets them first,
         // because the scrub takes a listed segment without a file for damage.
         let first = self.log().release(covered);
         delete_before(&self.folder, first).map_err(|error| self.engine_error(error))
+    }
+
+    /// Checkpoints the recent changes. If the log is empty then, release 0.2.0 can open the records again.
+    ///
+    /// # Errors
+    /// As [`Engine::write`].
+    pub(crate) fn close(&self) -> Result<(), EngineError> {
+        self.flush()?;
+        let log = self.log();
+        if log.bytes() == 0 { log.set_has_events(false).map_err(|error| self.engine_error(error)) } else { Ok(()) }
     }
 
     /// Freezes the recent changes, and returns them with the number of the last batch that the checkpoint covers.
@@ -259,7 +294,7 @@ impl Engine for Logged {
     }
 
     fn flush(&self) -> Result<(), EngineError> {
-        self.checkpoint(&Generation::default(), None)
+        self.checkpoint(Sorted::default(), None)
     }
 
     fn has_met_damage(&self) -> bool {
@@ -279,14 +314,14 @@ mod tests {
         let edit = (b"K".as_slice(), Some(b"acknowledged".as_slice()));
         let pin = records.pin();
         let mut frame = Frame::default();
-        frame.push(Change::Edit(edit));
+        frame.push(Change::edit(edit.0, edit.1));
         records.append(vec![frame], &mut std::iter::empty(), Sync::Disk).unwrap();
         let mut generation = Generation::default();
-        generation.put(edit, Origin::Edited);
+        generation.put(edit);
 
         let [tables, away] = ["keyspaces", "away"].map(|name| records.folder.join(name));
         std::fs::rename(&tables, &away).unwrap();
-        assert!(records.checkpoint(&generation, Some(pin)).is_err());
+        assert!(records.checkpoint(Sorted::of_generation(&generation), Some(pin)).is_err());
         std::fs::rename(&away, &tables).unwrap();
         assert!(records.flush().is_err());
         drop(records);

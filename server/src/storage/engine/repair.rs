@@ -16,17 +16,18 @@ use std::sync::Arc;
 use crate::error::Error;
 use crate::storage::engine::batch_number::{BatchInfo, MissingBatches};
 use crate::storage::engine::checkpoint::CHUNK_BYTES;
+use crate::storage::engine::checkpoint::Sorted;
 use crate::storage::engine::fjall::legacy;
 use crate::storage::engine::fjall::rescue::{self, Tables};
 use crate::storage::engine::high_water::{Entry, Ledger};
 use crate::storage::engine::log::replay;
+use crate::storage::engine::log::replay::Replaying;
 use crate::storage::engine::logged::Logged;
 use crate::storage::engine::salvage::{salvage, salvage_keys};
 use crate::storage::engine::unreadable::{copy_lossy, remove_folder};
 use crate::storage::engine::{
     BOOTSTRAP_MARKER, Engine, EngineError, EngineKind, Loss, Sync, open_logged, redb, with_suffix,
 };
-use crate::storage::generation::{Generation, Origin};
 
 /// The result of a repair.
 pub struct Mended {
@@ -115,7 +116,7 @@ fn copy_readable(
     loss: &mut Loss,
 ) -> Result<(), EngineError> {
     let entry = Ledger::open(path).map_or_else(|_| Entry::default(), |ledger| ledger.entry());
-    let mut changes = Generation::default();
+    let mut changes = Replaying::default();
     let (old, tables): (Box<dyn Engine>, _) = if kind == EngineKind::Fjall {
         let (opened, tables) = rescue::open_readable(path, scratch, &entry, loss)?;
         if !entry.has_log {
@@ -123,7 +124,7 @@ fn copy_readable(
                 loss.other.push(why.to_string());
                 Ok(())
             })?;
-            groups.edits().filter(|(key, _)| wanted(key)).for_each(|edit| changes.put(edit, Origin::Edited));
+            groups.edits().filter(|(key, _)| wanted(key)).for_each(|edit| changes.records.put(edit));
         }
         (Box::new(opened), tables)
     } else {
@@ -138,8 +139,11 @@ fn copy_readable(
     }
     replay::salvage(path, (checkpointed, if entry.has_log { required } else { 0 }), wanted, &mut changes, loss)?;
     copy(old.as_ref(), tables.as_ref(), new.checked(), wanted, loss)?;
+    let Replaying { records: changes, replay } = changes;
     loss.kept += changes.edits().filter(|(key, value)| value.is_some() && new.get(key) == Ok(None)).count() as u64;
-    new.checkpoint(&changes, None)
+    new.checkpoint(Sorted::of_generation(&changes), None)?;
+    new.finish_replay(replay)?;
+    new.flush()
 }
 
 fn copy(

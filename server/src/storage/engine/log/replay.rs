@@ -5,19 +5,35 @@
 
 use std::path::Path;
 
+use replica::Replay;
+use replica::wal::Change;
+
 use crate::storage::engine::batch_number::MissingBatches;
-use crate::storage::engine::log::format::{Change, Item, items};
+use crate::storage::engine::log::format::{Item, items};
 use crate::storage::engine::log::{Segment, count_covered};
 use crate::storage::engine::unreadable::read_lossy;
 use crate::storage::engine::{EngineError, Loss, Wanted};
 use crate::storage::generation::Generation;
+
+/// The changes of a log so far. The clocks that its events have advanced follow from `replay`, given the other records.
+#[derive(Default)]
+pub(in crate::storage::engine) struct Replaying {
+    pub(in crate::storage::engine) records: Generation,
+    pub(in crate::storage::engine) replay: Replay,
+}
+
+impl Replaying {
+    fn apply(&mut self, change: Change<'_>) {
+        self.replay.apply(change, &mut |change| self.records.apply(change));
+    }
+}
 
 /// The intact part of a log.
 pub(super) struct Replayed {
     /// The segments that are still needed, each with the length of its intact batches.
     pub(super) segments: Vec<Segment>,
     /// The changes after the checkpoint.
-    pub(super) changes: Generation,
+    pub(super) changes: Replaying,
     /// The number of the last batch.
     pub(super) last: u64,
 }
@@ -39,7 +55,7 @@ pub(super) fn replay(
     mut required: u64,
 ) -> Result<Replayed, EngineError> {
     let mut segments = needed_segments(folder, checkpointed)?;
-    let mut changes = Generation::default();
+    let mut changes = Replaying::default();
     let mut last = checkpointed;
     for segment in &mut segments {
         // A segment is synced before the next is created.
@@ -57,7 +73,7 @@ pub(super) fn replay(
                 Item::Commit { number, synced } => {
                     required = required.max(synced);
                     if is_intact && number == last + 1 {
-                        batch.iter().for_each(|change| change.apply(&mut changes));
+                        batch.iter().for_each(|change| changes.apply(*change));
                         last = number;
                     }
                     if number <= last {
@@ -85,7 +101,7 @@ pub(in crate::storage::engine) fn salvage(
     folder: &Path,
     (checkpointed, required): (Option<u64>, u64),
     wanted: &Wanted<'_>,
-    changes: &mut Generation,
+    changes: &mut Replaying,
     loss: &mut Loss,
 ) -> Result<(), EngineError> {
     let segments = needed_segments(folder, checkpointed.unwrap_or(0))?;
@@ -116,11 +132,11 @@ pub(in crate::storage::engine) fn salvage(
     Ok(())
 }
 
-fn salvage_batch(batch: &[Item<'_>], wanted: &Wanted<'_>, changes: &mut Generation, loss: &mut Loss) {
+fn salvage_batch(batch: &[Item<'_>], wanted: &Wanted<'_>, changes: &mut Replaying, loss: &mut Loss) {
     for item in batch {
         match item {
-            Item::Change(Change::Edit((key, _))) if !wanted(key) => {}
-            Item::Change(change) => change.apply(changes),
+            Item::Change(change) if !change.is_prefix && !wanted(change.key) => {}
+            Item::Change(change) => changes.apply(*change),
             Item::Unreadable(key) => loss.add_record(key),
             Item::Commit { .. } => {}
         }

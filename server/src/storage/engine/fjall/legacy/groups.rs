@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use crate::storage::engine::fjall::GROUPS;
 use crate::storage::engine::fjall::legacy::OnDamage;
 use crate::storage::engine::{EngineError, envelope};
-use crate::storage::generation::{Edit, Generation, Origin};
+use crate::storage::generation::{Edit, Generation};
 
 const VERSION: u8 = 1;
 /// The value length that marks a removal.
@@ -53,12 +53,12 @@ pub(super) fn unpack(
     let oldest = newest.map(|(oldest, _)| [GROUPS, oldest].concat()).unwrap_or_default();
     let mut changes = Generation::default();
     for (key, group) in groups {
-        changes.put((key, None), Origin::Edited);
+        changes.put((key, None));
         match decode(key, group) {
             _ if *key < oldest => {}
             Some((_, edits)) => {
                 for (key, record) in edits {
-                    changes.put((key, record.and_then(|record| envelope::unseal(key, record))), Origin::Edited);
+                    changes.put((key, record.and_then(|record| envelope::unseal(key, record))));
                 }
             }
             None => {

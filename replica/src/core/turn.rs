@@ -1,0 +1,116 @@
+//! A turn: any number of events and commands that share one time and one batch.
+
+use crate::context::{Context, MAX_RUN_EVENTS};
+use crate::core::durability::WaitFor;
+use crate::core::{Action, Core, Event, Now, Step};
+use crate::id::PartitionId;
+use crate::operation::{Exposure, Failure};
+use crate::partition::{Keys, Partition};
+use crate::store::{BatchSeq, Store, Txn};
+
+/// A turn in progress. It ends when it is dropped: its batch is complete then, and its actions may be performed.
+pub struct Turn<'t> {
+    core: &'t mut Core,
+    step: Step<'t>,
+}
+
+/// The outcome of work that a core has executed at once.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Executed<R> {
+    /// The result of the work.
+    pub result: R,
+    /// The dots of its writes. Of a cross-partition call, those in the first partition that it has changed.
+    pub dots: Context,
+}
+
+/// The reason why a core has not executed some work at once. Nothing was changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Declined {
+    /// The work has failed.
+    Failed(Failure),
+    /// It needs a partition of another core.
+    NeedsAllCores,
+    /// It must be a request: it needs other nodes, is long, or has to wait.
+    NeedsRequest,
+}
+
+impl Core {
+    /// Begins a turn, whose actions are appended to `out`.
+    #[inline]
+    pub fn turn<'t>(&'t mut self, now: Now, store: &'t dyn Store, out: &'t mut Vec<Action>) -> Turn<'t> {
+        Turn { core: self, step: Step::new(now, store, out) }
+    }
+
+    /// Returns the batch that must be flushed before the result of [executed](Turn::execute) work may be shown, if any.
+    /// With `None` it is for work on any partitions.
+    #[must_use]
+    #[inline]
+    pub fn awaited_flush(&self, partition: Option<PartitionId>) -> Option<BatchSeq> {
+        self.awaited_batch(WaitFor::Promised(partition.map_or(self.last_batch, |id| self.last_batch_of(id))))
+    }
+
+    /// Returns whether this is the only node, and no request waits in a queue that later work would overtake.
+    #[inline]
+    pub(super) fn executes_at_once(&self) -> bool {
+        self.is_only_node
+            && !self.needs_incarnation
+            && self.ordering_queues.is_empty()
+            && self.parked_requests.is_empty()
+    }
+}
+
+impl Turn<'_> {
+    /// Handles an event.
+    pub fn handle(&mut self, event: Event) {
+        self.core.on_event(&mut self.step, event);
+    }
+
+    /// Passes the keys of a partition to `work`, as a [call](crate::Procedures::call) does, but without a request or an
+    /// answer. Its result must wait for [`Core::awaited_flush`].
+    ///
+    /// # Errors
+    /// [`Declined`] unless this is the only node, and the work is short and succeeds.
+    #[inline]
+    pub fn execute<R>(
+        &mut self,
+        partition: PartitionId,
+        exposure: Exposure,
+        work: impl FnOnce(&mut Keys<'_, '_>) -> Result<R, Failure>,
+    ) -> Result<Executed<R>, Declined> {
+        let Self { core, step } = self;
+        // Only a request can start a new incarnation when the dots run out.
+        let has_dots = |local: &Partition| local.minted() < MAX_RUN_EVENTS / 2;
+        if !core.executes_at_once()
+            || core.jobs.is_busy(partition)
+            || !core.can_be_read_now(partition)
+            || !core.partitions.get(partition).is_some_and(has_dots)
+        {
+            return Err(Declined::NeedsRequest);
+        }
+        let env = (core.env(step.now), core.procedures.is_watched());
+        let execute = |local: &mut Partition, txn: &mut Txn<'_>| {
+            if exposure == Exposure::Events {
+                local.observe_all();
+            }
+            let executed = local.execute(txn, env, work);
+            if exposure == Exposure::Events {
+                local.mark_observed();
+            }
+            executed
+        };
+        match core.transact_within(step, partition, core.settings.job_records, execute) {
+            Ok((result, written)) => Ok(Executed { result, dots: written.own.context }),
+            Err(_) if step.is_over_budget => Err(Declined::NeedsRequest),
+            Err(failure) => Err(Declined::Failed(failure)),
+        }
+    }
+}
+
+impl Drop for Turn<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.core.end_turn(&mut self.step);
+    }
+}

@@ -1,0 +1,302 @@
+//! Edits of the table. Each is logged, and can be undone until its transaction ends.
+
+use std::sync::Arc;
+
+use crate::id::{Dot, PartitionId};
+use crate::record;
+use crate::store::table::{Removals, Table, locate, partition_number};
+use crate::store::tree::{ABSENT, CREATED, DIRTY, Flags, Lookup, Node, SHARED_BYTES, Tree, UNKNOWN, span_end};
+use crate::wal::{self, Change};
+
+/// Once a transaction has logged this much, a record that it rewrites is logged only at its end.
+const DEFER_FROM_BYTES: usize = 64 * 1024;
+/// The undo list keeps buffers up to this size between transactions.
+const KEPT_BYTES: usize = 64 * 1024;
+
+/// Whether an edit is logged.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::store) enum Logging {
+    Logged,
+    /// A replay derives the record, which the store does not have. It may also bring a removed one back.
+    Derived,
+}
+
+/// A state to roll back to: the lengths of the undo list and of the log.
+#[derive(Clone, Copy)]
+pub(in crate::store) struct Mark(usize, usize);
+
+#[derive(Debug)]
+struct UndoStep {
+    /// The position in [`Undo::bytes`] of the path, which the old value follows unless that is `Replaced::Shared`.
+    start: usize,
+    path_len: usize,
+    replaced: Replaced,
+    flags: Flags,
+    has_added_tombstone: bool,
+}
+
+#[derive(Debug)]
+enum Replaced {
+    Copied,
+    /// The path and value of a large record.
+    Shared(Arc<[u8]>),
+    /// The tree before the removal of a prefix.
+    Tree(Tree),
+}
+
+/// The replaced state of the current transaction, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Undo {
+    steps: Vec<UndoStep>,
+    bytes: Vec<u8>,
+}
+
+impl Undo {
+    #[inline]
+    fn push(&mut self, path: &[u8], (replaced, value): (Replaced, &[u8]), flags: Flags) {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(path);
+        self.bytes.extend_from_slice(value);
+        self.steps.push(UndoStep { start, path_len: path.len(), replaced, flags, has_added_tombstone: false });
+    }
+
+    fn set_added_tombstone(&mut self, has_added: bool) {
+        self.steps.last_mut().expect("an edit has pushed its step").has_added_tombstone = has_added;
+    }
+}
+
+/// Returns the state of a path in its leaf.
+#[inline]
+fn flags_at(leaf: &Node, found: Result<usize, usize>) -> Flags {
+    found.map_or_else(|gap| if leaf.is_complete_before(gap) { ABSENT } else { UNKNOWN }, |index| leaf.flags(index))
+}
+
+/// Stores a record in its leaf.
+#[inline]
+fn put(leaf: &mut Node, found: Result<usize, usize>, path: &[u8], value: &[u8], flags: Flags) {
+    match found {
+        Ok(index) => leaf.set(index, path, value, flags),
+        Err(index) => leaf.insert(index, path, value, flags),
+    }
+    leaf.mark_used(found.unwrap_or_else(|index| index));
+}
+
+/// Removes a record from its leaf. At the end of a complete range it leaves a marker.
+#[inline]
+fn remove(leaf: &mut Node, found: Result<usize, usize>, path: &[u8]) {
+    match found {
+        Ok(index) if leaf.is_complete_before(index) == leaf.is_complete_before(index + 1) => leaf.remove(index),
+        Ok(_) => put(leaf, found, path, &[], ABSENT),
+        Err(_) => {}
+    }
+}
+
+/// Makes the next lookup of a path ask the store.
+fn forget(leaf: &mut Node, found: Result<usize, usize>) {
+    found.into_iter().for_each(|index| leaf.remove(index));
+    leaf.set_complete_before(found.unwrap_or_else(|gap| gap), false);
+}
+
+impl Table {
+    /// Puts a record, or with `None` removes it. Returns the bytes of the puts that the transaction holds beyond before.
+    #[inline]
+    pub(in crate::store) fn edit(&mut self, path: &[u8], value: Option<&[u8]>, logging: Logging) -> usize {
+        let is_deferred = !self.deferred_paths.is_empty() && self.deferred_paths.contains(path);
+        let (dirty_bytes, records) = locate(&mut self.partitions, path);
+        let bytes_before = records.tree.bytes();
+        let (old_flags, old_len) = records.tree.edit(path, |leaf, found| {
+            let old_flags = flags_at(leaf, found);
+            let old_value = found.map_or(&[][..], |index| leaf.record(index).1);
+            let old_len = path.len() + old_value.len();
+            if !is_deferred || value.is_none() {
+                let shared = found.ok().and_then(|index| leaf.shared_record(index));
+                let replaced = shared.map_or((Replaced::Copied, old_value), |it| (Replaced::Shared(it), &[]));
+                self.undo.push(path, replaced, old_flags);
+            }
+            let is_new = old_flags & (ABSENT | CREATED) != 0 || (old_flags == UNKNOWN && logging == Logging::Derived);
+            match value {
+                Some(value) => put(leaf, found, path, value, if is_new { DIRTY | CREATED } else { DIRTY }),
+                None => remove(leaf, found, path),
+            }
+            (old_flags, if old_flags & DIRTY == 0 { 0 } else { old_len })
+        });
+        self.bytes = self.bytes + records.tree.bytes() - bytes_before;
+        let put_len = value.map_or(0, |value| path.len() + value.len());
+        let mut new_len = put_len;
+        if value.is_none() && old_flags & (ABSENT | CREATED) == 0 {
+            let [removals, _] = &mut **records.removals.get_or_insert_default();
+            self.bytes -= removals.bytes();
+            self.undo.set_added_tombstone(removals.set_path(path, true));
+            self.bytes += removals.bytes();
+            new_len = path.len();
+        }
+        self.dirty_bytes -= *dirty_bytes;
+        *dirty_bytes = (*dirty_bytes + new_len).saturating_sub(old_len);
+        self.dirty_bytes += *dirty_bytes;
+        if is_deferred {
+            return put_len.saturating_sub(old_len);
+        }
+        if logging == Logging::Logged {
+            if old_len > 0 && value.is_some() && self.wal.len() - self.committed_wal_bytes > DEFER_FROM_BYTES {
+                self.deferred_paths.insert(path.to_vec());
+            } else {
+                self.log(path, value);
+            }
+        }
+        put_len
+    }
+
+    /// Removes all records of a table, or all cells of a key.
+    pub(in crate::store) fn remove_prefix(&mut self, prefix: &[u8]) {
+        let records = locate(&mut self.partitions, prefix).1;
+        self.undo.push(prefix, (Replaced::Tree(records.tree.clone()), &[]), 0);
+        if !self.is_store_empty {
+            self.undo.set_added_tombstone(records.removals.get_or_insert_default()[0].set_prefix(prefix, true));
+            self.has_removed_prefix = true;
+        }
+        self.change_tree(prefix, |tree| match prefix.len() {
+            SHARED_BYTES => *tree = Tree::complete(),
+            _ => tree.remove_span((prefix, span_end(prefix).as_deref())),
+        });
+        self.log_pending();
+        Change::remove_prefix(prefix).write(&mut self.wal);
+    }
+
+    /// Writes a record to the log, with the events that precede it. The table does not change.
+    #[inline]
+    pub(in crate::store) fn log(&mut self, path: &[u8], value: Option<&[u8]>) {
+        let (events, _) = self.events_of(partition_number(path));
+        let mut change = Change::edit(path, value);
+        let events = std::mem::take(events);
+        change.events = &events;
+        change.write(&mut self.wal);
+        self.events.0 = events;
+        self.events.0.clear();
+    }
+
+    /// Returns the buffer for the events of a partition, after logging those of any other.
+    #[inline]
+    fn events_of(&mut self, partition: u16) -> &mut (Vec<u8>, u16) {
+        if self.events.1 != partition {
+            self.log_events();
+            self.events.1 = partition;
+        }
+        &mut self.events
+    }
+
+    /// Logs the events that no record has taken along, with the removal of a record that cannot exist.
+    #[inline]
+    fn log_events(&mut self) {
+        if let Some(partition) = PartitionId::new(self.events.1).filter(|_| !self.events.0.is_empty()) {
+            let nothing = record::keys(partition);
+            Change { events: &self.events.0, ..Change::edit(&nothing, None) }.write(&mut self.wal);
+            self.events.0.clear();
+        }
+    }
+
+    #[inline]
+    pub(in crate::store) fn log_dot(&mut self, partition: PartitionId, dot: &Dot, place: &[u8]) {
+        wal::write_dot(&mut self.events_of(partition.number()).0, dot, place);
+    }
+
+    pub(in crate::store) fn log_counts(&mut self, partition: PartitionId, live_keys: u64, by_namespace: &[u64]) {
+        wal::write_counts(&mut self.events_of(partition.number()).0, live_keys, by_namespace);
+    }
+
+    /// Logs the deferred records and the events.
+    #[inline]
+    fn log_pending(&mut self) {
+        while let Some(path) = self.deferred_paths.pop_first() {
+            let tree = self.records(&path).tree.clone();
+            self.log(&path, if let Lookup::Record(value) = tree.get(&path) { Some(value) } else { None });
+        }
+        self.log_events();
+    }
+
+    /// Returns the current state, to roll back to.
+    pub(in crate::store) fn mark(&mut self) -> Mark {
+        self.log_pending();
+        Mark(self.undo.steps.len(), self.wal.len())
+    }
+
+    /// Returns the state at the start of the transaction.
+    pub(in crate::store) fn start(&self) -> Mark {
+        Mark(0, self.committed_wal_bytes)
+    }
+
+    /// Returns whether the transaction has edited anything.
+    pub(in crate::store) fn is_edited(&self) -> bool {
+        !self.undo.steps.is_empty()
+    }
+
+    /// Ends the transaction. Returns whether it has logged anything.
+    #[inline]
+    pub(in crate::store) fn commit(&mut self) -> bool {
+        self.log_pending();
+        if self.undo.bytes.len() > KEPT_BYTES {
+            self.undo = Undo::default();
+            self.events.0 = Vec::new();
+        }
+        self.undo.steps.clear();
+        self.undo.bytes.clear();
+        std::mem::replace(&mut self.committed_wal_bytes, self.wal.len()) < self.wal.len()
+    }
+
+    pub(in crate::store) fn roll_back(&mut self, Mark(steps, wal_bytes): Mark) {
+        self.wal.truncate(wal_bytes);
+        self.events.0.clear();
+        self.deferred_paths.clear();
+        let Undo { steps: mut kept, mut bytes } = std::mem::take(&mut self.undo);
+        for step in kept.drain(steps..).rev() {
+            let (path, value) = bytes[step.start..].split_at(step.path_len);
+            self.undo_step(&step, path, value);
+            bytes.truncate(step.start);
+        }
+        self.undo = Undo { steps: kept, bytes };
+    }
+
+    fn undo_step(&mut self, step: &UndoStep, path: &[u8], copied: &[u8]) {
+        if step.has_added_tombstone {
+            let removals: &mut Removals = &mut locate(&mut self.partitions, path).1.removals.get_or_insert_default()[0];
+            self.bytes -= removals.bytes();
+            match step.replaced {
+                Replaced::Tree(_) => removals.set_prefix(path, false),
+                _ => removals.set_path(path, false),
+            };
+            self.bytes += removals.bytes();
+        }
+        let value = match &step.replaced {
+            Replaced::Copied => copied,
+            Replaced::Shared(record) => &record[path.len()..],
+            Replaced::Tree(old) => return self.change_tree(path, |tree| tree.clone_from(old)),
+        };
+        self.change_tree(path, |tree| {
+            tree.edit(path, |leaf, found| match step.flags {
+                UNKNOWN => forget(leaf, found),
+                ABSENT => remove(leaf, found, path),
+                flags => put(leaf, found, path, value, flags),
+            });
+        });
+    }
+
+    /// Makes the next checkpoint write a clean record again, because the store has lost it. If the table has no such
+    /// record, the next lookup asks the store.
+    pub(in crate::store) fn reconcile(&mut self, path: &[u8]) {
+        let bytes = self.change_tree(path, |tree| {
+            tree.edit(path, |leaf, found| {
+                match found.ok().filter(|_| flags_at(leaf, found) & (ABSENT | UNKNOWN) == 0) {
+                    Some(index) => {
+                        leaf.set_flags(index, DIRTY);
+                        path.len() + leaf.record(index).1.len()
+                    }
+                    None => {
+                        forget(leaf, found);
+                        0
+                    }
+                }
+            })
+        });
+        *locate(&mut self.partitions, path).0 += bytes;
+        self.dirty_bytes += bytes;
+    }
+}

@@ -1,0 +1,426 @@
+//! One node of a [tree](super): sorted slots over one buffer of records.
+//!
+//! A slot has the four bytes of its path that follow the node's common prefix, so most comparisons are of integers.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// A node splits above either limit. Unit tests use small nodes, so that few records make a deep tree.
+const MAX_SLOTS: usize = if cfg!(test) { 8 } else { 128 };
+const MAX_BYTES: usize = 16 * 1024;
+/// A larger record has an allocation of its own, which copies of the node share.
+const MAX_INLINE_BYTES: usize = if cfg!(test) { 64 } else { 2 * 1024 };
+/// The lengths of the path and the value, before an inline record.
+const HEADER_BYTES: usize = 4;
+/// All paths of a tree start with the same table and partition.
+pub(in crate::store) const SHARED_BYTES: usize = 3;
+
+/// The state of a slot, as a set of the bits below.
+pub(in crate::store) type Flags = u8;
+/// The record has changed since the last checkpoint began.
+pub(in crate::store) const DIRTY: Flags = 1;
+/// The record is in the checkpoint [`Node::written_in`].
+pub(in crate::store) const WRITTEN: Flags = 1 << 1;
+/// The store does not have the record, so its removal needs no tombstone.
+pub(in crate::store) const CREATED: Flags = 1 << 2;
+/// A marker: there is no record at this path.
+pub(in crate::store) const ABSENT: Flags = 1 << 3;
+/// A marker that only ends a complete range: the store may have a record at this path.
+pub(in crate::store) const UNKNOWN: Flags = 1 << 4;
+/// There is no record between this slot and the next one, or the end of the leaf's range.
+const COMPLETE_AFTER: Flags = 1 << 5;
+/// The record is in [`Node::large`].
+const LARGE: Flags = 1 << 6;
+const STATE: Flags = DIRTY | WRITTEN | CREATED | ABSENT | UNKNOWN;
+
+#[derive(Debug)]
+struct Slot {
+    /// The four bytes of the path after the common prefix, padded with zeros.
+    head: u32,
+    /// The offset in [`Node::buffer`], or the index in [`Node::large`].
+    at: u16,
+    flags: Flags,
+    /// Whether it was read or written since eviction last passed it.
+    is_used: AtomicBool,
+}
+
+impl Clone for Slot {
+    fn clone(&self) -> Self {
+        Self { is_used: self.is_used.load(Relaxed).into(), ..*self }
+    }
+}
+
+/// The length of a path, and the path followed by its value.
+type LargeRecord = (usize, Arc<[u8]>);
+
+/// A leaf with records, or a branch whose slot `n` has the least path of child `n + 1`.
+#[derive(Clone, Debug, Default)]
+pub(in crate::store) struct Node {
+    slots: Vec<Slot>,
+    buffer: Vec<u8>,
+    pub(super) children: Vec<Arc<Node>>,
+    /// The length of a prefix that all paths have in common.
+    prefix_len: u32,
+    /// The bytes of `buffer` that no slot refers to.
+    garbage_bytes: u32,
+    /// The number of the last checkpoint that took records of this leaf.
+    pub(in crate::store) written_in: u32,
+    /// There is no record between the start of the leaf's range and its first slot.
+    starts_complete: bool,
+    /// Whether a record in or below this node may be [`DIRTY`].
+    pub(super) has_dirty: bool,
+    large: Vec<Option<LargeRecord>>,
+    large_bytes: usize,
+}
+
+#[inline]
+fn head_of(rest: &[u8]) -> u32 {
+    match rest.first_chunk() {
+        Some(head) => u32::from_be_bytes(*head),
+        None => rest.iter().zip([24, 16, 8]).fold(0, |head, (byte, shift)| head | u32::from(*byte) << shift),
+    }
+}
+
+fn common_len(one: &[u8], other: &[u8]) -> usize {
+    one.iter().zip(other).take_while(|(own, theirs)| own == theirs).count()
+}
+
+impl Node {
+    /// Creates a leaf without records. If it `is_complete`, the store has none in its range either.
+    pub(super) fn empty(is_complete: bool) -> Self {
+        Self { starts_complete: is_complete, ..Self::default() }
+    }
+
+    pub(in crate::store) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    pub(super) fn is_leaf(&self) -> bool {
+        self.children.is_empty()
+    }
+
+    /// Returns the memory of the node, without that of its children.
+    #[inline]
+    pub(in crate::store) fn bytes(&self) -> usize {
+        let lists = (self.slots.capacity() + self.children.capacity()) * size_of::<Slot>();
+        size_of::<Self>() + lists + self.buffer.capacity() + self.large_bytes
+    }
+
+    fn inline_bytes(&self) -> usize {
+        self.buffer.len() - self.garbage_bytes as usize
+    }
+
+    /// Returns whether most of its buffer is unused.
+    pub(in crate::store) fn has_much_spare_room(&self) -> bool {
+        self.buffer.capacity() > 2 * self.inline_bytes()
+    }
+
+    #[inline]
+    pub(super) fn is_overfull(&self) -> bool {
+        self.len() > MAX_SLOTS || self.inline_bytes() > MAX_BYTES
+    }
+
+    /// Returns whether it is a leaf that should be merged with a neighbour.
+    #[inline]
+    pub(super) fn is_underfull(&self) -> bool {
+        self.len() <= MAX_SLOTS / 4 && self.inline_bytes() <= MAX_BYTES / 4 && self.is_leaf()
+    }
+
+    /// Returns whether both are leaves, and one would have room for the records of both and some more.
+    pub(super) fn can_merge(&self, next: &Self) -> bool {
+        let has_slots = self.len() + next.len() <= MAX_SLOTS * 3 / 4;
+        has_slots && self.inline_bytes() + next.inline_bytes() <= MAX_BYTES * 3 / 4 && self.is_leaf() && next.is_leaf()
+    }
+
+    #[inline]
+    fn record_of(&self, slot: &Slot) -> (&[u8], &[u8]) {
+        if slot.flags & LARGE != 0 {
+            let (path_len, bytes) = self.large[usize::from(slot.at)].as_ref().expect("a slot has its record");
+            return bytes.split_at(*path_len);
+        }
+        let (header, rest) = self.buffer[usize::from(slot.at)..].split_at(HEADER_BYTES);
+        let (path, rest) = rest.split_at(u16::from_ne_bytes([header[0], header[1]]).into());
+        (path, &rest[..u16::from_ne_bytes([header[2], header[3]]).into()])
+    }
+
+    /// Returns the path and the value of a slot.
+    #[inline]
+    pub(in crate::store) fn record(&self, index: usize) -> (&[u8], &[u8]) {
+        self.record_of(&self.slots[index])
+    }
+
+    #[inline]
+    pub(in crate::store) fn path(&self, index: usize) -> &[u8] {
+        self.record(index).0
+    }
+
+    /// Returns the path and value of a slot if they have an allocation of their own.
+    pub(in crate::store) fn shared_record(&self, index: usize) -> Option<Arc<[u8]>> {
+        let slot = Some(&self.slots[index]).filter(|slot| slot.flags & LARGE != 0)?;
+        self.large[usize::from(slot.at)].as_ref().map(|(_, bytes)| Arc::clone(bytes))
+    }
+
+    #[inline]
+    pub(in crate::store) fn flags(&self, index: usize) -> Flags {
+        self.slots[index].flags & STATE
+    }
+
+    #[inline]
+    pub(in crate::store) fn set_flags(&mut self, index: usize, flags: Flags) {
+        let slot = &mut self.slots[index];
+        slot.flags = slot.flags & !STATE | flags;
+        self.has_dirty |= flags & DIRTY != 0;
+    }
+
+    #[inline]
+    pub(in crate::store) fn mark_used(&self, index: usize) {
+        self.slots[index].is_used.store(true, Relaxed);
+    }
+
+    /// Returns whether a slot was used since the last call.
+    pub(in crate::store) fn take_used(&self, index: usize) -> bool {
+        let is_used = self.slots[index].is_used.load(Relaxed);
+        self.slots[index].is_used.store(false, Relaxed);
+        is_used
+    }
+
+    /// Returns whether the gap before a slot, or with `len` the last gap, is known to have no record.
+    #[inline]
+    pub(in crate::store) fn is_complete_before(&self, index: usize) -> bool {
+        index.checked_sub(1).map_or(self.starts_complete, |before| self.slots[before].flags & COMPLETE_AFTER != 0)
+    }
+
+    #[inline]
+    pub(in crate::store) fn set_complete_before(&mut self, index: usize, is_complete: bool) {
+        match index.checked_sub(1).map(|before| &mut self.slots[before].flags) {
+            Some(flags) => *flags = *flags & !COMPLETE_AFTER | if is_complete { COMPLETE_AFTER } else { 0 },
+            None => self.starts_complete = is_complete,
+        }
+    }
+
+    /// Returns the slot with this path, or the index at which it would be inserted.
+    #[inline]
+    pub(in crate::store) fn search(&self, path: &[u8]) -> Result<usize, usize> {
+        let prefix_len = self.prefix_len as usize;
+        if prefix_len > SHARED_BYTES {
+            match path[..prefix_len.min(path.len())].cmp(&self.path(0)[..prefix_len]) {
+                Ordering::Less => return Err(0),
+                Ordering::Greater => return Err(self.len()),
+                Ordering::Equal => {}
+            }
+        }
+        let head = head_of(&path[prefix_len..]);
+        let first = self.slots.partition_point(|slot| slot.head < head);
+        let order = |slot: &Slot| slot.head.cmp(&head).then_with(|| self.record_of(slot).0.cmp(path));
+        match self.slots.get(first).map(order) {
+            Some(Ordering::Equal) => Ok(first),
+            Some(Ordering::Less) => {
+                let found = self.slots[first..].binary_search_by(order);
+                found.map(|index| first + index).map_err(|index| first + index)
+            }
+            _ => Err(first),
+        }
+    }
+
+    /// Returns the number of slots before a path.
+    #[inline]
+    pub(super) fn count_before(&self, path: &[u8]) -> usize {
+        self.search(path).unwrap_or_else(|index| index)
+    }
+
+    /// Returns the index of the child whose range has this path.
+    #[inline]
+    pub(super) fn child_of(&self, path: &[u8]) -> usize {
+        self.search(path).map_or_else(|index| index, |index| index + 1)
+    }
+
+    /// Stores a record, and returns its position and [`LARGE`] if it is.
+    #[inline]
+    fn store(&mut self, path: &[u8], value: &[u8]) -> (u16, Flags) {
+        if path.len() + value.len() > MAX_INLINE_BYTES {
+            return (self.store_large((path.len(), [path, value].concat().into())), LARGE);
+        }
+        let bytes = HEADER_BYTES + path.len() + value.len();
+        if self.buffer.capacity() - self.buffer.len() < bytes {
+            self.make_room(bytes);
+        }
+        let at = u16::try_from(self.buffer.len()).expect("a node splits or compacts long before");
+        let [a, b] = (path.len() as u16).to_ne_bytes();
+        let [c, d] = (value.len() as u16).to_ne_bytes();
+        self.buffer.extend_from_slice(&[a, b, c, d]);
+        self.buffer.extend_from_slice(path);
+        self.buffer.extend_from_slice(value);
+        (at, 0)
+    }
+
+    fn store_large(&mut self, record: LargeRecord) -> u16 {
+        self.large_bytes += record.1.len();
+        let at = self.large.iter().position(Option::is_none).unwrap_or(self.large.len());
+        self.large.resize(self.large.len().max(at + 1), None);
+        self.large[at] = Some(record);
+        at as u16
+    }
+
+    /// Moves the records to a new buffer without garbage, which has room for `bytes` and a little more.
+    #[cold]
+    fn make_room(&mut self, bytes: usize) {
+        let needed = self.inline_bytes() + bytes;
+        // A leaf whose records come and go gets more room, so that it is copied less often.
+        let spare = if self.garbage_bytes > 0 { needed / 2 } else { needed / 8 };
+        let mut buffer = Vec::with_capacity(needed + spare);
+        if std::mem::take(&mut self.garbage_bytes) == 0 {
+            buffer.extend_from_slice(&self.buffer);
+        } else {
+            for index in 0..self.len() {
+                if self.slots[index].flags & LARGE == 0 {
+                    let record = self.inline_range(index);
+                    self.slots[index].at = buffer.len() as u16;
+                    buffer.extend_from_slice(&self.buffer[record]);
+                }
+            }
+        }
+        self.buffer = buffer;
+    }
+
+    #[inline]
+    fn inline_range(&self, index: usize) -> Range<usize> {
+        let at = usize::from(self.slots[index].at);
+        let (path, value) = self.record(index);
+        at..at + HEADER_BYTES + path.len() + value.len()
+    }
+
+    /// Frees the record of a slot, which must then be removed or get another.
+    #[inline]
+    fn free(&mut self, index: usize) {
+        if self.slots[index].flags & LARGE != 0 {
+            let freed = self.large[usize::from(self.slots[index].at)].take();
+            self.large_bytes -= freed.map_or(0, |(_, bytes)| bytes.len());
+            return;
+        }
+        let record = self.inline_range(index);
+        if record.end == self.buffer.len() {
+            self.buffer.truncate(record.start);
+        } else {
+            self.garbage_bytes += record.len() as u32;
+        }
+    }
+
+    /// Inserts a slot. The gaps on both its sides are as complete as the one that it divides.
+    #[inline]
+    pub(in crate::store) fn insert(&mut self, index: usize, path: &[u8], value: &[u8], flags: Flags) {
+        let prefix_len = self.prefix_len as usize;
+        if self.slots.is_empty() {
+            self.prefix_len = path.len() as u32;
+        } else if (index == 0 || index == self.len()) && !path.starts_with(&self.path(0)[..prefix_len]) {
+            self.set_prefix_len(common_len(path, self.path(0)));
+        }
+        let (at, large) = self.store(path, value);
+        let complete = if self.is_complete_before(index) { COMPLETE_AFTER } else { 0 };
+        if self.slots.len() == self.slots.capacity() {
+            self.slots.reserve_exact(2 + self.len() / 4);
+        }
+        let head = head_of(&path[self.prefix_len as usize..]);
+        self.slots.insert(index, Slot { head, at, flags: flags | large | complete, is_used: false.into() });
+        self.has_dirty |= flags & DIRTY != 0;
+    }
+
+    fn set_prefix_len(&mut self, prefix_len: usize) {
+        self.prefix_len = prefix_len as u32;
+        for index in 0..self.len() {
+            self.slots[index].head = head_of(&self.path(index)[prefix_len..]);
+        }
+    }
+
+    /// Replaces the value of the slot with this path, in place if its length is the same.
+    #[inline]
+    pub(in crate::store) fn set(&mut self, index: usize, path: &[u8], value: &[u8], flags: Flags) {
+        self.set_flags(index, flags);
+        if self.slots[index].flags & LARGE == 0 && self.record(index).1.len() == value.len() {
+            let end = self.inline_range(index).end;
+            return self.buffer[end - value.len()..end].copy_from_slice(value);
+        }
+        self.free(index);
+        // A compaction skips large records.
+        self.slots[index].flags |= LARGE;
+        let (at, large) = self.store(path, value);
+        let slot = &mut self.slots[index];
+        slot.at = at;
+        slot.flags = slot.flags & !LARGE | large;
+    }
+
+    /// Removes a slot. The gap that it leaves is complete if those on both its sides were.
+    #[inline]
+    pub(in crate::store) fn remove(&mut self, index: usize) {
+        let is_complete = self.is_complete_before(index) && self.is_complete_before(index + 1);
+        self.free(index);
+        self.slots.remove(index);
+        self.set_complete_before(index, is_complete);
+        if self.slots.is_empty() {
+            self.prefix_len = 0;
+        }
+    }
+
+    /// Builds a node of the slots of other nodes, without spare room.
+    fn of_slots<'n>(slots: impl Iterator<Item = (&'n Self, usize)> + Clone) -> Self {
+        let is_inline = |(node, index): &(&Self, usize)| node.slots[*index].flags & LARGE == 0;
+        let bytes = slots.clone().filter(is_inline).map(|(node, index)| node.inline_range(index).len()).sum();
+        let mut built = Self { buffer: Vec::with_capacity(bytes), ..Self::default() };
+        built.slots.reserve_exact(slots.clone().count());
+        for (node, index) in slots {
+            let mut slot = node.slots[index].clone();
+            if slot.flags & LARGE == 0 {
+                slot.at = built.buffer.len() as u16;
+                built.buffer.extend_from_slice(&node.buffer[node.inline_range(index)]);
+            } else if let Some(record) = &node.large[usize::from(slot.at)] {
+                slot.at = built.store_large(record.clone());
+            }
+            built.has_dirty |= slot.flags & DIRTY != 0;
+            built.written_in = built.written_in.max(node.written_in);
+            built.slots.push(slot);
+        }
+        if let Some(last) = built.len().checked_sub(1) {
+            built.set_prefix_len(common_len(built.path(0), built.path(last)));
+        }
+        built
+    }
+
+    /// Returns a leaf with the slots that are `kept`, in ascending order. The gap that others leave is incomplete.
+    pub(in crate::store) fn with_only(&self, kept: &[usize]) -> Self {
+        let mut leaf = Self::of_slots(kept.iter().map(|index| (self, *index)));
+        let mut expected = 0;
+        for (gap, next) in kept.iter().copied().chain([self.len()]).enumerate() {
+            leaf.set_complete_before(gap, next == expected && self.is_complete_before(next));
+            expected = next + 1;
+        }
+        leaf
+    }
+
+    /// Returns a leaf with the slots of this one and the next.
+    pub(super) fn merged(&self, next: &Self) -> Self {
+        let slots = |node| (0..Self::len(node)).map(move |index| (node, index));
+        let mut leaf = Self { starts_complete: self.starts_complete, ..Self::of_slots(slots(self).chain(slots(next))) };
+        leaf.set_complete_before(self.len(), self.is_complete_before(self.len()) && next.starts_complete);
+        leaf
+    }
+
+    /// Moves the upper half into a new node, and returns that with its least path.
+    pub(super) fn split(&mut self) -> (Vec<u8>, Self) {
+        let middle = self.len() / 2;
+        let slots = |range: Range<usize>| Self::of_slots(range.map(|index| (&*self, index)));
+        let lower = Self { starts_complete: self.starts_complete, ..slots(0..middle) };
+        if self.is_leaf() {
+            let upper = Self { starts_complete: self.is_complete_before(middle), ..slots(middle..self.len()) };
+            let least = self.path(middle)[..=common_len(self.path(middle - 1), self.path(middle))].to_vec();
+            *self = lower;
+            return (least, upper);
+        }
+        let upper = slots(middle + 1..self.len());
+        let least = self.path(middle).to_vec();
+        let upper = Self { children: self.children.split_off(middle + 1), has_dirty: self.has_dirty, ..upper };
+        *self = Self { children: std::mem::take(&mut self.children), has_dirty: self.has_dirty, ..lower };
+        (least, upper)
+    }
+}

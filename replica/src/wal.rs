@@ -1,0 +1,225 @@
+//! The records of a write-ahead log, for shells that [keep one](crate::Core::use_wal).
+//!
+//! ```text
+//! record = kind:1 key_len:4 value_len:4 key value checksum:4           numbers little-endian
+//! kind   = 1 put, 2 remove, 3 remove all keys with this prefix, 5 put with events, 6 remove with events
+//! value  = events_len:4 events value                                   for the kinds 5 and 6
+//! event  = 1 node:16 incarnation:4 counter:4 place_len:4 place         a dot; without a place if no replica needs it
+//!        | 2 count:1 keys:8 ..                                         the partition's keys: all, and by namespace
+//! ```
+//! The core leaves the checksum zero, for the shell to fill in. The shell may add records of other kinds.
+//!
+//! A change is one record: the new bytes of a cell or key, with its dot and the partition's counts. A partition's clock
+//! and its log of dots reach the store at checkpoints, and [`Replay`](crate::Replay) rebuilds them in between.
+
+use crate::id::{Actor, Dot, Incarnation, NodeId};
+use crate::record;
+
+const PUT: u8 = 1;
+const REMOVE: u8 = 2;
+const REMOVE_PREFIX: u8 = 3;
+const PUT_WITH_EVENTS: u8 = 5;
+const REMOVE_WITH_EVENTS: u8 = 6;
+const DOT: u8 = 1;
+const COUNTS: u8 = 2;
+
+/// The length of a record's kind and lengths.
+pub const HEADER_BYTES: usize = 9;
+/// The length of the checksum at the end of a record.
+pub const CHECKSUM_BYTES: usize = 4;
+
+/// A change of the stored records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Change<'a> {
+    /// The key of the record, or the prefix.
+    pub key: &'a [u8],
+    /// The new record, unless it is removed.
+    pub value: Option<&'a [u8]>,
+    /// Whether it removes all records whose keys start with `key`.
+    pub is_prefix: bool,
+    /// The events of the key's partition that precede it.
+    pub(crate) events: &'a [u8],
+}
+
+impl<'a> Change<'a> {
+    /// Puts a record, or with `None` removes it.
+    #[must_use]
+    pub const fn edit(key: &'a [u8], value: Option<&'a [u8]>) -> Self {
+        Self { key, value, is_prefix: false, events: &[] }
+    }
+
+    /// Removes all records with a prefix.
+    #[must_use]
+    pub const fn remove_prefix(prefix: &'a [u8]) -> Self {
+        Self { is_prefix: true, ..Self::edit(prefix, None) }
+    }
+
+    /// Appends its record to a log.
+    #[inline]
+    pub fn write(&self, log: &mut Vec<u8>) {
+        let value = self.value.unwrap_or_default();
+        if self.events.is_empty() {
+            let removal = if self.is_prefix { REMOVE_PREFIX } else { REMOVE };
+            return Record { kind: self.value.map_or(removal, |_| PUT), key: self.key, value }.write(log);
+        }
+        let kind = self.value.map_or(REMOVE_WITH_EVENTS, |_| PUT_WITH_EVENTS);
+        write_header(log, kind, self.key, 4 + self.events.len() + value.len());
+        log.extend_from_slice(&(self.events.len() as u32).to_le_bytes());
+        log.extend_from_slice(self.events);
+        log.extend_from_slice(value);
+        log.extend_from_slice(&[0; CHECKSUM_BYTES]);
+    }
+}
+
+/// A record of any kind, whose checksum is not verified.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Record<'a> {
+    /// Its kind.
+    pub kind: u8,
+    /// Its key.
+    pub key: &'a [u8],
+    /// Its value.
+    pub value: &'a [u8],
+}
+
+#[inline]
+fn write_header(log: &mut Vec<u8>, kind: u8, key: &[u8], value_len: usize) {
+    let [a, b, c, d] = (key.len() as u32).to_le_bytes();
+    let [e, f, g, h] = (value_len as u32).to_le_bytes();
+    log.reserve(HEADER_BYTES + key.len() + value_len + CHECKSUM_BYTES);
+    log.extend_from_slice(&[kind, a, b, c, d, e, f, g, h]);
+    log.extend_from_slice(key);
+}
+
+impl<'a> Record<'a> {
+    /// Returns the record at the start of these bytes, and its length.
+    #[must_use]
+    #[inline]
+    pub fn parse(bytes: &'a [u8]) -> Option<(Self, usize)> {
+        let (&[kind, a, b, c, d, e, f, g, h], rest) = bytes.split_first_chunk()?;
+        let (key, rest) = rest.split_at_checked(u32::from_le_bytes([a, b, c, d]) as usize)?;
+        let (value, rest) = rest.split_at_checked(u32::from_le_bytes([e, f, g, h]) as usize)?;
+        Some((Self { kind, key, value }, bytes.len() - rest.get(CHECKSUM_BYTES..)?.len()))
+    }
+
+    /// Appends it to a log.
+    #[inline]
+    pub fn write(&self, log: &mut Vec<u8>) {
+        write_header(log, self.kind, self.key, self.value.len());
+        log.extend_from_slice(self.value);
+        log.extend_from_slice(&[0; CHECKSUM_BYTES]);
+    }
+
+    /// Returns its change, if it is a valid record of one.
+    #[must_use]
+    pub fn change(&self) -> Option<Change<'a>> {
+        let (events, value) = match self.kind {
+            PUT_WITH_EVENTS | REMOVE_WITH_EVENTS => take_counted(self.value)?,
+            _ => (&[][..], self.value),
+        };
+        match (self.kind, value) {
+            (PUT | PUT_WITH_EVENTS, _) => Some(Change { events, ..Change::edit(self.key, Some(value)) }),
+            (REMOVE | REMOVE_WITH_EVENTS, []) => Some(Change { events, ..Change::edit(self.key, None) }),
+            (REMOVE_PREFIX, []) => Some(Change::remove_prefix(self.key)),
+            _ => None,
+        }
+    }
+}
+
+/// Splits off the bytes that follow their length.
+fn take_counted(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (len, rest) = bytes.split_first_chunk()?;
+    rest.split_at_checked(u32::from_le_bytes(*len) as usize)
+}
+
+/// The changes in a sequence of whole records.
+#[derive(Clone, Copy, Debug)]
+pub struct Changes<'a>(&'a [u8]);
+
+impl<'a> Changes<'a> {
+    /// Wraps the bytes of records.
+    #[must_use]
+    pub fn new(records: &'a [u8]) -> Self {
+        Self(records)
+    }
+
+    /// Returns whether there is no record.
+    #[must_use]
+    pub fn is_empty(self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Iterates over the changes in order.
+    pub fn iter(self) -> impl Iterator<Item = Change<'a>> + Clone {
+        let mut rest = self.0;
+        let records = std::iter::from_fn(move || {
+            let (record, len) = Record::parse(rest)?;
+            rest = &rest[len..];
+            Some(record)
+        });
+        records.filter_map(|record| record.change())
+    }
+
+    /// Iterates over the user keys that change, some repeatedly, except those that are [cleared](Changes::clears).
+    pub fn keys(self) -> impl Iterator<Item = &'a [u8]> + Clone {
+        self.iter().filter_map(|change| record::changed_key(change.key))
+    }
+
+    /// Returns whether all keys of a partition are removed by prefix.
+    #[must_use]
+    pub fn clears(self) -> bool {
+        self.iter().any(|change| change.is_prefix && change.key.starts_with(b"K"))
+    }
+}
+
+/// A change of a partition's clock or counts.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Event<'a> {
+    /// A dot, with its record in the log of dots unless that is empty.
+    Dot(Dot, &'a [u8]),
+    /// The number of keys, followed by that of each namespace but the default one.
+    Counts(&'a [[u8; 8]]),
+}
+
+#[inline]
+pub(crate) fn write_dot(events: &mut Vec<u8>, dot: &Dot, place: &[u8]) {
+    let mut fixed = [DOT; 29];
+    fixed[1..17].copy_from_slice(dot.actor.node.0.as_bytes());
+    fixed[17..21].copy_from_slice(&dot.actor.incarnation.0.to_le_bytes());
+    fixed[21..25].copy_from_slice(&(dot.counter as u32).to_le_bytes());
+    fixed[25..].copy_from_slice(&(place.len() as u32).to_le_bytes());
+    events.extend_from_slice(&fixed);
+    if !place.is_empty() {
+        events.extend_from_slice(place);
+    }
+}
+
+pub(crate) fn write_counts(events: &mut Vec<u8>, live_keys: u64, by_namespace: &[u64]) {
+    events.extend_from_slice(&[COUNTS, 1 + by_namespace.len() as u8]);
+    events.extend_from_slice(&live_keys.to_le_bytes());
+    by_namespace.iter().for_each(|keys| events.extend_from_slice(&keys.to_le_bytes()));
+}
+
+/// Iterates over the events of a change, up to the first that is malformed.
+pub(crate) fn events<'a>(change: &Change<'a>) -> impl Iterator<Item = Event<'a>> + use<'a> {
+    let mut bytes = change.events;
+    std::iter::from_fn(move || match bytes {
+        [DOT, rest @ ..] => {
+            let (node, rest) = rest.split_first_chunk()?;
+            let (incarnation, rest) = rest.split_first_chunk()?;
+            let (counter, rest) = rest.split_first_chunk()?;
+            let place;
+            (place, bytes) = take_counted(rest)?;
+            let node = NodeId(uuid::Uuid::from_bytes(*node));
+            let actor = Actor { node, incarnation: Incarnation(u32::from_le_bytes(*incarnation)) };
+            Some(Event::Dot(Dot { actor, counter: u32::from_le_bytes(*counter).into() }, place))
+        }
+        [COUNTS, count, rest @ ..] => {
+            let counts;
+            (counts, bytes) = rest.split_at_checked(usize::from(*count) * 8)?;
+            Some(Event::Counts(counts.as_chunks().0))
+        }
+        _ => None,
+    })
+}

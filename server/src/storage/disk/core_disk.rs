@@ -1,0 +1,209 @@
+//! The disk of one worker's core: takes its log to the disk thread, and decides when it makes a checkpoint.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use replica::{BatchSeq, Core};
+
+use crate::storage::disk::appender::Appender;
+use crate::storage::disk::{Checkpoint, Disk, Job, Piece};
+use crate::storage::engine::Engine;
+use crate::storage::engine::log::format::Frame;
+use crate::storage::engine::store::EngineStore;
+
+/// A checkpoint begins when dirty records take this part of the table's limit, or `MAX_DIRTY_BYTES`.
+const DIRTY_DIVISOR: usize = 6;
+const MAX_DIRTY_BYTES: usize = 32 * 1024 * 1024;
+/// Writers wait for the checkpoint under way when the next one has this many times its usual size.
+const BEHIND_FACTOR: usize = 2;
+/// The changes that a checkpoint takes between two turns.
+const SLICE_BYTES: usize = 1024 * 1024;
+/// A checkpoint begins this long after the removal of a prefix, so that it purges the records.
+const PURGE_DELAY: Duration = Duration::from_secs(5);
+/// The buffer of the next frame is as large as the last, up to this size.
+const MAX_RESERVED_BYTES: usize = 1024 * 1024;
+
+/// A core's store: the engine, which has its checkpoints.
+pub(crate) type Stored = EngineStore<Arc<dyn Engine>>;
+
+/// Makes the worker end another turn.
+pub(crate) type Wake = Arc<dyn Fn() + Send + Sync>;
+
+enum Stage {
+    Idle,
+    /// The core is collecting its changes.
+    Collecting,
+    /// The checkpoint thread has them, and sets the flag when they are stored.
+    Storing(Arc<AtomicBool>),
+}
+
+/// See the [module](self).
+pub(crate) struct CoreDisk {
+    pub(crate) store: Stored,
+    appender: Appender,
+    wake: Wake,
+    is_sync_requested: bool,
+    /// How often the workers were asked for checkpoints; `None` without a log.
+    requests: Option<Arc<AtomicU64>>,
+    /// The number of the last of those that was handled.
+    last_request: u64,
+    stage: Stage,
+    /// The last batch that a checkpoint covers.
+    covered_batch: BatchSeq,
+    /// When a prefix was first removed since then.
+    prefix_removed_at: Option<Instant>,
+    max_dirty_bytes: usize,
+}
+
+impl Disk {
+    /// Creates the disk of a worker's core, which must use a log.
+    pub(crate) fn for_core(&self, worker: usize, wake: Wake) -> CoreDisk {
+        CoreDisk {
+            store: EngineStore::new(Arc::clone(&self.records)),
+            appender: Appender::new(worker, self.jobs.clone()),
+            wake,
+            is_sync_requested: false,
+            requests: self.checkpoint_requests.clone(),
+            last_request: 0,
+            stage: Stage::Idle,
+            covered_batch: BatchSeq::default(),
+            prefix_removed_at: None,
+            max_dirty_bytes: MAX_DIRTY_BYTES,
+        }
+    }
+}
+
+impl CoreDisk {
+    /// Limits the memory of the core's table. Without a log nothing can be evicted.
+    pub(crate) fn limit_memory(&mut self, core: &mut Core, bytes: usize) {
+        core.set_table_limit(if self.requests.is_some() { bytes } else { usize::MAX });
+        self.max_dirty_bytes = (bytes / DIRTY_DIVISOR).min(MAX_DIRTY_BYTES);
+    }
+
+    /// Returns the bytes of the log that are not written yet.
+    #[inline]
+    pub(crate) fn backlog_bytes(&self, core: &Core) -> usize {
+        core.pending_wal().1 + self.appender.in_flight_bytes
+    }
+
+    /// Returns whether writers must wait for the checkpoint under way, so that dirty records stay bounded.
+    pub(crate) fn is_behind(&self, core: &Core) -> bool {
+        self.requests.is_some() && core.table_usage().dirty_bytes > BEHIND_FACTOR * self.max_dirty_bytes
+    }
+
+    /// Makes the disk thread sync as soon as it has the log so far.
+    pub(crate) fn request_sync(&mut self) {
+        self.is_sync_requested = true;
+    }
+
+    /// Records that the disk thread has written the batches up to this one.
+    pub(crate) fn readable(&mut self, upto: BatchSeq) {
+        self.appender.readable(upto);
+    }
+
+    /// Takes the core's log for the disk, unless enough is in flight, and advances its checkpoint.
+    pub(crate) fn next_piece(&mut self, core: &mut Core) -> Option<Piece> {
+        self.advance_checkpoint(core, false);
+        if self.appender.has_room(core.pending_wal().1) {
+            self.end_frame(core);
+        }
+        if core.pending_wal().0 == self.appender.last_batch && std::mem::take(&mut self.is_sync_requested) {
+            self.appender.jobs.push(Job::Sync);
+        }
+        self.appender.take_piece()
+    }
+
+    /// Takes the core's log however much is in flight, and advances a checkpoint of all of it.
+    pub(crate) fn rest(&mut self, core: &mut Core) -> Option<Piece> {
+        self.advance_checkpoint(core, true);
+        self.end_frame(core);
+        self.appender.take_piece()
+    }
+
+    /// Returns whether the engine has all of the core's changes, or never gets any.
+    pub(crate) fn is_checkpointed(&self, core: &Core) -> bool {
+        self.requests.is_none() || (matches!(self.stage, Stage::Idle) && self.covered_batch == core.pending_wal().0)
+    }
+
+    /// Takes the logs of several cores, which are written atomically.
+    pub(crate) fn atomic_piece<'d>(shards: impl Iterator<Item = (&'d mut Self, &'d mut Core)>) -> Option<Piece> {
+        let mut jobs = Vec::new();
+        let mut batches = Vec::new();
+        let mut last = None;
+        for (disk, core) in shards {
+            jobs.append(&mut disk.appender.jobs);
+            // A core without changes is still told of the flush.
+            let (seq, frame) = disk.take_frame(core);
+            batches.push(disk.appender.start(seq, frame));
+            last = Some(&mut disk.appender);
+        }
+        jobs.push(Job::AtomicBatches(batches));
+        let appender = last?;
+        appender.jobs = jobs;
+        appender.take_piece()
+    }
+
+    fn take_frame(&mut self, core: &mut Core) -> (BatchSeq, Frame) {
+        let (seq, bytes) = core.pending_wal();
+        let records = core.take_wal(Vec::with_capacity((bytes + bytes / 8).min(MAX_RESERVED_BYTES)));
+        // Without a log the disk thread only reports the batch as flushed.
+        (seq, if self.requests.is_some() { Frame(records) } else { Frame::default() })
+    }
+
+    /// Adds the core's log to the next piece.
+    pub(crate) fn end_frame(&mut self, core: &mut Core) {
+        if core.pending_wal().0 > self.appender.last_batch {
+            let (seq, frame) = self.take_frame(core);
+            self.appender.push(seq, frame);
+        }
+    }
+
+    fn is_checkpoint_due(&mut self, core: &Core, is_forced: bool) -> bool {
+        let Some(requests) = self.requests.as_ref().map(|it| it.load(Ordering::Relaxed)) else { return false };
+        let is_requested = std::mem::replace(&mut self.last_request, requests) != requests || is_forced;
+        let usage = core.table_usage();
+        usage.dirty_bytes > self.max_dirty_bytes
+            || (is_requested && (core.pending_wal().0 > self.covered_batch || usage.dirty_bytes > 0))
+            || (usage.has_removed_prefix
+                && self.prefix_removed_at.get_or_insert_with(Instant::now).elapsed() > PURGE_DELAY)
+    }
+
+    fn advance_checkpoint(&mut self, core: &mut Core, is_forced: bool) {
+        if matches!(&self.stage, Stage::Storing(is_stored) if is_stored.load(Ordering::Acquire)) {
+            core.end_checkpoint();
+            self.stage = Stage::Idle;
+        }
+        if matches!(self.stage, Stage::Idle) && self.is_checkpoint_due(core, is_forced) {
+            self.end_frame(core);
+            self.appender.jobs.push(Job::BeginCheckpoint(self.appender.worker));
+            core.begin_checkpoint();
+            self.covered_batch = core.pending_wal().0;
+            self.prefix_removed_at = None;
+            self.stage = Stage::Collecting;
+        }
+        if !matches!(self.stage, Stage::Collecting) {
+            return;
+        }
+        let dirty_bytes = core.table_usage().dirty_bytes;
+        let Some(changes) = core.continue_checkpoint(SLICE_BYTES) else {
+            // Without progress it waits for a job, whose end is a turn.
+            return (core.table_usage().dirty_bytes < dirty_bytes).then(|| (self.wake)()).unwrap_or_default();
+        };
+        // The engine must get no change that the log lacks.
+        self.end_frame(core);
+        let is_stored = Arc::new(AtomicBool::new(false));
+        self.stage = Stage::Storing(Arc::clone(&is_stored));
+        let wake = Arc::clone(&self.wake);
+        let on_stored = Box::new(move || {
+            is_stored.store(true, Ordering::Release);
+            wake();
+        });
+        self.appender
+            .jobs
+            .push(Job::Checkpoint(self.appender.worker, Checkpoint { changes: Frame(changes), on_stored }));
+    }
+}
+
+#[cfg(test)]
+mod tests;
