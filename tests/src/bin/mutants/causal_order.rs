@@ -128,7 +128,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a restart forgets what waits",
         file: "replica/src/partition.rs",
-        guard: "txn.put(record::waiting(self.id), record::encode(&self.waiting))",
+        guard: "txn.put(&record::waiting(self.id), &record::encode(&self.waiting))",
         replacement: "()",
         args: NODES,
     },

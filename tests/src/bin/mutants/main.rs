@@ -152,7 +152,7 @@ const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "a removal of everything forgets what it had seen",
         file: "replica/src/partition/merge.rs",
-        guard: "        self.meta.residual.union(&self.meta.clock.lacking(seen));\n",
+        guard: "            self.meta_mut().residual.union(&lacking);\n",
         replacement: "",
         args: &[],
     },
@@ -173,8 +173,8 @@ const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "a stream counts what came after its start",
         file: "replica/src/partition/stream.rs",
-        guard: "self.meta.clock.union(&floor.clock);",
-        replacement: "self.meta.clock.union(&range.clock);",
+        guard: "meta.clock.union(&floor.clock);",
+        replacement: "meta.clock.union(&range.clock);",
         args: &[],
     },
     Mutant {
@@ -285,8 +285,8 @@ const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "the context of a busy partition is pruned by size",
         file: "replica/src/partition.rs",
-        guard: "        self.meta.clock.insert(dot);\n",
-        replacement: "        self.meta.clock.insert(dot);\n        if self.meta.clock.stretches().count() > 6 {\n            let mut rest = Context::new();\n            self.meta.clock.intervals().skip(1).for_each(|(node, run)| rest.push(node, run));\n            self.meta.clock = rest;\n        }\n",
+        guard: "        self.meta.add_dot(dot);\n",
+        replacement: "        self.meta.add_dot(dot);\n        if self.meta.clock.stretches().count() > 6 {\n            let mut rest = Context::new();\n            self.meta.clock.intervals().skip(1).for_each(|(node, run)| rest.push(node, run));\n            self.meta_mut().clock = rest;\n        }\n",
         args: &[],
     },
     Mutant {
@@ -306,8 +306,8 @@ const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "a write that was refused half-way leaves its first half",
         file: "replica/src/core/transaction.rs",
-        guard: "                txn.roll_back(&start);\n",
-        replacement: "                local.save_meta(&mut txn);\n                self.last_batch.0 += 1;\n                local.last_batch = self.last_batch;\n",
+        guard: "                txn.abort();\n",
+        replacement: "                local.commit(&mut txn);\n                if self.output.note_commit(partition, true, txn.commit()) {\n                    local.last_batch = step.number_batch(&mut self.last_batch);\n                }\n",
         args: &[],
     },
     Mutant {
