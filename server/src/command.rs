@@ -17,13 +17,16 @@
 //! | `scripting` | Lua scripts and functions |
 //! | `data` | The commands of each Redis type |
 //! | `rounds`, `one_state`, `monitoring`, `eviction` | Windows of requests; joined requests; output for `MONITOR`; candidates for eviction |
-//! | `authorize`, `events`, `requests` | ACL checks; keyspace notifications; requests to the replicas |
+//! | `authorize`, `requests` | ACL checks; requests to the replicas |
+//! | `direct` | Execution without requests, on a single node |
+//! | `events` | Keyspace notifications |
 //! | `limits` | Size limits |
 //! | `spec` | Command specifications and the registry |
 
 pub(crate) mod admin;
 pub(crate) mod authorize;
 pub(crate) mod data;
+mod direct;
 pub(crate) mod dispatch;
 pub(crate) mod dot;
 mod events;

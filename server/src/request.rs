@@ -1,9 +1,10 @@
 //! The vocabulary of a request: sessions, arguments, steps and calls.
 
 pub(crate) mod arguments;
-pub(crate) mod background;
 pub mod call;
+pub(crate) mod direct;
 pub(crate) mod error;
+pub(crate) mod flow;
 pub(crate) mod options;
 pub mod session;
 pub mod session_clock;

@@ -10,18 +10,19 @@ use crate::command::data::sorting::reads_other_slots;
 use crate::command::dot::modes;
 use crate::command::limits::{check_length, check_name};
 use crate::command::monitoring::{self, is_denied_to_monitor};
-use crate::command::requests::{call, call_across};
+use crate::command::requests::{call_across, call_resolved};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{self, Reentry, inner_of, resolve};
-use crate::command::spec::{Command, KeySpec, NO_KEYS, ONE_KEY, SECOND, effects, keyless_error};
-use crate::command::{authorize, events, one_state, table, transactions};
+use crate::command::spec::{Command, Handler, KeyList, KeySpec, NO_KEYS, ONE_KEY, SECOND, effects, keyless_error};
+use crate::command::{authorize, direct, events, one_state, table, transactions};
 use crate::config::MAX_NAME_BYTES;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::call::{Call, encode_command};
+use crate::request::direct::Via;
+use crate::request::flow::Step;
 use crate::request::options;
-use crate::request::session::Session;
-use crate::request::step::Step;
+use crate::request::session::{Mode, Session};
 use crate::resp::Reply;
 use crate::telemetry::latency::Family;
 
@@ -29,7 +30,7 @@ use crate::telemetry::latency::Family;
 pub(crate) fn install() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
-        registry::fill(table::all().collect(), Reentry { run_inner, start, execute });
+        registry::fill(table::all().collect(), Reentry { run_inner, start, execute, execute_resolved });
         table::acl_catalog().install();
     });
 }
@@ -42,7 +43,13 @@ pub fn find(name: &[u8]) -> Option<&'static Command> {
 }
 
 /// Starts a client's command, or queues it inside a transaction.
-pub fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+pub fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> crate::request::step::Step {
+    begin(arguments, session, node).into_public()
+}
+
+/// As [`run`], with the server's own type of step.
+#[inline]
+pub(crate) fn begin(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     if node.monitors.are_there() {
         monitoring::show(arguments, session, node);
     }
@@ -81,6 +88,9 @@ pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: 
         return transactions::queue(command, arguments, session).into();
     }
     session.stats_index = Some(command.stats_index_for(arguments));
+    if session.mode == Mode::Off && session.tracking.is_none() {
+        return start(command, arguments, session, node);
+    }
     let begin = |session: &mut Session| {
         let read = modes::strings_read(command, arguments, session);
         let step = start(command, arguments, session, node);
@@ -121,12 +131,15 @@ pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut 
         let lines = [format!("{} subcommand ..", command.name), command.summary.to_owned()];
         return Reply::array(lines).into();
     }
-    match command.on_connection {
-        Some(run) if has_several_keys(command) => as_one_call(command, arguments, session, node)
-            .unwrap_or_else(|| one_state::join_step(run(arguments, session, node), node)),
-        Some(run) => run(arguments, session, node),
-        None => call(arguments, session, node),
+    let run = |session: &mut Session| match command.on_connection {
+        Some(Handler::OnKeys(run)) => run(arguments, Via::Session(session), node),
+        Some(Handler::OnConnection(run)) => run(arguments, session, node),
+        None => call_resolved(command, arguments, session, node),
+    };
+    if command.on_connection.is_none() || !has_several_keys(command) {
+        return run(session);
     }
+    as_one_call(command, arguments, session, node).unwrap_or_else(|| one_state::join_step(run(session), node))
 }
 
 /// Returns whether a command can have keys in several slots.
@@ -139,7 +152,7 @@ fn has_several_keys(command: &Command) -> bool {
 /// a request of its own.
 #[inline]
 fn as_one_call(command: &Command, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Option<Step> {
-    if !node.spans_slots() || session.coverage.is_some() {
+    if !node.is_standalone() || session.coverage.is_some() {
         return None;
     }
     // These handlers need the connection, and make any such call themselves.
@@ -147,17 +160,28 @@ fn as_one_call(command: &Command, arguments: &Arguments<'_>, session: &Session, 
         return None;
     }
     let keys = command.keys_in(arguments).ok()?;
-    if node.slots.are_together(keys.iter().copied()) && !reads_other_slots(arguments, node) {
+    let are_together = node.slots.are_together(keys.iter().copied());
+    let is_cross_slot = node.spans_slots() && (!are_together || reads_other_slots(arguments, node));
+    if !is_cross_slot && !matches!(command.on_connection, Some(Handler::OnKeys(_))) {
         return None;
     }
     if let Some(refused) = keys.iter().find_map(|key| check_name(node, key).err()) {
         return Some(refused.into());
     }
-    let call = match session.user.is_unrestricted() {
+    if !are_together {
+        node.note_cross_slot(&keys);
+    }
+    let may_write = command.has(Flags::WRITE);
+    let permitted = arguments.on_behalf_of(session.restricted_user());
+    let work = |keys: &mut Keys<'_, '_>| execute_resolved(command, &permitted, keys, node);
+    if let Some(reply) = direct::call(direct::Call { keys: &keys, is_cross_slot, may_write }, session, node, work) {
+        return Some(reply.into());
+    }
+    let call = || match session.user.is_unrestricted() {
         true => encode_command(arguments),
         false => Call::Command(arguments.to_kept()).on_behalf_of(&session.user).encode(),
     };
-    Some(call_across(&keys, call, command.has(Flags::WRITE), session, node))
+    is_cross_slot.then(|| call_across(&keys, call(), may_write, session, node))
 }
 
 // On the coordinator
@@ -167,30 +191,37 @@ fn as_one_call(command: &Command, arguments: &Arguments<'_>, session: &Session, 
 /// # Errors
 /// The store failed, the call exceeded its memory limit, or a script was stopped. The batch must be rolled back.
 pub(crate) fn execute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Reply, Failure> {
-    // The session is built lazily: an unrestricted user needs no ACL check.
-    let database = keys.namespace().unwrap_or_default();
-    let session = || {
-        let session = Session { database, ..Session::without_connection() };
-        match arguments.restricted_user() {
-            Some(caller) => Session { user: Arc::clone(caller), ..session },
-            None => session,
-        }
-    };
     let is_restricted = arguments.restricted_user().is_some_and(|caller| !caller.is_unrestricted());
     let permitted = |command: &'static Command| match is_restricted {
-        true => authorize::check(command, arguments, &session(), node).map(|_| command),
+        true => authorize::check(command, arguments, &session_of_call(arguments, keys), node).map(|_| command),
         false => Ok(command),
     };
-    let command = match resolve(arguments).and_then(permitted) {
-        Ok(command) => command,
-        Err(refused) => return Ok(refused),
-    };
+    resolve(arguments).and_then(permitted).map_or_else(Ok, |command| execute_resolved(command, arguments, keys, node))
+}
+
+/// Returns a session for a command that is part of a call.
+fn session_of_call(arguments: &Arguments<'_>, keys: &Keys<'_, '_>) -> Session {
+    let session = Session { database: keys.namespace().unwrap_or_default(), ..Session::without_connection() };
+    match arguments.restricted_user() {
+        Some(caller) => Session { user: Arc::clone(caller), ..session },
+        None => session,
+    }
+}
+
+/// As [`execute`], for a command whose name, arity and permissions are checked.
+fn execute_resolved(
+    command: &Command,
+    arguments: &Arguments<'_>,
+    keys: &mut Keys<'_, '_>,
+    node: &Arc<Node>,
+) -> Result<Reply, Failure> {
     // A command that changes a node never runs on another node, whichever node sent it.
     let is_misplaced = |command: &&Command| match command.has(Flags::ALL_KEYS) {
         true => !keys.has_all_partitions() && !node.slots.are_one(),
         false => command.is_node_local() && !command.has(Flags::DESCRIBES_NODE),
     };
-    if let Some(misplaced) = [Some(command), inner_of(arguments)].into_iter().flatten().find(is_misplaced) {
+    let inner = if command.keys == KeySpec::Inner { inner_of(arguments) } else { None };
+    if let Some(misplaced) = [Some(command), inner].into_iter().flatten().find(is_misplaced) {
         return Ok(keyless_error(misplaced));
     }
     let key_names = match command.keys_in(arguments) {
@@ -219,9 +250,13 @@ pub(crate) fn execute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: 
     let reply =
         events::around(command, arguments, keys, |keys| match (command.on_coordinator, command.on_connection) {
             (Some(run), _) => run(arguments, keys, node).or_else(|refused| refused.into_reply(node)),
-            (None, Some(run)) => {
-                let step = run(arguments, &mut session(), node);
-                run_steps(step, keys, node)
+            (None, Some(Handler::OnKeys(run))) => {
+                let mut call_keys = (keys, None);
+                let step = run(arguments, Via::Call(&mut call_keys), node);
+                call_keys.1.map_or_else(|| run_steps(step, call_keys.0, node), Err)
+            }
+            (None, Some(Handler::OnConnection(run))) => {
+                run_steps(run(arguments, &mut session_of_call(arguments, keys), node), keys, node)
             }
             (None, None) => Err(Failure::NotUnderstood),
         })?;
@@ -238,6 +273,10 @@ fn run_steps(mut step: Step, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Resul
             Step::Replies(replies) => return Ok(Reply::Array(replies)),
             Step::Wait(_) => return Ok(Reply::error("ERR this command cannot be part of a transaction")),
             Step::Ask(requests, finish) => (requests, finish),
+            Step::Compute(work, finish) => {
+                work();
+                (Vec::new(), finish)
+            }
         };
         let mut answers = Vec::with_capacity(requests.len());
         for request in requests {
@@ -260,16 +299,16 @@ pub fn is_in_turn(arguments: &Arguments<'_>) -> bool {
 }
 
 /// Returns the keys of a command, or `None` if it is unknown or malformed.
-pub(crate) fn keys_of<'a>(arguments: &Arguments<'a>) -> Option<Vec<&'a [u8]>> {
+pub(crate) fn keys_of<'a>(arguments: &Arguments<'a>) -> Option<KeyList<'a>> {
     install();
     resolve(arguments).and_then(|command| command.keys_in(arguments)).ok()
 }
 
 /// Returns the keys that a command may write, or `None` for a script, which may write keys that it has not declared.
-pub(crate) fn written_keys<'a>(arguments: &Arguments<'a>) -> Option<Vec<&'a [u8]>> {
+pub(crate) fn written_keys<'a>(arguments: &Arguments<'a>) -> Option<KeyList<'a>> {
     let arguments = options::inner(arguments).unwrap_or(*arguments);
     let Some(command) = find(arguments.get(0)).filter(|command| command.has(Flags::WRITE)) else {
-        return Some(Vec::new());
+        return Some(KeyList::new());
     };
     (command.keys != KeySpec::Scripted).then(|| command.keys_in(&arguments).unwrap_or_default())
 }

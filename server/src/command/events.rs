@@ -6,6 +6,8 @@ use crate::clients::notifications::event;
 use crate::command::spec::Command;
 use crate::command::spec::events::{Changed, Outcome, Shape, removal};
 use crate::command::spec::flags::Flags;
+use crate::node::Node;
+use crate::node::publish::on_commit;
 use crate::request::arguments::Arguments;
 use crate::resp::Reply;
 
@@ -28,7 +30,7 @@ pub(super) fn around<'a>(
     if !keys.takes_notes() || !emits_events(command) {
         return run(keys);
     }
-    let mut key_names: Vec<&'a [u8]> = command.keys.of(arguments).unwrap_or_default();
+    let mut key_names = command.keys.of(arguments).unwrap_or_default();
     key_names.sort_unstable();
     key_names.dedup();
     let before = key_names.iter().map(|key| Shape::of(keys, key)).collect::<Result<Vec<_>, _>>()?;
@@ -111,5 +113,16 @@ fn event_of(write: &Write, written: &Written, changed: &Changed<'_>) -> Option<&
             removal(*kind).filter(|_| changed.after.cells < changed.before.cells)
         }
         Write::RemoveKey | Write::Clear | Write::ClearNamespace(_) | Write::Call(_) => None,
+    }
+}
+
+/// Publishes the keyspace notifications of a write, once it has committed.
+#[inline]
+pub(super) fn notify(keys: &mut Keys<'_, '_>, node: &Node) {
+    if keys.takes_notes()
+        && let notes = keys.take_notes()
+        && !notes.is_empty()
+    {
+        on_commit(node, move |node| node.notifications.tell_all(&notes, node));
     }
 }

@@ -9,7 +9,7 @@ use replica::{
 use crate::command::requests::no_owner;
 use crate::node::Node;
 use crate::request::call::{self, Call, CrossSlot};
-use crate::request::step::Step;
+use crate::request::flow::Step;
 
 /// The answers inside the reply of a [`Call::Requests`]. A [`Found`] is encoded without its procedure's reply.
 type Answers = Vec<(Answer, ByteString)>;

@@ -21,7 +21,7 @@ use crate::command::spec::registry::reentry;
 use crate::command::{events, eviction, one_state};
 use crate::keyspace::dump::Dump;
 use crate::node::Node;
-use crate::node::publish::{on_commit, publishing_on_commit};
+use crate::node::publish::publishing_on_commit;
 use crate::request::arguments::Arguments;
 use crate::request::call::{self, BorrowedCall, Call, Conditions};
 use crate::request::values::within;
@@ -64,7 +64,7 @@ impl Procedures for Commands {
         let node = self.node()?;
         let mut reply = publishing_on_commit(&node, || reply_to(call, keys, &node))?;
         reply.extend(keys.first_written().filter(|_| keys.has_all_partitions()).unwrap_or_default());
-        notify(keys, &node);
+        events::notify(keys, &node);
         Ok(reply)
     }
 
@@ -90,7 +90,7 @@ impl Procedures for Commands {
 
     fn write(&self, key: &[u8], write: &Write, keys: &mut Keys<'_, '_>) -> Result<Written, Failure> {
         let written = events::around_write(key, write, keys)?;
-        notify(keys, &*self.node()?);
+        events::notify(keys, &*self.node()?);
         Ok(written)
     }
 
@@ -105,14 +105,6 @@ impl Procedures for Commands {
 
     fn reduce(&self, job: &[u8], name: &[u8], one: ByteString, other: ByteString) -> Result<ByteString, Failure> {
         map_reduce::reduce(job, name, one, other, &self.node()?)
-    }
-}
-
-/// Publishes the keyspace notifications of a write.
-fn notify(keys: &mut Keys<'_, '_>, node: &Node) {
-    let notes = keys.take_notes();
-    if !notes.is_empty() {
-        on_commit(node, move |node| node.notifications.tell_all(&notes, node));
     }
 }
 
@@ -168,16 +160,7 @@ fn execute(
         }
         Call::Own(call) => within(None, keys, |keys| node.application.call(&call.0, keys)).map(Reply::bulk),
         Call::Command(command) => (reentry().execute)(&Arguments::kept(command).on_behalf_of(caller), keys, node),
-        Call::Transaction { watched, commands } => {
-            for (key, digest) in watched {
-                if within(None, keys, |keys| keys.digest(&key.0))? != *digest {
-                    return Ok(Reply::NullArray);
-                }
-            }
-            let words = commands.iter().map(|command| Arguments::kept(command).on_behalf_of(caller));
-            let replies = words.map(|words| (reentry().execute)(&words, keys, node));
-            replies.collect::<Result<_, _>>().map(Reply::Array).map_err(as_execabort)
-        }
+        Call::Transaction { watched, commands } => transact((watched, commands), caller, keys, node),
         Call::Watch(key) => Ok(Reply::Integer(within(None, keys, |keys| keys.digest(&key.0))? as i64)),
         Call::Store(key, dump, conditions) => store(&key.0, dump, *conditions, keys, node),
         Call::Forget(key, cells) => remove(&key.0, cells, keys),
@@ -192,6 +175,23 @@ fn execute(
         Call::ConfirmBucket(prefix, bits) => confirm_bucket(&prefix.0, *bits, keys, node),
         Call::Requests(..) => Err(Failure::NotUnderstood),
     }
+}
+
+/// Executes the commands of a transaction, unless a watched key has changed.
+pub(super) fn transact(
+    (watched, commands): (&[(ByteString, u64)], &[Vec<ByteString>]),
+    caller: Option<&Arc<User>>,
+    keys: &mut Keys<'_, '_>,
+    node: &Arc<Node>,
+) -> Result<Reply, Failure> {
+    for (key, digest) in watched {
+        if within(None, keys, |keys| keys.digest(&key.0))? != *digest {
+            return Ok(Reply::NullArray);
+        }
+    }
+    let words = commands.iter().map(|command| Arguments::kept(command).on_behalf_of(caller));
+    let replies = words.map(|words| (reentry().execute)(&words, keys, node));
+    replies.collect::<Result<_, _>>().map(Reply::Array).map_err(as_execabort)
 }
 
 fn flush(database: Option<Namespace>, keys: &mut Keys<'_, '_>) -> Result<Reply, Failure> {

@@ -4,25 +4,26 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use replica::{
-    Answer, ByteString, CellKind, Context, Exposure, Failure, Found, Namespace, Operation, Part, PartitionId, Quorum,
-    QuorumKind, Read, Request, Write, Written,
+    Answer, ByteString, CellKind, Context, Exposure, Failure, Found, Keys, Namespace, Operation, Part, PartitionId,
+    Quorum, QuorumKind, Read, Request, Write, Written,
 };
 
+use crate::command::direct;
 use crate::command::limits::{check_cells, check_name, check_value};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::on_connection;
-use crate::command::spec::registry::find;
-use crate::command::spec::{Command, FlagNames, KeySpec, NO_KEYS, OnCoordinator, PAIRS, effects};
+use crate::command::spec::registry::{find, reentry};
+use crate::command::spec::{Command, FlagNames, KeySpec, OnCoordinator, PAIRS, effects};
 use crate::config::Setting;
 use crate::keyspace::dump::Contents;
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::background::{Background, LARGE_CELLS};
 use crate::request::call::{self, Call, CrossSlot, encode_command};
-use crate::request::error::{first_refusal, refusal};
+use crate::request::direct::Via;
+use crate::request::error::{first_refusal, refusal, refusal_of};
+use crate::request::flow::{Finish, LARGE_CELLS, Step};
 use crate::request::session::{LastWrite, Scope, Session};
-use crate::request::step::{Finish, Step};
 use crate::resp::Reply;
 
 /// Above this encoded size, the reply to a read is built on another thread.
@@ -114,8 +115,13 @@ pub(super) fn values_only(request: Request) -> Request {
 
 /// Forwards a command to the coordinator of its keys.
 pub(super) fn call(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
-    let command = find(arguments.get(0));
-    let key_spec = command.map_or(NO_KEYS, |command| command.keys);
+    find(arguments.get(0))
+        .map_or_else(|| Reply::syntax_error().into(), |it| call_resolved(it, arguments, session, node))
+}
+
+/// As [`call`], given the command.
+pub(super) fn call_resolved(command: &Command, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
+    let key_spec = command.keys;
     // In an incomplete list of pairs, the keys cannot be identified.
     if key_spec == PAIRS && arguments.len().is_multiple_of(2) {
         return Reply::wrong_number_of_arguments(&arguments.text(0).to_ascii_lowercase()).into();
@@ -141,14 +147,24 @@ pub(super) fn call(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
     if let Err(refused) = checked.and_then(|()| if is_script { Ok(()) } else { check_cells(arguments) }) {
         return refused.into();
     }
-    // Permissions were already checked, except for the commands that a script will call.
-    let encoded = match is_script {
-        true => Call::Command(arguments.to_kept()).on_behalf_of(&session.user).encode(),
-        false => encode_command(arguments),
-    };
     // A script may use keys that it has not declared.
-    if !are_together || (is_script && node.spans_slots()) {
-        return call_across(&keys, encoded, command.is_some_and(|it| it.has(Flags::WRITE)), session, node);
+    let is_cross_slot = !are_together || (is_script && node.spans_slots());
+    if !are_together {
+        node.note_cross_slot(&keys);
+    }
+    // Permissions were already checked, except for the commands that a script will call.
+    let permitted = arguments.on_behalf_of(session.restricted_user().filter(|_| is_script));
+    let work = |keys: &mut Keys<'_, '_>| (reentry().execute_resolved)(command, &permitted, keys, node);
+    let may_write = command.has(Flags::WRITE);
+    if let Some(reply) = direct::call(direct::Call { keys: &keys, is_cross_slot, may_write }, session, node, work) {
+        return reply.into();
+    }
+    let encoded = match permitted.restricted_user() {
+        Some(user) => Call::Command(arguments.to_kept()).on_behalf_of(user).encode(),
+        None => encode_command(arguments),
+    };
+    if is_cross_slot {
+        return call_across(&keys, encoded, may_write, session, node);
     }
     call_on(&keys, first, Write::Call(encoded), &RequestOptions::of(session), node)
 }
@@ -161,8 +177,22 @@ pub(super) fn forward_read(arguments: &Arguments<'_>, session: &mut Session, nod
 
 /// Like [`forward_read`], for a command whose key is not its first argument.
 pub(super) fn forward_read_at(key: &[u8], arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
-    let reads = Read::Call(encode_command(arguments));
-    read(session, node, key, reads, |found| call::decode_reply(&found.said.0))
+    if let Err(refused) = check_name(node, key) {
+        return refused.into();
+    }
+    let mut exists = false;
+    let work = |keys: &mut Keys<'_, '_>| {
+        exists = keys.read(key, &Read::Summary)?.kind.is_some();
+        (reentry().execute)(arguments, keys, node)
+    };
+    if let Some(reply) =
+        direct::call(direct::Call { keys: &[key], is_cross_slot: false, may_write: false }, session, node, work)
+    {
+        count_read(exists, session.database, key, node);
+        return reply.into();
+    }
+    let read_request = request(session, node, key, Operation::Read(Read::Call(encode_command(arguments))));
+    send_read(read_request, node, |found| call::decode_reply(&found.said.0))
 }
 
 /// Sends a call that involves only `key` to that key's coordinator.
@@ -335,10 +365,22 @@ pub(super) fn per_partition_r1(session: &Session, node: &Node, operation: &Opera
     requests
 }
 
-pub(super) fn write(session: &Session, node: &Node, key: &[u8], write: Write, reply: fn(Written) -> Reply) -> Step {
+/// Writes a key, for a reply that exposes no dots.
+#[inline]
+pub(super) fn write(via: Via<'_>, node: &Node, key: &[u8], write: Write, reply: fn(Written) -> Reply) -> Step {
     if let Err(refused) = check_name(node, key) {
         return refused.into();
     }
+    match via {
+        Via::Call(keys) => keys.write(key, &write).map_or_else(|failure| refusal_of(&failure, node), reply).into(),
+        Via::Session(session) => match direct::write(session, node, key, &write, reply) {
+            Some(reply) => reply.into(),
+            None => send_write(session, node, key, write, reply),
+        },
+    }
+}
+
+fn send_write(session: &Session, node: &Node, key: &[u8], write: Write, reply: fn(Written) -> Reply) -> Step {
     let last = session.last_write.clone();
     let written_key = key.to_vec();
     let write_request = values_only(request(session, node, key, Operation::Write(write)));
@@ -351,20 +393,99 @@ pub(super) fn write(session: &Session, node: &Node, key: &[u8], write: Write, re
     })
 }
 
+/// Reads a key.
 pub(super) fn read(
-    session: &Session,
+    via: Via<'_>,
     node: &Node,
     key: &[u8],
     read: Read,
     reply: impl FnOnce(Found) -> Reply + Send + 'static,
 ) -> Step {
-    send_read(request(session, node, key, Operation::Read(read)), node, reply)
+    read_exposing(via, node, (key, Exposure::Events), read, reply)
+}
+
+#[inline]
+fn read_exposing(
+    via: Via<'_>,
+    node: &Node,
+    (key, tells): (&[u8], Exposure),
+    read: Read,
+    reply: impl FnOnce(Found) -> Reply + Send + 'static,
+) -> Step {
+    if let Err(refused) = check_name(node, key) {
+        return refused.into();
+    }
+    let database = via.database();
+    let found = match via {
+        Via::Call(keys) => keys.read(key, &read),
+        Via::Session(session) => match direct::read(session, node, (key, tells), &read) {
+            Some(found) => found,
+            None => {
+                return send_read(Request { tells, ..request(session, node, key, Operation::Read(read)) }, node, reply);
+            }
+        },
+    };
+    match found {
+        Ok(found) => {
+            count_read(found.kind.is_some(), database, key, node);
+            reply(found).into()
+        }
+        Err(failure) => refusal_of(&failure, node).into(),
+    }
+}
+
+/// Counts a hit or a miss, and notifies `keymiss`.
+#[inline]
+fn count_read(exists: bool, database: Namespace, key: &[u8], node: &Node) {
+    node.stats.read(exists);
+    if let Some(key) = (!exists).then(|| node.notifications.if_missed(&database.stored(key))).flatten() {
+        node.notifications.tell("keymiss", &key, node);
+    }
+}
+
+/// Reads or writes several keys, and builds one reply from the answers unless one is a failure. `on_answers` sees them in
+/// any case.
+pub(super) fn ask_each<'k>(
+    via: Via<'_>,
+    node: &Arc<Node>,
+    operations: impl Iterator<Item = (&'k [u8], Operation)>,
+    on_answers: impl FnOnce(&[Answer], &Node) + 'static,
+    reply: impl FnOnce(Vec<Answer>) -> Reply + 'static,
+) -> Step {
+    let finish = |answers: Vec<Answer>, node: &Arc<Node>| {
+        on_answers(&answers, node);
+        first_refusal(&answers, node).unwrap_or_else(|| reply(answers))
+    };
+    match via {
+        Via::Call(keys) => {
+            let answer = |(key, operation)| match operation {
+                Operation::Read(read) => keys.read(key, &read).map_or_else(Answer::Failed, Answer::Found),
+                Operation::Write(write) => keys.write(key, &write).map_or_else(Answer::Failed, Answer::Written),
+                _ => Answer::Failed(Failure::NotOfOneKey),
+            };
+            finish(operations.map(answer).collect(), node).into()
+        }
+        Via::Session(session) => {
+            let requests: Vec<_> = operations.map(|(key, operation)| request(session, node, key, operation)).collect();
+            let last = session.last_write.clone();
+            let keys = requests.iter().map(|request| request.key.clone()).collect();
+            Step::ask_all(requests, move |answers, node| {
+                record_last_write(&last, keys, &answers);
+                finish(answers, node)
+            })
+        }
+    }
+}
+
+/// Returns the stored names of a command's keys, if `keymiss` is notified.
+pub(super) fn names_if_missed(arguments: &Arguments<'_>, database: Namespace, node: &Node) -> Vec<Vec<u8>> {
+    arguments.skip(1).map_while(|key| node.notifications.if_missed(&database.stored(key))).collect()
 }
 
 fn send_read(request: Request, node: &Node, reply: impl FnOnce(Found) -> Reply + Send + 'static) -> Step {
     read_then(request, node, move |found, node| {
         let is_long = found.cells.len() > LARGE_CELLS || found.said.0.len() > LARGE_REPLY_BYTES;
-        Background::reply(is_long, node, move || reply(found))
+        Step::compute_reply(is_long, node, move || reply(found))
     })
 }
 
@@ -398,16 +519,16 @@ pub(super) fn notify_misses<'a>(keys: &[Vec<u8>], answers: impl IntoIterator<Ite
 }
 
 /// Reads a key that must have type `kind`, for a reply that exposes only values, and no dot or context.
+#[inline]
 pub(super) fn read_kind(
-    session: &Session,
+    via: Via<'_>,
     node: &Node,
     key: &[u8],
     read: Read,
     kind: CellKind,
     reply: impl FnOnce(Found) -> Reply + Send + 'static,
 ) -> Step {
-    let read_request = values_only(request(session, node, key, Operation::Read(read)));
-    send_read(read_request, node, move |found| match found.kind {
+    read_exposing(via, node, (key, Exposure::Values), read, move |found| match found.kind {
         Some(other) if other != kind => Reply::wrong_type(),
         _ => reply(found),
     })

@@ -9,6 +9,7 @@ use crate::command::spec::effects::is_blind;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::node::mailbox::{ToWorker, worker_of};
+use crate::request::flow::Step;
 use crate::request::session_clock::{AT_ONCE, Seen};
 
 /// The maximum number of writes with replies of any size that one command has in flight. Their replies are never
@@ -54,5 +55,31 @@ impl Seen {
     /// Sends all of a command's requests, [a window at a time](AT_ONCE), and returns their answers.
     pub async fn ask_all(seen: Option<&Self>, node: &Node, requests: Vec<Request>) -> Vec<Answer> {
         Budget::of(node).ask_all(seen, node, requests).await.0
+    }
+}
+
+impl Step {
+    /// Runs all rounds of a command. Returns its last step, and the budget that is left.
+    pub(crate) async fn ask_replicas(
+        mut self,
+        mut budget: Budget,
+        seen: Option<&Seen>,
+        node: &Arc<Node>,
+    ) -> (Self, Budget) {
+        loop {
+            self = match self {
+                Step::Ask(requests, finish) => {
+                    let answers;
+                    (answers, budget) = budget.ask_all(seen, node, requests).await;
+                    finish(answers, node)
+                }
+                Step::Compute(work, finish) => {
+                    // If it fails, the next step is an error.
+                    let _ = tokio::task::spawn_blocking(work).await;
+                    finish(Vec::new(), node)
+                }
+                last => return (last, budget),
+            };
+        }
     }
 }

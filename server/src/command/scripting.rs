@@ -4,12 +4,15 @@
 //! A script's writes form one atomic batch. The other replicas receive that batch, not the script.
 
 mod called;
+mod commands;
+mod errors;
 pub(super) mod functions;
 mod interpreter;
 mod json;
 mod libraries;
 mod limits;
 mod patterns;
+mod registration;
 mod shebang;
 mod structs;
 mod values;
@@ -18,8 +21,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use replica::{ByteString, Keys, Operation};
+use serde_bytes::Bytes;
+use smallvec::SmallVec;
 
-use crate::acl::Access;
+use crate::acl::{Access, User};
 use crate::command::requests::call;
 use crate::command::scripting::interpreter::check_source;
 use crate::command::spec::access::KeyAccess;
@@ -28,13 +33,40 @@ use crate::command::spec::{ANYWHERE, Command, KeySpec, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
+use crate::request::flow::Step;
 use crate::request::options;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::request::values::within;
 use crate::resp::Reply;
 
-pub(crate) use interpreter::{Allowed, Script, execute_script};
+pub(crate) use interpreter::execute_script;
+
+/// A script to run, with its restrictions.
+pub(crate) struct Script<'a> {
+    /// The Lua source.
+    pub(crate) source: &'a [u8],
+    /// The user whose permissions apply, if restricted.
+    pub(crate) caller: Option<&'a Arc<User>>,
+    /// The commands that it may call.
+    pub(crate) allowed: Allowed,
+    /// The function to call, if the source is a library.
+    pub(crate) function: Option<&'a str>,
+    /// The time limit.
+    pub(crate) limit: Duration,
+    /// Whether it may add data while the keys exceed their limit. Otherwise it may only after it has written.
+    pub(crate) allows_oom: bool,
+}
+
+/// The commands that a script may call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Allowed {
+    /// Commands with keys.
+    Keyed,
+    /// Keyless commands too, such as `PUBLISH`.
+    All,
+    /// Commands that neither write nor publish.
+    ReadOnly,
+}
 
 const GROUP: &str = "scripting";
 const KEYS: KeySpec = KeySpec::Scripted;
@@ -76,14 +108,12 @@ fn eval(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
     call_script(arguments, session, node)
 }
 
-/// Sends the script's source with the call, because the coordinator may not have it cached.
+/// Runs it as an `EVAL`, because another node may not have the script cached.
 fn evalsha(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let mut list = arguments.to_kept();
-    inline_source(&mut list, node);
-    if list[0].0 == arguments.get(0) {
-        return no_script().into();
-    }
-    call_script(&Arguments::kept(&list), session, node)
+    let Some(source) = node.scripts.named(arguments.get(1)) else { return no_script().into() };
+    let name: &[u8] = if arguments.is(0, "EVALSHA") { b"EVAL" } else { b"EVAL_RO" };
+    let words: SmallVec<[&Bytes; 16]> = [name, &source].into_iter().chain(arguments.skip(2)).map(Bytes::new).collect();
+    call_script(&Arguments::from_call(&words), session, node)
 }
 
 fn no_script() -> Reply {
@@ -109,13 +139,14 @@ pub(super) fn prepare_for_exec(command: &mut [ByteString], node: &Node) -> Optio
 }
 
 /// Extends the default timeout of a step's requests by the time that a script may run.
-pub(super) fn with_script_timeout(step: Step, node: &Node) -> Step {
-    let Step::Ask(mut requests, finish) = step else { return step };
-    let timeout_ms = u32::try_from(node.config.timeout_ms.get() + node.config.script_ms.get()).ok();
-    for request in requests.iter_mut().filter(|request| matches!(request.operation, Operation::Write(_))) {
-        request.timeout_ms = request.timeout_ms.or(timeout_ms);
+pub(super) fn with_script_timeout(mut step: Step, node: &Node) -> Step {
+    if let Step::Ask(requests, _) = &mut step {
+        let timeout_ms = u32::try_from(node.config.timeout_ms.get() + node.config.script_ms.get()).ok();
+        for request in requests.iter_mut().filter(|request| matches!(request.operation, Operation::Write(_))) {
+            request.timeout_ms = request.timeout_ms.or(timeout_ms);
+        }
     }
-    Step::Ask(requests, Box::new(|answers, node| with_script_timeout(finish(answers, node), node)))
+    step.map_next(|next, node| with_script_timeout(next, node))
 }
 
 /// Rewrites an `EVALSHA` or `FCALL` as an `EVAL`, if this node knows the script or function.
@@ -123,7 +154,7 @@ fn inline_source(command: &mut [ByteString], node: &Node) {
     functions::inline_library(command, node);
     if let [name, script, ..] = command
         && ["EVALSHA", "EVALSHA_RO"].iter().any(|known| name.0.eq_ignore_ascii_case(known.as_bytes()))
-        && let Some(source) = node.scripts.get(&String::from_utf8_lossy(&script.0).to_ascii_lowercase())
+        && let Some(source) = node.scripts.named(&script.0)
     {
         *name = ByteString::from(if name.0.len() == 7 { "EVAL" } else { "EVAL_RO" });
         *script = source.to_vec().into();
@@ -138,19 +169,23 @@ pub(crate) fn source_bytes(arguments: &Arguments<'_>, node: &Node) -> usize {
     let sha_or_name = arguments.get(1);
     let is = |name: &str| arguments.is(0, name);
     if is("EVALSHA") || is("EVALSHA_RO") {
-        let script = node.scripts.get(&String::from_utf8_lossy(sha_or_name).to_ascii_lowercase());
+        let script = node.scripts.named(sha_or_name);
         return script.map_or(0, |source| source.len());
     }
     if is("FCALL") || is("FCALL_RO") { functions::library_bytes(sha_or_name, node) } else { 0 }
 }
 
-fn call_script(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
+fn call_script(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     match arguments.integer(2) {
         Ok(count) if count < 0 => Reply::error("ERR Number of keys can't be negative").into(),
         Ok(count) if count as u64 > (arguments.len() - 3) as u64 => {
             Reply::error("ERR Number of keys can't be greater than number of args").into()
         }
-        Ok(_) => with_script_timeout(call(arguments, session, node), node),
+        Ok(_) => {
+            // Only the client's own timeout includes the time in a pipeline.
+            let step = call(arguments, session, node);
+            with_script_timeout(session.deduct_delay(step), node)
+        }
         Err(refused) => refused.into_step(node),
     }
 }
@@ -166,7 +201,7 @@ fn script_reply(arguments: &Arguments<'_>, node: &Node) -> Reply {
             Err(refused) => refused,
         },
         ("EXISTS", 3..) => {
-            let is_known = |sha: &[u8]| node.scripts.get(&String::from_utf8_lossy(sha).to_ascii_lowercase()).is_some();
+            let is_known = |sha: &[u8]| node.scripts.named(sha).is_some();
             Reply::Array(arguments.skip(2).map(|sha| Reply::Integer(is_known(sha).into())).collect())
         }
         ("FLUSH", 3) if !arguments.is(2, "SYNC") && !arguments.is(2, "ASYNC") => {
@@ -184,8 +219,8 @@ fn script_reply(arguments: &Arguments<'_>, node: &Node) -> Reply {
 
 fn eval_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let count = usize::try_from(arguments.integer(2)?).unwrap_or(0);
-    let key_names: Vec<&[u8]> = (3..3 + count).map(|at| arguments.get(at)).collect();
-    let argv: Vec<&[u8]> = arguments.skip(3 + count).collect();
+    let key_names: SmallVec<[&[u8]; 16]> = (3..3 + count).map(|at| arguments.get(at)).collect();
+    let argv: SmallVec<[&[u8]; 16]> = arguments.skip(3 + count).collect();
     let limit = Duration::from_millis(node.config.script_ms.get());
     let source = arguments.get(1);
     let (header, _) = shebang::header(source)?;

@@ -12,6 +12,7 @@ pub(crate) mod subcommands;
 use std::sync::Arc;
 
 use replica::Keys;
+use smallvec::SmallVec;
 
 use crate::acl::Access;
 use crate::command::spec::access::KeyAccess;
@@ -21,15 +22,29 @@ use crate::command::spec::registry::find;
 use crate::command::spec::subcommands::Subcommand;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::direct::Via;
 use crate::request::error::Done;
+use crate::request::flow::Step;
 use crate::request::options;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::Reply;
 use crate::telemetry::latency::Family;
 
 /// A handler that runs on the connection's node, and sends one or more rounds of requests to the replicas.
 pub(super) type OnConnection = fn(&Arguments<'_>, &mut Session, &Arc<Node>) -> Step;
+
+/// A handler that reads or writes each of its keys once. It serves clients' own commands and those inside calls.
+pub(super) type OnKeys = fn(&Arguments<'_>, Via<'_>, &Arc<Node>) -> Step;
+
+/// The handler that starts a client's command.
+#[derive(Clone, Copy)]
+pub(super) enum Handler {
+    OnConnection(OnConnection),
+    OnKeys(OnKeys),
+}
+
+/// The keys among a command's arguments.
+pub(crate) type KeyList<'a> = SmallVec<[&'a [u8]; 10]>;
 
 /// A handler that runs on the coordinator of its keys, all in one slot. It reads and writes in one atomic batch.
 pub(super) type OnCoordinator = fn(&Arguments<'_>, &mut Keys<'_, '_>, &Arc<Node>) -> Done;
@@ -72,16 +87,17 @@ impl KeySpec {
     }
 
     /// Returns the keys among the arguments.
-    pub(super) fn of<'a>(self, arguments: &Arguments<'a>) -> Result<Vec<&'a [u8]>, Reply> {
+    pub(super) fn of<'a>(self, arguments: &Arguments<'a>) -> Result<KeyList<'a>, Reply> {
         let len = arguments.len();
         match self {
+            ONE_KEY => Ok(KeyList::from_slice(&[arguments.get(1)])),
             KeySpec::Inner => match options::inner(arguments) {
                 // `DOT.WITH` does not nest, so the recursion ends here.
                 Some(inner) => match find(inner.get(0)).map(|command| command.keys) {
-                    None | Some(KeySpec::Inner) => Ok(Vec::new()),
+                    None | Some(KeySpec::Inner) => Ok(KeyList::new()),
                     Some(key_spec) => key_spec.of(&inner),
                 },
-                None => Ok(Vec::new()),
+                None => Ok(KeyList::new()),
             },
             KeySpec::Scripted => {
                 let count = crate::resp::parse_integer(arguments.get(2)).and_then(|count| usize::try_from(count).ok());
@@ -101,7 +117,7 @@ impl KeySpec {
                 let first = len.min(at + 1);
                 Ok((first..first + (len - first) / 2).map(|at| arguments.get(at)).collect())
             }
-            KeySpec::Fixed(0, ..) => Ok(Vec::new()),
+            KeySpec::Fixed(0, ..) => Ok(KeyList::new()),
             KeySpec::Fixed(first, 0, step) => {
                 let first = first as usize;
                 let step = step as usize;
@@ -158,7 +174,7 @@ pub struct Command {
     /// Finds the key that an option names to store the result in.
     destination: Destination,
     events: Events,
-    pub(super) on_connection: Option<OnConnection>,
+    pub(super) on_connection: Option<Handler>,
     pub(super) on_coordinator: Option<OnCoordinator>,
 }
 
@@ -203,9 +219,9 @@ impl Command {
     }
 
     /// Returns the keys among the arguments, including any destination key.
-    pub(super) fn keys_in<'a>(&self, arguments: &Arguments<'a>) -> Result<Vec<&'a [u8]>, Reply> {
+    pub(super) fn keys_in<'a>(&self, arguments: &Arguments<'a>) -> Result<KeyList<'a>, Reply> {
         let mut keys = self.keys.of(arguments)?;
-        keys.extend((self.destination)(arguments));
+        (self.destination)(arguments).into_iter().for_each(|key| keys.push(key));
         Ok(keys)
     }
 
@@ -264,7 +280,19 @@ pub(super) const fn on_connection(
     summary: &'static str,
     run: OnConnection,
 ) -> Command {
-    Command { on_connection: Some(run), ..row(name, arity, flags, keys, group, summary) }
+    Command { on_connection: Some(Handler::OnConnection(run)), ..row(name, arity, flags, keys, group, summary) }
+}
+
+pub(super) const fn on_keys(
+    name: &'static str,
+    arity: i64,
+    flags: FlagNames,
+    keys: KeySpec,
+    group: &'static str,
+    summary: &'static str,
+    run: OnKeys,
+) -> Command {
+    Command { on_connection: Some(Handler::OnKeys(run)), ..row(name, arity, flags, keys, group, summary) }
 }
 
 pub(super) const fn on_coordinator(

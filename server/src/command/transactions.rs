@@ -10,12 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::vec::IntoIter;
 
-use replica::{Answer, ByteString, Namespace, Operation};
+use replica::{Answer, ByteString, Keys, Namespace, Operation};
 
 use crate::acl::Access;
 use crate::command::data::json;
 use crate::command::data::sorting::reads_other_slots;
+use crate::command::direct;
 use crate::command::limits::check_name;
+use crate::command::procedures::transact;
 use crate::command::requests::{RequestOptions, call_across, call_on_stored, request};
 use crate::command::scripting::{prepare_for_exec, with_script_timeout};
 use crate::command::spec::access::KeyAccess;
@@ -27,9 +29,9 @@ use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
 use crate::request::call::{self, Call};
 use crate::request::error::refusal;
+use crate::request::flow::Step;
 use crate::request::options::with_options;
 use crate::request::session::{Session, Transaction, Watched};
-use crate::request::step::Step;
 use crate::resp::Reply;
 
 /// The maximum total size of a transaction's commands.
@@ -168,7 +170,7 @@ fn exec(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
         session.continuation =
             Some(Box::new(move |reply, session, node| finish(reply, database, local, session, node)));
     }
-    if has_script { with_script_timeout(step, node) } else { step }
+    if has_script { with_script_timeout(session.deduct_delay(step), node) } else { step }
 }
 
 /// A command of a transaction that is not part of its batch.
@@ -243,6 +245,14 @@ fn send(
     let Some(watched) = watched.known() else {
         return Reply::error("EXECABORT Transaction discarded: a watched key could not be read.").into();
     };
+    let work = |keys: &mut Keys<'_, '_>| transact((&watched, &commands), session.restricted_user(), keys, node);
+    let in_place = direct::Call { keys: &keys, is_cross_slot: is_cross_slot_call, may_write: true };
+    if is_cross_slot_call && !node.slots.are_together(keys.iter().copied()) {
+        node.note_cross_slot(&keys);
+    }
+    if let Some(reply) = direct::call(in_place, session, node, work) {
+        return reply.into();
+    }
     let call = Call::Transaction { watched, commands }.on_behalf_of(&session.user);
     if is_cross_slot_call {
         return call_across(&keys, call.encode(), true, session, node);

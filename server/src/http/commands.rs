@@ -13,8 +13,8 @@ use crate::http::problem::{Problem, refused};
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::{Protocol, Reply};
 
 /// The capacity of the request queue.
@@ -101,7 +101,7 @@ async fn execute(
     let mut replies = Vec::with_capacity(commands.len());
     for command in commands {
         let began = Instant::now();
-        let step = dispatch::run(&Arguments::kept(&command), &mut session, node);
+        let step = dispatch::begin(&Arguments::kept(&command), &mut session, node);
         // Time spent blocked does not count as latency.
         let is_blocking = matches!(step, Step::Wait(_));
         let mut reply = run_steps(step, node, caller).await;
@@ -131,24 +131,13 @@ async fn execute(
 
 /// Runs a command to completion even if the client disconnects. Only a blocked command is abandoned.
 async fn run_steps(step: Step, node: &Arc<Node>, caller: &mut oneshot::Sender<Vec<Reply>>) -> Reply {
-    match ask_replicas(step, node).await {
+    match step.ask_replicas(Budget::of(node), None, node).await {
         (Step::Reply(reply), budget) => budget.finish(reply),
         (Step::Replies(_), _) => Reply::error("ERR this command needs a connection of its own"),
         (Step::Wait(outcome), _) => tokio::select! {
             reply = outcome => reply,
             () = caller.closed() => Reply::Null,
         },
-        (Step::Ask(..), _) => unreachable!("the command has no requests left"),
+        (Step::Ask(..) | Step::Compute(..), _) => unreachable!("the command has no requests left"),
     }
-}
-
-/// Sends all rounds of a command's requests. Returns the step after them, and the budget that is left.
-pub(super) async fn ask_replicas(mut step: Step, node: &Arc<Node>) -> (Step, Budget) {
-    let mut budget = Budget::of(node);
-    while let Step::Ask(requests, finish) = step {
-        let answers;
-        (answers, budget) = budget.ask_all(None, node, requests).await;
-        step = finish(answers, node);
-    }
-    (step, budget)
 }

@@ -1,6 +1,5 @@
 //! A node's script cache, keyed by the SHA-1 that `EVALSHA` uses.
 
-use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use sha1::{Digest as _, Sha1};
@@ -15,7 +14,7 @@ pub struct Scripts(Mutex<Cache>);
 
 #[derive(Debug, Default)]
 struct Cache {
-    scripts: HashMap<String, CachedScript>,
+    scripts: foldhash::HashMap<String, CachedScript>,
     bytes: usize,
     /// Counts uses, to order them.
     clock: u64,
@@ -45,7 +44,8 @@ impl Cache {
 /// The SHA-1 of a text, as hexadecimal digits.
 #[must_use]
 pub fn sha1_hex(text: &[u8]) -> String {
-    Sha1::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+    let digits = Sha1::digest(text).into_iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
 
 impl Scripts {
@@ -80,6 +80,13 @@ impl Scripts {
             script.eviction_rank = (true, cache.clock);
             Some(Arc::clone(&script.text))
         })
+    }
+
+    /// As [`Scripts::get`], given the SHA-1 as a client has sent it.
+    pub(crate) fn named(&self, name: &[u8]) -> Option<Arc<[u8]>> {
+        let mut name = <[u8; 40]>::try_from(name).ok()?;
+        name.make_ascii_lowercase();
+        self.get(std::str::from_utf8(&name).ok()?)
     }
 
     /// Empties the cache.

@@ -3,7 +3,7 @@
 use replica::{Answer, Failure, StoreError};
 
 use crate::node::Node;
-use crate::request::step::Step;
+use crate::request::flow::Step;
 use crate::resp::Reply;
 
 /// The result of a handler on the coordinator.
@@ -65,7 +65,8 @@ pub(crate) fn refusal(answer: &Answer, node: &Node) -> Reply {
     refusal_of(failure, node)
 }
 
-fn refusal_of(failure: &Failure, node: &Node) -> Reply {
+/// Returns the error reply for a failure.
+pub(crate) fn refusal_of(failure: &Failure, node: &Node) -> Reply {
     let view = node.view();
     let list_names = |nodes: &[replica::NodeId]| {
         let names: Vec<String> = nodes.iter().map(|node| view.name(*node)).collect();

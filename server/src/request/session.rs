@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use replica::{ByteString, Context, Namespace, Receipt};
 
@@ -15,8 +15,9 @@ use crate::clients::pubsub::{self, Delivery, Messages, Subscriber, Topic};
 use crate::clients::tracking::OwnWrites;
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
+use crate::request::direct::Executor;
+use crate::request::flow::Step;
 use crate::request::session_clock::Seen;
-use crate::request::step::Step;
 use crate::resp::{Protocol, Reply};
 use crate::telemetry::latency::Family;
 
@@ -72,6 +73,10 @@ pub struct Session {
     pub(crate) stats_index: Option<u16>,
     /// The rest of the current command. The caller must run it when the command's step has its reply.
     pub(crate) continuation: Option<Continuation>,
+    /// Executes its commands directly, where that is possible.
+    pub(crate) executor: Option<Rc<dyn Executor>>,
+    /// How long the current command has waited and is expected to take, until that is deducted from its timeout.
+    pub(crate) delay: Option<(Duration, Duration)>,
 }
 
 /// The part of a command that needs the session again, given the reply so far.
@@ -137,6 +142,21 @@ impl LastWrite {
             last.shrink_to(4);
             last.extend(events);
         }
+    }
+
+    /// As [`LastWrite::note`] for one key, without an allocation.
+    #[inline]
+    pub(crate) fn note_one(&self, key: &[u8], own: Context) {
+        match &mut self.0.borrow_mut()[..] {
+            _ if own.is_empty() => return,
+            [(last_key, last)] => {
+                last_key.clear();
+                last_key.extend_from_slice(key);
+                return *last = own;
+            }
+            _ => {}
+        }
+        self.note([(key.to_vec(), own)]);
     }
 
     /// Returns the events of the last write, by key.
@@ -251,6 +271,8 @@ impl Session {
             touches_keys: true,
             stats_index: None,
             continuation: None,
+            executor: None,
+            delay: None,
         }
     }
 
@@ -262,6 +284,14 @@ impl Session {
     pub(crate) fn select(&mut self, database: Namespace) {
         self.database = database;
         self.client.note_database(database);
+    }
+
+    /// Deducts the time that the current command has waited from the timeout that its client has set.
+    pub(crate) fn deduct_delay(&mut self, step: Step) -> Step {
+        match self.delay.take() {
+            Some((waited, expected)) => step.in_time_left(waited, expected),
+            None => step,
+        }
     }
 
     /// Stops watching keys, and returns those that were watched.
@@ -289,9 +319,15 @@ impl Session {
         self.client.spare(false);
         self.select(Namespace::default());
         self.unwatch();
-        *self = Self { is_authenticated: node.acl.is_open(), ..Self::with(Arc::clone(&self.client)) };
+        let executor = self.executor.take();
+        *self = Self { is_authenticated: node.acl.is_open(), executor, ..Self::with(Arc::clone(&self.client)) };
         self.become_user(node.acl.default_user());
         self.publish_state();
+    }
+
+    /// Returns the user, unless that is unrestricted.
+    pub(crate) fn restricted_user(&self) -> Option<&Arc<User>> {
+        Some(&self.user).filter(|user| !user.is_unrestricted())
     }
 
     /// Switches the connection to this user.

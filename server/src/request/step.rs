@@ -1,12 +1,13 @@
-//! The next step of a command: reply, ask the replicas, or wait.
+//! The next step of a command, for programs that drive commands themselves. The server uses a type of its own.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::{Answer, Failure, Operation, Request};
+use replica::{Answer, Request};
 
 use crate::node::Node;
+use crate::request::flow;
 use crate::resp::Reply;
 
 /// The next action of a command.
@@ -24,94 +25,66 @@ pub enum Step {
 impl Step {
     /// Returns a step that sends one request and continues with its answer.
     pub fn ask_one(request: Request, finish: impl FnOnce(Answer, &Arc<Node>) -> Step + 'static) -> Self {
-        let finish: Finish = Box::new(move |mut answers, node| match answers.pop() {
-            Some(answer) => finish(answer, node),
-            None => Step::Reply(Reply::error("ERR no answer from the replicas")),
-        });
-        Step::Ask(vec![request], finish)
+        flow::Step::ask_one(request, |answer, node| finish(answer, node).into_inner()).into_public()
+    }
+
+    /// Returns a step that sends several requests at once and builds one reply from their answers.
+    pub fn ask_all(requests: Vec<Request>, finish: impl FnOnce(Vec<Answer>, &Arc<Node>) -> Reply + 'static) -> Self {
+        flow::Step::ask_all(requests, finish).into_public()
     }
 
     /// Applies `change` to the step's final reply. Multiple replies are left unchanged.
     #[must_use]
     pub fn map_reply(self, change: impl FnOnce(Reply) -> Reply + 'static) -> Self {
-        match self {
-            Step::Reply(reply) => Step::Reply(change(reply)),
-            Step::Ask(requests, finish) => {
-                Step::Ask(requests, Box::new(|answers, node| finish(answers, node).map_reply(change)))
-            }
-            Step::Wait(future) => Step::Wait(Box::pin(async move { change(future.await) })),
-            replies @ Step::Replies(_) => replies,
-        }
+        self.into_inner().map_reply(change).into_public()
     }
 
     /// Runs `what` just before the step's final reply is sent.
     #[must_use]
     pub fn at_the_end(self, what: impl FnOnce() + 'static) -> Self {
-        match self {
-            Step::Ask(requests, finish) => {
-                Step::Ask(requests, Box::new(|answers, node| finish(answers, node).at_the_end(what)))
-            }
-            Step::Wait(future) => Step::Wait(Box::pin(async move {
-                let reply = future.await;
-                what();
-                reply
-            })),
-            done => {
-                what();
-                done
-            }
-        }
+        self.into_inner().at_the_end(what).into_public()
     }
 
     /// Subtracts the time that a command has `waited` from the client's own timeout, if it set one. Replies `BUSY`
     /// without sending the requests if the `expected` duration no longer fits.
     #[must_use]
     pub fn in_time_left(self, waited: Duration, expected: Duration) -> Self {
-        let Step::Ask(mut requests, finish) = self else { return self };
-        let ms = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
-        let (waited_ms, expected_ms) = (ms(waited), ms(expected));
-        for timeout_ms in requests.iter_mut().filter_map(|request| request.timeout_ms.as_mut()) {
-            // Always admit some commands, or the estimate could never fall again.
-            let expected_ms = expected_ms.min(*timeout_ms / 2);
-            if *timeout_ms <= waited_ms.saturating_add(expected_ms) {
-                let refused = Reply::error(format!(
-                    "BUSY this node is overloaded: the command waited {waited_ms} of its {timeout_ms} ms (TIMEOUT), and may need {expected_ms} ms more; nothing was changed"
-                ));
-                let failure = Failure::NoQuorum { needed: 1, answered: vec![], silent: vec![], may_take_effect: false };
-                let answers = vec![Answer::Failed(failure); requests.len()];
-                // Still run the continuation: other clients may be waiting for it.
-                let end: Finish = Box::new(move |_, node| {
-                    drop(finish(answers, node));
-                    refused.into()
-                });
-                return Step::Ask(Vec::new(), end);
-            }
-            *timeout_ms -= waited_ms;
-        }
-        Step::Ask(requests, finish)
-    }
-
-    /// Returns whether the step sends at least one request, and all satisfy `predicate`.
-    pub(crate) fn asks_only(&self, predicate: impl Fn(&Operation) -> bool) -> bool {
-        matches!(self, Step::Ask(all, _) if !all.is_empty() && all.iter().all(|request| predicate(&request.operation)))
+        self.into_inner().in_time_left(waited, expected).into_public()
     }
 
     /// Continues with `next` once the step has its single reply.
     #[must_use]
     pub fn then(self, next: impl FnOnce(Reply, &Arc<Node>) -> Step + 'static) -> Self {
-        match self {
-            Step::Reply(reply) => Step::Ask(Vec::new(), Box::new(move |_, node| next(reply, node))),
-            Step::Ask(requests, finish) => {
-                Step::Ask(requests, Box::new(|answers, node| finish(answers, node).then(next)))
-            }
-            // A step that waits or has several replies is never part of another command.
-            other => other,
-        }
+        self.into_inner().then(|reply, node| next(reply, node).into_inner()).into_public()
     }
 
-    /// Returns a step that sends several requests at once and builds one reply from their answers.
-    pub fn ask_all(requests: Vec<Request>, finish: impl FnOnce(Vec<Answer>, &Arc<Node>) -> Reply + 'static) -> Self {
-        Step::Ask(requests, Box::new(|answers, node| Step::Reply(finish(answers, node))))
+    pub(crate) fn into_inner(self) -> flow::Step {
+        match self {
+            Step::Reply(reply) => flow::Step::Reply(reply),
+            Step::Replies(replies) => flow::Step::Replies(replies),
+            Step::Ask(requests, finish) => {
+                flow::Step::Ask(requests, Box::new(|answers, node| finish(answers, node).into_inner()))
+            }
+            Step::Wait(future) => flow::Step::Wait(future),
+        }
+    }
+}
+
+impl flow::Step {
+    /// Converts it to the public type, in which a long computation is done in place.
+    pub(crate) fn into_public(self) -> Step {
+        let (requests, work, finish) = match self {
+            Self::Reply(reply) => return Step::Reply(reply),
+            Self::Replies(replies) => return Step::Replies(replies),
+            Self::Wait(future) => return Step::Wait(future),
+            Self::Ask(requests, finish) => (requests, None, finish),
+            Self::Compute(work, finish) => (Vec::new(), Some(work), finish),
+        };
+        let finish: Finish = Box::new(|answers, node| {
+            work.into_iter().for_each(|work| work());
+            finish(answers, node).into_public()
+        });
+        Step::Ask(requests, finish)
     }
 }
 

@@ -1,11 +1,12 @@
 //! One client connection: reads and parses commands, executes them on its worker, and writes the replies.
 //!
 //! Pipelined commands do not wait for each other. Each has a slot in the [`Outbox`], and the filled slots at its head
-//! are written together.
+//! are written together. A command that ends at once, while no other is in flight, needs no slot.
 
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
 use std::pin::pin;
@@ -13,6 +14,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use replica::Failure;
 use smallvec::SmallVec;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -26,14 +28,18 @@ use crate::command::{dispatch, scripting};
 use crate::net::arrival::{self, Accepted, Connected};
 use crate::net::tls::TLS_TIMEOUT;
 use crate::node::Node;
+use crate::node::budget::Budget;
 use crate::node::drain::Stage;
 use crate::peer::IN_ORDER_BYTES;
 use crate::request::arguments::Arguments;
+use crate::request::error::refusal_of;
+use crate::request::flow::Step;
 use crate::request::session::{Continuation, Mode, Session};
-use crate::resp::{Access, Limits, Reply, Scan, Scanner};
+use crate::resp::{Access, Limits, Protocol, Reply, Scan, Scanner};
 use crate::runtime::outbox::Outbox;
 use crate::runtime::worker::WorkerRef;
-use crate::runtime::worker::gather::{Gather, InFlight};
+use crate::runtime::worker::direct::Direct;
+use crate::runtime::worker::gather::{Gather, InFlight, is_large, record_stats};
 use crate::telemetry::latency::Family;
 
 /// The read-ahead limit while a command is blocked.
@@ -119,6 +125,9 @@ struct Connection {
     session: Session,
     scanner: Scanner,
     outbox: Rc<Outbox>,
+    direct: Rc<Direct>,
+    /// The ready replies that wait for a flush: the place and protocol of each, and whether its command has written.
+    held_replies: Vec<(Range<usize>, Protocol, bool)>,
     input: Vec<u8>,
     /// The current read size.
     read_bytes: usize,
@@ -143,18 +152,23 @@ struct Connection {
 }
 
 impl Connection {
-    fn new(worker: WorkerRef, node: Arc<Node>, session: Session) -> Self {
+    fn new(worker: WorkerRef, node: Arc<Node>, mut session: Session) -> Self {
         // A value beyond its limit is refused with a reason; one far beyond it costs the connection.
         let bulk_bytes = 64 * 1024 * 1024;
         let access = if session.is_authenticated { Access::Authenticated } else { Access::Unauthenticated };
         let scanner = Scanner::new(Limits { bulk_bytes, ..Limits::default() }, access);
         let is_draining = node.drain.has_begun();
+        let outbox = Rc::default();
+        let direct = Rc::new(Direct::new(worker.clone(), Rc::clone(&outbox)));
+        session.executor = Some(Rc::clone(&direct) as _);
         Self {
             worker,
             node,
             session,
             scanner,
-            outbox: Rc::default(),
+            outbox,
+            direct,
+            held_replies: Vec::new(),
             input: Vec::new(),
             read_bytes: MIN_READ_BYTES,
             consumed: 0,
@@ -179,6 +193,14 @@ impl Connection {
                 tokio::task::yield_now().await;
                 self.worker.end_turn();
             }
+            if self.direct.awaits_flush() {
+                // The rest of a pipeline shares the flush.
+                if self.can_start() && self.has_input() {
+                    self.run_commands();
+                    continue;
+                }
+                self.wait_for_flush().await;
+            }
             // Nothing is awaited between these checks and `take`, so only later events count as new.
             self.is_closing |= (self.is_draining || self.is_at_eof) && self.is_done();
             if self.outbox.is_blocked() {
@@ -194,7 +216,7 @@ impl Connection {
                 self.node.stats.count_output(out.len());
                 self.write(&mut stream, &out).await?;
             }
-            drop(out);
+            self.outbox.reuse(out);
             // Replies that completed during the write are still to be sent.
             let is_all_sent = self.outbox.ready_bytes() == 0;
             let expects_no_reply = self.outbox.in_flight() == 0 || self.outbox.is_blocked();
@@ -237,6 +259,20 @@ impl Connection {
                 () = &mut drain, if !self.is_draining => self.is_draining = true,
             }
         }
+    }
+
+    /// Waits until the replies of directly executed commands may be sent. After the timeout they become errors.
+    async fn wait_for_flush(&mut self) {
+        let limit = Duration::from_millis(self.node.config.timeout_ms.get());
+        if timeout(limit, self.direct.flushed()).await.is_err() {
+            self.outbox.replace(self.held_replies.drain(..).map(|(place, protocol, may_take_effect)| {
+                let silent = vec![self.node.id];
+                let failure = Failure::NoQuorum { needed: 1, answered: Vec::new(), silent, may_take_effect };
+                (place, protocol, refusal_of(&failure, &self.node))
+            }));
+        }
+        self.held_replies.clear();
+        self.held_replies.shrink_to(64);
     }
 
     /// Returns whether another command may start.
@@ -360,22 +396,13 @@ impl Connection {
                         self.wait_for(async move { node.memory.wait_for_checkpoint().await });
                         break;
                     }
-                    self.outbox.has_unrouted.set(self.outbox.has_unrouted.get() && self.outbox.in_flight() > 0);
-                    let may_overtake = match self.node.is_standalone() {
-                        true => self.outbox.has_unrouted.get() && dispatch::may_cross_slots(&arguments, &self.node),
-                        false => self.outbox.is_reading(|| dispatch::written_keys(&arguments)),
-                    };
-                    let runs_alone = may_overtake || dispatch::is_in_turn(&arguments);
-                    // Between nodes, a long command could overtake others or be overtaken.
-                    let is_long = len + scripting::source_bytes(&arguments, &self.node) > IN_ORDER_BYTES;
-                    // With tracking, an invalidation must follow its reply, so nothing else may be in flight. A command
-                    // that first reads from the owners would be overtaken by later ones.
-                    let reads_first = self.node.asks_first() || self.session.mode != Mode::Off;
-                    self.outbox.runs_alone.set(runs_alone || is_long || reads_first || self.session.tracking.is_some());
-                    if !self.outbox.has_room() {
-                        break;
+                    if self.outbox.in_flight() > 0 {
+                        self.decide_order(&arguments, len);
+                        if !self.outbox.has_room() {
+                            break;
+                        }
                     }
-                    self.execute();
+                    self.execute(len);
                     self.consumed += len;
                 }
                 Err(error) => {
@@ -387,6 +414,22 @@ impl Connection {
         }
         self.worker.settle();
         self.has_executed = true;
+    }
+
+    /// Decides whether a command of `len` bytes must run alone.
+    fn decide_order(&self, arguments: &Arguments<'_>, len: usize) {
+        self.outbox.has_unrouted.set(self.outbox.has_unrouted.get() && self.outbox.in_flight() > 0);
+        let may_overtake = match self.node.is_standalone() {
+            true => self.outbox.has_unrouted.get() && dispatch::may_cross_slots(arguments, &self.node),
+            false => self.outbox.is_reading(|| dispatch::written_keys(arguments)),
+        };
+        let runs_alone = may_overtake || dispatch::is_in_turn(arguments);
+        // Between nodes, a long command could overtake others or be overtaken.
+        let is_long = len + scripting::source_bytes(arguments, &self.node) > IN_ORDER_BYTES;
+        // With tracking, an invalidation must follow its reply, so nothing else may be in flight. A command that first
+        // reads from the owners would be overtaken by later ones.
+        let reads_first = self.node.asks_first() || self.session.mode != Mode::Off;
+        self.outbox.runs_alone.set(runs_alone || is_long || reads_first || self.session.tracking.is_some());
     }
 
     /// Waits before the next command. The input stays buffered and is scanned again then.
@@ -424,12 +467,13 @@ impl Connection {
         let reply = reply.take().unwrap_or_else(|| Reply::error("ERR the command ended without a reply"));
         let step = rest(reply, &mut self.session, &self.node);
         let in_flight = InFlight { is_heard, ..self.begin(Instant::now(), SmallVec::from_slice(b"EXEC")) };
-        Gather::start(step, in_flight, &self.node, &self.worker);
+        Gather::run_step(step, in_flight, Budget::of(&self.node), &self.node, &self.worker);
         self.worker.settle();
         self.has_executed = true;
     }
 
-    fn execute(&mut self) {
+    /// Executes the command of `len` bytes that was just scanned.
+    fn execute(&mut self, len: usize) {
         let arguments = Arguments::new(&self.scanner, &self.input[self.consumed..]);
         if arguments.is_empty() {
             return;
@@ -437,14 +481,45 @@ impl Connection {
         let at = self.outbox.ended_at.take().unwrap_or_else(Instant::now);
         self.session.now = at;
         self.is_delayed.set(false);
-        let mut in_flight = self.begin(at, slow_log_text(&arguments));
         self.session.replies.begin();
-        let step = dispatch::run(&arguments, &mut self.session, &self.node);
         let waited = self.arrived_at.map_or(Duration::ZERO, |arrived_at| at.saturating_duration_since(arrived_at));
-        let expected = in_flight.turn.crowd().expected();
-        let mut step = if waited < MIN_DEDUCTED_WAIT { step } else { step.in_time_left(waited, expected) };
-        in_flight.is_heard = self.session.replies.end();
-        in_flight.stats_index = self.session.stats_index;
+        self.session.delay = (waited >= MIN_DEDUCTED_WAIT).then(|| (waited, self.worker.crowd().expected()));
+        let is_first = self.outbox.in_flight() == 0;
+        let step = dispatch::begin(&arguments, &mut self.session, &self.node);
+        let effect = self.direct.take_effect();
+        let is_heard = self.session.replies.end();
+        self.is_closing = self.session.closing;
+        // HELLO is answered in the protocol it has chosen.
+        let Session { protocol, family, stats_index, .. } = self.session;
+        match step {
+            Step::Reply(reply)
+                if is_first && self.session.continuation.is_none() && (effect.awaits_flush || !is_large(&reply)) =>
+            {
+                // The reply to a write was checked before the write committed.
+                let reply = [if effect.has_written { reply } else { Budget::of(&self.node).finish(reply) }];
+                let what = || slow_log_text(&arguments);
+                let ended_at = record_stats((family, stats_index, at), what, &reply, &self.session.client, &self.node);
+                self.outbox.ended_at.set(Some(ended_at));
+                if is_heard {
+                    let place = self.outbox.append(protocol, &reply[0]);
+                    self.held_replies.extend(effect.awaits_flush.then_some((place, protocol, effect.has_written)));
+                }
+            }
+            step => {
+                if is_first {
+                    self.decide_order(&arguments, len);
+                }
+                let in_flight = InFlight { family, stats_index, is_heard, ..self.begin(at, slow_log_text(&arguments)) };
+                self.start(step, in_flight);
+            }
+        }
+        let access = if self.session.is_authenticated { Access::Authenticated } else { Access::Unauthenticated };
+        self.scanner.set_access(access);
+    }
+
+    /// Continues a command that has not ended at once.
+    fn start(&mut self, step: Step, mut in_flight: InFlight) {
+        let mut step = self.session.deduct_delay(step);
         if let Some(rest) = self.session.continuation.take() {
             let reply = Rc::new(Cell::new(None));
             self.unfinished = Some((rest, Rc::clone(&reply), std::mem::take(&mut in_flight.is_heard)));
@@ -453,13 +528,7 @@ impl Connection {
                 Reply::Null
             });
         }
-        self.is_closing = self.session.closing;
-        // HELLO is answered in the protocol it has chosen.
-        in_flight.protocol = self.session.protocol;
-        in_flight.family = self.session.family;
-        let access = if self.session.is_authenticated { Access::Authenticated } else { Access::Unauthenticated };
-        self.scanner.set_access(access);
-        Gather::start(step, in_flight, &self.node, &self.worker);
+        Gather::run_step(step, in_flight, Budget::of(&self.node), &self.node, &self.worker);
         self.worker.settle();
     }
 }

@@ -3,12 +3,14 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::ops::Range;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Instant;
 
 use tokio::task::AbortHandle;
 
+use crate::command::spec::KeyList;
 use crate::resp::{Protocol, Reply};
 
 /// The limit on a connection's commands in flight. Above it, reading stops.
@@ -16,6 +18,9 @@ const MAX_PIPELINE: usize = 1_024;
 
 /// The limit on reply bytes that wait for the client. Above it, execution stops.
 const MAX_UNSENT_BYTES: usize = 8 * 1024 * 1024;
+
+/// The largest buffer that a connection keeps between writes.
+const MAX_KEPT_BYTES: usize = 2 * 1024;
 
 /// The initial estimate of a reply's size.
 const INITIAL_REPLY_BYTES: usize = MAX_UNSENT_BYTES / 64;
@@ -65,7 +70,7 @@ impl Outbox {
     /// Returns whether a read of any of these keys, or with `None` of any key, may be in flight. `keys` is called only if
     /// needed.
     #[inline]
-    pub(super) fn is_reading<'k>(&self, keys: impl FnOnce() -> Option<Vec<&'k [u8]>>) -> bool {
+    pub(super) fn is_reading<'k>(&self, keys: impl FnOnce() -> Option<KeyList<'k>>) -> bool {
         if self.in_flight() == 0 {
             self.read_key_bits.iter().for_each(|word| word.set(0));
             return false;
@@ -150,7 +155,40 @@ impl Outbox {
         message.encode(protocol, &mut self.ready_replies.borrow_mut());
     }
 
+    /// Appends the reply of a command that has ended while no other was in flight. Returns its place among the ready bytes.
+    #[inline]
+    pub(super) fn append(&self, protocol: Protocol, reply: &Reply) -> Range<usize> {
+        debug_assert_eq!(self.in_flight(), 0, "replies stay in order");
+        let ready = &mut *self.ready_replies.borrow_mut();
+        let start = ready.len();
+        reply.encode(protocol, ready);
+        self.update_estimate(ready.len() - start);
+        start..ready.len()
+    }
+
+    /// Replaces ready replies, given in order.
+    pub(super) fn replace(&self, replies: impl Iterator<Item = (Range<usize>, Protocol, Reply)>) {
+        let ready = &mut *self.ready_replies.borrow_mut();
+        let old = std::mem::take(ready);
+        let mut copied = 0;
+        for (place, protocol, reply) in replies {
+            ready.extend_from_slice(&old[std::mem::replace(&mut copied, place.end)..place.start]);
+            reply.encode(protocol, ready);
+        }
+        ready.extend_from_slice(&old[copied..]);
+    }
+
+    /// Takes a written buffer back for the next replies, unless it is large.
+    pub(super) fn reuse(&self, mut buffer: Vec<u8>) {
+        let ready = &mut *self.ready_replies.borrow_mut();
+        if ready.capacity() == 0 && buffer.capacity() <= MAX_KEPT_BYTES {
+            buffer.clear();
+            *ready = buffer;
+        }
+    }
+
     /// Returns whether another command may start.
+    #[inline]
     pub(super) fn has_room(&self) -> bool {
         let in_flight = self.in_flight();
         let expected_bytes = in_flight * self.reply_size_estimate();

@@ -1,18 +1,19 @@
 //! A worker: one thread with one replica core and its share of the partitions. This file routes requests and answers
 //! and executes the core's actions; `event_loop` drives it.
 //!
-//! A request for another worker's partition travels there as a message, and the answer travels
-//! back. At the end of a turn its writes go to the disk thread in one piece, after its messages to other nodes.
+//! A request for another worker's partition travels there as a message, and the answer travels back. On a single node,
+//! most commands need no request: see `direct`. At the end of a turn its writes go to the disk thread in one piece, after its messages to other nodes.
 
 mod bulk;
 mod cross_slot;
+pub(crate) mod direct;
 pub(crate) mod event_loop;
 pub mod gather;
 mod jobs;
 mod settings;
 pub(crate) mod shards;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 use std::sync::{Arc, MutexGuard};
@@ -113,8 +114,8 @@ pub struct Worker {
     writers: foldhash::HashMap<RequestId, u64>,
     ready_answers: VecDeque<(Rc<Gather>, usize, Answer)>,
     is_delivering: bool,
-    /// The node is shutting down, and its last checkpoint must be complete.
-    is_stopped: bool,
+    /// For each worker, whether this turn has changed its shard directly.
+    has_pending_wal: Box<[Cell<bool>]>,
     /// Credit for the peer messages of this turn, and for all that arrive while the disk is behind.
     credit_guards: Vec<Arc<CreditGuard>>,
     bulk: BulkQueue,
@@ -145,22 +146,38 @@ impl Node {
 }
 
 impl Shard {
+    /// Tells clients of the latest changes. Returns whether there are any.
+    #[inline]
+    fn tell_changes(&mut self, (worker, node): (usize, &Node), writer: Option<u64>) -> bool {
+        let changes = self.core.take_changes();
+        if changes.is_empty() {
+            return false;
+        }
+        node.wake(changes);
+        node.tracking.note_keys(changes.keys(), writer);
+        node.memory.note(worker, self.core.usage());
+        true
+    }
+
     /// Tells clients of an event's changes, and takes its jobs. Returns the disk backlog.
     #[inline]
-    fn commit(
-        &mut self,
-        (worker, node): (usize, &Node),
-        jobs: &mut Vec<(Job, Option<u64>)>,
-        writer: Option<u64>,
-    ) -> usize {
-        let changes = self.core.take_changes();
-        if !changes.is_empty() {
-            node.wake(changes);
-            node.tracking.note_keys(changes.keys(), writer);
-            node.memory.note(worker, self.core.usage());
-        }
+    fn commit(&mut self, owner: (usize, &Node), jobs: &mut Vec<(Job, Option<u64>)>, writer: Option<u64>) -> usize {
+        self.tell_changes(owner, writer);
         jobs.extend(std::iter::from_fn(|| self.core.take_job()).map(|job| (job, writer)));
         self.disk.backlog_bytes(&self.core)
+    }
+
+    /// Submits its log to the disk. Returns whether writers must wait for its checkpoint.
+    fn submit_wal(&mut self, worker: usize, node: &Node) -> bool {
+        if self.core.take_flush_request() {
+            self.disk.request_sync();
+        }
+        if let Some(piece) = self.disk.next_piece(&mut self.core) {
+            node.peers.after_sending(move || piece.submit());
+        }
+        let is_behind = self.disk.is_behind(&self.core);
+        node.memory.note_checkpoint_behind(worker, is_behind);
+        is_behind
     }
 }
 
@@ -177,9 +194,10 @@ impl Worker {
         let core = core.map_err(|why| Error::DamagedData { path: node.options.data.clone(), why: why.to_string() })?;
         let mut core = core.with_procedures(Arc::new(Commands::of(&node))).with_read_budget(node.read_budget.clone());
         disk.limit_memory(&mut core, cache_bytes(&node));
-        shards.set(index, Shard { core, disk });
+        shards.set(index, Shard { core, disk, is_stopped: false });
         let throttle = Throttle::new(&node.latencies);
         let shared = Arc::clone(&node);
+        let has_pending_wal = vec![Cell::new(false); node.workers()].into();
         Ok(Self {
             index,
             shards,
@@ -198,7 +216,7 @@ impl Worker {
             writers: foldhash::HashMap::default(),
             ready_answers: VecDeque::new(),
             is_delivering: false,
-            is_stopped: false,
+            has_pending_wal,
             credit_guards: Vec::new(),
             bulk: BulkQueue::default(),
             deferred: VecDeque::new(),
@@ -225,13 +243,13 @@ impl Worker {
 
     /// Handles an event. `writer` is the client that causes its writes, if known.
     fn handle_at(&mut self, now: Now, event: Event, writer: Option<u64>) {
-        if self.is_stopped && !matches!(event, Event::Flushed(_)) {
-            return;
-        }
         // Also needed in connection tasks, whose panics the runtime would catch.
         let _abort_on_panic = AbortOnPanic;
         let mut shard = self.shards.lock(self.index);
-        let Shard { core, disk } = &mut *shard;
+        if shard.is_stopped && !matches!(event, Event::Flushed(_)) {
+            return;
+        }
+        let Shard { core, disk, .. } = &mut *shard;
         disk.store.prefix_removals = self.node.prefix_removals();
         core.handle(now, event, &disk.store, &mut self.actions);
         self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.jobs, writer);
@@ -245,7 +263,7 @@ impl Worker {
         for event in waiting {
             let writer = if let Event::Client(id, _) = &event { self.writers.get(id).copied() } else { None };
             for (event, writer) in writer.map(|_| (Event::Due, None)).into_iter().chain([(event, writer)]) {
-                let Shard { core, disk } = &mut *shard;
+                let Shard { core, disk, .. } = &mut *shard;
                 core.handle(self.now_at(Instant::now()), event, &disk.store, &mut self.actions);
                 self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.jobs, writer);
             }
@@ -587,17 +605,14 @@ impl WorkerRef {
             let worker = &mut *self.0.borrow_mut();
             // Send before storing, so that a killed node's disk normally holds no write that the other owners lack.
             worker.send_turn();
+            for (other, has_pending_wal) in worker.has_pending_wal.iter().enumerate() {
+                if has_pending_wal.take() && other != worker.index {
+                    worker.shards.lock(other).submit_wal(other, &worker.node);
+                }
+            }
             let mut shard = worker.shards.lock(worker.index);
-            let Shard { core, disk } = &mut *shard;
-            if core.take_flush_request() {
-                disk.request_sync();
-            }
-            if let Some(piece) = disk.next_piece(core) {
-                worker.node.peers.after_sending(move || piece.submit());
-            }
-            worker.backlog_bytes = disk.backlog_bytes(core);
-            let is_behind = disk.is_behind(core);
-            worker.node.memory.note_checkpoint_behind(worker.index, is_behind);
+            let is_behind = shard.submit_wal(worker.index, &worker.node);
+            worker.backlog_bytes = shard.disk.backlog_bytes(&shard.core);
             drop(shard);
             if worker.node.awaits_eviction() {
                 worker.node.memory.eviction_needed.notify_one();

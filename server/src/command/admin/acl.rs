@@ -14,8 +14,8 @@ use crate::command::spec::subcommands::record_subcommand;
 use crate::command::spec::{Command, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
 /// The default number of entries that `ACL LOG` returns.

@@ -14,8 +14,8 @@ use crate::command::spec::{Command, NO_KEYS, OnConnection, READ_FAST, on_connect
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::refusal;
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "cluster";

@@ -15,8 +15,8 @@ use crate::command::spec::{ANYWHERE, Command, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::Done;
+use crate::request::flow::Step;
 use crate::request::session::{Mode, Replies, Session};
-use crate::request::step::Step;
 use crate::resp::{Protocol, Reply, parse_integer};
 
 const GROUP: &str = "connection";

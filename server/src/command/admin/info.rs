@@ -19,8 +19,8 @@ use crate::node::Node;
 use crate::os::memory::resident_bytes;
 use crate::peer::Versions;
 use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::Reply;
 
 pub(crate) static COMMANDS: &[Command] = &[on_connection(

@@ -14,8 +14,8 @@ use crate::glob;
 use crate::keyspace::merge_report;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
 use crate::request::session::{Session, table_entry_bytes};
-use crate::request::step::Step;
 use crate::resp::Reply;
 
 const SUBSCRIPTION: &[&str] = &["pubsub", "pubsub-mode", IN_TURN];

@@ -11,8 +11,8 @@ use crate::glob;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::Reply;
 
 pub(crate) static COMMANDS: &[Command] = &[on_connection(

@@ -6,8 +6,8 @@ use crate::command::spec::flags::Flags;
 use crate::command::spec::{ANYWHERE, Command, NO_KEYS, on_connection, subcommands};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "server";

@@ -15,8 +15,8 @@ use crate::config::{AppendFsync, EvictionPolicy, Setting, zones};
 use crate::glob;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::Reply;
 use crate::storage::disk::Durability;
 

@@ -7,11 +7,11 @@ use replica::PartitionId;
 use crate::clients::tracking::{MAX_PREFIXES, OwnWrites};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::find;
-use crate::command::spec::{Command, KeySpec};
+use crate::command::spec::{Command, KeyList, KeySpec};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
 use crate::request::session::{Choice, Session, TrackingMode};
-use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
 /// `TRACKING ON | OFF [REDIRECT id] [PREFIX p ..] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`
@@ -237,7 +237,7 @@ pub(crate) fn around(
 /// Returns the keys that a command reads. All keys of a script count.
 fn read_keys(command: &Command, arguments: &Arguments<'_>) -> Vec<Vec<u8>> {
     let reads = command.has(Flags::READ_ONLY) || command.keys == KeySpec::Scripted;
-    let key_names = if reads { command.keys.of(arguments).unwrap_or_default() } else { Vec::new() };
+    let key_names = if reads { command.keys.of(arguments).unwrap_or_default() } else { KeyList::new() };
     key_names.into_iter().map(<[u8]>::to_vec).collect()
 }
 

@@ -11,8 +11,8 @@ use crate::command::requests::request;
 use crate::command::spec::{ANYWHERE, Command, IN_TURN, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
 pub(crate) static COMMANDS: &[Command] = &[

@@ -13,13 +13,14 @@ use crate::command::spec::access;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
-use crate::command::spec::{Command, KeySpec, ONE_KEY, READ, READ_FAST, WRITE, on_connection, on_coordinator, storing};
+use crate::command::spec::{Command, KeySpec, ONE_KEY, READ, READ_FAST, WRITE, on_coordinator, on_keys, storing};
 use crate::keyspace::dump::Contents;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::direct::Via;
 use crate::request::error::{Done, Refused};
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::request::values::{string, winner};
 use crate::resp::{Reply, parse_integer};
 
@@ -30,9 +31,9 @@ pub(crate) static COMMANDS: &[Command] = &[
         .with(Flags::READS_STRING)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::IfWritten("setbit")),
-    on_connection("GETBIT", 3, READ_FAST, ONE_KEY, GROUP, "Returns one bit.", getbit),
-    on_connection("BITCOUNT", -2, READ, ONE_KEY, GROUP, "Returns the number of set bits.", bitcount),
-    on_connection("BITPOS", -3, READ, ONE_KEY, GROUP, "Returns the offset of the first 1 or 0 bit.", bitpos),
+    on_keys("GETBIT", 3, READ_FAST, ONE_KEY, GROUP, "Returns one bit.", getbit),
+    on_keys("BITCOUNT", -2, READ, ONE_KEY, GROUP, "Returns the number of set bits.", bitcount),
+    on_keys("BITPOS", -3, READ, ONE_KEY, GROUP, "Returns the offset of the first 1 or 0 bit.", bitpos),
     storing(
         "BITOP",
         -4,
@@ -45,7 +46,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         .with(Flags::READS_STRING)
         .access(KeyAccess::ByArguments(access::of_bitfield))
         .notifies(Events::IfWritten("setbit")),
-    on_connection("BITFIELD_RO", -2, READ_FAST, ONE_KEY, GROUP, "Reads integers at bit offsets.", bitfield_ro),
+    on_keys("BITFIELD_RO", -2, READ_FAST, ONE_KEY, GROUP, "Reads integers at bit offsets.", bitfield_ro),
 ];
 
 /// The maximum number of distinct source keys of `BITOP`.
@@ -94,11 +95,11 @@ fn setbit(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     Ok(Reply::Integer(before.into()))
 }
 
-fn getbit(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn getbit(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     match offset(arguments, 2, max_bits(node).max(REDIS_MAX_BITS)) {
-        Ok(at) => with_value(arguments, session, node, move |value| {
-            Reply::Integer(bit(&value.unwrap_or_default(), at).into())
-        }),
+        Ok(at) => {
+            with_value(arguments, via, node, move |value| Reply::Integer(bit(&value.unwrap_or_default(), at).into()))
+        }
         Err(refused) => refused.into_step(node),
     }
 }
@@ -134,9 +135,9 @@ impl Span {
     }
 }
 
-fn bitcount(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn bitcount(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     match Span::parse(arguments, 2) {
-        Ok(span) => with_value(arguments, session, node, move |value| {
+        Ok(span) => with_value(arguments, via, node, move |value| {
             let value = value.unwrap_or_default();
             let bits = span.bits(&value, range_of);
             let first = bits.start.div_ceil(8);
@@ -152,7 +153,7 @@ fn bitcount(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
     }
 }
 
-fn bitpos(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn bitpos(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     let wanted = match parse_integer(arguments.get(2)) {
         Some(0) => false,
         Some(1) => true,
@@ -161,7 +162,7 @@ fn bitpos(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
     };
     let has_end = arguments.len() > 4;
     match Span::parse(arguments, 3) {
-        Ok(span) => with_value(arguments, session, node, move |value| {
+        Ok(span) => with_value(arguments, via, node, move |value| {
             let Some(value) = value else { return Reply::Integer(if wanted { -1 } else { 0 }) };
             let bits = span.bits(&value, clamp_range);
             let end = bits.end;
@@ -393,12 +394,12 @@ fn bitfield(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
     Ok(Reply::Array(replies))
 }
 
-fn bitfield_ro(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn bitfield_ro(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     match Field::parse_all(arguments, node) {
         Ok(fields) if fields.iter().any(|field| !matches!(field.action, Action::Get)) => {
             Reply::error("ERR BITFIELD_RO only supports the GET subcommand").into()
         }
-        Ok(fields) => with_value(arguments, session, node, move |value| {
+        Ok(fields) => with_value(arguments, via, node, move |value| {
             let value = value.unwrap_or_default();
             Reply::Array(fields.iter().map(|field| Reply::Integer(field.get(&value))).collect())
         }),

@@ -13,13 +13,14 @@ use crate::clients::blocked::Waiting;
 use crate::command::limits::check_name;
 use crate::command::requests::{Conditional, ask, call, request, send_conditional, with_cross_slot};
 use crate::command::spec::COUNTED;
+use crate::command::spec::KeyList;
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::call::{self, Call};
 use crate::request::error::{Refused, refusal};
+use crate::request::flow::{Finish, Step};
 use crate::request::session::{LastWrite, Session};
 use crate::request::session_clock::Seen;
-use crate::request::step::{Finish, Step};
 use crate::resp::{Reply, parse_integer};
 
 /// The polling interval of a blocked command.
@@ -110,7 +111,7 @@ pub(crate) type Ends = [&'static str; 2];
 
 /// The arguments of `LMPOP` and `ZMPOP`.
 pub(crate) struct MultiPop<'a> {
-    pub(crate) sources: Vec<&'a [u8]>,
+    pub(crate) sources: KeyList<'a>,
     /// Whether it pops from the last end.
     pub(crate) is_last: bool,
     pub(crate) count: u64,

@@ -22,11 +22,11 @@ use crate::keyspace::rdb;
 use crate::node::Node;
 use crate::os::memory::resident_bytes as memory_of_process;
 use crate::request::arguments::Arguments;
-use crate::request::background::{Background, LARGE_CELLS};
 use crate::request::call::{Call, Conditions, encode_command};
+use crate::request::direct::Via;
 use crate::request::error::{Done, partly_executed, refusal};
+use crate::request::flow::{LARGE_CELLS, Step};
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::request::values::within;
 use crate::resp::Reply;
 
@@ -188,7 +188,7 @@ fn transfer(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, tran
         let is_long = found.cells.len() > LARGE_CELLS;
         let keys = (from_key.clone(), to.clone());
         let writes = move || transfer.writes(found, keys);
-        Background::then(is_long, node, writes, move |writes, node| {
+        Step::compute(is_long, node, writes, move |writes, node| {
             let Some((put, removal)) = writes else { return (transfer.missing_reply)().into() };
             let mut target = options.clone();
             target.scope.database = transfer.database.unwrap_or(options.scope.database);
@@ -270,7 +270,9 @@ fn move_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node:
 }
 
 fn dump(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    read(session, node, arguments.get(1), Read::All, |found| Dump::of(&found).map(|dump| dump.to_bytes()).into())
+    read(Via::Session(session), node, arguments.get(1), Read::All, |found| {
+        Dump::of(&found).map(|dump| dump.to_bytes()).into()
+    })
 }
 
 fn restore(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
@@ -315,7 +317,7 @@ fn object(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
     }
     let policy = node.config.eviction();
     let used = node.idle_or_frequency(arguments.get(2)).min(node.started.elapsed().as_millis() as u64 + 255);
-    read(session, node, arguments.get(2), Read::All, move |found| {
+    read(Via::Session(session), node, arguments.get(2), Read::All, move |found| {
         let Some(dump) = Dump::of(&found) else { return Reply::Null };
         match sub.as_str() {
             "ENCODING" => Reply::copied(dump.contents.encoding().as_bytes()),
@@ -347,7 +349,7 @@ fn memory(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
         }
         3 | 5 if is_usage && (arguments.len() == 3 || arguments.is(3, "SAMPLES")) => {
             let key = arguments.get(2).len();
-            read(session, node, arguments.get(2), Read::All, move |found| match found.kind {
+            read(Via::Session(session), node, arguments.get(2), Read::All, move |found| match found.kind {
                 None | Some(CellKind::Deadline | CellKind::Note) => Reply::Null,
                 // Each cell stores its key, name and values, plus about twenty bytes.
                 Some(_) => {

@@ -8,14 +8,12 @@ use crate::command::requests::read;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
-use crate::command::spec::{
-    Command, ONE_KEY, OnConnection, OnCoordinator, READ_FAST, REMOVE_FAST, on_connection, on_coordinator,
-};
+use crate::command::spec::{Command, ONE_KEY, OnCoordinator, OnKeys, READ_FAST, REMOVE_FAST, on_coordinator, on_keys};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::direct::Via;
 use crate::request::error::{Done, Refused};
-use crate::request::session::Session;
-use crate::request::step::Step;
+use crate::request::flow::Step;
 use crate::request::values::exists;
 use crate::resp::Reply;
 
@@ -29,8 +27,8 @@ const fn setting(name: &'static str, summary: &'static str, run: OnCoordinator) 
 }
 
 /// Builds the row of a command that reads a key's TTL.
-const fn reading(name: &'static str, summary: &'static str, run: OnConnection) -> Command {
-    on_connection(name, 2, READ_FAST, ONE_KEY, GROUP, summary, run).with(Flags::NO_TOUCH)
+const fn reading(name: &'static str, summary: &'static str, run: OnKeys) -> Command {
+    on_keys(name, 2, READ_FAST, ONE_KEY, GROUP, summary, run).with(Flags::NO_TOUCH)
 }
 
 pub(crate) static COMMANDS: &[Command] = &[
@@ -202,24 +200,24 @@ fn persist(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     Ok(Reply::Integer(remove_expiry(keys, arguments.get(1), node)?.into()))
 }
 
-fn ttl(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    read_ttl(arguments, session, node, |at_ms, now_ms| (at_ms.saturating_sub(now_ms) + 500) / 1_000)
+fn ttl(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    read_ttl(arguments, via, node, |at_ms, now_ms| (at_ms.saturating_sub(now_ms) + 500) / 1_000)
 }
 
-fn pttl(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    read_ttl(arguments, session, node, |at_ms, now_ms| at_ms.saturating_sub(now_ms))
+fn pttl(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    read_ttl(arguments, via, node, |at_ms, now_ms| at_ms.saturating_sub(now_ms))
 }
 
-fn expiretime(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    read_ttl(arguments, session, node, |at_ms, _| (at_ms + 500) / 1_000)
+fn expiretime(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    read_ttl(arguments, via, node, |at_ms, _| (at_ms + 500) / 1_000)
 }
 
-fn pexpiretime(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    read_ttl(arguments, session, node, |at_ms, _| at_ms)
+fn pexpiretime(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    read_ttl(arguments, via, node, |at_ms, _| at_ms)
 }
 
-fn read_ttl(arguments: &Arguments<'_>, session: &Session, node: &Node, convert: fn(u64, u64) -> u64) -> Step {
-    read(session, node, arguments.get(1), Read::Summary, move |found: Found| match (found.kind, found.deadline_ms) {
+fn read_ttl(arguments: &Arguments<'_>, via: Via<'_>, node: &Node, convert: fn(u64, u64) -> u64) -> Step {
+    read(via, node, arguments.get(1), Read::Summary, move |found: Found| match (found.kind, found.deadline_ms) {
         (None, _) => Reply::Integer(-2),
         (Some(_), None) => Reply::Integer(-1),
         (Some(_), Some(at_ms)) => Reply::Integer(convert(at_ms, crate::os::clock::wall_ms()) as i64),

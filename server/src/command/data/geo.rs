@@ -21,9 +21,10 @@ use crate::keyspace::dump::score_of;
 use crate::keyspace::geo::{Area, Place};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
+use crate::request::direct::Via;
 use crate::request::error::{Done, Refused, refusal};
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::Reply;
 
 const GROUP: &str = "geo";
@@ -135,7 +136,7 @@ fn with_locations(
     let mut wanted = cells.clone();
     wanted.sort();
     wanted.dedup();
-    read_kind(session, node, arguments.get(1), Read::Cells(wanted), CellKind::Score, move |found| {
+    read_kind(Via::Session(session), node, arguments.get(1), Read::Cells(wanted), CellKind::Score, move |found| {
         let found = found.by_id();
         to_reply(cells.iter().map(|cell| location_of(found.get(cell)?)).collect())
     })

@@ -18,43 +18,46 @@ use crate::command::requests::{read_kind, read_on_coordinator, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
-use crate::command::spec::{Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, WRITE_FAST, on_connection, on_coordinator};
+use crate::command::spec::{
+    Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, WRITE_FAST, on_connection, on_coordinator, on_keys,
+};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
+use crate::request::direct::Via;
 use crate::request::error::{Done, Refused};
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::request::values::{of_kind, winner};
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "hash";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_connection("HSET", -4, WRITE_FAST, ONE_KEY, GROUP, "Sets fields, and returns how many are new.", hset)
+    on_keys("HSET", -4, WRITE_FAST, ONE_KEY, GROUP, "Sets fields, and returns how many are new.", hset)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Always("hset")),
-    on_connection("HMSET", -4, WRITE_FAST, ONE_KEY, GROUP, "Sets fields.", hmset)
+    on_keys("HMSET", -4, WRITE_FAST, ONE_KEY, GROUP, "Sets fields.", hmset)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Always("hset")),
     on_coordinator("HSETNX", 4, WRITE_FAST, ONE_KEY, GROUP, "Sets a field that the coordinator lacks.", hsetnx)
         .notifies(Events::IfPositive("hset")),
-    on_connection("HGET", 3, READ_FAST, ONE_KEY, GROUP, "Returns the value of a field.", hget),
-    on_connection("HMGET", -3, READ_FAST, ONE_KEY, GROUP, "Returns the values of several fields.", hmget),
-    on_connection("HDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes fields; a concurrent write survives.", hdel)
+    on_keys("HGET", 3, READ_FAST, ONE_KEY, GROUP, "Returns the value of a field.", hget),
+    on_keys("HMGET", -3, READ_FAST, ONE_KEY, GROUP, "Returns the values of several fields.", hmget),
+    on_keys("HDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes fields; a concurrent write survives.", hdel)
         .with(Flags::IDEMPOTENT)
         .notifies(Events::IfPositive("hdel")),
-    on_connection("HGETALL", 2, READ, ONE_KEY, GROUP, "Returns all fields and values.", hgetall),
-    on_connection("HKEYS", 2, READ, ONE_KEY, GROUP, "Returns all field names.", hkeys),
-    on_connection("HVALS", 2, READ, ONE_KEY, GROUP, "Returns all values.", hvals),
-    on_connection("HLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of fields.", hlen)
+    on_keys("HGETALL", 2, READ, ONE_KEY, GROUP, "Returns all fields and values.", hgetall),
+    on_keys("HKEYS", 2, READ, ONE_KEY, GROUP, "Returns all field names.", hkeys),
+    on_keys("HVALS", 2, READ, ONE_KEY, GROUP, "Returns all values.", hvals),
+    on_keys("HLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of fields.", hlen)
         .access(KeyAccess::All(Access::NONE)),
-    on_connection("HEXISTS", 3, READ_FAST, ONE_KEY, GROUP, "Returns whether a field exists.", hexists)
+    on_keys("HEXISTS", 3, READ_FAST, ONE_KEY, GROUP, "Returns whether a field exists.", hexists)
         .access(KeyAccess::All(Access::NONE)),
-    on_connection("HSTRLEN", 3, READ_FAST, ONE_KEY, GROUP, "Returns the length of a field's value.", hstrlen)
+    on_keys("HSTRLEN", 3, READ_FAST, ONE_KEY, GROUP, "Returns the length of a field's value.", hstrlen)
         .access(KeyAccess::All(Access::NONE)),
-    on_connection("HINCRBY", 4, WRITE_FAST, ONE_KEY, GROUP, "Adds to a field; concurrent increments add up.", hincrby)
+    on_keys("HINCRBY", 4, WRITE_FAST, ONE_KEY, GROUP, "Adds to a field; concurrent increments add up.", hincrby)
         .with(Flags::BLIND_WRITE)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Always("hincrby")),
@@ -74,15 +77,15 @@ pub(crate) static COMMANDS: &[Command] = &[
     on_connection("HSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of fields and values.", hscan),
 ];
 
-fn hset(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    put(arguments, session, node, "hset", changed)
+fn hset(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    put(arguments, via, node, "hset", changed)
 }
 
-fn hmset(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    put(arguments, session, node, "hmset", |_| Reply::ok())
+fn hmset(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    put(arguments, via, node, "hmset", |_| Reply::ok())
 }
 
-fn put(arguments: &Arguments<'_>, session: &Session, node: &Node, command: &str, reply: fn(Written) -> Reply) -> Step {
+fn put(arguments: &Arguments<'_>, via: Via<'_>, node: &Node, command: &str, reply: fn(Written) -> Reply) -> Step {
     if arguments.len() % 2 == 1 {
         return Reply::wrong_number_of_arguments(command).into();
     }
@@ -98,7 +101,7 @@ fn put(arguments: &Arguments<'_>, session: &Session, node: &Node, command: &str,
         }
         fields.push((ByteString::from(field), ByteString::from(value)));
     }
-    write(session, node, arguments.get(1), Write::Put(CellKind::Field, fields), reply)
+    write(via, node, arguments.get(1), Write::Put(CellKind::Field, fields), reply)
 }
 
 /// Returns a field's value on the coordinator.
@@ -121,7 +124,7 @@ fn hsetnx(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
 /// Reads one field.
 fn with_field(
     arguments: &Arguments<'_>,
-    session: &Session,
+    via: Via<'_>,
     node: &Arc<Node>,
     reply: fn(Option<Cow<'_, [u8]>>) -> Reply,
 ) -> Step {
@@ -130,25 +133,25 @@ fn with_field(
     }
     let field = CellId::field(arguments.get(2));
     let read = Read::Cells(vec![field.clone()]);
-    read_kind(session, node, arguments.get(1), read, CellKind::Field, move |found| {
+    read_kind(via, node, arguments.get(1), read, CellKind::Field, move |found| {
         reply(found.cell(&field).and_then(|state| reading::winner(&state.live)))
     })
 }
 
-fn hget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    with_field(arguments, session, node, |value| value.map(Cow::into_owned).into())
+fn hget(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    with_field(arguments, via, node, |value| value.map(Cow::into_owned).into())
 }
 
-fn hexists(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    with_field(arguments, session, node, |value| Reply::Integer(value.is_some().into()))
+fn hexists(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    with_field(arguments, via, node, |value| Reply::Integer(value.is_some().into()))
 }
 
-fn hstrlen(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    with_field(arguments, session, node, |value| Reply::count(value.map_or(0, |value| value.len())))
+fn hstrlen(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    with_field(arguments, via, node, |value| Reply::count(value.map_or(0, |value| value.len())))
 }
 
-fn hmget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    read_members(arguments, session, node, CellKind::Field, |fields, found| {
+fn hmget(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    read_members(arguments, via, node, CellKind::Field, |fields, found| {
         // A field that is named again shares its value.
         let values = found.of(CellKind::Field).map(|(name, cell)| (name, reading::winner(&cell.live)));
         let values: HashMap<&[u8], Reply> =
@@ -157,8 +160,8 @@ fn hmget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
     })
 }
 
-fn hdel(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    remove_members(arguments, session, node, CellKind::Field)
+fn hdel(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    remove_members(arguments, via, node, CellKind::Field)
 }
 
 /// A field and its value.
@@ -170,29 +173,29 @@ fn pairs(found: &Found) -> Vec<Pair> {
     fields.filter_map(|(name, state)| Some((name.to_vec(), reading::winner(&state.live)?.into_owned()))).collect()
 }
 
-fn with_all(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, reply: fn(Vec<Pair>) -> Reply) -> Step {
-    read_kind(session, node, arguments.get(1), Read::All, CellKind::Field, move |found| reply(pairs(&found)))
+fn with_all(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>, reply: fn(Vec<Pair>) -> Reply) -> Step {
+    read_kind(via, node, arguments.get(1), Read::All, CellKind::Field, move |found| reply(pairs(&found)))
 }
 
-fn hgetall(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    with_all(arguments, session, node, Reply::map)
+fn hgetall(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    with_all(arguments, via, node, Reply::map)
 }
 
-fn hkeys(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    with_all(arguments, session, node, |pairs| Reply::array(pairs.into_iter().map(|(field, _)| field)))
+fn hkeys(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    with_all(arguments, via, node, |pairs| Reply::array(pairs.into_iter().map(|(field, _)| field)))
 }
 
-fn hvals(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    with_all(arguments, session, node, |pairs| Reply::array(pairs.into_iter().map(|(_, value)| value)))
+fn hvals(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    with_all(arguments, via, node, |pairs| Reply::array(pairs.into_iter().map(|(_, value)| value)))
 }
 
-fn hlen(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    read_kind(session, node, arguments.get(1), Read::Summary, CellKind::Field, |found| {
+fn hlen(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    read_kind(via, node, arguments.get(1), Read::Summary, CellKind::Field, |found| {
         Reply::Integer(found.counts.of(CellKind::Field) as i64)
     })
 }
 
-fn hincrby(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn hincrby(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     if let Err(refused) = check_member(node, arguments.get(2)) {
         return refused.into();
     }
@@ -200,7 +203,7 @@ fn hincrby(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
     let increment = Write::Increment(CellId::field(arguments.get(2)), by);
     let not_a_number =
         |reply| if reply == Reply::not_an_integer() { Reply::error("ERR hash value is not an integer") } else { reply };
-    write(session, node, arguments.get(1), increment, |written| Reply::Integer(written.number.unwrap_or(0)))
+    write(via, node, arguments.get(1), increment, |written| Reply::Integer(written.number.unwrap_or(0)))
         .map_reply(not_a_number)
 }
 

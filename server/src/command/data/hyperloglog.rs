@@ -21,8 +21,8 @@ use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::call::Call;
 use crate::request::error::{Done, Refused, refusal};
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::request::values::of_kind;
 use crate::resp::Reply;
 

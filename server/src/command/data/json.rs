@@ -19,8 +19,8 @@ use crate::keyspace::document::{self, OpenDocument};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::{Protocol, Reply};
 
 /// The last argument with which a connection asks the coordinator for a reply in the shape of RESP3.

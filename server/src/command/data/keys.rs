@@ -10,24 +10,24 @@ use crate::acl::Access;
 use crate::command::data::key_pages;
 use crate::command::limits::check_name;
 use crate::command::requests::{
-    ask, notify_misses, partition_request, per_partition, read, record_last_write, request, try_ask,
+    ask, ask_each, names_if_missed, notify_misses, partition_request, per_partition, read, try_ask,
 };
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
     ALL, ALL_KEYS, ANYWHERE, Command, IN_TURN, NO_KEYS, ONE_KEY, OnConnection, READ_FAST, REMOVE, REMOVE_FAST,
-    on_connection,
+    on_connection, on_keys,
 };
 use crate::glob;
 use crate::keyspace::merge_report::type_name;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
-use crate::request::background::{Background, LARGE_CELLS};
 use crate::request::call::{Call, CrossSlot};
+use crate::request::direct::Via;
 use crate::request::error::{first_refusal, refusal};
+use crate::request::flow::{LARGE_CELLS, Step};
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
 /// The most partitions, and roughly the most keys, that `FLUSHALL` clears in one round while other commands wait.
@@ -54,15 +54,15 @@ const fn flushing(name: &'static str, summary: &'static str, run: OnConnection) 
 }
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_connection("DEL", -2, REMOVE, ALL_KEYS, GROUP, "Removes keys; a concurrent write survives.", del)
+    on_keys("DEL", -2, REMOVE, ALL_KEYS, GROUP, "Removes keys; a concurrent write survives.", del)
         .with(Flags::IDEMPOTENT),
-    on_connection("UNLINK", -2, REMOVE_FAST, ALL_KEYS, GROUP, "Removes keys, like DEL.", del).with(Flags::IDEMPOTENT),
-    on_connection("EXISTS", -2, READ_FAST, ALL_KEYS, GROUP, "Returns how many of the keys exist.", exists)
+    on_keys("UNLINK", -2, REMOVE_FAST, ALL_KEYS, GROUP, "Removes keys, like DEL.", del).with(Flags::IDEMPOTENT),
+    on_keys("EXISTS", -2, READ_FAST, ALL_KEYS, GROUP, "Returns how many of the keys exist.", exists)
         .with(Flags::NO_TOUCH)
         .access(KeyAccess::All(Access::NONE)),
-    on_connection("TOUCH", -2, READ_FAST, ALL_KEYS, GROUP, "Marks keys as used, and returns how many exist.", exists)
+    on_keys("TOUCH", -2, READ_FAST, ALL_KEYS, GROUP, "Marks keys as used, and returns how many exist.", exists)
         .access(KeyAccess::All(Access::NONE)),
-    on_connection("TYPE", 2, READ_FAST, ONE_KEY, GROUP, "Returns the type of a key.", kind)
+    on_keys("TYPE", 2, READ_FAST, ONE_KEY, GROUP, "Returns the type of a key.", kind)
         .with(Flags::NO_TOUCH)
         .access(KeyAccess::All(Access::NONE)),
     on_connection("SCAN", -2, READ_ALL, NO_KEYS, GROUP, "Returns a page of keys; any node takes the cursor.", scan),
@@ -87,43 +87,36 @@ pub(crate) static COMMANDS: &[Command] = &[
 
 fn for_each_key(
     arguments: &Arguments<'_>,
-    session: &Session,
+    via: Via<'_>,
     node: &Arc<Node>,
     operation: &Operation,
     count: fn(&Answer) -> i64,
 ) -> Step {
-    let mut requests = Vec::with_capacity(arguments.len() - 1);
-    for key in arguments.skip(1) {
-        if let Err(refused) = check_name(node, key) {
-            return refused.into();
-        }
-        requests.push(request(session, node, key, operation.clone()));
+    if let Err(refused) = arguments.skip(1).try_for_each(|key| check_name(node, key)) {
+        return refused.into();
     }
-    let last = session.last_write.clone();
-    let keys = requests.iter().map(|request| request.key.clone()).collect::<Vec<_>>();
-    Step::ask_all(requests, move |answers, node| {
-        notify_misses(&keys, &answers, node);
-        record_last_write(&last, keys, &answers);
-        first_refusal(&answers, node).unwrap_or_else(|| Reply::Integer(answers.iter().map(count).sum()))
-    })
+    let names = names_if_missed(arguments, via.database(), node);
+    let operations = arguments.skip(1).map(|key| (key, operation.clone()));
+    let sum = move |answers: Vec<Answer>| Reply::Integer(answers.iter().map(count).sum());
+    ask_each(via, node, operations, move |answers, node| notify_misses(&names, answers, node), sum)
 }
 
-fn del(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    for_each_key(arguments, session, node, &Operation::Write(Write::RemoveKey), |answer| match answer {
+fn del(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    for_each_key(arguments, via, node, &Operation::Write(Write::RemoveKey), |answer| match answer {
         Answer::Written(written) => written.changed as i64,
         _ => 0,
     })
 }
 
-fn exists(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    for_each_key(arguments, session, node, &Operation::Read(Read::Summary), |answer| match answer {
+fn exists(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    for_each_key(arguments, via, node, &Operation::Read(Read::Summary), |answer| match answer {
         Answer::Found(found) => found.kind.is_some().into(),
         _ => 0,
     })
 }
 
-fn kind(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    read(session, node, arguments.get(1), Read::Summary, |found| Reply::status(found.kind.map_or("none", type_name)))
+fn kind(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    read(via, node, arguments.get(1), Read::Summary, |found| Reply::status(found.kind.map_or("none", type_name)))
 }
 
 fn dbsize(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -179,7 +172,7 @@ impl Listing {
     fn step(mut self, node: &Arc<Node>) -> Step {
         if self.pending_pages.is_empty() {
             let is_long = self.matches.iter().map(Vec::len).sum::<usize>() > LARGE_CELLS;
-            return Background::reply(is_long, node, || Reply::Array(self.matches.into_iter().flatten().collect()));
+            return Step::compute_reply(is_long, node, || Reply::Array(self.matches.into_iter().flatten().collect()));
         }
         let pages = self.pending_pages.split_off(self.pending_pages.len().saturating_sub(PAGES_PER_ROUND));
         ask(pages.clone(), move |answers, node| {

@@ -9,8 +9,8 @@ use crate::command::spec::{Command, READ, TWO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Refused, first_refusal};
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::request::values::winner;
 use crate::resp::Reply;
 

@@ -16,13 +16,14 @@ use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
     ALL_BUT_LAST, COUNTED, COUNTED_LATER, Command, IN_TURN, ONE_KEY, OnConnection, OnCoordinator, READ, READ_FAST,
-    REMOVE, REMOVE_FAST, REMOVE_IN_TURN, TWO_KEYS, WRITE, WRITE_FAST, on_connection, on_coordinator,
+    REMOVE, REMOVE_FAST, REMOVE_IN_TURN, TWO_KEYS, WRITE, WRITE_FAST, on_connection, on_coordinator, on_keys,
 };
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::direct::Via;
 use crate::request::error::{Done, Refused};
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::request::values::{exists, index_range, of_kind};
 use crate::resp::{Reply, parse_integer};
 
@@ -62,10 +63,10 @@ pub(crate) static COMMANDS: &[Command] = &[
         .notifies(Events::IfWritten("lpop")),
     popping("RPOP", "Pops from the tail; both sides of a netsplit may pop the same element.", rpop)
         .notifies(Events::IfWritten("rpop")),
-    on_connection("LLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of elements.", llen)
+    on_keys("LLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of elements.", llen)
         .access(KeyAccess::All(Access::NONE)),
-    on_connection("LRANGE", 4, READ, ONE_KEY, GROUP, "Returns the elements in a range of indexes.", lrange),
-    on_connection("LINDEX", 3, READ, ONE_KEY, GROUP, "Returns the element at an index.", lindex),
+    on_keys("LRANGE", 4, READ, ONE_KEY, GROUP, "Returns the elements in a range of indexes.", lrange),
+    on_keys("LINDEX", 3, READ, ONE_KEY, GROUP, "Returns the element at an index.", lindex),
     read_on_coordinator("LPOS", -3, READ, ONE_KEY, GROUP, "Returns the indexes of matching elements.", lpos),
     on_coordinator("LSET", 4, WRITE, ONE_KEY, GROUP, "Replaces the element at an index.", lset)
         .notifies(Events::IfWritten("lset")),
@@ -256,18 +257,18 @@ fn pop_some(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, end: End, comman
     }
 }
 
-fn llen(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    read_kind(session, node, arguments.get(1), Read::Summary, CellKind::Item, |found| {
+fn llen(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    read_kind(via, node, arguments.get(1), Read::Summary, CellKind::Item, |found| {
         Reply::Integer(found.counts.of(CellKind::Item) as i64)
     })
 }
 
-fn lrange(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn lrange(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     let (Some(from), Some(to)) = (parse_integer(arguments.get(2)), parse_integer(arguments.get(3))) else {
         return Reply::not_an_integer().into();
     };
     let read = Read::Slice { kind: CellKind::Item, from, to };
-    read_kind(session, node, arguments.get(1), read, CellKind::Item, |found| Reply::Array(element_replies(&found)))
+    read_kind(via, node, arguments.get(1), read, CellKind::Item, |found| Reply::Array(element_replies(&found)))
 }
 
 fn element_replies(found: &replica::Found) -> Vec<Reply> {
@@ -275,10 +276,10 @@ fn element_replies(found: &replica::Found) -> Vec<Reply> {
     items.map(|(_, cell)| reading::winner(&cell.live).map(std::borrow::Cow::into_owned).into()).collect()
 }
 
-fn lindex(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn lindex(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     let Some(at) = parse_integer(arguments.get(2)) else { return Reply::not_an_integer().into() };
     let read = Read::Slice { kind: CellKind::Item, from: at, to: at };
-    read_kind(session, node, arguments.get(1), read, CellKind::Item, move |found| {
+    read_kind(via, node, arguments.get(1), read, CellKind::Item, move |found| {
         let count = found.counts.of(CellKind::Item) as i64;
         if (-count..count).contains(&at) { element_replies(&found).pop().unwrap_or(Reply::Null) } else { Reply::Null }
     })

@@ -14,8 +14,8 @@ use crate::keyspace::cursors::Foreign;
 use crate::keyspace::dump::score_of;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::{DoubleText, Reply, parse_integer};
 
 /// The item count and item size up to which Redis keeps a collection packed, and returns it in one page.

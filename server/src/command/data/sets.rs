@@ -15,33 +15,34 @@ use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
-    ALL_KEYS, COUNTED, Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, TWO_KEYS, WRITE_FAST, on_connection,
-    on_coordinator, storing,
+    ALL_KEYS, COUNTED, Command, KeyList, ONE_KEY, READ, READ_FAST, REMOVE_FAST, TWO_KEYS, WRITE_FAST, on_connection,
+    on_coordinator, on_keys, storing,
 };
 use crate::keyspace::dump::Contents;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::direct::Via;
 use crate::request::error::{Done, Refused};
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::request::values::of_kind;
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "set";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_connection("SADD", -3, WRITE_FAST, ONE_KEY, GROUP, "Adds members to a set.", sadd)
+    on_keys("SADD", -3, WRITE_FAST, ONE_KEY, GROUP, "Adds members to a set.", sadd)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::IfPositive("sadd")),
-    on_connection("SREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes members; a concurrent add survives.", srem)
+    on_keys("SREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes members; a concurrent add survives.", srem)
         .with(Flags::IDEMPOTENT)
         .notifies(Events::IfPositive("srem")),
-    on_connection("SMEMBERS", 2, READ, ONE_KEY, GROUP, "Returns all members.", smembers),
-    on_connection("SISMEMBER", 3, READ_FAST, ONE_KEY, GROUP, "Returns whether a value is a member.", sismember)
+    on_keys("SMEMBERS", 2, READ, ONE_KEY, GROUP, "Returns all members.", smembers),
+    on_keys("SISMEMBER", 3, READ_FAST, ONE_KEY, GROUP, "Returns whether a value is a member.", sismember)
         .access(KeyAccess::All(Access::NONE)),
-    on_connection("SMISMEMBER", -3, READ_FAST, ONE_KEY, GROUP, "Returns whether each value is a member.", smismember),
-    on_connection("SCARD", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of members.", scard)
+    on_keys("SMISMEMBER", -3, READ_FAST, ONE_KEY, GROUP, "Returns whether each value is a member.", smismember),
+    on_keys("SCARD", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of members.", scard)
         .access(KeyAccess::All(Access::NONE)),
     on_coordinator(
         "SPOP",
@@ -80,21 +81,21 @@ pub(super) fn changed(written: replica::Written) -> Reply {
     Reply::Integer(written.changed as i64)
 }
 
-fn sadd(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn sadd(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     match checked_members(arguments, 2, node) {
-        Ok(members) => write(session, node, arguments.get(1), Write::Add(members), changed),
+        Ok(members) => write(via, node, arguments.get(1), Write::Add(members), changed),
         Err(refused) => refused.into(),
     }
 }
 
-fn srem(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    remove_members(arguments, session, node, CellKind::Member)
+fn srem(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    remove_members(arguments, via, node, CellKind::Member)
 }
 
 /// Executes `name key member ..`, which removes cells of this kind.
-pub(super) fn remove_members(arguments: &Arguments<'_>, session: &Session, node: &Node, kind: CellKind) -> Step {
+pub(super) fn remove_members(arguments: &Arguments<'_>, via: Via<'_>, node: &Node, kind: CellKind) -> Step {
     match checked_members(arguments, 2, node) {
-        Ok(members) => write(session, node, arguments.get(1), Write::Remove(kind, members), changed),
+        Ok(members) => write(via, node, arguments.get(1), Write::Remove(kind, members), changed),
         Err(refused) => refused.into(),
     }
 }
@@ -103,25 +104,25 @@ fn members(found: &Found) -> Vec<Vec<u8>> {
     found.of(CellKind::Member).map(|(name, _)| name.to_vec()).collect()
 }
 
-fn smembers(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    read_kind(session, node, arguments.get(1), Read::All, CellKind::Member, |found| Reply::set(members(&found)))
+fn smembers(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    read_kind(via, node, arguments.get(1), Read::All, CellKind::Member, |found| Reply::set(members(&found)))
 }
 
 fn is_member(cell: Option<&CellState>) -> Reply {
     Reply::Integer(cell.is_some_and(|state| reading::is_present(&state.live)).into())
 }
 
-fn sismember(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn sismember(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     if let Err(refused) = check_member(node, arguments.get(2)) {
         return refused.into();
     }
     let member = CellId::member(arguments.get(2));
     let read = Read::Cells(vec![member.clone()]);
-    read_kind(session, node, arguments.get(1), read, CellKind::Member, move |found| is_member(found.cell(&member)))
+    read_kind(via, node, arguments.get(1), read, CellKind::Member, move |found| is_member(found.cell(&member)))
 }
 
-fn smismember(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    read_members(arguments, session, node, CellKind::Member, |members, found| {
+fn smismember(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    read_members(arguments, via, node, CellKind::Member, |members, found| {
         let cells = found.by_id();
         Reply::Array(members.iter().map(|member| is_member(cells.get(member).copied())).collect())
     })
@@ -130,7 +131,7 @@ fn smismember(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
 /// Executes `name key member ..`, which reads cells of this kind, each once. `reply` gets them as they were named.
 pub(super) fn read_members(
     arguments: &Arguments<'_>,
-    session: &Session,
+    via: Via<'_>,
     node: &Node,
     kind: CellKind,
     reply: impl FnOnce(&[CellId], &Found) -> Reply + Send + 'static,
@@ -142,11 +143,11 @@ pub(super) fn read_members(
     let mut distinct = members.clone();
     distinct.sort_unstable();
     distinct.dedup();
-    read_kind(session, node, arguments.get(1), Read::Cells(distinct), kind, move |found| reply(&members, &found))
+    read_kind(via, node, arguments.get(1), Read::Cells(distinct), kind, move |found| reply(&members, &found))
 }
 
-fn scard(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    read_kind(session, node, arguments.get(1), Read::Summary, CellKind::Member, |found| {
+fn scard(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    read_kind(via, node, arguments.get(1), Read::Summary, CellKind::Member, |found| {
         Reply::Integer(found.counts.of(CellKind::Member) as i64)
     })
 }
@@ -348,7 +349,7 @@ fn sintercard(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
 }
 
 /// Parses `numkeys key .. [LIMIT n]` into the keys and the maximum to count.
-pub(super) fn keys_and_limit<'a>(arguments: &Arguments<'a>) -> Result<(Vec<&'a [u8]>, usize), Reply> {
+pub(super) fn keys_and_limit<'a>(arguments: &Arguments<'a>) -> Result<(KeyList<'a>, usize), Reply> {
     let keys = COUNTED.of(arguments)?;
     let at = 2 + keys.len();
     match arguments.len() - at {

@@ -28,14 +28,16 @@ use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
     ALL_BUT_LAST, COUNTED, COUNTED_LATER, Command, FlagNames, IN_TURN, KeySpec, ONE_KEY, OnConnection, OnCoordinator,
-    READ, READ_FAST, REMOVE, REMOVE_FAST, REMOVE_IN_TURN, TWO_KEYS, WRITE_FAST, on_connection, on_coordinator, storing,
+    READ, READ_FAST, REMOVE, REMOVE_FAST, REMOVE_IN_TURN, TWO_KEYS, WRITE_FAST, on_connection, on_coordinator, on_keys,
+    storing,
 };
 use crate::keyspace::dump::{score_of, score_text};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::direct::Via;
 use crate::request::error::{Done, Refused};
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::request::values::of_kind;
 use crate::resp::Reply;
 
@@ -86,12 +88,12 @@ pub(crate) static COMMANDS: &[Command] = &[
         .with(Flags::BLIND_WRITE)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Always("zincr")),
-    on_connection("ZREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes members; a concurrent write survives.", zrem)
+    on_keys("ZREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes members; a concurrent write survives.", zrem)
         .with(Flags::IDEMPOTENT)
         .notifies(Events::IfPositive("zrem")),
-    on_connection("ZSCORE", 3, READ_FAST, ONE_KEY, GROUP, "Returns the score of a member.", zscore),
-    on_connection("ZMSCORE", -3, READ_FAST, ONE_KEY, GROUP, "Returns the scores of several members.", zmscore),
-    on_connection("ZCARD", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of members.", zcard)
+    on_keys("ZSCORE", 3, READ_FAST, ONE_KEY, GROUP, "Returns the score of a member.", zscore),
+    on_keys("ZMSCORE", -3, READ_FAST, ONE_KEY, GROUP, "Returns the scores of several members.", zmscore),
+    on_keys("ZCARD", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of members.", zcard)
         .access(KeyAccess::All(Access::NONE)),
     query("ZCOUNT", 4, READ_FAST, "Counts the members in a range of scores.", zcount),
     query("ZLEXCOUNT", 4, READ_FAST, "Counts the members in a range of names.", zlexcount),
@@ -232,7 +234,7 @@ pub(crate) fn zadd(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<
     match pairs {
         Ok(pairs) => {
             let cells = pairs.into_iter().map(|(member, score)| (member, score_text(score))).collect();
-            write(session, node, arguments.get(1), Write::Put(CellKind::Score, cells), changed)
+            write(Via::Session(session), node, arguments.get(1), Write::Put(CellKind::Score, cells), changed)
         }
         Err(refused) => refused.into_step(node),
     }
@@ -319,27 +321,27 @@ fn zincrby(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     Ok(add_score(keys, node, (key, member), before, by)?.into())
 }
 
-fn zrem(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    remove_members(arguments, session, node, CellKind::Score)
+fn zrem(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    remove_members(arguments, via, node, CellKind::Score)
 }
 
-fn scores(arguments: &Arguments<'_>, session: &Session, node: &Node, reply: fn(Vec<Option<f64>>) -> Reply) -> Step {
-    read_members(arguments, session, node, CellKind::Score, move |members, found| {
+fn scores(arguments: &Arguments<'_>, via: Via<'_>, node: &Node, reply: fn(Vec<Option<f64>>) -> Reply) -> Step {
+    read_members(arguments, via, node, CellKind::Score, move |members, found| {
         let cells = found.by_id();
         reply(members.iter().map(|member| cells.get(member).and_then(|state| score_of(&state.live))).collect())
     })
 }
 
-fn zscore(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    scores(arguments, session, node, |scores| scores.first().copied().flatten().into())
+fn zscore(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    scores(arguments, via, node, |scores| scores.first().copied().flatten().into())
 }
 
-fn zmscore(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    scores(arguments, session, node, Reply::array)
+fn zmscore(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    scores(arguments, via, node, Reply::array)
 }
 
-fn zcard(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    read_kind(session, node, arguments.get(1), Read::Summary, CellKind::Score, |found| {
+fn zcard(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    read_kind(via, node, arguments.get(1), Read::Summary, CellKind::Score, |found| {
         Reply::Integer(found.counts.of(CellKind::Score) as i64)
     })
 }

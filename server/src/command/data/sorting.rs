@@ -18,8 +18,8 @@ use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::error::{Refused, refusal};
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::request::values::winner;
 use crate::resp::Reply;
 

@@ -28,17 +28,18 @@ use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
     Command, IN_TURN, KeySpec, ONE_KEY, READ_FAST, READ_IN_TURN, REMOVE, REMOVE_FAST, WRITE_FAST, on_connection,
-    on_coordinator,
+    on_coordinator, on_keys,
 };
 use crate::keyspace::stream::group;
 use crate::keyspace::stream::state::{self, Stream};
 use crate::keyspace::stream::{EntryId, unpack};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::direct::Via;
 use crate::request::error::{Refused, refusal};
+use crate::request::flow::Step;
 use crate::request::session::{Scope, Session};
 use crate::request::session_clock::Seen;
-use crate::request::step::Step;
 use crate::request::values::of_kind;
 use crate::resp::Reply;
 
@@ -64,7 +65,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         .notifies(Events::IfPositive("xdel")),
     on_coordinator("XSETID", -3, WRITE_FAST, ONE_KEY, GROUP, "Sets a stream's last id and counters.", xsetid)
         .notifies(Events::Always("xsetid")),
-    on_connection("XLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of entries.", xlen)
+    on_keys("XLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of entries.", xlen)
         .access(KeyAccess::All(Access::NONE)),
     on_connection("XRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Returns the entries in a range of ids.", xrange),
     on_connection("XREVRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Returns a range of entries, last first.", xrevrange),
@@ -149,9 +150,9 @@ fn first_id(keys: &Keys<'_, '_>, key: &[u8]) -> Result<EntryId, Refused> {
     Ok(first.unwrap_or(EntryId::MIN))
 }
 
-fn xlen(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn xlen(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     let last = Read::Before { kind: CellKind::Entry, name: None, count: 1 };
-    read_kind(session, node, arguments.get(1), last, CellKind::Entry, |found| {
+    read_kind(via, node, arguments.get(1), last, CellKind::Entry, |found| {
         Reply::Integer(Stream::of(&found).length as i64)
     })
 }
@@ -235,10 +236,17 @@ fn range(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, reverse
     let key = arguments.get(1).to_vec();
     check_name(node, &key)?;
     if remaining == 0 || from > upto {
-        return Ok(read_kind(session, node, &key, Read::Summary, CellKind::Entry, move |found| match found.kind {
-            Some(_) if remaining == 0 => Reply::NullArray,
-            _ => Reply::Array(Vec::new()),
-        }));
+        return Ok(read_kind(
+            Via::Session(session),
+            node,
+            &key,
+            Read::Summary,
+            CellKind::Entry,
+            move |found| match found.kind {
+                Some(_) if remaining == 0 => Reply::NullArray,
+                _ => Reply::Array(Vec::new()),
+            },
+        ));
     }
     Ok(RangeRead { key, scope: session.scope(), from, upto, reverse, remaining, replies: Vec::new() }.next_page(node))
 }

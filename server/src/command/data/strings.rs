@@ -1,7 +1,7 @@
 //! String and counter commands. Each key is one cell.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use crdt::rules::number;
@@ -11,36 +11,37 @@ use replica::{Answer, ByteString, Capabilities, CellId, CellKind, Keys, Operatio
 use crate::acl::Access;
 use crate::command::data::expiry::{ExpiryUnit, expiry_of, put_expiry, remove_expiry};
 use crate::command::limits::{check_name, check_value};
-use crate::command::requests::{call, notify_misses, read_kind, record_last_write, request, write};
+use crate::command::requests::{ask_each, call, names_if_missed, notify_misses, read_kind, write};
 use crate::command::spec::access;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
-    ALL_KEYS, COUNTED_PAIRS, Command, ONE_KEY, OnConnection, PAIRS, READ, READ_FAST, REMOVE_FAST, WRITE, WRITE_FAST,
-    on_connection, on_coordinator,
+    ALL_KEYS, COUNTED_PAIRS, Command, ONE_KEY, OnKeys, PAIRS, READ, READ_FAST, REMOVE_FAST, WRITE, WRITE_FAST,
+    on_connection, on_coordinator, on_keys,
 };
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
-use crate::request::error::{Done, Refused, first_refusal};
+use crate::request::direct::Via;
+use crate::request::error::{Done, Refused};
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::request::values::{exists, string, winner};
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "string";
 
 /// Builds the row of a command that adds an integer to a key.
-const fn counting(name: &'static str, arity: i64, summary: &'static str, run: OnConnection) -> Command {
-    on_connection(name, arity, WRITE_FAST, ONE_KEY, GROUP, summary, run)
+const fn counting(name: &'static str, arity: i64, summary: &'static str, run: OnKeys) -> Command {
+    on_keys(name, arity, WRITE_FAST, ONE_KEY, GROUP, summary, run)
         .with(Flags::BLIND_WRITE)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Always("incrby"))
 }
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_connection(
+    on_keys(
         "GET",
         2,
         READ_FAST,
@@ -79,7 +80,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         .with(Flags::NOTIFIES_MISS)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Custom(events::getex)),
-    on_connection(
+    on_keys(
         "MGET",
         -2,
         READ_FAST,
@@ -88,7 +89,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Returns the values of several keys; in a cluster, not a snapshot across slots.",
         mget,
     ),
-    on_connection("MSET", -3, WRITE, PAIRS, GROUP, "Sets several keys; in a cluster, not atomic across slots.", mset)
+    on_keys("MSET", -3, WRITE, PAIRS, GROUP, "Sets several keys; in a cluster, not atomic across slots.", mset)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Custom(events::mset)),
@@ -115,13 +116,13 @@ pub(crate) static COMMANDS: &[Command] = &[
     )
     .with(Flags::READS_STRING)
     .access(KeyAccess::All(Access::BOTH)),
-    on_connection("STRLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the length of a value.", strlen)
+    on_keys("STRLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the length of a value.", strlen)
         .access(KeyAccess::All(Access::NONE)),
     on_coordinator("APPEND", 3, WRITE_FAST, ONE_KEY, GROUP, "Appends to the coordinator's value.", append)
         .with(Flags::READS_STRING)
         .notifies(Events::Always("append")),
-    on_connection("GETRANGE", 4, READ, ONE_KEY, GROUP, "Returns a substring of a value.", getrange),
-    on_connection("SUBSTR", 4, READ, ONE_KEY, GROUP, "Returns a substring, like GETRANGE.", getrange),
+    on_keys("GETRANGE", 4, READ, ONE_KEY, GROUP, "Returns a substring of a value.", getrange),
+    on_keys("SUBSTR", 4, READ, ONE_KEY, GROUP, "Returns a substring, like GETRANGE.", getrange),
     on_coordinator("SETRANGE", 4, WRITE, ONE_KEY, GROUP, "Overwrites part of the coordinator's value.", setrange)
         .with(Flags::READS_STRING)
         .notifies(Events::IfWritten("setrange")),
@@ -146,21 +147,21 @@ pub(crate) static COMMANDS: &[Command] = &[
 /// Reads the value of the first key, and builds the reply from it.
 pub(super) fn with_value(
     arguments: &Arguments<'_>,
-    session: &Session,
+    via: Via<'_>,
     node: &Node,
     reply: impl FnOnce(Option<Cow<'_, [u8]>>) -> Reply + Send + 'static,
 ) -> Step {
-    read_kind(session, node, arguments.get(1), Read::Cells(vec![CellId::value()]), CellKind::Value, move |found| {
+    read_kind(via, node, arguments.get(1), Read::Cells(vec![CellId::value()]), CellKind::Value, move |found| {
         reply(found.cell(&CellId::value()).and_then(|state| reading::winner(&state.live)))
     })
 }
 
-fn get(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    with_value(arguments, session, node, |value| value.map(Cow::into_owned).into())
+fn get(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    with_value(arguments, via, node, |value| value.map(Cow::into_owned).into())
 }
 
-fn strlen(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    with_value(arguments, session, node, |value| Reply::count(value.map_or(0, |value| value.len())))
+fn strlen(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    with_value(arguments, via, node, |value| Reply::count(value.map_or(0, |value| value.len())))
 }
 
 /// Sends a plain `SET` as one write. With options, it is forwarded to the coordinator.
@@ -174,7 +175,7 @@ fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
     if let Err(refused) = check_value(node, arguments.get(2)) {
         return refused.into();
     }
-    write(session, node, arguments.get(1), Write::Set(arguments.get(2).to_vec()), |_| Reply::ok())
+    write(Via::Session(session), node, arguments.get(1), Write::Set(arguments.get(2).to_vec()), |_| Reply::ok())
 }
 
 /// The options of SET.
@@ -341,54 +342,50 @@ fn getex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
     Ok(value.into())
 }
 
-fn mget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn mget(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     if let Err(refused) = arguments.skip(1).try_for_each(|key| check_name(node, key)) {
         return refused.into();
     }
     // A key that is named again and again is read once.
-    let mut requests = Vec::with_capacity(arguments.len() - 1);
-    let mut distinct = HashMap::new();
+    let mut keys = Vec::with_capacity(arguments.len() - 1);
+    let mut distinct = foldhash::HashMap::default();
     let index_of = |key| {
         *distinct.entry(key).or_insert_with(|| {
-            requests.push(request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()]))));
-            requests.len() - 1
+            keys.push(key);
+            keys.len() - 1
         })
     };
-    let indexes: Vec<usize> = arguments.skip(1).map(index_of).collect();
-    let keys: Vec<Vec<u8>> =
-        arguments.skip(1).filter_map(|key| node.notifications.if_missed(&session.database.stored(key))).collect();
-    Step::ask_all(requests, move |answers, node| {
-        notify_misses(&keys, indexes.iter().map(|index| &answers[*index]), node);
-        first_refusal(&answers, node).unwrap_or_else(|| {
-            let value = |answer: Answer| match answer {
-                Answer::Found(found) if found.kind == Some(CellKind::Value) => winner(&found, &CellId::value()).into(),
-                _ => Reply::Null,
-            };
-            let values: Vec<Reply> = answers.into_iter().map(value).collect();
-            Reply::Array(indexes.iter().map(|index| values[*index].clone()).collect())
+    let indexes: Rc<[usize]> = arguments.skip(1).map(index_of).collect();
+    let (names, named) = (names_if_missed(arguments, via.database(), node), Rc::clone(&indexes));
+    let count =
+        move |answers: &[Answer], node: &Node| notify_misses(&names, named.iter().map(|it| &answers[*it]), node);
+    let reads = keys.into_iter().map(|key| (key, Operation::Read(Read::Cells(vec![CellId::value()]))));
+    ask_each(via, node, reads, count, move |answers| {
+        let value = |answer: Answer| match answer {
+            Answer::Found(found) if found.kind == Some(CellKind::Value) => winner(&found, &CellId::value()).into(),
+            _ => Reply::Null,
+        };
+        let values: Vec<Reply> = answers.into_iter().map(value).collect();
+        Reply::Array(if values.len() == indexes.len() {
+            values
+        } else {
+            indexes.iter().map(|it| values[*it].clone()).collect()
         })
     })
 }
 
-fn mset(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn mset(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     if arguments.len().is_multiple_of(2) {
         return Reply::wrong_number_of_arguments("mset").into();
     }
-    let mut requests = Vec::with_capacity(arguments.len() / 2);
-    for at in (1..arguments.len()).step_by(2) {
-        let key = arguments.get(at);
-        let value = arguments.get(at + 1);
-        if let Err(refused) = check_name(node, key).and_then(|()| check_value(node, value)) {
-            return refused.into();
-        }
-        requests.push(request(session, node, key, Operation::Write(Write::Set(value.to_vec()))));
+    let pairs = || (1..arguments.len()).step_by(2).map(|at| (arguments.get(at), arguments.get(at + 1)));
+    if let Err(refused) =
+        pairs().try_for_each(|(key, value)| check_name(node, key).and_then(|()| check_value(node, value)))
+    {
+        return refused.into();
     }
-    let last = session.last_write.clone();
-    let keys = requests.iter().map(|request| request.key.clone()).collect();
-    Step::ask_all(requests, move |answers, node| {
-        record_last_write(&last, keys, &answers);
-        first_refusal(&answers, node).unwrap_or_else(Reply::ok)
-    })
+    let writes = pairs().map(|(key, value)| (key, Operation::Write(Write::Set(value.to_vec()))));
+    ask_each(via, node, writes, |_, _| {}, |_| Reply::ok())
 }
 
 fn msetnx(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
@@ -420,11 +417,11 @@ fn append(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     Ok(Reply::count(len))
 }
 
-fn getrange(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn getrange(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     let (Some(from), Some(to)) = (parse_integer(arguments.get(2)), parse_integer(arguments.get(3))) else {
         return Reply::not_an_integer().into();
     };
-    with_value(arguments, session, node, move |value| {
+    with_value(arguments, via, node, move |value| {
         let value = value.unwrap_or_default();
         Reply::copied(&value[range_of(value.len(), from, to)])
     })
@@ -463,29 +460,29 @@ fn setrange(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
     Ok(Reply::count(len))
 }
 
-fn incr(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    add(arguments, session, node, Some(1))
+fn incr(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    add(arguments, via, node, Some(1))
 }
 
-fn decr(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    add(arguments, session, node, Some(-1))
+fn decr(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    add(arguments, via, node, Some(-1))
 }
 
-fn incrby(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    add(arguments, session, node, parse_integer(arguments.get(2)))
+fn incrby(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    add(arguments, via, node, parse_integer(arguments.get(2)))
 }
 
-fn decrby(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn decrby(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     match parse_integer(arguments.get(2)) {
         Some(i64::MIN) => Reply::error("ERR decrement would overflow").into(),
-        by => add(arguments, session, node, by.map(|by| -by)),
+        by => add(arguments, via, node, by.map(|by| -by)),
     }
 }
 
-fn add(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, by: Option<i64>) -> Step {
+fn add(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>, by: Option<i64>) -> Step {
     let Some(by) = by else { return Reply::not_an_integer().into() };
     let increment = Write::Increment(CellId::value(), by);
-    write(session, node, arguments.get(1), increment, |written| Reply::Integer(written.number.unwrap_or(0)))
+    write(via, node, arguments.get(1), increment, |written| Reply::Integer(written.number.unwrap_or(0)))
 }
 
 fn incrbyfloat(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {

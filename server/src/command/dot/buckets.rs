@@ -13,9 +13,9 @@ use crate::keyspace::quorums::Quorums;
 use crate::keyspace::slots::BucketSlot;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
 use crate::request::options::{WithOptions, with_options};
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::Reply;
 
 pub(crate) static COMMANDS: &[Command] = &[on_connection(

@@ -23,10 +23,11 @@ use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, WRITE, on_connect
 use crate::keyspace::merge_report::{dot_name, type_name};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
+use crate::request::direct::Via;
 use crate::request::error::{Done, refusal};
+use crate::request::flow::Step;
 use crate::request::session::Session;
 use crate::request::session_clock::Seen;
-use crate::request::step::Step;
 use crate::request::values::of_kind;
 use crate::resp::{Reply, parse_integer};
 
@@ -400,7 +401,7 @@ fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
 }
 
 fn types(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    read(session, node, arguments.get(1), Read::Summary, |found| {
+    read(Via::Session(session), node, arguments.get(1), Read::Summary, |found| {
         Reply::Array(found.kinds().map(|kind| Reply::copied(type_name(kind).as_bytes())).collect())
     })
 }

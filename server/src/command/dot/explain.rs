@@ -13,8 +13,8 @@ use crate::keyspace::stream::EntryId;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::refusal;
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::Reply;
 
 pub(crate) fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {

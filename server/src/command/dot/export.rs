@@ -21,8 +21,8 @@ use crate::keyspace::stream::{self, group};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::error::{Done, Refused};
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
 /// A page of cells ends when it has this many cells, or this many bytes.

@@ -9,8 +9,8 @@ use crate::command::spec::{Command, NO_KEYS, on_connection};
 use crate::node::{Node, faults};
 use crate::peer::fault::Faults;
 use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
 pub(crate) static COMMANDS: &[Command] = &[on_connection(

@@ -16,8 +16,8 @@ use crate::config::check_label;
 use crate::keyspace::merge_report::dot_name;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
 pub(crate) static COMMANDS: &[Command] = &[on_connection(

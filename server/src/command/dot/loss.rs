@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::command::spec::{Command, NO_KEYS, on_connection, subcommands};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::Reply;
 
 pub(crate) static COMMANDS: &[Command] = &[on_connection(

@@ -12,12 +12,12 @@ use replica::{Answer, CellId, Context, Observed, Operation, Read};
 use crate::command::requests::{ask, request};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::find;
-use crate::command::spec::{Command, ONE_KEY};
+use crate::command::spec::{Command, KeyList, ONE_KEY};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::refusal;
+use crate::request::flow::Step;
 use crate::request::session::{Mode, Session};
-use crate::request::step::Step;
 use crate::resp::{Protocol, Reply};
 
 /// `DOT.MODE [OFF | PUSH | ATTR | STRICT]`
@@ -55,7 +55,7 @@ pub(crate) fn strings_read(command: &Command, arguments: &Arguments<'_>, session
             _ => command.has(Flags::READ_ONLY) && ["string", "bitmap"].contains(&command.group),
         };
         // The command itself reports bad arguments.
-        let keys = if is_read { command.keys.of(arguments).unwrap_or_default() } else { Vec::new() };
+        let keys = if is_read { command.keys.of(arguments).unwrap_or_default() } else { KeyList::new() };
         keys.into_iter().map(<[u8]>::to_vec).collect::<Vec<_>>()
     };
     let queued = session.transaction.iter().filter(|_| command.name == "EXEC").flat_map(|it| &it.commands);

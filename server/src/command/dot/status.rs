@@ -14,8 +14,8 @@ use crate::config::zones;
 use crate::node::Node;
 use crate::node::ready::Readiness;
 use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::Reply;
 
 pub(crate) static COMMANDS: &[Command] = &[on_connection(

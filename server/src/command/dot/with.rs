@@ -10,9 +10,9 @@ use crate::command::spec::{Command, IN_TURN, KeySpec, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::call::joined_keys;
+use crate::request::flow::Step;
 use crate::request::options::{WithOptions, with_options};
 use crate::request::session::{Continuation, Coverage, Session};
-use crate::request::step::Step;
 use crate::resp::Reply;
 
 pub(crate) static COMMANDS: &[Command] = &[
@@ -129,6 +129,7 @@ impl Receipts {
                 };
                 Step::Ask(requests, Box::new(recording))
             }
+            Step::Compute(..) => step.map_next(|next, _| self.wrap(next)),
             last => last.map_reply(|reply| self.attach_to(reply)),
         }
     }

@@ -1,10 +1,11 @@
 //! The commands that a script has called. They are reported when it commits, because it may be run again from the start.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::node::Node;
+use crate::node::publish::on_commit;
 
 /// The most keys of other slots that one script reports.
 const MAX_REPORTED_KEYS: usize = 32;
@@ -12,29 +13,37 @@ const MAX_REPORTED_KEYS: usize = 32;
 #[derive(Default)]
 pub(super) struct CallStats {
     /// The number and total time of the calls, by command and by whether they failed.
-    calls: BTreeMap<(u16, bool), (u32, Duration)>,
+    calls: Vec<((u16, bool), u32, Duration)>,
     /// The keys that the script could not use together in a cluster.
     cross_slot_keys: BTreeSet<Vec<u8>>,
 }
 
 impl CallStats {
     pub(super) fn record(&mut self, command: u16, took: Duration, has_failed: bool) {
-        let (count, time) = self.calls.entry((command, has_failed)).or_default();
-        *count += 1;
-        *time += took;
+        match self.calls.iter_mut().find(|(of, ..)| *of == (command, has_failed)) {
+            Some((_, count, time)) => (*count, *time) = (*count + 1, *time + took),
+            None => self.calls.push(((command, has_failed), 1, took)),
+        }
     }
 
     /// Records those of a command's keys that are not in the slot of the script's first.
     pub(super) fn record_keys(&mut self, first: Option<&[u8]>, used: &[&[u8]], node: &Node) {
-        for key in used.iter().filter(|key| !node.slots.are_together([first.unwrap_or_default(), key])) {
+        for key in
+            used.iter().filter(|key| first != Some(key) && !node.slots.are_together([first.unwrap_or_default(), key]))
+        {
             if self.cross_slot_keys.len() < MAX_REPORTED_KEYS {
                 self.cross_slot_keys.extend(first.into_iter().chain([*key]).map(<[u8]>::to_vec));
             }
         }
     }
 
-    pub(super) fn report(self, node: &Arc<Node>) {
-        for ((command, has_failed), (count, time)) in self.calls {
+    pub(super) fn report_on_commit(&mut self, node: &Arc<Node>) {
+        let (called, owned_node) = (std::mem::take(self), Arc::clone(node));
+        on_commit(node, move |_| called.report(&owned_node));
+    }
+
+    fn report(self, node: &Arc<Node>) {
+        for ((command, has_failed), count, time) in self.calls {
             (0..count).for_each(|_| node.stats.calls.record(Some(command), time / count, has_failed));
         }
         if !self.cross_slot_keys.is_empty() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use replica::{ByteString, Keys};
 
 use crate::acl::Access;
-use crate::command::scripting::interpreter::{functions_of, is_plain_name};
+use crate::command::scripting::registration::{functions_of, is_plain_name};
 use crate::command::scripting::shebang::header;
 use crate::command::scripting::{GROUP, KEYS, call_script};
 use crate::command::spec::access::KeyAccess;
@@ -16,8 +16,8 @@ use crate::keyspace::functions::{Function, Library, name_of};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::Done;
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::Reply;
 
 const FCALL: &[&str] = &["write", "denyoom", "noscript"];

@@ -15,8 +15,10 @@ const TOUCHED_BYTES: usize = 128 * 1024 * 1024;
 
 /// The state of the running script.
 struct Limits {
-    started: Instant,
-    timeout: Duration,
+    started: Cell<Instant>,
+    timeout: Cell<Duration>,
+    /// The interpreter's memory at the start. Most of it is compiled scripts, which no instruction copies.
+    start_bytes: Cell<usize>,
     /// The number of instructions between checks of the clock.
     steps: Cell<usize>,
     /// The limit that the script has hit, if any. It cannot catch that error and continue.
@@ -34,8 +36,17 @@ pub(super) enum Stop {
 
 /// Starts the clock for a script.
 pub(super) fn begin(lua: &Lua, timeout: Duration) -> mlua::Result<()> {
-    lua.set_app_data(Limits { started: Instant::now(), timeout, steps: Cell::new(0), stop: Cell::new(None) });
-    check(lua)
+    let now = Instant::now();
+    if lua.app_data_ref::<Limits>().is_none() {
+        let (timeout, start_bytes, steps, stop) = Default::default();
+        lua.set_app_data(Limits { started: Cell::new(now), timeout, start_bytes, steps, stop });
+    }
+    if let Some(limits) = lua.app_data_ref::<Limits>() {
+        limits.started.set(now);
+        limits.timeout.set(timeout);
+        limits.start_bytes.set(lua.used_memory());
+    }
+    check_at(lua, now)
 }
 
 /// The limit that the script has hit, if any.
@@ -51,7 +62,7 @@ pub(super) fn stop(lua: &Lua, why: Stop) -> mlua::Error {
     mlua::Error::runtime(match why {
         Stop::Time => format!(
             "the script took longer than {} ms (CONFIG SET lua-time-limit; a map has 100 ms for each key)",
-            limits.timeout.as_millis()
+            limits.timeout.get().as_millis()
         ),
         Stop::Memory => format!("not enough memory: a script may use {MEMORY_BYTES} bytes"),
         Stop::Call => "a command of the script failed the whole call".to_owned(),
@@ -60,11 +71,18 @@ pub(super) fn stop(lua: &Lua, why: Stop) -> mlua::Error {
 
 /// Fails if the script is out of time or was stopped, and adapts the interval of these checks to its memory.
 pub(super) fn check(lua: &Lua) -> mlua::Result<()> {
+    check_at(lua, Instant::now())
+}
+
+/// As [`check`], given the time.
+pub(super) fn check_at(lua: &Lua, now: Instant) -> mlua::Result<()> {
     let Some(limits) = lua.app_data_ref::<Limits>() else { return Ok(()) };
-    if limits.stop.get().is_some() || limits.started.elapsed() > limits.timeout {
+    if limits.stop.get().is_some() || now.duration_since(limits.started.get()) > limits.timeout.get() {
         return Err(stop(lua, Stop::Time));
     }
-    let steps = (TOUCHED_BYTES / lua.used_memory().next_power_of_two()).clamp(8, MAX_CHECK_STEPS);
+    limits.start_bytes.set(limits.start_bytes.get().min(lua.used_memory()));
+    let own_bytes = lua.used_memory() - limits.start_bytes.get();
+    let steps = (TOUCHED_BYTES / own_bytes.next_power_of_two()).clamp(8, MAX_CHECK_STEPS);
     if limits.steps.replace(steps) != steps {
         let every = HookTriggers::new().every_nth_instruction(steps as u32);
         lua.set_global_hook(every, |lua, _| check(lua).map(|()| VmState::Continue))?;

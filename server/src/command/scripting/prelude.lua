@@ -1,6 +1,9 @@
 -- Sets up every interpreter. Command errors are tables with `err`, as in Redis 7. A script that is over its time limit
 -- cannot catch that error.
 local check_time, seek, expand, flatten, rep, text_of, out_of_memory, most = ...
+-- The table behind each read-only one.
+local hidden = {}
+local READ_ONLY = 'Attempt to modify a readonly table'
 local pcall_, error_, type_, unpack_, select_ = pcall, error, type, unpack, select
 local tonumber_, tostring_ = tonumber, tostring
 local depth = 0
@@ -105,6 +108,7 @@ local function position(at)
     return at and (at < 0 and ceil(at) or floor(at))
 end
 function table.insert(list, ...)
+    if hidden[list] then error_(READ_ONLY, 2) end
     local at = select_('#', ...) == 2 and type_(list) == 'table' and position((...))
     if not at or (at > 0 and #list - at < SHORT) then return insert(list, ...) end
     check_time()
@@ -141,28 +145,5 @@ local function few(what)
         return what(...)
     end
 end
--- A command may have more arguments, so they are passed in a table.
-local function listed(what)
-    return function(...) return what(pack(...)) end
-end
--- The last error of a command, and the place of its call.
-local failed, place
-local function call(tell)
-    return function(...)
-        local said = tell(...)
-        if type_(said) == 'table' and said.err then
-            failed, place = said, select_(2, pcall_(error_, '', 3))
-            error_(said, 0)
-        end
-        return said
-    end
-end
-local function run(script)
-    local given
-    local ok, said = pcall_(function() given = script() end)
-    if ok then return given, nil end
-    if type_(said) == 'table' and said.err then return nil, tostring_(said.err), said == failed and place or nil end
-    if type_(said) == 'table' then return nil, 'ERR the script failed with a table' end
-    return nil, 'ERR ' .. tostring_(plain(said))
-end
-return call, run, few, listed
+local function reset() depth = 0 end
+return few, {hidden = hidden, read_only_error = READ_ONLY, plain = plain, pack = pack, reset = reset, pcall = pcall_}

@@ -11,9 +11,9 @@ use replica::{Failure, Keys};
 use crate::command::spec::{Command, OnConnection, subcommands};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
 use crate::request::options;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::Reply;
 
 /// A fixed hash seed is safe here: clients cannot insert names.
@@ -41,7 +41,11 @@ pub(crate) struct Reentry {
     pub(crate) start: fn(&Command, &Arguments<'_>, &mut Session, &Arc<Node>) -> Step,
     /// Executes a forwarded command, or one of a script or transaction, on the coordinator.
     pub(crate) execute: fn(&Arguments<'_>, &mut Keys<'_, '_>, &Arc<Node>) -> Result<Reply, Failure>,
+    /// As `execute`, for a command whose name, arity and permissions are checked.
+    pub(crate) execute_resolved: ExecuteResolved,
 }
+
+type ExecuteResolved = fn(&Command, &Arguments<'_>, &mut Keys<'_, '_>, &Arc<Node>) -> Result<Reply, Failure>;
 
 struct Registry {
     commands: Vec<&'static Command>,

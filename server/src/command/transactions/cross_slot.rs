@@ -19,8 +19,8 @@ use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::call::{self, Call};
 use crate::request::error::refusal;
+use crate::request::flow::{Finish, Step};
 use crate::request::session::{LastWrite, Session};
-use crate::request::step::{Finish, Step};
 use crate::resp::Reply;
 
 /// The maximum number of commands whose own keys span partitions. They run one after the other.

@@ -14,11 +14,11 @@ use tokio::task::JoinHandle;
 use crate::acl::tokens::Grant;
 use crate::command::dispatch;
 use crate::command::dot::devices::device_session;
-use crate::http::commands::ask_replicas;
 use crate::node::Node;
+use crate::node::budget::Budget;
 use crate::node::rooms::RoomMembership;
 use crate::request::arguments::Arguments;
-use crate::request::step::Step;
+use crate::request::flow::Step;
 use crate::resp::Reply;
 
 /// The name that a device gives an open document.
@@ -47,8 +47,8 @@ impl Device {
         let began = Instant::now();
         let argv = [command.into(), key.into(), ByteString(request)];
         let mut session = device_session(key, command == "DOT.PUSH", node);
-        let step = dispatch::run(&Arguments::kept(&argv), &mut session, node);
-        let (step, _) = ask_replicas(step, node).await;
+        let step = dispatch::begin(&Arguments::kept(&argv), &mut session, node);
+        let (step, _) = step.ask_replicas(Budget::of(node), None, node).await;
         node.stats.calls.record(session.stats_index, began.elapsed(), !matches!(step, Step::Reply(Reply::Bulk(_))));
         match step {
             Step::Reply(Reply::Bulk(answer)) => answer.into(),

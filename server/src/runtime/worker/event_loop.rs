@@ -101,6 +101,7 @@ impl WorkerRef {
                 drop(shard);
                 if matches!(progress, Progress::Flushed(_)) {
                     worker.handle(Event::Flushed(seq));
+                    worker.shards.note_flushed(worker.index, seq);
                 }
             }
             ToWorker::Ask { request, worker: from, id, client } => {
@@ -132,7 +133,7 @@ impl WorkerRef {
             ToWorker::Release(partitions) => worker.release(partitions),
             ToWorker::HandOver(done) => {
                 worker.send_turn();
-                worker.is_stopped = true;
+                worker.shards.lock(worker.index).is_stopped = true;
                 tokio::task::spawn_local(self.clone().hand_over(done));
             }
             ToWorker::Reincarnate(incarnation) => worker.handle(Event::Reincarnate(incarnation)),
@@ -143,7 +144,7 @@ impl WorkerRef {
     async fn hand_over(self, done: oneshot::Sender<()>) {
         let began = Instant::now();
         let node = Arc::clone(&self.0.borrow().node);
-        let submit_rest = |Shard { core, disk }: &mut Shard| {
+        let submit_rest = |Shard { core, disk, .. }: &mut Shard| {
             disk.rest(core).into_iter().for_each(|piece| node.peers.after_sending(move || piece.submit()));
             disk.is_checkpointed(core)
         };
@@ -219,7 +220,7 @@ impl WorkerRef {
         }
         let stream_bytes_per_s = worker.throttle.bytes_per_s() / worker.node.workers() as u64;
         {
-            let Shard { core, disk } = &mut *worker.shards.lock(worker.index);
+            let Shard { core, disk, .. } = &mut *worker.shards.lock(worker.index);
             core.set(Settings { stream_bytes_per_s, ..settings(&worker.node) });
             core.set_waiting_limit(waiting_limit_bytes(&worker.node));
             disk.limit_memory(core, cache_bytes(&worker.node));
@@ -255,7 +256,7 @@ impl Worker {
                 break;
             }
             let mut shard = self.shards.lock(self.index);
-            let Shard { core, disk } = &mut *shard;
+            let Shard { core, disk, .. } = &mut *shard;
             let evictable = self.node.config.eviction().evictable();
             let outcome = core.evict_from(evictable, now, (partition, &key), &disk.store, &mut self.actions);
             self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.jobs, None);

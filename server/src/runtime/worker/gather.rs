@@ -13,16 +13,15 @@ use crate::clients::admission::Turn;
 use crate::command::rounds;
 use crate::node::Node;
 use crate::node::budget::Budget;
-use crate::request::background::{Background, LARGE_CELLS};
 use crate::request::call::{self, CrossSlot};
+use crate::request::flow::{Finish, LARGE_CELLS, Step, Wait};
 use crate::request::session_clock::Seen;
-use crate::request::step::{Finish, Step, Wait};
 use crate::resp::{Protocol, Reply};
 use crate::runtime::outbox::{Outbox, SlotId};
 use crate::runtime::worker::WorkerRef;
 use crate::telemetry::latency::Family;
 
-fn is_large(reply: &Reply) -> bool {
+pub(crate) fn is_large(reply: &Reply) -> bool {
     match reply {
         Reply::Array(all) | Reply::Set(all) => all.len() > LARGE_CELLS,
         Reply::Map(all) => all.len() > LARGE_CELLS,
@@ -171,19 +170,32 @@ impl InFlight {
 
     /// Notes how long it took, and whether it failed.
     fn record_stats(&self, replies: &[Reply], node: &Node) {
-        let now = Instant::now();
-        self.outbox.ended_at.set(Some(now));
-        let took = now.saturating_duration_since(self.at);
-        node.latencies.note(self.family, took);
-        if node.config.slow_micros.get() <= took.as_micros() as u64 {
-            let words: Vec<Vec<u8>> = self.what.splitn(2, |byte| *byte == b' ').map(<[u8]>::to_vec).collect();
-            node.slow_log.note(took, &words, &self.client.address, self.client.name());
-        }
-        if let [Reply::Error(text)] = replies {
-            node.stats.count_error(text);
-        }
-        node.stats.calls.record(self.stats_index, took, matches!(replies, [Reply::Error(_)]));
+        let command = (self.family, self.stats_index, self.at);
+        self.outbox.ended_at.set(Some(record_stats(command, || self.what.clone(), replies, &self.client, node)));
     }
+}
+
+/// Records how long a command took, and whether it failed. `what` gives its text for the slow log. Returns the time.
+#[inline]
+pub(crate) fn record_stats(
+    (family, stats_index, started_at): (Family, Option<u16>, Instant),
+    what: impl FnOnce() -> SmallVec<[u8; 48]>,
+    replies: &[Reply],
+    client: &Client,
+    node: &Node,
+) -> Instant {
+    let now = Instant::now();
+    let took = now.saturating_duration_since(started_at);
+    node.latencies.note(family, took);
+    if node.config.slow_micros.get() <= took.as_micros() as u64 {
+        let words: Vec<Vec<u8>> = what().splitn(2, |byte| *byte == b' ').map(<[u8]>::to_vec).collect();
+        node.slow_log.note(took, &words, &client.address, client.name());
+    }
+    if let [Reply::Error(text)] = replies {
+        node.stats.count_error(text);
+    }
+    node.stats.calls.record(stats_index, took, matches!(replies, [Reply::Error(_)]));
+    now
 }
 
 /// The answers to one round of a command's requests.
@@ -201,29 +213,23 @@ pub struct Gather {
 }
 
 /// Executes a command with many requests, a window at a time.
-async fn run_in_windows(mut step: Step, mut budget: Budget, seen: Option<Seen>, node: &Arc<Node>) -> Reply {
-    loop {
-        step = match step {
-            Step::Reply(reply) => return budget.finish(reply),
-            Step::Replies(replies) => return Reply::Array(replies),
-            Step::Wait(future) => return future.await,
-            Step::Ask(requests, finish) => {
-                let answers;
-                (answers, budget) = budget.ask_all(seen.as_ref(), node, requests).await;
-                finish(answers, node)
-            }
-        };
+async fn run_in_windows(step: Step, budget: Budget, seen: Option<Seen>, node: &Arc<Node>) -> Reply {
+    match step.ask_replicas(budget, seen.as_ref(), node).await {
+        (Step::Reply(reply), budget) => budget.finish(reply),
+        (Step::Replies(replies), _) => Reply::Array(replies),
+        (Step::Wait(future), _) => future.await,
+        (Step::Ask(..) | Step::Compute(..), _) => unreachable!("the command has no rounds left"),
     }
 }
 
 impl Gather {
     /// Executes a command's first step. The reply goes to its slot in the outbox.
-    pub fn start(step: Step, in_flight: InFlight, node: &Arc<Node>, worker: &WorkerRef) {
-        Self::run_step(step, in_flight, Budget::of(node), node, worker);
+    pub fn start(step: crate::request::step::Step, in_flight: InFlight, node: &Arc<Node>, worker: &WorkerRef) {
+        Self::run_step(step.into_inner(), in_flight, Budget::of(node), node, worker);
     }
 
     /// Executes a step of a command with what is left of its budget.
-    fn run_step(step: Step, in_flight: InFlight, budget: Budget, node: &Arc<Node>, worker: &WorkerRef) {
+    pub(crate) fn run_step(step: Step, in_flight: InFlight, budget: Budget, node: &Arc<Node>, worker: &WorkerRef) {
         match step {
             // An invalidation must follow its reply, so with tracking the reply cannot wait.
             Step::Reply(reply) if is_large(&reply) && node.tracking.count() == 0 => {
@@ -237,14 +243,14 @@ impl Gather {
             }
             Step::Wait(future) => in_flight.end_after(future, Arc::clone(node)),
             Step::Ask(requests, finish) if requests.is_empty() => {
-                let Some(background) = Background::take() else {
-                    return Self::run_step(finish(Vec::new(), node), in_flight, budget, node, worker);
-                };
+                Self::run_step(finish(Vec::new(), node), in_flight, budget, node, worker);
+            }
+            Step::Compute(work, finish) => {
                 let node = Arc::clone(node);
                 let worker = worker.clone();
                 tokio::task::spawn_local(async move {
-                    // If it has not run, the next step runs it.
-                    let _ = tokio::task::spawn_blocking(move || background.run()).await;
+                    // If it fails, the next step is an error.
+                    let _ = tokio::task::spawn_blocking(work).await;
                     Self::run_step(finish(Vec::new(), &node), in_flight, budget, &node, &worker);
                     worker.end_turn();
                 });

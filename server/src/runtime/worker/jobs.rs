@@ -44,7 +44,7 @@ impl Worker {
         let _abort_on_panic = AbortOnPanic;
         let shards = self.shards.clone();
         let mut shard = shards.lock(self.index);
-        let Shard { core, disk } = &mut *shard;
+        let Shard { core, disk, .. } = &mut *shard;
         // The job's log may be long, and is then not copied.
         disk.end_frame(core);
         let outcome = core.finish_job(self.now_at(Instant::now()), result, &disk.store, &mut self.actions);

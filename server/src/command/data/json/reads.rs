@@ -15,8 +15,8 @@ use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::call::{Call, decode_reply};
 use crate::request::error::{Done, first_refusal};
+use crate::request::flow::Step;
 use crate::request::session::{Scope, Session};
-use crate::request::step::Step;
 use crate::resp::Reply;
 
 /// The longest string that `JSON.GET` puts between the parts of its reply.

@@ -16,8 +16,8 @@ use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::call::{Call, decode_reply};
 use crate::request::error::{Done, Refused, refusal};
+use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -29,8 +29,8 @@ use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
 use crate::request::call::{self, Call};
 use crate::request::error::{Done, Refused, refusal};
+use crate::request::flow::Step;
 use crate::request::session::{LastWrite, Scope, Session};
-use crate::request::step::Step;
 use crate::resp::Reply;
 
 pub(in crate::command) static COMMANDS: &[Command] = &[

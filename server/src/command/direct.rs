@@ -1,0 +1,88 @@
+//! Executes reads, writes and calls [directly](crate::request::direct). Each function returns `None` if the command must
+//! send requests instead.
+
+use replica::{Exposure, Failure, Found, Keys, Namespace, Read, Write, Written};
+use smallvec::SmallVec;
+
+use crate::command::events;
+use crate::node::Node;
+use crate::node::publish::publishing_on_commit;
+use crate::request::direct::Reach;
+use crate::request::error::refusal_of;
+use crate::request::session::Session;
+use crate::resp::Reply;
+
+#[inline]
+pub(super) fn read(
+    session: &Session,
+    node: &Node,
+    (key, exposure): (&[u8], Exposure),
+    read: &Read,
+) -> Option<Result<Found, Failure>> {
+    let executor = session.executor_for(&[key], node)?;
+    let mut found = None;
+    let reach = Reach::Partition(node.slots.partition_of(key), exposure);
+    let outcome = executor.execute(reach, false, session.now, &mut |keys| {
+        keys.select(Some(session.database));
+        found = Some(keys.read(key, read)?);
+        Ok(())
+    })?;
+    outcome.map(|_| found).transpose()
+}
+
+/// Executes a write whose reply exposes no dots.
+#[inline]
+pub(super) fn write(
+    session: &Session,
+    node: &Node,
+    key: &[u8],
+    write: &Write,
+    reply: fn(Written) -> Reply,
+) -> Option<Reply> {
+    let executor = session.executor_for(&[key], node)?;
+    let mut said = Reply::Null;
+    let reach = Reach::Partition(node.slots.partition_of(key), Exposure::Values);
+    let outcome = executor.execute(reach, true, session.now, &mut |keys| {
+        keys.select(Some(session.database));
+        said = reply(if keys.takes_notes() { events::around_write(key, write, keys) } else { keys.write(key, write) }?);
+        events::notify(keys, node);
+        Ok(())
+    })?;
+    Some(outcome.map(|dots| session.last_write.note_one(key, dots)).map_or_else(|it| refusal_of(&it, node), |()| said))
+}
+
+/// A call to execute.
+#[derive(Clone, Copy)]
+pub(super) struct Call<'k> {
+    /// The keys that it declares.
+    pub(super) keys: &'k [&'k [u8]],
+    /// Whether it may use keys of any slot.
+    pub(super) is_cross_slot: bool,
+    pub(super) may_write: bool,
+}
+
+pub(super) fn call(
+    Call { keys: declared, is_cross_slot, may_write }: Call<'_>,
+    session: &Session,
+    node: &Node,
+    mut work: impl FnMut(&mut Keys<'_, '_>) -> Result<Reply, Failure>,
+) -> Option<Reply> {
+    let executor = session.executor_for(declared, node)?;
+    let reach = match is_cross_slot {
+        true => Reach::Across(declared),
+        false => {
+            Reach::Partition(node.slots.partition_of(declared.first().copied().unwrap_or_default()), Exposure::Events)
+        }
+    };
+    let mut reply = Reply::Null;
+    let mut written_key = SmallVec::<[u8; 64]>::new();
+    let outcome = executor.execute(reach, may_write, session.now, &mut |keys| {
+        keys.select(Some(session.database));
+        reply = publishing_on_commit(node, || work(keys))?;
+        written_key = SmallVec::from_slice(keys.first_written().map_or(&[], |stored| Namespace::split(stored).1));
+        events::notify(keys, node);
+        Ok(())
+    })?;
+    let noted = outcome.map(|dots| session.last_write.note_one(&written_key, dots));
+    Some(noted.map_or_else(|failure| refusal_of(&failure, node), |()| reply))
+}

@@ -1,0 +1,105 @@
+-- The environment that all scripts of an interpreter share, and the functions that run them. No script can affect the
+-- next: it reaches every shared table through a read-only one, and only KEYS and ARGV can be assigned.
+local prelude, globals, redis = ...
+local hidden, READ_ONLY, plain, pack, reset = prelude.hidden, prelude.read_only_error, prelude.plain, prelude.pack,
+    prelude.reset
+local pcall, error, type, select, tostring = prelude.pcall, error, type, select, tostring
+local next, pairs, rawget, rawset, setmetatable = next, pairs, rawget, rawset, setmetatable
+
+-- Commands. `dispatch` takes one of these modes, and returns a value, or a text and whether it is an error.
+local PLAIN, LISTED, CHECK = 0, 1, 2
+-- Each argument of a Rust function takes a stack slot, so more than these go into a table.
+local FEW = 64
+local dispatch
+-- The last error of a command, and the place of its call.
+local failed, place
+function redis.pcall(...)
+    local said, is_error
+    if select('#', ...) <= FEW then said, is_error = dispatch(PLAIN, ...) else said, is_error = dispatch(LISTED, pack(...)) end
+    if is_error == nil then return said end
+    return is_error and {err = said} or {ok = said}
+end
+function redis.call(...)
+    local said, is_error
+    if select('#', ...) <= FEW then said, is_error = dispatch(PLAIN, ...) else said, is_error = dispatch(LISTED, pack(...)) end
+    if is_error == nil then return said end
+    if not is_error then return {ok = said} end
+    failed, place = {err = said}, select(2, pcall(error, '', 3))
+    error(failed, 0)
+end
+function redis.acl_check_cmd(...) return (dispatch(CHECK, pack(...))) end
+
+local function refuse() error(READ_ONLY, 2) end
+local function read_only(real)
+    local proxy = setmetatable({}, {__index = real, __newindex = refuse, __metatable = false})
+    hidden[proxy] = real
+    return proxy
+end
+local function not_a_table(name, given)
+    error("bad argument #1 to '" .. name .. "' (table expected, got " .. type(given) .. ')', 3)
+end
+local shared = {redis = read_only(redis)}
+shared.server = shared.redis
+for name, value in pairs(globals) do
+    if value ~= globals then shared[name] = type(value) == 'table' and read_only(value) or value end
+end
+-- These ignore metatables.
+function shared.rawset(list, key, value)
+    if hidden[list] then error(READ_ONLY, 2) end
+    if type(list) ~= 'table' then not_a_table('rawset', list) end
+    return rawset(list, key, value)
+end
+function shared.pairs(list)
+    local real = hidden[list]
+    if real then return function(_, key) return next(real, key) end, list, nil end
+    if type(list) ~= 'table' then not_a_table('pairs', list) end
+    return next, list, nil
+end
+setmetatable(shared, {__index = function(_, name)
+    error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+end})
+local environment = setmetatable({}, {__index = shared, __newindex = refuse, __metatable = false})
+
+local function no_commands() error('a library cannot call commands while it loads', 3) end
+-- Runs a library, which passes its functions to `register`.
+local function load(library, register)
+    local before = dispatch
+    redis.register_function, dispatch = register, no_commands
+    library()
+    redis.register_function, dispatch = nil, before
+end
+-- The library runs anew for each call, so that its variables keep nothing.
+local function call_function(library, name, keys, others)
+    local callback
+    load(library, function(first, second)
+        if type(first) == 'table' then first, second = rawget(first, 'function_name'), rawget(first, 'callback') end
+        if first == name then callback = second end
+    end)
+    if not callback then error('Function not found', 0) end
+    return (callback(keys, others))
+end
+local function call_script(script) return (script()) end
+
+-- Returns the result of a script or a library's function, or else its error, with its place if a command raised it.
+local function run(script, commands, keys, others, name)
+    local ok, said
+    dispatch = commands
+    if name then
+        ok, said = pcall(call_function, script, name, keys, others)
+    else
+        rawset(environment, 'KEYS', keys)
+        rawset(environment, 'ARGV', others)
+        ok, said = pcall(call_script, script)
+        rawset(environment, 'KEYS', nil)
+        rawset(environment, 'ARGV', nil)
+    end
+    local last_failed = failed
+    failed = nil
+    if ok then return said end
+    redis.register_function = nil
+    reset()
+    if type(said) == 'table' and said.err then return nil, tostring(said.err), said == last_failed and place or nil end
+    if type(said) == 'table' then return nil, 'ERR the script failed with a table' end
+    return nil, 'ERR ' .. tostring(plain(said))
+end
+return environment, run, load
