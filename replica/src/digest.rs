@@ -3,6 +3,7 @@
 pub(crate) const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const PRIME: u64 = 0x0000_0100_0000_01b3;
 
+#[inline]
 pub(crate) fn fold(mut hash: u64, bytes: &[u8]) -> u64 {
     for byte in bytes {
         hash = (hash ^ u64::from(*byte)).wrapping_mul(PRIME);
@@ -11,6 +12,7 @@ pub(crate) fn fold(mut hash: u64, bytes: &[u8]) -> u64 {
 }
 
 /// Spreads every input bit over all output bits (the finalizer of MurmurHash3).
+#[inline]
 pub(crate) fn mix(mut hash: u64) -> u64 {
     hash = (hash ^ hash >> 33).wrapping_mul(0xff51_afd7_ed55_8ccd);
     hash = (hash ^ hash >> 33).wrapping_mul(0xc4ce_b9fe_1a85_ec53);

@@ -526,6 +526,13 @@ impl Found {
         self.cells.iter().find(|(cell, _)| cell == id).map(|(_, state)| state)
     }
 
+    /// Returns the winning value of a cell, if it is present. That of a member is empty. O(cells).
+    #[must_use]
+    pub fn value(&self, id: &CellId) -> Option<std::borrow::Cow<'_, [u8]>> {
+        let live = &self.cell(id)?.live;
+        reading::is_present(live).then(|| reading::winner(live).unwrap_or_default())
+    }
+
     /// Iterates over the present cells of a kind, in name order.
     pub fn of(&self, kind: CellKind) -> impl Iterator<Item = (&[u8], &CellState)> {
         let of_kind = self.cells.iter().filter(move |(id, state)| id.kind == kind && reading::is_present(&state.live));

@@ -18,6 +18,7 @@
 
 pub(crate) mod key;
 pub(crate) mod message;
+pub(crate) mod plain;
 
 use std::collections::BTreeMap;
 
@@ -31,6 +32,9 @@ use crate::record::CellState;
 
 /// The first moment of 2025, as a hybrid clock reading.
 const EPOCH: u64 = 1_735_689_600_000 << 16;
+
+/// The high bits of a number of eight bytes.
+const SEVEN_CONTINUED: u64 = 0x0080_8080_8080_8080;
 
 /// An actor table: actors and their numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -74,6 +78,7 @@ impl ActorTable {
         number
     }
 
+    #[inline]
     fn actor(&self, number: u64) -> Result<Actor, StoreError> {
         let known = usize::try_from(number).ok().and_then(|number| self.actors.get(number));
         known.copied().ok_or_else(|| damaged("unknown actor number"))
@@ -128,10 +133,12 @@ impl<'n> Packer<'n> {
         self.bytes
     }
 
+    #[inline]
     pub(crate) fn byte(&mut self, byte: u8) {
         self.bytes.push(byte);
     }
 
+    #[inline]
     pub(crate) fn array<const N: usize>(&mut self, bytes: [u8; N]) {
         self.bytes.extend_from_slice(&bytes);
     }
@@ -145,15 +152,39 @@ impl<'n> Packer<'n> {
         self.bytes.push(rest as u8);
     }
 
+    /// The first timestamp of a record takes eight bytes for seventeen years, and those are written at once.
+    #[inline]
+    fn timestamp(&mut self, at: Hlc) {
+        let difference = at.0.wrapping_sub(std::mem::replace(&mut self.last_timestamp, at.0)) as i64;
+        if !(1 << 48..1 << 55).contains(&difference) {
+            return self.signed(difference);
+        }
+        let number = (difference as u64) << 1;
+        let halves = number & 0x0fff_ffff | number >> 28 << 32;
+        let quarters = halves & 0x0000_3fff_0000_3fff | (halves & 0x0fff_c000_0fff_c000) << 2;
+        let bytes = quarters & 0x007f_007f_007f_007f | (quarters & 0x3f80_3f80_3f80_3f80) << 1;
+        self.array((bytes | SEVEN_CONTINUED).to_le_bytes());
+    }
+
+    #[inline]
+    fn tally(&mut self, Tally { run, total, reset }: &Tally, totals: Totals) {
+        self.number(*run);
+        self.total(*total, totals);
+        self.mark(*reset, totals);
+    }
+
+    #[inline]
     fn signed(&mut self, number: i64) {
         self.number((number << 1 ^ number >> 63) as u64);
     }
 
+    #[inline]
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         self.number(bytes.len() as u64);
         self.bytes.extend_from_slice(bytes);
     }
 
+    #[inline]
     pub(crate) fn dot(&mut self, dot: &Dot) {
         let actor = self.actors.number(&dot.actor);
         self.number(actor);
@@ -196,8 +227,7 @@ impl<'n> Packer<'n> {
     }
 
     fn entry(&mut self, entry: &Entry) {
-        self.signed(entry.at.0.wrapping_sub(self.last_timestamp) as i64);
-        self.last_timestamp = entry.at.0;
+        self.timestamp(entry.at);
         let (tag, seen) = match &entry.content {
             Content::Value { seen, .. } => (0, seen.as_slice()),
             Content::Member => (1, &[][..]),
@@ -208,11 +238,7 @@ impl<'n> Packer<'n> {
         self.byte(tag | u8::from(!seen.is_empty()) << 2 | u8::from(totals == Totals::Fractional) << 3);
         match &entry.content {
             Content::Value { bytes, .. } => self.bytes(bytes),
-            Content::Tally(Tally { run, total, reset }) => {
-                self.number(*run);
-                self.total(*total, totals);
-                self.mark(*reset, totals);
-            }
+            Content::Tally(tally) => self.tally(tally, totals),
             Content::Member | Content::Reset { .. } => {}
         }
         if !seen.is_empty() {
@@ -260,6 +286,7 @@ impl<'b> Unpacker<'b> {
         if self.remaining.is_empty() { Ok(()) } else { Err(damaged("trailing bytes")) }
     }
 
+    #[inline]
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], StoreError> {
         let (first, rest) = self.remaining.split_first_chunk().ok_or_else(|| damaged("unexpected end of data"))?;
         self.remaining = rest;
@@ -275,7 +302,11 @@ impl<'b> Unpacker<'b> {
 
     #[inline]
     pub(crate) fn number(&mut self) -> Result<u64, StoreError> {
-        let (mut number, mut shift) = (0, 0);
+        let first = self.byte()?;
+        if first < 0x80 {
+            return Ok(first.into());
+        }
+        let (mut number, mut shift) = (u64::from(first & 0x7f), 7);
         loop {
             let byte = self.byte()?;
             if shift == 63 && byte > 1 {
@@ -289,12 +320,14 @@ impl<'b> Unpacker<'b> {
         }
     }
 
+    #[inline]
     fn signed(&mut self) -> Result<i64, StoreError> {
         let number = self.number()?;
         Ok((number >> 1) as i64 ^ -((number & 1) as i64))
     }
 
     /// Reads a count of items, each of which takes at least one byte.
+    #[inline]
     pub(crate) fn count(&mut self) -> Result<usize, StoreError> {
         let count = self.number()?;
         let count = usize::try_from(count).ok().filter(|count| *count <= self.remaining.len());
@@ -302,12 +335,42 @@ impl<'b> Unpacker<'b> {
     }
 
     pub(crate) fn bytes(&mut self) -> Result<Vec<u8>, StoreError> {
+        self.slice().map(<[u8]>::to_vec)
+    }
+
+    #[inline]
+    fn slice(&mut self) -> Result<&'b [u8], StoreError> {
         let len = self.count()?;
         let (bytes, rest) = self.remaining.split_at(len);
         self.remaining = rest;
-        Ok(bytes.to_vec())
+        Ok(bytes)
     }
 
+    #[inline]
+    fn timestamp(&mut self) -> Result<Hlc, StoreError> {
+        let word = self.remaining.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
+        let difference = if word & (0x8080_8080_8080_8080 | 1) == SEVEN_CONTINUED {
+            self.remaining = &self.remaining[8..];
+            let quarters = word & 0x007f_007f_007f_007f | (word & 0x7f00_7f00_7f00_7f00) >> 1;
+            let halves = quarters & 0x0000_3fff_0000_3fff | (quarters & 0x3fff_0000_3fff_0000) >> 2;
+            (halves & 0x0fff_ffff | halves >> 32 << 28) >> 1
+        } else {
+            self.signed()? as u64
+        };
+        self.last_timestamp = self.last_timestamp.wrapping_add(difference);
+        Ok(Hlc(self.last_timestamp))
+    }
+
+    /// Reads the tally of the dot that was just read.
+    fn tally(&mut self, totals: Totals) -> Result<Tally, StoreError> {
+        let run = self.number()?;
+        if !(1..=self.last_counter).contains(&run) {
+            return Err(damaged("a counter run begins after its last dot"));
+        }
+        Ok(Tally { run, total: self.total(totals)?, reset: self.mark(totals)? })
+    }
+
+    #[inline]
     pub(crate) fn dot(&mut self) -> Result<Dot, StoreError> {
         let number = self.number()?;
         let actor = self.actors.actor(number)?;
@@ -354,8 +417,7 @@ impl<'b> Unpacker<'b> {
     }
 
     fn entry(&mut self) -> Result<Entry, StoreError> {
-        self.last_timestamp = self.last_timestamp.wrapping_add(self.signed()? as u64);
-        let at = Hlc(self.last_timestamp);
+        let at = self.timestamp()?;
         let tag = self.byte()?;
         if tag > 15 {
             return Err(damaged("invalid entry tag"));
@@ -364,14 +426,7 @@ impl<'b> Unpacker<'b> {
         let mut content = match tag & 3 {
             0 => Content::Value { bytes: self.bytes()?, seen: Vec::new() },
             1 => Content::Member,
-            2 => {
-                let run = self.number()?;
-                // The run of the dot that was just read.
-                if !(1..=self.last_counter).contains(&run) {
-                    return Err(damaged("a counter run begins after its last dot"));
-                }
-                Content::Tally(Tally { run, total: self.total(totals)?, reset: self.mark(totals)? })
-            }
+            2 => Content::Tally(self.tally(totals)?),
             _ => Content::Reset { seen: Vec::new() },
         };
         if tag & 4 != 0 {
@@ -466,6 +521,17 @@ mod tests {
             let mut unpacker = Unpacker::new(&actors, &bytes);
             let same = (unpacker.cell().unwrap(), unpacker.context().unwrap()) == (cell, context);
             same && unpacker.end().is_ok()
+        }
+
+        fn timestamp_has_the_bytes_of_its_signed_difference(bits: u64, shift: u8) -> bool {
+            let difference = bits >> (shift % 20);
+            let mut actors = ActorTable::default();
+            let mut packer = Packer::new(&mut actors, Vec::new());
+            packer.timestamp(Hlc(super::EPOCH.wrapping_add(difference)));
+            packer.signed(difference as i64);
+            let bytes = packer.into_bytes();
+            let (timestamp, signed) = bytes.split_at(bytes.len() / 2);
+            timestamp == signed && Unpacker::new(&actors, &bytes).timestamp() == Ok(Hlc(super::EPOCH.wrapping_add(difference)))
         }
 
         fn decoding_random_or_corrupted_cell_bytes_never_panics(bytes: Vec<u8>, dots: Vec<(u8, u64)>) -> bool {

@@ -38,6 +38,7 @@ mod noted;
 mod open;
 mod page_size;
 mod pending;
+mod plain;
 pub(crate) mod procedure;
 mod rank_index;
 mod reach;
@@ -61,14 +62,15 @@ mod write_elision;
 
 pub use actor_table_recovery::introduce_anew;
 pub use eviction::{Evictable, Evicted, EvictionCandidate};
-pub(crate) use execute::{Executed, SpanOutcome, WriteOp};
+pub(crate) use execute::{SpanOutcome, WriteOp};
 pub(crate) use inspect::KeyView;
 pub use keys::Keys;
 pub use merge::MergeNote;
 pub(crate) use merge::Merged;
 pub use noted::{Noted, WriteNote};
 pub(crate) use page_size::Receiver;
-pub(crate) use pending::{Sweep, WriteEnv};
+pub(crate) use pending::{PendingWrite, Sweep, WriteEnv};
+pub use plain::Applied;
 pub(crate) use rank_index::IndexBudget;
 pub(crate) use reach::CallSpan;
 pub use reach::Locate;
@@ -76,7 +78,7 @@ pub use replay::Replay;
 pub(crate) use state::{Limits, PartitionView, Peer};
 pub(crate) use sync::Backlog;
 pub(crate) use waiting::Piece;
-pub use walk::{Start, VisitCell};
+pub use walk::{Start, VisitCell, VisitValues};
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -350,6 +352,7 @@ impl Partition {
     }
 
     /// Returns whether this is the cluster's only node, so that no event can arrive from elsewhere.
+    #[inline]
     pub(crate) fn is_alone(&self) -> bool {
         self.cluster.other_replicas.is_empty() && self.cluster.roster.incarnations.len() < 2
     }
@@ -363,6 +366,7 @@ impl Partition {
     }
 
     /// Returns the number of events that this actor has minted here.
+    #[inline]
     pub(crate) fn minted(&self) -> u64 {
         self.meta.dot_counter_at_drop.max(self.meta.clock.max(&self.me))
     }
@@ -372,6 +376,7 @@ impl Partition {
         LastEvent(Dot { actor: self.me, counter: self.minted() })
     }
 
+    #[inline]
     fn mint(&self) -> Dot {
         Dot::new(self.me, self.minted() + 1)
     }
@@ -440,6 +445,7 @@ impl Partition {
     }
 
     /// Adds an event to the clock, and logs its place until every replica has it.
+    #[inline]
     fn add_to_clock(&mut self, txn: &mut Txn<'_>, dot: Dot, place: &Place) {
         debug_assert!(!self.meta.clock.contains(&dot), "an event is applied only once");
         self.meta.add_dot(dot);

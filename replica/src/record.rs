@@ -33,6 +33,9 @@ use crate::residual::Residual;
 
 pub(crate) const VERSION: u8 = 5;
 
+/// The position of the user's key in the path of a key or cell.
+pub(crate) const KEY_AT: usize = 13;
+
 /// The length of the key of a log record. An event is logged once, so a store may assume that such a record is new.
 pub const LOG_KEY_BYTES: usize = 31;
 
@@ -211,11 +214,21 @@ pub(crate) fn all_cells(partition: PartitionId) -> Vec<u8> {
 }
 
 /// Returns the path of a key in a table, with capacity for `spare_bytes` more.
-fn key_path(table: u8, partition: PartitionId, (key, hash): (&[u8], u64), spare_bytes: usize) -> Vec<u8> {
-    let [p, q] = partition.number().to_be_bytes();
-    let [a, b, c, d, e, f, ..] = hash.to_be_bytes();
-    let [w, x, y, z] = (key.len() as u32).to_be_bytes();
-    extended(Vec::with_capacity(13 + key.len() + spare_bytes), [&[table, p, q, a, b, c, d, e, f, w, x, y, z], key])
+fn key_path(table: u8, partition: PartitionId, key: (&[u8], u64), spare_bytes: usize) -> Vec<u8> {
+    let mut path = Vec::with_capacity(KEY_AT + key.0.len() + spare_bytes);
+    write_key_path(&mut path, table, partition, key);
+    path
+}
+
+/// Appends the path of a key in a table.
+#[inline]
+pub(crate) fn write_key_path(out: &mut Vec<u8>, table: u8, partition: PartitionId, (key, hash): (&[u8], u64)) {
+    let mut head = [table; KEY_AT];
+    head[1..3].copy_from_slice(&partition.number().to_be_bytes());
+    head[3..9].copy_from_slice(&hash.to_be_bytes()[..6]);
+    head[9..].copy_from_slice(&(key.len() as u32).to_be_bytes());
+    out.extend_from_slice(&head);
+    out.extend_from_slice(key);
 }
 
 /// As [`key_record`], given the key with its hash.
@@ -259,7 +272,7 @@ pub(crate) fn residual(partition: PartitionId, key: &[u8], id: Option<&CellId>) 
 /// The user's key inside the key of a key record or of a cell record.
 pub(crate) fn key_in(record: &[u8]) -> Result<&[u8], StoreError> {
     let damaged = || StoreError("a record has a damaged key".to_owned());
-    let (head, rest) = record.split_at_checked(13).ok_or_else(damaged)?;
+    let (head, rest) = record.split_at_checked(KEY_AT).ok_or_else(damaged)?;
     let len = u32::from_be_bytes([head[9], head[10], head[11], head[12]]) as usize;
     rest.get(..len).ok_or_else(damaged)
 }
@@ -272,7 +285,7 @@ pub(crate) fn changed_key(record: &[u8]) -> Option<&[u8]> {
 /// The cell inside the key of a cell record.
 pub(crate) fn cell_in(record: &[u8]) -> Result<CellId, StoreError> {
     let damaged = || StoreError("a cell record has a damaged key".to_owned());
-    let after = 13 + key_in(record)?.len();
+    let after = KEY_AT + key_in(record)?.len();
     let (kind, name) = record[after..].split_first().ok_or_else(damaged)?;
     let kind = CellKind::from_code(*kind).filter(|kind| *kind != CellKind::Value).ok_or_else(damaged)?;
     Ok(CellId { kind, name: name.to_vec() })

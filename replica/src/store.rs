@@ -16,6 +16,7 @@ use crate::record::{self, PREFIX_REMOVAL};
 use crate::wal::Change;
 
 pub(crate) use table::{DATA_TABLES, Table};
+pub(crate) use tree::Hint;
 pub(crate) use txn::Txn;
 
 /// An ordered map of byte strings.

@@ -18,7 +18,7 @@ use crate::core::{Action, Core, Declined, Executed, Now, RequestId, Step};
 use crate::id::PartitionId;
 use crate::operation::{Answer, ByteString, Failure, Written};
 use crate::partition::procedure::Procedures;
-use crate::partition::{self, CallSpan, Keys, Locate, Partitions, SpanOutcome, WriteEnv};
+use crate::partition::{CallSpan, Keys, Locate, Partitions, PendingWrite, SpanOutcome, WriteEnv};
 use crate::quorum::{AckLevel, Holder, Part, Quorum, Receipt};
 use crate::store::{Batch, Edits, Store, Table, Txn};
 
@@ -100,8 +100,8 @@ impl fmt::Debug for CrossJobResult {
     }
 }
 
-fn into_written((reply, written): partition::Executed<Vec<u8>>) -> Written {
-    Written { said: ByteString(reply), ..written }
+fn into_written(reply: Vec<u8>, pending: PendingWrite) -> Written {
+    Written { said: ByteString(reply), ..pending.outcome }
 }
 
 impl CrossJob {
@@ -114,13 +114,14 @@ impl CrossJob {
     /// Does the work. `store` must hold the records of its partitions.
     pub fn run(mut self, store: &dyn Store) -> CrossJobResult {
         let (copies, tables): (_, Vec<_>) = self.shares.iter_mut().map(|(copies, table)| (copies, &*table)).unzip();
-        let env = (self.env, self.procedures.is_watched());
+        let mut pending = PendingWrite::with_notes(self.env, self.procedures.is_watched());
         let (written, spanned) = CallSpan::new(copies, &[], &*self.call.locate, self.call.partitions[0]).execute(
             &mut Txn::across(store, &tables),
-            env,
+            &mut pending,
             |keys| self.procedures.call(&self.call.call, keys),
         );
-        let outcome = spanned.unavailable_partition.is_none().then(|| written.map(into_written));
+        let outcome =
+            spanned.unavailable_partition.is_none().then(|| written.map(|reply| into_written(reply, pending)));
         let mut edits_by_core = vec![Edits::new(); self.shares.len()];
         for ((copies, table), edits) in self.shares.iter_mut().zip(&mut edits_by_core).filter(|_| !self.uses_wal) {
             copies.iter_mut().for_each(|copy| take_edits(copy, table.get_mut(), edits));
@@ -159,13 +160,15 @@ impl Core {
             return Err(Declined::NeedsRequest);
         }
         let busy = Self::busy_partitions(cores);
-        let env = Self::shared_env(cores, now);
+        let mut pending = PendingWrite::with_notes(Self::shared_env(cores, now), cores[0].procedures.is_watched());
+        pending.set_direct();
         let budget = cores[0].settings.job_records;
-        let (outcome, spanned) = Self::attempt_across(cores, (home, locate, &busy), store, (env, budget), work);
+        let (outcome, spanned) =
+            Self::attempt_across(cores, (home, locate, &busy), store, (&mut pending, budget), work);
         Self::number_batches(cores, &spanned);
         match (spanned.unavailable_partition, outcome) {
             (Some(missed), _) if !busy.contains(&missed) => Err(Declined::NeedsAllCores),
-            (_, Ok((result, written))) => Ok(Executed { result, dots: written.own.context }),
+            (_, Ok(result)) => Ok(Executed { result, last_event: pending.last_event }),
             (None, Err(failure)) if !spanned.is_over_budget => Err(Declined::Failed(failure)),
             _ => Err(Declined::NeedsRequest),
         }
@@ -193,10 +196,9 @@ impl Core {
         cores: &mut [&mut Core],
         (home, locate, busy): (PartitionId, &Locate, &[PartitionId]),
         store: &dyn Store,
-        (env, budget): (WriteEnv, Option<u64>),
+        (pending, budget): (&mut PendingWrite, Option<u64>),
         work: impl FnOnce(&mut Keys<'_, '_>) -> Result<R, Failure>,
-    ) -> (Result<partition::Executed<R>, Failure>, SpanOutcome) {
-        let takes_notes = cores[0].procedures.is_watched();
+    ) -> (Result<R, Failure>, SpanOutcome) {
         let mut partitions = SmallVec::new();
         let mut tables = SmallVec::<[_; 2]>::new();
         for core in cores {
@@ -205,7 +207,7 @@ impl Core {
         }
         let mut txn = Txn::across(store, &tables);
         txn.set_budget(budget);
-        CallSpan::new(partitions, busy, locate, home).execute(&mut txn, (env, takes_notes), work)
+        CallSpan::new(partitions, busy, locate, home).execute(&mut txn, pending, work)
     }
 
     /// Gives each core that a call has changed a new batch, and returns which those are.
@@ -265,13 +267,23 @@ impl Core {
         let mut needed: BTreeSet<PartitionId> = call.partitions.iter().copied().collect();
         if budget.is_none_or(|records| call.call.len() as u64 / CALL_BYTES_PER_RECORD <= records) {
             let reach = (call.partitions[0], &*call.locate, &busy[..]);
-            let (written, spanned) =
-                Self::attempt_across(cores, reach, store, (env, budget), |keys| procedures.call(&call.call, keys));
+            let mut pending = PendingWrite::with_notes(env, procedures.is_watched());
+            let (written, spanned) = Self::attempt_across(cores, reach, store, (&mut pending, budget), |keys| {
+                procedures.call(&call.call, keys)
+            });
             match spanned.unavailable_partition {
                 Some(missed) if busy.contains(&missed) => return Crossed::Busy,
                 Some(_) => return Crossed::NeedsAllCores,
                 None if spanned.is_over_budget => needed.extend(spanned.touched_partitions.iter().map(|(id, _)| id)),
-                None => return Self::commit_across(cores, now, call, (written.map(into_written), &spanned), store),
+                None => {
+                    return Self::commit_across(
+                        cores,
+                        now,
+                        call,
+                        (written.map(|reply| into_written(reply, pending)), &spanned),
+                        store,
+                    );
+                }
             }
         }
         let reserve = |core: &mut &mut Core| {

@@ -1,11 +1,11 @@
 //! A turn: any number of events and commands that share one time and one batch.
 
-use crate::context::{Context, MAX_RUN_EVENTS};
+use crate::context::MAX_RUN_EVENTS;
 use crate::core::durability::WaitFor;
 use crate::core::{Action, Core, Event, Now, Step};
-use crate::id::PartitionId;
+use crate::id::{Dot, PartitionId};
 use crate::operation::{Exposure, Failure};
-use crate::partition::{Keys, Partition};
+use crate::partition::{Keys, Partition, PendingWrite};
 use crate::store::{BatchSeq, Store, Txn};
 
 /// A turn in progress. It ends when it is dropped: its batch is complete then, and its actions may be performed.
@@ -20,8 +20,8 @@ pub struct Turn<'t> {
 pub struct Executed<R> {
     /// The result of the work.
     pub result: R,
-    /// The dots of its writes. Of a cross-partition call, those in the first partition that it has changed.
-    pub dots: Context,
+    /// The last event of its writes, and the partition of that.
+    pub last_event: Option<(PartitionId, Dot)>,
 }
 
 /// The reason why a core has not executed some work at once. Nothing was changed.
@@ -89,19 +89,20 @@ impl Turn<'_> {
         {
             return Err(Declined::NeedsRequest);
         }
-        let env = (core.env(step.now), core.procedures.is_watched());
+        let mut pending = PendingWrite::with_notes(core.env(step.now), core.procedures.is_watched());
+        pending.set_direct();
         let execute = |local: &mut Partition, txn: &mut Txn<'_>| {
             if exposure == Exposure::Events {
                 local.observe_all();
             }
-            let executed = local.execute(txn, env, work);
+            let executed = local.execute(txn, &mut pending, work);
             if exposure == Exposure::Events {
                 local.mark_observed();
             }
             executed
         };
         match core.transact_within(step, partition, core.settings.job_records, execute) {
-            Ok((result, written)) => Ok(Executed { result, dots: written.own.context }),
+            Ok(result) => Ok(Executed { result, last_event: pending.last_event }),
             Err(_) if step.is_over_budget => Err(Declined::NeedsRequest),
             Err(failure) => Err(Declined::Failed(failure)),
         }

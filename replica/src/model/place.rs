@@ -235,3 +235,18 @@ pub(crate) fn cell_digest(id: &CellId, live: &Cell) -> u64 {
         fold(fold(hash, &dot.actor.incarnation.0.to_le_bytes()), &dot.counter.to_le_bytes())
     }))
 }
+
+/// The XOR of the [digests](cell_digest) of a cell with the one live dot and with the other.
+#[inline]
+pub(crate) fn dot_digest((kind, name): (CellKind, &[u8]), dots: [Option<&Dot>; 2]) -> u64 {
+    let start = fold(fold(OFFSET, &[kind as u8]), name);
+    let of_actor = |dot: &Dot| fold(fold(start, dot.actor.node.0.as_bytes()), &dot.actor.incarnation.0.to_le_bytes());
+    let finish = |hash, dot: &Dot| mix(fold(hash, &dot.counter.to_le_bytes()));
+    match dots {
+        [Some(one), Some(other)] => {
+            let hash = of_actor(one);
+            finish(hash, one) ^ finish(if one.actor == other.actor { hash } else { of_actor(other) }, other)
+        }
+        [one, other] => one.or(other).map_or(0, |dot| finish(of_actor(dot), dot)),
+    }
+}

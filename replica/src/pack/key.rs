@@ -14,6 +14,11 @@ use crate::model::place::{self, CellId};
 use crate::pack::{ActorTable, Packer, Unpacker, damaged};
 use crate::record::{CellState, KeyRecord, Meta, VERSION};
 
+/// The bits of a key's head.
+const HAS_RESIDUAL: u8 = 1;
+pub(super) const HAS_CELLS: u8 = 1 << 1;
+pub(super) const HAS_TTL: u8 = 1 << 2;
+
 fn begin(actors: &mut ActorTable, value_bytes: usize) -> Packer<'_> {
     let mut bytes = Vec::with_capacity(48 + value_bytes);
     bytes.push(VERSION);
@@ -70,11 +75,11 @@ pub(crate) fn unpack_into(key: &mut KeyRecord, bytes: &[u8], actors: &ActorTable
     if head > 7 {
         return Err(damaged("invalid key header"));
     }
-    if head & 1 == 1 {
+    if head & HAS_RESIDUAL != 0 {
         key.residual = unpacker.context()?.into();
     }
-    key.has_ttl = head & 4 == 4;
-    if head & 2 == 2 {
+    key.has_ttl = head & HAS_TTL != 0;
+    if head & HAS_CELLS != 0 {
         let kinds = unpacker.byte()?;
         if kinds > 0x3f {
             return Err(damaged("unknown cell kind"));

@@ -14,6 +14,17 @@ use crate::partition::rank_index::SortKey;
 use crate::record::{self, CellState};
 use crate::store::Txn;
 
+/// A key that has changed. Each pair has the state before and after.
+pub(super) struct KeyChange<'k> {
+    /// The key and its hash.
+    pub(super) key: (&'k [u8], u64),
+    pub(super) path: &'k [u8],
+    pub(super) has_ttl: bool,
+    pub(super) is_present: (bool, bool),
+    pub(super) digests: (u64, u64),
+    pub(super) growth: Growth,
+}
+
 impl Partition {
     pub(crate) fn open(&self, txn: &Txn<'_>, key: &[u8]) -> Result<OpenKey, StoreError> {
         self.try_open(txn, key)?
@@ -71,33 +82,43 @@ impl Partition {
     /// As [`Partition::close`], without moving the key. It must not be used afterwards.
     pub(super) fn save(&mut self, txn: &mut Txn<'_>, open: &mut OpenKey) {
         open.record.residual = self.residual_to_keep(&open.record.residual);
-        let present = (open.was_present, open.record.is_present());
         if !open.record.residual.is_empty() {
             self.index_residual(txn, &open.key, None, &open.record.residual);
         }
-        let namespace = Namespace::split(&open.key).0;
-        if present.0 != present.1 {
-            self.meta.count_key(namespace, present.1);
-            txn.log_counts(self.id, self.meta.live_keys, &self.meta.keys_by_namespace.0);
-        }
-        self.caches.expired_keys.get_mut().note_change(open);
         let path = std::mem::take(&mut open.path);
         let path = if path.is_empty() { record::hashed_key_record(self.id, open.hashed()) } else { path };
         let record = (!open.record.is_empty()).then(|| key::pack(&open.record, &mut self.actors));
         let grown = open.size_delta_bytes + record.as_ref().map_or(0, |record| size_of(&path, record));
-        let grown = Growth { bytes: grown, cells: open.record.cell_count as i64 - open.old_cell_count as i64 };
-        self.checksums.update_key(
-            &path,
-            (open.key_hash, namespace),
-            (open.old_digest, open.record.digest),
-            present,
-            grown,
+        let growth = Growth { bytes: grown, cells: open.record.cell_count as i64 - open.old_cell_count as i64 };
+        self.count_change(
+            txn,
+            &KeyChange {
+                key: open.hashed(),
+                path: &path,
+                has_ttl: open.record.has_ttl,
+                is_present: (open.was_present, open.record.is_present()),
+                digests: (open.old_digest, open.record.digest),
+                growth,
+            },
         );
         match record {
             Some(record) => txn.put(&path, &record),
             None if open.is_stored => txn.remove(&path),
             None => {}
         }
+    }
+
+    /// Updates the counts and checksums, before the record of a changed key is stored.
+    #[inline]
+    pub(super) fn count_change(&mut self, txn: &mut Txn<'_>, change: &KeyChange<'_>) {
+        let KeyChange { key: (key, hash), is_present: (was_present, is_present), .. } = *change;
+        let namespace = Namespace::split(key).0;
+        if was_present != is_present {
+            self.meta.count_key(namespace, is_present);
+            txn.log_counts(self.id, self.meta.live_keys, &self.meta.keys_by_namespace.0);
+        }
+        self.caches.expired_keys.get_mut().note_change(change.key, change.has_ttl);
+        self.checksums.update_key(change.path, (hash, namespace), change.digests, change.is_present, change.growth);
         self.is_dirty = true;
     }
 
@@ -194,7 +215,7 @@ impl Partition {
         if !cell.state.residual.is_empty() {
             self.index_residual(txn, &open.key, Some(&cell.id), &cell.state.residual);
         }
-        self.checksums.cell_summary.add(&open.key, &cell.state.live, &self.meta.clock);
+        self.checksums.cell_summary.add(open.key_hash, &cell.state.live, &self.meta.clock);
         let digest = place::cell_digest(&cell.id, &cell.state.live);
         open.record.digest ^= cell.old_digest ^ digest;
         if cell.id.kind == CellKind::Value {

@@ -35,11 +35,13 @@ impl Partition {
             Write::Call(call) => {
                 let mut keys = Keys::new(self, txn, &mut pending);
                 let reply = op.procedures.call(&call.0, &mut keys);
-                keys.finish(reply).map(|reply| pending.outcome.said = ByteString(reply))
+                let reply = keys.finish(reply);
+                drop(keys);
+                reply.map(|reply| pending.outcome.said = ByteString(reply))
             }
             write if watched => {
-                let mut keys = Keys::new(self, txn, &mut pending).unmetered();
-                op.procedures.write(key, write, &mut keys).map(|written| pending.outcome = written)
+                let written = op.procedures.write(key, write, &mut Keys::new(self, txn, &mut pending).unmetered());
+                written.map(|written| pending.outcome = written)
             }
             write => self.write_key(txn, key, write, &mut pending),
         };
@@ -52,16 +54,16 @@ impl Partition {
     pub(crate) fn execute<R>(
         &mut self,
         txn: &mut Txn<'_>,
-        (env, takes_notes): (WriteEnv, bool),
+        pending: &mut PendingWrite,
         work: impl FnOnce(&mut Keys<'_, '_>) -> Result<R, Failure>,
-    ) -> Result<Executed<R>, Failure> {
-        let mut pending = PendingWrite::with_notes(env, takes_notes);
+    ) -> Result<R, Failure> {
         self.checksums.begin();
-        let mut keys = Keys::new(self, txn, &mut pending);
+        let mut keys = Keys::new(self, txn, pending);
         let result = work(&mut keys);
         let result = keys.finish(result);
+        drop(keys);
         self.end_write(txn, result.as_ref().err());
-        Ok((result?, pending.outcome))
+        result
     }
 
     /// Runs a read-only procedure and returns its reply.
@@ -79,22 +81,18 @@ impl Partition {
     }
 }
 
-/// The result of some work on the keys, and the sum of its writes.
-pub(crate) type Executed<R> = (R, Written);
-
 impl<'s> CallSpan<'s> {
     /// Passes the keys of all partitions to `work`, and ends the transaction. If the work fails, or has missed a
     /// partition, it is rolled back.
     pub(crate) fn execute<R>(
         &mut self,
         txn: &mut Txn<'s>,
-        (env, takes_notes): (WriteEnv, bool),
+        pending: &mut PendingWrite,
         work: impl FnOnce(&mut Keys<'_, '_>) -> Result<R, Failure>,
-    ) -> (Result<Executed<R>, Failure>, SpanOutcome) {
-        let mut pending = PendingWrite::with_notes(env, takes_notes);
+    ) -> (Result<R, Failure>, SpanOutcome) {
         let mut result = Err(Failure::NotOfOneKey);
         if self.enter_home() {
-            let mut keys = Keys::within(CallScope::Many(self), txn, &mut pending);
+            let mut keys = Keys::within(CallScope::Many(self), txn, pending);
             let unchecked = work(&mut keys);
             result = keys.finish(unchecked);
         }
@@ -124,7 +122,7 @@ impl<'s> CallSpan<'s> {
         }
         txn.commit();
         let outcome = SpanOutcome { touched_partitions, changed_partitions, unavailable_partition, is_over_budget };
-        (result.map(|result| (result, pending.outcome)), outcome)
+        (result, outcome)
     }
 }
 

@@ -45,12 +45,13 @@ impl ExpiredKeys {
         }
     }
 
-    pub(super) fn note_change(&mut self, open: &OpenKey) {
-        if !self.key_hashes.is_empty() && self.key_hashes.remove(&hash_of(&open.key)) {
-            let expired = &mut self.counts_by_namespace[Namespace::split(&open.key).0.index()];
+    #[inline]
+    pub(super) fn note_change(&mut self, (key, hash): (&[u8], u64), has_ttl: bool) {
+        if !self.key_hashes.is_empty() && self.key_hashes.remove(&hash) {
+            let expired = &mut self.counts_by_namespace[Namespace::split(key).0.index()];
             *expired = expired.saturating_sub(1);
-            if open.record.has_ttl {
-                self.recheck_later(&open.key);
+            if has_ttl {
+                self.recheck_later(key);
             }
         }
     }

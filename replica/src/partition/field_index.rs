@@ -130,12 +130,17 @@ impl Partition {
     /// Returns whether a key has a field with a TTL that has passed.
     #[inline]
     pub(super) fn has_due_fields(&self, txn: &Txn<'_>, open: &OpenKey, now_ms: u64) -> Result<bool, StoreError> {
-        if open.record.cell_count == 0 || !self.caches.due_fields.borrow().may_have(now_ms) {
+        Ok(open.record.cell_count > 0 && self.key_has_due_fields(txn, &open.key, now_ms)?)
+    }
+
+    #[inline]
+    pub(super) fn key_has_due_fields(&self, txn: &Txn<'_>, key: &[u8], now_ms: u64) -> Result<bool, StoreError> {
+        if !self.caches.due_fields.borrow().may_have(now_ms) {
             return Ok(false);
         }
         self.read_field_index(txn, now_ms)?;
         let due = self.caches.due_fields.borrow();
-        Ok(due.by_key.get(&open.key).and_then(KeyDueFields::first_ms).is_some_and(|at_ms| at_ms <= now_ms))
+        Ok(due.by_key.get(key).and_then(KeyDueFields::first_ms).is_some_and(|at_ms| at_ms <= now_ms))
     }
 
     /// Returns the names of the fields of a key that have a TTL which has passed.

@@ -1,6 +1,9 @@
 //! The interface through which a procedure reads and writes the keys of a partition.
 
+mod plain;
+
 use std::borrow::Cow;
+use std::cell::RefCell;
 use std::ops::{Bound, ControlFlow, Range};
 
 use crdt::rules::Label;
@@ -14,13 +17,14 @@ use crate::model::place::{CellId, CellKind};
 use crate::operation::{ByteString, CELL_BYTES, Failure, Found, KeyCount, Observed, Read, Write, Written};
 use crate::partition::Partition;
 use crate::partition::eviction::{Evictable, EvictionCandidate};
-use crate::partition::expiry::hide_expired;
+use crate::partition::expiry::{Ttls, hide_expired};
 use crate::partition::increment::Amount;
 use crate::partition::inspect::Page;
 use crate::partition::meter::MemoryMeter;
 use crate::partition::noted::{Noted, WriteNote};
 use crate::partition::open::OpenKey;
 use crate::partition::pending::{PendingWrite, Put};
+use crate::partition::plain::PlainKey;
 use crate::partition::rank_index::{IndexBuilder, RankIndex, RankIndexes, SortKey};
 use crate::partition::reach::CallScope;
 use crate::partition::target::Target;
@@ -49,6 +53,7 @@ pub struct Keys<'a, 's> {
     memory_meter: MemoryMeter,
     /// The size of the keys and values written so far that are kept for sending to other replicas.
     delta_bytes: usize,
+    open_key: RefCell<PlainKey>,
 }
 
 /// The access that a call has.
@@ -59,10 +64,12 @@ enum Access {
 }
 
 impl<'a, 's> Keys<'a, 's> {
+    #[inline]
     pub(super) fn new(partition: &'a mut Partition, txn: &'a mut Txn<'s>, pending: &'a mut PendingWrite) -> Self {
         Self::within(CallScope::One(partition), txn, pending)
     }
 
+    #[inline]
     pub(super) fn within(partitions: CallScope<'a, 's>, txn: &'a mut Txn<'s>, pending: &'a mut PendingWrite) -> Self {
         let meter = MemoryMeter::new(partitions.current().limits.request_bytes);
         Self {
@@ -74,6 +81,7 @@ impl<'a, 's> Keys<'a, 's> {
             access: Access::ReadWrite,
             memory_meter: meter,
             delta_bytes: 0,
+            open_key: RefCell::default(),
         }
     }
 
@@ -81,7 +89,12 @@ impl<'a, 's> Keys<'a, 's> {
     #[inline]
     fn locate<'k>(&self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, StoreError> {
         let stored = self.namespace.map_or(key.into(), |namespace| namespace.stored(key));
-        self.partitions.enter_key(&stored).map(|()| stored)
+        if self.has_all_partitions()
+            && !self.open_key.try_borrow().is_ok_and(|open| open.is_in(self.partition(), &stored))
+        {
+            self.partitions.enter_key(&stored)?;
+        }
+        Ok(stored)
     }
 
     /// Returns the namespace of the keys that the call names. With `None`, as at first, it gives their
@@ -113,7 +126,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// Returns the number of events that the call has made so far.
     #[must_use]
     pub fn events(&self) -> usize {
-        self.pending_write.changes.len()
+        self.pending_write.changes.len() + self.pending_write.unlisted_events
     }
 
     /// Returns the stored name of the first key that the call has changed. The dots in the answer to a cross-partition
@@ -201,6 +214,11 @@ impl<'a, 's> Keys<'a, 's> {
     /// [`StoreError`] if a record cannot be read.
     pub fn read(&self, key: &[u8], read: &Read) -> Result<Found, StoreError> {
         let key = self.locate(key)?;
+        if matches!(read, Read::Summary)
+            && let Some(found) = self.open_plain(&key)?.and_then(|open| open.summary())
+        {
+            return Ok(found);
+        }
         self.partitions.current().read_metered(self.txn, &key, read, &self.memory_meter, self.now_ms())
     }
 
@@ -422,13 +440,21 @@ impl<'a, 's> Keys<'a, 's> {
         self.end_write(own)
     }
 
-    fn begin_write(&self) -> Result<PendingWrite, Failure> {
+    fn begin_write(&mut self) -> Result<PendingWrite, Failure> {
+        self.open_key.get_mut().close();
         if self.access == Access::ReadOnly { Err(Failure::LooksOnly) } else { Ok(self.pending_write.nested()) }
     }
 
     /// Adds a write to the call, and checks the memory that the call's writes take.
     fn end_write(&mut self, mut own: PendingWrite) -> Result<(), Failure> {
         let is_alone = self.partitions.current().is_alone();
+        let last_event = own.changes.last().map(|change| (self.partition(), change.dot));
+        self.pending_write.last_event = last_event.or(self.pending_write.last_event).or(own.last_event);
+        if self.pending_write.is_direct {
+            self.pending_write.unlisted_events += own.changes.len();
+            self.pending_write.notes.append(own.notes);
+            return Ok(self.memory_meter.check(self.txn.put_bytes())?);
+        }
         for change in &mut own.changes {
             // No replica is sent these events, so a value that is rewritten many times is held only once.
             change.entry.take_if(|_| is_alone);
@@ -441,31 +467,6 @@ impl<'a, 's> Keys<'a, 's> {
         }
         self.pending_write.add(own);
         Ok(self.memory_meter.check(self.delta_bytes.max(self.txn.put_bytes()))?)
-    }
-
-    /// Writes a new cell without looking for an existing one. Its name must derive from [`next_dot`](Self::next_dot),
-    /// as a [`Position`](crate::Position) does, so that none can exist.
-    ///
-    /// # Errors
-    /// As [`Keys::write`].
-    pub fn put_new(&mut self, key: &[u8], kind: CellKind, name: Vec<u8>, value: &[u8]) -> Result<(), Failure> {
-        let mut own = self.begin_write()?;
-        let key = self.locate(key)?;
-        self.partitions.current_mut().put_new(self.txn, &key, CellId { kind, name }, value, &mut own)?;
-        self.end_write(own)
-    }
-
-    /// Returns the name of the first present cell of a kind that a walk from `start` visits.
-    ///
-    /// # Errors
-    /// As [`Keys::read`].
-    pub fn outermost(&self, key: &[u8], kind: CellKind, start: Start<'_>) -> Result<Option<Vec<u8>>, StoreError> {
-        let mut found = None;
-        self.walk(key, kind, start, &mut |name, _| {
-            found = Some(name.to_vec());
-            ControlFlow::Break(())
-        })?;
-        Ok(found)
     }
 
     /// Returns whether writes are being noted. See [`Procedures::is_watched`](crate::Procedures::is_watched).
@@ -498,7 +499,7 @@ impl<'a, 's> Keys<'a, 's> {
         visit: &mut VisitCell<'_>,
     ) -> Result<(), StoreError> {
         let key = &*self.locate(key)?;
-        let Some(ttls) = self.partitions.current().ttls_if_expired(self.txn, key, self.now_ms())? else {
+        let Some(ttls) = self.ttls_if_expired(key)? else {
             return self.partitions.current().walk(self.txn, key, kind, start, visit);
         };
         self.partitions.current().walk(self.txn, key, kind, start, &mut |name, cell| {
@@ -506,6 +507,14 @@ impl<'a, 's> Keys<'a, 's> {
             hide_expired(&ttls, kind, &mut cell, self.now_ms());
             if reading::is_present(&cell.live) { visit(name, &cell) } else { ControlFlow::Continue(()) }
         })
+    }
+
+    /// Returns the TTLs of the key with this stored name, if anything in it has expired.
+    fn ttls_if_expired(&self, stored: &[u8]) -> Result<Option<Ttls>, StoreError> {
+        match self.open_plain(stored)? {
+            Some(_) => Ok(None),
+            None => self.partitions.current().ttls_if_expired(self.txn, stored, self.now_ms()),
+        }
     }
 
     /// Passes the rank index of the unexpired cells of a kind to `then`.
@@ -516,7 +525,7 @@ impl<'a, 's> Keys<'a, 's> {
         then: impl FnOnce(&RankIndex) -> R,
     ) -> Result<R, StoreError> {
         let stored = self.locate(key)?;
-        if self.partitions.current().ttls_if_expired(self.txn, &stored, self.now_ms())?.is_none() {
+        if self.ttls_if_expired(&stored)?.is_none() {
             return self.partitions.current().with_rank_index(self.txn, &stored, kind, then);
         }
         let mut builder = IndexBuilder::new(kind);

@@ -34,12 +34,18 @@ impl MemoryMeter {
 
     /// Fails if `bytes` is over the limit. The error is a [`StoreError`] because that is what procedures propagate from
     /// reads; [`MemoryMeter::finish`] replaces it.
+    #[inline]
     pub(super) fn check(&self, bytes: usize) -> Result<(), StoreError> {
         self.is_exceeded.set(self.is_exceeded.get() || bytes > self.limit_bytes);
         match self.is_exceeded.get() {
-            true => Err(StoreError(format!("the request needs more than {} bytes of memory", self.limit_bytes))),
+            true => Err(self.error()),
             false => Ok(()),
         }
+    }
+
+    #[cold]
+    fn error(&self) -> StoreError {
+        StoreError(format!("the request needs more than {} bytes of memory", self.limit_bytes))
     }
 
     /// The outcome of the request, or [`Failure::TooMuch`] if it went over the limit.

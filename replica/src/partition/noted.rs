@@ -43,11 +43,6 @@ impl Notes {
         self.0.is_some()
     }
 
-    /// Creates an empty list that accepts notes if this one does.
-    pub(super) fn empty_like(&self) -> Self {
-        Self(self.0.as_ref().map(|_| Vec::new()))
-    }
-
     pub(super) fn add(&mut self, key: &[u8], what: Noted) {
         let Some(notes) = &mut self.0 else { return };
         // A write of several siblings is one change of their number.

@@ -2,7 +2,7 @@
 
 use crdt::{Content, Hlc, Tallies};
 
-use crate::id::Entry;
+use crate::id::{Dot, Entry, PartitionId};
 use crate::message::Change;
 use crate::operation::Written;
 use crate::partition::noted::{Noted, Notes};
@@ -53,15 +53,43 @@ pub(crate) struct PendingWrite {
     pub(crate) outcome: Written,
     /// The side effects of the write, for keyspace notifications.
     pub(super) notes: Notes,
+    /// Whether it is [executed directly](crate::Turn::execute), so that nobody reads its changes or its outcome.
+    pub(super) is_direct: bool,
+    /// The number of its events that are not among `changes` for that reason.
+    pub(super) unlisted_events: usize,
+    /// Its last event, or the one that it has repeated.
+    pub(crate) last_event: Option<(PartitionId, Dot)>,
 }
 
 impl PendingWrite {
+    #[inline]
     pub(super) fn new(env: WriteEnv) -> Self {
-        Self { env, changes: Vec::new(), outcome: Written::default(), notes: Notes::default() }
+        Self::with_notes(env, false)
     }
 
-    pub(super) fn with_notes(env: WriteEnv, takes_notes: bool) -> Self {
-        Self { notes: if takes_notes { Notes::enabled() } else { Notes::default() }, ..Self::new(env) }
+    #[inline]
+    pub(crate) fn with_notes(env: WriteEnv, takes_notes: bool) -> Self {
+        let notes = if takes_notes { Notes::enabled() } else { Notes::default() };
+        let (changes, outcome) = Default::default();
+        Self { env, changes, outcome, notes, is_direct: false, unlisted_events: 0, last_event: None }
+    }
+
+    /// Marks it as executed directly.
+    #[inline]
+    pub(crate) fn set_direct(&mut self) {
+        self.is_direct = true;
+    }
+
+    /// Returns whether it is an ordinary write, of which nobody takes notes.
+    #[inline]
+    pub(super) fn is_plain(&self) -> bool {
+        !self.notes.are_enabled() && !self.env.is_blind && self.env.expiry_sweep.is_none()
+    }
+
+    /// Records that an unobserved event stands for a write that repeats it.
+    pub(super) fn repeat(&mut self, partition: PartitionId, dot: Dot) {
+        self.last_event.get_or_insert((partition, dot));
+        self.outcome.own.context.insert(dot);
     }
 
     pub(super) fn now_ms(&self) -> u64 {
@@ -70,7 +98,7 @@ impl PendingWrite {
 
     /// Starts another write of the same call, to be added only if it succeeds.
     pub(super) fn nested(&self) -> Self {
-        Self { notes: self.notes.empty_like(), ..Self::new(self.env) }
+        Self::with_notes(self.env, self.notes.are_enabled())
     }
 
     /// Adds another write of the same call.

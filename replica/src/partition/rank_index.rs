@@ -4,7 +4,7 @@
 //! index is built on first use, and kept in memory and up to date while it is in use. It is only a cache: when in doubt
 //! it is dropped and rebuilt from the cells.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -61,14 +61,20 @@ pub(crate) enum SortKey {
 pub(crate) struct Score(ScoreBits);
 
 impl SortKey {
+    /// The position of a present cell that has no score.
+    pub(super) const BY_NAME: Self = Self::At(Score(ScoreBits(0)));
+
     pub(super) fn of(kind: CellKind, live: &Cell) -> Self {
-        if !reading::is_present(live) {
-            return Self::Unranked;
+        match kind {
+            _ if !reading::is_present(live) => Self::Unranked,
+            CellKind::Score => reading::winner(live).map_or(Self::Unranked, |text| Self::of_score(&text)),
+            _ => Self::BY_NAME,
         }
-        if kind != CellKind::Score {
-            return Self::At(Score(ScoreBits::default()));
-        }
-        let number = reading::number(live).filter(|number| !number.is_nan());
+    }
+
+    pub(super) fn of_score(text: &[u8]) -> Self {
+        let float = || std::str::from_utf8(text).ok()?.parse().ok();
+        let number = reading::parse_integer(text).map(|it| it as f64).or_else(float).filter(|it| !it.is_nan());
         number.map_or(Self::Unranked, |number| Self::At(Score(ScoreBits::of(number))))
     }
 }
@@ -275,6 +281,8 @@ struct CachedIndex {
     index: RankIndex,
     /// The number of cache cleanup passes since its last use.
     idle_rounds: u32,
+    /// The last transaction that has changed it.
+    changed_in: u64,
 }
 
 /// The cached indexes of a partition.
@@ -286,8 +294,9 @@ pub(super) struct RankIndexes {
     last_uncached_index: Option<(Vec<u8>, CellKind, RankIndex)>,
     /// The memory used by the cached indexes.
     cached_bytes: usize,
-    /// The keys whose indexes the current event has changed.
-    changed_keys: BTreeSet<Vec<u8>>,
+    /// The number of the current transaction, and whether it has changed an index.
+    transaction: u64,
+    has_changes: bool,
 }
 
 /// A clone is empty, under the same budget.
@@ -342,9 +351,9 @@ impl RankIndexes {
             self.indexes_by_key
                 .entry(key.to_vec())
                 .or_default()
-                .insert(builder.kind, CachedIndex { index, idle_rounds: 0 });
+                .insert(builder.kind, CachedIndex { index, idle_rounds: 0, changed_in: self.transaction });
             // The index may include uncommitted changes of this event.
-            self.changed_keys.insert(key.to_vec());
+            self.has_changes = true;
         } else {
             self.last_uncached_index = Some((key.to_vec(), builder.kind, index));
         }
@@ -368,10 +377,9 @@ impl RankIndexes {
             cached.index.insert(score, name);
         }
         let grown = cached.index.bytes as isize - before;
+        cached.changed_in = self.transaction;
+        self.has_changes = true;
         self.add_bytes(grown);
-        if !self.changed_keys.contains(key) {
-            self.changed_keys.insert(key.to_vec());
-        }
     }
 
     fn add_bytes(&mut self, delta: isize) {
@@ -389,17 +397,20 @@ impl RankIndexes {
     /// Drops the indexes that the current event changed, after it was rolled back.
     pub(super) fn roll_back(&mut self) {
         self.last_uncached_index = None;
-        std::mem::take(&mut self.changed_keys).iter().for_each(|key| self.invalidate(key));
+        if std::mem::take(&mut self.has_changes) {
+            let all = self.indexes_by_key.iter();
+            let changed = all.filter(|(_, kinds)| kinds.values().any(|it| it.changed_in == self.transaction));
+            Vec::from_iter(changed.map(|(key, _)| key.clone())).iter().for_each(|key| self.invalidate(key));
+        }
     }
 
     /// Commits the changes of the current event.
+    #[inline]
     pub(super) fn commit(&mut self) {
         if self.last_uncached_index.is_some() {
             self.last_uncached_index = None;
         }
-        if !self.changed_keys.is_empty() {
-            self.changed_keys.clear();
-        }
+        self.transaction += u64::from(std::mem::take(&mut self.has_changes));
     }
 
     /// Ages the indexes by one round. Drops idle ones, and all of this partition's if the budget is exceeded.
@@ -423,7 +434,6 @@ impl RankIndexes {
     /// Drops all indexes.
     pub(super) fn clear(&mut self) {
         self.last_uncached_index = None;
-        self.changed_keys.clear();
         self.indexes_by_key.clear();
         let bytes = self.cached_bytes as isize;
         self.add_bytes(-bytes);

@@ -38,26 +38,30 @@ pub(super) fn is_counter_content(content: &Content<Actor>) -> bool {
 }
 
 impl CellSummary {
-    fn bit(key: &[u8]) -> (usize, u64) {
-        let hash = hash_of(key);
+    fn bit(hash: u64) -> (usize, u64) {
         ((hash >> 6) as usize % 16, 1 << (hash % 64))
     }
 
-    /// Adds a stored cell.
-    pub(super) fn add(&mut self, key: &[u8], live: &Cell, clock: &Context) {
+    /// Adds a stored cell of the key with this hash.
+    pub(super) fn add(&mut self, key_hash: u64, live: &Cell, clock: &Context) {
         for (dot, entry) in live.iter() {
             if !clock.contains(dot) {
                 self.dots_ahead_of_clock.insert_stretch(&Dot::new(dot.actor, 1), dot);
             }
             if is_counter_content(&entry.content) {
-                let (word, bit) = Self::bit(key);
-                self.counter_key_filter[word] |= bit;
+                self.add_counter(key_hash);
             }
         }
     }
 
+    pub(super) fn add_counter(&mut self, key_hash: u64) {
+        let (word, bit) = Self::bit(key_hash);
+        self.counter_key_filter[word] |= bit;
+    }
+
     fn may_have_counter(&self, key: Option<&[u8]>) -> bool {
-        key.map(Self::bit)
+        key.map(hash_of)
+            .map(Self::bit)
             .map_or(self.counter_key_filter != [0; 16], |(word, bit)| self.counter_key_filter[word] & bit != 0)
     }
 }

@@ -391,9 +391,9 @@ impl Partition {
             }
         };
         let mut summary = self.checksums.cell_summary.clone();
-        summary.add(key, &open.record.value.live, &self.meta.clock);
+        summary.add(open.key_hash, &open.record.value.live, &self.meta.clock);
         let Recount { record: actual, bytes: of_cells, damaged_cells } =
-            self.recount_with(txn, key, |live| summary.add(key, live, &self.meta.clock))?;
+            self.recount_with(txn, key, |live| summary.add(open.key_hash, live, &self.meta.clock))?;
         self.checksums.cell_summary = summary;
         report.scanned_bytes += KEY_COST_BYTES + key::size_of(&open.record.value) + of_cells as usize;
         bytes += of_cells;

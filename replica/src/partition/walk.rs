@@ -1,10 +1,14 @@
 //! Visits the stored cells of one kind in name order, and builds their rank index.
 
+use std::borrow::Cow;
 use std::ops::ControlFlow;
+
+use crdt::reading;
 
 use crate::error::StoreError;
 use crate::model::place::{CellId, CellKind};
 use crate::pack::key;
+use crate::pack::plain::{self, Payload};
 use crate::partition::Partition;
 use crate::partition::rank_index::{IndexBuilder, RankIndex};
 use crate::record;
@@ -28,6 +32,13 @@ pub enum Start<'n> {
 
 /// A visitor that receives the name and state of each cell.
 pub type VisitCell<'v> = dyn FnMut(&[u8], &CellState) -> ControlFlow<()> + 'v;
+
+/// A visitor that receives the name of each cell and the values of its siblings, the winner first. A member has none.
+pub type VisitValues<'v> = dyn FnMut(&[u8], &[Cow<'_, [u8]>]) -> ControlFlow<()> + 'v;
+
+pub(super) fn visit_siblings(name: &[u8], cell: &CellState, visit: &mut VisitValues<'_>) -> ControlFlow<()> {
+    visit(name, &Vec::from_iter(reading::siblings(&cell.live).into_iter().map(|sibling| sibling.value)))
+}
 
 impl Partition {
     /// Passes the rank index of the cells of a kind to `then`, building it if none is cached.
@@ -57,24 +68,63 @@ impl Partition {
         start: Start<'_>,
         visit: &mut VisitCell<'_>,
     ) -> Result<(), StoreError> {
-        let path = |name: &[u8]| record::cell(self.id, key, &CellId { kind, name: name.to_vec() });
-        let prefix = path(b"");
-        let mut damaged = None;
-        let mut each = |path: &[u8], bytes: &[u8]| match key::unpack_cell(bytes, &self.actors) {
-            Ok(cell) if crdt::reading::is_present(&cell.live) => visit(&path[prefix.len()..], &cell),
-            Ok(_) => ControlFlow::Continue(()),
-            Err(error) => {
-                damaged = Some(error);
-                ControlFlow::Break(())
-            }
-        };
-        match start {
-            Start::First => txn.scan(&prefix, &prefix, &mut each)?,
-            Start::From(name) => txn.scan(&prefix, &path(name), &mut each)?,
-            Start::After(name) => txn.scan(&prefix, &[&path(name)[..], &[0]].concat(), &mut each)?,
-            Start::Last => txn.scan_back(&prefix, None, &mut each)?,
-            Start::Before(name) => txn.scan_back(&prefix, Some(&path(name)), &mut each)?,
-        }
-        damaged.map_or(Ok(()), Err)
+        let prefix = record::cell(self.id, key, &CellId { kind, name: Vec::new() });
+        walk_records(txn, &prefix, start, |name, record| self.visit_present(name, record, visit))
     }
+
+    /// Visits the values of the present cells whose paths have this prefix.
+    #[inline]
+    pub(super) fn walk_values(
+        &self,
+        txn: &Txn<'_>,
+        prefix: &[u8],
+        start: Start<'_>,
+        visit: &mut VisitValues<'_>,
+    ) -> Result<(), StoreError> {
+        walk_records(txn, prefix, start, |name, record| {
+            let visited = plain::read_cell(record, &self.actors, |single| match single.payload {
+                Payload::Value(value) => Some(visit(name, &[Cow::Borrowed(value)])),
+                _ => None,
+            });
+            visited.flatten().map_or_else(
+                || self.visit_present(name, record, &mut |name, cell| visit_siblings(name, cell, visit)),
+                Ok,
+            )
+        })
+    }
+
+    fn visit_present(
+        &self,
+        name: &[u8],
+        record: &[u8],
+        visit: &mut VisitCell<'_>,
+    ) -> Result<ControlFlow<()>, StoreError> {
+        let cell = key::unpack_cell(record, &self.actors)?;
+        Ok(if reading::is_present(&cell.live) { visit(name, &cell) } else { ControlFlow::Continue(()) })
+    }
+}
+
+/// Visits the names and records of the cells whose paths have this prefix.
+#[inline]
+fn walk_records(
+    txn: &Txn<'_>,
+    prefix: &[u8],
+    start: Start<'_>,
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, StoreError>,
+) -> Result<(), StoreError> {
+    let mut damaged = None;
+    let mut each = |path: &[u8], record: &[u8]| {
+        visit(&path[prefix.len()..], record).unwrap_or_else(|error| {
+            damaged = Some(error);
+            ControlFlow::Break(())
+        })
+    };
+    match start {
+        Start::First => txn.scan(prefix, prefix, &mut each)?,
+        Start::From(name) => txn.scan(prefix, &[prefix, name].concat(), &mut each)?,
+        Start::After(name) => txn.scan(prefix, &[prefix, name, &[0]].concat(), &mut each)?,
+        Start::Last => txn.scan_back(prefix, None, &mut each)?,
+        Start::Before(name) => txn.scan_back(prefix, Some(&[prefix, name].concat()), &mut each)?,
+    }
+    damaged.map_or(Ok(()), Err)
 }

@@ -15,6 +15,7 @@ use crate::partition::cursor::CellCursor;
 use crate::partition::expiry::{inherited_ms, is_expiry_record};
 use crate::partition::open::{Digest, OpenCell, OpenKey};
 use crate::partition::pending::{PendingWrite, Put};
+use crate::partition::plain::{PlainKey, PlainWrite};
 use crate::partition::rank_index::{EAGER_INDEX_SCORES, SortKey};
 use crate::partition::removal::is_counter_content;
 use crate::partition::target::Target;
@@ -32,8 +33,27 @@ impl Partition {
         }
     }
 
-    /// A write to one key.
+    /// Executes a write to one key.
     pub(super) fn write_key(
+        &mut self,
+        txn: &mut Txn<'_>,
+        key: &[u8],
+        write: &Write,
+        pending: &mut PendingWrite,
+    ) -> Result<(), Failure> {
+        let mut open = PlainKey::default();
+        let Some(mut plain) = PlainWrite::open((self, txn), (&mut open, key), pending)? else {
+            return self.write_any_key(txn, key, write, pending);
+        };
+        let (applied, rest) = plain.write(write)?;
+        rest.map_or(Ok(()), |rest| self.write_any_key(txn, key, &rest, pending))?;
+        pending.outcome.changed += applied.changed;
+        pending.outcome.number = applied.number.or(pending.outcome.number);
+        Ok(())
+    }
+
+    /// As [`Partition::write_key`], for a key that need not be plain.
+    pub(super) fn write_any_key(
         &mut self,
         txn: &mut Txn<'_>,
         key: &[u8],
@@ -296,7 +316,7 @@ impl Partition {
             Put::Nothing | Put::Expired | Put::Evicted => return false,
         };
         let same = self.unobserved_dot(cell, &content);
-        pending.outcome.own.context.extend(same);
+        same.into_iter().for_each(|dot| pending.repeat(self.id, dot));
         same.is_some()
     }
 

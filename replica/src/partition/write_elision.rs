@@ -47,8 +47,11 @@ impl Partition {
     /// Returns the cell's only dot, if it has exactly this content and is unobserved.
     pub(super) fn unobserved_dot(&self, cell: &OpenCell, content: &Content<crate::id::Actor>) -> Option<Dot> {
         let mut live = cell.state.live.iter();
-        let (dot, entry) = live.next().filter(|_| self.is_alone())?;
-        let is_own = dot.actor == self.me && !self.max_observed_counter.covers(dot);
-        (is_own && live.next().is_none() && entry.content == *content).then_some(*dot)
+        let (dot, entry) = live.next()?;
+        (self.is_unobserved(dot) && live.next().is_none() && entry.content == *content).then_some(*dot)
+    }
+
+    pub(super) fn is_unobserved(&self, dot: &Dot) -> bool {
+        self.is_alone() && dot.actor == self.me && !self.max_observed_counter.covers(dot)
     }
 }

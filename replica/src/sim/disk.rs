@@ -50,13 +50,13 @@ fn replay<'w>(store: &mut MemoryStore, batches: impl IntoIterator<Item = &'w Vec
 }
 
 /// Returns the records without what only checkpoints change: the log of dots, and the dot counter of a past incarnation.
-fn comparable(store: &MemoryStore) -> (MemoryStore, Option<Meta>) {
+fn comparable(store: &MemoryStore) -> (MemoryStore, Meta) {
     let actors = load_actors(partition(), |prefix, visit| store.scan(prefix, prefix, visit)).and_then(|it| it);
     let meta = store.get(&record::meta(partition())).expect("the simulated disk reads");
     let meta = meta.map(|it| key::unpack_meta(&it, &actors.expect("the actors decode")).expect("the clock decodes"));
     let mut rest = store.clone();
     [b"L", b"M"].into_iter().for_each(|table| rest.change(Change::remove_prefix(table)));
-    (rest, meta.map(|meta| Meta { dot_counter_at_drop: 0, ..meta }))
+    (rest, Meta { dot_counter_at_drop: 0, ..meta.unwrap_or_default() })
 }
 
 impl Disk {
@@ -124,14 +124,17 @@ impl Disk {
     }
 
     /// The machine stops. `kept` of the unsynced batches happen to have reached the disk, if there was room, and those
-    /// changes of a checkpoint that `is_stored` picks. Returns whether the replay arrives at the records of the log.
-    pub(crate) fn crash(&mut self, kept: usize, mut is_stored: impl FnMut() -> bool) -> bool {
+    /// changes of a checkpoint that `is_stored` picks. Returns the difference if the replay does not arrive at the
+    /// records of the log.
+    pub(crate) fn crash(&mut self, kept: usize, mut is_stored: impl FnMut() -> bool) -> Option<String> {
         if let Some((_, changes)) = self.take_storable() {
             Changes::new(&changes).iter().filter(|_| is_stored()).for_each(|change| self.store.change(change));
         }
         self.keep(kept.min(self.batches_until_full.unwrap_or(usize::MAX)));
         self.restart();
-        self.is_corrupt || comparable(&self.store) == comparable(&self.durable)
+        let [recovered, logged] =
+            [&self.store, &self.durable].map(|store| (!self.is_corrupt).then(|| comparable(store)));
+        (recovered != logged).then(|| format!("{recovered:?} instead of {logged:?}"))
     }
 
     fn restart(&mut self) {

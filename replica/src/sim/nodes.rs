@@ -136,8 +136,8 @@ impl World<'_> {
         if self.plan.sabotage == Some(Sabotage::ClockWithoutCells) {
             // The clock and its actor table.
             node.disk.crash_tearing(|key| matches!(key.first(), Some(b'M' | b'A')));
-        } else if !node.disk.crash(keep, || self.rng.percent(50)) {
-            self.violation = Some(format!("node {n} has not recovered the records of its log"));
+        } else if let Some(difference) = node.disk.crash(keep, || self.rng.percent(50)) {
+            self.violation = Some(format!("node {n} has not recovered the records of its log: {difference}"));
         }
         self.record_lost_dots(|_, _| true);
         if self.plan.copies {

@@ -8,6 +8,7 @@
 
 mod node;
 
+use std::cmp::Ordering;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -42,6 +43,40 @@ pub(super) enum Lookup<'t> {
     Unknown,
 }
 
+/// The place at which a lookup has ended, which saves an edit its search. It is checked before use, so it may be stale.
+///
+/// Each byte, from the lowest, is one more than the index of a child, and at last that of a slot.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Hint(u64);
+
+impl Hint {
+    #[inline]
+    fn add(&mut self, depth: u32, index: usize) {
+        self.0 |= u64::from((index + 1) as u8).unbounded_shl(8 * depth);
+    }
+
+    /// Takes the next index, which is out of every range if there is none.
+    #[inline]
+    fn next(&mut self) -> usize {
+        let lowest = self.0 as u8;
+        self.0 >>= 8;
+        usize::from(lowest).wrapping_sub(1)
+    }
+
+    /// Returns the result of a search for the path, if the hint leads to it.
+    #[inline]
+    fn follow(mut self, mut node: &Node, path: &[u8]) -> Option<Result<usize, usize>> {
+        while !node.is_leaf() {
+            node = node.children.get(self.next())?;
+        }
+        let index = Some(self.next()).filter(|index| *index < node.len())?;
+        match node.path(index).cmp(path) {
+            Ordering::Equal => Some(Ok(index)),
+            order => (order.is_gt() && index > 0 && node.path(index - 1) < path).then_some(Err(index)),
+        }
+    }
+}
+
 /// The default tree knows nothing.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tree {
@@ -64,11 +99,22 @@ impl Tree {
     /// Looks a path up, and protects it from the next eviction.
     #[inline]
     pub(super) fn get(&self, path: &[u8]) -> Lookup<'_> {
-        let Some(mut node) = self.root.as_deref() else { return Lookup::Unknown };
+        self.find(path).0
+    }
+
+    /// As [`Tree::get`], with a hint for an edit.
+    #[inline]
+    pub(super) fn find(&self, path: &[u8]) -> (Lookup<'_>, Hint) {
+        let (mut hint, mut depth) = (Hint::default(), 0);
+        let Some(mut node) = self.root.as_deref() else { return (Lookup::Unknown, hint) };
         while !node.is_leaf() {
-            node = &node.children[node.child_of(path)];
+            let child = node.child_of(path);
+            hint.add(depth, child);
+            (node, depth) = (&node.children[child], depth + 1);
         }
-        match node.search(path) {
+        let found = node.search(path);
+        hint.add(depth, found.unwrap_or_else(|gap| gap));
+        let lookup = match found {
             Ok(index) => {
                 node.mark_used(index);
                 match node.flags(index) & (ABSENT | UNKNOWN) {
@@ -79,17 +125,30 @@ impl Tree {
             }
             Err(index) if node.is_complete_before(index) => Lookup::Absent,
             Err(_) => Lookup::Unknown,
-        }
+        };
+        (lookup, hint)
     }
 
     /// Passes `edit` the leaf of a path and the result of the search in it. It may insert one slot.
     #[inline]
     pub(super) fn edit<R>(&mut self, path: &[u8], edit: impl FnOnce(&mut Node, Result<usize, usize>) -> R) -> R {
+        self.edit_at(path, Hint::default(), edit)
+    }
+
+    /// As [`Tree::edit`], without a search if the hint is right.
+    #[inline]
+    pub(super) fn edit_at<R>(
+        &mut self,
+        path: &[u8],
+        hint: Hint,
+        edit: impl FnOnce(&mut Node, Result<usize, usize>) -> R,
+    ) -> R {
         let root = self.root.get_or_insert_with(|| {
             self.bytes = Node::default().bytes();
             Arc::default()
         });
-        let result = edit_below(make_mut(root, &mut self.bytes), path, &mut self.bytes, edit);
+        let known = hint.follow(root, path).map(|found| (hint, found));
+        let result = edit_below(make_mut(root, &mut self.bytes), (path, known), &mut self.bytes, edit);
         if root.is_overfull() || root.children.len() == 1 {
             rebalance_root(root, &mut self.bytes);
         }
@@ -186,21 +245,21 @@ impl Tree {
 #[inline]
 fn edit_below<R>(
     node: &mut Node,
-    path: &[u8],
+    (path, mut known): (&[u8], Option<(Hint, Result<usize, usize>)>),
     bytes: &mut usize,
     edit: impl FnOnce(&mut Node, Result<usize, usize>) -> R,
 ) -> R {
     if node.is_leaf() {
         let before = node.bytes();
-        let found = node.search(path);
+        let found = known.map_or_else(|| node.search(path), |(_, found)| found);
         let result = edit(node, found);
         *bytes = *bytes + node.bytes() - before;
         return result;
     }
-    let index = node.child_of(path);
+    let index = known.as_mut().map_or_else(|| node.child_of(path), |(hint, _)| hint.next());
     let child = make_mut(&mut node.children[index], bytes);
     let before = child.len();
-    let result = edit_below(child, path, bytes, edit);
+    let result = edit_below(child, (path, known), bytes, edit);
     node.has_dirty |= child.has_dirty;
     if child.is_overfull() {
         split_child(node, index, bytes);

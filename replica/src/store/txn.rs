@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use crate::error::{DAMAGED, StoreError};
 use crate::id::{Dot, PartitionId};
 use crate::store::table::{Logging, Mark};
-use crate::store::tree::{Direction, Lookup, SHARED_BYTES, span_end};
+use crate::store::tree::{Direction, Hint, Lookup, SHARED_BYTES, span_end};
 use crate::store::{Store, Table, Visit, scan};
 
 /// The records of one or more cores. A transaction that edits must end with [`Txn::commit`] or [`Txn::abort`].
@@ -55,6 +55,9 @@ impl<'s> Txn<'s> {
 
     #[inline]
     fn table_of(&self, path: &[u8]) -> &'s RefCell<Table> {
+        if self.other_tables.is_empty() {
+            return self.table;
+        }
         self.other_tables.iter().copied().find(|table| table.borrow().has_partition_of(path)).unwrap_or(self.table)
     }
 
@@ -103,11 +106,18 @@ impl<'s> Txn<'s> {
     /// Passes a record to `read`, which must not use the transaction.
     #[inline]
     pub(crate) fn read<R>(&self, path: &[u8], read: impl FnOnce(Option<&[u8]>) -> R) -> Result<R, StoreError> {
+        Ok(self.find(path, read)?.0)
+    }
+
+    /// As [`Txn::read`], with a hint for [`Txn::edit_at`].
+    #[inline]
+    pub(crate) fn find<R>(&self, path: &[u8], read: impl FnOnce(Option<&[u8]>) -> R) -> Result<(R, Hint), StoreError> {
         self.spend();
         self.check_budget(1)?;
         let table = self.table_of(path).borrow();
         let stored;
-        let record = match table.records(path).tree.get(path) {
+        let (lookup, hint) = table.records(path).tree.find(path);
+        let record = match lookup {
             Lookup::Record(record) => Some(record),
             Lookup::Absent => None,
             Lookup::Unknown => {
@@ -116,7 +126,7 @@ impl<'s> Txn<'s> {
                 stored.as_deref()
             }
         };
-        Ok(read(record))
+        Ok((read(record), hint))
     }
 
     fn read_store(&self, path: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
@@ -140,23 +150,28 @@ impl<'s> Txn<'s> {
         }
     }
 
-    #[inline]
-    fn edit(&mut self, path: &[u8], value: Option<&[u8]>, logging: Logging) {
+    fn edit(&mut self, place: (&[u8], Hint), value: Option<&[u8]>, logging: Logging) {
         self.spend();
-        self.put_bytes += self.table_of(path).borrow_mut().edit(path, value, logging);
+        self.put_bytes += self.table_of(place.0).borrow_mut().edit(place, value, logging);
+    }
+
+    /// Puts a record, or with `None` removes it.
+    #[inline]
+    pub(crate) fn edit_at(&mut self, path: &[u8], value: Option<&[u8]>, hint: Hint) {
+        self.edit((path, hint), value, Logging::Logged);
     }
 
     pub(crate) fn put(&mut self, path: &[u8], value: &[u8]) {
-        self.edit(path, Some(value), Logging::Logged);
+        self.edit_at(path, Some(value), Hint::default());
     }
 
     pub(crate) fn remove(&mut self, path: &[u8]) {
-        self.edit(path, None, Logging::Logged);
+        self.edit_at(path, None, Hint::default());
     }
 
     /// Puts or removes a record of the log of dots. That is not logged: a replay derives it from [`Txn::log_dot`].
     pub(crate) fn edit_derived(&mut self, path: &[u8], value: Option<&[u8]>) {
-        self.edit(path, value, Logging::Derived);
+        self.edit((path, Hint::default()), value, Logging::Derived);
     }
 
     /// Logs a record that is not kept in the table.

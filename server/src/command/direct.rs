@@ -1,8 +1,7 @@
 //! Executes reads, writes and calls [directly](crate::request::direct). Each function returns `None` if the command must
 //! send requests instead.
 
-use replica::{Exposure, Failure, Found, Keys, Namespace, Read, Write, Written};
-use smallvec::SmallVec;
+use replica::{Exposure, Failure, Found, Keys, Read, Write, Written};
 
 use crate::command::events;
 use crate::node::Node;
@@ -48,7 +47,7 @@ pub(super) fn write(
         events::notify(keys, node);
         Ok(())
     })?;
-    Some(outcome.map(|dots| session.last_write.note_one(key, dots)).map_or_else(|it| refusal_of(&it, node), |()| said))
+    Some(outcome.map(|event| session.last_write.note_direct(event)).map_or_else(|it| refusal_of(&it, node), |()| said))
 }
 
 /// A call to execute.
@@ -75,14 +74,12 @@ pub(super) fn call(
         }
     };
     let mut reply = Reply::Null;
-    let mut written_key = SmallVec::<[u8; 64]>::new();
     let outcome = executor.execute(reach, may_write, session.now, &mut |keys| {
         keys.select(Some(session.database));
         reply = publishing_on_commit(node, || work(keys))?;
-        written_key = SmallVec::from_slice(keys.first_written().map_or(&[], |stored| Namespace::split(stored).1));
         events::notify(keys, node);
         Ok(())
     })?;
-    let noted = outcome.map(|dots| session.last_write.note_one(&written_key, dots));
+    let noted = outcome.map(|event| session.last_write.note_direct(event));
     Some(noted.map_or_else(|failure| refusal_of(&failure, node), |()| reply))
 }

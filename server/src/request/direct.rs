@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use replica::{Context, Exposure, Failure, Found, Keys, Namespace, PartitionId, Read, Write, Written};
+use replica::{Exposure, Failure, Found, Keys, Namespace, PartitionId, Read, Write, Written};
 
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
-use crate::request::session::{Mode, Session};
+use crate::request::session::{LastEvent, Mode, Session};
 
 /// The keys that some work needs.
 #[derive(Clone, Copy)]
@@ -22,7 +22,7 @@ pub(crate) type Work<'w> = dyn FnMut(&mut Keys<'_, '_>) -> Result<(), Failure> +
 
 /// A connection's means of direct execution.
 pub(crate) trait Executor {
-    /// Executes work atomically, and returns the dots of its writes. With `None` nothing was changed, and the command
+    /// Executes work atomically, and returns the last event of its writes. With `None` nothing was changed, and the command
     /// must send requests: the work is long, or would overtake another command.
     fn execute(
         &self,
@@ -30,7 +30,7 @@ pub(crate) trait Executor {
         may_write: bool,
         at: Instant,
         work: &mut Work<'_>,
-    ) -> Option<Result<Context, Failure>>;
+    ) -> Option<Result<Option<LastEvent>, Failure>>;
 }
 
 impl Session {

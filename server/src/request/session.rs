@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use replica::{ByteString, Context, Namespace, Receipt};
+use replica::{ByteString, Context, Dot, Namespace, PartitionId, Receipt};
 
 use crate::acl::User;
 use crate::clients::Client;
@@ -124,9 +124,12 @@ impl Replies {
     }
 }
 
-/// The keys and events of a connection's last write. Commands in flight share it.
+/// The events of a connection's last write. Commands in flight share it.
 #[derive(Clone, Debug, Default)]
-pub struct LastWrite(Rc<RefCell<Vec<Events>>>);
+pub struct LastWrite(Rc<RefCell<(Vec<Events>, Option<LastEvent>)>>);
+
+/// The last event of a write that was executed directly, and its partition.
+pub(crate) type LastEvent = (PartitionId, Dot);
 
 /// A key, and the events that a write made on it.
 pub type Events = (Vec<u8>, Context);
@@ -136,7 +139,8 @@ impl LastWrite {
     pub fn note(&self, events: impl IntoIterator<Item = Events>) {
         let mut events = events.into_iter().filter(|(_, own)| !own.is_empty()).peekable();
         if events.peek().is_some() {
-            let mut last = self.0.borrow_mut();
+            let (last, direct) = &mut *self.0.borrow_mut();
+            *direct = None;
             last.clear();
             // Reuse a small allocation, but release a large one.
             last.shrink_to(4);
@@ -144,25 +148,25 @@ impl LastWrite {
         }
     }
 
-    /// As [`LastWrite::note`] for one key, without an allocation.
+    /// Records a write that was executed directly, unless it made no events.
     #[inline]
-    pub(crate) fn note_one(&self, key: &[u8], own: Context) {
-        match &mut self.0.borrow_mut()[..] {
-            _ if own.is_empty() => return,
-            [(last_key, last)] => {
-                last_key.clear();
-                last_key.extend_from_slice(key);
-                return *last = own;
-            }
-            _ => {}
+    pub(crate) fn note_direct(&self, event: Option<LastEvent>) {
+        if event.is_some() {
+            let (last, direct) = &mut *self.0.borrow_mut();
+            last.clear();
+            *direct = event;
         }
-        self.note([(key.to_vec(), own)]);
     }
 
-    /// Returns the events of the last write, by key.
+    /// Returns the events of the last write by key, if requests made it.
     #[must_use]
     pub fn get(&self) -> Vec<Events> {
-        self.0.borrow().clone()
+        self.0.borrow().0.clone()
+    }
+
+    /// Returns the last event of the last write, if it was executed directly.
+    pub(crate) fn direct(&self) -> Option<LastEvent> {
+        self.0.borrow().1
     }
 }
 

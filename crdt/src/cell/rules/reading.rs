@@ -118,7 +118,27 @@ pub fn winner<A: Actor>(cell: &Cell<A>) -> Option<Cow<'_, [u8]>> {
     if let Some((_, Entry { content: Content::Value { bytes, .. }, .. })) = only(cell) {
         return Some(Cow::Borrowed(bytes));
     }
+    if let Some(count) = whole_count(cell) {
+        return Some(Cow::Owned(count.to_string().into_bytes()));
+    }
     siblings(cell).into_iter().next().map(|sibling| sibling.value)
+}
+
+/// Returns the value of a cell that has tallies, and at most one base without labels, if all are integers.
+fn whole_count<A: Actor>(cell: &Cell<A>) -> Option<i64> {
+    let (mut base, mut has_tally) = (None, false);
+    for (dot, entry) in cell.iter() {
+        match &entry.content {
+            Content::Tally(_) => has_tally = true,
+            Content::Value { bytes, .. } if base.is_none() && Label::all(dot, entry).next().is_none() => {
+                base = Some(parse_integer(bytes)?);
+            }
+            _ => return None,
+        }
+    }
+    let sum = has_tally.then(|| tallies(cell).value()).filter(|sum| sum.is_whole())?.whole();
+    // The sum of the tallies saturates.
+    (i64::MIN < sum && sum < i64::MAX).then(|| sum.checked_add(base.unwrap_or(0)))?
 }
 
 /// Parses the winning value as an `f64`, including infinities and `NaN`. Returns `None` if it is missing or not a

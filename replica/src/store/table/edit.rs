@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::id::{Dot, PartitionId};
 use crate::record;
 use crate::store::table::{Removals, Table, locate, partition_number};
-use crate::store::tree::{ABSENT, CREATED, DIRTY, Flags, Lookup, Node, SHARED_BYTES, Tree, UNKNOWN, span_end};
+use crate::store::tree::{ABSENT, CREATED, DIRTY, Flags, Hint, Lookup, Node, SHARED_BYTES, Tree, UNKNOWN, span_end};
 use crate::wal::{self, Change};
 
 /// Once a transaction has logged this much, a record that it rewrites is logged only at its end.
@@ -100,11 +100,16 @@ fn forget(leaf: &mut Node, found: Result<usize, usize>) {
 impl Table {
     /// Puts a record, or with `None` removes it. Returns the bytes of the puts that the transaction holds beyond before.
     #[inline]
-    pub(in crate::store) fn edit(&mut self, path: &[u8], value: Option<&[u8]>, logging: Logging) -> usize {
+    pub(in crate::store) fn edit(
+        &mut self,
+        (path, hint): (&[u8], Hint),
+        value: Option<&[u8]>,
+        logging: Logging,
+    ) -> usize {
         let is_deferred = !self.deferred_paths.is_empty() && self.deferred_paths.contains(path);
         let (dirty_bytes, records) = locate(&mut self.partitions, path);
         let bytes_before = records.tree.bytes();
-        let (old_flags, old_len) = records.tree.edit(path, |leaf, found| {
+        let (old_flags, old_len) = records.tree.edit_at(path, hint, |leaf, found| {
             let old_flags = flags_at(leaf, found);
             let old_value = found.map_or(&[][..], |index| leaf.record(index).1);
             let old_len = path.len() + old_value.len();
@@ -165,12 +170,8 @@ impl Table {
     /// Writes a record to the log, with the events that precede it. The table does not change.
     #[inline]
     pub(in crate::store) fn log(&mut self, path: &[u8], value: Option<&[u8]>) {
-        let (events, _) = self.events_of(partition_number(path));
-        let mut change = Change::edit(path, value);
-        let events = std::mem::take(events);
-        change.events = &events;
-        change.write(&mut self.wal);
-        self.events.0 = events;
+        self.events_of(partition_number(path));
+        Change { events: &self.events.0, ..Change::edit(path, value) }.write(&mut self.wal);
         self.events.0.clear();
     }
 
@@ -199,6 +200,7 @@ impl Table {
         wal::write_dot(&mut self.events_of(partition.number()).0, dot, place);
     }
 
+    #[inline]
     pub(in crate::store) fn log_counts(&mut self, partition: PartitionId, live_keys: u64, by_namespace: &[u64]) {
         wal::write_counts(&mut self.events_of(partition.number()).0, live_keys, by_namespace);
     }

@@ -13,6 +13,8 @@ const MAX_SLOTS: usize = if cfg!(test) { 8 } else { 128 };
 const MAX_BYTES: usize = 16 * 1024;
 /// A larger record has an allocation of its own, which copies of the node share.
 const MAX_INLINE_BYTES: usize = if cfg!(test) { 64 } else { 2 * 1024 };
+/// After this many adjacent inserts a leaf expects more: it grows faster, and splits where they go.
+const MIN_RUN: u8 = 4;
 /// The lengths of the path and the value, before an inline record.
 const HEADER_BYTES: usize = 4;
 /// All paths of a tree start with the same table and partition.
@@ -68,6 +70,11 @@ pub(in crate::store) struct Node {
     garbage_bytes: u32,
     /// The number of the last checkpoint that took records of this leaf.
     pub(in crate::store) written_in: u32,
+    /// The index of the last insert, and the number of inserts in a row that went beside the one before.
+    last_insert: u8,
+    run: u8,
+    /// Whether the last insert went before the one before.
+    is_descending: bool,
     /// There is no record between the start of the leaf's range and its first slot.
     starts_complete: bool,
     /// Whether a record in or below this node may be [`DIRTY`].
@@ -135,7 +142,7 @@ impl Node {
         has_slots && self.inline_bytes() + next.inline_bytes() <= MAX_BYTES * 3 / 4 && self.is_leaf() && next.is_leaf()
     }
 
-    #[inline]
+    #[inline(always)]
     fn record_of(&self, slot: &Slot) -> (&[u8], &[u8]) {
         if slot.flags & LARGE != 0 {
             let (path_len, bytes) = self.large[usize::from(slot.at)].as_ref().expect("a slot has its record");
@@ -217,6 +224,8 @@ impl Node {
         let order = |slot: &Slot| slot.head.cmp(&head).then_with(|| self.record_of(slot).0.cmp(path));
         match self.slots.get(first).map(order) {
             Some(Ordering::Equal) => Ok(first),
+            // Appended paths often differ only after their heads.
+            Some(Ordering::Less) if self.slots.last().map(order) == Some(Ordering::Less) => Err(self.len()),
             Some(Ordering::Less) => {
                 let found = self.slots[first..].binary_search_by(order);
                 found.map(|index| first + index).map_err(|index| first + index)
@@ -269,7 +278,11 @@ impl Node {
     fn make_room(&mut self, bytes: usize) {
         let needed = self.inline_bytes() + bytes;
         // A leaf whose records come and go gets more room, so that it is copied less often.
-        let spare = if self.garbage_bytes > 0 { needed / 2 } else { needed / 8 };
+        let spare = match self.garbage_bytes {
+            0 if self.run >= MIN_RUN => needed.min(MAX_BYTES.saturating_sub(needed) + bytes),
+            0 => needed / 8,
+            _ => needed / 2,
+        };
         let mut buffer = Vec::with_capacity(needed + spare);
         if std::mem::take(&mut self.garbage_bytes) == 0 {
             buffer.extend_from_slice(&self.buffer);
@@ -317,6 +330,8 @@ impl Node {
         } else if (index == 0 || index == self.len()) && !path.starts_with(&self.path(0)[..prefix_len]) {
             self.set_prefix_len(common_len(path, self.path(0)));
         }
+        let step = index.wrapping_sub(std::mem::replace(&mut self.last_insert, index as u8).into());
+        (self.run, self.is_descending) = (if step <= 1 { self.run.saturating_add(1) } else { 0 }, step == 0);
         let (at, large) = self.store(path, value);
         let complete = if self.is_complete_before(index) { COMPLETE_AFTER } else { 0 };
         if self.slots.len() == self.slots.capacity() {
@@ -338,9 +353,9 @@ impl Node {
     #[inline]
     pub(in crate::store) fn set(&mut self, index: usize, path: &[u8], value: &[u8], flags: Flags) {
         self.set_flags(index, flags);
-        if self.slots[index].flags & LARGE == 0 && self.record(index).1.len() == value.len() {
-            let end = self.inline_range(index).end;
-            return self.buffer[end - value.len()..end].copy_from_slice(value);
+        let Slot { at, flags, .. } = self.slots[index];
+        if flags & LARGE == 0 && self.record(index).1.len() == value.len() {
+            return self.buffer[usize::from(at) + HEADER_BYTES + path.len()..][..value.len()].copy_from_slice(value);
         }
         self.free(index);
         // A compaction skips large records.
@@ -406,9 +421,13 @@ impl Node {
         leaf
     }
 
-    /// Moves the upper half into a new node, and returns that with its least path.
+    /// Moves the upper half into a new node, and returns that with its least path. A run of inserts leaves a full leaf
+    /// behind.
     pub(super) fn split(&mut self) -> (Vec<u8>, Self) {
-        let middle = self.len() / 2;
+        let middle = match self.run >= MIN_RUN && self.is_leaf() {
+            true => (usize::from(self.last_insert) + usize::from(self.is_descending)).clamp(1, self.len() - 1),
+            false => self.len() / 2,
+        };
         let slots = |range: Range<usize>| Self::of_slots(range.map(|index| (&*self, index)));
         let lower = Self { starts_complete: self.starts_complete, ..slots(0..middle) };
         if self.is_leaf() {

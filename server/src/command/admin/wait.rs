@@ -7,12 +7,12 @@ use replica::{Answer, Context, NodeId, Operation, Part, PartitionId, Request};
 use tokio::time::{Instant, sleep};
 
 use crate::command::data::blocking::parse_timeout_ms;
-use crate::command::requests::request;
+use crate::command::requests::{partition_request, request};
 use crate::command::spec::{ANYWHERE, Command, IN_TURN, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
-use crate::request::session::Session;
+use crate::request::session::{Events, LastEvent, Session};
 use crate::resp::{Reply, parse_integer};
 
 pub(crate) static COMMANDS: &[Command] = &[
@@ -82,8 +82,16 @@ fn wait_for_disk(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<No
 
 impl WaitTarget {
     fn step(self, session: &Session, node: &Arc<Node>, reply: fn(usize) -> Reply) -> Step {
-        let written = session.last_write.get();
-        if written.is_empty() {
+        let by_key = |(key, own): Events| (request(session, node, &key, self.operation.clone()), own);
+        let by_partition = |(partition, dot): LastEvent| {
+            (
+                Request { partition, ..partition_request(session, node, self.operation.clone()) },
+                Context::from_iter([dot]),
+            )
+        };
+        let last = &session.last_write;
+        let polls = Vec::from_iter(last.get().into_iter().map(by_key).chain(last.direct().map(by_partition)));
+        if polls.is_empty() {
             // With no write, every reachable owner counts. For `WAITAOF`, this node counts only if it is durable.
             let view = node.view();
             let has_no_disk = self.operation == Operation::ExplainStored && node.options.promises_no_disk();
@@ -92,8 +100,6 @@ impl WaitTarget {
             return reply(PartitionId::all().map(alive).min().unwrap_or(0)).into();
         }
         let deadline = (self.timeout_ms > 0).then(|| Instant::now() + Duration::from_millis(self.timeout_ms));
-        let poll = |(key, own): (Vec<u8>, Context)| (request(session, node, &key, self.operation.clone()), own);
-        let polls: Vec<(Request, Context)> = written.into_iter().map(poll).collect();
         let node = Arc::clone(node);
         let can_block = session.has_connection();
         let wanted = self.holders;

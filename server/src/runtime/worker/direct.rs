@@ -5,12 +5,13 @@ use std::rc::Rc;
 use std::sync::MutexGuard;
 use std::time::Instant;
 
-use replica::{BatchSeq, Context, Core, Declined, Failure, Now, PartitionId};
+use replica::{BatchSeq, Core, Declined, Failure, Now, PartitionId};
 use smallvec::SmallVec;
 
 use crate::node::mailbox::worker_of;
 use crate::node::publish::deferring_effects;
 use crate::request::direct::{Executor, Reach, Work};
+use crate::request::session::LastEvent;
 use crate::runtime::outbox::Outbox;
 use crate::runtime::worker::shards::Shard;
 use crate::runtime::worker::{AbortOnPanic, Worker, WorkerRef};
@@ -76,7 +77,7 @@ impl Direct {
         (home, owners): (PartitionId, &[usize]),
         (may_write, now): (bool, Now),
         work: &mut Work<'_>,
-    ) -> Result<Context, Declined> {
+    ) -> Result<Option<LastEvent>, Declined> {
         let mut locked: SmallVec<[MutexGuard<'_, Shard>; 2]> =
             owners.iter().map(|it| worker.shards.lock(*it)).collect();
         if !locked.iter().all(|shard| worker.admits(shard, may_write)) {
@@ -90,7 +91,7 @@ impl Direct {
         let (executed, effects) =
             deferring_effects(|| Core::execute_across(&mut cores, now, (home, &*worker.locate), &disk.store, work));
         drop(cores);
-        let dots = executed?.dots;
+        let last_event = executed?.last_event;
         if may_write {
             worker.node.commit_across(owners, &mut locked, None);
         }
@@ -99,7 +100,7 @@ impl Direct {
             worker.has_pending_wal[*owner].set(true);
             self.await_batch(*owner, shard.core.awaited_flush(None));
         }
-        Ok(dots)
+        Ok(last_event)
     }
 }
 
@@ -119,7 +120,7 @@ impl Executor for Direct {
         may_write: bool,
         at: Instant,
         work: &mut Work<'_>,
-    ) -> Option<Result<Context, Failure>> {
+    ) -> Option<Result<Option<LastEvent>, Failure>> {
         if self.outbox.in_flight() > 0 {
             return None;
         }
@@ -146,7 +147,7 @@ impl Executor for Direct {
                     effects.into_iter().for_each(|effect| effect(node));
                 }
                 self.await_batch(owner, shard.core.awaited_flush(Some(partition)));
-                executed.map(|executed| executed.dots)
+                executed.map(|executed| executed.last_event)
             }
             Reach::Across(keys) => {
                 let home = node.slots.partition_of(keys.first().copied().unwrap_or_default());
@@ -167,9 +168,9 @@ impl Executor for Direct {
             }
         };
         match outcome {
-            Ok(dots) => {
-                self.effect.set(Effect { has_written: !dots.is_empty(), ..self.effect.get() });
-                Some(Ok(dots))
+            Ok(last_event) => {
+                self.effect.set(Effect { has_written: last_event.is_some(), ..self.effect.get() });
+                Some(Ok(last_event))
             }
             // A single write has no such limit as a request.
             Err(Declined::Failed(failure)) if !matches!(failure, Failure::TooMuch { .. }) => Some(Err(failure)),

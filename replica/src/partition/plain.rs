@@ -1,0 +1,232 @@
+//! The open key of a call, if it is [plain](crate::pack::plain). It is looked up and decoded once, for all of a command's
+//! reads and writes.
+//!
+//! Plain keys need no merge rule: a write replaces the one dot of a cell, and nothing has expired. So their records are
+//! read and changed without building cells or contexts. Each function here returns `None` for any other key, which takes
+//! the general code. A property test holds both to the same records, events and results.
+
+#[cfg(test)]
+mod tests;
+mod write;
+
+use crdt::rules::Label;
+use crdt::{Tally, reading};
+
+use crate::digest::hash_of;
+use crate::error::StoreError;
+use crate::id::{Dot, PartitionId};
+use crate::model::place::CellKind;
+use crate::operation::Found;
+use crate::pack::plain::{self, Head, Payload, Single};
+use crate::partition::Partition;
+use crate::partition::open::size_of;
+use crate::record;
+use crate::store::{Hint, Txn};
+
+pub use write::Applied;
+pub(super) use write::PlainWrite;
+
+/// The capacity of a key's buffer beyond its path: enough for most names and records.
+const SPARE_BYTES: usize = 200;
+
+/// See the [module](self).
+#[derive(Default)]
+pub(super) struct PlainKey {
+    /// The path of its record. The paths and records of its cells are built after it.
+    buffer: Vec<u8>,
+    /// The length of that path; 0 while no key is open.
+    path_len: usize,
+    hash: u64,
+    record: Stored,
+    head: Head,
+    /// The dot of its string, and its tally if it is a counter.
+    value: Option<(Dot, Option<Tally>)>,
+    ttl: Option<Ttl>,
+}
+
+/// The place and size of a record; 0 bytes if there is none.
+#[derive(Clone, Copy, Default)]
+struct Stored {
+    hint: Hint,
+    bytes: i64,
+}
+
+/// The one TTL of a plain key, which applies to all of it and has not passed.
+#[derive(Clone, Copy)]
+struct Ttl {
+    dot: Dot,
+    ms: u64,
+    record: Stored,
+}
+
+/// The type of a key, and the value of one of its cells.
+pub(super) type Value = (Option<CellKind>, Option<Vec<u8>>);
+
+impl PlainKey {
+    #[inline]
+    fn is_of(&self, key: &[u8]) -> bool {
+        self.path_len > 0 && self.buffer[record::KEY_AT..self.path_len] == *key
+    }
+
+    #[inline]
+    pub(super) fn is_in(&self, partition: PartitionId, key: &[u8]) -> bool {
+        self.is_of(key) && self.buffer[1..3] == partition.number().to_be_bytes()
+    }
+
+    /// Forgets the key, before other code changes any.
+    #[inline]
+    pub(super) fn close(&mut self) {
+        self.path_len = 0;
+    }
+
+    #[inline]
+    fn kind(&self) -> Option<CellKind> {
+        if self.value.is_some() { Some(CellKind::Value) } else { self.head.present.map(|(kind, _)| kind) }
+    }
+
+    /// Makes the buffer the path of one of its cells.
+    #[inline]
+    pub(super) fn cell_path(&mut self, kind: CellKind, name: &[u8]) -> &[u8] {
+        self.buffer.truncate(self.path_len);
+        self.buffer[0] = b'C';
+        self.buffer.push(kind.code());
+        if !name.is_empty() {
+            self.buffer.extend_from_slice(name);
+        }
+        &self.buffer
+    }
+
+    /// Returns the answer to a [`Read::Summary`](crate::Read::Summary), unless the key has a TTL cell, which that includes.
+    #[inline]
+    pub(super) fn summary(&self) -> Option<Found> {
+        let mut found = Found { kind: self.kind(), kinds_present: self.kind().is_some().into(), ..Found::default() };
+        if let Some((kind, count)) = self.head.present {
+            found.counts.of_mut(kind).into_iter().for_each(|it| *it = count);
+        }
+        self.ttl.is_none().then_some(found)
+    }
+
+    /// Returns the type of the key, and the number of its members, fields or elements.
+    #[inline]
+    pub(super) fn size(&self) -> (Option<CellKind>, u64) {
+        (self.kind(), self.head.present.map_or(0, |(_, count)| count))
+    }
+}
+
+/// Returns the value that a client sees, unless a label may change it.
+#[inline]
+fn value_of(single: &Single<'_>) -> Option<Vec<u8>> {
+    match single.payload {
+        Payload::Value(bytes) => Some(bytes.to_vec()),
+        Payload::Member => Some(Vec::new()),
+        Payload::Tally(tally) => count_of(&single.dot, tally).map(|count| count.to_string().into_bytes()),
+        Payload::Labelled(..) => None,
+    }
+}
+
+/// Returns the value of a counter that has one tally.
+#[inline]
+fn count_of(dot: &Dot, tally: &Tally) -> Option<i64> {
+    (tally.reset.upto < dot.counter).then(|| tally.total.whole().checked_sub(tally.reset.total.whole()))?
+}
+
+impl Partition {
+    /// Opens a key unless it is open. Returns whether it is plain, with nothing expired.
+    #[inline]
+    pub(super) fn open_plain(
+        &self,
+        txn: &Txn<'_>,
+        open: &mut PlainKey,
+        key: &[u8],
+        now_ms: u64,
+    ) -> Result<bool, StoreError> {
+        Ok(open.is_of(key) || self.load_plain(txn, open, (key, now_ms), None)?)
+    }
+
+    /// As [`Partition::open_plain`], and copies the value of a string if there is a place for it.
+    fn load_plain(
+        &self,
+        txn: &Txn<'_>,
+        open: &mut PlainKey,
+        (key, now_ms): (&[u8], u64),
+        value: Option<&mut Option<Vec<u8>>>,
+    ) -> Result<bool, StoreError> {
+        open.close();
+        (open.hash, open.head, open.value, open.ttl) = (hash_of(key), Head::default(), None, None);
+        if open.buffer.capacity() == 0 {
+            open.buffer = Vec::with_capacity(record::KEY_AT + key.len() + SPARE_BYTES);
+        }
+        open.buffer.clear();
+        record::write_key_path(&mut open.buffer, b'K', self.id, (key, open.hash));
+        let mut is_plain = true;
+        let (bytes, hint) = txn.find(&open.buffer, |record| {
+            let Some(record) = record else { return 0 };
+            let parsed = plain::read_key(record, &self.actors, &mut open.head, |single| {
+                let tally = if let Payload::Tally(tally) = single.payload { Some(*tally) } else { None };
+                open.value = Some((single.dot, tally));
+                is_plain = matches!(single.payload, Payload::Value(_))
+                    || tally.is_some_and(|it| count_of(&single.dot, &it).is_some());
+                value.into_iter().for_each(|value| *value = value_of(single));
+            });
+            is_plain &= parsed.is_some();
+            size_of(&open.buffer, record)
+        })?;
+        open.record = Stored { hint, bytes };
+        if !is_plain || (open.head.cell_count > 0 && self.key_has_due_fields(txn, key, now_ms)?) {
+            return Ok(false);
+        }
+        open.path_len = open.buffer.len();
+        if open.head.has_ttl {
+            let ttl = self.plain_ttl(txn, open);
+            open.ttl = ttl.inspect_err(|_| open.close())?.filter(|ttl| ttl.ms > now_ms);
+            if open.ttl.is_none() {
+                open.close();
+            }
+        }
+        Ok(open.path_len > 0)
+    }
+
+    fn plain_ttl(&self, txn: &Txn<'_>, open: &mut PlainKey) -> Result<Option<Ttl>, StoreError> {
+        let label = match (open.value, open.head.present) {
+            (Some((value, None)), _) => Label::ValueTtl(value),
+            (None, None) => return Ok(None),
+            _ => Label::KeyTtl,
+        };
+        let path = open.cell_path(CellKind::Deadline, b"");
+        let (ttl, hint) = txn.find(path, |record| {
+            let bytes = size_of(path, record?);
+            plain::read_cell(record?, &self.actors, |single| match single.payload {
+                Payload::Labelled(text, mark) if *mark == label.to_mark(&single.dot) => {
+                    Some((single.dot, u64::try_from(reading::parse_integer(text)?).ok()?, bytes))
+                }
+                _ => None,
+            })?
+        })?;
+        Ok(ttl.map(|(dot, ms, bytes)| Ttl { dot, ms, record: Stored { hint, bytes } }))
+    }
+
+    /// Reads the value of a cell. A key of another type has none.
+    #[inline]
+    pub(super) fn plain_value(
+        &self,
+        txn: &Txn<'_>,
+        open: &mut PlainKey,
+        (key, now_ms): (&[u8], u64),
+        (kind, name): (CellKind, &[u8]),
+    ) -> Result<Option<Value>, StoreError> {
+        if kind == CellKind::Value {
+            let mut value = None;
+            return Ok(self.load_plain(txn, open, (key, now_ms), Some(&mut value))?.then(|| (open.kind(), value)));
+        }
+        if !self.open_plain(txn, open, key, now_ms)? {
+            return Ok(None);
+        }
+        if open.kind() != Some(kind) {
+            return Ok(Some((open.kind(), None)));
+        }
+        txn.read(open.cell_path(kind, name), |record| match record {
+            Some(record) => plain::read_cell(record, &self.actors, value_of)?.map(|value| (Some(kind), Some(value))),
+            None => Some((Some(kind), None)),
+        })
+    }
+}

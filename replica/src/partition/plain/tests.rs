@@ -1,0 +1,204 @@
+use std::cell::RefCell;
+use std::ops::ControlFlow;
+
+use crdt::{Content, Hlc, reading};
+
+use crate::context::Context;
+use crate::id::{Actor, Dot, Entry, Incarnation, NodeId, PartitionId};
+use crate::message::Change;
+use crate::model::place::{CellId, CellKind, Place};
+use crate::operation::{ByteString, Failure, Read, Write};
+use crate::partition::{Applied, Keys, Partition, PendingWrite, Start, WriteEnv};
+use crate::store::{MemoryStore, Table, Txn};
+use crate::wal::Changes;
+use crate::{Replay, Settings, record};
+
+const START_MS: u64 = 1_790_000_000_000;
+const KEYS: [&[u8]; 2] = [b"a", b"b"];
+const NAMES: [&[u8]; 4] = [b"", b"x", b"y", b"z"];
+const KINDS: [CellKind; 6] =
+    [CellKind::Value, CellKind::Member, CellKind::Field, CellKind::Score, CellKind::Item, CellKind::Entry];
+
+fn actor(node: u128) -> Actor {
+    Actor { node: NodeId(uuid::Uuid::from_u128(node)), incarnation: Incarnation(1) }
+}
+
+#[derive(Clone, Debug)]
+enum Op {
+    Apply(Write),
+    Write(Write),
+    Set(Vec<u8>, Option<u64>),
+    Push,
+    ExpireField(&'static [u8], u64),
+}
+
+fn random_op(rng: &mut fastrand::Rng, usual: CellKind, now_ms: u64) -> Op {
+    let kind = if rng.u8(..8) == 0 { KINDS[rng.usize(1..6)] } else { usual };
+    let value = [&b"1"[..], b"2.5", b"text", b"9223372036854775807"][rng.usize(..4)];
+    let names: Vec<ByteString> = (0..rng.usize(..4)).map(|_| NAMES[rng.usize(..4)].into()).collect();
+    let at_ms = now_ms + rng.u64(..40);
+    let by = [1, -3, i64::MAX][rng.usize(..3)];
+    let write = match (rng.u8(..12), kind) {
+        (0, _) => Write::RemoveKey,
+        (1, _) => Write::Put(CellKind::Deadline, vec![(ByteString::default(), at_ms.to_string().into_bytes().into())]),
+        (2..=4, CellKind::Value) => return Op::Set(value.to_vec(), rng.bool().then_some(at_ms)),
+        (5, CellKind::Value) => Write::Set(value.to_vec()),
+        (6..=8, CellKind::Value) => Write::Increment(CellId::value(), by),
+        (_, CellKind::Value) => Write::RemoveKey,
+        (2..=4, _) => Write::Remove(kind, names),
+        (5 | 6, CellKind::Field) => Write::Increment(CellId::field(NAMES[rng.usize(..4)]), by),
+        (7, CellKind::Field) if rng.u8(..4) == 0 => return Op::ExpireField(NAMES[rng.usize(..4)], at_ms + 1),
+        (5..=8, CellKind::Item) => return Op::Push,
+        (_, CellKind::Member) => Write::Add(names),
+        _ => Write::Put(kind, names.into_iter().map(|name| (name, value.into())).collect()),
+    };
+    if rng.bool() { Op::Apply(write) } else { Op::Write(write) }
+}
+
+fn execute(keys: &mut Keys<'_, '_>, key: &[u8], op: &Op) -> Result<String, Failure> {
+    let done = |()| Applied::default();
+    let applied = match op {
+        Op::Write(write) => return keys.write(key, write).map(|written| format!("{written:?}")),
+        Op::Apply(write) => keys.apply(key, write),
+        Op::Set(value, at_ms) => keys.set(key, value, *at_ms).map(done),
+        Op::Push => keys.put_new(key, CellKind::Item, keys.next_dot().counter.to_be_bytes().into(), b"new").map(done),
+        Op::ExpireField(field, at_ms) => keys.expire_field(key, field, Some(*at_ms)).map(done),
+    };
+    applied.map(|applied| format!("{applied:?}"))
+}
+
+/// Holds the reads of plain keys to the general ones.
+fn check_reads(keys: &Keys<'_, '_>, key: &[u8]) {
+    let all = keys.read(key, &Read::All).unwrap();
+    let summary = keys.read(key, &Read::Summary).unwrap();
+    assert_eq!((summary.kind, summary.counts, summary.deadline_ms), (all.kind, all.counts, all.deadline_ms));
+    assert_eq!(keys.size(key).unwrap(), (all.kind, all.kind.map_or(0, |kind| all.counts.of(kind))));
+    for kind in KINDS {
+        for name in &NAMES[..if kind == CellKind::Value { 1 } else { 4 }] {
+            let id = CellId { kind, name: name.to_vec() };
+            let value = all.value(&id).filter(|_| all.kind == Some(kind)).map(|it| it.to_vec());
+            assert_eq!(keys.value(key, kind, name).unwrap(), (all.kind, value));
+        }
+    }
+    for kind in CellKind::COLLECTIONS {
+        let mut expected = all.of(kind);
+        let mut check = |name: &[u8], values: &[std::borrow::Cow<'_, [u8]>]| {
+            let (own_name, cell) = expected.next().unwrap();
+            assert!(name == own_name && reading::siblings(&cell.live).iter().map(|it| &it.value).eq(values));
+            ControlFlow::Continue(())
+        };
+        keys.walk_values(key, kind, Start::First, &mut check).unwrap();
+        assert!(expected.next().is_none());
+    }
+}
+
+struct Replica {
+    partition: Partition,
+    table: RefCell<Table>,
+    /// The records that its log gives.
+    replayed: MemoryStore,
+}
+
+impl Replica {
+    fn new(is_alone: bool) -> Self {
+        let (id, store) = (PartitionId::new(0).unwrap(), MemoryStore::new());
+        let mut partition = Partition::load(id, actor(1), Settings::default().limits(), &store).unwrap();
+        partition.cluster.other_replicas.extend((!is_alone).then_some(actor(2).node));
+        let mut replica = Self { partition, table: RefCell::new(Table::new([id])), replayed: MemoryStore::new() };
+        replica.table.get_mut().set_limit(usize::MAX);
+        // The first scrub makes the checksums known.
+        replica.transact(|partition, txn| partition.scrub(txn, usize::MAX, u64::MAX).unwrap());
+        replica
+    }
+
+    fn transact<R>(&mut self, work: impl FnOnce(&mut Partition, &mut Txn<'_>) -> R) -> R {
+        let store = MemoryStore::new();
+        let mut txn = Txn::new(&store, &self.table);
+        let result = work(&mut self.partition, &mut txn);
+        self.partition.commit(&mut txn);
+        txn.commit();
+        let mut replay = Replay::default();
+        let wal = self.table.get_mut().take_wal(Vec::new());
+        Changes::new(&wal).iter().for_each(|change| replay.apply(change, &mut |it| self.replayed.change(it)));
+        for (path, record) in replay.finish(&self.replayed).unwrap() {
+            self.replayed.change(crate::wal::Change::edit(&path, Some(&record)));
+        }
+        result
+    }
+
+    fn state(&mut self) -> impl PartialEq + std::fmt::Debug + use<> {
+        let mut records = Vec::new();
+        self.transact(|partition, txn| {
+            for prefix in [record::keys, record::all_cells, record::expiry_index].map(|table| table(partition.id)) {
+                let mut add = |path: &[u8], record: &[u8]| {
+                    records.push((path.to_vec(), record.to_vec()));
+                    ControlFlow::Continue(())
+                };
+                txn.scan(&prefix, &prefix, &mut add).unwrap();
+            }
+        });
+        let Partition { checksums, meta, .. } = &self.partition;
+        let checks = format!("{:?}", (checksums.summary(), self.partition.tree(), self.partition.size()));
+        (records, record::Meta::clone(meta), self.replayed.clone(), checks)
+    }
+}
+
+/// A call that takes notes never writes by the plain code.
+#[test]
+fn plain_keys_get_the_records_events_and_results_of_the_general_code() {
+    let mut unlisted_events = 0;
+    for seed in 0..400 {
+        let rng = &mut fastrand::Rng::with_seed(seed);
+        let (is_alone, usual) = (seed % 2 == 0, KINDS[rng.usize(..8).saturating_sub(2)]);
+        let [mut plain, mut general] = [(); 2].map(|()| Replica::new(is_alone));
+        let (mut now_ms, mut remote_events) = (START_MS, 0);
+        for step in 1..40 {
+            now_ms += rng.u64(..8);
+            let timestamp = Hlc(now_ms << 16 | step);
+            if rng.u8(..30) == 0 {
+                remote_events += 1;
+                let name = if usual == CellKind::Value { &b""[..] } else { NAMES[1] };
+                let value = Content::Value { bytes: b"7".to_vec(), seen: Vec::new() };
+                let change = [Change {
+                    place: Place::Cell(KEYS[0].to_vec(), CellId { kind: usual, name: name.to_vec() }),
+                    dot: Dot::new(actor(2), remote_events),
+                    entry: Some(Entry {
+                        at: timestamp,
+                        content: if usual == CellKind::Member { Content::Member } else { value },
+                    }),
+                    seen: Context::new(),
+                }];
+                for replica in [&mut plain, &mut general] {
+                    replica.transact(|partition, txn| partition.apply_delta(txn, &change).unwrap());
+                }
+            }
+            let ops: Vec<_> =
+                (0..rng.usize(1..4)).map(|_| (KEYS[rng.usize(..4) / 3], random_op(rng, usual, now_ms))).collect();
+            let (is_direct, is_observed) = (is_alone && rng.bool(), rng.u8(..4) == 0);
+            let env = WriteEnv {
+                timestamp,
+                wall_ms: now_ms,
+                is_blind: false,
+                allows_per_value_ttls: seed % 16 > 1,
+                expiry_sweep: None,
+            };
+            let [of_plain, of_general] = [(&mut plain, false), (&mut general, true)].map(|(replica, takes_notes)| {
+                let mut pending = PendingWrite::with_notes(env, takes_notes);
+                pending.is_direct = is_direct;
+                let work = |keys: &mut Keys<'_, '_>| {
+                    let run = |(key, op): &(&[u8], Op)| (execute(keys, key, op), check_reads(keys, key), keys.events());
+                    Ok(Vec::from_iter(ops.iter().map(run)))
+                };
+                let results = replica.transact(|partition, txn| partition.execute(txn, &mut pending, work));
+                if is_observed {
+                    replica.partition.mark_observed();
+                }
+                unlisted_events += pending.unlisted_events;
+                let outcome = (!is_direct).then_some((pending.changes, pending.outcome));
+                (results, outcome, pending.last_event, replica.state())
+            });
+            assert_eq!(of_plain, of_general, "seed {seed}, step {step}: {ops:?}");
+        }
+    }
+    assert!(unlisted_events > 1_000, "too few calls were direct");
+}
