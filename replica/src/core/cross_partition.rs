@@ -52,7 +52,7 @@ pub enum Crossed {
     },
     /// It needs a partition of another core.
     NeedsAllCores,
-    /// It needs a partition that belongs to a job. Try again later.
+    /// It needs a partition that belongs to a job, or a core has no view yet. Try again later.
     Busy,
     /// The cluster has other nodes.
     NotAlone,
@@ -243,6 +243,10 @@ impl Core {
         may_be_job: bool,
     ) -> Crossed {
         let failed = |failure| Crossed::Done { batches: Vec::new(), answer: Some(Answer::Failed(failure)) };
+        // A client can be quicker than the first view.
+        if cores.iter().any(|core| core.view.is_none()) {
+            return Crossed::Busy;
+        }
         let is_alone = |core: &&mut Core| core.view.as_ref().is_some_and(|view| view.is_alone());
         if !cores.iter().all(is_alone) {
             return Crossed::NotAlone;

@@ -557,6 +557,14 @@ impl<'a, 's> Keys<'a, 's> {
         self.memory_meter.charge(0)
     }
 
+    /// Charges a cell of this size, which the caller keeps, against the call's limit.
+    ///
+    /// # Errors
+    /// The call is over its limit.
+    pub fn charge_cell(&self, bytes: usize) -> Result<(), StoreError> {
+        self.memory_meter.charge(CELL_BYTES + bytes)
+    }
+
     /// Copies a name out of a rank index, and charges it.
     fn copy_charged(&self, (name, score): (&[u8], f64)) -> Result<(Vec<u8>, f64), StoreError> {
         self.memory_meter.charge(CELL_BYTES + name.len()).map(|()| (name.to_vec(), score))

@@ -1,7 +1,7 @@
 //! Executes reads, writes and calls [directly](crate::request::direct). Each function returns `None` if the command must
 //! send requests instead.
 
-use replica::{Exposure, Failure, Found, Keys, Read, Write, Written};
+use replica::{Applied, Exposure, Failure, Keys, StoreError, Write};
 
 use crate::command::events;
 use crate::node::Node;
@@ -12,18 +12,18 @@ use crate::request::session::Session;
 use crate::resp::Reply;
 
 #[inline]
-pub(super) fn read(
+pub(super) fn read<T>(
     session: &Session,
     node: &Node,
     (key, exposure): (&[u8], Exposure),
-    read: &Read,
-) -> Option<Result<Found, Failure>> {
+    read: impl Fn(&Keys<'_, '_>) -> Result<T, StoreError>,
+) -> Option<Result<T, Failure>> {
     let executor = session.executor_for(&[key], node)?;
     let mut found = None;
     let reach = Reach::Partition(node.slots.partition_of(key), exposure);
     let outcome = executor.execute(reach, false, session.now, &mut |keys| {
         keys.select(Some(session.database));
-        found = Some(keys.read(key, read)?);
+        found = Some(read(keys)?);
         Ok(())
     })?;
     outcome.map(|_| found).transpose()
@@ -36,18 +36,22 @@ pub(super) fn write(
     node: &Node,
     key: &[u8],
     write: &Write,
-    reply: fn(Written) -> Reply,
+    reply: fn(Applied) -> Reply,
 ) -> Option<Reply> {
     let executor = session.executor_for(&[key], node)?;
-    let mut said = Reply::Null;
+    let mut applied = Applied::default();
     let reach = Reach::Partition(node.slots.partition_of(key), Exposure::Values);
     let outcome = executor.execute(reach, true, session.now, &mut |keys| {
         keys.select(Some(session.database));
-        said = reply(if keys.takes_notes() { events::around_write(key, write, keys) } else { keys.write(key, write) }?);
+        applied = match keys.takes_notes() {
+            true => Applied::from(&events::around_write(key, write, keys)?),
+            false => keys.apply(key, write)?,
+        };
         events::notify(keys, node);
         Ok(())
     })?;
-    Some(outcome.map(|event| session.last_write.note_direct(event)).map_or_else(|it| refusal_of(&it, node), |()| said))
+    let noted = outcome.map(|event| session.last_write.note_direct(event));
+    Some(noted.map_or_else(|failure| refusal_of(&failure, node), |()| reply(applied)))
 }
 
 /// A call to execute.

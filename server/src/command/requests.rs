@@ -1,11 +1,12 @@
 //! Builds the requests that commands send to the replicas, with their quorums and the reads before conditional writes.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use replica::{
-    Answer, ByteString, CellKind, Context, Exposure, Failure, Found, Keys, Namespace, Operation, Part, PartitionId,
-    Quorum, QuorumKind, Read, Request, Write, Written,
+    Answer, Applied, ByteString, CellId, CellKind, Context, Exposure, Failure, Found, Keys, Namespace, Operation, Part,
+    PartitionId, Quorum, QuorumKind, Read, Request, Write,
 };
 
 use crate::command::direct;
@@ -182,7 +183,7 @@ pub(super) fn forward_read_at(key: &[u8], arguments: &Arguments<'_>, session: &S
     }
     let mut exists = false;
     let work = |keys: &mut Keys<'_, '_>| {
-        exists = keys.read(key, &Read::Summary)?.kind.is_some();
+        exists = keys.size(key)?.0.is_some();
         (reentry().execute)(arguments, keys, node)
     };
     if let Some(reply) =
@@ -367,12 +368,12 @@ pub(super) fn per_partition_r1(session: &Session, node: &Node, operation: &Opera
 
 /// Writes a key, for a reply that exposes no dots.
 #[inline]
-pub(super) fn write(via: Via<'_>, node: &Node, key: &[u8], write: Write, reply: fn(Written) -> Reply) -> Step {
+pub(super) fn write(via: Via<'_>, node: &Node, key: &[u8], write: Write, reply: fn(Applied) -> Reply) -> Step {
     if let Err(refused) = check_name(node, key) {
         return refused.into();
     }
     match via {
-        Via::Call(keys) => keys.write(key, &write).map_or_else(|failure| refusal_of(&failure, node), reply).into(),
+        Via::Call(keys) => keys.apply(key, &write).map_or_else(|failure| refusal_of(&failure, node), reply).into(),
         Via::Session(session) => match direct::write(session, node, key, &write, reply) {
             Some(reply) => reply.into(),
             None => send_write(session, node, key, write, reply),
@@ -380,14 +381,14 @@ pub(super) fn write(via: Via<'_>, node: &Node, key: &[u8], write: Write, reply: 
     }
 }
 
-fn send_write(session: &Session, node: &Node, key: &[u8], write: Write, reply: fn(Written) -> Reply) -> Step {
+fn send_write(session: &Session, node: &Node, key: &[u8], write: Write, reply: fn(Applied) -> Reply) -> Step {
     let last = session.last_write.clone();
     let written_key = key.to_vec();
     let write_request = values_only(request(session, node, key, Operation::Write(write)));
     Step::ask_one(write_request, move |answer, node| match answer {
         Answer::Written(mut written) => {
             last.note([(written_key, std::mem::take(&mut written.own.context))]);
-            reply(written).into()
+            reply(Applied::from(&written)).into()
         }
         other => refusal(&other, node).into(),
     })
@@ -418,7 +419,7 @@ fn read_exposing(
     let database = via.database();
     let found = match via {
         Via::Call(keys) => keys.read(key, &read),
-        Via::Session(session) => match direct::read(session, node, (key, tells), &read) {
+        Via::Session(session) => match direct::read(session, node, (key, tells), |keys| keys.read(key, &read)) {
             Some(found) => found,
             None => {
                 return send_read(Request { tells, ..request(session, node, key, Operation::Read(read)) }, node, reply);
@@ -460,7 +461,9 @@ pub(super) fn ask_each<'k>(
         Via::Call(keys) => {
             let answer = |(key, operation)| match operation {
                 Operation::Read(read) => keys.read(key, &read).map_or_else(Answer::Failed, Answer::Found),
-                Operation::Write(write) => keys.write(key, &write).map_or_else(Answer::Failed, Answer::Written),
+                Operation::Write(write) => keys.apply(key, &write).map_or_else(Answer::Failed, |applied| {
+                    Answer::Written(replica::Written { changed: applied.changed, ..Default::default() })
+                }),
                 _ => Answer::Failed(Failure::NotOfOneKey),
             };
             finish(operations.map(answer).collect(), node).into()
@@ -532,6 +535,45 @@ pub(super) fn read_kind(
         Some(other) if other != kind => Reply::wrong_type(),
         _ => reply(found),
     })
+}
+
+/// Reads the value of one cell of a key that must have the cell's type. The value of a member is empty.
+#[inline]
+pub(super) fn read_value(
+    via: Via<'_>,
+    node: &Node,
+    (key, kind, name): (&[u8], CellKind, &[u8]),
+    reply: impl FnOnce(Option<Vec<u8>>) -> Reply + Send + 'static,
+) -> Step {
+    if let Err(refused) = check_name(node, key) {
+        return refused.into();
+    }
+    let checked = move |found_kind: Option<CellKind>, value| match found_kind {
+        Some(other) if other != kind => Reply::wrong_type(),
+        _ => reply(value),
+    };
+    let database = via.database();
+    let found = match via {
+        Via::Call(keys) => keys.value(key, kind, name),
+        Via::Session(session) => {
+            let Some(found) = direct::read(session, node, (key, Exposure::Values), |keys| keys.value(key, kind, name))
+            else {
+                let cell = CellId { kind, name: name.to_vec() };
+                let read = values_only(request(session, node, key, Operation::Read(Read::Cells(vec![cell.clone()]))));
+                return send_read(read, node, move |found| {
+                    checked(found.kind, found.value(&cell).map(Cow::into_owned))
+                });
+            };
+            found
+        }
+    };
+    match found {
+        Ok((found_kind, value)) => {
+            count_read(found_kind.is_some(), database, key, node);
+            checked(found_kind, value).into()
+        }
+        Err(failure) => refusal_of(&failure, node).into(),
+    }
 }
 
 /// Builds the row of a read-only command that runs on its key's coordinator.

@@ -87,10 +87,14 @@ impl KeySpec {
     }
 
     /// Returns the keys among the arguments.
+    #[inline]
     pub(super) fn of<'a>(self, arguments: &Arguments<'a>) -> Result<KeyList<'a>, Reply> {
+        if self == ONE_KEY { Ok(KeyList::from_slice(&[arguments.get(1)])) } else { self.parse(arguments) }
+    }
+
+    fn parse<'a>(self, arguments: &Arguments<'a>) -> Result<KeyList<'a>, Reply> {
         let len = arguments.len();
         match self {
-            ONE_KEY => Ok(KeyList::from_slice(&[arguments.get(1)])),
             KeySpec::Inner => match options::inner(arguments) {
                 // `DOT.WITH` does not nest, so the recursion ends here.
                 Some(inner) => match find(inner.get(0)).map(|command| command.keys) {
@@ -131,8 +135,8 @@ impl KeySpec {
             }
             KeySpec::Fixed(first, last, step) => {
                 let last = if last < 0 { len as i64 + last } else { last };
-                let positions = (first..=last).step_by(usize::try_from(step).unwrap_or(1).max(1));
-                Ok(positions.filter_map(|at| usize::try_from(at).ok()).map(|at| arguments.get(at)).collect())
+                let positions = first.max(0) as usize..(last + 1).max(0) as usize;
+                Ok(positions.step_by(step.max(1) as usize).map(|at| arguments.get(at)).collect())
             }
             KeySpec::Counted { number, first } => {
                 let count = crate::resp::parse_integer(arguments.get(number)).ok_or_else(Reply::not_an_integer)?;
@@ -219,9 +223,11 @@ impl Command {
     }
 
     /// Returns the keys among the arguments, including any destination key.
+    #[inline]
     pub(super) fn keys_in<'a>(&self, arguments: &Arguments<'a>) -> Result<KeyList<'a>, Reply> {
+        let Some(destination) = (self.destination)(arguments) else { return self.keys.of(arguments) };
         let mut keys = self.keys.of(arguments)?;
-        (self.destination)(arguments).into_iter().for_each(|key| keys.push(key));
+        keys.push(destination);
         Ok(keys)
     }
 

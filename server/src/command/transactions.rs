@@ -144,7 +144,7 @@ fn exec(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     if transaction.is_broken {
         return Reply::error("EXECABORT Transaction discarded because of previous errors.").into();
     }
-    let mut commands = Vec::new();
+    let (mut commands, mut has_script) = (Vec::with_capacity(transaction.commands.len()), false);
     let mut local = Vec::new();
     let budget = Budget::of(node);
     let mut database = session.database;
@@ -154,17 +154,19 @@ fn exec(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
         node.stats.calls.record(Some(command.stats_index_for(&arguments)), Duration::ZERO, false);
         if command.is_node_local() {
             local.push((index, Local::Command(command, words)));
-        } else if let Some(reply) = prepare_for_exec(&mut words, node) {
+        } else if command.group == "scripting"
+            && let Some(reply) = prepare_for_exec(&mut words, node)
+        {
             local.push((index, Local::Reply(reply)));
         } else if let Err(refused) = budget.charge(words.iter().map(|word| word.0.len()).sum()) {
             // A script that is called by name now has its whole source.
             return refused.into();
         } else {
-            database = selected_database(&Arguments::kept(&words), node).unwrap_or(database);
+            database = selected_database(command, &Arguments::kept(&words), node).unwrap_or(database);
+            has_script |= command.keys == KeySpec::Scripted;
             commands.push(words);
         }
     }
-    let has_script = commands.iter().filter_map(|command| find(&command[0].0)).any(|it| it.keys == KeySpec::Scripted);
     let step = send(commands, has_script, &watched, session, node);
     if !local.is_empty() || database != session.database {
         session.continuation =
@@ -181,8 +183,8 @@ enum Local {
 }
 
 /// Returns the database that a command selects, if it is a valid `SELECT`.
-fn selected_database(arguments: &Arguments<'_>, node: &Node) -> Option<Namespace> {
-    arguments.is(0, "SELECT").then(|| arguments.database(1, node).ok()).flatten()
+fn selected_database(command: &Command, arguments: &Arguments<'_>, node: &Node) -> Option<Namespace> {
+    (command.name == "SELECT").then(|| arguments.database(1, node).ok()).flatten()
 }
 
 /// If the batch was executed, keeps its last database and runs the other commands. Replies stay in command order.
@@ -273,7 +275,7 @@ fn keys_of(
     let mut has_others = false;
     for arguments in commands.iter().map(|words| Arguments::kept(words)) {
         let Some(command) = find(arguments.get(0)) else { continue };
-        database = selected_database(&arguments, node).unwrap_or(database);
+        database = selected_database(command, &arguments, node).unwrap_or(database);
         has_others |= uses_other_slots(command, &arguments, node);
         // The command itself reports bad arguments.
         let keys = command.keys_in(&arguments).unwrap_or_default();

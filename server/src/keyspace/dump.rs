@@ -242,7 +242,7 @@ pub(crate) fn rewrite(key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure
 /// The [`Failure`] of the write.
 pub fn set_deadline(keys: &mut Keys<'_, '_>, key: &[u8], deadline_ms: u64) -> Result<(), Failure> {
     let text = ByteString(deadline_ms.to_string().into_bytes());
-    keys.write(key, &Write::Put(CellKind::Deadline, vec![(ByteString::default(), text)])).map(drop)
+    keys.apply(key, &Write::Put(CellKind::Deadline, vec![(ByteString::default(), text)])).map(drop)
 }
 
 /// Encodes a score. An integer is stored as an integer, so that increments add up.
@@ -255,9 +255,13 @@ pub fn score_text(score: f64) -> ByteString {
 /// The score in a cell.
 #[must_use]
 pub fn score_of(live: &replica::Cell) -> Option<f64> {
-    let text = reading::winner(live)?;
-    match parse_integer(&text) {
+    parse_score(&reading::winner(live)?)
+}
+
+/// Decodes a score.
+pub(crate) fn parse_score(text: &[u8]) -> Option<f64> {
+    match parse_integer(text) {
         Some(integer) => Some(integer as f64),
-        None => std::str::from_utf8(&text).ok()?.parse().ok(),
+        None => std::str::from_utf8(text).ok()?.parse().ok(),
     }
 }

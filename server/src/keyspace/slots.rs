@@ -8,6 +8,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock};
 
+use crc::{Crc, Table};
 use replica::{Actor, Capabilities, Decisions, Operation, PARTITIONS, PartitionId, Request};
 
 /// The cluster metadata entry that turns on one-slot mode. On overflow, the greatest names are dropped first.
@@ -72,6 +73,15 @@ pub(crate) fn enable_one_slot(decisions: &mut Decisions, by: Actor) {
     }
 }
 
+/// Returns the slot of a key in Redis Cluster: that of its first `{tag}`, unless it has none or that is empty.
+#[inline]
+pub(crate) fn keyslot(key: &[u8]) -> u16 {
+    static XMODEM: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&crc::CRC_16_XMODEM);
+    let rest = memchr::memchr(b'{', key).map(|open| &key[open + 1..]);
+    let tag = rest.and_then(|rest| Some(&rest[..rest.iter().position(|byte| *byte == b'}')?]));
+    XMODEM.checksum(tag.filter(|tag| !tag.is_empty()).unwrap_or(key)) % 16_384
+}
+
 /// The slot mode of a node.
 #[derive(Debug)]
 pub struct Slots {
@@ -109,7 +119,7 @@ impl Slots {
     /// The slot of a key.
     #[must_use]
     pub fn of(&self, key: &[u8]) -> u16 {
-        if self.are_one() { ONLY_SLOT } else { redis_protocol::redis_keyslot(self.bucket_of(key).unwrap_or(key)) }
+        if self.are_one() { ONLY_SLOT } else { keyslot(self.bucket_of(key).unwrap_or(key)) }
     }
 
     /// Returns the shortest prefix of a key that is a bucket of this kind. Costs one atomic load if there are no buckets.
@@ -176,6 +186,15 @@ mod tests {
     use replica::Write;
 
     use super::*;
+
+    #[test]
+    fn keyslot_agrees_with_the_protocol_library() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        for _ in 0..20_000 {
+            let key = Vec::from_iter((0..rng.usize(..40)).map(|_| b"{}abcdefg\xff"[rng.usize(..10)]));
+            assert_eq!(keyslot(&key), redis_protocol::redis_keyslot(&key), "{key:?}");
+        }
+    }
 
     #[test]
     fn request_without_a_key_of_its_own_is_refused_if_one_of_its_joined_keys_is_in_a_closed_bucket() {

@@ -52,6 +52,11 @@ impl EntryId {
         ByteString([self.ms.to_be_bytes(), self.seq.to_be_bytes()].concat())
     }
 
+    /// Returns the id as clients see it.
+    pub(crate) fn text(self) -> Vec<u8> {
+        [itoa::Buffer::new().format(self.ms), "-", itoa::Buffer::new().format(self.seq)].concat().into()
+    }
+
     /// Returns the next id.
     #[must_use]
     pub fn next(self) -> Option<Self> {

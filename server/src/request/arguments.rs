@@ -21,6 +21,16 @@ enum Source<'a> {
     Call(&'a [&'a Bytes]),
 }
 
+/// An argument in upper case, and its length.
+pub(crate) struct ShortKeyword([u8; 16], usize);
+
+impl ShortKeyword {
+    #[inline]
+    pub(crate) fn as_str(&self) -> &str {
+        std::str::from_utf8(&self.0[..self.1]).unwrap_or_default()
+    }
+}
+
 /// The arguments of a command, its name first.
 #[derive(Clone, Copy)]
 pub struct Arguments<'a> {
@@ -116,7 +126,19 @@ impl<'a> Arguments<'a> {
 
     /// Returns an argument in upper case, for matching keywords.
     pub(crate) fn keyword(&self, index: usize) -> String {
-        self.text(index).to_ascii_uppercase()
+        let mut text = self.text(index);
+        text.make_ascii_uppercase();
+        text
+    }
+
+    /// As [`Arguments::keyword`], without an allocation. It is empty unless the argument is short text.
+    #[inline]
+    pub(crate) fn short_keyword(&self, index: usize) -> ShortKeyword {
+        let (word, mut bytes) = (self.get(index), [0; 16]);
+        let Some(start) = bytes.get_mut(..word.len()) else { return ShortKeyword(bytes, 0) };
+        start.copy_from_slice(word);
+        bytes.make_ascii_uppercase();
+        ShortKeyword(bytes, word.len())
     }
 
     pub(crate) fn integer(&self, index: usize) -> Result<i64, Refused> {

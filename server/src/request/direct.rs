@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use replica::{Exposure, Failure, Found, Keys, Namespace, PartitionId, Read, Write, Written};
+use replica::{Applied, CellKind, Exposure, Failure, Found, Keys, Namespace, PartitionId, Read, Write};
 
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
@@ -67,11 +67,15 @@ impl Via<'_> {
     }
 }
 
+/// The type of a key, and the value of one of its cells.
+pub(crate) type Value = (Option<CellKind>, Option<Vec<u8>>);
+
 /// The keys of a call.
 pub(crate) trait CallKeys {
     fn database(&self) -> Namespace;
     fn read(&mut self, key: &[u8], read: &Read) -> Result<Found, Failure>;
-    fn write(&mut self, key: &[u8], write: &Write) -> Result<Written, Failure>;
+    fn value(&mut self, key: &[u8], kind: CellKind, name: &[u8]) -> Result<Value, Failure>;
+    fn apply(&mut self, key: &[u8], write: &Write) -> Result<Applied, Failure>;
 }
 
 /// Keys with the first failure of their store, after which the call must be rolled back.
@@ -84,8 +88,12 @@ impl CallKeys for (&mut Keys<'_, '_>, Option<Failure>) {
         self.0.read(key, read).map_err(|error| self.1.get_or_insert(Failure::Store(error)).clone())
     }
 
-    fn write(&mut self, key: &[u8], write: &Write) -> Result<Written, Failure> {
-        self.0.write(key, write).map_err(|failure| match failure {
+    fn value(&mut self, key: &[u8], kind: CellKind, name: &[u8]) -> Result<Value, Failure> {
+        self.0.value(key, kind, name).map_err(|error| self.1.get_or_insert(Failure::Store(error)).clone())
+    }
+
+    fn apply(&mut self, key: &[u8], write: &Write) -> Result<Applied, Failure> {
+        self.0.apply(key, write).map_err(|failure| match failure {
             Failure::Store(_) => self.1.get_or_insert(failure).clone(),
             refused => refused,
         })

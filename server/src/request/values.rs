@@ -32,15 +32,30 @@ pub(crate) fn winner(found: &Found, cell: &CellId) -> Option<Vec<u8>> {
     found.cell(cell).and_then(|state| reading::winner(&state.live)).map(std::borrow::Cow::into_owned)
 }
 
+/// Reads the value of a cell, and fails with `WRONGTYPE` if the key exists with another type.
+pub(crate) fn value(keys: &Keys<'_, '_>, key: &[u8], kind: CellKind, name: &[u8]) -> Result<Option<Vec<u8>>, Refused> {
+    match keys.value(key, kind, name)? {
+        (Some(other), _) if other != kind => Err(Reply::wrong_type().into()),
+        (_, value) => Ok(value),
+    }
+}
+
 /// Reads the value of a string.
 pub(crate) fn string(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<Vec<u8>>, Refused> {
-    let found = of_kind(keys, key, CellKind::Value, &Read::Cells(vec![CellId::value()]))?;
-    Ok(winner(&found, &CellId::value()))
+    value(keys, key, CellKind::Value, b"")
+}
+
+/// Returns the number of cells of a collection, and fails with `WRONGTYPE` if the key exists with another type.
+pub(crate) fn size(keys: &Keys<'_, '_>, key: &[u8], kind: CellKind) -> Result<u64, Refused> {
+    match keys.size(key)? {
+        (Some(other), _) if other != kind => Err(Reply::wrong_type().into()),
+        (_, size) => Ok(size),
+    }
 }
 
 /// Returns whether a key exists.
 pub(crate) fn exists(keys: &Keys<'_, '_>, key: &[u8]) -> Result<bool, Refused> {
-    Ok(keys.read(key, &Read::Summary)?.kind.is_some())
+    Ok(keys.size(key)?.0.is_some())
 }
 
 /// Converts inclusive indexes into a range. Negative ones count from the end, and a range that ends before index 0 is

@@ -59,6 +59,7 @@ impl Cursor {
 
     /// Reads a line of one byte, which the caller knows, and a number, up to
     /// CR LF; `None` until it is complete.
+    #[inline]
     pub(super) fn number(
         &mut self,
         bytes: &[u8],
@@ -71,7 +72,7 @@ impl Cursor {
             && len <= limit
         {
             self.skip_to(self.offset + len);
-            return Ok(Some(number));
+            return Ok(Some(number.into()));
         }
         let Some(end) = self.find(b'\r', line, limit, errors.too_big)? else { return Ok(None) };
         match line.get(end + 1) {
@@ -103,15 +104,19 @@ impl Cursor {
     }
 }
 
-/// The number in a whole line of one or two digits, and the line's length.
+/// The number in a whole line of up to three digits, and the line's length.
 ///
 /// Nearly every line has this form, and this fast path saves a third of a small command's parsing time. The general
 /// path gives the same result.
-fn short_number(line: &[u8]) -> Option<(i64, usize)> {
-    let digit = |byte: &u8| i64::from(byte - b'0');
+#[inline]
+pub(super) fn short_number(line: &[u8]) -> Option<(u16, usize)> {
+    let digit = |byte: &u8| u16::from(byte - b'0');
     match line {
         [_, ones @ b'0'..=b'9', b'\r', b'\n', ..] => Some((digit(ones), 4)),
         [_, tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => Some((digit(tens) * 10 + digit(ones), 5)),
+        [_, hundreds @ b'1'..=b'9', tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            Some((digit(hundreds) * 100 + digit(tens) * 10 + digit(ones), 6))
+        }
         _ => None,
     }
 }

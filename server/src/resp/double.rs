@@ -114,6 +114,9 @@ impl Write for DoubleText {
 /// Parses a double as Redis does: the whole text must be a number for C's `strtod`, without blanks, and not NaN.
 #[must_use]
 pub(crate) fn parse_float(bytes: &[u8]) -> Option<f64> {
+    if let Some(integer) = parse_integer(bytes) {
+        return Some(integer as f64);
+    }
     let text = std::str::from_utf8(bytes).ok()?;
     let number: f64 = text.parse().ok()?;
     // A number that overflows to infinity is refused too.

@@ -21,7 +21,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::cursor::{COUNT_LINE, Cursor, LENGTH_LINE};
+use super::cursor::{COUNT_LINE, Cursor, LENGTH_LINE, short_number};
 use super::inline::split_line;
 use super::{Access, Limits, ProtocolError};
 
@@ -228,7 +228,10 @@ impl Scanner {
                 State::Inline => self.inline(bytes)?,
                 State::Count => self.count(bytes)?,
                 State::Header if self.remaining_args == 0 => Step::Next(State::Complete),
-                State::Header => self.header(bytes)?,
+                State::Header => match self.short_arguments(bytes) {
+                    true => Step::Next(State::Complete),
+                    false => self.header(bytes)?,
+                },
                 State::Argument { bytes: length } => self.argument(bytes, length)?,
                 State::Complete => return Ok(Scan::Command { len: self.cursor.offset() }),
                 State::Failed(error) => return Err(error),
@@ -264,6 +267,31 @@ impl Scanner {
         };
         self.remaining_args = self.limits.admit_count(count, self.access)?;
         Ok(Step::Next(State::Header))
+    }
+
+    /// Reads the short arguments that have arrived whole, as the general steps would. Returns whether none remains.
+    #[inline]
+    fn short_arguments(&mut self, bytes: &[u8]) -> bool {
+        const MAX_BYTES: u16 = 999;
+        let is_within_limits = self.limits.admit_bulk(MAX_BYTES.into(), self.access).is_ok()
+            && self.limits.inline_bytes > 6
+            && self.limits.request_bytes >= bytes.len();
+        let mut offset = self.cursor.offset();
+        if !is_within_limits || self.cursor.examined() > offset {
+            return false;
+        }
+        while self.remaining_args > 0
+            && let line @ [b'$', ..] = &bytes[offset..]
+            && let Some((length, start)) = short_number(line)
+            && let end = start + usize::from(length)
+            && let Some([b'\r', b'\n', ..]) = line.get(end..)
+        {
+            self.args.push(offset + start..offset + end);
+            self.remaining_args -= 1;
+            offset += end + CRLF.len();
+        }
+        self.cursor.skip_to(offset);
+        self.remaining_args == 0
     }
 
     fn header(&mut self, bytes: &[u8]) -> Result<Step, ProtocolError> {

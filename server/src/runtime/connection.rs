@@ -372,7 +372,9 @@ impl Connection {
         self.outbox.waker.take();
         let began = Instant::now();
         self.outbox.ended_at.set(Some(began));
-        while self.session.now.saturating_duration_since(began) < TURN_TIME && self.can_start() {
+        let ends_at = began + TURN_TIME;
+        let late_from = self.arrived_at.map(|arrived_at| arrived_at + MIN_DEDUCTED_WAIT);
+        while self.session.now < ends_at && self.can_start() {
             match self.scanner.scan(&self.input[self.consumed..]) {
                 Ok(Scan::Incomplete { .. }) => break,
                 Ok(Scan::Command { len }) => {
@@ -402,7 +404,7 @@ impl Connection {
                             break;
                         }
                     }
-                    self.execute(len);
+                    self.execute(len, late_from);
                     self.consumed += len;
                 }
                 Err(error) => {
@@ -472,8 +474,8 @@ impl Connection {
         self.has_executed = true;
     }
 
-    /// Executes the command of `len` bytes that was just scanned.
-    fn execute(&mut self, len: usize) {
+    /// Executes the command of `len` bytes that was just scanned. From `late_from` on, its wait is deducted from its timeout.
+    fn execute(&mut self, len: usize, late_from: Option<Instant>) {
         let arguments = Arguments::new(&self.scanner, &self.input[self.consumed..]);
         if arguments.is_empty() {
             return;
@@ -482,8 +484,8 @@ impl Connection {
         self.session.now = at;
         self.is_delayed.set(false);
         self.session.replies.begin();
-        let waited = self.arrived_at.map_or(Duration::ZERO, |arrived_at| at.saturating_duration_since(arrived_at));
-        self.session.delay = (waited >= MIN_DEDUCTED_WAIT).then(|| (waited, self.worker.crowd().expected()));
+        let waited = late_from.filter(|from| at >= *from).map(|from| at - from + MIN_DEDUCTED_WAIT);
+        self.session.delay = waited.map(|waited| (waited, self.worker.crowd().expected()));
         let is_first = self.outbox.in_flight() == 0;
         let step = dispatch::begin(&arguments, &mut self.session, &self.node);
         let effect = self.direct.take_effect();

@@ -105,6 +105,8 @@ pub struct Worker {
     started_at: Instant,
     /// A recent reading of the wall clock, and when it was taken.
     wall_clock: (Instant, Duration),
+    /// The last result of [`Worker::now_at`], and the instants at which the wall clock gives the same millisecond.
+    last_now: Cell<Option<(Now, Instant, Instant)>>,
     actions: Vec<Action>,
     /// The jobs of this turn, each with the client that causes its writes.
     jobs: Vec<(Job, Option<u64>)>,
@@ -209,6 +211,7 @@ impl Worker {
             outgoing: Vec::new(),
             started_at: Instant::now(),
             wall_clock: (Instant::now(), clock::wall()),
+            last_now: Cell::new(None),
             actions: Vec::new(),
             jobs: Vec::new(),
             cross_slot_calls: Vec::new(),
@@ -229,12 +232,24 @@ impl Worker {
     }
 
     /// Derives both clocks from one monotonic reading. Each tick refreshes the offset.
+    #[inline]
     fn now_at(&self, at: Instant) -> Now {
+        if let Some((last, from, until)) = self.last_now.get()
+            && (from..until).contains(&at)
+        {
+            return last;
+        }
         let (read_at, wall) = self.wall_clock;
         let wall = wall + at.saturating_duration_since(read_at);
         let mono = at.saturating_duration_since(self.started_at);
         let ms = |time: Duration| time.as_secs() * 1_000 + u64::from(time.subsec_millis());
-        Now { mono_ms: ms(mono), wall_ms: ms(wall) }
+        let now = Now { mono_ms: ms(mono), wall_ms: ms(wall) };
+        self.last_now.set(Some((
+            now,
+            at,
+            at + Duration::from_nanos((1_000_000 - wall.subsec_nanos() % 1_000_000).into()),
+        )));
+        now
     }
 
     fn handle(&mut self, event: Event) {

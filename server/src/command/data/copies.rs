@@ -234,7 +234,7 @@ impl Transfer {
         dump.check(to, node)?;
         within(target, keys, |keys| dump.restore(to, keys))?;
         if self.is_move {
-            keys.write(from, &Write::RemoveKey)?;
+            keys.apply(from, &Write::RemoveKey)?;
         }
         if let Some(event) = event {
             within(target, keys, |keys| keys.note(to, "new"));

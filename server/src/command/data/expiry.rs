@@ -116,7 +116,7 @@ pub(crate) fn remove_expiry(keys: &mut Keys<'_, '_>, key: &[u8], node: &Node) ->
     if node.others_evict_by_ttl() {
         crate::keyspace::dump::rewrite(key, keys)?;
     }
-    keys.write(key, &Write::Put(CellKind::Deadline, vec![(ByteString::default(), NEVER.into())]))?;
+    keys.apply(key, &Write::Put(CellKind::Deadline, vec![(ByteString::default(), NEVER.into())]))?;
     Ok(true)
 }
 
@@ -189,7 +189,7 @@ fn expire_key(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, unit: ExpiryUn
         return Ok(Reply::Integer(0));
     }
     if at_ms <= keys.now_ms() {
-        keys.write(key, &Write::RemoveKey)?;
+        keys.apply(key, &Write::RemoveKey)?;
     } else {
         put_expiry(keys, key, at_ms)?;
     }

@@ -120,7 +120,7 @@ impl<'h, 'a, 's> Hash<'h, 'a, 's> {
     }
 
     fn remove(&mut self, name: &[u8], event: &'static str) -> Result<(), Refused> {
-        self.keys.write(self.key, &Write::Remove(CellKind::Field, vec![name.into()]))?;
+        self.keys.apply(self.key, &Write::Remove(CellKind::Field, vec![name.into()]))?;
         self.note(event);
         Ok(())
     }
@@ -273,7 +273,7 @@ fn hsetex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     }
     hash.events.extend((!existed).then_some("new").into_iter().chain(["hset"]));
     for ((name, value), before) in names.iter().zip(arguments.skip(at + 3).step_by(2)).zip(before) {
-        hash.keys.write(hash.key, &Write::Put(CellKind::Field, vec![(ByteString::from(*name), value.into())]))?;
+        hash.keys.apply(hash.key, &Write::Put(CellKind::Field, vec![(ByteString::from(*name), value.into())]))?;
         match before.flatten().filter(|_| options.keeps_ttl) {
             Some(kept_ms) => hash.keys.expire_field(hash.key, name, Some(kept_ms))?,
             None if options.expires_at_ms.is_some() => drop(hash.expire(name, options.expires_at_ms)?),

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crdt::reading;
-use replica::{ByteString, CellId, CellKind, Found, Keys, Read, Write, Written};
+use replica::{Applied, ByteString, CellId, CellKind, Found, Keys, Read, Write};
 
 use crate::acl::Access;
 use crate::command::data::scan::{Collection, scan};
@@ -14,7 +14,7 @@ use crate::command::data::sets::{
 };
 use crate::command::data::strings::add_float;
 use crate::command::limits::{check_cells, check_member, check_value};
-use crate::command::requests::{read_kind, read_on_coordinator, write};
+use crate::command::requests::{read_kind, read_on_coordinator, read_value, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
@@ -27,7 +27,7 @@ use crate::request::direct::Via;
 use crate::request::error::{Done, Refused};
 use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::values::{of_kind, winner};
+use crate::request::values::value;
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "hash";
@@ -85,7 +85,7 @@ fn hmset(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     put(arguments, via, node, "hmset", |_| Reply::ok())
 }
 
-fn put(arguments: &Arguments<'_>, via: Via<'_>, node: &Node, command: &str, reply: fn(Written) -> Reply) -> Step {
+fn put(arguments: &Arguments<'_>, via: Via<'_>, node: &Node, command: &str, reply: fn(Applied) -> Reply) -> Step {
     if arguments.len() % 2 == 1 {
         return Reply::wrong_number_of_arguments(command).into();
     }
@@ -106,9 +106,7 @@ fn put(arguments: &Arguments<'_>, via: Via<'_>, node: &Node, command: &str, repl
 
 /// Returns a field's value on the coordinator.
 fn field_of(keys: &Keys<'_, '_>, key: &[u8], field: &[u8]) -> Result<Option<Vec<u8>>, Refused> {
-    let cell = CellId::field(field);
-    let found = of_kind(keys, key, CellKind::Field, &Read::Cells(vec![cell.clone()]))?;
-    Ok(winner(&found, &cell))
+    value(keys, key, CellKind::Field, field)
 }
 
 fn hsetnx(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
@@ -117,29 +115,20 @@ fn hsetnx(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     if field_of(keys, key, field)?.is_some() {
         return Ok(Reply::Integer(0));
     }
-    keys.write(key, &Write::Put(CellKind::Field, vec![(field.into(), arguments.get(3).into())]))?;
+    keys.apply(key, &Write::Put(CellKind::Field, vec![(field.into(), arguments.get(3).into())]))?;
     Ok(Reply::Integer(1))
 }
 
 /// Reads one field.
-fn with_field(
-    arguments: &Arguments<'_>,
-    via: Via<'_>,
-    node: &Arc<Node>,
-    reply: fn(Option<Cow<'_, [u8]>>) -> Reply,
-) -> Step {
+fn with_field(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>, reply: fn(Option<Vec<u8>>) -> Reply) -> Step {
     if let Err(refused) = check_member(node, arguments.get(2)) {
         return refused.into();
     }
-    let field = CellId::field(arguments.get(2));
-    let read = Read::Cells(vec![field.clone()]);
-    read_kind(via, node, arguments.get(1), read, CellKind::Field, move |found| {
-        reply(found.cell(&field).and_then(|state| reading::winner(&state.live)))
-    })
+    read_value(via, node, (arguments.get(1), CellKind::Field, arguments.get(2)), reply)
 }
 
 fn hget(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
-    with_field(arguments, via, node, |value| value.map(Cow::into_owned).into())
+    with_field(arguments, via, node, Reply::from)
 }
 
 fn hexists(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use crdt::reading;
-use replica::{ByteString, CellKind, CellState, Keys, Position, Read, Start, Write};
+use replica::{ByteString, CellKind, Keys, Position, Read, Start, Write};
 
 use crate::acl::Access;
 use crate::command::data::blocking::{self, Ends, MultiPop};
@@ -24,7 +24,7 @@ use crate::request::direct::Via;
 use crate::request::error::{Done, Refused};
 use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::values::{exists, index_range, of_kind};
+use crate::request::values::{exists, index_range, of_kind, size};
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "list";
@@ -111,7 +111,7 @@ enum End {
 
 impl End {
     fn parse(arguments: &Arguments<'_>, at: usize) -> Result<Self, Refused> {
-        match arguments.keyword(at).as_str() {
+        match arguments.short_keyword(at).as_str() {
             "LEFT" => Ok(End::Left),
             "RIGHT" => Ok(End::Right),
             _ => Err(Reply::syntax_error().into()),
@@ -131,10 +131,12 @@ fn elements(keys: &Keys<'_, '_>, key: &[u8], end: End, count: u64) -> Result<Vec
     if count == 0 {
         return Ok(found);
     }
-    keys.walk_charged(key, CellKind::Item, end.start(), &mut |name, cell| {
-        found.push((name.to_vec(), reading::winner(&cell.live).unwrap_or_default().into_owned()));
-        if found.len() as u64 == count { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    search(keys, key, end, &mut |name, element| {
+        found.push((name.to_vec(), element.to_vec()));
+        let is_done = found.len() as u64 == count || keys.charge_cell(name.len() + element.len()).is_err();
+        if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
+    keys.charge_cell(0)?;
     Ok(found)
 }
 
@@ -145,8 +147,10 @@ fn search(
     end: End,
     visit: &mut impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
 ) -> Result<(), Refused> {
-    let mut each = |name: &[u8], cell: &CellState| visit(name, &reading::winner(&cell.live).unwrap_or_default());
-    Ok(keys.walk(key, CellKind::Item, end.start(), &mut each)?)
+    let start = end.start();
+    Ok(keys.walk_values(key, CellKind::Item, start, &mut |name, values| {
+        visit(name, values.first().map_or(&[], |it| it))
+    })?)
 }
 
 /// The positions of the first `count` elements from an end that are wanted.
@@ -167,7 +171,7 @@ fn positions(
 }
 
 fn len(keys: &Keys<'_, '_>, key: &[u8]) -> Result<u64, Refused> {
-    Ok(of_kind(keys, key, CellKind::Item, &Read::Summary)?.counts.of(CellKind::Item))
+    size(keys, key, CellKind::Item)
 }
 
 fn put_at(keys: &mut Keys<'_, '_>, key: &[u8], position: Position, element: &[u8]) -> Result<Vec<u8>, Refused> {
@@ -203,7 +207,7 @@ fn remove(keys: &mut Keys<'_, '_>, key: &[u8], found: &[Element]) -> Result<(), 
 
 fn remove_at(keys: &mut Keys<'_, '_>, key: &[u8], positions: Vec<ByteString>) -> Result<(), Refused> {
     if !positions.is_empty() {
-        keys.write(key, &Write::Remove(CellKind::Item, positions))?;
+        keys.apply(key, &Write::Remove(CellKind::Item, positions))?;
     }
     Ok(())
 }
@@ -341,7 +345,7 @@ fn lset(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
     }
     if let Some(name) = positions(keys, key, (end, offset + 1), &mut |_| true)?.pop() {
         let put = Write::Put(CellKind::Item, vec![(name, ByteString::from(arguments.get(3)))]);
-        keys.write(key, &put)?;
+        keys.apply(key, &put)?;
     }
     Ok(Reply::ok())
 }
@@ -376,7 +380,7 @@ fn linsert(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     // The position is the cell's name, and it grows with repeated insertions at one spot.
     let why = "ERR too many insertions at this position of the list: rewrite the list (COPY, or LRANGE and RPUSH)";
     check_name(node, &name).map_err(|_| Reply::error(why))?;
-    keys.write(key, &Write::Put(CellKind::Item, vec![(ByteString(name), ByteString::from(element))]))?;
+    keys.apply(key, &Write::Put(CellKind::Item, vec![(ByteString(name), ByteString::from(element))]))?;
     Ok(Reply::Integer(count as i64 + 1))
 }
 
@@ -404,7 +408,7 @@ fn ltrim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> D
     let kept = Some(index_range(count, from, to)).filter(|kept| !kept.is_empty()).unwrap_or(count..count);
     // Removing the key is quicker, and would also remove a type that the list hides.
     if kept.is_empty() && found.kinds_present == 1 {
-        keys.write(key, &Write::RemoveKey)?;
+        keys.apply(key, &Write::RemoveKey)?;
         return Ok(Reply::ok());
     }
     let first = positions(keys, key, (End::Left, kept.start as u64), &mut |_| true)?;

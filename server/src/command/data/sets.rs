@@ -9,7 +9,9 @@ use replica::{ByteString, CellId, CellKind, CellState, Found, Keys, Operation, R
 use crate::acl::Access;
 use crate::command::data::scan::{Collection, scan};
 use crate::command::limits::{check_member, check_name, checked_members};
-use crate::command::requests::{RequestOptions, found_in, read_kind, read_on_coordinator, request, try_ask, write};
+use crate::command::requests::{
+    RequestOptions, found_in, read_kind, read_on_coordinator, read_value, request, try_ask, write,
+};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
@@ -77,8 +79,8 @@ pub(crate) static COMMANDS: &[Command] = &[
 ];
 
 /// Replies with the number of cells that a write has added or removed.
-pub(super) fn changed(written: replica::Written) -> Reply {
-    Reply::Integer(written.changed as i64)
+pub(super) fn changed(applied: replica::Applied) -> Reply {
+    Reply::Integer(applied.changed as i64)
 }
 
 fn sadd(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
@@ -116,9 +118,8 @@ fn sismember(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step 
     if let Err(refused) = check_member(node, arguments.get(2)) {
         return refused.into();
     }
-    let member = CellId::member(arguments.get(2));
-    let read = Read::Cells(vec![member.clone()]);
-    read_kind(via, node, arguments.get(1), read, CellKind::Member, move |found| is_member(found.cell(&member)))
+    let member = (arguments.get(1), CellKind::Member, arguments.get(2));
+    read_value(via, node, member, |value| Reply::Integer(value.is_some().into()))
 }
 
 fn smismember(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
@@ -165,7 +166,7 @@ fn spop(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
     let mut found: Vec<Vec<u8>> = found.into_iter().map(|(member, _)| member).collect();
     if !found.is_empty() {
         let names = found.iter().cloned().map(ByteString).collect();
-        keys.write(key, &Write::Remove(CellKind::Member, names))?;
+        keys.apply(key, &Write::Remove(CellKind::Member, names))?;
     }
     Ok(if draws == Draws::One { found.pop().into() } else { Reply::set(found) })
 }
@@ -261,8 +262,8 @@ fn smove(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
         return Ok(Reply::Integer(0));
     }
     if from != to {
-        keys.write(from, &Write::Remove(CellKind::Member, vec![member.into()]))?;
-        keys.write(to, &Write::Add(vec![member.into()]))?;
+        keys.apply(from, &Write::Remove(CellKind::Member, vec![member.into()]))?;
+        keys.apply(to, &Write::Add(vec![member.into()]))?;
     }
     Ok(Reply::Integer(1))
 }

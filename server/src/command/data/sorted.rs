@@ -31,6 +31,7 @@ use crate::command::spec::{
     READ, READ_FAST, REMOVE, REMOVE_FAST, REMOVE_IN_TURN, TWO_KEYS, WRITE_FAST, on_connection, on_coordinator, on_keys,
     storing,
 };
+use crate::keyspace::dump::parse_score;
 use crate::keyspace::dump::{score_of, score_text};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -39,6 +40,7 @@ use crate::request::error::{Done, Refused};
 use crate::request::flow::Step;
 use crate::request::session::Session;
 use crate::request::values::of_kind;
+use crate::request::values::{size, value};
 use crate::resp::Reply;
 
 pub(crate) use algebra::{members, put};
@@ -244,7 +246,7 @@ pub(crate) fn zadd_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_,
     let key = arguments.get(1);
     let options = ZaddOptions::parse(arguments)?;
     let pairs = options.pairs(arguments, node)?;
-    of_kind(keys, key, CellKind::Score, &Read::Summary)?;
+    size(keys, key, CellKind::Score)?;
     let mut added = 0;
     let mut updated = 0;
     let mut last = None;
@@ -275,7 +277,7 @@ pub(crate) fn zadd_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_,
                 let label = if options.greater { Label::Greatest } else { Label::Least };
                 keys.put_labelled(key, &CellId::score(member.0), &score_text(to).0, label)?;
             } else {
-                keys.write(key, &Write::Put(CellKind::Score, vec![(member, score_text(to))]))?;
+                keys.apply(key, &Write::Put(CellKind::Score, vec![(member, score_text(to))]))?;
             }
         }
     }
@@ -287,9 +289,7 @@ pub(crate) fn zadd_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_,
 }
 
 fn score_at(keys: &Keys<'_, '_>, key: &[u8], member: &[u8]) -> Result<Option<f64>, Refused> {
-    let cell = CellId::score(member);
-    let found = of_kind(keys, key, CellKind::Score, &Read::Cells(vec![cell.clone()]))?;
-    Ok(found.cell(&cell).and_then(|state| score_of(&state.live)))
+    Ok(value(keys, key, CellKind::Score, member)?.and_then(|text| parse_score(&text)))
 }
 
 /// Adds to a score and gives the sum.
@@ -304,7 +304,7 @@ fn add_score(
     let cell = CellId::score(member);
     let sum = before + by;
     if !(sum.is_finite() && increment(keys, node, (key, &cell), &score_text(before).0, &score_text(by).0)?) {
-        keys.write(key, &Write::Put(CellKind::Score, vec![(member.into(), score_text(sum))]))?;
+        keys.apply(key, &Write::Put(CellKind::Score, vec![(member.into(), score_text(sum))]))?;
     }
     Ok(score_at(keys, key, member)?.unwrap_or(sum))
 }
@@ -421,7 +421,7 @@ fn zrevrangebylex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<No
 fn remove(keys: &mut Keys<'_, '_>, key: &[u8], gone: &[Scored]) -> Result<(), Refused> {
     if !gone.is_empty() {
         let names = gone.iter().map(|(member, _)| ByteString(member.clone())).collect();
-        keys.write(key, &Write::Remove(CellKind::Score, names))?;
+        keys.apply(key, &Write::Remove(CellKind::Score, names))?;
     }
     Ok(())
 }

@@ -40,7 +40,7 @@ use crate::request::error::{Refused, refusal};
 use crate::request::flow::Step;
 use crate::request::session::{Scope, Session};
 use crate::request::session_clock::Seen;
-use crate::request::values::of_kind;
+use crate::request::values::size;
 use crate::resp::Reply;
 
 const GROUP: &str = "stream";
@@ -105,7 +105,7 @@ fn unseen_entries(id: EntryId, cell: &CellState, seen: &Context) -> std::vec::In
         .filter(|sibling| !seen.contains(sibling.dot))
         .filter_map(|sibling| {
             let fields = unpack(&sibling.value)?.into_iter().map(|part| Reply::bulk(part.0)).collect();
-            Some(Reply::Array(vec![Reply::bulk(id.to_string()), Reply::Array(fields)]))
+            Some(Reply::Array(vec![Reply::bulk(id.text()), Reply::Array(fields)]))
         })
         .collect();
     siblings.into_iter()
@@ -120,13 +120,13 @@ fn entries(found: &Found) -> impl DoubleEndedIterator<Item = (EntryId, &CellStat
 
 /// Fails if the key has another type.
 fn check_kind(keys: &Keys<'_, '_>, key: &[u8]) -> Result<(), Refused> {
-    of_kind(keys, key, CellKind::Entry, &Read::Summary).map(drop)
+    size(keys, key, CellKind::Entry).map(drop)
 }
 
 /// Reads a stream's length and state. One that an earlier release has emptied exists if it has groups, and its last id is
 /// the last that they have read.
 fn stream(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Stream, Refused> {
-    let mut stream = Stream::of(&of_kind(keys, key, CellKind::Entry, &state::last_cells())?);
+    let mut stream = Stream::read(keys, key, size(keys, key, CellKind::Entry)?)?;
     if !stream.exists {
         let last = group::groups(key, keys)?.into_iter().map(|(_, progress)| progress.last).max();
         stream.exists = last.is_some();

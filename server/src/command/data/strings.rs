@@ -1,17 +1,16 @@
 //! String and counter commands. Each key is one cell.
 
-use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use crdt::Decimal;
 use crdt::rules::number;
-use crdt::{Decimal, reading};
 use replica::{Answer, ByteString, Capabilities, CellId, CellKind, Keys, Operation, Read, Write};
 
 use crate::acl::Access;
 use crate::command::data::expiry::{ExpiryUnit, expiry_of, put_expiry, remove_expiry};
 use crate::command::limits::{check_name, check_value};
-use crate::command::requests::{ask_each, call, names_if_missed, notify_misses, read_kind, write};
+use crate::command::requests::{ask_each, call, names_if_missed, notify_misses, read_value, write};
 use crate::command::spec::access;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
@@ -24,7 +23,7 @@ use crate::command::spec::{
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::direct::Via;
-use crate::request::error::{Done, Refused};
+use crate::request::error::{Done, Refused, refusal_of};
 use crate::request::flow::Step;
 use crate::request::session::Session;
 use crate::request::values::{exists, string, winner};
@@ -149,15 +148,13 @@ pub(super) fn with_value(
     arguments: &Arguments<'_>,
     via: Via<'_>,
     node: &Node,
-    reply: impl FnOnce(Option<Cow<'_, [u8]>>) -> Reply + Send + 'static,
+    reply: impl FnOnce(Option<Vec<u8>>) -> Reply + Send + 'static,
 ) -> Step {
-    read_kind(via, node, arguments.get(1), Read::Cells(vec![CellId::value()]), CellKind::Value, move |found| {
-        reply(found.cell(&CellId::value()).and_then(|state| reading::winner(&state.live)))
-    })
+    read_value(via, node, (arguments.get(1), CellKind::Value, b""), reply)
 }
 
 fn get(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
-    with_value(arguments, via, node, |value| value.map(Cow::into_owned).into())
+    with_value(arguments, via, node, Reply::from)
 }
 
 fn strlen(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
@@ -167,10 +164,9 @@ fn strlen(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
 /// Sends a plain `SET` as one write. With options, it is forwarded to the coordinator.
 fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     if arguments.len() > 3 {
-        return match SetOptions::parse(arguments, 3) {
-            Ok(_) => call(arguments, session, node),
-            Err(refused) => refused.into(),
-        };
+        // A syntax error needs no coordinator.
+        let refused = (!node.is_standalone()).then(|| SetOptions::parse(arguments, 3).err()).flatten();
+        return refused.map_or_else(|| call(arguments, session, node), Step::from);
     }
     if let Err(refused) = check_value(node, arguments.get(2)) {
         return refused.into();
@@ -195,7 +191,7 @@ impl SetOptions {
     fn parse(arguments: &Arguments<'_>, mut at: usize) -> Result<Self, Reply> {
         let mut options = Self::default();
         while at < arguments.len() {
-            let word = arguments.keyword(at);
+            let word = arguments.short_keyword(at);
             let is_conditional = options.absent_only || options.present_only || options.ifeq_arg.is_some();
             match word.as_str() {
                 "NX" if !options.present_only && options.ifeq_arg.is_none() => options.absent_only = true,
@@ -207,7 +203,7 @@ impl SetOptions {
                 "GET" => options.returns_old = true,
                 "KEEPTTL" if options.expiry_arg.is_none() => options.keeps_ttl = true,
                 _ => {
-                    let unit = ExpiryUnit::from_option(&word).filter(|_| options.expiry_arg.is_none());
+                    let unit = ExpiryUnit::from_option(word.as_str()).filter(|_| options.expiry_arg.is_none());
                     let unit = unit.filter(|_| !options.keeps_ttl && at + 1 < arguments.len());
                     options.expiry_arg = Some((unit.ok_or_else(Reply::syntax_error)?, at + 1));
                     at += 1;
@@ -230,11 +226,8 @@ impl SetOptions {
     fn set(&self, keys: &mut Keys<'_, '_>, key: &[u8], value: &[u8], expiry_ms: Option<u64>) -> Result<(), Refused> {
         let kept_ms = if self.keeps_ttl { expiry_of(keys, key)? } else { None };
         match expiry_ms.or(kept_ms) {
-            Some(at_ms) if at_ms <= keys.now_ms() => Ok(keys.write(key, &Write::RemoveKey).map(drop)?),
-            expiry_ms => {
-                keys.write(key, &Write::Set(value.to_vec()))?;
-                expiry_ms.map_or(Ok(()), |deadline_ms| put_expiry(keys, key, deadline_ms))
-            }
+            Some(at_ms) if at_ms <= keys.now_ms() => Ok(keys.apply(key, &Write::RemoveKey).map(drop)?),
+            expiry_ms => Ok(keys.set(key, value, expiry_ms)?),
         }
     }
 }
@@ -278,7 +271,7 @@ fn msetex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> 
 fn delifeq(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let is_equal = string(keys, arguments.get(1))?.as_deref() == Some(arguments.get(2));
     if is_equal {
-        keys.write(arguments.get(1), &Write::RemoveKey)?;
+        keys.apply(arguments.get(1), &Write::RemoveKey)?;
     }
     Ok(Reply::Integer(is_equal.into()))
 }
@@ -287,7 +280,7 @@ fn setnx(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> D
     if exists(keys, arguments.get(1))? {
         return Ok(Reply::Integer(0));
     }
-    keys.write(arguments.get(1), &Write::Set(arguments.get(2).to_vec()))?;
+    keys.set(arguments.get(1), arguments.get(2), None)?;
     Ok(Reply::Integer(1))
 }
 
@@ -301,21 +294,20 @@ fn psetex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> 
 
 fn set_with_ttl(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, unit: ExpiryUnit, command: &str) -> Done {
     let expiry_ms = unit.parse(arguments, 2, keys.now_ms(), command)?;
-    keys.write(arguments.get(1), &Write::Set(arguments.get(3).to_vec()))?;
-    put_expiry(keys, arguments.get(1), expiry_ms)?;
+    keys.set(arguments.get(1), arguments.get(3), Some(expiry_ms))?;
     Ok(Reply::ok())
 }
 
 fn getset(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let before = string(keys, arguments.get(1))?;
-    keys.write(arguments.get(1), &Write::Set(arguments.get(2).to_vec()))?;
+    keys.set(arguments.get(1), arguments.get(2), None)?;
     Ok(before.into())
 }
 
 fn getdel(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let before = string(keys, arguments.get(1))?;
     if before.is_some() {
-        keys.write(arguments.get(1), &Write::RemoveKey)?;
+        keys.apply(arguments.get(1), &Write::RemoveKey)?;
     }
     Ok(before.into())
 }
@@ -334,7 +326,7 @@ fn getex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
     };
     let value = string(keys, key)?;
     match expiry.filter(|_| value.is_some()) {
-        Some(Some(at_ms)) if at_ms <= keys.now_ms() => drop(keys.write(key, &Write::RemoveKey)?),
+        Some(Some(at_ms)) if at_ms <= keys.now_ms() => drop(keys.apply(key, &Write::RemoveKey)?),
         Some(Some(at_ms)) => put_expiry(keys, key, at_ms)?,
         Some(None) => drop(remove_expiry(keys, key, node)?),
         None => {}
@@ -384,8 +376,18 @@ fn mset(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     {
         return refused.into();
     }
-    let writes = pairs().map(|(key, value)| (key, Operation::Write(Write::Set(value.to_vec()))));
-    ask_each(via, node, writes, |_, _| {}, |_| Reply::ok())
+    let mut writes = pairs().map(|(key, value)| (key, Write::Set(value.to_vec())));
+    let Via::Call(keys) = via else {
+        return ask_each(
+            via,
+            node,
+            writes.map(|(key, write)| (key, Operation::Write(write))),
+            |_, _| {},
+            |_| Reply::ok(),
+        );
+    };
+    let failure = writes.find_map(|(key, write)| keys.apply(key, &write).err());
+    failure.map_or_else(Reply::ok, |failure| refusal_of(&failure, node)).into()
 }
 
 fn msetnx(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
@@ -398,7 +400,7 @@ fn msetnx(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> 
         }
     }
     for at in (1..arguments.len()).step_by(2) {
-        keys.write(arguments.get(at), &Write::Set(arguments.get(at + 1).to_vec()))?;
+        keys.set(arguments.get(at), arguments.get(at + 1), None)?;
     }
     Ok(Reply::Integer(1))
 }
@@ -515,7 +517,7 @@ pub(crate) fn add_float(
         let sum = ByteString(number::sum(&[&plain(&before, current), &by]));
         let found = keys.read(key, &Read::Cells(vec![cell.clone()]))?;
         let field_ms = found.cell(&cell).and_then(|state| state.field_deadline_ms(keys.now_ms()));
-        keys.write(key, &Write::Put(cell.kind, vec![(ByteString(cell.name.clone()), sum)]))?;
+        keys.apply(key, &Write::Put(cell.kind, vec![(ByteString(cell.name.clone()), sum)]))?;
         if field_ms.is_some() {
             keys.expire_field(key, &cell.name, field_ms)?;
         }
@@ -540,7 +542,7 @@ pub(crate) fn increment(
     let merges = || are_finite && !keys.is_alone() && node.peers.all_have(Capabilities::LABELS);
     match exact {
         Some(by) if Decimal::canonical(before).is_some() || merges() => {
-            drop(keys.write(key, &Write::IncrementBy(cell.clone(), by))?)
+            keys.apply(key, &Write::IncrementBy(cell.clone(), by))?;
         }
         None if merges() => keys.add_inexact(key, cell, by)?,
         _ => return Ok(false),

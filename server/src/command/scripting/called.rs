@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use smallvec::SmallVec;
+
 use crate::node::Node;
 use crate::node::publish::on_commit;
 
@@ -13,7 +15,7 @@ const MAX_REPORTED_KEYS: usize = 32;
 #[derive(Default)]
 pub(super) struct CallStats {
     /// The number and total time of the calls, by command and by whether they failed.
-    calls: Vec<((u16, bool), u32, Duration)>,
+    calls: SmallVec<[((u16, bool), u32, Duration); 8]>,
     /// The keys that the script could not use together in a cluster.
     cross_slot_keys: BTreeSet<Vec<u8>>,
 }

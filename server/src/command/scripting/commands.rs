@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use mlua::{Lua, Table, Value, Variadic};
+use mlua::{Lua, MultiValue, Table, Value};
 use replica::{Failure, Keys};
 use serde_bytes::Bytes;
 use smallvec::SmallVec;
@@ -57,7 +57,7 @@ impl Words {
     fn push(&mut self, lua: &Lua, value: &Value) -> mlua::Result<()> {
         match value {
             Value::String(text) => self.bytes.extend_from_slice(&text.as_bytes()),
-            Value::Integer(number) => self.bytes.extend_from_slice(number.to_string().as_bytes()),
+            Value::Integer(number) => self.bytes.extend_from_slice(itoa::Buffer::new().format(*number).as_bytes()),
             Value::Number(number) => self.bytes.extend_from_slice(DoubleText::new(*number).as_bytes()),
             _ => return Err(mlua::Error::runtime("Lua redis lib command arguments must be strings or integers")),
         }
@@ -94,18 +94,16 @@ impl<'r, 'a, 's> Commands<'r, 'a, 's> {
         node: &'r Arc<Node>,
     ) -> Self {
         let events_before = keys.as_ref().map_or(0, |keys| keys.events());
-        let (words, called, failure) = Default::default();
+        let (called, failure) = Default::default();
+        let words = Words { bytes: Vec::with_capacity(512), ends: SmallVec::new() };
         Self { script, first_key, keys, node, events_before, words, called, failure }
     }
 
     /// The function `dispatch` of `sandbox.lua`.
-    pub(super) fn dispatch(
-        &mut self,
-        lua: &Lua,
-        (mode, given): (u8, Variadic<Value>),
-    ) -> mlua::Result<(Value, Option<bool>)> {
+    pub(super) fn dispatch(&mut self, lua: &Lua, mut given: MultiValue) -> mlua::Result<(Value, Option<bool>)> {
+        let mode = given.pop_front().and_then(|mode| u8::try_from(mode.as_integer()?).ok()).unwrap_or(PLAIN);
         let mut words = std::mem::take(&mut self.words);
-        let filled = words.fill(lua, mode, &given);
+        let filled = words.fill(lua, mode, given.make_contiguous());
         let list = words.list();
         let arguments = Arguments::from_call(&list).on_behalf_of(self.script.caller);
         if !matches!(mode, PLAIN | LISTED) {
@@ -117,11 +115,16 @@ impl<'r, 'a, 's> Commands<'r, 'a, 's> {
         drop(list);
         self.words = words;
         match reply.unwrap_or_else(|why| Reply::error(format!("ERR {}", message(&why)))) {
-            Reply::Simple(text) => Ok((Value::String(lua.create_string(&*text)?), Some(false))),
+            Reply::Simple(text) => {
+                limits::allocating(lua, text.len(), || Ok((Value::String(lua.create_string(&*text)?), Some(false))))
+            }
             Reply::Error(text) => {
                 limits::check(lua).and(lua.create_string(&*text)).map(|it| (Value::String(it), Some(true)))
             }
             Reply::Integer(number) => Ok((Value::Number(number as f64), None)),
+            Reply::Bulk(bytes) if bytes.len() <= limits::SMALL_BYTES => {
+                limits::allocating(lua, bytes.len(), || Ok((Value::String(lua.create_string(bytes)?), None)))
+            }
             // A large reply may have taken long, and changes how often the clock must be checked.
             reply => to_lua(lua, &reply).and_then(|value| limits::check(lua).map(|()| (value, None))),
         }

@@ -162,11 +162,15 @@ impl Interpreter {
         let lua = &self.lua;
         reset(lua, Protocol::Resp2);
         reset(lua, json::Settings::default());
-        let list = |words: &[&[u8]]| lua.create_sequence_from(words.iter().map(|word| mlua::BString::from(*word)));
-        let (key_names, argv) = (list(key_names)?, list(argv)?);
-        limits::check(lua)?;
+        let list = |words: &[&[u8]]| lua.create_sequence_from(words.iter().map(|word| Bytes(word)));
+        let bytes = key_names.iter().chain(argv).map(|word| limits::VALUE_BYTES + word.len()).sum();
+        let (key_names, argv) = limits::allocating(lua, bytes, || Ok((list(key_names)?, list(argv)?)))?;
+        if bytes > limits::SMALL_BYTES {
+            limits::check(lua)?;
+        }
         let outcome = lua.scope(|scope| {
-            let dispatch = scope.create_function_mut(|lua, given| commands.dispatch(lua, given))?;
+            let dispatch =
+                limits::allocating(lua, 0, || scope.create_function_mut(|lua, given| commands.dispatch(lua, given)))?;
             self.run.call::<(Value, Option<mlua::String>, Option<String>)>((
                 compiled,
                 dispatch,
@@ -194,6 +198,15 @@ impl Interpreter {
             let register: Function = self.limit_args.call(scope.create_function(|_, given| register(given))?)?;
             self.load.call((library, register))
         })
+    }
+}
+
+/// Bytes that become a Lua string.
+struct Bytes<'b>(&'b [u8]);
+
+impl mlua::IntoLua for Bytes<'_> {
+    fn into_lua(self, lua: &Lua) -> mlua::Result<Value> {
+        lua.create_string(self.0).map(Value::String)
     }
 }
 

@@ -13,6 +13,11 @@ const MAX_CHECK_STEPS: usize = 250;
 /// the last check can have touched more than this.
 const TOUCHED_BYTES: usize = 128 * 1024 * 1024;
 
+/// A generous estimate of the memory of a value, besides its text.
+pub(super) const VALUE_BYTES: usize = 128;
+/// Values up to this size need no check of the clock after they are created.
+pub(super) const SMALL_BYTES: usize = 16 * 1024;
+
 /// The state of the running script.
 struct Limits {
     started: Cell<Instant>,
@@ -93,6 +98,18 @@ pub(super) fn check_at(lua: &Lua, now: Instant) -> mlua::Result<()> {
 /// Fails if a result of this size, built outside the interpreter, would be over the script's memory limit.
 pub(super) fn check_size(lua: &Lua, bytes: usize) -> mlua::Result<()> {
     if bytes > MEMORY_BYTES { Err(stop(lua, Stop::Memory)) } else { Ok(()) }
+}
+
+/// Runs `create`, which makes Lua values of about this size. While the memory limit is far, it is lifted, because under
+/// a limit each allocation takes a protected call.
+#[inline]
+pub(super) fn allocating<T>(lua: &Lua, bytes: usize, create: impl FnOnce() -> mlua::Result<T>) -> mlua::Result<T> {
+    if bytes.saturating_add(lua.used_memory()) > MEMORY_BYTES / 2 {
+        return create();
+    }
+    lua.set_memory_limit(0)?;
+    let created = create();
+    lua.set_memory_limit(MEMORY_BYTES).and(created)
 }
 
 /// The maximum number of results of a function written in Rust. Each takes a stack slot.

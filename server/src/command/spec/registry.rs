@@ -19,18 +19,18 @@ use crate::resp::Reply;
 /// A fixed hash seed is safe here: clients cannot insert names.
 type Table = HashMap<Name, &'static Command, foldhash::fast::FixedState>;
 
-/// An upper-case name packed into integers: the first sixteen bytes, the rest, and the length.
-type Name = ([u64; 3], usize);
+/// A name of up to 23 bytes in upper case, after a byte 1, as the high and low part of a big-endian number.
+type Name = (u128, u64);
 
 /// Packs a name. Returns `None` if it is longer than any command's.
+#[inline]
 fn name_of(name: &[u8]) -> Option<Name> {
-    let mut words = [0; 3];
-    let length = name.len();
-    for (at, byte) in name.iter().enumerate() {
-        let word = words.get_mut(at / 8)?;
-        *word = *word << 8 | u64::from(byte.to_ascii_uppercase());
+    if name.len() < 8 {
+        return Some((0, name.iter().fold(1, |low, byte| low << 8 | u64::from(byte.to_ascii_uppercase()))));
     }
-    Some((words, length))
+    let (high, low) = name.split_last_chunk::<8>().filter(|(high, _)| high.len() < 16)?;
+    let high = high.iter().fold(1, |high, byte| high << 8 | u128::from(byte.to_ascii_uppercase()));
+    Some((high, u64::from_be_bytes(low.map(|byte| byte.to_ascii_uppercase()))))
 }
 
 /// The entry points of the dispatcher, for commands that run other commands.
@@ -102,7 +102,7 @@ pub(crate) fn resolve(arguments: &Arguments<'_>) -> Result<&'static Command, Rep
         return Err(Reply::wrong_number_of_arguments(&command.name.to_ascii_lowercase()));
     }
     // `DOT.*` commands reply with their own usage text.
-    if !command.name.starts_with("DOT.") {
+    if !command.subcommands.is_empty() && !command.name.starts_with("DOT.") {
         subcommands::check(command, arguments)?;
     }
     Ok(command)

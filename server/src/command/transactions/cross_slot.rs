@@ -99,7 +99,7 @@ pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: 
             batch.positions.push(None);
             batch.commands.push(vec!["SELECT".into(), database.to_string().into()]);
         }
-        database = selected_database(&arguments, node).unwrap_or(database);
+        database = command.and_then(|it| selected_database(it, &arguments, node)).unwrap_or(database);
         batch.database = Some(database);
         batch.keys.extend(keys.into_iter().map(|key| database.stored(key).into_owned()));
         batch.positions.push(Some(index));

@@ -4,8 +4,10 @@
 //! with a type and a TTL. The cell is written only when it says more than the entries do: after a removal, `MKSTREAM` or
 //! `XSETID`. Of concurrent states, the greatest value of each field counts.
 
+use std::ops::ControlFlow;
+
 use crdt::reading;
-use replica::{ByteString, CellKind, CellState, Failure, Found, Keys, Read, Write};
+use replica::{ByteString, CellKind, CellState, Failure, Found, Keys, Read, Start, StoreError, Write};
 use serde::{Deserialize, Serialize};
 
 use crate::keyspace::stream::EntryId;
@@ -39,8 +41,11 @@ impl State {
 
     /// Merges the siblings of the cell.
     pub(crate) fn of(cell: &CellState) -> Self {
-        let siblings = reading::siblings(&cell.live);
-        siblings.iter().filter_map(|sibling| Self::decode(&sibling.value)).fold(Self::NONE, |one, other| Self {
+        Self::merged(reading::siblings(&cell.live).iter().map(|sibling| &*sibling.value))
+    }
+
+    fn merged<'v>(values: impl Iterator<Item = &'v [u8]>) -> Self {
+        values.filter_map(Self::decode).fold(Self::NONE, |one, other| Self {
             last: one.last.max(other.last),
             removed: one.removed.max(other.removed),
             max_deleted: one.max_deleted.max(other.max_deleted),
@@ -53,7 +58,7 @@ impl State {
     }
 
     pub(crate) fn write(self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
-        keys.write(key, &Write::Put(CellKind::Entry, vec![(NAME.into(), self.encode())])).map(drop)
+        keys.apply(key, &Write::Put(CellKind::Entry, vec![(NAME.into(), self.encode())])).map(drop)
     }
 }
 
@@ -78,13 +83,29 @@ impl Stream {
     pub(crate) fn of(found: &Found) -> Self {
         let cell = found.of(CellKind::Entry).find(|(name, _)| *name == NAME).map(|(_, cell)| cell);
         let top_id = found.of(CellKind::Entry).filter_map(|(name, _)| EntryId::from_name(name)).last();
-        let state = cell.map_or(State::NONE, State::of);
-        Self {
-            exists: found.kind.is_some(),
-            length: found.counts.of(CellKind::Entry).saturating_sub(cell.is_some().into()),
-            top_id,
-            state: State { last: top_id.map_or(state.last, |top| top.max(state.last)), ..state },
+        Self::new(found.counts.of(CellKind::Entry), found.kind.is_some(), top_id, cell.map(State::of))
+    }
+
+    /// Reads a stream that has this many cells.
+    pub(crate) fn read(keys: &Keys<'_, '_>, key: &[u8], cells: u64) -> Result<Self, StoreError> {
+        let (mut top_id, mut state) = (None, None);
+        if cells > 0 {
+            keys.walk_values(key, CellKind::Entry, Start::Last, &mut |name, values| {
+                if name == NAME {
+                    state = Some(State::merged(values.iter().map(|value| &**value)));
+                    return ControlFlow::Continue(());
+                }
+                top_id = EntryId::from_name(name);
+                ControlFlow::Break(())
+            })?;
         }
+        Ok(Self::new(cells, cells > 0, top_id, state))
+    }
+
+    fn new(cells: u64, exists: bool, top_id: Option<EntryId>, stored: Option<State>) -> Self {
+        let state = stored.unwrap_or(State::NONE);
+        let last = top_id.map_or(state.last, |top| top.max(state.last));
+        Self { exists, length: cells.saturating_sub(stored.is_some().into()), top_id, state: State { last, ..state } }
     }
 
     /// Returns the number of entries that were ever added.

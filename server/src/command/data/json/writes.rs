@@ -183,7 +183,7 @@ fn del(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
     let mut document = open(key, keys, node)?;
     let mut plan = Plan::new(node);
     if path.is_root() || !document.exists() {
-        return Ok(Reply::count(keys.write(key, &Write::RemoveKey)?.changed as usize));
+        return Ok(Reply::count(keys.apply(key, &Write::RemoveKey)?.changed as usize));
     }
     outermost(path.find(document.json())).iter().try_for_each(|(place, _)| plan.add(place, Change::Remove))?;
     let removed = plan.changes.len();

@@ -5,11 +5,13 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use replica::{ByteString, Capabilities, CellId, CellKind, Keys, Read, Start, Write};
+use serde_bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::command::data::streams::{invalid_id, keeps_state, stream};
 use crate::command::limits::check_value;
 use crate::keyspace::stream::state::{State, Stream};
-use crate::keyspace::stream::{EntryId, LastGiven, group, pack};
+use crate::keyspace::stream::{EntryId, LastGiven, group};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
@@ -69,7 +71,7 @@ fn trim(
     let to_remove = surplus.min(limit);
     let mut names = Vec::new();
     if to_remove > 0 {
-        keys.walk(key, CellKind::Entry, Start::First, &mut |name, _| {
+        keys.walk_values(key, CellKind::Entry, Start::First, &mut |name, _| {
             if EntryId::from_name(name).is_none_or(|id| matches!(strategy, Trim::MinId(least) if id >= least)) {
                 return ControlFlow::Break(());
             }
@@ -83,7 +85,7 @@ fn trim(
         if keeps_state(node) {
             State { removed: stream.state.removed.saturating_add(count), ..stream.state }.write(key, keys)?;
         }
-        keys.write(key, &Write::Remove(CellKind::Entry, names))?;
+        keys.apply(key, &Write::Remove(CellKind::Entry, names))?;
     }
     Ok(count)
 }
@@ -114,6 +116,14 @@ impl WantedId {
     }
 }
 
+/// As [`pack`](crate::keyspace::stream::pack), without a copy of each field.
+fn pack_arguments(fields: &Arguments<'_>) -> Vec<u8> {
+    let fields: SmallVec<[&Bytes; 16]> = fields.skip(0).map(Bytes::new).collect();
+    let packed = Vec::with_capacity(fields.iter().map(|field| field.len() + 3).sum());
+    // Writing into memory does not fail for such types.
+    postcard::to_extend(&fields[..], packed).unwrap_or_default()
+}
+
 pub(super) fn xadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let key = arguments.get(1);
     let mut at = 2;
@@ -135,11 +145,11 @@ pub(super) fn xadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Ar
             break;
         }
     }
-    let fields: Vec<ByteString> = arguments.skip(at + 1).map(ByteString::from).collect();
+    let fields = arguments.after((at + 1).min(arguments.len()));
     if fields.is_empty() || fields.len() % 2 == 1 {
         return Err(Reply::wrong_number_of_arguments("xadd").into());
     }
-    let packed = pack(&fields);
+    let packed = pack_arguments(&fields);
     check_value(node, &packed)?;
     let wanted = WantedId::parse(arguments.get(at))?;
     let mut stream = stream(keys, key)?;
@@ -153,7 +163,7 @@ pub(super) fn xadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Ar
     if last == Some(EntryId::MAX) {
         return Err(full().into());
     }
-    let among = (node.view().members.current().count() > 1).then_some(node.id);
+    let among = (!node.is_standalone() && node.view().members.current().count() > 1).then_some(node.id);
     let too_small = || Reply::error("ERR The ID specified in XADD is equal or smaller than the target stream top item");
     let id = match wanted {
         WantedId::Next => {
@@ -167,13 +177,13 @@ pub(super) fn xadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Ar
     if last.is_some_and(|last| id <= last) {
         return Err(too_small().into());
     }
-    keys.write(key, &Write::Put(CellKind::Entry, vec![(id.name(), ByteString(packed))]))?;
+    keys.apply(key, &Write::Put(CellKind::Entry, vec![(id.name(), ByteString(packed))]))?;
     if let Some(trimming) = trimming {
         stream.length += 1;
         stream.state.last = id;
         trim(keys, key, &stream, trimming, node)?;
     }
-    Ok(Reply::bulk(id.to_string()))
+    Ok(Reply::bulk(id.text()))
 }
 
 pub(super) fn xtrim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
@@ -199,7 +209,7 @@ pub(super) fn xdel(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Ar
     if keeps_state(node) {
         State { removed: state.removed.saturating_add(ids.len() as u64), max_deleted, ..state }.write(key, keys)?;
     }
-    keys.write(key, &Write::Remove(CellKind::Entry, ids.iter().map(|id| id.name()).collect()))?;
+    keys.apply(key, &Write::Remove(CellKind::Entry, ids.iter().map(|id| id.name()).collect()))?;
     Ok(Reply::count(ids.len()))
 }
 
