@@ -46,6 +46,8 @@ mod nodes;
 mod oracle;
 mod rng;
 mod scene;
+#[cfg(test)]
+mod single_node;
 mod upgrade;
 
 pub use checks::Session;

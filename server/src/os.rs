@@ -4,6 +4,7 @@ pub mod clock;
 pub(crate) mod file_limit;
 pub(crate) mod files;
 pub mod logging;
-pub(crate) mod memory;
+#[doc(hidden)]
+pub mod memory;
 pub mod signals;
 pub mod systemd;

@@ -11,7 +11,7 @@ use crate::partition::replay::load_actors;
 use crate::record::{self, Meta};
 use crate::sim::partition;
 use crate::wal::{Change, Changes};
-use crate::{BatchSeq, MemoryStore, Replay, Store as _};
+use crate::{BatchSeq, Core, MemoryStore, Replay, Store as _};
 
 /// A checkpoint under way.
 #[derive(Clone, Debug)]
@@ -20,6 +20,22 @@ pub(crate) struct Checkpoint {
     covered_batches: usize,
     /// Once it is complete: its changes, and the last batch that must be synced before they are stored.
     pub(crate) changes: Option<(Vec<u8>, BatchSeq)>,
+}
+
+impl Checkpoint {
+    /// Takes a node's checkpoint one stage further: begins it, takes its changes, or stores them.
+    pub(crate) fn advance(core: &mut Core, disk: &mut Disk) {
+        match &mut disk.checkpoint {
+            None => {
+                core.begin_checkpoint();
+                disk.begin_checkpoint();
+            }
+            Some(Self { changes: changes @ None, .. }) => {
+                *changes = core.continue_checkpoint(1).map(|changes| (changes, core.pending_wal().0));
+            }
+            Some(_) => disk.store_checkpoint().then(|| core.end_checkpoint()).unwrap_or_default(),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default)]

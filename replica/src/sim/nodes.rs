@@ -270,18 +270,9 @@ impl World<'_> {
         self.schedule(done, SimEvent::Sync(self.boot(n), seq));
     }
 
-    /// Takes a node's checkpoint one stage further: begins it, takes its changes, or stores them.
     pub(super) fn advance_checkpoint(&mut self, n: usize) {
-        let Node { process: Some((core, _)), disk, .. } = &mut self.nodes[n] else { return };
-        match &mut disk.checkpoint {
-            None => {
-                core.begin_checkpoint();
-                disk.begin_checkpoint();
-            }
-            Some(Checkpoint { changes: changes @ None, .. }) => {
-                *changes = core.continue_checkpoint(1).map(|changes| (changes, core.pending_wal().0));
-            }
-            Some(_) => disk.store_checkpoint().then(|| core.end_checkpoint()).unwrap_or_default(),
+        if let Node { process: Some((core, _)), disk, .. } = &mut self.nodes[n] {
+            Checkpoint::advance(core, disk);
         }
     }
 

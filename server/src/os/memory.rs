@@ -1,10 +1,27 @@
 //! The process's memory: its use and its limit.
 
 use std::path::Path;
-use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{LazyLock, OnceLock};
 
 /// The memory that is assumed if the system does not report any.
 const ASSUMED_BYTES: u64 = 1 << 30;
+
+/// The program's function that tells its allocator whether to return free memory to the system at once.
+#[doc(hidden)]
+pub static SET_ALLOCATOR_FRUGAL: OnceLock<fn(bool)> = OnceLock::new();
+
+/// Makes the process keep no free memory, which costs some speed, or ends that.
+pub(crate) fn set_frugal(is_frugal: bool) {
+    static IS_FRUGAL: AtomicBool = AtomicBool::new(false);
+    if let Some(set) = SET_ALLOCATOR_FRUGAL.get().filter(|_| IS_FRUGAL.swap(is_frugal, Ordering::Relaxed) != is_frugal)
+    {
+        set(is_frugal);
+        // A huge page stays resident while any part of it is used. Without the right to change this, it stays as it is.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::thread::disable_transparent_huge_pages(is_frugal);
+    }
+}
 
 /// Returns a size that a file of `/proc` gives in kibibytes, in bytes.
 fn size_in(text: &str, name: &str) -> Option<u64> {

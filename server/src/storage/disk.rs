@@ -160,6 +160,11 @@ impl Disk {
         self.records.scrub(pace)
     }
 
+    /// See [`Engine::limit_cache`].
+    pub(crate) fn limit_cache(&self, bytes: u64) {
+        self.records.limit_cache(bytes);
+    }
+
     /// See [`Engine::table_bytes`].
     pub(crate) fn table_bytes(&self) -> Option<u64> {
         self.records.table_bytes()

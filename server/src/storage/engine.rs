@@ -218,6 +218,9 @@ pub trait Engine: Send + std::marker::Sync {
         Ok(())
     }
 
+    /// Limits the engine's own cache, if it can. That may take effect only with the next write.
+    fn limit_cache(&self, _bytes: u64) {}
+
     /// Returns the size of the files that [`Engine::compact`] rewrites, or `None` if the engine has no such files.
     fn table_bytes(&self) -> Option<u64> {
         None

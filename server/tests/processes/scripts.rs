@@ -152,3 +152,62 @@ fn cjson_settings_shebang_flags_and_error_lines_match_redis() {
         );
     }
 }
+
+#[test]
+fn no_script_affects_the_next() {
+    let node = in_memory(&["--workers", "1"]);
+    let mut client = node.client();
+    let probe = "redis.call('hset', 'k', 'f', 'v') \
+        return {string.upper('a'), ('b'):upper(), #KEYS, #ARGV, #redis.call('hgetall', 'k'), cjson.encode(0.123456), \
+        math.floor(1.5), table.concat({1, 2}), tostring(pcall(function() return leaked end)), #string, #_G, \
+        tostring(getmetatable(redis)), tostring(rawget(_G, 'leaked')), tostring(redis.register_function)}";
+    let clean = eval(&mut client, probe);
+    assert!(clean.starts_with("A\nB\n1\n0\n2\n0.123456\n1\n12\nfalse"), "{clean}");
+    for script in [
+        "leaked = 1",
+        "_G.leaked = 1",
+        "rawset(_G, 'leaked', 1)",
+        "string.upper = string.lower",
+        "rawset(string, 'upper', string.lower)",
+        "getmetatable('').__index.upper = string.lower",
+        "table.insert(string, 'x')",
+        "table.insert(_G, 'x')",
+        "setmetatable(redis, {})",
+        "setmetatable(_G, nil)",
+        "for _, library in pairs(_G) do pcall(function() library.floor, library.concat = nil, nil end) end",
+        "local _, real = pairs(math) real.floor = math.ceil",
+        "redis.call = redis.pcall",
+        "KEYS[2] = 'x' ARGV[1] = 'y' KEYS = {1, 2}",
+        "cjson.encode_number_precision(2)",
+        "redis.setresp(3)",
+        "local function deep() pcall(deep) error('x') end deep()",
+    ] {
+        eval(&mut client, script);
+        assert_eq!(eval(&mut client, probe), clean, "after {script}");
+    }
+    let library =
+        "#!lua name=counting\nlocal n = 0 redis.register_function('count', function() n = n + 1 return n end)";
+    assert_eq!(client.call(&["FUNCTION", "LOAD", library]), "counting");
+    assert_eq!(client.run_pipeline(&["FCALL count 0", "FCALL count 0"]), ["1", "1"]);
+}
+
+#[test]
+fn small_replies_count_against_the_memory_limit_of_a_script() {
+    let node = in_memory(&["--lua-time-limit", "60000"]);
+    let mut client = node.client();
+    client.call(&["SET", "k", &"v".repeat(15_000)]);
+    // The table needs no further memory, and every reply is a new string.
+    let script = "local t = {} for i = 1, 6000 do t[i] = false end \
+        for i = 1, 6000 do t[i] = redis.call('getrange', 'k', 0, 8999 + i) end return #t";
+    let reply = eval(&mut client, script);
+    assert!(reply.contains("not enough memory"), "{reply:.300}");
+}
+
+/// The scripts take longer in total than the timeout and the limit of one script together.
+#[test]
+fn script_does_not_time_out_behind_the_earlier_scripts_of_its_pipeline() {
+    let node = in_memory(&["--lua-time-limit", "2000", "--timeout-ms", "100"]);
+    let script = format!("local x = 0 for i = 1, 2e6 do x = x + i end {INCREMENT}");
+    let replies = node.client().pipeline(&vec![vec!["EVAL", &script, "1", "k"]; 100]);
+    assert_eq!(replies, Vec::from_iter((1..=100).map(|count: u8| count.to_string())));
+}

@@ -56,3 +56,26 @@ fn bucket_oneslot_can_change_only_while_the_bucket_is_empty() {
     assert!(client.run("RPOPLPUSH a b").starts_with("CROSSSLOT"));
     assert!(client.run("DOT.BUCKET DEL jobs:").contains("only while it has no keys"));
 }
+
+#[test]
+fn quorum_that_one_node_cannot_meet_is_refused_however_it_was_chosen() {
+    let node = crate::support::in_memory(&[]);
+    let mut client = node.client();
+    assert_eq!(client.run("DOT.BUCKET SET safe: W 2"), "OK");
+    let refusal = client.run("DOT.WITH W 2 SET k v");
+    assert_ne!(refusal, "OK");
+    for command in ["SET safe:k v", "LPUSH safe:k v", "MSET a 1 safe:k v"] {
+        assert_eq!(client.run(command), refusal, "{command}");
+    }
+    assert_eq!(client.run("EXISTS k safe:k"), "0");
+}
+
+#[test]
+fn waitaof_counts_a_write_that_was_executed_directly() {
+    let data = tempfile::tempdir().expect("a directory");
+    let node = Process::serve(data.path(), &["--durability", "interval", "--workers", "2"]);
+    let mut client = node.client();
+    for command in ["SET k v", "RPUSH list v", "MSET a 1 b 2 c 3"] {
+        assert_eq!(client.run_pipeline(&[command, "WAITAOF 1 0 0"])[1], "1\n0", "{command}");
+    }
+}

@@ -17,7 +17,7 @@ use crate::net::arrival::Accepted;
 use crate::node::Node;
 use crate::node::mailbox::{FromPeer, ToWorker};
 use crate::os::clock;
-use crate::runtime::worker::settings::{cache_bytes, settings, waiting_limit_bytes};
+use crate::runtime::worker::settings::{cache_bytes, limit_process_memory, settings, waiting_limit_bytes};
 use crate::runtime::worker::shards::{Shard, Shards};
 use crate::runtime::worker::{TURN_MESSAGES, Waiter, Worker, WorkerRef};
 use crate::storage::disk::Progress;
@@ -202,6 +202,9 @@ impl WorkerRef {
         let worker = &mut *self.0.borrow_mut();
         worker.wall_clock = (Instant::now(), clock::wall());
         worker.ticks += 1;
+        if worker.index == 0 {
+            limit_process_memory(&worker.node);
+        }
         if worker.ticks.is_multiple_of(TICKS_PER_SECOND) {
             if worker.index == 0 {
                 worker.node.stats.update_rate();

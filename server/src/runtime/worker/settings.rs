@@ -3,7 +3,7 @@
 use replica::{RetryPolicy, Settings};
 
 use crate::node::{Node, budget};
-use crate::os::memory::available_bytes;
+use crate::os::memory::{available_bytes, set_frugal};
 use crate::storage::disk::Durability;
 
 /// Work on more records than this, about 10 ms of it, leaves the worker's thread.
@@ -20,10 +20,17 @@ const FIRST_SCRUB_BYTES_PER_S: u64 = 128 * 1024 * 1024;
 pub(super) fn cache_bytes(node: &Node) -> usize {
     let total_bytes = match (node.config.cache_bytes.get(), node.config.max_memory.get()) {
         (0, 0) => available_bytes() / 4,
-        (0, limit) => (available_bytes() / 4).min(limit / 2),
+        (0, limit) => (available_bytes() / 4).min(limit / 5 * 2),
         (bytes, _) => bytes,
     };
     (total_bytes as usize / node.workers()).max(MIN_CACHE_BYTES)
+}
+
+/// Makes the engine's cache and the allocator follow `maxmemory`.
+pub(super) fn limit_process_memory(node: &Node) {
+    let limit = Some(node.config.max_memory.get()).filter(|limit| *limit > 0);
+    node.disk.limit_cache(limit.map_or(u64::MAX, |limit| limit / 8));
+    set_frugal(limit.is_some());
 }
 
 /// Returns one worker's share of `waiting-max-bytes`.

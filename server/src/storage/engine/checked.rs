@@ -147,6 +147,10 @@ impl Engine for Checked {
         self.raw.scrub(pace).map_err(|error| self.flag_damage(error))
     }
 
+    fn limit_cache(&self, bytes: u64) {
+        self.raw.limit_cache(bytes);
+    }
+
     fn table_bytes(&self) -> Option<u64> {
         self.raw.table_bytes()
     }

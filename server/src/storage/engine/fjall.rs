@@ -10,11 +10,12 @@ pub(super) mod rescue;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use fjall::compaction::Leveled;
+use fjall::config::PartitioningPolicy;
 use fjall::{AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions};
 
 use crate::storage::engine::fjall::manifest::Manifest;
@@ -23,6 +24,8 @@ use crate::storage::engine::{
     Edits, Engine, EngineError, KeyRange, Sync, VisitRecord, is_system_error, missing_records,
 };
 
+/// A compaction begins with this many uncompacted writes. A large checkpoint takes several.
+const L0_TABLES: u8 = 8;
 /// With this many uncompacted writes, the next waits for a compaction. A lookup may have to try each of them.
 const MAX_L0_RUNS: usize = 16;
 /// The size of the tables that a full compaction writes.
@@ -40,11 +43,15 @@ const LARGE_MARKER: &str = "large";
 const CACHE_BYTES: u64 = 32 * 1024 * 1024;
 const LARGE_SHARD_BYTES: u64 = 34 * 1024 * 1024;
 
+/// A limit leaves at least this, for the filters and indexes of the tables.
+const MIN_CACHE_BYTES: u64 = 16 * 1024 * 1024;
+
 /// Returns the cache size. fjall's cache has four shards per processor, and at most 256.
-fn cache_bytes(has_large: bool) -> u64 {
+fn cache_bytes(has_large: bool, limit_bytes: u64) -> u64 {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let shards = (processors * 4).next_power_of_two().min(256) as u64;
-    if has_large { shards * LARGE_SHARD_BYTES } else { CACHE_BYTES }
+    let wanted = if has_large { shards * LARGE_SHARD_BYTES } else { CACHE_BYTES };
+    wanted.min(limit_bytes.max(MIN_CACHE_BYTES))
 }
 
 pub(super) struct Fjall {
@@ -52,8 +59,7 @@ pub(super) struct Fjall {
     tree: RwLock<Option<Tree>>,
     folder: PathBuf,
     has_large: AtomicBool,
-    /// Whether the tree is yet to be reopened for large values.
-    needs_reopen: AtomicBool,
+    cache_limit_bytes: AtomicU64,
     /// Held during a full compaction. Reopening would wait for that, and all readers with it.
     compacting: Mutex<()>,
 }
@@ -61,18 +67,26 @@ pub(super) struct Fjall {
 struct Tree {
     database: Database,
     records: Keyspace,
+    cache_bytes: u64,
 }
 
 impl Tree {
-    fn open(path: &Path, has_large: bool) -> Result<Self, EngineError> {
+    fn open(path: &Path, cache_bytes: u64) -> Result<Self, EngineError> {
         // Without a journal, fjall would restart its sequence numbers, and new records would lose to old ones.
         if path.join("version").exists() && journals_in(path)?.is_empty() {
             File::create(path.join("0.jnl"))?;
         }
-        let builder = Database::builder(path).worker_threads(1).cache_size(cache_bytes(has_large));
+        let builder = Database::builder(path).worker_threads(1).cache_size(cache_bytes);
         let database = builder.open().map_err(open_error)?;
-        let records = database.keyspace("records", KeyspaceCreateOptions::default).map_err(open_error)?;
-        Ok(Self { database, records })
+        // Filters and indexes that are not pinned in memory are split, so that each part fits a shard of the cache.
+        let options = || {
+            KeyspaceCreateOptions::default()
+                .compaction_strategy(Arc::new(Leveled::default().with_l0_threshold(L0_TABLES)))
+                .filter_block_partitioning_policy(PartitioningPolicy::new([false, true]))
+                .index_block_partitioning_policy(PartitioningPolicy::new([false, false, true]))
+        };
+        let records = database.keyspace("records", options).map_err(open_error)?;
+        Ok(Self { database, records, cache_bytes })
     }
 
     /// Writes sorted edits as a table, and returns whether they had a large value.
@@ -104,9 +118,15 @@ impl Tree {
 impl Fjall {
     pub(super) fn open(path: &Path) -> Result<Self, EngineError> {
         let has_large = path.join(LARGE_MARKER).exists();
-        let tree = RwLock::new(Some(Tree::open(path, has_large)?));
+        let tree = RwLock::new(Some(Tree::open(path, cache_bytes(has_large, u64::MAX))?));
         let has_large = AtomicBool::new(has_large);
-        Ok(Self { tree, folder: path.to_owned(), has_large, needs_reopen: false.into(), compacting: Mutex::new(()) })
+        Ok(Self {
+            tree,
+            folder: path.to_owned(),
+            has_large,
+            cache_limit_bytes: u64::MAX.into(),
+            compacting: Mutex::new(()),
+        })
     }
 
     fn on_tree<T>(&self, work: impl FnOnce(&Tree) -> Result<T, EngineError>) -> Result<T, EngineError> {
@@ -116,12 +136,12 @@ impl Fjall {
         }
     }
 
-    /// Opens the tree anew, with room for large values in its cache.
-    fn reopen(&self) -> Result<(), EngineError> {
+    /// Opens the tree anew, with another size of its cache.
+    fn reopen(&self, cache_bytes: u64) -> Result<(), EngineError> {
         let mut tree = self.tree.write().unwrap_or_else(PoisonError::into_inner);
         // Close the old tree first.
         drop(tree.take());
-        *tree = Some(Tree::open(&self.folder, true)?);
+        *tree = Some(Tree::open(&self.folder, cache_bytes)?);
         Ok(())
     }
 
@@ -222,13 +242,13 @@ impl Engine for Fjall {
         let has_large = self.on_tree(|tree| tree.ingest(edits).map_err(engine_error))?;
         if has_large && !self.has_large.swap(true, Ordering::Relaxed) {
             File::create(self.folder.join(LARGE_MARKER))?;
-            self.needs_reopen.store(true, Ordering::Relaxed);
         }
-        if self.needs_reopen.load(Ordering::Relaxed)
+        let wanted =
+            cache_bytes(self.has_large.load(Ordering::Relaxed), self.cache_limit_bytes.load(Ordering::Relaxed));
+        if self.on_tree(|tree| Ok(tree.cache_bytes != wanted))?
             && let Ok(_no_compaction) = self.compacting.try_lock()
         {
-            self.needs_reopen.store(false, Ordering::Relaxed);
-            self.reopen()?;
+            self.reopen(wanted)?;
         }
         Ok(())
     }
@@ -239,6 +259,10 @@ impl Engine for Fjall {
 
     fn wants_syncs(&self) -> bool {
         false
+    }
+
+    fn limit_cache(&self, bytes: u64) {
+        self.cache_limit_bytes.store(bytes, Ordering::Relaxed);
     }
 
     fn table_bytes(&self) -> Option<u64> {
@@ -287,14 +311,23 @@ mod tests {
     fn the_first_large_value_does_not_wait_for_a_compaction() {
         let folder = tempfile::tempdir().unwrap();
         let engine = Fjall::open(folder.path()).unwrap();
-        let needs_reopen_after = |value: &[u8]| {
-            put(&engine, b"K", value);
-            engine.needs_reopen.load(Ordering::Relaxed)
-        };
         let compaction = engine.compacting.lock().unwrap();
-        assert!(needs_reopen_after(&vec![0; LARGE_BYTES + 1]));
+        assert_eq!(cache_bytes_after(&engine, &vec![0; LARGE_BYTES + 1]), CACHE_BYTES);
         drop(compaction);
-        assert!(!needs_reopen_after(b"small"));
+        assert!(cache_bytes_after(&engine, b"small") > CACHE_BYTES);
+    }
+
+    fn cache_bytes_after(engine: &Fjall, value: &[u8]) -> u64 {
+        put(engine, b"K", value);
+        engine.on_tree(|tree| Ok(tree.cache_bytes)).unwrap()
+    }
+
+    #[test]
+    fn a_limit_of_the_cache_also_holds_with_large_values() {
+        let folder = tempfile::tempdir().unwrap();
+        let engine = Fjall::open(folder.path()).unwrap();
+        engine.limit_cache(1);
+        assert_eq!(cache_bytes_after(&engine, &vec![0; LARGE_BYTES + 1]), MIN_CACHE_BYTES);
     }
 
     #[test]

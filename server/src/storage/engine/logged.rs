@@ -285,6 +285,10 @@ impl Engine for Logged {
         self.tables.scrub(pace)
     }
 
+    fn limit_cache(&self, bytes: u64) {
+        self.tables.limit_cache(bytes);
+    }
+
     fn table_bytes(&self) -> Option<u64> {
         self.tables.table_bytes()
     }

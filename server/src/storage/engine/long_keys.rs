@@ -154,6 +154,10 @@ impl Engine for LongKeys {
         self.0.scrub(pace)
     }
 
+    fn limit_cache(&self, bytes: u64) {
+        self.0.limit_cache(bytes);
+    }
+
     fn table_bytes(&self) -> Option<u64> {
         self.0.table_bytes()
     }
