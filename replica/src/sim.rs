@@ -201,7 +201,7 @@ enum SimEvent {
     /// The batches up to this one are synced.
     Sync(Boot, BatchSeq),
     /// A job's thread is done.
-    JobDone(Boot, JobResult),
+    JobDone(Boot, Box<JobResult>),
     Request(usize, RequestId),
     /// A slow node has handled one event.
     Wake(usize),
@@ -545,7 +545,7 @@ impl<'c> World<'c> {
                 self.schedule(self.now_ms + HEARTBEAT_MS, SimEvent::Heartbeat(boot));
             }
             SimEvent::Sync(boot, upto) => self.sync(boot.node, upto),
-            SimEvent::JobDone(boot, result) => self.finish_job(boot.node, result),
+            SimEvent::JobDone(boot, result) => self.finish_job(boot.node, *result),
             SimEvent::Wake(node) => self.wake(node),
             SimEvent::Request(node, id) => {
                 if let Some(request) = self.pending_requests.get(&id).cloned() {

@@ -92,7 +92,7 @@ fn lint() -> Outcome {
     run(&mut command("mypy --strict --cache-dir target/mypy laws/adapters/laws.py"))?;
     js::compile("--noEmit")?;
     run(&mut command("eslint --max-warnings 0 --config xtask/eslint.config.js ."))?;
-    run(&mut command("rubocop --lint --disable-pending-cops server/tests"))
+    run(&mut command("rubocop --lint --disable-pending-cops server/tests server/benches"))
 }
 
 fn long() -> Outcome {

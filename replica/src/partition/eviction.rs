@@ -77,6 +77,9 @@ impl Partition {
         }
         let mut keys = BTreeSet::new();
         for from in [from, KeyHash(0)] {
+            if keys.len() >= count {
+                break;
+            }
             txn.scan(&record::keys(self.id), &record::keys_from(self.id, from), &mut |path, _| {
                 keys.extend(record::key_in(path).map(<[u8]>::to_vec));
                 if keys.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

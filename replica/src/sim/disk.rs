@@ -33,7 +33,11 @@ impl Checkpoint {
             Some(Self { changes: changes @ None, .. }) => {
                 *changes = core.continue_checkpoint(1).map(|changes| (changes, core.pending_wal().0));
             }
-            Some(_) => disk.store_checkpoint().then(|| core.end_checkpoint()).unwrap_or_default(),
+            Some(_) => {
+                if disk.store_checkpoint() {
+                    core.end_checkpoint();
+                }
+            }
         }
     }
 }
@@ -58,7 +62,11 @@ pub(crate) struct Disk {
 fn replay<'w>(store: &mut MemoryStore, batches: impl IntoIterator<Item = &'w Vec<u8>>, keeps: impl Fn(&[u8]) -> bool) {
     let mut replay = Replay::default();
     for change in batches.into_iter().flat_map(|batch| Changes::new(batch).iter()) {
-        replay.apply(change, &mut |change| keeps(change.key).then(|| store.change(change)).unwrap_or_default());
+        replay.apply(change, &mut |change| {
+            if keeps(change.key) {
+                store.change(change)
+            }
+        });
     }
     for (key, record) in replay.finish(store).expect("the simulated disk reads") {
         store.change(Change::edit(&key, Some(&record)));

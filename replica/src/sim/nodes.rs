@@ -210,7 +210,7 @@ impl World<'_> {
         self.check_causal_order(n, may_have_merged);
         while let Some(job) = self.nodes[n].process.as_mut().and_then(|(core, _)| core.take_job()) {
             let result = job.run(&self.nodes[n].disk.store);
-            self.schedule_in(1..30, SimEvent::JobDone(self.boot(n), result));
+            self.schedule_in(1..30, SimEvent::JobDone(self.boot(n), Box::new(result)));
         }
         let due_ms = self.nodes[n].process.as_ref().and_then(|(core, _)| core.due_ms());
         if let Some(due_ms) = due_ms.filter(|_| !self.nodes[n].is_due_scheduled) {

@@ -73,7 +73,7 @@ fn read_key(keys: &Keys<'_, '_>, key: u8) -> Result<Option<(Value, Option<u64>)>
     Ok(Some((value, found.deadline_ms)))
 }
 
-fn start(disk: &Disk, incarnation: u64) -> Core {
+fn start(disk: &Disk, incarnation: u32) -> Core {
     let me = Actor { node: id(0), incarnation: Incarnation(incarnation) };
     let (durability, job_records) = (Durability::Flushed, Some(40));
     let settings = Settings { durability, job_records, verify_every_ms: 500, ..Settings::default() };
@@ -87,7 +87,7 @@ struct Node {
     core: Core,
     disk: Disk,
     now: Now,
-    incarnation: u64,
+    incarnation: u32,
     logged: BatchSeq,
     /// The states since the last that a client was shown, each with the batch that its reply waits for.
     states: Vec<(Model, Option<BatchSeq>)>,

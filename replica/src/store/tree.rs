@@ -242,10 +242,13 @@ impl Tree {
     }
 }
 
+/// A hint that was checked, and the result of the search in the leaf that it leads to.
+type KnownPlace = (Hint, Result<usize, usize>);
+
 #[inline]
 fn edit_below<R>(
     node: &mut Node,
-    (path, mut known): (&[u8], Option<(Hint, Result<usize, usize>)>),
+    (path, mut known): (&[u8], Option<KnownPlace>),
     bytes: &mut usize,
     edit: impl FnOnce(&mut Node, Result<usize, usize>) -> R,
 ) -> R {

@@ -1,7 +1,6 @@
 //! Measures the server against redis-server and against fixed targets: throughput and p99 under redis-benchmark,
-//! CPU per command, three nodes, memory, overload, latency while a node stalls, zones, documents, and queues and
-//! large keys.
-//! It is one run on one machine.
+//! CPU per command, three nodes, memory, overload, latency while a node stalls, zones, documents, job queues,
+//! and large keys. It is one run on one machine.
 //!
 //! `cargo bench -p server --bench targets [-- part of a name ..]` needs Debian's packages redis-server and redis-tools,
 //! and takes about twenty minutes in full. Both servers run with the same durability: `appendfsync everysec` against
@@ -14,7 +13,9 @@
 mod cluster;
 mod costs;
 mod documents;
+mod jobs;
 mod load;
+mod memory;
 #[path = "../../tests/support/resp_client.rs"]
 mod resp_client;
 mod servers;
@@ -26,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use crate::load::Load;
 use crate::resp_client::Client;
-use crate::servers::{connect, dotted, redis, resident_mb};
+use crate::servers::{connect, dotted, redis};
 
 const COMMANDS: [&str; 7] = ["set", "get", "incr", "sadd", "hset", "lpush", "zadd"];
 const REDIS_PORT: u16 = 27_379;
@@ -57,7 +58,8 @@ fn main() {
         let (one, port, _) = dotted(&scratch.path().join("growing"), &[]);
         growing_set(port, one.0.id());
     }
-    million_keys(&chosen, &scratch.path().join("million"));
+    memory::run(&chosen, &scratch.path().join("memory"));
+    jobs::run(&chosen, &scratch.path().join("jobs"));
     overload(&chosen, &scratch.path().join("overload"));
     cluster::run(&chosen, &scratch.path().join("three"));
     zones::run(&chosen, &scratch.path().join("zones"));
@@ -88,24 +90,6 @@ fn compare_with_redis(chosen: &Filter, directory: &Path, promise: &str, durabili
             load.compare(&name, (&[&one], &[port]), (&[&redis], &[REDIS_PORT]));
         }
     }
-}
-
-fn million_keys(chosen: &Filter, directory: &Path) {
-    if !chosen.has("rss-1M-keys") {
-        return;
-    }
-    let (one, port, _) = dotted(&directory.join("one"), &["--durability", "interval"]);
-    let servers = [(one, port), (redis(directory, "everysec", REDIS_PORT), REDIS_PORT)];
-    let [ours, theirs] = servers.map(|(server, port)| {
-        let mut client = connect(port);
-        for from in (0..1_000_000).step_by(1_000) {
-            let set = |n: u32| vec!["SET".to_owned(), format!("key:{n:012}"), "xxx".to_owned()];
-            client.pipeline(&(from..from + 1_000).map(set).collect::<Vec<_>>());
-        }
-        std::thread::sleep(Duration::from_secs(2));
-        resident_mb(server.0.id())
-    });
-    println!("rss-1M-keys\t{ours:.0} MB\t{theirs:.0} MB\t{:.2}", ours / theirs);
 }
 
 /// Saturates one node with 50 clients and pipelines of 16, then overloads it with ten times as many clients.

@@ -62,8 +62,8 @@ macro_rules! with_table {
                 /// The maximum number of bytes that one command, transaction or script may read for its reply, and the
                 /// maximum that it may write. One that needs more is rejected and changes nothing.
                 command_memory_bytes as command_bytes: Bytes, "BYTES", 256 << 20, 1 << 20..=1 << 40;
-                /// The memory for hot records, shared equally by the workers; 0 for 96 MiB per worker, or less under
-                /// --maxmemory. Other records are read from disk.
+                /// The memory for hot records, shared equally by the workers; 0 for a quarter of the machine's
+                /// memory, and at most a third of --maxmemory. Other records are read from disk.
                 cache_bytes: Bytes, "BYTES", 0, 0..=1 << 40;
                 /// The limit on the memory that this node's keys take, or would take if all were in memory. 0: no
                 /// limit.

@@ -21,6 +21,9 @@ const SAMPLES_PER_KEY: usize = 8;
 /// The least size of a sample, and of the part of it that one partition is asked for.
 const MIN_SAMPLES: usize = 64;
 const PARTITION_SAMPLES: usize = 16;
+/// A sampled key may have to be read from disk. Of large keys the least sample has about this size, or this many.
+const MIN_SAMPLE_BYTES: u64 = 4 * 1024 * 1024;
+const MIN_LARGE_SAMPLES: usize = 5;
 /// The number of partitions that are asked at once.
 const PARTITIONS_AT_ONCE: usize = 32;
 
@@ -39,7 +42,9 @@ pub(super) async fn make_room(node: &Node) -> bool {
 async fn evict_round(node: &Node) -> bool {
     let wanted = ((node.share_to_evict() * node.memory.keys() as f64).ceil() as usize).clamp(1, ROUND_KEYS);
     let view = node.view();
-    let samples = MIN_SAMPLES.max(wanted * SAMPLES_PER_KEY);
+    let fitting = MIN_SAMPLE_BYTES.saturating_mul(node.memory.keys()) / node.memory.stored_bytes().max(1);
+    let least = (fitting as usize).clamp(MIN_LARGE_SAMPLES, MIN_SAMPLES);
+    let samples = least.max(wanted * SAMPLES_PER_KEY.min(least));
     let is_owned = |partition: &PartitionId| view.replicas(*partition).contains(node.id);
     let mut partitions: Vec<_> = PartitionId::all().take(node.slots.partitions().into()).filter(is_owned).collect();
     fastrand::shuffle(&mut partitions);

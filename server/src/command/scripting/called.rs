@@ -12,10 +12,12 @@ use crate::node::publish::on_commit;
 /// The most keys of other slots that one script reports.
 const MAX_REPORTED_KEYS: usize = 32;
 
+/// A command and whether it failed, with the number and total time of those calls.
+type Calls = ((u16, bool), u32, Duration);
+
 #[derive(Default)]
 pub(super) struct CallStats {
-    /// The number and total time of the calls, by command and by whether they failed.
-    calls: SmallVec<[((u16, bool), u32, Duration); 8]>,
+    calls: SmallVec<[Calls; 8]>,
     /// The keys that the script could not use together in a cluster.
     cross_slot_keys: BTreeSet<Vec<u8>>,
 }

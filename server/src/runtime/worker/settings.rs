@@ -20,7 +20,7 @@ const FIRST_SCRUB_BYTES_PER_S: u64 = 128 * 1024 * 1024;
 pub(super) fn cache_bytes(node: &Node) -> usize {
     let total_bytes = match (node.config.cache_bytes.get(), node.config.max_memory.get()) {
         (0, 0) => available_bytes() / 4,
-        (0, limit) => (available_bytes() / 4).min(limit / 5 * 2),
+        (0, limit) => (available_bytes() / 4).min(limit / 3),
         (bytes, _) => bytes,
     };
     (total_bytes as usize / node.workers()).max(MIN_CACHE_BYTES)

@@ -188,7 +188,10 @@ impl CoreDisk {
         let dirty_bytes = core.table_usage().dirty_bytes;
         let Some(changes) = core.continue_checkpoint(SLICE_BYTES) else {
             // Without progress it waits for a job, whose end is a turn.
-            return (core.table_usage().dirty_bytes < dirty_bytes).then(|| (self.wake)()).unwrap_or_default();
+            if core.table_usage().dirty_bytes < dirty_bytes {
+                (self.wake)();
+            }
+            return;
         };
         // The engine must get no change that the log lacks.
         self.end_frame(core);
