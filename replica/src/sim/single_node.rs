@@ -11,9 +11,9 @@ use crdt::reading;
 use crate::sim::disk::{Checkpoint, Disk};
 use crate::sim::{Dice, START_WALL_MS, id, member, partition};
 use crate::{
-    Action, Actor, BatchSeq, CellId, CellKind, Cluster, Core, CrossCall, Crossed, DEFAULT_REPLICAS, Declined,
-    Durability, Event, Exposure, Failure, Incarnation, Keys, Members, Now, Operation, PartitionSet, Quorum, Read,
-    Request, RequestId, Settings, Write,
+    Action, Actor, BatchSeq, CellId, CellKind, Cluster, ClusterId, Core, CrossCall, Crossed, DEFAULT_REPLICAS,
+    Declined, Durability, Event, Exposure, Failure, Incarnation, Keys, Members, Now, Operation, PartitionSet, Quorum,
+    Read, Request, RequestId, Settings, Write,
 };
 
 const KEYS: u8 = 4;
@@ -105,7 +105,10 @@ impl Node {
     fn set_view(&mut self) {
         let own = crate::Member { incarnation: Incarnation(self.incarnation), ..member(0, PartitionSet::all()) };
         let members = Members::new(DEFAULT_REPLICAS, [(id(0), own.clone())].into());
-        self.handle(Event::View(Arc::clone(Cluster::new(id(0), own, Some(members), DEFAULT_REPLICAS).view())));
+        let members = Members { cluster: ClusterId(Some(id(0).0)), ..members };
+        let view = Arc::clone(Cluster::new(id(0), own, Some(members), DEFAULT_REPLICAS).view());
+        assert!(view.is_alone());
+        self.handle(Event::View(view));
     }
 
     fn handle(&mut self, event: Event) {
@@ -168,7 +171,7 @@ impl Node {
                 if fails { Err(Failure::NotCurrent) } else { Ok(true) }
             }),
         };
-        assert!(outcome.is_ok() || fails || count > 3, "{outcome:?}");
+        assert!(fails || !matches!(outcome, Err(Declined::Failed(_))), "{outcome:?}");
         let model = if outcome.is_ok() { model } else { before };
         assert_eq!(self.read_all(), model, "after {writes:?}");
         self.note_state(model);

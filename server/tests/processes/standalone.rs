@@ -64,7 +64,7 @@ fn quorum_that_one_node_cannot_meet_is_refused_however_it_was_chosen() {
     assert_eq!(client.run("DOT.BUCKET SET safe: W 2"), "OK");
     let refusal = client.run("DOT.WITH W 2 SET k v");
     assert_ne!(refusal, "OK");
-    for command in ["SET safe:k v", "LPUSH safe:k v", "MSET a 1 safe:k v"] {
+    for command in ["SET safe:k v", "LPUSH safe:k v", "MSET safe:k v a 1"] {
         assert_eq!(client.run(command), refusal, "{command}");
     }
     assert_eq!(client.run("EXISTS k safe:k"), "0");

@@ -8,10 +8,10 @@ use crate::id::{Actor, Dot, Entry, Incarnation, NodeId, PartitionId};
 use crate::message::Change;
 use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::{ByteString, Failure, Read, Write};
-use crate::partition::{Applied, Keys, Partition, PendingWrite, Start, WriteEnv};
+use crate::partition::{Applied, Keys, Limits, Partition, PendingWrite, Start, WriteEnv};
 use crate::store::{MemoryStore, Table, Txn};
 use crate::wal::Changes;
-use crate::{Replay, Settings, record};
+use crate::{Replay, record};
 
 const START_MS: u64 = 1_790_000_000_000;
 const KEYS: [&[u8]; 2] = [b"a", b"b"];
@@ -102,7 +102,13 @@ struct Replica {
 impl Replica {
     fn new(is_alone: bool) -> Self {
         let (id, store) = (PartitionId::new(0).unwrap(), MemoryStore::new());
-        let mut partition = Partition::load(id, actor(1), Settings::default().limits(), &store).unwrap();
+        let mut partition = Partition::load(
+            id,
+            actor(1),
+            Limits { request_bytes: 1 << 20, cell_bytes: 1 << 20, state_bytes: 1 << 20, answer_bytes: 1 << 20 },
+            &store,
+        )
+        .unwrap();
         partition.cluster.other_replicas.extend((!is_alone).then_some(actor(2).node));
         let mut replica = Self { partition, table: RefCell::new(Table::new([id])), replayed: MemoryStore::new() };
         replica.table.get_mut().set_limit(usize::MAX);
