@@ -30,6 +30,7 @@ const LIMITS: &[&str] = &["--limits", "--calm", "30"];
 const ROT: &[&str] = &["--rot"];
 const HANDOVER: &[&str] = &["--nodes", "5", "--scene", "handover"];
 const LIBRARY: &[&str] = &["test", "-p", "replica", "--lib"];
+const SINGLE_NODE: &[&str] = &["test", "-p", "replica", "--features", "world", "--lib", "single_node"];
 const NODES: &[&str] = &["test", "-p", "replica", "--test", "all", "nodes::"];
 const REGRESSIONS: &[&str] = &["test", "-p", "replica", "--test", "all", "regressions::"];
 const FORMATS: &[&str] = &["test", "-p", "causal", "--all-features", "--test", "all", "formats::"];
@@ -37,6 +38,20 @@ const BRIDGE: &[&str] = &["--scene", "bridge", "--seconds", "20"];
 
 /// The guards that the invariants in `docs/architecture.md` rest on.
 const MUTANTS: &[Mutant] = &[
+    Mutant {
+        name: "the reply to a direct command does not wait for its flush",
+        file: "replica/src/core/turn.rs",
+        guard: "|id| self.last_batch_of(id)",
+        replacement: "|_| BatchSeq::default()",
+        args: SINGLE_NODE,
+    },
+    Mutant {
+        name: "a key whose TTL has passed is plain",
+        file: "replica/src/partition/plain.rs",
+        guard: "ttl.ms > now_ms",
+        replacement: "ttl.ms > 0",
+        args: LIBRARY,
+    },
     Mutant {
         name: "a node goes on whose past others know better",
         file: "replica/src/core/receive.rs",

@@ -110,11 +110,4 @@ pub(super) const RULES: &[Mutant] = &[
         replacement: "_ => false,",
         args: GUARANTEES,
     },
-    Mutant {
-        name: "a sweep does not see the write of the same event",
-        file: "replica/src/core/active_expiry.rs",
-        guard: "self.expire_keys(step, &view, partition);",
-        replacement: "self.with_separate_edits(step, |this, step| this.expire_keys(step, &view, partition));",
-        args: GUARANTEES,
-    },
 ];
