@@ -16,6 +16,8 @@ use crate::resp::Reply;
 const EMPTY_BYTES: u64 = 1 << 20;
 /// The memory of a record in the table besides its bytes.
 const RECORD_BYTES: u64 = 12;
+/// Spare room and fragmentation add at least this part to the records of a table.
+const SPARE_DIVISOR: u64 = 2;
 /// The longest that a command waits for a checkpoint. After that the disk's backlog limits the writers.
 const MAX_CHECKPOINT_WAIT: Duration = Duration::from_secs(1);
 /// Eviction goes on to one part in this many below the limit, so that not every write waits for it.
@@ -45,6 +47,8 @@ struct WorkerUsage {
 #[derive(Debug)]
 pub(crate) struct Memory {
     by_worker: Box<[WorkerUsage]>,
+    /// Whether all records stay in the table. Its spare room then counts too, because no other limit bounds it.
+    is_in_memory: bool,
     /// Whether the last round of eviction found nothing to evict.
     pub(crate) is_eviction_stuck: AtomicBool,
     /// Notified when a limit may be exceeded, and when eviction has made room or given up.
@@ -93,13 +97,14 @@ impl AccessTable {
 }
 
 impl Memory {
-    pub(crate) fn new(workers: usize) -> Self {
+    pub(crate) fn new(workers: usize, is_in_memory: bool) -> Self {
         let by_worker = (0..workers).map(|_| WorkerUsage::default());
         let (is_eviction_stuck, eviction_needed, eviction_done, access_table) = Default::default();
         let (workers_behind, checkpoint_done) = Default::default();
         let by_worker = by_worker.collect();
         Self {
             by_worker,
+            is_in_memory,
             is_eviction_stuck,
             eviction_needed,
             eviction_done,
@@ -166,7 +171,9 @@ impl Memory {
 
     /// Returns the memory that the keys take if all are in memory.
     pub(crate) fn dataset_bytes(&self) -> u64 {
-        self.stored_bytes() + RECORD_BYTES * self.by_worker.iter().map(|share| share.records.load(Relaxed)).sum::<u64>()
+        let records: u64 = self.by_worker.iter().map(|share| share.records.load(Relaxed)).sum();
+        let bytes = self.stored_bytes() + RECORD_BYTES * records;
+        if self.is_in_memory { bytes + bytes / SPARE_DIVISOR } else { bytes }
     }
 
     /// Returns the figure that `maxmemory` limits.

@@ -138,7 +138,7 @@ impl Node {
             certificates,
             disk,
             storage,
-            memory: Memory::new(inboxes.len()),
+            memory: Memory::new(inboxes.len(), options.is_in_memory()),
             scales: read_budget.clone(),
             read_budget,
             slots,

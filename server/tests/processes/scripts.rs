@@ -160,7 +160,8 @@ fn no_script_affects_the_next() {
     let probe = "redis.call('hset', 'k', 'f', 'v') \
         return {string.upper('a'), ('b'):upper(), #KEYS, #ARGV, #redis.call('hgetall', 'k'), cjson.encode(0.123456), \
         math.floor(1.5), table.concat({1, 2}), tostring(pcall(function() return leaked end)), #string, \
-        tostring(getmetatable(redis)), tostring(rawget(string, 1)), tostring(redis.register_function)}";
+        tostring(getmetatable(redis)), tostring(rawget(string, 1)), tostring(redis.register_function), \
+        tostring(select(2, pcall(pcall, type, 1)))}";
     let clean = eval(&mut client, probe);
     assert!(clean.starts_with("A\nB\n1\n0\n2\n0.123456\n1\n12\nfalse"), "{clean}");
     for script in [
@@ -178,14 +179,39 @@ fn no_script_affects_the_next() {
         "cjson.encode_number_precision(2)",
         "redis.setresp(3)",
         "local function deep() pcall(deep) error('x') end deep()",
+        "for i = 1, 100 do pcall(pcall, error, setmetatable({}, {__index = function() error('x') end})) end",
     ] {
         eval(&mut client, script);
         assert_eq!(eval(&mut client, probe), clean, "after {script}");
     }
+    let seeded = eval(&mut client, "math.randomseed(5) return math.random(1e9)");
+    eval(&mut client, "math.randomseed(5)");
+    assert_ne!(eval(&mut client, "return math.random(1e9)"), seeded);
     let library =
         "#!lua name=counting\nlocal n = 0 redis.register_function('count', function() n = n + 1 return n end)";
     assert_eq!(client.call(&["FUNCTION", "LOAD", library]), "counting");
     assert_eq!(client.run_pipeline(&["FCALL count 0", "FCALL count 0"]), ["1", "1"]);
+}
+
+#[test]
+fn read_only_libraries_show_their_functions_to_raw_access() {
+    let script = "local n = 0 table.foreach(math, function() n = n + 1 end) \
+        return {type(rawget(string, 'len')), type((next(redis))), type(getmetatable(redis)), tostring(n > 0)}";
+    assert_eq!(eval(&mut in_memory(&[]).client(), script), "function\nstring\nnil\ntrue");
+}
+
+#[test]
+fn compiled_scripts_do_not_count_against_the_memory_limit_of_another() {
+    let node = in_memory(&["--workers", "1", "--lua-time-limit", "60000"]);
+    let mut client = node.client();
+    for number in 0..60 {
+        assert_eq!(
+            eval(&mut client, &format!("local a = {number} {} return 1", "a = function() end ".repeat(1_000))),
+            "1"
+        );
+    }
+    let script = "local t = {} for i = 1, 60 do t[i] = string.rep('x', 1024 * 1024 + i) end return #t";
+    assert_eq!(eval(&mut client, script), "60");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 const MAX_SLOTS: usize = if cfg!(test) { 8 } else { 128 };
 const MAX_BYTES: usize = 16 * 1024;
 /// A larger record has an allocation of its own, which copies of the node share.
-const MAX_INLINE_BYTES: usize = if cfg!(test) { 64 } else { 2 * 1024 };
+const MAX_INLINE_BYTES: usize = if cfg!(test) { 64 } else { 512 };
 /// After this many adjacent inserts a leaf expects more: it grows faster, and splits where they go.
 const MIN_RUN: u8 = 4;
 /// The lengths of the path and the value, before an inline record.
@@ -277,11 +277,12 @@ impl Node {
     #[cold]
     fn make_room(&mut self, bytes: usize) {
         let needed = self.inline_bytes() + bytes;
-        // A leaf whose records come and go gets more room, so that it is copied less often.
+        // A leaf at the end of a queue gets more room, so that it is copied less often.
         let spare = match self.garbage_bytes {
             0 if self.run >= MIN_RUN => needed.min(MAX_BYTES.saturating_sub(needed) + bytes),
             0 => needed / 8,
-            _ => needed / 2,
+            _ if self.run >= MIN_RUN => needed / 2,
+            _ => needed / 6,
         };
         let mut buffer = Vec::with_capacity(needed + spare);
         if std::mem::take(&mut self.garbage_bytes) == 0 {
@@ -375,6 +376,12 @@ impl Node {
         self.set_complete_before(index, is_complete);
         if self.slots.is_empty() {
             self.prefix_len = 0;
+        } else if self.garbage_bytes as usize > self.inline_bytes().max(MAX_INLINE_BYTES)
+            && index > 0
+            && index < self.len()
+        {
+            // A leaf that is emptied from an end is soon gone.
+            self.make_room(0);
         }
     }
 

@@ -48,7 +48,9 @@ fn with_interpreter<T>(work: impl FnOnce(&mut Interpreter) -> (T, bool)) -> Resu
     let created = INTERPRETER.take().map_or_else(|| Interpreter::new().map(Box::new), Ok);
     let mut interpreter = created.map_err(|why| Reply::error(format!("ERR cannot create a Lua interpreter: {why}")))?;
     let (result, is_usable) = work(&mut interpreter);
-    if is_usable && (interpreter.lua.used_memory() <= MEMORY_BYTES / 4 || interpreter.lua.gc_collect().is_ok()) {
+    let lua = &interpreter.lua;
+    let is_small_without_garbage = || lua.gc_collect().is_ok() && lua.used_memory() <= MEMORY_BYTES / 8;
+    if is_usable && (lua.used_memory() <= MEMORY_BYTES / 4 || is_small_without_garbage()) {
         INTERPRETER.set(Some(interpreter));
     }
     Ok(result)

@@ -41,6 +41,8 @@ pub(super) enum Stop {
 
 /// Starts the clock for a script.
 pub(super) fn begin(lua: &Lua, timeout: Duration) -> mlua::Result<()> {
+    // The compiled scripts do not count against this one.
+    lua.set_memory_limit(lua.used_memory() + MEMORY_BYTES)?;
     let now = Instant::now();
     if lua.app_data_ref::<Limits>().is_none() {
         let (timeout, start_bytes, steps, stop) = Default::default();
@@ -107,9 +109,9 @@ pub(super) fn allocating<T>(lua: &Lua, bytes: usize, create: impl FnOnce() -> ml
     if bytes.saturating_add(lua.used_memory()) > MEMORY_BYTES / 2 {
         return create();
     }
-    lua.set_memory_limit(0)?;
+    let limit_bytes = lua.set_memory_limit(0)?;
     let created = create();
-    lua.set_memory_limit(MEMORY_BYTES).and(created)
+    lua.set_memory_limit(limit_bytes).and(created)
 }
 
 /// The maximum number of results of a function written in Rust. Each takes a stack slot.

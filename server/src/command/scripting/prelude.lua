@@ -8,7 +8,6 @@ local pcall_, error_, type_, unpack_, select_ = pcall, error, type, unpack, sele
 local tonumber_, tostring_ = tonumber, tostring
 local depth = 0
 local function finish(...)
-    depth = depth - 1
     check_time()
     return ...
 end
@@ -28,6 +27,7 @@ function pcall(what, ...)
     depth = depth + 1
     local given, count = pack(...)
     local ok, why = pcall_(function() given, count = pack(what(unpack_(given, 1, count))) end)
+    depth = depth - 1
     if ok then return finish(true, unpack_(given, 1, count)) end
     return finish(false, plain(why))
 end
@@ -133,7 +133,7 @@ local function through_lua(callback)
 end
 local function less(one, other) return one < other end
 function table.sort(list, order) return sort(list, order == nil and less or through_lua(order)) end
-function table.foreach(list, visit) return foreach(list, through_lua(visit)) end
+function table.foreach(list, visit) return foreach(hidden[list] or list, through_lua(visit)) end
 function table.foreachi(list, visit) return foreachi(list, through_lua(visit)) end
 string.rep = rep
 string.dump = nil
@@ -145,5 +145,14 @@ local function few(what)
         return what(...)
     end
 end
-local function reset() depth = 0 end
+-- A script's seed lasts only for its run.
+local random, randomseed, next_seed = math.random, math.randomseed, nil
+function math.randomseed(seed)
+    next_seed = next_seed or random(2147483646)
+    return randomseed(seed)
+end
+local function reset()
+    if next_seed then randomseed(next_seed) end
+    depth, next_seed = 0, nil
+end
 return few, {hidden = hidden, read_only_error = READ_ONLY, plain = plain, pack = pack, reset = reset, pcall = pcall_}

@@ -4,7 +4,8 @@ local prelude, globals, redis = ...
 local hidden, READ_ONLY, plain, pack, reset = prelude.hidden, prelude.read_only_error, prelude.plain, prelude.pack,
     prelude.reset
 local pcall, error, type, select, tostring = prelude.pcall, error, type, select, tostring
-local next, pairs, rawget, rawset, setmetatable = next, pairs, rawget, rawset, setmetatable
+local next, pairs, rawget, rawset = next, pairs, rawget, rawset
+local getmetatable, setmetatable = getmetatable, setmetatable
 
 -- Commands. `dispatch` takes one of these modes, and returns a value, or a text and whether it is an error.
 local PLAIN, LISTED, CHECK = 0, 1, 2
@@ -48,6 +49,18 @@ function shared.rawset(list, key, value)
     if hidden[list] then error(READ_ONLY, 2) end
     if type(list) ~= 'table' then not_a_table('rawset', list) end
     return rawset(list, key, value)
+end
+function shared.rawget(list, key)
+    if type(list) ~= 'table' then not_a_table('rawget', list) end
+    return rawget(hidden[list] or list, key)
+end
+function shared.next(list, key)
+    if type(list) ~= 'table' then not_a_table('next', list) end
+    return next(hidden[list] or list, key)
+end
+function shared.getmetatable(value)
+    if hidden[value] then return nil end
+    return getmetatable(value)
 end
 function shared.pairs(list)
     local real = hidden[list]
@@ -95,9 +108,9 @@ local function run(script, commands, keys, others, name)
     end
     local last_failed = failed
     failed = nil
+    reset()
     if ok then return said end
     redis.register_function = nil
-    reset()
     if type(said) == 'table' and said.err then return nil, tostring(said.err), said == last_failed and place or nil end
     if type(said) == 'table' then return nil, 'ERR the script failed with a table' end
     return nil, 'ERR ' .. tostring(plain(said))

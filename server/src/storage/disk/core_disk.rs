@@ -12,8 +12,9 @@ use crate::storage::engine::Engine;
 use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::store::EngineStore;
 
-/// A checkpoint begins when dirty records take this part of the table's limit, or `MAX_DIRTY_BYTES`.
+/// A checkpoint begins when dirty records take this part of the table's limit, within these bounds.
 const DIRTY_DIVISOR: usize = 6;
+const MIN_DIRTY_BYTES: usize = if cfg!(test) { 0 } else { 256 * 1024 };
 const MAX_DIRTY_BYTES: usize = 32 * 1024 * 1024;
 /// Writers wait for the checkpoint under way when the next one has this many times its usual size.
 const BEHIND_FACTOR: usize = 2;
@@ -78,7 +79,7 @@ impl CoreDisk {
     /// Limits the memory of the core's table. Without a log nothing can be evicted.
     pub(crate) fn limit_memory(&mut self, core: &mut Core, bytes: usize) {
         core.set_table_limit(if self.requests.is_some() { bytes } else { usize::MAX });
-        self.max_dirty_bytes = (bytes / DIRTY_DIVISOR).min(MAX_DIRTY_BYTES);
+        self.max_dirty_bytes = (bytes / DIRTY_DIVISOR).clamp(MIN_DIRTY_BYTES, MAX_DIRTY_BYTES);
     }
 
     /// Returns the bytes of the log that are not written yet.
