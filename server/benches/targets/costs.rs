@@ -129,9 +129,10 @@ fn disk_after_flush(directory: &Path) {
     println!("costs-disk-after-flushall\t{} MB of {before} MB\t\t", used_megabytes(directory));
 }
 
-/// Writes 1 GB that does not compress, ten times the default memory budget, and reads its keys uniformly.
+/// Writes 1 GB that does not compress, ten times the cache, and reads its keys uniformly.
 fn beyond_memory([(ours, port), (theirs, _)]: [(Server, u16); 2], data: &Path) {
     const KEYS: u32 = 1_000_000;
+    connect(port).run("CONFIG SET cache-bytes 100000000");
     for port in [port, REDIS_PORT] {
         let mut client = connect(port);
         let mut random = fastrand::Rng::with_seed(0);

@@ -1,9 +1,8 @@
-//! Memory: many small keys, a node under `maxmemory`, and data that exceeds the cache.
+//! Memory: many small keys, and a node under `maxmemory`.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::load::Load;
 use crate::servers::{Server, connect, dotted, redis, resident_mb};
 use crate::{Filter, REDIS_PORT, verdict};
 
@@ -22,9 +21,6 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
             let peak = fill(&node, port, 200_000_000 / (value_bytes + 80), value_bytes);
             println!("{name}\t{peak:.0} MB\ttarget <= {LIMITED_MB}\t{}", verdict(peak <= LIMITED_MB));
         }
-    }
-    if chosen.has("memory-beyond-cache") {
-        beyond_cache(&directory.join("beyond"));
     }
 }
 
@@ -61,19 +57,4 @@ fn small_keys(directory: &Path) {
     });
     println!("memory-10M-keys/per-key\t{:.0} B\t{:.0} B\t{:.2}", ours.0, theirs.0, ours.0 / theirs.0);
     println!("memory-10M-keys/start-after-kill\t{:.1} s\t{:.1} s\t{:.2}", ours.1, theirs.1, ours.1 / theirs.1);
-}
-
-/// Reads and writes a gigabyte of values uniformly, with a cache of a tenth of that.
-fn beyond_cache(directory: &Path) {
-    const KEYS: u32 = 1_000_000;
-    let (node, port, _) = dotted(&directory.join("one"), &["--durability", "interval", "--cache-bytes", "100000000"]);
-    let peer = redis(directory, "everysec", REDIS_PORT);
-    fill(&node, port, KEYS as usize, 1_024);
-    fill(&peer, REDIS_PORT, KEYS as usize, 1_024);
-    for command in ["get", "set"] {
-        let load = Load { value_bytes: 1_024, keys: KEYS, requests: 150_000, ..Load::new(command, 16) };
-        load.compare(&format!("memory-beyond-cache/{command}"), (&[&node], &[port]), (&[&peer], &[REDIS_PORT]));
-    }
-    let [ours, theirs] = [node, peer].map(|server| resident_mb(server.0.id()));
-    println!("memory-beyond-cache/resident\t{ours:.0} MB\t{theirs:.0} MB\t{:.2}", ours / theirs);
 }
