@@ -82,8 +82,10 @@ impl Capabilities {
     pub const DOCUMENTS: Self = Self(67_108_864);
     /// Applies whole writes in causal order, and its application executes several requests on one state.
     pub const CAUSAL_ORDER: Self = Self(134_217_728);
+    /// Reads [bundles](crate::Bundle).
+    pub const BUNDLES: Self = Self(268_435_456);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::CAUSAL_ORDER.with_earlier();
+    pub const OURS: Self = Self::BUNDLES.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 
@@ -109,6 +111,9 @@ impl Message {
     /// Returns the message to send to a node with these capabilities: this one, a substitute, or none.
     #[must_use]
     pub fn understood(&self, theirs: Capabilities) -> Option<Cow<'_, Self>> {
+        if let Message::Bundle(_) = self {
+            return theirs.has(Capabilities::BUNDLES).then_some(Cow::Borrowed(self));
+        }
         if !theirs.has(Capabilities::CAUSAL_ORDER)
             && let Some(message) = self.without_needs()
         {

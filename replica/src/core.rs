@@ -2,6 +2,7 @@
 
 mod active_expiry;
 mod anti_entropy;
+mod bundles;
 mod checkpoint;
 mod clock;
 mod coordinate;
@@ -34,9 +35,12 @@ use causal::HybridClock;
 
 use crate::context::Context;
 use crate::core::active_expiry::ActiveExpiry;
+use crate::core::bundles::Bundles;
 use crate::core::checkpoint::Output;
 use crate::core::clock::MAX_DRIFT_MS;
-use crate::core::coordinate::{Hedges, LaggingRead, OrderingQueue, PendingRequest, QueuedRequest, WriteBack};
+use crate::core::coordinate::{
+    Caller, Hedges, LaggingRead, OrderingQueue, PendingRequest, Queue, QueuedRequest, WriteBack,
+};
 use crate::core::durability::Deferred;
 use crate::core::in_flight::RepairsInFlight;
 use crate::core::jobs::Jobs;
@@ -59,7 +63,7 @@ use crate::store::{BatchSeq, Store, Table, Txn};
 pub use crate::operation::RequestId;
 pub use crate::partition::inspect::Contents;
 pub use checkpoint::TableUsage;
-pub use coordinate::HedgeCount;
+pub use coordinate::{Brief, HedgeCount};
 pub use cross_partition::{CrossCall, CrossJob, CrossJobResult, Crossed};
 pub use eviction::Usage;
 pub use interface::{
@@ -95,6 +99,11 @@ pub struct Core {
     output: Output,
     /// The requests that wait for other nodes.
     pending_requests: BTreeMap<Ticket, PendingRequest>,
+    /// Those that do so on the fast path.
+    queue: Queue,
+    /// The results that the shell has not taken yet.
+    briefs: Vec<(RequestId, Brief)>,
+    bundles: Bundles,
     /// Unanswered client writes that were sent again after their coordinator failed, and may already be applied.
     retried_writes: BTreeSet<RequestId>,
     /// Counts the memory held by reads that wait for other nodes.
@@ -184,6 +193,9 @@ impl Core {
             unreplicated.insert(id, (SoleWrites::Unknown, partition.clock().clone()));
             partitions.push(Box::new(partition));
         }
+        // No answer to an earlier incarnation, and no run of replies for another core, may match this core's tickets.
+        let core_tag = partitions.iter().map(|partition| u64::from(partition.id.number())).min().unwrap_or(0);
+        let next_ticket = core_tag << 54 | u64::from(me.incarnation.0 % (1 << 21)) << 32;
         Ok(Self {
             me,
             settings,
@@ -193,6 +205,9 @@ impl Core {
             output: Output::default(),
             partitions: Partitions::new(partitions),
             pending_requests: BTreeMap::new(),
+            queue: Queue::default(),
+            briefs: Vec::new(),
+            bundles: Bundles::default(),
             retried_writes: BTreeSet::new(),
             read_budget: ReadBudget::default(),
             hedges: Hedges::default(),
@@ -203,8 +218,7 @@ impl Core {
             lagging_reads: BTreeMap::new(),
             waiting: WaitingPieces::default(),
             pending_write_backs: BTreeMap::new(),
-            // Answers to an earlier incarnation's messages must not match this one's tickets.
-            next_ticket: u64::from(me.incarnation.0) << 32,
+            next_ticket,
             last_write_forwarded: vec![Ticket(0); usize::from(PARTITIONS)].into(),
             last_write_executed: vec![Ticket(0); usize::from(PARTITIONS)].into(),
             awaiting_flush: BTreeMap::new(),
@@ -269,25 +283,21 @@ impl Core {
     fn on_event(&mut self, step: &mut Step<'_>, event: Event) {
         let now = step.now;
         let first_action_index = step.out.len();
-        if now.mono_ms > self.last_event_ms + PAUSE_THRESHOLD_MS {
-            self.on_process_pause(now.mono_ms);
-        }
-        self.last_event_ms = now.mono_ms;
+        self.note_time(now);
         // Most events concern one partition.
         let mut only_partition = match &event {
             Event::Client(_, request) => Some(request.partition),
+            Event::Peer(_, Message::Bundle(_)) => None,
             Event::Peer(_, message) => Some(message.partition()),
             _ => None,
         };
         match event {
-            Event::Client(id, request) => self.on_client(step, id, request),
-            Event::Peer(from, message) => {
-                if let Some(message) = self.jobs.admit(from, message, now) {
-                    let partition = message.partition();
-                    self.on_peer(step, from, message);
-                    self.resume_waiters(step, partition);
+            Event::Client(id, request) => {
+                if let Some(request) = self.try_fast(step, Caller::Answer(Origin::Client(id)), request) {
+                    self.on_client(step, id, request);
                 }
             }
+            Event::Peer(from, message) => self.on_message(step, from, message),
             Event::Flushed(seq) => self.on_flushed(step, seq),
             Event::Tick => self.on_tick(step),
             Event::Due => {}
@@ -308,6 +318,20 @@ impl Core {
             self.apply_ready(step);
             only_partition = None;
         }
+        self.end_event(step, only_partition, first_action_index);
+    }
+
+    /// Notices if the process was paused since the last event.
+    #[inline]
+    fn note_time(&mut self, now: Now) {
+        if now.mono_ms > self.last_event_ms + PAUSE_THRESHOLD_MS {
+            self.on_process_pause(now.mono_ms);
+        }
+        self.last_event_ms = now.mono_ms;
+    }
+
+    /// Starts the requests that an event has let through, and completes its answers, which begin at this index.
+    fn end_event(&mut self, step: &mut Step<'_>, only_partition: Option<PartitionId>, first_action_index: usize) {
         if !self.ordering_queues.is_empty() {
             self.dispatch_queued(step, only_partition);
         }

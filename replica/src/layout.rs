@@ -141,9 +141,12 @@ impl Replicas {
     /// Returns whether there is one layout, no copy is lost or moving, and every owner is reachable. Any quorum that the
     /// owners can form is then possible.
     pub(crate) fn is_healthy(&self, alive: &BTreeSet<NodeId>) -> bool {
-        matches!(self.layout_quorums[..], [LayoutQuorum { lost_copies: 0, .. }])
-            && self.filling.is_empty()
-            && self.serving.iter().all(|node| alive.contains(node))
+        self.is_settled() && self.serving.iter().all(|node| alive.contains(node))
+    }
+
+    /// Returns whether there is one layout, and no copy is lost or moving.
+    pub(crate) fn is_settled(&self) -> bool {
+        matches!(self.layout_quorums[..], [LayoutQuorum { lost_copies: 0, .. }]) && self.filling.is_empty()
     }
 
     /// The majority for a strict read. It counts lost copies, because a smaller quorum could miss a write that a

@@ -92,7 +92,7 @@ pub use cluster_metadata::{
 };
 pub use context::{Context, MAX_RUN_EVENTS};
 pub use core::{
-    Action, Contents, Core, CrossCall, CrossJob, CrossJobResult, Crossed, Declined, Durability, Event, Executed,
+    Action, Brief, Contents, Core, CrossCall, CrossJob, CrossJobResult, Crossed, Declined, Durability, Event, Executed,
     HedgeCount, HintStats, Job, JobOutcome, JobResult, LAST_WORDS_MS, MergeReport, Now, ReadBudget, RequestId,
     Reservation, RetryPolicy, Settings, SoleWrites, TICK_MS, TableUsage, Turn, Usage, ZoneLag,
 };
@@ -108,8 +108,8 @@ pub use layout::{
     Refused, Replicas, View,
 };
 pub use message::{
-    Change, ClockNote, Compared, Comparison, Cursor, Delivery, KeyState, Message, MissingKeys, Page, StatedCell,
-    StreamedRange, Ticket,
+    Bundle, Change, ClockNote, Compared, Comparison, Cursor, Delivery, KeyState, Message, MissingKeys, Page,
+    StatedCell, StreamedRange, Ticket,
 };
 pub use model::namespace::Namespace;
 pub use model::place::{CellId, CellKind, Counts, Place};
@@ -118,6 +118,7 @@ pub use operation::{
     Answer, ByteString, Exposure, Failure, Found, KeyCount, Observed, Operation, OwnerReport, PeerEntropy, Read,
     Request, Write, Written,
 };
+pub use pack::bundle::Items;
 pub use partition::procedure::{Mapped, NoProcedures, Procedures};
 pub use partition::{
     Applied, Evictable, Evicted, EvictionCandidate, Keys, Locate, MergeNote, Noted, Replay, Start, VisitCell,

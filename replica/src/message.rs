@@ -1,5 +1,6 @@
 //! Messages between replica cores. The driver's handshake versions the enum as a whole.
 
+mod bundle;
 pub(crate) mod claims;
 
 use std::collections::BTreeMap;
@@ -15,10 +16,11 @@ use crate::quorum::AckLevel;
 use crate::record::CellState;
 use crate::residual::Residual;
 
+pub use bundle::Bundle;
 pub(crate) use claims::{IncarnationLimit, LastEvent};
 
 /// A correlation id that matches a reply to its request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Ticket(pub u64);
 
 impl Ticket {
@@ -134,6 +136,7 @@ impl Message {
             Message::Forward(_, request) | Message::ForwardRead(_, request, _) | Message::ForwardWrite(_, request) => {
                 request.timeout_ms.map(u64::from)
             }
+            Message::Bundle(bundle) => bundle.timeout_ms.map(u64::from),
             _ => None,
         }
     }
@@ -270,6 +273,8 @@ pub enum Message {
     DeltaWaiting(Ticket, PartitionId, AckLevel),
     /// A page from a copy that lacks the given events, although it holds writes that follow them.
     PageWithNeeds(PartitionId, Page, Context),
+    /// Many small messages. A core sends it only to the nodes named in [`Turn::use_bundles`](crate::Turn::use_bundles).
+    Bundle(Bundle),
 }
 
 /// The action that a [`Message::OrderedDelta`] asks of its receiver, besides applying it.
@@ -452,6 +457,7 @@ impl Message {
             Message::Forward(_, request) | Message::ForwardRead(_, request, _) | Message::ForwardWrite(_, request) => {
                 request.partition
             }
+            Message::Bundle(bundle) => bundle.partition,
             Message::Forwarded(_, partition, _)
             | Message::ForwardedBy(_, _, partition, _)
             | Message::Delta(_, partition, ..)

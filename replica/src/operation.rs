@@ -440,13 +440,9 @@ impl Answer {
     /// it.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
-        let of_found = |found: &Found| {
-            let cells = found.cells.iter().map(|(id, cell)| CELL_BYTES + id.name.len() + cell.value_bytes());
-            cells.sum::<usize>() + found.said.0.len()
-        };
         match self {
-            Answer::Found(found) => of_found(found),
-            Answer::Said(found, reply) => of_found(found) + reply.0.len(),
+            Answer::Found(found) => found.size_bytes(),
+            Answer::Said(found, reply) => found.size_bytes() + reply.0.len(),
             Answer::Written(written) => written.said.0.len(),
             Answer::Page(keys, ..) => keys.iter().map(|(key, _)| CELL_BYTES + key.0.len()).sum(),
             _ => 0,
@@ -508,6 +504,11 @@ impl Answer {
 }
 
 impl Found {
+    pub(crate) fn size_bytes(&self) -> usize {
+        let cells = self.cells.iter().map(|(id, cell)| CELL_BYTES + id.name.len() + cell.value_bytes());
+        cells.sum::<usize>() + self.said.0.len()
+    }
+
     /// Iterates over the key's types, starting with the one that it shows.
     pub fn kinds(&self) -> impl Iterator<Item = CellKind> + '_ {
         let is_hidden = |kind: &CellKind| self.counts.of(*kind) > 0 && self.kind != Some(*kind);

@@ -16,6 +16,8 @@
 //! Counters and timestamps are encoded as differences from the previous ones in the same record or message. The first
 //! counter is relative to 0, and the first timestamp to the start of 2025.
 
+pub(crate) mod bundle;
+pub(crate) mod delta;
 pub(crate) mod key;
 pub(crate) mod message;
 pub(crate) mod plain;
@@ -56,6 +58,11 @@ impl ActorTable {
         Self { stored_count: actors.len(), actors: actors.into(), number_by_actor }
     }
 
+    /// Creates a table that only resolves numbers.
+    pub(crate) fn for_reading(actors: &[Actor]) -> Self {
+        Self { actors: SmallVec::from_slice(actors), ..Self::default() }
+    }
+
     fn has_duplicates(&self) -> bool {
         self.number_by_actor.len() != self.actors.len()
     }
@@ -65,8 +72,15 @@ impl ActorTable {
     }
 
     /// The number of an actor; the next free one if it has none. O(log actors).
-    #[inline]
+    #[inline(always)]
     pub(crate) fn number(&mut self, actor: &Actor) -> u64 {
+        match self.actors.split_last() {
+            Some((last, others)) if last == actor => others.len() as u64,
+            _ => self.number_of_other(actor),
+        }
+    }
+
+    fn number_of_other(&mut self, actor: &Actor) -> u64 {
         if let Some(back) = self.actors.iter().rev().take(RECENT_ACTORS).position(|known| known == actor) {
             return (self.actors.len() - 1 - back) as u64;
         }
@@ -184,7 +198,7 @@ impl<'n> Packer<'n> {
         self.bytes.extend_from_slice(bytes);
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn dot(&mut self, dot: &Dot) {
         let actor = self.actors.number(&dot.actor);
         self.number(actor);
@@ -300,12 +314,13 @@ impl<'b> Unpacker<'b> {
         Ok(*first)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn number(&mut self) -> Result<u64, StoreError> {
         let first = self.byte()?;
-        if first < 0x80 {
-            return Ok(first.into());
-        }
+        if first < 0x80 { Ok(first.into()) } else { self.long_number(first) }
+    }
+
+    fn long_number(&mut self, first: u8) -> Result<u64, StoreError> {
         let (mut number, mut shift) = (u64::from(first & 0x7f), 7);
         loop {
             let byte = self.byte()?;
@@ -338,7 +353,7 @@ impl<'b> Unpacker<'b> {
         self.slice().map(<[u8]>::to_vec)
     }
 
-    #[inline]
+    #[inline(always)]
     fn slice(&mut self) -> Result<&'b [u8], StoreError> {
         let len = self.count()?;
         let (bytes, rest) = self.remaining.split_at(len);
@@ -370,7 +385,7 @@ impl<'b> Unpacker<'b> {
         Ok(Tally { run, total: self.total(totals)?, reset: self.mark(totals)? })
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn dot(&mut self) -> Result<Dot, StoreError> {
         let number = self.number()?;
         let actor = self.actors.actor(number)?;

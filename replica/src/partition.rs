@@ -53,6 +53,7 @@ mod stream;
 mod sync;
 mod target;
 mod transfer;
+mod trim;
 mod ttl;
 mod verify;
 mod waiting;
@@ -71,6 +72,7 @@ pub use noted::{Noted, WriteNote};
 pub(crate) use page_size::Receiver;
 pub(crate) use pending::{PendingWrite, Sweep, WriteEnv};
 pub use plain::Applied;
+pub(crate) use plain::Value;
 pub(crate) use rank_index::IndexBudget;
 pub(crate) use reach::CallSpan;
 pub use reach::Locate;
@@ -88,7 +90,7 @@ use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Actor, Dot, NodeId, PartitionId};
 use crate::message::{ClockNote, LastEvent};
-use crate::model::place::Place;
+use crate::model::place::PlaceRef;
 use crate::pack::{ActorTable, key};
 use crate::partition::lag::LagSamples;
 use crate::partition::log::DotLog;
@@ -434,9 +436,15 @@ impl Partition {
     /// Discards the state in memory that describes the records, after they have been replaced.
     fn forget_derived_state(&mut self) {
         self.stability = Stability::default();
-        self.log = DotLog::default();
+        self.log.forget_records();
+        self.forget_undone_events();
         self.damage.lost_dots = LostDots::default();
         self.forget_expiry_caches();
+    }
+
+    /// Deletes the log's entries of events that have left the clock again.
+    fn forget_undone_events(&mut self) {
+        self.log.retain_buffered(|dot| self.meta.clock.contains(&dot));
     }
 
     /// Returns whether this node has everything that a replica has reported since the last view change.
@@ -446,7 +454,7 @@ impl Partition {
 
     /// Adds an event to the clock, and logs its place until every replica has it.
     #[inline]
-    fn add_to_clock(&mut self, txn: &mut Txn<'_>, dot: Dot, place: &Place) {
+    fn add_to_clock(&mut self, txn: &mut Txn<'_>, dot: Dot, place: PlaceRef<'_>) {
         debug_assert!(!self.meta.clock.contains(&dot), "an event is applied only once");
         self.meta.add_dot(dot);
         // A replay packs the clock, and must not number an actor itself.
@@ -458,7 +466,7 @@ impl Partition {
             self.add_needs(&needs::with_previous_dot(&Context::new(), &dot));
         }
         self.is_dirty = true;
-        if self.is_alone() { txn.log_dot(self.id, &dot, &[]) } else { self.log(txn, dot, place) }
+        if self.is_alone() { txn.log_dot(self.id, &wal::dot_event(&dot)) } else { self.log(txn, &dot, place) }
     }
 
     /// Ends a transaction that has succeeded, so that the clock and the cells share one batch. Returns whether it has
@@ -473,6 +481,9 @@ impl Partition {
             self.meta_mut().residual = self.meta.residual.minus(&self.meta.clock);
         }
         self.prune_needs();
+        if self.log.is_buffer_full() {
+            self.log.store_buffer(self.id, |path, place| txn.edit_derived(path, Some(place)));
+        }
         match std::mem::take(&mut self.is_waiting_dirty) {
             true if self.waiting == Waiting::default() => txn.remove(&record::waiting(self.id)),
             true => txn.put(&record::waiting(self.id), &record::encode(&self.waiting)),
@@ -491,6 +502,7 @@ impl Partition {
 
     /// Passes all changes since the last checkpoint to `visit`.
     pub(crate) fn take_changes(&mut self, table: &mut Table, visit: &mut dyn FnMut(wal::Change<'_>)) {
+        self.log.store_buffer(self.id, |path, place| table.put_derived(path, place));
         table.take_dirty(self.id, visit);
         if std::mem::take(&mut self.is_meta_unstored) {
             visit(wal::Change::edit(&record::meta(self.id), Some(&key::pack_meta(&self.meta, &mut self.actors))));

@@ -28,7 +28,7 @@ use crate::digest::hash_of;
 use crate::error::{DAMAGED, StoreError};
 use crate::id::{Actor, Cell, Dot, Entry, Incarnation, NodeId, PartitionId};
 use crate::model::namespace::KeysByNamespace;
-use crate::model::place::{CellId, CellKind, Counts};
+use crate::model::place::{CellId, CellKind, Counts, PlaceRef};
 use crate::residual::Residual;
 
 pub(crate) const VERSION: u8 = 5;
@@ -403,6 +403,33 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     out.push(VERSION);
     // Writing into memory fails only for types that no record has (such as maps of unknown length).
     postcard::to_extend(value, out).expect("every record can be encoded")
+}
+
+/// Appends what [`encode`] gives for a place.
+#[inline]
+pub(crate) fn write_place(out: &mut Vec<u8>, place: PlaceRef<'_>) {
+    let write_name = |out: &mut Vec<u8>, name: &[u8]| {
+        let mut len = name.len();
+        while len >= 0x80 {
+            out.push(len as u8 | 0x80);
+            len >>= 7;
+        }
+        out.push(len as u8);
+        out.extend_from_slice(name);
+    };
+    match place {
+        PlaceRef::Partition => out.extend_from_slice(&[VERSION, 0]),
+        PlaceRef::Key(key) => {
+            out.extend_from_slice(&[VERSION, 1]);
+            write_name(out, key);
+        }
+        PlaceRef::Cell(key, kind, name) => {
+            out.extend_from_slice(&[VERSION, 2]);
+            write_name(out, key);
+            out.push(kind.code());
+            write_name(out, name);
+        }
+    }
 }
 
 /// A record's value from its bytes.

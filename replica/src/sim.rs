@@ -202,7 +202,8 @@ enum SimEvent {
     Sync(Boot, BatchSeq),
     /// A job's thread is done.
     JobDone(Boot, Box<JobResult>),
-    Request(usize, RequestId),
+    /// A client's request, and the number of further ones in its pipeline. They have the next ids.
+    Request(usize, RequestId, u64),
     /// A slow node has handled one event.
     Wake(usize),
     Restart(usize),
@@ -229,7 +230,7 @@ impl SimEvent {
     /// The node that handles this event, if any.
     fn node(&self) -> Option<usize> {
         match self {
-            Self::Arrive((_, node), _) | Self::Request(node, _) => Some(*node),
+            Self::Arrive((_, node), _) | Self::Request(node, ..) => Some(*node),
             Self::Tick(boot)
             | Self::Due(boot)
             | Self::Heartbeat(boot)
@@ -547,11 +548,7 @@ impl<'c> World<'c> {
             SimEvent::Sync(boot, upto) => self.sync(boot.node, upto),
             SimEvent::JobDone(boot, result) => self.finish_job(boot.node, *result),
             SimEvent::Wake(node) => self.wake(node),
-            SimEvent::Request(node, id) => {
-                if let Some(request) = self.pending_requests.get(&id).cloned() {
-                    self.core_event(node, Event::Client(id, request));
-                }
-            }
+            SimEvent::Request(node, first, more) => self.handle_pipeline(node, first, more),
             SimEvent::Restart(node) => self.start(node),
             SimEvent::Discover(boot) => self.discover(boot),
             SimEvent::Client => self.send_request(),
@@ -573,20 +570,38 @@ impl<'c> World<'c> {
         if self.now_ms >= self.plan.troubled_ms {
             return;
         }
-        self.schedule_in(1..80, SimEvent::Client);
+        let more = if self.rng.percent(10) { self.rng.between(1, 5) } else { 0 };
+        self.schedule_in(1..80 * (1 + more), SimEvent::Client);
         if self.scenario.are_clients_paused {
             return;
         }
-        self.last_request_id += 1;
-        let id = RequestId(self.last_request_id);
-        let mut request = self.clients.next(id, &mut self.rng, partition());
-        if self.plan.zones > 1 && self.rng.percent(70) {
-            request.quorum.locality = Locality::Zone;
+        let first = RequestId(self.last_request_id + 1);
+        for _ in 0..=more {
+            self.last_request_id += 1;
+            let id = RequestId(self.last_request_id);
+            let mut request = self.clients.next(id, &mut self.rng, partition());
+            if self.plan.zones > 1 && self.rng.percent(70) {
+                request.quorum.locality = Locality::Zone;
+            }
+            self.quorum_check.on_request(id, &request);
+            self.pending_requests.insert(id, request);
         }
-        self.quorum_check.on_request(id, &request);
-        self.pending_requests.insert(id, request);
         let node = self.rng.below(self.nodes.len());
-        self.schedule(self.now_ms, SimEvent::Request(node, id));
+        self.schedule(self.now_ms, SimEvent::Request(node, first, more));
+    }
+
+    /// Hands a pipeline to a node in one turn. The check of a removal of all keys needs one turn for each request.
+    fn handle_pipeline(&mut self, node: usize, first: RequestId, more: u64) {
+        let ids = (first.0..=first.0 + more).map(RequestId);
+        let requests: Vec<_> = ids.filter_map(|id| Some((id, self.pending_requests.get(&id)?.clone()))).collect();
+        let may_clear = self.may_clear(node) || requests.iter().any(|(_, request)| nodes::clears(request));
+        let events = requests.into_iter().map(|(id, request)| Event::Client(id, request));
+        if may_clear || more == 0 {
+            events.for_each(|event| self.core_event(node, event));
+        } else {
+            (self.dots_known_before_clear, self.arriving_dots) = Default::default();
+            self.core_turn(node, events);
+        }
     }
 
     fn on_answer(&mut self, id: RequestId, answer: Answer) {

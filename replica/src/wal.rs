@@ -13,6 +13,7 @@
 //! and its log of dots reach the store at checkpoints, and [`Replay`](crate::Replay) rebuilds them in between.
 
 use crate::id::{Actor, Dot, Incarnation, NodeId};
+use crate::model::place::PlaceRef;
 use crate::record;
 
 const PUT: u8 = 1;
@@ -182,17 +183,40 @@ pub(crate) enum Event<'a> {
     Counts(&'a [[u8; 8]]),
 }
 
+/// The length of a dot's event without its place.
+const DOT_BYTES: usize = 29;
+
+/// Returns the event of a dot whose place no replica needs.
 #[inline]
-pub(crate) fn write_dot(events: &mut Vec<u8>, dot: &Dot, place: &[u8]) {
-    let mut fixed = [DOT; 29];
-    fixed[1..17].copy_from_slice(dot.actor.node.0.as_bytes());
-    fixed[17..21].copy_from_slice(&dot.actor.incarnation.0.to_le_bytes());
-    fixed[21..25].copy_from_slice(&(dot.counter as u32).to_le_bytes());
-    fixed[25..].copy_from_slice(&(place.len() as u32).to_le_bytes());
-    events.extend_from_slice(&fixed);
-    if !place.is_empty() {
-        events.extend_from_slice(place);
-    }
+pub(crate) fn dot_event(dot: &Dot) -> [u8; DOT_BYTES] {
+    let mut event = [0; DOT_BYTES];
+    event[0] = DOT;
+    event[1..17].copy_from_slice(dot.actor.node.0.as_bytes());
+    event[17..21].copy_from_slice(&dot.actor.incarnation.0.to_le_bytes());
+    event[21..25].copy_from_slice(&(dot.counter as u32).to_le_bytes());
+    event
+}
+
+/// Appends the event of a dot with its place.
+#[inline]
+pub(crate) fn write_dot(events: &mut Vec<u8>, dot: &Dot, place: PlaceRef<'_>) {
+    events.extend_from_slice(&dot_event(dot));
+    let start = events.len();
+    record::write_place(events, place);
+    let place_len = (events.len() - start) as u32;
+    events[start - 4..start].copy_from_slice(&place_len.to_le_bytes());
+}
+
+/// Splits the event of a dot off these bytes. Returns the dot, its place, and the rest.
+#[inline]
+pub(crate) fn take_dot(bytes: &[u8]) -> Option<(Dot, &[u8], &[u8])> {
+    let (node, rest) = bytes.strip_prefix(&[DOT])?.split_first_chunk()?;
+    let (incarnation, rest) = rest.split_first_chunk()?;
+    let (counter, rest) = rest.split_first_chunk()?;
+    let (place, rest) = take_counted(rest)?;
+    let node = NodeId(uuid::Uuid::from_bytes(*node));
+    let actor = Actor { node, incarnation: Incarnation(u32::from_le_bytes(*incarnation)) };
+    Some((Dot { actor, counter: u32::from_le_bytes(*counter).into() }, place, rest))
 }
 
 pub(crate) fn write_counts(events: &mut Vec<u8>, live_keys: u64, by_namespace: &[u64]) {
@@ -205,15 +229,10 @@ pub(crate) fn write_counts(events: &mut Vec<u8>, live_keys: u64, by_namespace: &
 pub(crate) fn events<'a>(change: &Change<'a>) -> impl Iterator<Item = Event<'a>> + use<'a> {
     let mut bytes = change.events;
     std::iter::from_fn(move || match bytes {
-        [DOT, rest @ ..] => {
-            let (node, rest) = rest.split_first_chunk()?;
-            let (incarnation, rest) = rest.split_first_chunk()?;
-            let (counter, rest) = rest.split_first_chunk()?;
-            let place;
-            (place, bytes) = take_counted(rest)?;
-            let node = NodeId(uuid::Uuid::from_bytes(*node));
-            let actor = Actor { node, incarnation: Incarnation(u32::from_le_bytes(*incarnation)) };
-            Some(Event::Dot(Dot { actor, counter: u32::from_le_bytes(*counter).into() }, place))
+        [DOT, ..] => {
+            let (dot, place, rest) = take_dot(bytes)?;
+            bytes = rest;
+            Some(Event::Dot(dot, place))
         }
         [COUNTS, count, rest @ ..] => {
             let counts;

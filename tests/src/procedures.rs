@@ -8,6 +8,8 @@ use replica::{ByteString, CellKind, Failure, Keys, Position, Procedures, Start, 
 
 pub(crate) const QUEUE: &str = "queue";
 pub(crate) const DONE: &str = "done";
+/// A sorted set, some of whose scores are counters.
+pub(crate) const BOARD: &str = "board";
 
 /// The first byte says what to do, the rest is the element.
 #[derive(Debug)]
@@ -24,6 +26,7 @@ impl Procedures for Lists {
             [b'|', element @ ..] => insert(keys, element),
             b"pop first" => pop(keys, Start::First),
             b"pop last" => pop(keys, Start::Last),
+            b"trim" => trim(keys),
             b"move" => {
                 let element = pop(keys, Start::First)?;
                 if !element.is_empty() {
@@ -83,4 +86,13 @@ fn pop(keys: &mut Keys<'_, '_>, end: Start<'_>) -> Result<Vec<u8>, Failure> {
     let Some((name, element)) = at_end(keys, QUEUE, end)? else { return Ok(Vec::new()) };
     keys.write(QUEUE.as_bytes(), &Write::Remove(CellKind::Item, vec![ByteString(name)]))?;
     Ok(element)
+}
+
+/// Leaves one cell of the queue and one of the board, with one event for each.
+fn trim(keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
+    let last = at_end(keys, QUEUE, Start::Last)?;
+    keys.trim(QUEUE.as_bytes(), CellKind::Item, &Vec::from_iter(last.map(|(name, _)| ByteString(name))))?;
+    let best = keys.outermost(BOARD.as_bytes(), CellKind::Score, Start::Last)?;
+    keys.trim(BOARD.as_bytes(), CellKind::Score, &Vec::from_iter(best.map(ByteString)))?;
+    Ok(Vec::new())
 }

@@ -10,7 +10,7 @@ use replica::{
     Procedures, Quorum, QuorumKind, Read, Request, RequestId, Write,
 };
 
-use crate::procedures::{DONE, Lists, QUEUE};
+use crate::procedures::{BOARD, DONE, Lists, QUEUE};
 
 /// What a client has read of a cell, to write with later.
 #[derive(Clone, Debug)]
@@ -75,7 +75,9 @@ impl Clients for Workload {
             Quorum { nodes: number(dice), owners, on_disk, kind, write_back: dice.percent(20), ..Quorum::default() };
         // What a majority of owners has taken, a majority has to show.
         let majority = Quorum { kind: QuorumKind::Strict, ..Quorum::default() };
-        let quorum = if dice.percent(25) { majority } else { any };
+        // Most clients choose no more than a number, and their requests take the fast path.
+        let usual = Quorum { nodes: any.nodes, ..Quorum::default() };
+        let quorum = [majority, any, any, usual][dice.below(4)];
         // What a removal of everything may have seen is judged by what had reached its author when it was asked.
         let may_wait = operation != Operation::Write(Write::Clear);
         let session = (may_wait && dice.percent(30)).then(|| dice.below(SESSIONS));
@@ -166,16 +168,18 @@ impl Workload {
             18 | 19 => ("user", Operation::Read(Read::All)),
             20 => {
                 let score = ByteString(dice.between(0, 9).to_string().into_bytes());
-                ("board", Operation::Write(Write::Put(CellKind::Score, vec![(name(dice), score)])))
+                (BOARD, Operation::Write(Write::Put(CellKind::Score, vec![(name(dice), score)])))
             }
             21 => {
                 let by = if dice.percent(50) { "1" } else { "-0.25" };
                 let cell = CellId::score(name(dice).0);
-                ("board", Operation::Write(Write::IncrementBy(cell, by.parse().unwrap_or_default())))
+                (BOARD, Operation::Write(Write::IncrementBy(cell, by.parse().unwrap_or_default())))
             }
-            22 => ("board", Operation::Write(Write::Remove(CellKind::Score, self.members(dice)))),
+            22 => (BOARD, Operation::Write(Write::Remove(CellKind::Score, self.members(dice)))),
             23 | 24 => (QUEUE, Operation::Write(Write::Call(self.push(dice)))),
-            25 => (QUEUE, Operation::Write(Write::Call(["pop first", "pop last", "move"][dice.below(3)].into()))),
+            25 => {
+                (QUEUE, Operation::Write(Write::Call(["pop first", "pop last", "move", "trim"][dice.below(4)].into())))
+            }
             26 => ([QUEUE, DONE][dice.below(2)], Operation::Read(Read::All)),
             27 => (TTL_KEY, Operation::Write(Write::Set(self.unique()))),
             28 => (TTL_KEY, Operation::Write(Write::Put(CellKind::Deadline, vec![("".into(), expiry(dice))]))),

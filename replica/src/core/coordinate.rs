@@ -1,6 +1,7 @@
 //! Request coordination: chooses the nodes that take part, and decides when a quorum is reached.
 
 mod explain;
+mod fast;
 mod hedge;
 mod in_place;
 mod lagging;
@@ -15,6 +16,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::core::coordinate::fast::LocalResult;
 use crate::core::coordinate::read::PendingRead;
 use crate::core::durability::WaitFor;
 use crate::core::read_budget::Reservation;
@@ -26,6 +28,8 @@ use crate::operation::{Answer, Exposure, Failure, Operation, OwnerReport, PeerEn
 use crate::partition::{Partition, Peer};
 use crate::quorum::{AckLevel, Holder, Locality, Nodes, Part, QuorumCounts, QuorumKind, QuorumState, Receipt, Route};
 
+pub use fast::Brief;
+pub(super) use fast::{Caller, Queue};
 pub use hedge::HedgeCount;
 pub(super) use hedge::Hedges;
 pub(super) use in_place::OrderingQueue;
@@ -79,6 +83,8 @@ enum Awaited {
         /// The time until which an answer is awaited after the node became unreachable (`in_place.rs`), even if it is
         /// reachable again by then.
         grace_until_ms: Option<u64>,
+        /// This node's own result of a read, which is the answer if the other node reports the same digest.
+        local_result: Option<Box<LocalResult>>,
     },
 }
 
@@ -413,6 +419,7 @@ impl Core {
 
     /// Records that a node cannot take part.
     pub(super) fn on_declined(&mut self, step: &mut Step<'_>, from: NodeId, ticket: Ticket) {
+        self.promote(step, ticket);
         if let Some(pending) = self.pending_requests.get_mut(&ticket) {
             if !pending.declined_by.contains(&from) {
                 pending.declined_by.push(from);
@@ -526,6 +533,7 @@ impl Core {
 
     /// Fails or retries the requests that have timed out.
     pub(super) fn expire_requests(&mut self, step: &mut Step<'_>) {
+        self.promote_if_late(step);
         let until_ms = |pending: &PendingRequest| match pending.awaited {
             Awaited::Forwarded { grace_until_ms: Some(until_ms), .. } => until_ms.min(pending.deadline_ms),
             _ => pending.deadline_ms,

@@ -4,6 +4,7 @@ use crate::core::{Action, Core, Durability, Reservation, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Page, Ticket};
 use crate::operation::OwnerReport;
+use crate::pack::bundle::Reply;
 use crate::partition::Partition;
 use crate::quorum::AckLevel;
 use crate::store::BatchSeq;
@@ -16,6 +17,8 @@ pub(super) enum Deferred {
     Action(Action, #[expect(dead_code, reason = "it reserves memory until dropped")] Option<Reservation>),
     /// This node's own acknowledgement of a write that it has applied, or holds.
     OwnWrite { ticket: Ticket, level: AckLevel, is_applied: bool },
+    /// A reply that goes into a bundle.
+    Reply(NodeId, (PartitionId, Ticket), Reply),
     /// This node's own report for an explain request.
     OwnReport(Ticket, Box<OwnerReport>),
 }
@@ -37,6 +40,7 @@ impl Core {
             match deferred {
                 Deferred::Action(action, _) => step.out.push(action),
                 Deferred::OwnWrite { ticket, level, is_applied } => self.on_own_write(step, ticket, level, is_applied),
+                Deferred::Reply(to, about, reply) => self.reply_to_node(to, about, reply, step),
                 Deferred::OwnReport(ticket, report) => self.on_inspected(step, self.me.node, ticket, *report),
             }
         }

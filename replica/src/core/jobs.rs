@@ -147,7 +147,8 @@ impl Jobs {
             || !self.is_busy(message.partition())
             || matches!(
                 message,
-                DeltaHeld(..)
+                Message::Bundle(_)
+                    | DeltaHeld(..)
                     | HeldUnder(..)
                     | DeltaRefused(..)
                     | DeltaWaiting(..)

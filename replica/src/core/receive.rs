@@ -1,15 +1,24 @@
 //! Validates the messages of other replicas and dispatches them.
 
 use crate::context::Context;
-use crate::core::coordinate::ForwarderRole;
-use crate::core::{Action, Core, MergeReport, Step};
+use crate::core::coordinate::{Caller, ForwarderRole};
+use crate::core::{Action, Core, MergeReport, Origin, Step};
 use crate::id::NodeId;
 use crate::message::{Delivery, IncarnationLimit, Message, Page};
 use crate::partition::Merged;
 use crate::quorum::{AckLevel, Part};
 
 impl Core {
-    pub(super) fn on_peer(&mut self, step: &mut Step<'_>, from: NodeId, message: Message) {
+    /// Handles a message, unless it must wait for a job.
+    pub(super) fn on_message(&mut self, step: &mut Step<'_>, from: NodeId, message: Message) {
+        if let Some(message) = self.jobs.admit(from, message, step.now) {
+            let partition = message.partition();
+            self.on_peer(step, from, message);
+            self.resume_waiters(step, partition);
+        }
+    }
+
+    fn on_peer(&mut self, step: &mut Step<'_>, from: NodeId, message: Message) {
         self.hedges.clear_slow(from);
         let partition = message.partition();
         if !message.is_well_formed() {
@@ -36,13 +45,26 @@ impl Core {
                 }
             }
         }
+        let origin = |ticket| Origin::Node(from, ticket, partition);
         match message {
-            Message::Forward(ticket, request) => self.on_forward(step, from, ticket, request, None),
+            Message::Forward(ticket, request) => {
+                if let Some(request) = self.try_fast(step, Caller::Answer(origin(ticket)), request) {
+                    self.on_forward(step, from, ticket, request, None);
+                }
+            }
             Message::ForwardRead(ticket, request, digest) => {
                 self.on_forward(step, from, ticket, request, Some(ForwarderRole::HasRead(digest)));
             }
             Message::ForwardWrite(ticket, request) => {
-                self.on_forward(step, from, ticket, request, Some(ForwarderRole::CountsAcks));
+                if let Some(request) = self.try_fast(step, Caller::CountsAcks(origin(ticket)), request) {
+                    self.on_forward(step, from, ticket, request, Some(ForwarderRole::CountsAcks));
+                }
+            }
+            Message::Bundle(bundle) => {
+                let mut items = bundle.items();
+                while let Some(message) = self.receive_items(step, (from, &mut items), 0, &mut |_, _, _| true) {
+                    self.on_message(step, from, message);
+                }
             }
             Message::Forwarded(ticket, _, answer) => self.on_forwarded(step, from, ticket, answer),
             Message::ForwardedBy(by, ticket, _, answer) => self.on_forwarded(step, by, ticket, answer),

@@ -9,6 +9,9 @@ use crate::partition::{Merged, Partition};
 use crate::quorum::AckLevel;
 use crate::residual::Residual;
 
+/// The estimated size of a stored change, without its names, value and context.
+pub(super) const CHANGE_BYTES: usize = 64;
+
 /// The acknowledgement that a delta asks for.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ack {
@@ -123,6 +126,7 @@ impl Core {
     /// Sends new events that no client waits for to the other replicas. Anti-entropy replaces a delta that is lost.
     pub(super) fn send_unacknowledged(&mut self, step: &mut Step<'_>, partition: PartitionId, changes: &[Change]) {
         if !changes.is_empty() {
+            self.bundles.send_before(partition, step.out);
             let needs = self.take_delta_needs(partition);
             self.send_to_replicas(step, partition, (Some(&needs), changes), |_| true);
         }
@@ -251,7 +255,7 @@ pub(super) fn estimated_bytes(changes: &[Change]) -> u64 {
         };
         let seen =
             change.seen.intervals().count() + change.entry.as_ref().map_or(0, |entry| entry.content.seen().len());
-        (64 + 2 * place + payload + 32 * seen) as u64
+        (CHANGE_BYTES + 2 * place + payload + 32 * seen) as u64
     };
     changes.iter().map(size).sum()
 }

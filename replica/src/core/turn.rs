@@ -1,10 +1,15 @@
 //! A turn: any number of events and commands that share one time and one batch.
 
+use std::collections::BTreeSet;
+
 use crate::context::MAX_RUN_EVENTS;
+use crate::core::coordinate::Caller;
 use crate::core::durability::WaitFor;
 use crate::core::{Action, Core, Event, Now, Step};
-use crate::id::{Dot, PartitionId};
-use crate::operation::{Exposure, Failure};
+use crate::id::{Dot, NodeId, PartitionId};
+use crate::message::Message;
+use crate::operation::{Exposure, Failure, Request, RequestId};
+use crate::pack::bundle::Items;
 use crate::partition::{Keys, Partition, PendingWrite};
 use crate::store::{BatchSeq, Store, Txn};
 
@@ -65,6 +70,50 @@ impl Turn<'_> {
     /// Handles an event.
     pub fn handle(&mut self, event: Event) {
         self.core.on_event(&mut self.step, event);
+    }
+
+    /// Makes the core send [bundles](crate::Bundle) to these nodes, which must have
+    /// [`Capabilities::BUNDLES`](crate::Capabilities::BUNDLES). Requests take a faster path in partitions whose other
+    /// reachable owners are all among them. The shell must then call [`Core::send_bundles`].
+    pub fn use_bundles(&mut self, readers: &BTreeSet<NodeId>) {
+        self.core.set_bundle_readers(&mut self.step, readers);
+    }
+
+    /// Starts a client's request, as [`Event::Client`] does. A write, or a read of one cell, may end with a
+    /// [brief](Core::take_briefs) instead of an answer.
+    #[inline]
+    pub fn submit(&mut self, id: RequestId, request: Box<Request>) {
+        let Self { core, step } = self;
+        core.note_time(step.now);
+        let started = match core.plan_fast(&request) {
+            Some(plan) => core.start_fast(step, Caller::Brief(id), plan, request),
+            None => Err(request),
+        };
+        if let Err(request) = started {
+            let (first_action_index, partition) = (step.out.len(), request.partition);
+            core.on_client(step, id, *request);
+            core.end_event(step, Some(partition), first_action_index);
+        }
+    }
+
+    /// Handles the items of a bundle, up to the first that needs more than the usual steps. Returns the message that
+    /// this one stands for. The shell must handle that as any other, and then call this again for the rest.
+    ///
+    /// The bundle has been under way for `waited_ms`. A forwarded request is executed only if `admits` returns `true` for
+    /// its partition, its key and whether it writes. It is returned otherwise, as every call is.
+    pub fn receive(
+        &mut self,
+        from: NodeId,
+        items: &mut Items<'_>,
+        waited_ms: u64,
+        admits: &mut dyn FnMut(PartitionId, &[u8], bool) -> bool,
+    ) -> Option<Message> {
+        let Self { core, step } = self;
+        let first_action_index = step.out.len();
+        core.note_time(step.now);
+        let message = core.receive_items(step, (from, items), waited_ms, admits);
+        core.end_event(step, None, first_action_index);
+        message
     }
 
     /// Passes the keys of a partition to `work`, as a [call](crate::Procedures::call) does, but without a request or an

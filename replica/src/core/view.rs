@@ -23,6 +23,7 @@ impl Core {
     }
 
     pub(super) fn on_view(&mut self, step: &mut Step<'_>, view: Arc<View>) {
+        self.leave_fast_path(step);
         let me = self.me.node;
         let incarnations: BTreeMap<_, _> =
             view.members.current().map(|(node, member)| (*node, member.incarnation)).collect();
@@ -46,6 +47,7 @@ impl Core {
         let has_others = |local: &Partition| local.has_other_replicas() || !is_only_owner(local.id);
         self.is_only_node = view.is_alone() && !self.partitions.iter().any(has_others);
         let before = self.view.replace(Arc::clone(&view));
+        self.update_bundle_routes();
         let liveness_changed = before.as_ref().map(|before| &before.alive ^ &view.alive).unwrap_or_default();
         self.update_previous_owners(step, before.as_deref(), &view);
         self.repairs_in_flight.retain_nodes(|node| view.alive.contains(node));

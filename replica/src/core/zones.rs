@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::context::Context;
-use crate::core::replicate::estimated_bytes;
+use crate::core::replicate::{CHANGE_BYTES, estimated_bytes};
 use crate::core::{Action, Core, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
@@ -47,9 +47,18 @@ impl ZoneLagSamples {
     const WINDOW: u64 = 1 << 16;
 
     pub(super) fn record_delta(&mut self, changes: &[Change]) {
+        self.record(changes.len() as u64, estimated_bytes(changes));
+    }
+
+    /// Records the events of a packed delta of this size.
+    pub(super) fn record_packed(&mut self, events: u64, bytes: usize) {
+        self.record(events, events * CHANGE_BYTES as u64 + bytes as u64);
+    }
+
+    fn record(&mut self, events: u64, bytes: u64) {
         let shift = u32::from(self.recent_event_count > Self::WINDOW);
-        self.recent_event_count = (self.recent_event_count >> shift) + changes.len() as u64;
-        self.recent_event_bytes = (self.recent_event_bytes >> shift) + estimated_bytes(changes);
+        self.recent_event_count = (self.recent_event_count >> shift) + events;
+        self.recent_event_bytes = (self.recent_event_bytes >> shift) + bytes;
     }
 }
 

@@ -138,6 +138,8 @@ impl Message {
             Message::PageWithNeeds(_, Page::Range(range), needs) => {
                 limit.is_before_context(needs) || limit.is_before_range(range)
             }
+            // Its items are checked one by one.
+            Message::Bundle(_) => false,
             // These carry no events that the receiver would store.
             Message::Forwarded(..)
             | Message::ForwardedBy(..)

@@ -199,7 +199,24 @@ pub enum Place {
     Cell(#[serde(with = "serde_bytes")] Vec<u8>, CellId),
 }
 
+/// A [`Place`] that borrows its names.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum PlaceRef<'p> {
+    Partition,
+    Key(&'p [u8]),
+    Cell(&'p [u8], CellKind, &'p [u8]),
+}
+
 impl Place {
+    #[inline]
+    pub(crate) fn borrowed(&self) -> PlaceRef<'_> {
+        match self {
+            Place::Partition => PlaceRef::Partition,
+            Place::Key(key) => PlaceRef::Key(key),
+            Place::Cell(key, id) => PlaceRef::Cell(key, id.kind, &id.name),
+        }
+    }
+
     /// Returns the key, or `None` for the whole partition.
     #[must_use]
     pub fn key(&self) -> Option<&[u8]> {

@@ -66,6 +66,12 @@ impl Unpacker<'_> {
     #[inline]
     fn single<R>(&mut self, read: impl FnOnce(&Single<'_>) -> R) -> Option<R> {
         let dot = self.dot().ok()?;
+        self.plain_entry(dot, |single, is_at_end| is_at_end.then(|| read(single)))?
+    }
+
+    /// Passes the entry of a dot to `read` if it is plain, with whether all bytes are read.
+    #[inline]
+    pub(super) fn plain_entry<R>(&mut self, dot: Dot, read: impl FnOnce(&Single<'_>, bool) -> R) -> Option<R> {
         let at = self.timestamp().ok()?;
         let (tally, label);
         let payload = match self.byte().ok()? {
@@ -83,7 +89,7 @@ impl Unpacker<'_> {
             }
             _ => return None,
         };
-        self.is_at_end().then(|| read(&Single { dot, at, payload }))
+        Some(read(&Single { dot, at, payload }, self.is_at_end()))
     }
 }
 
@@ -126,6 +132,11 @@ impl Packer<'_> {
     fn single(&mut self, single: &Single<'_>) {
         self.byte(ONE_DOT);
         self.dot(&single.dot);
+        self.plain_entry(single);
+    }
+
+    #[inline]
+    pub(super) fn plain_entry(&mut self, single: &Single<'_>) {
         self.timestamp(single.at);
         match single.payload {
             Payload::Value(bytes) => {

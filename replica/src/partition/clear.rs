@@ -55,7 +55,7 @@ impl Partition {
         }
         let change = Change { place: Place::Partition, dot: self.mint(), entry: None, seen };
         self.remove_all_seen(txn, &change.seen)?;
-        self.add_to_clock(txn, change.dot, &change.place);
+        self.add_to_clock(txn, change.dot, change.place.borrowed());
         pending.push_change(change);
         for (key, resets) in resets {
             let mut open = self.open(txn, &key)?;

@@ -26,27 +26,43 @@ impl Partition {
         key: &[u8],
         op: &WriteOp<'_>,
     ) -> Result<(Written, Vec<Change>), Failure> {
-        let watched = op.procedures.is_watched();
-        let mut pending = PendingWrite::with_notes(op.env, watched);
+        let mut pending = PendingWrite::with_notes(op.env, op.procedures.is_watched());
+        self.write_into(txn, (key, op.write), op.procedures, &mut pending)?;
+        Ok((pending.outcome, pending.changes))
+    }
+
+    /// Executes a write, and leaves its result and its events in `pending`.
+    #[inline]
+    pub(crate) fn write_into(
+        &mut self,
+        txn: &mut Txn<'_>,
+        (key, write): (&[u8], &Write),
+        procedures: &dyn Procedures,
+        pending: &mut PendingWrite,
+    ) -> Result<(), Failure> {
         self.checksums.begin();
-        let outcome = match op.write {
-            Write::Clear => self.clear(txn, None, &mut pending),
-            Write::ClearNamespace(namespace) => self.clear(txn, Some(*namespace), &mut pending),
+        let outcome = match write {
+            Write::Clear => self.clear(txn, None, pending),
+            Write::ClearNamespace(namespace) => self.clear(txn, Some(*namespace), pending),
             Write::Call(call) => {
-                let mut keys = Keys::new(self, txn, &mut pending);
-                let reply = op.procedures.call(&call.0, &mut keys);
+                let mut keys = Keys::new(self, txn, pending);
+                let reply = procedures.call(&call.0, &mut keys);
                 let reply = keys.finish(reply);
                 drop(keys);
                 reply.map(|reply| pending.outcome.said = ByteString(reply))
             }
-            write if watched => {
-                let written = op.procedures.write(key, write, &mut Keys::new(self, txn, &mut pending).unmetered());
+            write if pending.notes.are_enabled() => {
+                let written = procedures.write(key, write, &mut Keys::new(self, txn, pending).unmetered());
                 written.map(|written| pending.outcome = written)
             }
-            write => self.write_key(txn, key, write, &mut pending),
+            write => self.write_key(txn, key, write, pending),
         };
         self.end_write(txn, outcome.as_ref().err());
-        outcome.map(|()| (pending.outcome, pending.changes))
+        if pending.is_direct && !pending.changes.is_empty() {
+            let changes = std::mem::take(&mut pending.changes);
+            pending.push_unlisted(&changes);
+        }
+        outcome
     }
 
     /// Passes the keys to `work`.

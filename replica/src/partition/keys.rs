@@ -1,5 +1,6 @@
 //! The interface through which a procedure reads and writes the keys of a partition.
 
+mod bulk;
 mod plain;
 
 use std::borrow::Cow;
@@ -451,9 +452,10 @@ impl<'a, 's> Keys<'a, 's> {
         let last_event = own.changes.last().map(|change| (self.partition(), change.dot));
         self.pending_write.last_event = last_event.or(self.pending_write.last_event).or(own.last_event);
         if self.pending_write.is_direct {
-            self.pending_write.unlisted_events += own.changes.len();
+            self.pending_write.push_unlisted(&own.changes);
+            self.pending_write.outcome.changed += own.outcome.changed;
             self.pending_write.notes.append(own.notes);
-            return Ok(self.memory_meter.check(self.txn.put_bytes())?);
+            return Ok(self.check_direct_bytes()?);
         }
         for change in &mut own.changes {
             // No replica is sent these events, so a value that is rewritten many times is held only once.
@@ -467,6 +469,13 @@ impl<'a, 's> Keys<'a, 's> {
         }
         self.pending_write.add(own);
         Ok(self.memory_meter.check(self.delta_bytes.max(self.txn.put_bytes()))?)
+    }
+
+    /// Checks the memory that the writes of a direct call take.
+    #[inline]
+    fn check_direct_bytes(&self) -> Result<(), StoreError> {
+        let delta_bytes = self.pending_write.delta.as_ref().map_or(0, |delta| delta.changes.len());
+        self.memory_meter.check(delta_bytes.max(self.txn.put_bytes()))
     }
 
     /// Returns whether writes are being noted. See [`Procedures::is_watched`](crate::Procedures::is_watched).

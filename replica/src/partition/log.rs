@@ -3,17 +3,20 @@
 //! While an owner is away nothing becomes stable, and the log grows. Over the size limit, it drops the entries that
 //! only the replicas furthest behind still need. Those replicas are streamed the partition when they return
 //! (`sync.rs`). Nothing else depends on the log, since cells have their own causal context.
+//!
+//! Most entries are deleted within seconds. So new ones stay in a buffer, and become records only at a checkpoint or when
+//! the buffer is full. After a crash, the write-ahead log has them.
 
-use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use crate::context::Context;
 use crate::error::StoreError;
-use crate::id::{Dot, NodeId};
-use crate::model::place::Place;
+use crate::id::{Dot, NodeId, PartitionId};
+use crate::model::place::PlaceRef;
 use crate::partition::Partition;
-use crate::record::{self, DotTable};
+use crate::record::DotTable;
 use crate::store::Txn;
+use crate::wal;
 
 /// The most records that one step deletes.
 pub(super) const MAX_PRUNED_PER_STEP: usize = 4_096;
@@ -21,8 +24,10 @@ pub(super) const MAX_PRUNED_PER_STEP: usize = 4_096;
 const MIN_EVENTS_TO_PRUNE: u64 = 32;
 /// The number of records from before the start that are measured per round.
 const MEASURED_PER_ROUND: usize = 4_096;
-/// The number of recent entries tracked in memory, so that they can be deleted without a scan.
-const MAX_RECENT_EVENTS: usize = 256;
+/// The size of the buffer of new entries.
+const BUFFER_BYTES: usize = 32 * 1024;
+/// Its capacity after the first entry.
+const FIRST_BUFFER_BYTES: usize = 1024;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct DotLog {
@@ -34,8 +39,8 @@ pub(super) struct DotLog {
     truncated_dots: Context,
     /// Dots that every replica has on disk, and whose log records may still exist.
     prunable_dots: Context,
-    /// The most recently logged dots, each with the size of its record's value, so that pruning needs no scan.
-    recent_entries: VecDeque<(Dot, usize)>,
+    /// The entries that have no record yet, as events of the write-ahead log.
+    buffer: Vec<u8>,
 }
 
 /// Progress in measuring the log that existed at the start.
@@ -51,6 +56,55 @@ enum Measured {
 }
 
 impl DotLog {
+    /// Iterates over the dots and encoded places in the buffer.
+    pub(super) fn buffered(&self) -> impl Iterator<Item = (Dot, &[u8])> {
+        let mut bytes = &self.buffer[..];
+        std::iter::from_fn(move || {
+            let (dot, place, rest) = wal::take_dot(bytes)?;
+            bytes = rest;
+            Some((dot, place))
+        })
+    }
+
+    /// Deletes the entries in the buffer whose dots are not to be kept.
+    pub(super) fn retain_buffered(&mut self, mut keeps: impl FnMut(Dot) -> bool) {
+        let (mut read, mut kept) = (0, 0);
+        while let Some((dot, _, rest)) = wal::take_dot(&self.buffer[read..]) {
+            let end = self.buffer.len() - rest.len();
+            if keeps(dot) {
+                self.buffer.copy_within(read..end, kept);
+                kept += end - read;
+            }
+            read = end;
+        }
+        self.buffer.truncate(kept);
+        if kept == 0 {
+            self.buffer = Vec::new();
+        }
+    }
+
+    /// Forgets all that it knows of the records.
+    pub(super) fn forget_records(&mut self) {
+        *self = Self { buffer: std::mem::take(&mut self.buffer), ..Self::default() };
+    }
+
+    #[inline]
+    pub(super) fn is_buffer_full(&self) -> bool {
+        self.buffer.len() > BUFFER_BYTES - BUFFER_BYTES / 8
+    }
+
+    /// Empties the buffer, and passes the path and value of each entry's record to `put`.
+    pub(super) fn store_buffer(&mut self, partition: PartitionId, mut put: impl FnMut(&[u8], &[u8])) {
+        let mut bytes = 0;
+        for (dot, place) in self.buffered() {
+            let path = DotTable::Log.record(partition, &dot);
+            bytes += self.measured_size(&path, place.len());
+            put(&path, place);
+        }
+        self.measured_bytes += bytes;
+        self.buffer = Vec::new();
+    }
+
     /// Returns whether the measurement has passed this record.
     fn is_measured(&self, path: &[u8]) -> bool {
         match &self.measure_progress {
@@ -81,21 +135,19 @@ impl DotLog {
 
 impl Partition {
     /// Logs the place that an event touched.
-    pub(super) fn log(&mut self, txn: &mut Txn<'_>, dot: Dot, place: &Place) {
-        let path = DotTable::Log.record(self.id, &dot);
-        let place = record::encode(place);
-        self.log.measured_bytes += self.log.measured_size(&path, place.len());
-        if self.log.recent_entries.len() == MAX_RECENT_EVENTS {
-            self.log.recent_entries.pop_front();
+    #[inline]
+    pub(super) fn log(&mut self, txn: &mut Txn<'_>, dot: &Dot, place: PlaceRef<'_>) {
+        let start = self.log.buffer.len();
+        if start == 0 {
+            self.log.buffer.reserve(FIRST_BUFFER_BYTES);
         }
-        self.log.recent_entries.push_back((dot, place.len()));
-        txn.edit_derived(&path, Some(&place));
-        txn.log_dot(self.id, &dot, &place);
+        wal::write_dot(&mut self.log.buffer, dot, place);
+        txn.log_dot(self.id, &self.log.buffer[start..]);
     }
 
     /// Returns the size of the log, as far as it has been measured.
     pub(crate) fn log_bytes(&self) -> u64 {
-        self.log.measured_bytes
+        self.log.measured_bytes + self.log.buffer.len() as u64
     }
 
     pub(crate) fn is_measuring_log(&self) -> bool {
@@ -166,33 +218,16 @@ impl Partition {
 
     /// Deletes the entries of these events, up to a limit, and returns the events deleted.
     fn prune_log(&mut self, txn: &mut Txn<'_>, events: &Context) -> Result<Context, StoreError> {
-        if self.log.measured_bytes == 0 && !self.is_measuring_log() && self.is_alone() {
+        let mut pruned = Context::new();
+        self.log.retain_buffered(|dot| !(events.contains(&dot) && pruned.insert(dot)));
+        if self.log.measured_bytes == 0 && !self.is_measuring_log() {
             return Ok(events.clone());
         }
-        let recent: Context =
-            self.log.recent_entries.iter().map(|(dot, _)| *dot).filter(|dot| events.contains(dot)).collect();
-        // The fallible part goes first.
-        let mut pruned = self.prune_earlier(txn, &events.minus(&recent))?;
-        self.prune_recent(txn, &recent);
-        pruned.union(&recent);
+        pruned.union(&self.prune_records(txn, &events.minus(&pruned))?);
         Ok(pruned)
     }
 
-    /// Deletes recent entries without reading the store. While all owners are reachable there are no others.
-    fn prune_recent(&mut self, txn: &mut Txn<'_>, events: &Context) {
-        for (dot, place_bytes) in std::mem::take(&mut self.log.recent_entries) {
-            if events.contains(&dot) {
-                let path = DotTable::Log.record(self.id, &dot);
-                self.log.measured_bytes =
-                    self.log.measured_bytes.saturating_sub(self.log.measured_size(&path, place_bytes));
-                txn.edit_derived(&path, None);
-            } else {
-                self.log.recent_entries.push_back((dot, place_bytes));
-            }
-        }
-    }
-
-    fn prune_earlier(&mut self, txn: &mut Txn<'_>, events: &Context) -> Result<Context, StoreError> {
+    fn prune_records(&mut self, txn: &mut Txn<'_>, events: &Context) -> Result<Context, StoreError> {
         let mut paths = Vec::new();
         let mut done = Context::new();
         let mut bytes = 0;

@@ -1,15 +1,18 @@
 //! Applies remote events and merges the states of other replicas.
 
-use crdt::reading;
+use crdt::{Hlc, reading};
 
 use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Cell, Dot, Entry};
 use crate::message::{Change, KeyState};
 use crate::model::place::{CellId, CellKind, Place};
+use crate::pack::delta::DeltaReader;
 use crate::partition::Partition;
 use crate::partition::cursor::{CellCursor, RecordCursor};
 use crate::partition::open::{OpenCell, OpenKey};
+use crate::partition::pending::{PendingWrite, WriteEnv};
+use crate::partition::plain::{PlainKey, PlainWrite};
 use crate::partition::ttl::is_expiry_entry;
 use crate::record;
 use crate::record::CellState;
@@ -45,7 +48,7 @@ impl Partition {
     /// Applies the events of one command, received from its coordinator.
     pub(crate) fn apply_delta(&mut self, txn: &mut Txn<'_>, changes: &[Change]) -> Result<Merged, StoreError> {
         self.checksums.begin();
-        let joined = self.apply_changes(txn, changes);
+        let joined = self.apply_changes(txn, changes, |_| false);
         if txn.is_over_budget() {
             self.checksums.roll_back()
         } else {
@@ -54,7 +57,60 @@ impl Partition {
         joined
     }
 
-    fn apply_changes(&mut self, txn: &mut Txn<'_>, changes: &[Change]) -> Result<Merged, StoreError> {
+    /// Applies a packed delta whose needs are met. Its plain changes are not unpacked. Returns its last timestamp too.
+    ///
+    /// # Errors
+    /// The store has failed, the delta is damaged, or a change is not `is_valid`.
+    #[inline]
+    pub(crate) fn apply_packed(
+        &mut self,
+        txn: &mut Txn<'_>,
+        changes: &mut DeltaReader<'_>,
+        is_valid: impl Fn(&Self, &Change) -> bool,
+    ) -> Result<(Merged, Hlc), StoreError> {
+        self.checksums.begin();
+        let mut latest = Hlc::default();
+        let first = changes.next;
+        let mut apply = || {
+            // Nothing counts as expired, since the author's events decide what is removed.
+            let mut pending = PendingWrite::new(WriteEnv::TIMELESS);
+            let mut open = PlainKey::default();
+            while changes.apply_plain(|change| {
+                latest = change.entry.map_or(latest, |single| single.at.max(latest));
+                open.close();
+                let is_new = !self.meta.clock.contains(&change.dot);
+                let plain = PlainWrite::open((&mut *self, &mut *txn), (&mut open, change.key), &mut pending)?;
+                plain.filter(|_| is_new).map_or(Ok(false), |mut plain| plain.apply_remote(change))
+            })? {
+                if changes.is_at_end() {
+                    return Ok(Merged::default());
+                }
+            }
+            let rest = changes.into_changes()?;
+            if !rest.iter().all(|change| is_valid(self, change)) {
+                return Err(StoreError("a delta names events that cannot exist".to_owned()));
+            }
+            changes.next.counter += rest.len() as u64;
+            latest = rest.iter().filter_map(|change| change.entry.as_ref()).fold(latest, |at, entry| entry.at.max(at));
+            txn.check_budget(rest.len() as u64)?;
+            self.apply_changes(txn, &rest, |dot| dot.actor == first.actor && dot.counter >= first.counter)
+        };
+        let merged = apply();
+        if txn.is_over_budget() {
+            self.checksums.roll_back()
+        } else {
+            self.checksums.commit()
+        }
+        merged.map(|merged| (merged, latest))
+    }
+
+    /// Applies events of a delta. `is_of_delta` tells the dots of those that are applied already.
+    fn apply_changes(
+        &mut self,
+        txn: &mut Txn<'_>,
+        changes: &[Change],
+        is_of_delta: impl Fn(&Dot) -> bool,
+    ) -> Result<Merged, StoreError> {
         let mut joined = Merged::default();
         // Several siblings that are written at once are one change of their cell.
         let is_of_one_cell =
@@ -62,16 +118,16 @@ impl Partition {
         for group in changes.chunk_by(is_of_one_cell) {
             let Some(change) = group.iter().find(|change| !self.meta.clock.contains(&change.dot)) else { continue };
             match &change.place {
-                Place::Cell(key, id) => joined.add(self.apply_cell_changes(txn, key, id, group)?),
+                Place::Cell(key, id) => joined.add(self.apply_cell_changes(txn, (key, id), group, &is_of_delta)?),
                 Place::Key(key) => {
                     let mut open = self.open_lossy(txn, key)?;
                     self.remove_seen_in_key(txn, &mut open, &change.seen)?;
-                    self.add_to_clock(txn, change.dot, &change.place);
+                    self.add_to_clock(txn, change.dot, change.place.borrowed());
                     self.close(txn, open);
                 }
                 Place::Partition => {
                     self.remove_all_seen(txn, &change.seen)?;
-                    self.add_to_clock(txn, change.dot, &change.place);
+                    self.add_to_clock(txn, change.dot, change.place.borrowed());
                 }
             }
         }
@@ -82,9 +138,9 @@ impl Partition {
     fn apply_cell_changes(
         &mut self,
         txn: &mut Txn<'_>,
-        key: &[u8],
-        id: &CellId,
+        (key, id): (&[u8], &CellId),
         changes: &[Change],
+        is_of_delta: &dyn Fn(&Dot) -> bool,
     ) -> Result<Merged, StoreError> {
         let mut joined = Merged::default();
         let mut open = self.open_lossy(txn, key)?;
@@ -95,7 +151,8 @@ impl Partition {
         // Plain replication (everything here was seen by the author) is no merge.
         // Of several events of one command, the first has seen the old dots, and the next only the first.
         let unseen = changes.iter().filter(|change| !self.meta.clock.contains(&change.dot));
-        let merges = cell.state.live.dots().any(|dot| unseen.clone().all(|change| !change.seen.contains(dot)));
+        let is_concurrent = |dot: &Dot| !is_of_delta(dot) && unseen.clone().all(|change| !change.seen.contains(dot));
+        let merges = cell.state.live.dots().any(is_concurrent);
         let before = merges.then(|| cell.state.live.clone());
         for change in changes {
             if !self.meta.clock.contains(&change.dot) {
@@ -130,7 +187,7 @@ impl Partition {
         let is_concurrent = |dot: &Dot| *dot == change.dot || !change.seen.contains(dot);
         debug_assert!(cell.state.live.dots().all(is_concurrent), "no sibling has been seen by another");
         // After the insertion: with the dot in the clock, the event would count as seen and removed.
-        self.add_to_clock(txn, change.dot, &change.place);
+        self.add_to_clock(txn, change.dot, change.place.borrowed());
         if !self.meta.clock.covers(&change.seen) {
             cell.state.residual.union(&change.seen);
         }

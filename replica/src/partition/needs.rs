@@ -47,8 +47,14 @@ impl Partition {
     }
 
     /// Returns whether the needs of the delta that begins with `first` are met.
-    pub(super) fn are_met(&self, needs: &Context, first: &Dot) -> bool {
-        previous_dot(first).is_none_or(|dot| self.is_met(&dot)) && (needs.is_empty() || self.unmet(needs).is_empty())
+    pub(crate) fn are_met(&self, needs: &Context, first: &Dot) -> bool {
+        self.follows(first) && (needs.is_empty() || self.unmet(needs).is_empty())
+    }
+
+    /// Returns whether this copy does not need the event that precedes this one of its author.
+    #[inline]
+    pub(crate) fn follows(&self, dot: &Dot) -> bool {
+        previous_dot(dot).is_none_or(|previous| self.is_met(&previous))
     }
 
     /// Records the needs of a piece that is applied whether or not they are met.

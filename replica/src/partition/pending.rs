@@ -5,6 +5,7 @@ use crdt::{Content, Hlc, Tallies};
 use crate::id::{Dot, Entry, PartitionId};
 use crate::message::Change;
 use crate::operation::Written;
+use crate::pack::delta::{DeltaPacker, PlainChange};
 use crate::partition::noted::{Noted, Notes};
 use crate::partition::open::{OpenCell, OpenKey};
 
@@ -34,6 +35,12 @@ pub(crate) struct WriteEnv {
     pub(crate) expiry_sweep: Option<Sweep>,
 }
 
+impl WriteEnv {
+    /// For work that mints no event, and to which nothing has expired.
+    pub(super) const TIMELESS: Self =
+        Self { timestamp: Hlc(0), wall_ms: 0, is_blind: false, allows_per_value_ttls: true, expiry_sweep: None };
+}
+
 /// The condition that lets a sweep remove expired entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sweep {
@@ -53,8 +60,11 @@ pub(crate) struct PendingWrite {
     pub(crate) outcome: Written,
     /// The side effects of the write, for keyspace notifications.
     pub(super) notes: Notes,
-    /// Whether it is [executed directly](crate::Turn::execute), so that nobody reads its changes or its outcome.
+    /// Whether nobody reads `changes` or the events in `outcome`: it is [executed directly](crate::Turn::execute), or has
+    /// a `delta`.
     pub(super) is_direct: bool,
+    /// Takes its changes, if they are sent in packed form.
+    pub(crate) delta: Option<Box<DeltaPacker>>,
     /// The number of its events that are not among `changes` for that reason.
     pub(super) unlisted_events: usize,
     /// Its last event, or the one that it has repeated.
@@ -71,13 +81,41 @@ impl PendingWrite {
     pub(crate) fn with_notes(env: WriteEnv, takes_notes: bool) -> Self {
         let notes = if takes_notes { Notes::enabled() } else { Notes::default() };
         let (changes, outcome) = Default::default();
-        Self { env, changes, outcome, notes, is_direct: false, unlisted_events: 0, last_event: None }
+        Self { env, changes, outcome, notes, is_direct: false, delta: None, unlisted_events: 0, last_event: None }
     }
 
     /// Marks it as executed directly.
     #[inline]
     pub(crate) fn set_direct(&mut self) {
         self.is_direct = true;
+    }
+
+    /// Makes it pack its changes.
+    #[inline]
+    pub(crate) fn set_delta(&mut self, mut delta: Box<DeltaPacker>) {
+        delta.clear();
+        self.is_direct = true;
+        self.delta = Some(delta);
+    }
+
+    /// Adds an event of a plain key.
+    #[inline]
+    pub(super) fn push_plain(&mut self, change: &PlainChange<'_>) {
+        if !self.is_direct {
+            return self.push_change(change.to_change());
+        }
+        self.unlisted_events += 1;
+        if let Some(delta) = &mut self.delta {
+            delta.add_plain(change);
+        }
+    }
+
+    /// Adds events to a direct write.
+    pub(super) fn push_unlisted(&mut self, changes: &[Change]) {
+        self.unlisted_events += changes.len();
+        if let Some(delta) = &mut self.delta {
+            changes.iter().for_each(|change| delta.add_change(change));
+        }
     }
 
     /// Returns whether it is an ordinary write, of which nobody takes notes.
@@ -104,6 +142,7 @@ impl PendingWrite {
     /// Adds another write of the same call.
     pub(super) fn add(&mut self, other: PendingWrite) {
         self.outcome.changed += other.outcome.changed;
+        self.unlisted_events += other.unlisted_events;
         self.outcome.own.context.union(&other.outcome.own.context);
         self.outcome.own.seen.extend(other.outcome.own.seen);
         if self.changes.is_empty() {

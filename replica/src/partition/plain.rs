@@ -15,7 +15,7 @@ use crdt::{Tally, reading};
 use crate::digest::hash_of;
 use crate::error::StoreError;
 use crate::id::{Dot, PartitionId};
-use crate::model::place::CellKind;
+use crate::model::place::{CellKind, dot_digest};
 use crate::operation::Found;
 use crate::pack::plain::{self, Head, Payload, Single};
 use crate::partition::Partition;
@@ -60,7 +60,7 @@ struct Ttl {
 }
 
 /// The type of a key, and the value of one of its cells.
-pub(super) type Value = (Option<CellKind>, Option<Vec<u8>>);
+pub(crate) type Value = (Option<CellKind>, Option<Vec<u8>>);
 
 impl PlainKey {
     #[inline]
@@ -82,6 +82,12 @@ impl PlainKey {
     #[inline]
     fn kind(&self) -> Option<CellKind> {
         if self.value.is_some() { Some(CellKind::Value) } else { self.head.present.map(|(kind, _)| kind) }
+    }
+
+    /// Returns the digest of all its cells.
+    #[inline]
+    fn digest(&self) -> u64 {
+        self.head.digest ^ dot_digest((CellKind::Value, b""), [self.value.as_ref().map(|(dot, _)| dot), None])
     }
 
     /// Makes the buffer the path of one of its cells.
@@ -203,6 +209,25 @@ impl Partition {
             })?
         })?;
         Ok(ttl.map(|(dot, ms, bytes)| Ttl { dot, ms, record: Stored { hint, bytes } }))
+    }
+
+    /// Returns the digest of a key, if it is plain with nothing expired.
+    #[inline]
+    pub(crate) fn plain_digest(&self, txn: &Txn<'_>, key: &[u8], now_ms: u64) -> Result<Option<u64>, StoreError> {
+        let mut open = PlainKey::default();
+        Ok(self.load_plain(txn, &mut open, (key, now_ms), None)?.then(|| open.digest()))
+    }
+
+    /// As [`Partition::plain_value`], with the digest of the key.
+    #[inline]
+    pub(crate) fn plain_value_and_digest(
+        &self,
+        txn: &Txn<'_>,
+        key_and_time: (&[u8], u64),
+        cell: (CellKind, &[u8]),
+    ) -> Result<Option<(Value, u64)>, StoreError> {
+        let mut open = PlainKey::default();
+        Ok(self.plain_value(txn, &mut open, key_and_time, cell)?.map(|value| (value, open.digest())))
     }
 
     /// Reads the value of a cell. A key of another type has none.

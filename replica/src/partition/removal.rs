@@ -1,9 +1,10 @@
-//! Removes a large key or a whole partition in constant time, by prefix, if the store supports that.
+//! Removes a large key or a whole partition by prefix, if the store supports that.
 //!
-//! That equals the removal cell by cell if the removal has seen every live dot, no cell has a residual, and, for its
-//! author, no cell holds a counter whose increments must be reset. [`CellSummary`] answers that without reading cells.
-//! In every other case the cells are visited.
+//! That takes constant time, and equals the removal cell by cell, if the removal has seen every live dot, no cell has a
+//! residual, and, for its author, no cell holds a counter whose increments must be reset. [`CellSummary`] answers that
+//! without reading cells. If a removal leaves a few cells of a key, those are written again afterwards.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use crdt::Content;
@@ -13,15 +14,43 @@ use crate::digest::hash_of;
 use crate::error::StoreError;
 use crate::id::{Actor, Cell, Dot};
 use crate::model::place::{CellId, CellKind, Counts};
+use crate::pack::{key, plain};
 use crate::partition::Partition;
 use crate::partition::open::{OpenCell, OpenKey};
-use crate::record;
+use crate::record::{self, CellState};
 use crate::store::Txn;
 
 /// With more concurrent events than this, the log is not searched for those of the key.
 const MAX_CONCURRENT_EVENTS: u64 = 4_096;
 /// The number of cells from which the size of a removed key is estimated. The next scrub corrects it.
 const SAMPLED_CELLS: u64 = 64;
+
+/// The bytes that may be written again for each cell that a removal by prefix does not visit.
+const REWRITTEN_BYTES_PER_CELL: u64 = 256;
+
+/// The cells of a key that a removal leaves.
+#[derive(Default)]
+pub(super) struct Survivors {
+    pub(super) cells: BTreeMap<CellId, CellState>,
+    /// How many more cells and bytes are cheaper to write again than to remove the others one by one.
+    room: (u64, u64),
+}
+
+impl Survivors {
+    /// Adds a cell unless it is empty. Breaks if there are too many.
+    pub(super) fn add(&mut self, id: CellId, state: CellState) -> ControlFlow<()> {
+        if state.is_empty() {
+            return ControlFlow::Continue(());
+        }
+        let bytes = (id.name.len() + state.payload_bytes()) as u64;
+        let Some(room) = self.room.0.checked_sub(1).zip(self.room.1.checked_sub(bytes)) else {
+            return ControlFlow::Break(());
+        };
+        self.room = room;
+        self.cells.insert(id, state);
+        ControlFlow::Continue(())
+    }
+}
 
 /// An upper bound on what the cells of a partition hold. It is complete once the scrub has read them all.
 #[derive(Clone, Debug, Default)]
@@ -67,8 +96,8 @@ impl CellSummary {
 }
 
 impl Partition {
-    /// Returns whether a removal of a key's cells, or with `None` of all keys, that has seen `seen` leaves no record.
-    fn leaves_no_record(&self, txn: &Txn<'_>, open: Option<&OpenKey>, seen: &Context) -> Result<bool, StoreError> {
+    /// Returns whether the cells of a key, or with `None` all keys, can be removed by prefix at all.
+    fn allows_prefix_removal(&self, txn: &Txn<'_>, open: Option<&OpenKey>) -> Result<bool, StoreError> {
         let (prefix, records, residuals) = match open {
             Some(open) if open.is_damaged || open.record.cell_count == 0 => return Ok(false),
             // Its fields may be in the expiry index.
@@ -80,14 +109,9 @@ impl Partition {
             }
             None => (record::keys(self.id), self.meta.live_keys, record::residuals(self.id)),
         };
-        // On a lone node, no dot that is ahead of the clock can arrive again.
-        let is_covered = || {
-            self.is_alone() || self.checksums.summary().is_some_and(|summary| seen.covers(&summary.dots_ahead_of_clock))
-        };
         if !txn.removes_prefix(&prefix, records)
             || self.waiting.floor.is_some()
             || !self.damage.unreadable_paths.is_empty()
-            || !is_covered()
         {
             return Ok(false);
         }
@@ -97,8 +121,16 @@ impl Partition {
             has_residual = true;
             ControlFlow::Break(())
         })?;
+        Ok(!has_residual)
+    }
+
+    /// Returns whether `seen` is known to have every live dot of a key, or with `None` of all keys.
+    fn has_seen_all(&self, txn: &Txn<'_>, open: Option<&OpenKey>, seen: &Context) -> Result<bool, StoreError> {
+        // On a lone node, no dot that is ahead of the clock can arrive again.
+        let is_covered = self.is_alone()
+            || self.checksums.summary().is_some_and(|summary| seen.covers(&summary.dots_ahead_of_clock));
         let concurrent = seen.lacking(&self.meta.clock);
-        Ok(!has_residual
+        Ok(is_covered
             && match open {
                 _ if concurrent.is_empty() => true,
                 Some(open) if concurrent.len() <= MAX_CONCURRENT_EVENTS => {
@@ -112,19 +144,60 @@ impl Partition {
     pub(super) fn can_remove_by_prefix(&self, txn: &Txn<'_>, open: Option<&OpenKey>) -> Result<bool, StoreError> {
         let has_counter = |summary: &CellSummary| summary.may_have_counter(open.map(|open| open.key.as_slice()));
         let needs_resets = !self.is_alone() && self.checksums.summary().is_none_or(has_counter);
-        Ok(!needs_resets && self.leaves_no_record(txn, open, &self.meta.clock)?)
+        Ok(!needs_resets && self.allows_prefix_removal(txn, open)? && self.has_seen_all(txn, open, &self.meta.clock)?)
     }
 
-    /// Applies a removal to all cells of a key by prefix, if that is possible. Returns whether it was.
+    /// Returns room for the survivors of a key: half of its cells, and a part of the memory of a request.
+    pub(super) fn room_for_survivors(&self, open: &OpenKey) -> Survivors {
+        let cells = open.record.cell_count / 2;
+        let bytes = cells.saturating_mul(REWRITTEN_BYTES_PER_CELL).min(self.limits.request_bytes as u64 / 4);
+        Survivors { room: (cells, bytes), ..Survivors::default() }
+    }
+
+    /// Reads all cells of a key, and returns those that a removal leaves, unless they are many or a record is damaged.
+    fn find_survivors(&self, txn: &Txn<'_>, open: &OpenKey, seen: &Context) -> Result<Option<Survivors>, StoreError> {
+        txn.check_budget(open.record.cell_count)?;
+        let prefix = record::cells(self.id, &open.key);
+        let mut survivors = self.room_for_survivors(open);
+        let mut flow = ControlFlow::Continue(());
+        txn.scan(&prefix, &prefix, &mut |path, record| {
+            if plain::read_cell(record, &self.actors, |single| seen.contains(&single.dot)) != Some(true) {
+                flow = match (record::cell_in(path), key::unpack_cell(record, &self.actors)) {
+                    (Ok(id), Ok(mut state)) => {
+                        state.live.discard(seen);
+                        survivors.add(id, state)
+                    }
+                    _ => ControlFlow::Break(()),
+                };
+            }
+            flow
+        })?;
+        Ok(flow.is_continue().then_some(survivors))
+    }
+
+    /// Applies a removal to the cells of a key by prefix, if that is possible. Returns whether it was.
     pub(super) fn remove_key_by_prefix(
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
         seen: &Context,
     ) -> Result<bool, StoreError> {
-        if !self.leaves_no_record(txn, Some(open), seen)? {
-            return Ok(false);
-        }
+        let survivors = match self.allows_prefix_removal(txn, Some(open))? {
+            false => None,
+            true if self.has_seen_all(txn, Some(open), seen)? => Some(Survivors::default()),
+            true => self.find_survivors(txn, open, seen)?,
+        };
+        survivors.map_or(Ok(false), |survivors| self.leave_only(txn, open, survivors, seen))
+    }
+
+    /// Replaces the cells of a key with the survivors of a removal. Returns `false` if its value or TTL is damaged.
+    pub(super) fn leave_only(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        Survivors { cells: mut survivors, .. }: Survivors,
+        seen: &Context,
+    ) -> Result<bool, StoreError> {
         let prefix = record::cells(self.id, &open.key);
         let mut sampled = 0;
         let mut bytes = 0;
@@ -146,9 +219,12 @@ impl Partition {
         record.has_ttl = false;
         record.digest = record.value_digest;
         self.caches.rank_indexes.get_mut().invalidate(&open.key);
-        // Storing the TTL cell takes the key out of the expiry index.
-        let ttl = OpenCell { old_expiry_ms: ttl.old_expiry_ms, ..OpenCell::absent(ttl.id) };
-        self.store_cell(txn, open, ttl);
+        // Storing the TTL cell updates the expiry index.
+        let state = survivors.remove(&ttl.id).unwrap_or_default();
+        self.store_cell(txn, open, OpenCell { state, old_expiry_ms: ttl.old_expiry_ms, ..OpenCell::absent(ttl.id) });
+        for (id, state) in survivors {
+            self.store_cell(txn, open, OpenCell { state, ..OpenCell::absent(id) });
+        }
         value.state.live.discard(seen);
         self.store_cell(txn, open, value);
         Ok(true)
@@ -156,7 +232,7 @@ impl Partition {
 
     /// Applies a removal to all keys by prefix, if that is possible. Returns whether it was.
     pub(super) fn remove_all_by_prefix(&mut self, txn: &mut Txn<'_>, seen: &Context) -> Result<bool, StoreError> {
-        if !self.leaves_no_record(txn, None, seen)? {
+        if !self.allows_prefix_removal(txn, None)? || !self.has_seen_all(txn, None, seen)? {
             return Ok(false);
         }
         for prefix in [record::keys(self.id), record::all_cells(self.id), record::expiry_index(self.id)] {

@@ -83,7 +83,9 @@ impl Partition {
         missing: &Context,
     ) -> Result<Option<BTreeMap<Vec<u8>, Vec<(Dot, Place)>>>, StoreError> {
         let mut touched: BTreeMap<Vec<u8>, Vec<(Dot, Place)>> = BTreeMap::new();
+        let buffered: BTreeMap<Dot, &[u8]> = self.log.buffered().filter(|(dot, _)| missing.contains(dot)).collect();
         for ((first, last), (_, interval)) in missing.stretches().zip(missing.intervals()) {
+            let in_buffer = buffered.range(first..=last).map(|(dot, place)| (Ok(*dot), record::decode(place)));
             let last = DotTable::Log.record(self.id, &last);
             let mut found = Vec::new();
             txn.scan(&DotTable::Log.prefix(self.id), &DotTable::Log.record(self.id, &first), &mut |key, place| {
@@ -93,6 +95,7 @@ impl Partition {
                 found.push((DotTable::dot_in(key), record::decode::<Place>(place)));
                 ControlFlow::Continue(())
             })?;
+            found.extend(in_buffer);
             if found.len() as u64 != interval.last - interval.first + 1 {
                 return Ok(None);
             }
@@ -169,7 +172,7 @@ impl Partition {
             }
             for (dot, place) in &key.events {
                 if !self.meta.clock.contains(dot) {
-                    self.add_to_clock(txn, *dot, place);
+                    self.add_to_clock(txn, *dot, place.borrowed());
                 }
             }
             self.close(txn, open);

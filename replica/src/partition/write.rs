@@ -140,6 +140,7 @@ impl Partition {
                 txn.roll_back(&mark);
                 self.meta = meta;
                 self.is_dirty = dirty;
+                self.forget_undone_events();
                 self.forget_expiry_caches();
                 self.caches.rank_indexes.get_mut().roll_back();
             }
@@ -382,7 +383,7 @@ impl Partition {
         let resets = self.observe_cells(txn, open, put, &mut seen)?;
         let change = Change { place: Place::Key(open.key.clone()), dot: self.mint(), entry: None, seen };
         self.remove_seen_in_key(txn, open, &change.seen)?;
-        self.add_to_clock(txn, change.dot, &change.place);
+        self.add_to_clock(txn, change.dot, change.place.borrowed());
         pending.push_change(change);
         self.put_resets(txn, open, resets, pending)
     }

@@ -1,5 +1,6 @@
 //! The simulated network: links that lose, duplicate and delay messages, split in one or both directions, or flap.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash as _;
 
@@ -19,6 +20,14 @@ impl Packet {
     /// Returns whether this is a response with repair or bootstrap data.
     fn is_bulk(&self) -> bool {
         matches!(self, Packet::Core(message) if matches!(**message, Message::Missing(..) | Message::Streamed(..)))
+    }
+}
+
+/// Returns the messages that a message stands for.
+pub(super) fn unbundled(from: NodeId, message: &Message) -> Cow<'_, [Message]> {
+    match message {
+        Message::Bundle(bundle) => bundle.to_messages(from).into(),
+        message => std::slice::from_ref(message).into(),
     }
 }
 
@@ -80,7 +89,9 @@ impl World<'_> {
         }
         // No transport duplicates a forwarded request: it travels on one connection.
         let is_forward = |message: &Message| matches!(message, Message::Forward(..) | Message::ForwardWrite(..));
-        let can_duplicate = !matches!(&packet, Packet::Core(message) if is_forward(message));
+        let sender = self.nodes[from].id;
+        let can_duplicate =
+            !matches!(&packet, Packet::Core(message) if unbundled(sender, message).iter().any(is_forward));
         let doubled = can_duplicate && self.rng.percent(self.network.loss_percent);
         if let Some(held) = self.network.held_packets.get_mut(&(from, to)).filter(|_| packet.is_bulk()) {
             return held.push(packet);
@@ -120,6 +131,9 @@ impl World<'_> {
 
     fn intercept(&mut self, from: usize, message: &mut Message) {
         match message {
+            Message::Bundle(bundle) => {
+                bundle.to_messages(self.nodes[from].id).iter_mut().for_each(|message| self.intercept(from, message));
+            }
             Message::Delta(.., changes)
             | Message::DeltaFor(.., changes)
             | Message::DeltaWritten(.., changes)

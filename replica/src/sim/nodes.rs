@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::sim::copies::RECONNECT_MS;
 use crate::sim::disk::Checkpoint;
-use crate::sim::network::Packet;
+use crate::sim::network::{Packet, unbundled};
 use crate::sim::{Boot, MANY_EVENTS, Node, START_WALL_MS, Sabotage, SimEvent, World, member, partition};
 use crate::wal::Changes;
 use crate::{
@@ -12,6 +12,10 @@ use crate::{
     Event, HEARTBEAT_MS, Incarnation, JobResult, Member, MemoryStore, Message, Now, Operation, PartitionId,
     PartitionSet, Presence, Request, Settings, TICK_MS,
 };
+
+pub(super) fn clears(request: &Request) -> bool {
+    matches!(request.operation, Operation::Write(crate::Write::Clear))
+}
 
 impl World<'_> {
     pub(super) fn start(&mut self, n: usize) {
@@ -148,9 +152,27 @@ impl World<'_> {
 
     pub(super) fn core_event(&mut self, n: usize, event: Event) {
         self.dots_known_before_clear = self.dots_before_clear(n, &event);
-        let changes = if let Event::Peer(_, message) = &event { message.changes() } else { &[] };
-        self.arriving_dots = changes.iter().map(|change| change.dot).collect();
-        self.on_core(n, |core, now, store, actions| core.handle(now, event, store, actions));
+        self.arriving_dots = Context::new();
+        if let Event::Peer(from, message) = &event {
+            for message in unbundled(*from, message).iter() {
+                self.arriving_dots.extend(message.changes().iter().map(|change| change.dot));
+            }
+        }
+        self.core_turn(n, [event]);
+    }
+
+    /// Handles events in one turn, so that their messages share bundles.
+    pub(super) fn core_turn(&mut self, n: usize, events: impl IntoIterator<Item = Event>) {
+        let reads_bundles = |node: &&Node| node.capabilities.has(Capabilities::BUNDLES);
+        // That sabotage edits ordinary deltas.
+        let sends_bundles = reads_bundles(&&self.nodes[n]) && self.plan.sabotage != Some(Sabotage::DeltaWithoutPast);
+        let readers =
+            self.nodes.iter().filter(|node| sends_bundles && reads_bundles(node)).map(|node| node.id).collect();
+        self.on_core(n, |core, now, store, actions| {
+            let mut turn = core.turn(now, store, actions);
+            turn.use_bundles(&readers);
+            events.into_iter().for_each(|event| turn.handle(event));
+        });
     }
 
     /// Ends a job, and handles the events that waited for it.
@@ -177,6 +199,7 @@ impl World<'_> {
         let before = core.clock(partition()).cloned().unwrap_or_default();
         let batch_before = core.pending_wal().0;
         let result = work(core, now, &node.disk.store, &mut actions);
+        core.send_bundles(&mut actions);
         let (seq, batch) = (core.pending_wal().0, core.take_wal(Vec::new()));
         assert!(seq > batch_before || batch.is_empty(), "each batch has a new number");
         // Retiring incarnations fills gaps in the clock, which may cover events that were lost with a disk.
@@ -201,7 +224,8 @@ impl World<'_> {
         }
         for action in &actions {
             if let Action::Send(_, message) = action {
-                self.causal_order.on_write(message.changes(), &before);
+                let messages = unbundled(self.nodes[n].id, message);
+                messages.iter().for_each(|message| self.causal_order.on_write(message.changes(), &before));
             }
         }
         for action in actions {
@@ -224,7 +248,6 @@ impl World<'_> {
     /// The events known to a node that may be about to clear the partition. If the clear has waited for other requests,
     /// the answers to those count too.
     pub(super) fn dots_before_clear(&mut self, n: usize, event: &Event) -> Context {
-        let clears = |request: &Request| matches!(request.operation, Operation::Write(crate::Write::Clear));
         let is_clear = match event {
             Event::Client(id, request) if clears(request) => {
                 self.nodes[n].pending_clears.insert(*id);
@@ -243,7 +266,7 @@ impl World<'_> {
             _ => false,
         };
         let node = &self.nodes[n];
-        if !is_clear && node.pending_clears.is_empty() && self.now_ms > node.forwarded_clear_until_ms {
+        if !is_clear && !self.may_clear(n) {
             return Context::new();
         }
         let mut known = self.known_dots(n);
@@ -251,6 +274,11 @@ impl World<'_> {
             known.union(&node.fetched_dots);
         }
         known
+    }
+
+    /// Returns whether a request to clear the partition may be waiting at a node.
+    pub(super) fn may_clear(&self, n: usize) -> bool {
+        !self.nodes[n].pending_clears.is_empty() || self.now_ms <= self.nodes[n].forwarded_clear_until_ms
     }
 
     /// The events in a node's clock, and the live dots in its cells.

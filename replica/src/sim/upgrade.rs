@@ -91,6 +91,7 @@ fn can_decode(supported: Capabilities, packet: &Packet) -> bool {
         (Packet::Core(_), Some(..31)) | (Packet::Gossip(_), Some(..4)) => true,
         (Packet::Core(_), Some(31)) => supported.has(Capabilities::ZONES),
         (Packet::Core(_), Some(32..35)) => supported.has(Capabilities::CAUSAL_ORDER),
+        (Packet::Core(_), Some(35)) => supported.has(Capabilities::BUNDLES),
         (Packet::Gossip(_), Some(4)) => supported.has(Capabilities::QUIET),
         _ => false,
     }

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use smallvec::SmallVec;
 
 use crate::error::{DAMAGED, StoreError};
-use crate::id::{Dot, PartitionId};
+use crate::id::PartitionId;
 use crate::store::table::{Logging, Mark};
 use crate::store::tree::{Direction, Hint, Lookup, SHARED_BYTES, span_end};
 use crate::store::{Store, Table, Visit, scan};
@@ -179,10 +179,10 @@ impl<'s> Txn<'s> {
         self.table_of(path).borrow_mut().log(path, Some(value));
     }
 
-    /// Logs a dot that has joined the clock, with its record in the log of dots unless that is empty.
+    /// Logs the [event](crate::wal::write_dot) of a dot that has joined the clock.
     #[inline]
-    pub(crate) fn log_dot(&mut self, partition: PartitionId, dot: &Dot, place: &[u8]) {
-        self.table_of_partition(partition).borrow_mut().log_dot(partition, dot, place);
+    pub(crate) fn log_dot(&mut self, partition: PartitionId, event: &[u8]) {
+        self.table_of_partition(partition).borrow_mut().log_dot(partition, event);
     }
 
     /// Logs a partition's new counts of keys.

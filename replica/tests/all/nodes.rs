@@ -1,5 +1,6 @@
 //! Small clusters driven manually through the public interface: stand-ins, repair of damaged records and more.
 
+mod bundles;
 mod causal_order;
 mod clock_skew;
 mod expiry;
@@ -20,5 +21,6 @@ mod siblings;
 mod single_node_reads;
 mod stand_ins;
 mod support;
+mod trims;
 mod write_elision;
 mod zones;

@@ -69,7 +69,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "execute held reduced release transfer",
             "procedure stream sync verify",
             "keys merge",
-            "eviction field_expiry field_index inspect ttl write",
+            "eviction field_expiry field_index inspect trim ttl write",
             "plain",
             "cells",
             "clear expiry increment",

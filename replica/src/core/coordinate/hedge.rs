@@ -81,8 +81,9 @@ impl Hedges {
     }
 
     /// Returns whether the node delayed a read and has been silent since.
+    #[inline]
     pub(super) fn is_slow(&self, node: NodeId) -> bool {
-        self.slow_nodes.contains(&node)
+        !self.slow_nodes.is_empty() && self.slow_nodes.contains(&node)
     }
 
     pub(super) fn mark_slow(&mut self, node: NodeId) {
@@ -182,9 +183,10 @@ impl Core {
         }
     }
 
-    fn fetch(&self, step: &mut Step<'_>, ticket: Ticket, from: &[NodeId]) {
+    fn fetch(&mut self, step: &mut Step<'_>, ticket: Ticket, from: &[NodeId]) {
         let Some(pending) = self.pending_requests.get(&ticket) else { return };
         let Awaited::Read(reading) = &pending.awaited else { return };
+        self.bundles.send_before(pending.partition, step.out);
         for node in from {
             let key = ByteString(reading.key.clone());
             // A state without cells still has its clock.
@@ -196,17 +198,18 @@ impl Core {
 
     /// Hedges the reads that are due.
     pub(in crate::core) fn send_hedges(&mut self, step: &mut Step<'_>) {
-        let pending = &self.pending_requests;
+        let (pending, queue) = (&self.pending_requests, &self.queue);
         let can_hedge = |ticket: Ticket| match pending.get(&ticket).map(|pending| &pending.awaited) {
             Some(Awaited::Read(reading)) => reading.can_hedge,
             Some(Awaited::Forwarded { read: Some(request), .. }) => matches!(request.operation, Operation::Read(_)),
-            _ => false,
+            _ => queue.can_hedge(ticket),
         };
         let mut due = Vec::new();
         while let Some(ticket) = self.hedges.take_due(step.now.mono_ms, can_hedge) {
             due.push(ticket);
         }
         for ticket in due {
+            self.hedges.stats.hedged += u64::from(self.hedge_queued(step, ticket));
             if let Some(pending) = self.pending_requests.get(&ticket)
                 && let Awaited::Read(reading) = &pending.awaited
             {

@@ -72,7 +72,15 @@ impl Core {
             pending.partition == partition && matches!(pending.awaited, Awaited::Forwarded { read: None, .. })
         };
         // With too many to search, assume that there is one.
-        self.pending_requests.len() > MAX_PENDING_SEARCHED || self.pending_requests.values().any(is_forwarded_write)
+        self.pending_requests.len() > MAX_PENDING_SEARCHED
+            || self.pending_requests.values().any(is_forwarded_write)
+            || self.may_have_queued_write(partition)
+    }
+
+    fn may_have_queued_write(&self, partition: PartitionId) -> bool {
+        let number = usize::from(partition.number());
+        self.last_write_forwarded[number] > self.last_write_executed[number]
+            && self.queue.has_forwarded_write(partition)
     }
 
     pub(super) fn read_in_place_of(

@@ -13,14 +13,12 @@ use crate::id::{Actor, Dot, NodeId};
 use crate::message::{KeyState, Ticket};
 use crate::model::place::{CellId, CellKind};
 use crate::operation::{Answer, ByteString, Exposure, Failure, Found, Operation, Read, Request};
+use crate::pack::bundle::NO_DIGEST;
 use crate::partition::procedure::Procedures;
 use crate::partition::{KeyView, Partition, WriteEnv};
 use crate::quorum::{AckLevel, Holder, Part, QuorumCounts, QuorumState, Receipt};
 use crate::record::CellState;
 use crate::store::{Store, Txn};
-
-/// The digest of a call that may read any key. No node's matches it, so each answers with its clock.
-const ANY_KEY_DIGEST: u64 = u64::MAX;
 
 /// Returns whether a read is a call that may use any key of its partition.
 pub(super) fn reads_any_key(key: &[u8], read: &Read) -> bool {
@@ -185,7 +183,8 @@ impl Core {
             Ok(local_read) => local_read,
             Err(failure) => return Err(Box::new((failure, key, read))),
         };
-        let own_digest = if is_of_any_key { ANY_KEY_DIGEST } else { own_digest };
+        // Each node then answers with its clock.
+        let own_digest = if is_of_any_key { NO_DIGEST } else { own_digest };
         // A stand-in counts only if it has data and no owner is reachable.
         let counts = if owns { can_answer } else { own_digest != 0 && !sees_owner };
         let found = Found { seen: self.session_clock(partition, has_session), ..found };
@@ -264,6 +263,9 @@ impl Core {
         ticket: Ticket,
         state: Option<(KeyState, Context)>,
     ) {
+        if self.on_checked(step, (from, claimed_role), ticket, state.as_ref().map(|(_, clock)| clock)) {
+            return;
+        }
         let Some(pending) = self.pending_requests.get_mut(&ticket) else { return };
         let Awaited::Read(reading) = &mut pending.awaited else { return };
         if pending.receipt.contains(from) || pending.declined_by.contains(&from) {

@@ -41,6 +41,7 @@ impl Core {
     /// Handles the exit of a node's process. Stops waiting for its final answers, except in partitions where it may
     /// have answered a non-retryable write.
     pub(in crate::core) fn on_node_exit(&mut self, step: &mut Step<'_>, node: NodeId) {
+        self.promote_all(step);
         for pending in self.pending_requests.values_mut() {
             if let Awaited::Forwarded { to, write, retry_on_exit: if_ended @ Some(_), .. } = &mut pending.awaited
                 && *to == node

@@ -10,7 +10,7 @@ use crate::operation::{Answer, Failure, Operation, Request};
 use crate::quorum::{Locality, Part, QuorumCounts, Route};
 
 /// Returns how much longer the forwarding node waits than the coordinator.
-fn slack_ms(timeout_ms: u64) -> u64 {
+pub(super) fn slack_ms(timeout_ms: u64) -> u64 {
     (timeout_ms / 4).max(2 * TICK_MS)
 }
 
@@ -186,12 +186,7 @@ impl Core {
         let timeout_ms = self.timeout_ms(&request);
         request.timeout_ms = u32::try_from(timeout_ms).ok();
         let is_read = !matches!(request.operation, Operation::Write(_));
-        let read = is_read.then(|| Box::new(request.clone()));
-        let (write, retry_on_exit) = match self.retry_policy(origin, &request) {
-            RetryPolicy::Never => (None, None),
-            RetryPolicy::IfEnded => (None, Some(Box::new(request.clone()))),
-            RetryPolicy::IfGone => (Some(Box::new(request.clone())), None),
-        };
+        let awaited = self.await_forwarded(origin, to, &request);
         let timeout_ms = timeout_ms.saturating_add(slack_ms(timeout_ms));
         let partition = request.partition;
         let counted = if is_read { None } else { self.forwarder_quorum(&request) };
@@ -217,15 +212,27 @@ impl Core {
         let own = self.own_digest(step, &request);
         // The reply will be about as large.
         let reservation = own.map(|(_, bytes)| self.read_budget.reserve(bytes));
-        let awaited = Awaited::Forwarded { to, read, write, retry_on_exit, grace_until_ms: None };
         self.pending_requests.insert(ticket, PendingRequest { reservation, ..task.into_pending(step, awaited) });
         let message = match own {
             Some((digest, _)) => Message::ForwardRead(ticket, request, digest),
             None if counted.is_some() => Message::ForwardWrite(ticket, request),
             None => Message::Forward(ticket, request),
         };
+        self.bundles.send_before(partition, step.out);
         step.out.push(Action::Send(to, message));
         ticket
+    }
+
+    /// Returns the state of a request that is forwarded, with a copy of it if it may be retried.
+    pub(super) fn await_forwarded(&self, origin: Origin, to: NodeId, request: &Request) -> Awaited {
+        let copy = || Some(Box::new(request.clone()));
+        let read = if matches!(request.operation, Operation::Write(_)) { None } else { copy() };
+        let (write, retry_on_exit) = match self.retry_policy(origin, request) {
+            RetryPolicy::Never => (None, None),
+            RetryPolicy::IfEnded => (None, copy()),
+            RetryPolicy::IfGone => (copy(), None),
+        };
+        Awaited::Forwarded { to, read, write, retry_on_exit, grace_until_ms: None, local_result: None }
     }
 
     /// Returns the digest and size of the local result of a read, if this node counts towards the quorum.
@@ -241,6 +248,7 @@ impl Core {
     }
 
     pub(in crate::core) fn on_forwarded(&mut self, step: &mut Step<'_>, by: NodeId, ticket: Ticket, answer: Answer) {
+        self.promote(step, ticket);
         let Some(pending) = self.pending_requests.remove(&ticket) else { return };
         if matches!(answer, Answer::Written(_)) {
             self.record_executed(pending.partition, ticket);

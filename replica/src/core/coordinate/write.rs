@@ -108,6 +108,7 @@ impl Core {
         let ack_level = self.granted_ack_level(requested);
         let until = self.ack_condition(ack_level, seq);
         let others = self.write_recipients(task);
+        self.bundles.send_before(partition, step.out);
         let needs = if changes.is_empty() { Residual::default() } else { self.take_delta_needs(partition) };
         let delta = |delivery, changes| Message::OrderedDelta(partition, delivery, needs.clone(), changes);
         if !changes.is_empty() && self.view.as_ref().is_some_and(|view| view.has_zones()) {
@@ -189,6 +190,7 @@ impl Core {
         (ticket, partition): (Ticket, PartitionId),
         mut written: Box<Written>,
     ) {
+        self.promote(step, ticket);
         let holders = std::mem::take(&mut written.receipt.holders);
         if let Some(pending) = self.pending_requests.get_mut(&ticket)
             && matches!(pending.awaited, Awaited::Forwarded { to, read: None, .. } if to == from)
@@ -219,7 +221,13 @@ impl Core {
         ack_level: AckLevel,
         placement: Option<u64>,
     ) {
-        let Some(pending) = self.pending_requests.get_mut(&ticket) else { return };
+        let Some(pending) = self.pending_requests.get_mut(&ticket) else {
+            return self
+                .bundles
+                .index_of(by)
+                .into_iter()
+                .for_each(|by| self.count_queued_ack(step, by, ticket, ack_level));
+        };
         match placement.filter(|theirs| pending.required_quorum.is_strict && *theirs != pending.placement_digest) {
             // A replica's acknowledgement of a forwarded write may arrive before the coordinator's result.
             _ if !matches!(pending.awaited, Awaited::Write(_) | Awaited::Forwarded { read: None, .. }) => {}
@@ -237,6 +245,7 @@ impl Core {
         ticket: Ticket,
         level: AckLevel,
     ) {
+        self.promote(step, ticket);
         let is_sloppy_write = |pending: &&mut PendingRequest| {
             !pending.required_quorum.is_strict
                 && matches!(pending.awaited, Awaited::Write(_) | Awaited::Forwarded { read: None, .. })

@@ -88,7 +88,7 @@ impl Keys<'_, '_> {
 
     /// Passes a plain key to `write`. Returns `None` if the key is not plain, or `write` does.
     #[inline]
-    fn write_plain<R>(
+    pub(super) fn write_plain<R>(
         &mut self,
         key: &[u8],
         write: impl FnOnce(&mut PlainWrite<'_, '_>) -> Result<Option<R>, StoreError>,
@@ -106,7 +106,7 @@ impl Keys<'_, '_> {
         let result = write(&mut plain).inspect_err(|_| self.open_key.get_mut().close())?;
         match own {
             Some(own) => self.end_write(*own)?,
-            None => self.memory_meter.check(self.txn.put_bytes())?,
+            None => self.check_direct_bytes()?,
         }
         Ok(result)
     }

@@ -5,9 +5,10 @@ use crdt::{Content, Hlc, reading};
 
 use crate::context::Context;
 use crate::id::{Actor, Dot, Entry, Incarnation, NodeId, PartitionId};
-use crate::message::Change;
+use crate::message::{Change, Ticket};
 use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::{ByteString, Failure, Read, Write};
+use crate::pack::bundle::{BundlePacker, Recipient};
 use crate::partition::{Applied, Keys, Limits, Partition, PendingWrite, Start, WriteEnv};
 use crate::store::{MemoryStore, Table, Txn};
 use crate::wal::Changes;
@@ -101,10 +102,14 @@ struct Replica {
 
 impl Replica {
     fn new(is_alone: bool) -> Self {
+        Self::of(actor(1), is_alone)
+    }
+
+    fn of(me: Actor, is_alone: bool) -> Self {
         let (id, store) = (PartitionId::new(0).unwrap(), MemoryStore::new());
         let mut partition = Partition::load(
             id,
-            actor(1),
+            me,
             Limits { request_bytes: 1 << 20, cell_bytes: 1 << 20, state_bytes: 1 << 20, answer_bytes: 1 << 20 },
             &store,
         )
@@ -207,4 +212,61 @@ fn plain_keys_get_the_records_events_and_results_of_the_general_code() {
         }
     }
     assert!(unlisted_events > 1_000, "too few calls were direct");
+}
+
+/// Two authors take turns, each with a copy that may lag. Some of their deltas therefore need a merge.
+#[test]
+fn packed_delta_has_the_events_of_the_listed_one_and_gives_a_replica_the_same_records() {
+    for seed in 0..300 {
+        let rng = &mut fastrand::Rng::with_seed(seed);
+        let usual = KINDS[rng.usize(..8).saturating_sub(2)];
+        let mut authors = [1, 3].map(|node| [(); 2].map(|()| Replica::of(actor(node), false)));
+        let [mut packed_copy, mut listed_copy] = [(); 2].map(|()| Replica::of(actor(4), false));
+        let mut unseen: [Vec<Vec<Change>>; 2] = Default::default();
+        let mut now_ms = START_MS;
+        for step in 1..40 {
+            now_ms += rng.u64(..8);
+            let author = usize::from(rng.u8(..5) == 0);
+            let [packing, listing] = &mut authors[author];
+            for changes in if rng.u8(..3) > 0 { std::mem::take(&mut unseen[author]) } else { Vec::new() } {
+                for replica in [&mut *packing, &mut *listing] {
+                    replica.transact(|partition, txn| partition.apply_delta(txn, &changes).unwrap());
+                }
+            }
+            let ops: Vec<_> =
+                (0..rng.usize(1..4)).map(|_| (KEYS[rng.usize(..4) / 3], random_op(rng, usual, now_ms))).collect();
+            let env = WriteEnv { timestamp: Hlc(now_ms << 16 | step), wall_ms: now_ms, ..WriteEnv::TIMELESS };
+            let [packed, listed] = [(packing, true), (listing, false)].map(|(replica, packs)| {
+                let mut pending = PendingWrite::new(env);
+                packs.then(|| pending.set_delta(Box::default()));
+                let work =
+                    |keys: &mut Keys<'_, '_>| Ok(Vec::from_iter(ops.iter().map(|(key, op)| execute(keys, key, op))));
+                replica.transact(|partition, txn| partition.execute(txn, &mut pending, work)).unwrap();
+                pending
+            });
+            let (mut delta, place) = (packed.delta.unwrap(), format!("seed {seed}, step {step}: {ops:?}"));
+            assert_eq!(
+                (delta.to_changes(), packed.outcome.changed),
+                (listed.changes.clone(), listed.outcome.changed),
+                "{place}"
+            );
+            assert_eq!(delta.counter_runs, listed.outcome.own.seen, "{place}");
+            if listed.changes.is_empty() {
+                continue;
+            }
+            let mut bundle = BundlePacker::default();
+            let about = (packed_copy.partition.id, Ticket(1));
+            bundle.add_delta(about, Recipient::AcksToSender, (&mut delta, &Default::default()));
+            let bundle = bundle.take(&delta.actors).unwrap();
+            let mut items = bundle.items();
+            let mut changes = items.take_next().unwrap().unwrap().delta(&items.actors).unwrap().changes;
+            let (merged, _) =
+                packed_copy.transact(|partition, txn| partition.apply_packed(txn, &mut changes, |_, _| true).unwrap());
+            let expected = listed_copy.transact(|partition, txn| partition.apply_delta(txn, &listed.changes).unwrap());
+            assert_eq!(packed_copy.state(), listed_copy.state(), "{place}");
+            assert_eq!(merged.merge_notes, expected.merge_notes, "{place}");
+            assert_eq!(Some(changes.next.counter - 1), listed.changes.last().map(|change| change.dot.counter));
+            unseen[1 - author].push(listed.changes);
+        }
+    }
 }

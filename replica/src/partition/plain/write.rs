@@ -1,16 +1,18 @@
 //! Writes to plain keys.
 
+mod remote;
+
 use std::borrow::Cow;
 
 use crdt::rules::Label;
 use crdt::{Decimal, Mark, Tally};
 
-use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::Dot;
 use crate::message::Change;
-use crate::model::place::{CellId, CellKind, Place, dot_digest};
+use crate::model::place::{CellId, CellKind, Place, PlaceRef, dot_digest};
 use crate::operation::{Write, Written};
+use crate::pack::delta::PlainChange;
 use crate::pack::plain::{self, Payload, Single};
 use crate::partition::Partition;
 use crate::partition::cells::KeyChange;
@@ -135,35 +137,26 @@ impl<'w, 's> PlainWrite<'w, 's> {
         self.open.ttl.is_none_or(|ttl| self.partition.is_alone() && ttl.ms > self.pending.env.timestamp.millis())
     }
 
-    /// Adds an event to the clock. `change` describes it, if anything needs that.
+    /// Adds one of this node's events to the clock.
     #[inline]
-    fn add_event(&mut self, dot: Dot, change: impl FnOnce(&Partition) -> Change) {
+    fn add_event(&mut self, dot: Dot, place: PlaceRef<'_>) {
         self.pending.last_event = Some((self.partition.id, dot));
-        if self.pending.is_direct && self.partition.is_alone() {
-            self.pending.unlisted_events += 1;
-            return self.partition.add_to_clock(self.txn, dot, &Place::Partition);
-        }
-        let change = change(self.partition);
-        self.partition.add_to_clock(self.txn, dot, &change.place);
-        self.pending.push_change(change);
+        self.partition.add_to_clock(self.txn, dot, place);
     }
 
     /// Adds the event that replaces a cell's dot, and returns the new entry.
     #[inline]
     fn replace<'p>(
         &mut self,
-        (kind, name): (CellKind, &[u8]),
-        old: Option<Dot>,
+        cell: (CellKind, &[u8]),
+        replaced: Option<Dot>,
         new: Option<Payload<'p>>,
     ) -> Option<Single<'p>> {
-        let (key, dot, at) = (self.key, self.partition.mint(), self.pending.env.timestamp);
+        let (dot, at) = (self.partition.mint(), self.pending.env.timestamp);
         let single = new.map(|payload| Single { dot, at, payload });
-        self.add_event(dot, |_| Change {
-            place: Place::Cell(key.to_vec(), CellId { kind, name: name.to_vec() }),
-            dot,
-            entry: single.map(Single::to_entry),
-            seen: old.into_iter().collect::<Context>(),
-        });
+        let change = PlainChange { key: self.key, cell, dot, replaced, entry: single.as_ref() };
+        self.pending.push_plain(&change);
+        self.add_event(dot, change.place());
         single
     }
 
@@ -229,12 +222,14 @@ impl<'w, 's> PlainWrite<'w, 's> {
     /// Adds the event that removes a whole key.
     fn remove_all(&mut self) {
         let (key, dot) = (self.key, self.partition.mint());
-        self.add_event(dot, |it| Change {
-            place: Place::Key(key.to_vec()),
-            dot,
-            entry: None,
-            seen: it.meta.clock.clone(),
-        });
+        let change =
+            || Change { place: Place::Key(key.to_vec()), dot, entry: None, seen: self.partition.clock().clone() };
+        match (self.pending.is_direct, &self.pending.delta) {
+            (true, None) => self.pending.unlisted_events += 1,
+            (true, Some(_)) => self.pending.push_unlisted(&[change()]),
+            (false, _) => self.pending.push_change(change()),
+        }
+        self.add_event(dot, PlaceRef::Key(key));
     }
 
     /// Replaces the TTL cell, whose old entry is already removed by an event.
@@ -333,6 +328,12 @@ impl<'w, 's> PlainWrite<'w, 's> {
     /// Returns whether the key is absent or a collection of this kind, whose cells can be changed.
     #[inline]
     fn is_collection(&mut self, kind: CellKind) -> bool {
+        self.holds_cells_of(kind) && self.keeps_ttl()
+    }
+
+    /// Returns whether the key is absent or a collection of this kind.
+    #[inline]
+    fn holds_cells_of(&mut self, kind: CellKind) -> bool {
         if self.open.record.bytes == 0 {
             let path_len = self.open.path_len;
             self.txn.assume_empty(&self.open.cell_path(kind, b"")[..path_len]);
@@ -340,7 +341,6 @@ impl<'w, 's> PlainWrite<'w, 's> {
         self.open
             .kind()
             .map_or_else(|| CellKind::COLLECTIONS.contains(&kind), |own| own == kind && kind != CellKind::Value)
-            && self.keeps_ttl()
     }
 
     /// Looks a cell up, and leaves its path in the buffer. Returns `None` unless it is absent, or plain and accepted.
@@ -365,14 +365,20 @@ impl<'w, 's> PlainWrite<'w, 's> {
     }
 
     /// Replaces a cell of a collection, whose path is in the buffer.
-    fn change_cell(&mut self, cell @ (kind, name): (CellKind, &[u8]), old: &OldCell, new: Option<Payload<'_>>) {
+    fn change_cell(&mut self, cell: (CellKind, &[u8]), old: &OldCell, new: Option<Payload<'_>>) {
         let single = self.replace(cell, old.dot, new);
+        self.store_in_collection(cell, old, single.as_ref());
+    }
+
+    /// Stores a cell of a collection, whose path is in the buffer, or removes it.
+    #[inline]
+    fn store_in_collection(&mut self, cell @ (kind, name): (CellKind, &[u8]), old: &OldCell, new: Option<&Single<'_>>) {
         let indexes = self.partition.caches.rank_indexes.get_mut();
         if indexes.may_have(self.key) {
-            let sort_key = single.as_ref().and_then(|single| sort_key(kind, single)).unwrap_or(SortKey::Unranked);
+            let sort_key = new.and_then(|single| sort_key(kind, single)).unwrap_or(SortKey::Unranked);
             indexes.update(self.key, kind, name, old.sort_key, sort_key);
         }
-        self.store_cell(cell, old, single.as_ref());
+        self.store_cell(cell, old, new);
         let count = (self.open.size().1 + u64::from(new.is_some())).saturating_sub(old.dot.is_some().into());
         self.open.head.present = (count > 0).then_some((kind, count));
     }
@@ -428,6 +434,32 @@ impl<'w, 's> PlainWrite<'w, 's> {
         self.change_cell(cell, &old, Some(Payload::Value(value)));
         self.save(None, None);
         self.count(Applied::changed(1));
+        Some(())
+    }
+
+    /// Adds cells of which none is present, unless the key has any other record that one of them might be.
+    pub(in crate::partition) fn put_all_new<'c>(
+        &mut self,
+        kind: CellKind,
+        cells: &mut impl Iterator<Item = (&'c [u8], &'c [u8])>,
+    ) -> Option<()> {
+        let has_only_present = self.open.head.cell_count == self.open.size().1 + u64::from(self.open.head.has_ttl);
+        (has_only_present && self.is_collection(kind)).then_some(())?;
+        let (first, was_direct) = (self.partition.mint(), self.pending.is_direct);
+        let old = OldCell { sort_key: SortKey::Unranked, ..OldCell::default() };
+        for (name, value) in cells {
+            self.open.cell_path(kind, name);
+            let payload = if kind == CellKind::Member { Payload::Member } else { Payload::Value(value) };
+            self.change_cell((kind, name), &old, Some(payload));
+            // No replica is sent these events, so the first stands for all.
+            self.pending.is_direct |= self.partition.is_alone();
+        }
+        self.pending.is_direct = was_direct;
+        let last = Dot { counter: self.partition.minted(), ..first };
+        if self.pending.outcome.own.context.insert_stretch(&first, &last) {
+            self.save(None, None);
+            self.count(Applied::changed(last.counter + 1 - first.counter));
+        }
         Some(())
     }
 }

@@ -6,7 +6,7 @@ use crdt::{Content, Decimal, reading};
 
 use crate::sim::Oracle;
 use crate::sim::checks::FinalCell;
-use crate::{Actor, CellId, Change, Context, Dot, Entry};
+use crate::{Actor, CellId, Change, Context, Dot, Entry, Place};
 
 impl FinalCell<'_> {
     pub(super) fn check_counted(&self) -> Result<(), String> {
@@ -39,13 +39,24 @@ impl Oracle {
                 let first = Dot { actor: *actor, counter: *run };
                 let seen = |counter: &u64| {
                     let dot = Dot { actor: *actor, counter: *counter };
-                    resets.iter().any(|reset| reset.seen.contains(&dot) || reset_upto(reset, &first) >= Some(*counter))
+                    let removes = |reset: &Change| reset.seen.contains(&dot) && !self.is_trim(reset);
+                    resets.iter().any(|reset| removes(reset) || reset_upto(reset, &first) >= Some(*counter))
                 };
                 let undone = totals.iter().filter(|(counter, _)| seen(counter)).map(|(_, total)| *total).next_back();
                 let total = totals.last().map_or(Decimal::default(), |(_, total)| *total);
                 total.checked_sub(undone.unwrap_or_default()).unwrap_or_default()
             })
             .fold(Decimal::default(), |sum, of_run| sum.checked_add(of_run).unwrap_or_default())
+    }
+
+    /// Returns whether an event is a trim, which follows an empty event that it has not seen. The cells that it keeps
+    /// count whole, although it has seen their earlier increments.
+    fn is_trim(&self, event: &Change) -> bool {
+        let is_empty = |before: &Change| before.entry.is_none() && before.seen.is_empty();
+        let previous = Dot { counter: event.dot.counter - 1, ..event.dot };
+        matches!(event.place, Place::Key(_))
+            && !event.seen.contains(&previous)
+            && self.events.get(&previous).is_some_and(is_empty)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::id::{Dot, PartitionId};
+use crate::id::PartitionId;
 use crate::record;
 use crate::store::table::{Removals, Table, locate, partition_number};
 use crate::store::tree::{ABSENT, CREATED, DIRTY, Flags, Hint, Lookup, Node, SHARED_BYTES, Tree, UNKNOWN, span_end};
@@ -151,6 +151,13 @@ impl Table {
         put_len
     }
 
+    /// Puts a record of the log of dots, between transactions.
+    pub(crate) fn put_derived(&mut self, path: &[u8], value: &[u8]) {
+        debug_assert!(!self.is_edited(), "no transaction is under way");
+        self.edit((path, Hint::default()), Some(value), Logging::Derived);
+        self.commit();
+    }
+
     /// Removes all records of a table, or all cells of a key.
     pub(in crate::store) fn remove_prefix(&mut self, prefix: &[u8]) {
         let records = locate(&mut self.partitions, prefix).1;
@@ -196,8 +203,8 @@ impl Table {
     }
 
     #[inline]
-    pub(in crate::store) fn log_dot(&mut self, partition: PartitionId, dot: &Dot, place: &[u8]) {
-        wal::write_dot(&mut self.events_of(partition.number()).0, dot, place);
+    pub(in crate::store) fn log_dot(&mut self, partition: PartitionId, event: &[u8]) {
+        self.events_of(partition.number()).0.extend_from_slice(event);
     }
 
     #[inline]

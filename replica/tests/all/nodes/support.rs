@@ -6,7 +6,7 @@ use std::sync::Arc;
 use replica::{
     Action, Actor, Answer, BatchSeq, Contents, Core, Event, HedgeCount, Incarnation, JobResult, Member, Members,
     MemoryStore, Message, NoProcedures, NodeId, Now, Operation, PartitionId, PartitionSet, Procedures, ReadBudget,
-    Request, RequestId, Settings, Store as _, TICK_MS, View, removed_prefix,
+    Request, RequestId, Settings, Store as _, TICK_MS, Turn, View, removed_prefix,
 };
 
 pub(crate) fn partition() -> PartitionId {
@@ -43,6 +43,8 @@ pub(crate) struct Nodes {
     clock_skew_ms: BTreeMap<usize, u64>,
     last_request_id: u64,
     holds_flushes: bool,
+    /// The nodes that send and read bundles.
+    bundle_readers: BTreeSet<NodeId>,
     incarnations: BTreeMap<NodeId, Incarnation>,
     answers: Vec<(RequestId, Answer)>,
     alarms: Vec<String>,
@@ -86,6 +88,7 @@ impl Nodes {
             clock_skew_ms: BTreeMap::new(),
             last_request_id: 0,
             holds_flushes: false,
+            bundle_readers: BTreeSet::new(),
             incarnations: BTreeMap::new(),
             answers: Vec::new(),
             alarms: Vec::new(),
@@ -115,6 +118,12 @@ impl Nodes {
         self
     }
 
+    /// Makes these nodes use bundles with each other.
+    pub(crate) fn with_bundles(mut self, readers: &[usize]) -> Self {
+        self.bundle_readers = self.ids(readers).into_iter().collect();
+        self
+    }
+
     pub(crate) fn zone_lag(&self, at: usize) -> BTreeMap<String, replica::ZoneLag> {
         self.nodes[at].core.zone_lag(self.now_ms)
     }
@@ -126,6 +135,11 @@ impl Nodes {
 
     /// Sets one node's live peers.
     pub(crate) fn set_view(&mut self, at: usize, up: &[usize]) {
+        self.process(at, Event::View(self.view(at, up)));
+    }
+
+    /// Returns the view of a node that reaches these.
+    pub(crate) fn view(&self, at: usize, up: &[usize]) -> Arc<View> {
         let (all, alive) = (self.ids(&(0..self.nodes.len()).collect::<Vec<_>>()), self.ids(up));
         let view = view_of(
             self.nodes[at].id,
@@ -134,7 +148,7 @@ impl Nodes {
             &alive,
             (&self.incarnations, &self.replaces),
         );
-        self.process(at, Event::View(Arc::new(view.with_zones(self.zones.clone()))));
+        Arc::new(view.with_zones(self.zones.clone()))
     }
 
     /// Only these hold the partition; other owners are bootstrapping, from the next [`Nodes::up`] on.
@@ -348,8 +362,19 @@ impl Nodes {
 
     /// Returns the messages it sends.
     pub(crate) fn handle(&mut self, at: usize, event: Event) -> Vec<(NodeId, Message)> {
+        self.turn(at, |turn| turn.handle(event))
+    }
+
+    /// Runs a turn, and returns the messages it sends.
+    pub(crate) fn turn(&mut self, at: usize, work: impl FnOnce(&mut Turn<'_>)) -> Vec<(NodeId, Message)> {
         let (now, node, mut out) = (self.now(at), &mut self.nodes[at], Vec::new());
-        node.core.handle(now, event, &node.store, &mut out);
+        let mut turn = node.core.turn(now, &node.store, &mut out);
+        if self.bundle_readers.contains(&node.id) {
+            turn.use_bundles(&self.bundle_readers);
+        }
+        work(&mut turn);
+        drop(turn);
+        node.core.send_bundles(&mut out);
         self.perform(at, out)
     }
 

@@ -1,15 +1,13 @@
 //! The rules that keep whole writes in causal order, each taken out.
 
 use super::rules::GUARANTEES;
-use super::{Mutant, NODES};
-
-const THREE: &[&str] = &["--nodes", "3"];
+use super::{Mutant, NODES, THREE};
 
 pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a delta does not need its author's previous write",
         file: "replica/src/partition/needs.rs",
-        guard: "previous_dot(first).is_none_or(|dot| self.is_met(&dot))",
+        guard: "previous_dot(dot).is_none_or(|previous| self.is_met(&previous))",
         replacement: "true",
         args: THREE,
     },

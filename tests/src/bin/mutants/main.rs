@@ -3,6 +3,7 @@
 //!
 //! `cargo run --release -p dotted-tests --bin mutants`; with words, those whose names contain one of them.
 
+mod bundles;
 mod causal_order;
 mod rules;
 
@@ -22,6 +23,7 @@ struct Mutant {
 }
 
 const SEEDS: &str = "1000";
+const THREE: &[&str] = &["--nodes", "3"];
 const FIVE: &[&str] = &["--nodes", "5"];
 const JOIN: &[&str] = &["--join"];
 const COPIES: &[&str] = &["--copies"];
@@ -401,7 +403,7 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     let chosen: Vec<&Mutant> =
-        MUTANTS.iter().chain(rules::RULES).chain(causal_order::RULES).filter(is_chosen).collect();
+        MUTANTS.iter().chain(rules::RULES).chain(causal_order::RULES).chain(bundles::RULES).filter(is_chosen).collect();
     for (at, mutant) in chosen.iter().enumerate() {
         let found = try_one(mutant, &work_dir);
         let verdict = match &found {
@@ -499,7 +501,9 @@ mod tests {
     #[test]
     fn every_mutant_pattern_occurs_exactly_once_in_its_file() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
-        for mutant in MUTANTS.iter().chain(super::rules::RULES).chain(super::causal_order::RULES) {
+        for mutant in
+            MUTANTS.iter().chain(super::rules::RULES).chain(super::causal_order::RULES).chain(super::bundles::RULES)
+        {
             let text = std::fs::read_to_string(root.join(mutant.file)).expect(mutant.file);
             assert_eq!(text.matches(mutant.guard).count(), 1, "{} in {}", mutant.name, mutant.file);
             assert_ne!(mutant.guard, mutant.replacement);

@@ -1,0 +1,55 @@
+//! Applies the events of other nodes to plain keys.
+
+use crate::error::StoreError;
+use crate::model::place::CellKind;
+use crate::pack::delta::PlainChange;
+use crate::pack::plain::{Payload, Single};
+use crate::partition::plain::count_of;
+use crate::partition::plain::write::PlainWrite;
+
+/// Returns whether an entry makes its cell present, whatever else the cell has seen.
+#[inline]
+fn is_present(kind: CellKind, single: &Single<'_>) -> bool {
+    match single.payload {
+        Payload::Value(_) => true,
+        Payload::Member => kind == CellKind::Member,
+        Payload::Tally(tally) => {
+            matches!(kind, CellKind::Value | CellKind::Field) && count_of(&single.dot, tally).is_some()
+        }
+        Payload::Labelled(..) => false,
+    }
+}
+
+impl PlainWrite<'_, '_> {
+    /// Applies a new event that replaces exactly what its cell holds here. Returns `false` for any other, which needs a
+    /// merge.
+    #[inline]
+    pub(in crate::partition) fn apply_remote(&mut self, change: &PlainChange<'_>) -> Result<bool, StoreError> {
+        let PlainChange { cell: cell @ (kind, _), dot, replaced, entry, .. } = *change;
+        if !entry.is_none_or(|single| is_present(kind, single))
+            || !replaced.map_or(entry.is_some(), |old| self.partition.meta.clock.contains(&old))
+        {
+            return Ok(false);
+        }
+        if kind == CellKind::Value {
+            let head = &self.open.head;
+            let is_string = head.present.is_none() && head.cell_count == u64::from(head.has_ttl);
+            if !is_string || self.open.value.map(|(dot, _)| dot) != replaced {
+                return Ok(false);
+            }
+            self.partition.add_to_clock(self.txn, dot, change.place());
+            self.save(replaced, entry);
+        } else {
+            let old =
+                if self.holds_cells_of(kind) { self.find_cell(cell, |_, old| is_present(kind, old))? } else { None };
+            let Some(old) = old.filter(|old| old.dot == replaced) else { return Ok(false) };
+            self.partition.add_to_clock(self.txn, dot, change.place());
+            self.store_in_collection(cell, &old, entry);
+            self.save(None, None);
+        }
+        if let Some(Single { payload: Payload::Tally(_), .. }) = entry {
+            self.partition.checksums.cell_summary.add_counter(self.open.hash);
+        }
+        Ok(true)
+    }
+}

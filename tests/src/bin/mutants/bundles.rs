@@ -1,0 +1,62 @@
+//! The guards of bundles and trims, each taken out.
+
+use super::{Mutant, NODES, THREE};
+
+pub(super) const RULES: &[Mutant] = &[
+    Mutant {
+        name: "a packed delta does not wait for its needs",
+        file: "replica/src/core/bundles/receive.rs",
+        guard: "needs.as_deref().map_or_else(|| local.follows(&first), |needs| local.are_met(needs, &first))",
+        replacement: "needs.is_none() | true",
+        args: THREE,
+    },
+    Mutant {
+        name: "any digest matches",
+        file: "replica/src/core/bundles/receive.rs",
+        guard: "Ok(Some(own)) if own == digest",
+        replacement: "Ok(Some(own)) if own == digest || true",
+        args: NODES,
+    },
+    Mutant {
+        name: "a reply in a bundle does not wait for its flush",
+        file: "replica/src/core/bundles.rs",
+        guard: "WaitFor::Promised(self.last_batch_of(about.0))",
+        replacement: "WaitFor::Promised(Default::default())",
+        args: THREE,
+    },
+    Mutant {
+        name: "a message overtakes the bundle of its partition",
+        file: "replica/src/core/bundles.rs",
+        guard: "!self.open.is_empty() && self.partitions",
+        replacement: "false && self.partitions",
+        args: NODES,
+    },
+    Mutant {
+        name: "a queued write needs no quorum",
+        file: "replica/src/core/coordinate/fast/write.rs",
+        guard: "queued.owners.count_ones() < queued.needed.into()",
+        replacement: "false",
+        args: NODES,
+    },
+    Mutant {
+        name: "a queued request never times out",
+        file: "replica/src/core/coordinate/fast.rs",
+        guard: "if self.queue.iter().any(",
+        replacement: "if false && self.queue.iter().any(",
+        args: NODES,
+    },
+    Mutant {
+        name: "a trim does not tell of its survivors",
+        file: "replica/src/partition/trim.rs",
+        guard: "self.add_unseen_event(txn, open, pending);",
+        replacement: "if false { self.add_unseen_event(txn, open, pending) }",
+        args: NODES,
+    },
+    Mutant {
+        name: "a trim resets no counter",
+        file: "replica/src/partition/trim.rs",
+        guard: "id.kind == kind && !survivors.cells.contains_key(id)",
+        replacement: "id.kind == kind && false",
+        args: NODES,
+    },
+];
