@@ -1,6 +1,7 @@
 //! Slots, buckets, context tokens and the encodings of values.
 
 pub mod buckets;
+pub(crate) mod collection;
 pub mod cursors;
 pub(crate) mod document;
 pub mod dump;

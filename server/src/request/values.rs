@@ -6,6 +6,9 @@ use replica::{CellId, CellKind, Found, Keys, Namespace, Read};
 use crate::request::error::Refused;
 use crate::resp::Reply;
 
+/// A smaller collection is trimmed cell by cell.
+pub(crate) const MIN_BULK_TRIM_CELLS: u64 = 1_024;
+
 /// Runs `work` on the keys of a database, or with `None` on stored names. Any `SELECT` that it makes ends with it.
 pub(crate) fn within<T>(
     database: Option<Namespace>,
@@ -51,6 +54,11 @@ pub(crate) fn size(keys: &Keys<'_, '_>, key: &[u8], kind: CellKind) -> Result<u6
         (Some(other), _) if other != kind => Err(Reply::wrong_type().into()),
         (_, size) => Ok(size),
     }
+}
+
+/// Returns whether it pays to remove all but `kept` of so many cells [as one event](Keys::trim).
+pub(crate) fn is_bulk_trim(cells: u64, kept: u64) -> bool {
+    cells >= MIN_BULK_TRIM_CELLS && kept <= cells / 8
 }
 
 /// Returns whether a key exists.

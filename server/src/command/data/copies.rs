@@ -6,7 +6,7 @@ use std::sync::Arc;
 use replica::{Answer, CellKind, Found, Keys, Namespace, Observed, Operation, Read, Write};
 
 use crate::acl::Access;
-use crate::command::limits::check_name;
+use crate::command::limits::{check_cells_of, check_name};
 use crate::command::requests::{RequestOptions, call, call_on, call_on_stored, read, request};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
@@ -17,6 +17,7 @@ use crate::command::spec::{
     Command, ONE_KEY, OnConnection, READ, REMOVE_FAST, REMOVE_IN_TURN, SECOND, TWO_KEYS, WRITE, WRITE_IN_TURN,
     on_connection, on_coordinator,
 };
+use crate::keyspace::collection::Collection;
 use crate::keyspace::dump::Dump;
 use crate::keyspace::rdb;
 use crate::node::Node;
@@ -103,6 +104,13 @@ struct Transfer {
     done_reply: fn() -> Reply,
     /// The reply if the source does not exist.
     missing_reply: fn() -> Reply,
+}
+
+/// The key that is renamed or copied.
+enum Source {
+    /// It is read as it is copied.
+    Collection(Collection),
+    Dump(Dump),
 }
 
 fn no_such_key() -> Reply {
@@ -223,7 +231,11 @@ impl Transfer {
         keys: &mut Keys<'_, '_>,
         node: &Node,
     ) -> Done {
-        let Some(dump) = Dump::of(&keys.read(from, &Read::All)?) else { return Ok((self.missing_reply)()) };
+        let source = match Collection::of(from, keys)? {
+            Some(collection) => Some(Source::Collection(collection)),
+            None => Dump::of(&keys.read(from, &Read::All)?).map(Source::Dump),
+        };
+        let Some(source) = source else { return Ok((self.missing_reply)()) };
         let target = self.database.or(keys.namespace());
         if self.conditions.absent_only && within(target, keys, |keys| keys.read(to, &Read::Summary))?.kind.is_some() {
             return Ok(Reply::Integer(0));
@@ -231,8 +243,16 @@ impl Transfer {
         if from == to && self.database.is_none() {
             return Ok((self.done_reply)());
         }
-        dump.check(to, node)?;
-        within(target, keys, |keys| dump.restore(to, keys))?;
+        match source {
+            Source::Collection(collection) => {
+                check_cells_of(to, collection.cells as usize)?;
+                collection.copy(from, (to, target), keys)?;
+            }
+            Source::Dump(dump) => {
+                dump.check(to, node)?;
+                within(target, keys, |keys| dump.restore(to, keys))?;
+            }
+        }
         if self.is_move {
             keys.apply(from, &Write::RemoveKey)?;
         }

@@ -24,7 +24,7 @@ use crate::request::direct::Via;
 use crate::request::error::{Done, Refused};
 use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::values::{exists, index_range, of_kind, size};
+use crate::request::values::{exists, index_range, is_bulk_trim, of_kind, size};
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "list";
@@ -410,6 +410,15 @@ fn ltrim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> D
     if kept.is_empty() && found.kinds_present == 1 {
         keys.apply(key, &Write::RemoveKey)?;
         return Ok(Reply::ok());
+    }
+    if is_bulk_trim(count as u64, kept.len() as u64) {
+        let (end, mut skipped) =
+            if kept.start <= count - kept.end { (End::Left, kept.start) } else { (End::Right, count - kept.end) };
+        let mut is_kept = |_: &[u8]| skipped.checked_sub(1).inspect(|left| skipped = *left).is_none();
+        let names = positions(keys, key, (end, kept.len() as u64), &mut is_kept)?;
+        if keys.trim(key, CellKind::Item, &names)? {
+            return Ok(Reply::ok());
+        }
     }
     let first = positions(keys, key, (End::Left, kept.start as u64), &mut |_| true)?;
     let last = positions(keys, key, (End::Right, (count - kept.end) as u64), &mut |_| true)?;

@@ -40,7 +40,7 @@ use crate::request::error::{Done, Refused};
 use crate::request::flow::Step;
 use crate::request::session::Session;
 use crate::request::values::of_kind;
-use crate::request::values::{size, value};
+use crate::request::values::{MIN_BULK_TRIM_CELLS, is_bulk_trim, size, value};
 use crate::resp::Reply;
 
 pub(crate) use algebra::{members, put};
@@ -427,9 +427,31 @@ fn remove(keys: &mut Keys<'_, '_>, key: &[u8], gone: &[Scored]) -> Result<(), Re
 }
 
 fn remove_range(keys: &mut Keys<'_, '_>, key: &[u8], range: Range) -> Done {
+    if let Some(removed) = remove_most(keys, key, &range)? {
+        return Ok(Reply::Integer(removed as i64));
+    }
     let gone = RangeQuery::all_of(range).find(keys, key)?;
     remove(keys, key, &gone)?;
     Ok(Reply::count(gone.len()))
+}
+
+/// Removes a range as one event if it has most members, and returns their number.
+fn remove_most(keys: &mut Keys<'_, '_>, key: &[u8], range: &Range) -> Result<Option<u64>, Refused> {
+    let count = member_count(keys, key)?;
+    let ranks = if count >= MIN_BULK_TRIM_CELLS { range.ranks(keys, key, false)? } else { None };
+    let Some(ranks) = ranks.filter(|ranks| is_bulk_trim(count, count.saturating_sub(ranks.end - ranks.start))) else {
+        return Ok(None);
+    };
+    // A member whose score is not a number has no rank, and is in no range.
+    if keys.places(key, CellKind::Score)? != count {
+        return Ok(None);
+    }
+    let charged_bytes = keys.charged_bytes();
+    let mut kept = keys.at_places(key, CellKind::Score, 0..ranks.start)?;
+    kept.extend(keys.at_places(key, CellKind::Score, ranks.end..count)?);
+    let names = Vec::from_iter(kept.into_iter().map(|(member, _)| ByteString(member)));
+    keys.set_charged_bytes(charged_bytes)?;
+    Ok(keys.trim(key, CellKind::Score, &names)?.then_some(ranks.end - ranks.start))
 }
 
 fn zremrangebyrank(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {

@@ -44,7 +44,7 @@ impl State {
         Self::merged(reading::siblings(&cell.live).iter().map(|sibling| &*sibling.value))
     }
 
-    fn merged<'v>(values: impl Iterator<Item = &'v [u8]>) -> Self {
+    pub(crate) fn merged<'v>(values: impl Iterator<Item = &'v [u8]>) -> Self {
         values.filter_map(Self::decode).fold(Self::NONE, |one, other| Self {
             last: one.last.max(other.last),
             removed: one.removed.max(other.removed),

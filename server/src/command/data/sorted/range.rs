@@ -50,7 +50,7 @@ impl Range {
 
     /// Returns the positions in the range. With `reverse`, ranks count from the end. Gives `None` for a range of names
     /// if scores differ.
-    fn ranks(&self, keys: &Keys<'_, '_>, key: &[u8], reverse: bool) -> Result<Option<Ranks>, Refused> {
+    pub(super) fn ranks(&self, keys: &Keys<'_, '_>, key: &[u8], reverse: bool) -> Result<Option<Ranks>, Refused> {
         if of_kind(keys, key, CellKind::Score, &Read::Summary)?.kind.is_none() {
             return Ok(Some(0..0));
         }

@@ -10,11 +10,12 @@ use smallvec::SmallVec;
 
 use crate::command::data::streams::{invalid_id, keeps_state, stream};
 use crate::command::limits::check_value;
-use crate::keyspace::stream::state::{State, Stream};
+use crate::keyspace::stream::state::{self, State, Stream};
 use crate::keyspace::stream::{EntryId, LastGiven, group};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
+use crate::request::values::{MIN_BULK_TRIM_CELLS, is_bulk_trim};
 use crate::resp::Reply;
 
 /// The entries that a trim removes.
@@ -57,6 +58,51 @@ fn trim_options(arguments: &Arguments<'_>, at: usize) -> Result<(Trim, u64, usiz
     Ok((trim, limit, next))
 }
 
+/// Visits up to `limit` entries from one end while their ids are wanted, and returns their number.
+fn visit_entries(
+    keys: &Keys<'_, '_>,
+    key: &[u8],
+    (start, limit): (Start<'_>, u64),
+    mut visit: impl FnMut(EntryId, &[u8]) -> bool,
+) -> Result<u64, Refused> {
+    let mut count = 0;
+    if limit > 0 {
+        keys.walk_values(key, CellKind::Entry, start, &mut |name, _| {
+            let Some(id) = EntryId::from_name(name) else { return ControlFlow::Continue(()) };
+            let is_wanted = visit(id, name);
+            count += u64::from(is_wanted);
+            if is_wanted && count < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+    }
+    Ok(count)
+}
+
+/// Returns the names of this many entries from one end.
+fn entry_names(keys: &Keys<'_, '_>, key: &[u8], from_end: (Start<'_>, u64)) -> Result<Vec<ByteString>, Refused> {
+    let mut names = Vec::new();
+    visit_entries(keys, key, from_end, |_, name| {
+        names.push(name.into());
+        true
+    })?;
+    Ok(names)
+}
+
+/// Counts the entries before an id, up to about `limit`. O(the lesser of those and the others).
+fn count_before(keys: &Keys<'_, '_>, key: &[u8], length: u64, (least, limit): (EntryId, u64)) -> Result<u64, Refused> {
+    let mut most = MIN_BULK_TRIM_CELLS;
+    loop {
+        let before = visit_entries(keys, key, (Start::First, most.min(limit)), |id, _| id < least)?;
+        if before < most {
+            return Ok(before);
+        }
+        let others = visit_entries(keys, key, (Start::Last, most), |id, _| id >= least)?;
+        if others < most {
+            return Ok(length.saturating_sub(others));
+        }
+        most *= 4;
+    }
+}
+
 fn trim(
     keys: &mut Keys<'_, '_>,
     key: &[u8],
@@ -66,27 +112,25 @@ fn trim(
 ) -> Result<u64, Refused> {
     let surplus = match strategy {
         Trim::MaxLen(max_len) => stream.length.saturating_sub(max_len),
-        Trim::MinId(_) => u64::MAX,
+        Trim::MinId(least) => count_before(keys, key, stream.length, (least, limit))?,
     };
-    let to_remove = surplus.min(limit);
-    let mut names = Vec::new();
-    if to_remove > 0 {
-        keys.walk_values(key, CellKind::Entry, Start::First, &mut |name, _| {
-            if EntryId::from_name(name).is_none_or(|id| matches!(strategy, Trim::MinId(least) if id >= least)) {
-                return ControlFlow::Break(());
-            }
-            names.push(ByteString::from(name));
-            if names.len() as u64 == to_remove { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        })?;
+    let count = surplus.min(limit);
+    if count == 0 {
+        return Ok(0);
     }
-    let count = names.len() as u64;
-    if count > 0 {
-        // The state comes first: without a cell the key would lose its TTL.
-        if keeps_state(node) {
-            State { removed: stream.state.removed.saturating_add(count), ..stream.state }.write(key, keys)?;
+    // The state comes first: without a cell the key would lose its TTL.
+    if keeps_state(node) {
+        State { removed: stream.state.removed.saturating_add(count), ..stream.state }.write(key, keys)?;
+    }
+    let left = stream.length.saturating_sub(count);
+    if is_bulk_trim(stream.length, left) {
+        let mut kept = entry_names(keys, key, (Start::Last, left))?;
+        kept.push(state::NAME.into());
+        if keys.trim(key, CellKind::Entry, &kept)? {
+            return Ok(count);
         }
-        keys.apply(key, &Write::Remove(CellKind::Entry, names))?;
     }
+    keys.apply(key, &Write::Remove(CellKind::Entry, entry_names(keys, key, (Start::First, count))?))?;
     Ok(count)
 }
 
