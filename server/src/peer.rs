@@ -272,6 +272,15 @@ impl Peers {
         known.all(|theirs| theirs == Capabilities::default() || theirs.has(wanted))
     }
 
+    /// Returns the connected nodes that have these capabilities.
+    pub(crate) fn having(&self, wanted: Capabilities) -> BTreeSet<NodeId> {
+        self.links()
+            .iter()
+            .filter(|(_, link)| link.requests.capabilities().has(wanted))
+            .map(|(node, _)| *node)
+            .collect()
+    }
+
     /// Returns the bytes queued for all peers.
     #[must_use]
     pub fn queued_bytes(&self) -> usize {

@@ -8,5 +8,6 @@ pub(crate) mod flow;
 pub(crate) mod options;
 pub mod session;
 pub mod session_clock;
+pub(crate) mod short;
 pub mod step;
 pub(crate) mod values;

@@ -272,6 +272,10 @@ fn run_steps(mut step: Step, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Resul
             Step::Reply(reply) => return Ok(reply),
             Step::Replies(replies) => return Ok(Reply::Array(replies)),
             Step::Wait(_) => return Ok(Reply::error("ERR this command cannot be part of a transaction")),
+            Step::Short(..) => {
+                step = step.expanded();
+                continue;
+            }
             Step::Ask(requests, finish) => (requests, finish),
             Step::Compute(work, finish) => {
                 work();
@@ -289,6 +293,21 @@ fn run_steps(mut step: Step, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Resul
 /// Detects an HTTP request. A web page can make a browser send one to any port, and its body must not run as commands.
 fn is_http(name: &[u8]) -> bool {
     name.len() <= 5 && (name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:"))
+}
+
+/// The properties that decide whether a command may start while others are in flight.
+#[derive(Clone, Copy)]
+pub(crate) struct SimpleCommand {
+    pub(crate) writes: bool,
+    pub(crate) is_in_turn: bool,
+}
+
+/// Describes a command, unless it is unknown or runs others: a script or a `DOT.WITH`.
+#[inline]
+pub(crate) fn simple_command(arguments: &Arguments<'_>) -> Option<SimpleCommand> {
+    let command =
+        registry::find(arguments.get(0)).filter(|it| !matches!(it.keys, KeySpec::Inner | KeySpec::Scripted))?;
+    Some(SimpleCommand { writes: command.has(Flags::WRITE), is_in_turn: command.has(Flags::IN_TURN) })
 }
 
 /// Returns whether the command must wait until the connection's earlier commands are answered.

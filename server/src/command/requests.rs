@@ -1,6 +1,5 @@
 //! Builds the requests that commands send to the replicas, with their quorums and the reads before conditional writes.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -25,6 +24,7 @@ use crate::request::direct::Via;
 use crate::request::error::{first_refusal, refusal, refusal_of};
 use crate::request::flow::{Finish, LARGE_CELLS, Step};
 use crate::request::session::{LastWrite, Scope, Session};
+use crate::request::short::{Short, ValueReply};
 use crate::resp::Reply;
 
 /// Above this encoded size, the reply to a read is built on another thread.
@@ -215,23 +215,15 @@ pub(super) fn call_on_stored(
     options: &RequestOptions,
     node: &Node,
 ) -> Step {
-    let last = options.last_write.clone();
-    let written_key = key.to_vec();
     let request = request_with(options.scope, node, key, Operation::Write(write));
-    let finish: Finish = Box::new(move |answers, node| match answers.into_iter().next() {
-        Some(Answer::Written(written)) => {
-            last.note([(written_key, written.own.context)]);
-            call::decode_reply(&written.said.0).into()
-        }
-        Some(other) => refusal(&other, node).into(),
-        None => Reply::Null.into(),
-    });
+    let short = Short::Call(options.last_write.clone());
     let read_quorum = pre_read_quorum(options.scope.quorums, node, key);
     // The common path: without a preliminary read, the keys need not be copied.
-    match node.config.conditional_quorum.get() {
-        0 if read_quorum.is_none() && node.sees_owner(request.partition) => Step::Ask(vec![request], finish),
-        _ => send_conditional(vec![Conditional { request, keys: names(), read_quorum }], node, finish),
+    if node.config.conditional_quorum.get() == 0 && read_quorum.is_none() && node.sees_owner(request.partition) {
+        return Step::Short(Box::new(request), short);
     }
+    let finish = short.into_finish(&request);
+    send_conditional(vec![Conditional { request, keys: names(), read_quorum }], node, finish)
 }
 
 /// Returns the quorum with which a conditional command first reads its keys, if the client or a bucket chose one.
@@ -382,16 +374,8 @@ pub(super) fn write(via: Via<'_>, node: &Node, key: &[u8], write: Write, reply: 
 }
 
 fn send_write(session: &Session, node: &Node, key: &[u8], write: Write, reply: fn(Applied) -> Reply) -> Step {
-    let last = session.last_write.clone();
-    let written_key = key.to_vec();
-    let write_request = values_only(request(session, node, key, Operation::Write(write)));
-    Step::ask_one(write_request, move |answer, node| match answer {
-        Answer::Written(mut written) => {
-            last.note([(written_key, std::mem::take(&mut written.own.context))]);
-            reply(Applied::from(&written)).into()
-        }
-        other => refusal(&other, node).into(),
-    })
+    let write_request = Box::new(values_only(request(session, node, key, Operation::Write(write))));
+    Step::Short(write_request, Short::Write(reply, session.last_write.clone()))
 }
 
 /// Reads a key.
@@ -548,32 +532,42 @@ pub(super) fn read_value(
     if let Err(refused) = check_name(node, key) {
         return refused.into();
     }
-    let checked = move |found_kind: Option<CellKind>, value| match found_kind {
-        Some(other) if other != kind => Reply::wrong_type(),
-        _ => reply(value),
-    };
     let database = via.database();
     let found = match via {
         Via::Call(keys) => keys.value(key, kind, name),
         Via::Session(session) => {
-            let Some(found) = direct::read(session, node, (key, Exposure::Values), |keys| keys.value(key, kind, name))
-            else {
-                let cell = CellId { kind, name: name.to_vec() };
-                let read = values_only(request(session, node, key, Operation::Read(Read::Cells(vec![cell.clone()]))));
-                return send_read(read, node, move |found| {
-                    checked(found.kind, found.value(&cell).map(Cow::into_owned))
-                });
-            };
-            found
+            match direct::read(session, node, (key, Exposure::Values), |keys| keys.value(key, kind, name)) {
+                Some(found) => found,
+                None => return send_value_read(session, node, (key, kind, name), Box::new(reply)),
+            }
         }
     };
     match found {
         Ok((found_kind, value)) => {
             count_read(found_kind.is_some(), database, key, node);
-            checked(found_kind, value).into()
+            if found_kind.is_some_and(|other| other != kind) { Reply::wrong_type() } else { reply(value) }.into()
         }
         Err(failure) => refusal_of(&failure, node).into(),
     }
+}
+
+fn send_value_read(
+    session: &Session,
+    node: &Node,
+    (key, kind, name): (&[u8], CellKind, &[u8]),
+    reply: ValueReply,
+) -> Step {
+    let read = Operation::Read(Read::Cells(vec![CellId { kind, name: name.to_vec() }]));
+    let read_request = Box::new(values_only(request(session, node, key, read)));
+    let short = Short::Value(kind, reply);
+    let Some(missed) = node.notifications.if_missed(&read_request.key) else { return Step::Short(read_request, short) };
+    let finish = short.into_finish(&read_request);
+    ask(vec![*read_request], move |answers, node| {
+        if found_in(&answers).any(|found| found.kind.is_none()) {
+            node.notifications.tell("keymiss", &missed, node);
+        }
+        finish(answers, node)
+    })
 }
 
 /// Builds the row of a read-only command that runs on its key's coordinator.

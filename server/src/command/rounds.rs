@@ -67,7 +67,7 @@ impl Step {
         node: &Arc<Node>,
     ) -> (Self, Budget) {
         loop {
-            self = match self {
+            self = match self.expanded() {
                 Step::Ask(requests, finish) => {
                     let answers;
                     (answers, budget) = budget.ask_all(seen, node, requests).await;

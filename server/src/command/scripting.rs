@@ -139,7 +139,8 @@ pub(super) fn prepare_for_exec(command: &mut [ByteString], node: &Node) -> Optio
 }
 
 /// Extends the default timeout of a step's requests by the time that a script may run.
-pub(super) fn with_script_timeout(mut step: Step, node: &Node) -> Step {
+pub(super) fn with_script_timeout(step: Step, node: &Node) -> Step {
+    let mut step = step.expanded();
     if let Step::Ask(requests, _) = &mut step {
         let timeout_ms = u32::try_from(node.config.timeout_ms.get() + node.config.script_ms.get()).ok();
         for request in requests.iter_mut().filter(|request| matches!(request.operation, Operation::Write(_))) {

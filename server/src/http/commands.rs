@@ -138,6 +138,6 @@ async fn run_steps(step: Step, node: &Arc<Node>, caller: &mut oneshot::Sender<Ve
             reply = outcome => reply,
             () = caller.closed() => Reply::Null,
         },
-        (Step::Ask(..) | Step::Compute(..), _) => unreachable!("the command has no requests left"),
+        (Step::Ask(..) | Step::Short(..) | Step::Compute(..), _) => unreachable!("the command has no requests left"),
     }
 }

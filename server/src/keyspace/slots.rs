@@ -156,8 +156,14 @@ impl Slots {
     {
         let is_write = matches!(request.operation, Operation::Write(_));
         self.has_buckets.load(Ordering::Relaxed)
-            && keys_of(request)
-                .any(|key| self.partition_of(key) != request.partition || (is_write && self.is_closed(key)))
+            && keys_of(request).any(|key| self.refuses_key(request.partition, key, is_write))
+    }
+
+    /// As [`Slots::refuses`], for one key of a request.
+    #[inline]
+    pub(crate) fn refuses_key(&self, partition: PartitionId, key: &[u8], is_write: bool) -> bool {
+        self.has_buckets.load(Ordering::Relaxed)
+            && (self.partition_of(key) != partition || (is_write && self.is_closed(key)))
     }
 
     /// The partition of a key.

@@ -27,6 +27,11 @@ impl Budget {
         Self::new(limit(node))
     }
 
+    /// Returns the budget of a command that has written.
+    pub(crate) fn after_write(node: &Node) -> Self {
+        Self { has_written: AtomicBool::new(true), ..Self::of(node) }
+    }
+
     fn new(limit: usize) -> Self {
         Self { limit, spent: AtomicUsize::new(0), page_bytes: AtomicUsize::new(0), has_written: AtomicBool::new(false) }
     }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use replica::{Answer, Event, Failure, Incarnation, Message, NodeId, PartitionId, Request, RequestId, Reservation};
+use replica::{
+    Answer, Brief, Event, Failure, Incarnation, Message, NodeId, PartitionId, Request, RequestId, Reservation,
+};
 use tokio::sync::oneshot;
 use tokio_rustls::TlsAcceptor;
 
@@ -82,6 +84,10 @@ pub enum ToWorker {
     Evict(Vec<(PartitionId, Vec<u8>)>, oneshot::Sender<usize>),
     /// A cross-slot job has ended: handle the requests that waited for these partitions.
     Release(Vec<PartitionId>),
+    /// Requests of another worker's connections that may end with a brief. Their ids name that worker.
+    Submit(Vec<(RequestId, Box<Request>)>),
+    /// The results of such requests.
+    Briefs(Vec<(RequestId, Brief)>),
 }
 
 /// The messages of one frame from another node.

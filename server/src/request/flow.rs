@@ -6,6 +6,7 @@ use std::time::Duration;
 use replica::{Answer, Failure, Operation, Request};
 
 use crate::node::Node;
+use crate::request::short::Short;
 use crate::resp::Reply;
 
 /// The work on more cells or elements than this is done on another thread.
@@ -19,6 +20,8 @@ pub(crate) enum Step {
     Replies(Vec<Reply>),
     /// Send requests to the replicas, then continue with their answers, in request order.
     Ask(Vec<Request>, Finish),
+    /// Send one request, and reply. Whatever looks at the requests of a step [expands](Step::expanded) this first.
+    Short(Box<Request>, Short),
     /// Do a long computation on another thread, then continue without answers.
     Compute(Box<dyn FnOnce() + Send>, Finish),
     /// Wait for a future. The connection's next command waits too.
@@ -26,6 +29,14 @@ pub(crate) enum Step {
 }
 
 impl Step {
+    /// Replaces a [`Step::Short`] with a [`Step::Ask`].
+    #[inline]
+    pub(crate) fn expanded(self) -> Self {
+        let Step::Short(request, short) = self else { return self };
+        let finish = short.into_finish(&request);
+        Step::Ask(vec![*request], finish)
+    }
+
     /// Returns a step that sends one request and continues with its answer.
     pub(crate) fn ask_one(request: Request, finish: impl FnOnce(Answer, &Arc<Node>) -> Step + 'static) -> Self {
         let finish: Finish = Box::new(move |mut answers, node| match answers.pop() {
@@ -64,7 +75,7 @@ impl Step {
     /// Applies `change` to the step that follows this one, if any does.
     pub(crate) fn map_next(self, change: impl FnOnce(Step, &Arc<Node>) -> Step + 'static) -> Self {
         let changed = |finish: Finish| -> Finish { Box::new(|answers, node| change(finish(answers, node), node)) };
-        match self {
+        match self.expanded() {
             Step::Ask(requests, finish) => Step::Ask(requests, changed(finish)),
             Step::Compute(work, finish) => Step::Compute(work, changed(finish)),
             last => last,
@@ -83,7 +94,7 @@ impl Step {
     /// Runs `what` just before the step's final reply is sent.
     pub(crate) fn at_the_end(self, what: impl FnOnce() + 'static) -> Self {
         match self {
-            Step::Ask(..) | Step::Compute(..) => self.map_next(|next, _| next.at_the_end(what)),
+            Step::Ask(..) | Step::Short(..) | Step::Compute(..) => self.map_next(|next, _| next.at_the_end(what)),
             Step::Wait(future) => Step::Wait(Box::pin(async move {
                 let reply = future.await;
                 what();
@@ -99,7 +110,13 @@ impl Step {
     /// Subtracts the time that a command has `waited` from the client's own timeout, if it set one. Replies `BUSY`
     /// without sending the requests if the `expected` duration no longer fits.
     pub(crate) fn in_time_left(self, waited: Duration, expected: Duration) -> Self {
-        let Step::Ask(mut requests, finish) = self else { return self };
+        let (mut requests, finish) = match self {
+            Step::Short(ref request, _) if request.timeout_ms.is_some() => {
+                return self.expanded().in_time_left(waited, expected);
+            }
+            Step::Ask(requests, finish) => (requests, finish),
+            other => return other,
+        };
         let ms = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
         let (waited_ms, expected_ms) = (ms(waited), ms(expected));
         for timeout_ms in requests.iter_mut().filter_map(|request| request.timeout_ms.as_mut()) {

@@ -128,7 +128,7 @@ impl Replies {
 #[derive(Clone, Debug, Default)]
 pub struct LastWrite(Rc<RefCell<(Vec<Events>, Option<LastEvent>)>>);
 
-/// The last event of a write that was executed directly, and its partition.
+/// The last event of a write, and its partition.
 pub(crate) type LastEvent = (PartitionId, Dot);
 
 /// A key, and the events that a write made on it.
@@ -148,7 +148,7 @@ impl LastWrite {
         }
     }
 
-    /// Records a write that was executed directly, unless it made no events.
+    /// Records a write by its last event, unless it made none.
     #[inline]
     pub(crate) fn note_direct(&self, event: Option<LastEvent>) {
         if event.is_some() {
@@ -158,13 +158,13 @@ impl LastWrite {
         }
     }
 
-    /// Returns the events of the last write by key, if requests made it.
+    /// Returns the events of the last write by key, unless only its last event is known.
     #[must_use]
     pub fn get(&self) -> Vec<Events> {
         self.0.borrow().0.clone()
     }
 
-    /// Returns the last event of the last write, if it was executed directly.
+    /// Returns the last event of the last write, if only that is known.
     pub(crate) fn direct(&self) -> Option<LastEvent> {
         self.0.borrow().1
     }

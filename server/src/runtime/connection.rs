@@ -35,6 +35,7 @@ use crate::request::arguments::Arguments;
 use crate::request::error::refusal_of;
 use crate::request::flow::Step;
 use crate::request::session::{Continuation, Mode, Session};
+use crate::request::short::Short;
 use crate::resp::{Access, Limits, Protocol, Reply, Scan, Scanner};
 use crate::runtime::outbox::Outbox;
 use crate::runtime::worker::WorkerRef;
@@ -53,6 +54,7 @@ const REPORT_STEP_BYTES: usize = 16 * 1024;
 const PUSH_BATCH_BYTES: usize = 256 * 1024;
 /// A long pipeline yields after this time. Otherwise it could delay other clients for seconds.
 const TURN_TIME: Duration = Duration::from_millis(1);
+const COMMANDS_PER_CLOCK_READING: usize = 8;
 /// A shorter wait is not deducted from a command's timeout.
 const MIN_DEDUCTED_WAIT: Duration = Duration::from_millis(10);
 /// The TCP keepalive time, as in Redis.
@@ -415,19 +417,23 @@ impl Connection {
             }
         }
         self.worker.settle();
+        self.worker.send_shorts();
         self.has_executed = true;
     }
 
     /// Decides whether a command of `len` bytes must run alone.
     fn decide_order(&self, arguments: &Arguments<'_>, len: usize) {
         self.outbox.has_unrouted.set(self.outbox.has_unrouted.get() && self.outbox.in_flight() > 0);
+        let simple = dispatch::simple_command(arguments);
         let may_overtake = match self.node.is_standalone() {
             true => self.outbox.has_unrouted.get() && dispatch::may_cross_slots(arguments, &self.node),
+            false if simple.is_some_and(|it| !it.writes) && self.outbox.in_flight() > 0 => false,
             false => self.outbox.is_reading(|| dispatch::written_keys(arguments)),
         };
-        let runs_alone = may_overtake || dispatch::is_in_turn(arguments);
+        let runs_alone = may_overtake || simple.map_or_else(|| dispatch::is_in_turn(arguments), |it| it.is_in_turn);
         // Between nodes, a long command could overtake others or be overtaken.
-        let is_long = len + scripting::source_bytes(arguments, &self.node) > IN_ORDER_BYTES;
+        let source_bytes = simple.map_or_else(|| scripting::source_bytes(arguments, &self.node), |_| 0);
+        let is_long = len + source_bytes > IN_ORDER_BYTES;
         // With tracking, an invalidation must follow its reply, so nothing else may be in flight. A command that first
         // reads from the owners would be overtaken by later ones.
         let reads_first = self.node.asks_first() || self.session.mode != Mode::Off;
@@ -500,7 +506,9 @@ impl Connection {
                 // The reply to a write was checked before the write committed.
                 let reply = [if effect.has_written { reply } else { Budget::of(&self.node).finish(reply) }];
                 let what = || slow_log_text(&arguments);
-                let ended_at = record_stats((family, stats_index, at), what, &reply, &self.session.client, &self.node);
+                let ended_at = Instant::now();
+                let command = (family, stats_index, ended_at.saturating_duration_since(at));
+                record_stats(command, what, &reply, &self.session.client, &self.node);
                 self.outbox.ended_at.set(Some(ended_at));
                 if is_heard {
                     let place = self.outbox.append(protocol, &reply[0]);
@@ -512,6 +520,11 @@ impl Connection {
                     self.decide_order(&arguments, len);
                 }
                 let in_flight = InFlight { family, stats_index, is_heard, ..self.begin(at, slow_log_text(&arguments)) };
+                // Starting a plain read or write takes about a microsecond, so several share one reading of the clock.
+                let is_plain = matches!(step, Step::Short(_, Short::Value(..) | Short::Write(..)));
+                if is_plain && !self.outbox.in_flight().is_multiple_of(COMMANDS_PER_CLOCK_READING) {
+                    self.outbox.ended_at.set(Some(at));
+                }
                 self.start(step, in_flight);
             }
         }
@@ -553,17 +566,20 @@ async fn read(
 }
 
 /// Returns the name and first argument for the slow log, truncated with `..` to avoid an allocation.
+#[inline]
 fn slow_log_text(arguments: &Arguments<'_>) -> SmallVec<[u8; 48]> {
     let (name, first) = (arguments.get(0), arguments.get(1));
-    let mut text = SmallVec::new();
-    text.extend_from_slice(&name[..name.len().min(16)]);
-    let is_secret = [&b"auth"[..], b"hello"].iter().any(|secret| name.eq_ignore_ascii_case(secret));
+    let mut text = [b' '; 48];
+    let mut len = name.len().min(16);
+    text[..len].copy_from_slice(&name[..len]);
+    let is_secret = name.eq_ignore_ascii_case(b"auth") || name.eq_ignore_ascii_case(b"hello");
     if arguments.len() > 1 && !is_secret {
-        text.push(b' ');
-        match first.get(..31).filter(|_| first.len() > 31) {
-            Some(head) => text.extend_from_slice(&[&head[..29], b".."].concat()),
-            None => text.extend_from_slice(first),
+        let shown = &first[..first.len().min(31)];
+        text[len + 1..][..shown.len()].copy_from_slice(shown);
+        len += 1 + shown.len();
+        if shown.len() < first.len() {
+            text[len - 2..len].copy_from_slice(b"..");
         }
     }
-    text
+    SmallVec::from_buf_and_len(text, len)
 }

@@ -389,7 +389,14 @@ fn deliver(node: &Node, from: NodeId, messages: Vec<Message>, credit_guard: Cred
     }
     let mut by_worker = BTreeMap::<usize, Vec<Message>>::new();
     for message in messages {
-        by_worker.entry(worker_of(message.partition(), node.workers())).or_default().push(message);
+        let worker_for = |partition| worker_of(partition, node.workers());
+        let Message::Bundle(bundle) = &message else {
+            by_worker.entry(worker_for(message.partition())).or_default().push(message);
+            continue;
+        };
+        for (worker, part) in bundle.split(worker_for) {
+            by_worker.entry(worker).or_default().push(Message::Bundle(part));
+        }
     }
     by_worker.into_iter().for_each(|(worker, messages)| send(worker, messages));
 }

@@ -24,6 +24,8 @@ const MAX_KEPT_BYTES: usize = 2 * 1024;
 
 /// The initial estimate of a reply's size.
 const INITIAL_REPLY_BYTES: usize = MAX_UNSENT_BYTES / 64;
+/// The most that is reserved for a reply that is ready before earlier ones.
+const MAX_RESERVED_BYTES: usize = 256;
 
 /// The position of a reply in its connection's order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +53,8 @@ pub struct Outbox {
     /// One bit for the hash of each key that a read in flight may still look at. A read that meets differing replicas
     /// reads again, and must not see a later write of its own connection then.
     read_key_bits: [Cell<u64>; 16],
+    /// Whether any of those bits is set.
+    has_reads: Cell<bool>,
     /// When the last command ended. The next of a pipeline starts then, which saves a reading of the clock.
     pub(super) ended_at: Cell<Option<Instant>>,
 }
@@ -65,17 +69,17 @@ impl Outbox {
     pub(super) fn note_read(&self, key: &[u8]) {
         let (word, bit) = self.bit_of(key);
         word.set(word.get() | bit);
+        self.has_reads.set(true);
     }
 
     /// Returns whether a read of any of these keys, or with `None` of any key, may be in flight. `keys` is called only if
     /// needed.
     #[inline]
     pub(super) fn is_reading<'k>(&self, keys: impl FnOnce() -> Option<KeyList<'k>>) -> bool {
-        if self.in_flight() == 0 {
+        if self.in_flight() == 0 && self.has_reads.take() {
             self.read_key_bits.iter().for_each(|word| word.set(0));
-            return false;
         }
-        self.read_key_bits.iter().any(|word| word.get() > 0)
+        self.has_reads.get()
             && keys()
                 .is_none_or(|keys| keys.into_iter().map(|key| self.bit_of(key)).any(|(word, bit)| word.get() & bit > 0))
     }
@@ -99,7 +103,7 @@ impl Outbox {
         debug_assert!(matches!(slots.get(index), Some(None)), "each open slot is filled once");
         let mut ready = self.ready_replies.borrow_mut();
         if index > 0 {
-            let mut bytes = Vec::with_capacity(32);
+            let mut bytes = Vec::with_capacity(self.reply_size_estimate().min(MAX_RESERVED_BYTES));
             append(&mut bytes);
             self.update_estimate(bytes.len());
             self.out_of_order_bytes.set(self.out_of_order_bytes.get() + bytes.len());

@@ -10,8 +10,10 @@ pub(crate) mod direct;
 pub(crate) mod event_loop;
 pub mod gather;
 mod jobs;
+mod peers;
 mod settings;
 pub(crate) mod shards;
+mod shorts;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -21,35 +23,31 @@ use std::time::{Duration, Instant};
 
 use replica::{
     Action, Actor, Answer, Core, Event, Failure, Job, Locate, Message, NodeId, Now, Operation, PARTITIONS, PartitionId,
-    Request, RequestId,
+    Request, RequestId, Turn,
 };
 use tokio::sync::oneshot;
 
 use crate::clients::admission::{Admission, HELD_BYTES};
 use crate::command::procedures::Commands;
-use crate::command::spec::effects;
 use crate::error::Error;
 use crate::node::Node;
 use crate::node::budget::Budget;
-use crate::node::mailbox::{FromPeer, ToWorker, worker_of};
+use crate::node::mailbox::{ToWorker, worker_of};
 use crate::os::clock;
+use crate::peer::CreditGuard;
 use crate::peer::transit::TransitDelay;
-use crate::peer::{CreditGuard, PeerFrame};
 use crate::request::call::{CrossSlot, keys_of};
-use crate::resp::Reply;
 use crate::runtime::throttle::Throttle;
 use crate::runtime::worker::bulk::BulkQueue;
 use crate::runtime::worker::cross_slot::PendingCall;
 use crate::runtime::worker::gather::Gather;
 use crate::runtime::worker::settings::{cache_bytes, settings};
 use crate::runtime::worker::shards::{Shard, Shards};
+use crate::runtime::worker::shorts::{Shorts, waiting_worker};
 use crate::storage::engine::store::PrefixRemovals;
 
 /// The maximum number of messages that one turn takes from the inbox.
 const TURN_MESSAGES: usize = 512;
-
-/// A message with more changes or cells takes over 10 ms to encode.
-const LARGE_PARTS: usize = 32_768;
 
 /// Aborts the process if a worker panics, as application code may. Otherwise the worker's partitions would go unserved
 /// while peers consider the node healthy.
@@ -86,6 +84,7 @@ impl Waiter {
 /// A request that waits because answers in flight hold too much memory.
 enum Deferred {
     Local(Request, Waiter, Option<u64>),
+    Short(RequestId, Box<Request>),
     /// Forwarded by another node: the message, and since when it waits.
     Forwarded(NodeId, Box<Message>, Instant, TransitDelay),
 }
@@ -98,6 +97,7 @@ pub struct Worker {
     node: Arc<Node>,
     waiters: HashMap<RequestId, Waiter, foldhash::fast::FixedState>,
     next_id: u64,
+    shorts: Shorts,
     /// The request that is being started without a waiter, and its answer if that came at once.
     inline_request: (RequestId, Option<Answer>),
     /// This turn's messages to other nodes.
@@ -199,6 +199,7 @@ impl Worker {
         shards.set(index, Shard { core, disk, is_stopped: false });
         let throttle = Throttle::new(&node.latencies);
         let shared = Arc::clone(&node);
+        let shorts = Shorts::new(node.workers());
         let has_pending_wal = vec![Cell::new(false); node.workers()].into();
         Ok(Self {
             index,
@@ -207,6 +208,7 @@ impl Worker {
             node,
             waiters: HashMap::default(),
             next_id: 0,
+            shorts,
             inline_request: (RequestId(0), None),
             outgoing: Vec::new(),
             started_at: Instant::now(),
@@ -258,18 +260,40 @@ impl Worker {
 
     /// Handles an event. `writer` is the client that causes its writes, if known.
     fn handle_at(&mut self, now: Now, event: Event, writer: Option<u64>) {
+        // A node that is shutting down still answers what has waited for a flush.
+        let is_flush = matches!(event, Event::Flushed(_));
+        self.in_turn_unless(|shard| shard.is_stopped && !is_flush, (now, writer), |turn| turn.handle(event));
+    }
+
+    /// Runs a turn of the core and performs its actions, unless the node is shutting down.
+    #[inline]
+    fn in_turn<R>(&mut self, now: Now, writer: Option<u64>, work: impl FnOnce(&mut Turn<'_>) -> R) -> Option<R> {
+        self.in_turn_unless(|shard| shard.is_stopped, (now, writer), work)
+    }
+
+    #[inline]
+    fn in_turn_unless<R>(
+        &mut self,
+        skips: impl FnOnce(&Shard) -> bool,
+        (now, writer): (Now, Option<u64>),
+        work: impl FnOnce(&mut Turn<'_>) -> R,
+    ) -> Option<R> {
         // Also needed in connection tasks, whose panics the runtime would catch.
         let _abort_on_panic = AbortOnPanic;
         let mut shard = self.shards.lock(self.index);
-        if shard.is_stopped && !matches!(event, Event::Flushed(_)) {
-            return;
+        if skips(&shard) {
+            return None;
         }
         let Shard { core, disk, .. } = &mut *shard;
         disk.store.prefix_removals = self.node.prefix_removals();
-        core.handle(now, event, &disk.store, &mut self.actions);
+        let result = work(&mut core.turn(now, &disk.store, &mut self.actions));
+        self.shorts.briefs.extend(core.take_briefs());
         self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.jobs, writer);
         drop(shard);
-        self.perform_actions();
+        if !self.actions.is_empty() || !self.shorts.briefs.is_empty() {
+            self.perform_actions();
+        }
+        Some(result)
     }
 
     /// Handles the events that waited for a job, before any cross-slot call of another worker.
@@ -283,12 +307,16 @@ impl Worker {
                 self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.jobs, writer);
             }
         }
+        self.shorts.briefs.extend(shard.core.take_briefs());
         drop(shard);
         self.perform_actions();
     }
 
     /// Performs the core's actions.
     fn perform_actions(&mut self) {
+        if !self.shorts.briefs.is_empty() {
+            self.deliver_briefs();
+        }
         let mut actions = std::mem::take(&mut self.actions);
         for action in actions.drain(..) {
             if let Action::Answer(id, _) = &action
@@ -329,30 +357,13 @@ impl Worker {
         self.actions = actions;
     }
 
-    /// Queues a message until the end of the turn. A large one is encoded on another thread.
-    fn send(&mut self, to: NodeId, message: Message) {
-        if message.parts() > LARGE_PARTS {
-            let node = Arc::clone(&self.node);
-            tokio::task::spawn_blocking(move || node.peers.send(to, &PeerFrame::Core(Box::new(message))));
-        } else if let Some((_, messages)) = self.outgoing.iter_mut().find(|(node, _)| *node == to) {
-            messages.push(message);
-        } else {
-            self.outgoing.push((to, vec![message]));
-        }
-    }
-
-    /// Sends this turn's messages.
-    fn send_turn(&mut self) {
-        for (to, messages) in self.outgoing.iter_mut().filter(|(_, messages)| !messages.is_empty()) {
-            self.node.peers.send_turn(*to, messages);
-            messages.clear();
-            messages.shrink_to(TURN_MESSAGES);
-        }
-    }
-
     /// Routes an answer. Those for local connections are delivered later, when the worker is not borrowed.
     fn answer(&mut self, id: RequestId, answer: Answer) {
-        let waiter = self.waiters.remove(&id);
+        let waiter = match waiting_worker(id) {
+            Some(worker) if worker == self.index => return self.answer_short(id, answer),
+            Some(worker) => Some(Waiter::Worker(worker, id)),
+            None => self.waiters.remove(&id),
+        };
         let answer = match waiter.as_ref().and_then(Waiter::budget) {
             Some(budget) => budget.admit(answer),
             None => answer,
@@ -376,67 +387,6 @@ impl Worker {
         (backlog > limit / self.node.workers() as u64).then_some(backlog)
     }
 
-    /// Fails a forwarded request for the wrong slot. Fails a forwarded write, changing nothing, if the disk backlog or the
-    /// keys are over their limit, or its client may already have been told that it failed. After a stall, executing such a
-    /// write would overwrite what clients have written since.
-    fn refuse_forwarded(&self, from: NodeId, message: &Message, delay: TransitDelay) -> bool {
-        let (Message::Forward(ticket, request)
-        | Message::ForwardWrite(ticket, request)
-        | Message::ForwardRead(ticket, request, _)) = message
-        else {
-            return false;
-        };
-        if self.node.tracks_access() {
-            self.node.touch(keys_of(request));
-        }
-        let Request { partition, operation, .. } = request;
-        let failure = match self.excess_backlog() {
-            _ if self.node.slots.refuses(request, keys_of) => Failure::NotAnOwner,
-            _ if !matches!(operation, Operation::Write(_)) => return false,
-            _ if delay.may_have_timed_out => {
-                self.node.peers.counters.dropped_late.add(1);
-                let silent = vec![self.node.id];
-                Failure::NoQuorum { needed: 1, answered: Vec::new(), silent, may_take_effect: false }
-            }
-            Some(backlog_bytes) => Failure::Busy { backlog_bytes },
-            None => match self.node.out_of_memory().filter(|_| effects::adds_data(operation)) {
-                Some(Reply::Error(why)) => Failure::Application(why.as_bytes().into()),
-                _ => return false,
-            },
-        };
-        let reply = Message::Forwarded(*ticket, *partition, Answer::Failed(failure));
-        self.node.peers.send(from, &PeerFrame::Core(Box::new(reply)));
-        true
-    }
-
-    fn handle_frame(&mut self, frame: FromPeer) {
-        let FromPeer { from, messages, credit_guard, arrived_at, delay } = frame;
-        let mut at = Instant::now();
-        for message in messages {
-            if !message.is_request() {
-                self.handle_at(self.now_at(at), Event::Peer(from, message), None);
-            } else if self.must_defer() {
-                self.deferred.push_back(Deferred::Forwarded(from, Box::new(message), arrived_at, delay));
-            } else {
-                // An earlier request may have taken long.
-                at = Instant::now();
-                self.handle_request(from, message, at, arrived_at, delay);
-            }
-        }
-        // Also for deferred requests: the replies that free memory here use the same credit.
-        self.credit_guards.push(credit_guard);
-    }
-
-    /// Handles a peer's request, which has been on this node `since` then.
-    fn handle_request(&mut self, from: NodeId, message: Message, at: Instant, since: Instant, delay: TransitDelay) {
-        // The caller may have given up by now.
-        match message.after((at.saturating_duration_since(since) + delay.time).as_millis() as u64) {
-            Some(message) if self.refuse_forwarded(from, &message, delay) => {}
-            Some(message) => self.handle_at(self.now_at(at), Event::Peer(from, message), None),
-            None => self.node.peers.counters.dropped_late.add(1),
-        }
-    }
-
     fn must_defer(&self) -> bool {
         !self.deferred.is_empty() || self.node.read_budget.bytes() >= HELD_BYTES
     }
@@ -448,6 +398,7 @@ impl Worker {
         {
             match next {
                 Deferred::Local(request, waiter, client) => self.start(request, waiter, client),
+                Deferred::Short(id, request) => self.start_short(id, request, Instant::now()),
                 Deferred::Forwarded(from, message, arrived_at, delay) => {
                     self.handle_request(from, *message, Instant::now(), arrived_at, delay);
                 }
@@ -487,6 +438,7 @@ impl Worker {
     fn route(&mut self, id: RequestId, request: Request, client: Option<u64>) {
         let owner = self.executor(&request);
         if owner != self.index {
+            self.shorts.send(&self.node);
             return self.node.send_to_worker(owner, ToWorker::Ask { request, worker: self.index, id, client });
         }
         if matches!(request.operation, Operation::Write(_))
@@ -620,6 +572,7 @@ impl WorkerRef {
             let worker = &mut *self.0.borrow_mut();
             // Send before storing, so that a killed node's disk normally holds no write that the other owners lack.
             worker.send_turn();
+            worker.shorts.send(&worker.node);
             for (other, has_pending_wal) in worker.has_pending_wal.iter().enumerate() {
                 if has_pending_wal.take() && other != worker.index {
                     worker.shards.lock(other).submit_wal(other, &worker.node);

@@ -110,6 +110,7 @@ impl Receipts {
     /// it waits are left out.
     fn wrap(mut self, step: Step) -> Step {
         match step {
+            Step::Short(..) => self.wrap(step.expanded()),
             Step::Ask(requests, finish) => {
                 let are_pre_reads = requests.iter().all(|it| matches!(it.operation, Operation::Read(Read::Summary)));
                 // Joined requests share one answer.

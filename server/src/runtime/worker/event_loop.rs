@@ -89,6 +89,11 @@ impl WorkerRef {
     fn receive<F: Future<Output = ()> + 'static>(&self, message: ToWorker, serve: Serve<F>) {
         let worker = &mut *self.0.borrow_mut();
         match message {
+            ToWorker::Event(view @ Event::View(_)) => {
+                // A node that the view has as reachable may have come back as another release.
+                worker.update_bundle_readers();
+                worker.handle(view);
+            }
             ToWorker::Event(event) => worker.handle(event),
             ToWorker::Peer(frame) if frame.messages.iter().all(Message::can_wait) => worker.bulk.push(frame),
             ToWorker::Peer(frame) => worker.handle_frame(frame),
@@ -113,15 +118,19 @@ impl WorkerRef {
             ToWorker::AskWithin { request, waits, budget } => {
                 worker.start_or_defer(request, Waiter::External(waits, Some(budget)), None);
             }
-            ToWorker::Answered { id, answer, weight } => {
+            ToWorker::Answered { id, answer, weight } => worker.freeing_memory(|worker| {
                 worker.answer(id, answer);
-                let was_full = worker.node.read_budget.bytes() >= HELD_BYTES;
                 drop(weight);
-                if was_full {
-                    // Resume deferred requests.
-                    worker.node.send_to_workers(&Event::Due);
+            }),
+            ToWorker::Submit(requests) => {
+                for (id, request) in requests {
+                    worker.submit_short(id, request, Instant::now());
                 }
             }
+            ToWorker::Briefs(mut briefs) => worker.freeing_memory(|worker| {
+                worker.shorts.briefs.append(&mut briefs);
+                worker.deliver_briefs();
+            }),
             ToWorker::Accept(stream, tls, permit) => {
                 self.accept(TcpStream::from_std(stream).map(|stream| Accepted::Tcp(stream, tls)), permit, serve);
             }
@@ -228,6 +237,7 @@ impl WorkerRef {
             core.set_waiting_limit(waiting_limit_bytes(&worker.node));
             disk.limit_memory(core, cache_bytes(&worker.node));
         }
+        worker.update_bundle_readers();
         worker.handle(Event::Tick);
         let now_ms = worker.now_at(Instant::now()).mono_ms;
         let core = &mut worker.shards.lock(worker.index).core;
@@ -246,6 +256,15 @@ impl WorkerRef {
 }
 
 impl Worker {
+    /// Runs work that frees the memory of another worker's answers, and resumes the requests that wait for that.
+    fn freeing_memory(&mut self, work: impl FnOnce(&mut Self)) {
+        let was_full = self.node.read_budget.bytes() >= HELD_BYTES;
+        work(self);
+        if was_full {
+            self.node.send_to_workers(&Event::Due);
+        }
+    }
+
     fn next_bulk(&mut self) -> Option<FromPeer> {
         self.bulk.next(self.shards.lock(self.index).core.pending_wal().1)
     }

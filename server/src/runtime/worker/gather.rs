@@ -66,8 +66,24 @@ pub struct InFlight {
 }
 
 impl InFlight {
+    /// Ends it with a reply, which is checked against the budget.
+    #[inline]
+    pub(super) fn reply(self, reply: Reply, budget: Budget, node: &Arc<Node>, now: Instant) {
+        // An invalidation must follow its reply, so with tracking the reply cannot wait.
+        if is_large(&reply) && node.tracking.count() == 0 {
+            tokio::task::spawn_local(self.end_in_background(reply, budget, Arc::clone(node)));
+        } else {
+            self.end_at(&[budget.finish(reply)], node, now);
+        }
+    }
+
     fn end(&self, replies: &[Reply], node: &Node) {
-        self.record_stats(replies, node);
+        self.end_at(replies, node, Instant::now());
+    }
+
+    #[inline]
+    fn end_at(&self, replies: &[Reply], node: &Node, now: Instant) {
+        self.record_stats(replies, node, now);
         let is_heard = self.is_heard && !self.client.has_left();
         self.outbox.fill(self.slot, self.protocol, if is_heard { replies } else { &[] });
     }
@@ -85,7 +101,7 @@ impl InFlight {
         };
         match tokio::task::spawn_blocking(encode).await {
             Ok(Ok(bytes)) if self.is_heard && !self.client.has_left() => {
-                self.record_stats(&[], &node);
+                self.record_stats(&[], &node, Instant::now());
                 self.outbox.fill_with(self.slot, |out| if out.is_empty() { *out = bytes } else { out.extend(bytes) });
             }
             Ok(Ok(_)) => self.end(&[], &node),
@@ -169,23 +185,23 @@ impl InFlight {
     }
 
     /// Notes how long it took, and whether it failed.
-    fn record_stats(&self, replies: &[Reply], node: &Node) {
-        let command = (self.family, self.stats_index, self.at);
-        self.outbox.ended_at.set(Some(record_stats(command, || self.what.clone(), replies, &self.client, node)));
+    #[inline]
+    fn record_stats(&self, replies: &[Reply], node: &Node, now: Instant) {
+        let command = (self.family, self.stats_index, now.saturating_duration_since(self.at));
+        record_stats(command, || self.what.clone(), replies, &self.client, node);
+        self.outbox.ended_at.set(Some(now));
     }
 }
 
-/// Records how long a command took, and whether it failed. `what` gives its text for the slow log. Returns the time.
+/// Records how long a command took, and whether it failed. `what` gives its text for the slow log.
 #[inline]
 pub(crate) fn record_stats(
-    (family, stats_index, started_at): (Family, Option<u16>, Instant),
+    (family, stats_index, took): (Family, Option<u16>, Duration),
     what: impl FnOnce() -> SmallVec<[u8; 48]>,
     replies: &[Reply],
     client: &Client,
     node: &Node,
-) -> Instant {
-    let now = Instant::now();
-    let took = now.saturating_duration_since(started_at);
+) {
     node.latencies.note(family, took);
     if node.config.slow_micros.get() <= took.as_micros() as u64 {
         let words: Vec<Vec<u8>> = what().splitn(2, |byte| *byte == b' ').map(<[u8]>::to_vec).collect();
@@ -195,7 +211,6 @@ pub(crate) fn record_stats(
         node.stats.count_error(text);
     }
     node.stats.calls.record(stats_index, took, matches!(replies, [Reply::Error(_)]));
-    now
 }
 
 /// The answers to one round of a command's requests.
@@ -218,7 +233,7 @@ async fn run_in_windows(step: Step, budget: Budget, seen: Option<Seen>, node: &A
         (Step::Reply(reply), budget) => budget.finish(reply),
         (Step::Replies(replies), _) => Reply::Array(replies),
         (Step::Wait(future), _) => future.await,
-        (Step::Ask(..) | Step::Compute(..), _) => unreachable!("the command has no rounds left"),
+        (Step::Ask(..) | Step::Short(..) | Step::Compute(..), _) => unreachable!("the command has no rounds left"),
     }
 }
 
@@ -231,11 +246,14 @@ impl Gather {
     /// Executes a step of a command with what is left of its budget.
     pub(crate) fn run_step(step: Step, in_flight: InFlight, budget: Budget, node: &Arc<Node>, worker: &WorkerRef) {
         match step {
-            // An invalidation must follow its reply, so with tracking the reply cannot wait.
-            Step::Reply(reply) if is_large(&reply) && node.tracking.count() == 0 => {
-                tokio::task::spawn_local(in_flight.end_in_background(reply, budget, Arc::clone(node)));
+            Step::Reply(reply) => in_flight.reply(reply, budget, node, Instant::now()),
+            Step::Short(request, short)
+                if !node.is_standalone() && in_flight.seen.is_none() && budget.refusal().is_none() =>
+            {
+                in_flight.note_reads(&request);
+                worker.submit_short(request, short, in_flight);
             }
-            Step::Reply(reply) => in_flight.end(&[budget.finish(reply)], node),
+            Step::Short(..) => Self::run_step(step.expanded(), in_flight, budget, node, worker),
             // Subscription confirmations are sent even if replies are off.
             Step::Replies(replies) => {
                 let is_push = replies.iter().all(|reply| matches!(reply, Reply::Push(_)));
@@ -264,7 +282,7 @@ impl Gather {
                 let task = tokio::task::spawn_local(async move {
                     let reply =
                         run_in_windows(Step::Ask(requests, finish), budget, in_flight.seen.clone(), &node).await;
-                    in_flight.record_stats(std::slice::from_ref(&reply), &node);
+                    in_flight.record_stats(std::slice::from_ref(&reply), &node, Instant::now());
                     in_flight.is_heard.then_some(reply)
                 });
                 outbox.wait(slot, protocol, async move { task.await.ok().flatten() });

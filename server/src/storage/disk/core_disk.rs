@@ -22,7 +22,7 @@ const BEHIND_FACTOR: usize = 2;
 const SLICE_BYTES: usize = 1024 * 1024;
 /// A checkpoint begins this long after the removal of a prefix, so that it purges the records.
 const PURGE_DELAY: Duration = Duration::from_secs(5);
-/// The buffer of the next frame is as large as the last, up to this size.
+/// The buffer of the next frame is as large as the recent ones, up to this size.
 const MAX_RESERVED_BYTES: usize = 1024 * 1024;
 
 /// A core's store: the engine, which has its checkpoints.
@@ -45,6 +45,8 @@ pub(crate) struct CoreDisk {
     appender: Appender,
     wake: Wake,
     is_sync_requested: bool,
+    /// The size of the largest recent frame, which decays.
+    recent_frame_bytes: usize,
     /// How often the workers were asked for checkpoints; `None` without a log.
     requests: Option<Arc<AtomicU64>>,
     /// The number of the last of those that was handled.
@@ -65,6 +67,7 @@ impl Disk {
             appender: Appender::new(worker, self.jobs.clone()),
             wake,
             is_sync_requested: false,
+            recent_frame_bytes: 0,
             requests: self.checkpoint_requests.clone(),
             last_request: 0,
             stage: Stage::Idle,
@@ -147,7 +150,9 @@ impl CoreDisk {
 
     fn take_frame(&mut self, core: &mut Core) -> (BatchSeq, Frame) {
         let (seq, bytes) = core.pending_wal();
-        let records = core.take_wal(Vec::with_capacity((bytes + bytes / 8).min(MAX_RESERVED_BYTES)));
+        self.recent_frame_bytes = bytes.max(self.recent_frame_bytes - self.recent_frame_bytes / 8);
+        let reserved_bytes = self.recent_frame_bytes + self.recent_frame_bytes / 8;
+        let records = core.take_wal(Vec::with_capacity(reserved_bytes.min(MAX_RESERVED_BYTES)));
         // Without a log the disk thread only reports the batch as flushed.
         (seq, if self.requests.is_some() { Frame(records) } else { Frame::default() })
     }

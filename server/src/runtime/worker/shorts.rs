@@ -1,0 +1,151 @@
+//! Runs the commands of a cluster that are [one request](Short). They wait in a slab, and their ids say where.
+//!
+//! Those for another worker's partitions go there in one message per connection and turn, and their results come back in one
+//! per turn.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use replica::{Answer, Brief, Failure, Operation, PartitionId, Request, RequestId};
+
+use crate::node::Node;
+use crate::node::budget::Budget;
+use crate::node::mailbox::{ToWorker, worker_of};
+use crate::request::call::keys_of;
+use crate::request::short::Short;
+use crate::resp::Reply;
+use crate::runtime::worker::gather::InFlight;
+use crate::runtime::worker::{Deferred, Worker, WorkerRef};
+
+/// Marks an id, whose next bits are the worker, and whose low half is the index in its slab.
+const SHORT_BIT: u64 = 1 << 63;
+
+/// Returns the worker whose connection waits for a request, if that is a short one.
+#[inline]
+pub(super) fn waiting_worker(id: RequestId) -> Option<usize> {
+    (id.0 & SHORT_BIT != 0).then_some(((id.0 & !SHORT_BIT) >> 32) as usize)
+}
+
+struct Waiting {
+    in_flight: InFlight,
+    short: Short,
+    partition: PartitionId,
+}
+
+#[derive(Default)]
+pub(super) struct Shorts {
+    slab: Vec<Option<Waiting>>,
+    free_indexes: Vec<u32>,
+    /// By worker: the requests for it, and the results of its own.
+    unsent: Vec<(Vec<(RequestId, Box<Request>)>, Vec<(RequestId, Brief)>)>,
+    has_unsent: bool,
+    /// The results that the core has just given.
+    pub(super) briefs: Vec<(RequestId, Brief)>,
+}
+
+impl Shorts {
+    pub(super) fn new(workers: usize) -> Self {
+        Self { unsent: (0..workers).map(|_| Default::default()).collect(), ..Self::default() }
+    }
+
+    /// Ends a command of this worker.
+    #[inline]
+    fn end(&mut self, id: RequestId, node: &Arc<Node>, now: Instant, reply: impl FnOnce(Short, PartitionId) -> Reply) {
+        let index = id.0 as u32;
+        let Waiting { in_flight, short, partition } =
+            self.slab[index as usize].take().expect("each request is answered once");
+        self.free_indexes.push(index);
+        let budget = if short.is_write() { Budget::after_write(node) } else { Budget::of(node) };
+        in_flight.turn.crowd().note(now.saturating_duration_since(in_flight.at));
+        in_flight.reply(reply(short, partition), budget, node, now);
+    }
+
+    /// Sends what is for other workers.
+    #[inline]
+    pub(super) fn send(&mut self, node: &Node) {
+        if !std::mem::take(&mut self.has_unsent) {
+            return;
+        }
+        for (worker, (requests, briefs)) in self.unsent.iter_mut().enumerate() {
+            if !requests.is_empty() {
+                node.send_to_worker(worker, ToWorker::Submit(std::mem::take(requests)));
+            }
+            if !briefs.is_empty() {
+                node.send_to_worker(worker, ToWorker::Briefs(std::mem::take(briefs)));
+            }
+        }
+    }
+}
+
+impl Worker {
+    /// Starts a request on one of this worker's partitions.
+    #[inline]
+    pub(super) fn submit_short(&mut self, id: RequestId, request: Box<Request>, at: Instant) {
+        if self.must_defer() {
+            self.deferred.push_back(Deferred::Short(id, request));
+        } else {
+            self.start_short(id, request, at);
+        }
+    }
+
+    #[inline]
+    pub(super) fn start_short(&mut self, id: RequestId, request: Box<Request>, at: Instant) {
+        match self.excess_backlog().filter(|_| matches!(request.operation, Operation::Write(_))) {
+            Some(backlog_bytes) => self.answer(id, Answer::Failed(Failure::Busy { backlog_bytes })),
+            None if self.node.slots.refuses(&request, keys_of) => self.answer(id, Answer::Failed(Failure::NotAnOwner)),
+            None => drop(self.in_turn(self.now_at(at), None, |turn| turn.submit(id, request))),
+        }
+    }
+
+    /// Ends the commands that have their results, or passes those on to their workers.
+    pub(super) fn deliver_briefs(&mut self) {
+        let now = Instant::now();
+        let Self { shorts, node, index, .. } = self;
+        let mut briefs = std::mem::take(&mut shorts.briefs);
+        for (id, brief) in briefs.drain(..) {
+            match waiting_worker(id).filter(|worker| worker != index) {
+                Some(worker) => {
+                    shorts.unsent[worker].1.push((id, brief));
+                    shorts.has_unsent = true;
+                }
+                None => shorts.end(id, node, now, |short, partition| short.reply_to_brief(partition, brief, node)),
+            }
+        }
+        shorts.briefs = briefs;
+    }
+
+    /// Ends a short command of this worker that has got a whole answer.
+    pub(super) fn answer_short(&mut self, id: RequestId, answer: Answer) {
+        let Self { shorts, node, .. } = self;
+        shorts.end(id, node, Instant::now(), |short, partition| short.reply_to_answer(partition, answer, node));
+    }
+}
+
+impl WorkerRef {
+    /// Starts a command. Its reply goes to its slot in the outbox.
+    #[inline]
+    pub(super) fn submit_short(&self, request: Box<Request>, short: Short, in_flight: InFlight) {
+        let worker = &mut *self.0.borrow_mut();
+        let (shorts, at, partition) = (&mut worker.shorts, in_flight.now, request.partition);
+        let index = shorts.free_indexes.pop().unwrap_or_else(|| {
+            shorts.slab.push(None);
+            shorts.slab.len() as u32 - 1
+        });
+        shorts.slab[index as usize] = Some(Waiting { in_flight, short, partition });
+        let id = RequestId(SHORT_BIT | (worker.index as u64) << 32 | u64::from(index));
+        match worker_of(partition, worker.node.workers()) {
+            owner if owner == worker.index => worker.submit_short(id, request, at),
+            owner => {
+                shorts.unsent[owner].0.push((id, request));
+                shorts.has_unsent = true;
+            }
+        }
+        self.1.holds(worker.node.read_budget.bytes());
+    }
+
+    /// Sends the requests for other workers, before any task can send later ones.
+    pub(crate) fn send_shorts(&self) {
+        let worker = &mut *self.0.borrow_mut();
+        worker.shorts.send(&worker.node);
+    }
+}

@@ -1,0 +1,64 @@
+//! Pipelines keep their order in a cluster, whichever of their commands take the fast path, and on whichever workers.
+
+use std::collections::HashMap;
+
+use fastrand::Rng;
+
+use crate::support::{Client, Process, until_synced};
+
+/// Sends random commands on a client's own keys, and compares each reply with a model.
+fn check_pipelines(client: &mut Client, seed: u64) {
+    let (mut rng, mut model) = (Rng::with_seed(seed), HashMap::<String, i64>::new());
+    for _ in 0..30 {
+        let mut step = |_| {
+            let key = format!("{seed}:{}", rng.u8(..12));
+            let (number, old) = (rng.i64(..1_000).rem_euclid(1_000), model.get(&key).copied());
+            let text = |value: Option<i64>| value.map_or_else(String::new, |value| value.to_string());
+            let sum = Some(old.unwrap_or(0) + 1);
+            let (command, reply, new) = match rng.u8(..10) {
+                0 | 1 => (format!("SET {key} {number}"), "OK".to_owned(), Some(number)),
+                2 => (format!("DOT.WITH STRICT SET {key} {number}"), "OK".to_owned(), Some(number)),
+                3 => (format!("INCR {key}"), text(sum), sum),
+                4 => (format!("GETSET {key} {number}"), text(old), Some(number)),
+                5 => (format!("DEL {key}"), text(Some(old.is_some().into())), None),
+                6 => (format!("DOT.WITH R 3 GET {key}"), text(old), old),
+                _ => (format!("GET {key}"), text(old), old),
+            };
+            match new {
+                Some(value) => model.insert(key, value),
+                None => model.remove(&key),
+            };
+            (command, reply)
+        };
+        let (commands, expected): (Vec<_>, Vec<_>) = (0..40).map(&mut step).unzip();
+        let replies = client.run_pipeline(&Vec::from_iter(commands.iter().map(String::as_str)));
+        assert_eq!(replies, expected, "{commands:?}");
+    }
+}
+
+#[test]
+fn pipelines_keep_their_order_on_nodes_with_different_numbers_of_workers() {
+    let data = tempfile::tempdir().unwrap();
+    let serve = |workers: &str, more: &[&str]| {
+        Process::serve(
+            &data.path().join(workers),
+            &[&["--workers", workers, "--durability", "interval"], more].concat(),
+        )
+    };
+    let first = serve("1", &[]);
+    let [second, third] = ["2", "3"].map(|workers| serve(workers, &["--join", &first.peer_address()]));
+    let nodes = [&first, &second, &third];
+    for node in nodes {
+        node.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 3);
+    }
+    until_synced(&nodes);
+    std::thread::scope(|scope| {
+        for (seed, node) in nodes.into_iter().cycle().take(6).enumerate() {
+            let mut client = node.client();
+            scope.spawn(move || check_pipelines(&mut client, seed as u64));
+        }
+    });
+    let mut client = third.client();
+    assert_eq!(client.run_pipeline(&["SET last 1", "WAIT 2 0"]), ["OK", "2"]);
+    nodes.iter().for_each(|node| assert!(!node.log().contains("ERROR"), "{}", node.log()));
+}
