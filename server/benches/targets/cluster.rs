@@ -18,7 +18,12 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
         named.filter(|(name, _)| chosen.has(name)).collect::<Vec<_>>()
     };
     let (majority, one_copy) = (loads("three-nodes"), loads("three-nodes-w1"));
-    if majority.is_empty() && one_copy.is_empty() && !chosen.has("stalled-p99-ratio") {
+    let waits = [(1, 1), (16, 1), (16, 16)].map(|(pipeline, every)| {
+        let load = Load { wait_every: Some(every), ..Load::new("set", pipeline) };
+        (format!("three-nodes-wait-every-{every}-p{pipeline}-set"), load)
+    });
+    let waits = Vec::from_iter(waits.into_iter().filter(|(name, _)| chosen.has(name)));
+    if majority.is_empty() && one_copy.is_empty() && waits.is_empty() && !chosen.has("stalled-p99-ratio") {
         return;
     }
     let (a, port_a, peer) = dotted(&directory.join("a"), &["--durability", "interval", "--name", "a"]);
@@ -47,6 +52,9 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
         wait_for(port, "master_link_status:up");
         replica
     });
+    for (name, load) in waits {
+        load.compare(&name, (&nodes, &ports), (&[&primary, &first, &second], &[REDIS_PORT; 3]));
+    }
     ports.iter().for_each(|port| drop(connect(*port).run("CONFIG SET write-quorum 1 read-quorum 1")));
     for (name, load) in one_copy {
         load.fill([port_a, REDIS_PORT]);

@@ -15,14 +15,18 @@ const ELEMENTS: usize = 1_000_000;
 /// The commands that fill a key: `#` stands for a number.
 const SET: &str = "SADD big m#";
 const LIST: &str = "RPUSH big m#";
+const SORTED_SET: &str = "ZADD big # m#";
 const KEYS: &str = "SET m# value";
 
 /// A command that fills the server, and those to time after it.
-const LARGE: [(&str, &[&str]); 5] = [
+const LARGE: [(&str, &[&str]); 8] = [
     (SET, &["SMEMBERS big", "RENAME big other", "DEL other"]),
     (LIST, &["LINSERT big AFTER m5 new", "LRANGE big 0 -1", "UNLINK big"]),
-    ("ZADD big # m#", &["ZRANGEBYSCORE big 5 9"]),
-    ("XADD big * field m#", &["XTRIM big MAXLEN 0"]),
+    (LIST, &["LTRIM big 0 999"]),
+    (SORTED_SET, &["ZRANGEBYSCORE big 5 9", "ZREMRANGEBYSCORE big 1000 +inf"]),
+    (SORTED_SET, &["ZREMRANGEBYRANK big 0 -1001"]),
+    ("ZADD big 0 m#", &["ZREMRANGEBYLEX big - (m999"]),
+    ("XADD big * field m#", &["XTRIM big MAXLEN 1000"]),
     (KEYS, &["KEYS *", "FLUSHALL ASYNC"]),
 ];
 
@@ -43,8 +47,8 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
         [(ours, port), (redis(&directory.join("redis"), "everysec", REDIS_PORT), REDIS_PORT)]
     };
     for (kind, job) in QUEUES.into_iter().filter(|(kind, _)| chosen.has(&format!("costs-queue-{kind}"))) {
-        let [ours, theirs] = start(kind).map(|(server, port)| queue::<10>(&server, port, job));
-        let restarted = start(kind).map(|(server, port)| queue::<1>(&server, port, job)[0]);
+        let [ours, theirs] = start(kind).map(|(server, port)| queue::<10>(&server, port, &job));
+        let restarted = start(kind).map(|(server, port)| queue::<1>(&server, port, &job)[0]);
         for (when, [ours, theirs]) in
             [("first", [ours[0], theirs[0]]), ("last", [ours[9], theirs[9]]), ("restarted", restarted)]
         {
@@ -63,6 +67,15 @@ pub(crate) fn run(chosen: &Filter, directory: &Path) {
             println!("{}-longest-get\t{waited:.1?}\ttarget <= {LONGEST_WAIT:?}\t{met}", name_of(command));
         }
     }
+    for length in [1_000, ELEMENTS].into_iter().filter(|_| chosen.has("costs-capped-stream")) {
+        let add = format!("XADD capped MAXLEN {length} * field m#");
+        let [ours, theirs] = start(&format!("capped-{length}")).map(|(server, port)| {
+            repeat(&mut connect(port), &[&add], 0..length);
+            wait_until_quiet(server.0.id());
+            queue::<3>(&server, port, &[&add]).iter().sum::<f64>() / 3.0
+        });
+        println!("costs-capped-stream-{length}\t{ours:.1} us\t{theirs:.1} us\t{:.2}", ours / theirs);
+    }
     if chosen.has("costs-disk-after-flushall") {
         disk_after_flush(&directory.join("flush"));
     }
@@ -80,12 +93,12 @@ fn repeat(client: &mut Client, commands: &[&str], numbers: std::ops::Range<usize
 }
 
 /// Returns the microseconds of CPU per job for `N` runs of 100,000 jobs.
-fn queue<const N: usize>(server: &Server, port: u16, job: [&str; 2]) -> [f64; N] {
+fn queue<const N: usize>(server: &Server, port: u16, job: &[&str]) -> [f64; N] {
     let mut client = connect(port);
     let tenth = ELEMENTS / 10;
     std::array::from_fn(|part| {
         let before = cpu_seconds(server.0.id());
-        repeat(&mut client, &job, part * tenth..(part + 1) * tenth);
+        repeat(&mut client, job, part * tenth..(part + 1) * tenth);
         (cpu_seconds(server.0.id()) - before) * 1e6 / tenth as f64
     })
 }

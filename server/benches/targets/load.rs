@@ -1,6 +1,12 @@
 //! Drives servers with redis-benchmark.
 
+use std::io::Write as _;
 use std::process::Command;
+use std::time::Instant;
+
+use futures_util::future::try_join_all;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
 
 use crate::servers::{Server, cpu_seconds};
 
@@ -16,6 +22,8 @@ pub(crate) struct Load {
     pub(crate) keys: u32,
     pub(crate) clients: u32,
     pub(crate) requests: u32,
+    /// With `Some`, our own clients send the `SET`s, with a `WAIT 1` after every so many of them, or with 0 none.
+    pub(crate) wait_every: Option<u32>,
 }
 
 /// The result of a run.
@@ -28,7 +36,7 @@ pub(crate) struct Measured {
 impl Load {
     pub(crate) fn new(command: &'static str, pipeline: u32) -> Self {
         let requests = if pipeline == 1 { 60_000 } else { 360_000 };
-        Self { command, pipeline, value_bytes: 100, keys: 100_000, clients: 51, requests }
+        Self { command, pipeline, value_bytes: 100, keys: 100_000, clients: 51, requests, wait_every: None }
     }
 
     /// Writes the keys that this load reads.
@@ -40,7 +48,9 @@ impl Load {
 
     /// Runs both sides in turns, as a shared machine's speed drifts, and prints the pair with the median ratio.
     pub(crate) fn compare(self, name: &str, ours: Side<'_>, theirs: Side<'_>) {
-        let mut pairs = [(); 3].map(|()| [ours, theirs].map(|side| self.shared_by(side)));
+        // A reply of ours has waited for a second node already.
+        let our_load = Self { wait_every: self.wait_every.map(|_| 0), ..self };
+        let mut pairs = [(); 3].map(|()| [our_load.shared_by(ours), self.shared_by(theirs)]);
         let ratio = |[(ours, _), (theirs, _)]: &[(Measured, f64); 2]| ours.per_second / theirs.per_second;
         pairs.sort_by(|one, other| ratio(one).total_cmp(&ratio(other)));
         let [(ours, our_cpu), (theirs, their_cpu)] = pairs[1];
@@ -66,6 +76,9 @@ impl Load {
     }
 
     pub(crate) fn run(self, port: u16) -> Measured {
+        if let Some(every) = self.wait_every {
+            return self.run_with_waits(port, every);
+        }
         let numbers = [
             ("-p", u32::from(port)),
             ("-c", self.clients),
@@ -86,5 +99,41 @@ impl Load {
         };
         let figure = |name: &str| column(name).unwrap_or_else(|| panic!("redis-benchmark printed {text}"));
         Measured { per_second: figure("rps"), p99_ms: figure("p99_latency_ms") }
+    }
+
+    /// Sends `SET`s with `WAIT`s between them, which redis-benchmark cannot. The p99 is that of whole pipelines.
+    fn run_with_waits(self, port: u16, every: u32) -> Measured {
+        let value = "x".repeat(self.value_bytes as usize);
+        let client = async || {
+            let mut stream = BufReader::new(TcpStream::connect(("127.0.0.1", port)).await?);
+            let (mut times, mut line) = (Vec::new(), Vec::new());
+            for _ in 0..self.requests / self.clients / self.pipeline {
+                let (mut commands, mut replies) = (Vec::new(), self.pipeline);
+                for number in 1..=self.pipeline {
+                    let key = fastrand::u32(..self.keys);
+                    write!(commands, "*3\r\n$3\r\nSET\r\n$16\r\nkey:{key:012}\r\n${}\r\n{value}\r\n", value.len())?;
+                    if number.is_multiple_of(every) {
+                        commands.extend(b"*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n");
+                        replies += 1;
+                    }
+                }
+                let sent = Instant::now();
+                AsyncWriteExt::write_all(&mut stream, &commands).await?;
+                for _ in 0..replies {
+                    line.clear();
+                    stream.read_until(b'\n', &mut line).await?;
+                    assert!(matches!(line.first(), Some(b'+' | b':')), "{}", line.escape_ascii());
+                }
+                times.push(sent.elapsed());
+            }
+            std::io::Result::Ok(times)
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().expect("a runtime starts");
+        let began = Instant::now();
+        let times = runtime.block_on(try_join_all((0..self.clients).map(|_| client())));
+        let (took, mut times) = (began.elapsed(), times.expect("the server answers").concat());
+        times.sort();
+        let per_second = times.len() as f64 * f64::from(self.pipeline) / took.as_secs_f64();
+        Measured { per_second, p99_ms: times[times.len() * 99 / 100].as_secs_f64() * 1e3 }
     }
 }
