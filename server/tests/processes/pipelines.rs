@@ -13,7 +13,7 @@ fn check_pipelines(client: &mut Client, seed: u64) {
         let mut step = |_| {
             let key = format!("{seed}:{}", rng.u8(..12));
             let (number, old) = (rng.i64(..1_000).rem_euclid(1_000), model.get(&key).copied());
-            let text = |value: Option<i64>| value.map_or_else(String::new, |value| value.to_string());
+            let text = |value: Option<i64>| value.map_or_else(|| "(nil)".to_owned(), |value| value.to_string());
             let sum = Some(old.unwrap_or(0) + 1);
             let (command, reply, new) = match rng.u8(..10) {
                 0 | 1 => (format!("SET {key} {number}"), "OK".to_owned(), Some(number)),
