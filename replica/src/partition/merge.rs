@@ -44,11 +44,17 @@ pub(crate) struct Merged {
     pub(crate) reused_dot: Option<Dot>,
 }
 
+/// Returns whether an event is `first`, or a later one of its author.
+fn is_from(dot: &Dot, first: &Dot) -> bool {
+    dot.actor == first.actor && dot.counter >= first.counter
+}
+
 impl Partition {
     /// Applies the events of one command, received from its coordinator.
     pub(crate) fn apply_delta(&mut self, txn: &mut Txn<'_>, changes: &[Change]) -> Result<Merged, StoreError> {
         self.checksums.begin();
-        let joined = self.apply_changes(txn, changes, |_| false);
+        let is_of_delta = |dot: &Dot| changes.first().is_some_and(|first| is_from(dot, &first.dot));
+        let joined = self.apply_changes(txn, changes, is_of_delta);
         if txn.is_over_budget() {
             self.checksums.roll_back()
         } else {
@@ -93,7 +99,7 @@ impl Partition {
             changes.next.counter += rest.len() as u64;
             latest = rest.iter().filter_map(|change| change.entry.as_ref()).fold(latest, |at, entry| entry.at.max(at));
             txn.check_budget(rest.len() as u64)?;
-            self.apply_changes(txn, &rest, |dot| dot.actor == first.actor && dot.counter >= first.counter)
+            self.apply_changes(txn, &rest, |dot| is_from(dot, &first))
         };
         let merged = apply();
         if txn.is_over_budget() {

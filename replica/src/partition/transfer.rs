@@ -265,13 +265,15 @@ impl Partition {
         Ok(sources)
     }
 
-    /// Adds to each transfer's needs those of the held deltas among them, and returns whether any has grown. Held deltas
-    /// that the source has applied need nothing beyond the transfer.
+    /// Adds to each transfer's needs those of the held deltas that it relies on, and returns whether any has grown. A node
+    /// of an earlier release may have applied a delta without what that needs.
     fn extend_needs(&mut self, txn: &Txn<'_>, sources: &BTreeSet<NodeId>) -> Result<bool, StoreError> {
         let mut has_grown = false;
         for source in sources {
             let Some(transfer) = self.waiting.transfers.get(source) else { continue };
-            let more = self.unmet(&self.needs_of_held(txn, &transfer.needs)?);
+            let mut relied_on = transfer.clock.minus(&transfer.dots);
+            relied_on.union(&transfer.needs);
+            let more = self.unmet(&self.needs_of_held(txn, &relied_on)?);
             if !transfer.needs.covers(&more) {
                 has_grown = true;
                 self.waiting_mut().transfers.entry(*source).and_modify(|transfer| transfer.needs.union(&more));
