@@ -84,8 +84,10 @@ impl Capabilities {
     pub const CAUSAL_ORDER: Self = Self(134_217_728);
     /// Reads [bundles](crate::Bundle).
     pub const BUNDLES: Self = Self(268_435_456);
+    /// Its application moves existing keys between slots, and shares the classes of keyspace events that clients want.
+    pub const SLOT_MOVES: Self = Self(536_870_912);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::BUNDLES.with_earlier();
+    pub const OURS: Self = Self::SLOT_MOVES.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 

@@ -167,6 +167,13 @@ impl<'a> Changes<'a> {
         self.iter().filter_map(|change| record::changed_key(change.key))
     }
 
+    /// Iterates over the user keys whose records are written, if any change is a write rather than upkeep.
+    pub fn written_keys(self) -> impl Iterator<Item = &'a [u8]> {
+        let has_events = self.iter().any(|change| change.events.first() == Some(&DOT));
+        let puts = self.iter().filter(move |change| has_events && change.value.is_some());
+        puts.filter_map(|change| record::changed_key(change.key))
+    }
+
     /// Returns whether all keys of a partition are removed by prefix.
     #[must_use]
     pub fn clears(self) -> bool {

@@ -8,6 +8,7 @@ pub mod pause;
 pub mod pubsub;
 pub mod rooms;
 pub mod tracking;
+pub(crate) mod watches;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -177,6 +178,11 @@ impl Client {
             state.sub = "";
             state.commands += 1;
         });
+    }
+
+    /// Returns the number of commands that it has begun.
+    pub(crate) fn commands(&self) -> u64 {
+        self.with(|state| state.commands)
     }
 
     /// Records the current subcommand: a known name, never arbitrary client input.

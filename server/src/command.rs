@@ -8,17 +8,18 @@
 //! | Modules | Purpose |
 //! |---|---|
 //! | `dispatch` | Checks a command and starts its handler |
+//! | `holding` | Finds the commands that wait for a slot move |
 //! | `table` | Lists all commands |
 //! | `dot` | The `DOT.*` commands |
 //! | `admin` | Connection, pub/sub and server commands |
 //! | `transactions` | `MULTI`, `EXEC` and `WATCH` |
 //! | `procedures` | Executes calls on the coordinator |
-//! | `map_reduce` | Jobs over all keys |
+//! | `map_reduce`, `slot_calls` | Jobs over all keys; the coordinator's part of a slot move |
 //! | `scripting` | Lua scripts and functions |
 //! | `data` | The commands of each Redis type |
-//! | `rounds`, `one_state`, `monitoring`, `eviction` | Windows of requests; joined requests; output for `MONITOR`; candidates for eviction |
+//! | `one_state`, `monitoring`, `eviction` | Joined requests; output for `MONITOR`; candidates for eviction |
 //! | `authorize`, `requests` | ACL checks; requests to the replicas |
-//! | `direct` | Execution without requests, on a single node |
+//! | `direct`, `rounds`, `slot_moves` | Execution without requests, on a single node; windows of requests; moving keys between slots |
 //! | `events` | Keyspace notifications |
 //! | `limits` | Size limits |
 //! | `spec` | Command specifications and the registry |
@@ -31,6 +32,7 @@ pub(crate) mod dispatch;
 pub(crate) mod dot;
 mod events;
 pub(crate) mod eviction;
+pub(crate) mod holding;
 pub(crate) mod limits;
 pub mod map_reduce;
 mod monitoring;
@@ -39,6 +41,8 @@ pub mod procedures;
 pub(crate) mod requests;
 pub(crate) mod rounds;
 pub(crate) mod scripting;
+mod slot_calls;
+pub(crate) mod slot_moves;
 pub(crate) mod spec;
 pub(crate) mod table;
 mod transactions;

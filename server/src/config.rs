@@ -251,7 +251,8 @@ pub struct ServeOptions {
     #[arg(long, default_value = "cluster", ignore_case = true, value_parser = zones::locality())]
     pub locality: Locality,
     /// Keep all keys in one slot, like a standalone Redis. Scripts, transactions and moves between keys can then use
-    /// any keys, but one core of each owner does all the work. The first node of a cluster sets this permanently.
+    /// any keys, but one core of each owner does all the work. The first node of a cluster sets this at its first start;
+    /// DOT.SLOTS changes it later.
     #[arg(long)]
     pub one_slot: bool,
     /// With --join: merge the keys that this node stored while standalone into the cluster, key by key, as after a

@@ -12,6 +12,7 @@ mod notify;
 pub(crate) mod publish;
 pub(crate) mod ready;
 pub(crate) mod rooms;
+pub(crate) mod slot_moves;
 pub(crate) mod tasks;
 pub(crate) mod zones;
 
@@ -34,6 +35,7 @@ use crate::clients::pause::Pause;
 use crate::clients::pubsub::{PubSub, Topic};
 use crate::clients::rooms::Rooms;
 use crate::clients::tracking::Tracking;
+use crate::clients::watches::AbsentWatches;
 use crate::config::{Config, ServeOptions};
 use crate::keyspace::buckets::Buckets;
 use crate::keyspace::cursors::Cursors;
@@ -120,6 +122,7 @@ pub struct Node {
     /// Consumer groups that are known to have no late entries.
     pub(crate) searches: SearchCache,
     pub(crate) cross_slot: CrossSlotUse,
+    pub(crate) slot_moves: slot_moves::SlotMoves,
 
     // Clients
     /// Users and permissions.
@@ -132,6 +135,7 @@ pub struct Node {
     pub pause: Pause,
     /// Blocked clients.
     pub waiting_clients: WaitingClients,
+    pub(crate) absent_watches: AbsentWatches,
     /// Pub/sub subscriptions.
     pub pubsub: PubSub,
     /// The enabled keyspace notifications.

@@ -9,5 +9,6 @@ pub(crate) mod options;
 pub mod session;
 pub mod session_clock;
 pub(crate) mod short;
+pub(crate) mod slot_call;
 pub mod step;
 pub(crate) mod values;

@@ -115,7 +115,8 @@ impl CrossJob {
     pub fn run(mut self, store: &dyn Store) -> CrossJobResult {
         let (copies, tables): (_, Vec<_>) = self.shares.iter_mut().map(|(copies, table)| (copies, &*table)).unzip();
         let mut pending = PendingWrite::with_notes(self.env, self.procedures.is_watched());
-        let (written, spanned) = CallSpan::new(copies, &[], &*self.call.locate, self.call.partitions[0]).execute(
+        let locate = (&*self.call.locate, self.procedures.locates_stored_names());
+        let (written, spanned) = CallSpan::new(copies, &[], locate, self.call.partitions[0]).execute(
             &mut Txn::across(store, &tables),
             &mut pending,
             |keys| self.procedures.call(&self.call.call, keys),
@@ -199,6 +200,7 @@ impl Core {
         (pending, budget): (&mut PendingWrite, Option<u64>),
         work: impl FnOnce(&mut Keys<'_, '_>) -> Result<R, Failure>,
     ) -> (Result<R, Failure>, SpanOutcome) {
+        let locate = (locate, cores[0].procedures.locates_stored_names());
         let mut partitions = SmallVec::new();
         let mut tables = SmallVec::<[_; 2]>::new();
         for core in cores {

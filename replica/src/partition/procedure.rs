@@ -67,6 +67,12 @@ pub trait Procedures: fmt::Debug + Send + Sync {
         false
     }
 
+    /// Returns whether the [`Locate`](crate::Locate) of a cross-partition call takes [stored names](crate::Namespace::stored),
+    /// because a key's partition depends on its namespace.
+    fn locates_stored_names(&self) -> bool {
+        false
+    }
+
     /// Returns whether a call may be rolled back for its length and run again as a [`Job`](crate::Job), on another thread.
     /// It must then have no effects outside its keys.
     fn may_become_job(&self, call: &[u8]) -> bool {

@@ -9,7 +9,8 @@ use crate::id::PartitionId;
 use crate::model::namespace::Namespace;
 use crate::partition::{Partition, Partitions};
 
-/// A function that gives the partition of a key, named without its namespace.
+/// A function that gives the partition of a key, named without its namespace unless the
+/// [procedures](crate::Procedures::locates_stored_names) say otherwise.
 pub type Locate = dyn Fn(&[u8]) -> PartitionId + Send + Sync;
 
 /// Partitions that a call has used, with their [sizes](Partition::size) before it.
@@ -21,6 +22,7 @@ pub(crate) struct CallSpan<'s> {
     /// Partitions that another thread is working on, which the procedure must not use.
     busy_partitions: &'s [PartitionId],
     partition_of: &'s Locate,
+    locates_stored_names: bool,
     /// The partition that was used last.
     last_used_partition: Cell<PartitionId>,
     pub(super) touched_partitions: RefCell<Touched>,
@@ -39,7 +41,7 @@ impl<'s> CallSpan<'s> {
     pub(crate) fn new(
         partitions_by_core: SmallVec<[&'s mut Partitions; 2]>,
         busy_partitions: &'s [PartitionId],
-        partition_of: &'s Locate,
+        (partition_of, locates_stored_names): (&'s Locate, bool),
         home: PartitionId,
     ) -> Self {
         let (touched_partitions, unavailable_partition) = Default::default();
@@ -47,6 +49,7 @@ impl<'s> CallSpan<'s> {
             partitions_by_core,
             busy_partitions,
             partition_of,
+            locates_stored_names,
             last_used_partition: Cell::new(home),
             touched_partitions,
             unavailable_partition,
@@ -119,6 +122,7 @@ impl CallScope<'_, '_> {
     pub(super) fn enter_key(&self, stored: &[u8]) -> Result<(), StoreError> {
         match self {
             CallScope::One(_) => Ok(()),
+            CallScope::Many(span) if span.locates_stored_names => span.enter((span.partition_of)(stored)),
             CallScope::Many(span) => span.enter((span.partition_of)(Namespace::split(stored).1)),
         }
     }

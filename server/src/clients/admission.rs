@@ -27,6 +27,9 @@ const MAX_TICK_DELAY: Duration = Duration::from_millis(10);
 #[derive(Debug, Default)]
 pub struct Admission {
     in_flight: Cell<usize>,
+    /// The number of drains that have begun, and the commands in flight that are older than the last.
+    drains: Cell<u32>,
+    undrained: Cell<usize>,
     held_bytes: Cell<usize>,
     waiters: Cell<usize>,
     room_freed: Notify,
@@ -81,7 +84,17 @@ impl Admission {
     #[must_use]
     pub fn enter(self: &Rc<Self>) -> Turn {
         self.in_flight.set(self.in_flight.get() + 1);
-        Turn(Rc::clone(self))
+        Turn(Rc::clone(self), self.drains.get())
+    }
+
+    /// Makes [`Admission::is_drained`] refer to the commands that are in flight now.
+    pub(crate) fn begin_drain(&self) {
+        self.drains.set(self.drains.get().wrapping_add(1));
+        self.undrained.set(self.in_flight.get());
+    }
+
+    pub(crate) fn is_drained(&self) -> bool {
+        self.undrained.get() == 0
     }
 
     /// Waits until there may be room. Each waiter wakes the next, because it may have no command to start.
@@ -103,11 +116,12 @@ impl Admission {
 
 /// The admission of one command, released on drop.
 #[derive(Debug)]
-pub struct Turn(Rc<Admission>);
+pub struct Turn(Rc<Admission>, u32);
 
 impl Drop for Turn {
     fn drop(&mut self) {
         self.0.in_flight.set(self.0.in_flight.get() - 1);
+        self.0.undrained.set(self.0.undrained.get() - usize::from(self.1 != self.0.drains.get()));
         self.0.wake_next();
     }
 }

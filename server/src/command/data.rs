@@ -2,6 +2,7 @@
 
 pub(super) mod bits;
 pub(super) mod blocking;
+pub(super) mod cells;
 pub(super) mod copies;
 pub(super) mod expiry;
 pub(super) mod field_expiry;

@@ -20,7 +20,7 @@ pub(super) fn read<T>(
 ) -> Option<Result<T, Failure>> {
     let executor = session.executor_for(&[key], node)?;
     let mut found = None;
-    let reach = Reach::Partition(node.slots.partition_of(key), exposure);
+    let reach = Reach::Partition(node.slots.partition_in(session.database, key), exposure);
     let outcome = executor.execute(reach, false, session.now, &mut |keys| {
         keys.select(Some(session.database));
         found = Some(read(keys)?);
@@ -40,7 +40,7 @@ pub(super) fn write(
 ) -> Option<Reply> {
     let executor = session.executor_for(&[key], node)?;
     let mut applied = Applied::default();
-    let reach = Reach::Partition(node.slots.partition_of(key), Exposure::Values);
+    let reach = Reach::Partition(node.slots.partition_in(session.database, key), Exposure::Values);
     let outcome = executor.execute(reach, true, session.now, &mut |keys| {
         keys.select(Some(session.database));
         applied = match keys.takes_notes() {
@@ -72,10 +72,11 @@ pub(super) fn call(
 ) -> Option<Reply> {
     let executor = session.executor_for(declared, node)?;
     let reach = match is_cross_slot {
-        true => Reach::Across(declared),
-        false => {
-            Reach::Partition(node.slots.partition_of(declared.first().copied().unwrap_or_default()), Exposure::Events)
-        }
+        true => Reach::Across(session.database, declared),
+        false => Reach::Partition(
+            node.slots.partition_in(session.database, declared.first().copied().unwrap_or_default()),
+            Exposure::Events,
+        ),
     };
     let mut reply = Reply::Null;
     let outcome = executor.execute(reach, may_write, session.now, &mut |keys| {

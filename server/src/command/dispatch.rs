@@ -2,21 +2,24 @@
 
 use std::sync::{Arc, Once};
 
-use replica::{Failure, Keys};
+use replica::{Failure, Keys, PartitionId};
 
 use crate::clients::pause::Paused;
 use crate::command::admin::tracking;
-use crate::command::data::sorting::reads_other_slots;
+use crate::command::data::sorting::{reads_other_slots, unnamed_keys};
 use crate::command::dot::modes;
 use crate::command::limits::{check_length, check_name};
 use crate::command::monitoring::{self, is_denied_to_monitor};
-use crate::command::requests::{call_across, call_resolved};
+use crate::command::requests::{RequestOptions, call_across, call_resolved, reach_key, stored_names, unmet};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{self, Reentry, inner_of, resolve};
 use crate::command::spec::{Command, Handler, KeyList, KeySpec, NO_KEYS, ONE_KEY, SECOND, effects, keyless_error};
-use crate::command::{authorize, direct, events, one_state, table, transactions};
+use crate::command::{authorize, direct, events, holding, one_state, table, transactions};
 use crate::config::MAX_NAME_BYTES;
+use crate::keyspace::slots::rules::ONLY_SLOT;
 use crate::node::Node;
+use crate::node::cross_slot::Need;
+use crate::node::slot_moves::Pass;
 use crate::request::arguments::Arguments;
 use crate::request::call::{Call, encode_command};
 use crate::request::direct::Via;
@@ -54,6 +57,20 @@ pub(crate) fn begin(arguments: &Arguments<'_>, session: &mut Session, node: &Arc
         monitoring::show(arguments, session, node);
     }
     run_inner(arguments, session, node)
+}
+
+/// As [`begin`], for a command that no worker counts. It first waits for a move of its keys between slots, and must keep
+/// the pass until its requests are answered.
+pub(crate) async fn begin_outside_moves(
+    arguments: &Arguments<'_>,
+    session: &mut Session,
+    node: &Arc<Node>,
+) -> (Step, Option<Pass>) {
+    let footprint = holding::footprint(arguments, session, node);
+    match node.pass(&footprint, holding::timeout_ms(arguments, session)).await {
+        Ok(pass) => (begin(arguments, session, node), Some(pass)),
+        Err(refused) => (refused.into(), None),
+    }
 }
 
 /// Like [`run`], but without showing the command to monitors. `DOT.WITH` uses it for its inner command.
@@ -160,8 +177,8 @@ fn as_one_call(command: &Command, arguments: &Arguments<'_>, session: &Session, 
         return None;
     }
     let keys = command.keys_in(arguments).ok()?;
-    let are_together = node.slots.are_together(keys.iter().copied());
-    let is_cross_slot = node.spans_slots() && (!are_together || reads_other_slots(arguments, node));
+    let are_together = node.slots.are_together_in(session.database, keys.iter().copied());
+    let is_cross_slot = node.spans_slots() && (!are_together || reads_other_slots(arguments, session.database, node));
     if !is_cross_slot && !matches!(command.on_connection, Some(Handler::OnKeys(_))) {
         return None;
     }
@@ -181,7 +198,8 @@ fn as_one_call(command: &Command, arguments: &Arguments<'_>, session: &Session, 
         true => encode_command(arguments),
         false => Call::Command(arguments.to_kept()).on_behalf_of(&session.user).encode(),
     };
-    is_cross_slot.then(|| call_across(&keys, call(), may_write, session, node))
+    let names = || stored_names(&keys, session.database);
+    is_cross_slot.then(|| call_across(&names(), call(), may_write, &RequestOptions::of(session), node))
 }
 
 // On the coordinator
@@ -216,35 +234,37 @@ fn execute_resolved(
     node: &Arc<Node>,
 ) -> Result<Reply, Failure> {
     // A command that changes a node never runs on another node, whichever node sent it.
-    let is_misplaced = |command: &&Command| match command.has(Flags::ALL_KEYS) {
-        true => !keys.has_all_partitions() && !node.slots.are_one(),
-        false => command.is_node_local() && !command.has(Flags::DESCRIBES_NODE),
+    let is_misplaced = |command: &&Command| {
+        command.is_node_local() && !command.has(Flags::DESCRIBES_NODE) && !command.has(Flags::ALL_KEYS)
     };
     let inner = if command.keys == KeySpec::Inner { inner_of(arguments) } else { None };
     if let Some(misplaced) = [Some(command), inner].into_iter().flatten().find(is_misplaced) {
         return Ok(keyless_error(misplaced));
     }
+    let database = keys.namespace().unwrap_or_default();
+    if !keys.has_all_partitions()
+        && let Some(set) = unnamed_keys(inner.unwrap_or(command), arguments, database, node)
+        && !(node.slots.known().rules().gathering(&set).is_some()
+            && keys.partition() == PartitionId::of_slot(ONLY_SLOT))
+    {
+        return unmet(&Need::from([set]), keys, node).into_reply(node);
+    }
     let key_names = match command.keys_in(arguments) {
         Ok(key_names) => key_names,
         Err(refused) => return Ok(refused),
     };
-    if let Some(key) =
-        key_names.iter().find(|key| !keys.has_all_partitions() && node.slots.partition_of(key) != keys.partition())
-    {
-        return Ok(Reply::error(format!(
-            "CROSSSLOT Keys in request don't hash to the same slot: '{}' is in another slot; declare a script's keys (EVAL script 1 key) and keep them in one slot with a {{hash tag}} or DOT.BUCKET SET prefix ONESLOT, or create the cluster with --one-slot",
-            String::from_utf8_lossy(&key[..key.len().min(64)])
-        )));
-    }
     if let Some(refused) = key_names.iter().find_map(|key| check_length(key, MAX_NAME_BYTES).err()) {
         return Ok(refused);
     }
-    if command.has(Flags::WRITE) && key_names.iter().any(|key| node.slots.is_closed(key)) {
+    if let Err(refused) = key_names.iter().try_for_each(|key| reach_key((database, key), keys, node)) {
+        return refused.into_reply(node);
+    }
+    if command.has(Flags::WRITE) && key_names.iter().any(|key| node.slots.is_bucket_closed(key)) {
         return Ok(Reply::error("TRYAGAIN the bucket of this key is changing its slot"));
     }
     // Handlers take dots and clocks from the current partition.
     if let Some(first) = key_names.first().filter(|_| keys.has_all_partitions()) {
-        keys.enter(node.slots.partition_of(first))?;
+        keys.enter(node.slots.partition_in(database, first))?;
     }
     let held_bytes = keys.charged_bytes();
     let reply =

@@ -12,6 +12,7 @@ pub(super) mod layout;
 pub(super) mod loss;
 pub(crate) mod modes;
 mod slot_buckets;
+pub(super) mod slots;
 pub(super) mod status;
 pub(crate) mod with;
 

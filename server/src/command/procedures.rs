@@ -18,12 +18,14 @@ use crate::clients::notifications::Notifications;
 use crate::command::data::{key_pages, sorted};
 use crate::command::map_reduce::{self, Job};
 use crate::command::spec::registry::reentry;
-use crate::command::{events, eviction, one_state};
+use crate::command::{events, eviction, one_state, slot_calls};
 use crate::keyspace::dump::Dump;
+use crate::keyspace::slots::Footprint;
 use crate::node::Node;
 use crate::node::publish::publishing_on_commit;
 use crate::request::arguments::Arguments;
 use crate::request::call::{self, BorrowedCall, Call, Conditions};
+use crate::request::error::Refused;
 use crate::request::values::within;
 use crate::resp::Reply;
 
@@ -82,6 +84,10 @@ impl Procedures for Commands {
 
     fn may_become_job(&self, call: &[u8]) -> bool {
         !Call::is_application(call)
+    }
+
+    fn locates_stored_names(&self) -> bool {
+        true
     }
 
     fn is_watched(&self) -> bool {
@@ -161,7 +167,18 @@ fn execute(
         Call::Own(call) => within(None, keys, |keys| node.application.call(&call.0, keys)).map(Reply::bulk),
         Call::Command(command) => (reentry().execute)(&Arguments::kept(command).on_behalf_of(caller), keys, node),
         Call::Transaction { watched, commands } => transact((watched, commands), caller, keys, node),
-        Call::Watch(key) => Ok(Reply::Integer(within(None, keys, |keys| keys.digest(&key.0))? as i64)),
+        Call::Watch(key) => {
+            let digest = watch_digest(&key.0, keys, node)?;
+            Ok(Reply::Integer(digest.unwrap_or_else(|| node.absent_watches.watch(&key.0, node.now_ms())) as i64))
+        }
+        // An error rolls the call back, so that no key is left with a part of a page.
+        Call::Slots(call) => {
+            within(None, keys, |keys| slot_calls::execute(&call.0, keys, node)).map_err(|it| match it {
+                Refused::Reply(Reply::Error(why)) => Failure::Application(why.into()),
+                Refused::Reply(_) => Failure::NotUnderstood,
+                Refused::Failure(failure) | Refused::Abort(failure) => failure,
+            })
+        }
         Call::Store(key, dump, conditions) => store(&key.0, dump, *conditions, keys, node),
         Call::Forget(key, cells) => remove(&key.0, cells, keys),
         Call::StoreAs(event, key, dump, conditions) => {
@@ -177,6 +194,13 @@ fn execute(
     }
 }
 
+/// Returns the digest of the key with this stored name, unless it is absent.
+fn watch_digest(name: &[u8], keys: &mut Keys<'_, '_>, node: &Node) -> Result<Option<u64>, Failure> {
+    let digest = within(None, keys, |keys| keys.digest(name))?;
+    let moved_to = node.slots.if_moved(name, keys.partition()).map_or(0, |partition| u64::from(partition.number()) + 1);
+    Ok((digest != 0).then_some(digest ^ moved_to))
+}
+
 /// Executes the commands of a transaction, unless a watched key has changed.
 pub(super) fn transact(
     (watched, commands): (&[(ByteString, u64)], &[Vec<ByteString>]),
@@ -185,7 +209,8 @@ pub(super) fn transact(
     node: &Arc<Node>,
 ) -> Result<Reply, Failure> {
     for (key, digest) in watched {
-        if within(None, keys, |keys| keys.digest(&key.0))? != *digest {
+        let current = watch_digest(&key.0, keys, node)?;
+        if !current.map_or_else(|| node.absent_watches.is_unchanged(&key.0, *digest), |current| current == *digest) {
             return Ok(Reply::NullArray);
         }
     }
@@ -212,7 +237,7 @@ fn confirm_bucket(prefix: &[u8], bits: u8, keys: &Keys<'_, '_>, node: &Node) -> 
         (page, next) = keys.page_with_notes(from, BUCKET_SCAN_PAGE_KEYS)?;
         if let Some(key) = page.iter().map(|(key, _)| Namespace::split(&key.0).1).find(|key| key.starts_with(prefix)) {
             return Ok(Reply::error(format!(
-                "ERR a bucket can change its slot only while it has no keys, and it has '{}'; nothing was changed",
+                "ERR until all nodes are upgraded, a bucket can change its slot only while it has no keys, and it has '{}'; nothing was changed",
                 key[..key.len().min(64)].escape_ascii()
             )));
         }
@@ -296,7 +321,8 @@ impl Node {
         database: Namespace,
         mut on_progress: impl FnMut(&Sweep),
     ) -> Result<Sweep, Failure> {
-        let mut sweep = Sweep::new(job.encode_for(database), PartitionId::all());
+        let start = || (Sweep::new(job.encode_for(database), PartitionId::all()), self.slots.version());
+        let (mut sweep, mut version) = start();
         let commands = Commands::of(self);
         let mut in_flight = FuturesUnordered::new();
         loop {
@@ -305,6 +331,14 @@ impl Node {
                 in_flight.push(async move { (id, answer.await) });
             }
             let Some((id, answer)) = in_flight.next().await else { break };
+            // Keys that have changed their partition may have been missed, or visited twice.
+            let is_held = self.slots.known().holds(&Footprint::AnyKey);
+            if is_held || self.slots.version() != version {
+                self.pass(&Footprint::AnyKey, None).await.map_err(|_| Failure::NotAnOwner)?;
+                in_flight.clear();
+                (sweep, version) = start();
+                continue;
+            }
             sweep.answered(id, answer, &commands)?;
             on_progress(&sweep);
         }

@@ -1,5 +1,7 @@
 //! Builds the requests that commands send to the replicas, with their quorums and the reads before conditional writes.
 
+mod one_slot;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -18,14 +20,18 @@ use crate::config::Setting;
 use crate::keyspace::dump::Contents;
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
+use crate::node::cross_slot::Need;
 use crate::request::arguments::Arguments;
 use crate::request::call::{self, Call, CrossSlot, encode_command};
 use crate::request::direct::Via;
-use crate::request::error::{first_refusal, refusal, refusal_of};
+use crate::request::error::{Refused, first_refusal, refusal, refusal_of};
 use crate::request::flow::{Finish, LARGE_CELLS, Step};
 use crate::request::session::{LastWrite, Scope, Session};
 use crate::request::short::{Short, ValueReply};
+use crate::request::slot_call::{cross_slot_error, needing};
 use crate::resp::Reply;
+
+pub(super) use one_slot::OneSlotCall;
 
 /// Above this encoded size, the reply to a read is built on another thread.
 const LARGE_REPLY_BYTES: usize = 1024 * 1024;
@@ -61,7 +67,11 @@ pub(super) fn request_with(scope: Scope, node: &Node, key: &[u8], mut operation:
         }
     };
     let timeout_ms = chosen.timeout_ms;
-    Request { quorum, timeout_ms, ..Request::new(node.slots.partition_of(key), scope.database.stored(key), operation) }
+    Request {
+        quorum,
+        timeout_ms,
+        ..Request::new(node.slots.partition_in(scope.database, key), scope.database.stored(key), operation)
+    }
 }
 
 /// Sends requests, and continues with their answers.
@@ -79,13 +89,14 @@ pub(super) fn found_in(answers: &[Answer]) -> impl Iterator<Item = &Found> {
     answers.iter().filter_map(|answer| if let Answer::Found(found) = answer { Some(found) } else { None })
 }
 
-/// Lets the call in a request use these keys and any others, if the node is alone.
-pub(super) fn with_cross_slot(mut request: Request, keys: &[&[u8]], writes: bool, node: &Arc<Node>) -> Request {
+pub(super) fn stored_names(keys: &[&[u8]], database: Namespace) -> Vec<Vec<u8>> {
+    keys.iter().map(|key| database.stored(key).into_owned()).collect()
+}
+
+/// Lets the call in a request use the keys with these stored names and any others, if the node is alone.
+pub(super) fn with_cross_slot(mut request: Request, names: &[Vec<u8>], writes: bool, node: &Node) -> Request {
     if let Operation::Write(Write::Call(call)) | Operation::Read(Read::Call(call)) = &request.operation {
-        if !node.slots.are_together(keys.iter().copied()) {
-            node.note_cross_slot(keys);
-        }
-        let others: BTreeSet<PartitionId> = keys.iter().map(|key| node.slots.partition_of(key)).collect();
+        let others: BTreeSet<PartitionId> = names.iter().map(|name| node.slots.partition_of_stored(name)).collect();
         let partitions =
             [request.partition].into_iter().chain(others.into_iter().filter(|it| *it != request.partition));
         request.operation =
@@ -94,12 +105,29 @@ pub(super) fn with_cross_slot(mut request: Request, keys: &[&[u8]], writes: bool
     request
 }
 
-/// Executes a call atomically on the keys of any slots of a single node. `keys` are those that it declares.
-pub(super) fn call_across(keys: &[&[u8]], call: ByteString, writes: bool, session: &Session, node: &Arc<Node>) -> Step {
+/// Builds the request of a call that goes to the coordinator of the key with this stored name. The call starts in the
+/// scope's database, which need not be the key's.
+pub(super) fn request_at(name: &[u8], scope: Scope, operation: Operation, node: &Node) -> Request {
+    let (database, key) = Namespace::split(name);
+    let request = request_with(scope, node, key, operation);
+    if database == scope.database {
+        return request;
+    }
+    Request { partition: node.slots.partition_in(database, key), key: name.to_vec(), ..request }
+}
+
+/// Executes a call atomically on the keys of any slots of a single node. `names` are the stored ones that it declares.
+pub(super) fn call_across(
+    names: &[Vec<u8>],
+    call: ByteString,
+    writes: bool,
+    options: &RequestOptions,
+    node: &Node,
+) -> Step {
     let operation = if writes { Operation::Write(Write::Call(call)) } else { Operation::Read(Read::Call(call)) };
-    let call_request = request(session, node, keys.first().copied().unwrap_or_default(), operation);
-    let last = session.last_write.clone();
-    Step::ask_one(with_cross_slot(call_request, keys, writes, node), move |answer, node| match answer {
+    let call_request = request_at(names.first().map_or(&[], Vec::as_slice), options.scope, operation, node);
+    let last = options.last_write.clone();
+    Step::ask_one(with_cross_slot(call_request, names, writes, node), move |answer, node| match answer {
         Answer::Written(written) => {
             let (reply, first) = call::decode_reply_and_key(&written.said.0);
             last.note([(Namespace::split(first).1.to_vec(), written.own.context)]);
@@ -107,6 +135,40 @@ pub(super) fn call_across(keys: &[&[u8]], call: ByteString, writes: bool, sessio
         }
         other => refusal(&other, node).into(),
     })
+}
+
+/// Checks on the coordinator that a call can use a key.
+#[inline]
+pub(super) fn reach_key(key: (Namespace, &[u8]), keys: &Keys<'_, '_>, node: &Node) -> Result<(), Refused> {
+    if node.slots.is_closed(key) {
+        return Err(Refused::Abort(needing(&Need::new())));
+    }
+    if keys.has_all_partitions() || node.slots.partition_in(key.0, key.1) == keys.partition() {
+        return Ok(());
+    }
+    // If the key is in the common slot, the call must go there.
+    Err(unmet(&[node.slots.set_for(key.0, key.1).unwrap_or_else(|| node.slots.prefix_for(key.1))].into(), keys, node))
+}
+
+/// Refuses a command that needs keys of other slots. If they can be gathered, its whole call is rolled back for that.
+#[cold]
+pub(super) fn unmet(need: &Need, keys: &Keys<'_, '_>, node: &Node) -> Refused {
+    match node.objection_to(need).or(keys.may_only_look().then_some("this command cannot wait")) {
+        Some(objection) => cross_slot_error(need, objection).into(),
+        None => Refused::Abort(needing(need)),
+    }
+}
+
+/// Extends the default timeout of a step's requests by the time that a script may run.
+pub(super) fn with_script_timeout(step: Step, node: &Node) -> Step {
+    let mut step = step.expanded();
+    if let Step::Ask(requests, _) = &mut step {
+        let timeout_ms = u32::try_from(node.config.timeout_ms.get() + node.config.script_ms.get()).ok();
+        for request in requests.iter_mut().filter(|request| matches!(request.operation, Operation::Write(_))) {
+            request.timeout_ms = request.timeout_ms.or(timeout_ms);
+        }
+    }
+    step.map_next(|next, node| with_script_timeout(next, node))
 }
 
 /// Marks a request whose reply exposes only values, and no dots.
@@ -137,10 +199,7 @@ pub(super) fn call_resolved(command: &Command, arguments: &Arguments<'_>, sessio
         None if key_spec == KeySpec::Scripted => &&b""[..],
         None => return Reply::syntax_error().into(),
     };
-    let are_together = node.slots.are_together(keys.iter().copied());
-    if !are_together && !node.spans_slots() {
-        return Reply::cross_slot().into();
-    }
+    let are_together = node.slots.are_together_in(session.database, keys.iter().copied());
     let keys_checked = keys.iter().try_for_each(|key| check_name(node, key));
     let checked = keys_checked.and_then(|()| arguments.skip(1).try_for_each(|argument| check_value(node, argument)));
     // A script's first argument is its source, not a key.
@@ -149,9 +208,10 @@ pub(super) fn call_resolved(command: &Command, arguments: &Arguments<'_>, sessio
         return refused.into();
     }
     // A script may use keys that it has not declared.
-    let is_cross_slot = !are_together || (is_script && node.spans_slots());
-    if !are_together {
-        node.note_cross_slot(&keys);
+    let may_leave_slot = !are_together || (is_script && !node.slots.are_one());
+    let is_cross_slot = may_leave_slot && node.is_standalone();
+    if !are_together && is_cross_slot {
+        node.note_needed_keys(keys.iter().map(|key| (session.database, *key)));
     }
     // Permissions were already checked, except for the commands that a script will call.
     let permitted = arguments.on_behalf_of(session.restricted_user().filter(|_| is_script));
@@ -164,8 +224,10 @@ pub(super) fn call_resolved(command: &Command, arguments: &Arguments<'_>, sessio
         Some(user) => Call::Command(arguments.to_kept()).on_behalf_of(user).encode(),
         None => encode_command(arguments),
     };
-    if is_cross_slot {
-        return call_across(&keys, encoded, may_write, session, node);
+    if may_leave_slot {
+        let (names, encode) = (stored_names(&keys, session.database), Box::new(move |_: &_| encoded.clone()));
+        let (need, watched) = Default::default();
+        return OneSlotCall { names, need, watched, encode, may_write, has_script: is_script }.send(session, node);
     }
     call_on(&keys, first, Write::Call(encoded), &RequestOptions::of(session), node)
 }
@@ -203,21 +265,21 @@ pub(super) fn call_at(key: &[u8], call: &Call, options: &RequestOptions, node: &
 
 /// Sends a call that involves `keys` to the coordinator of `key`.
 pub(super) fn call_on(keys: &[&[u8]], key: &[u8], write: Write, options: &RequestOptions, node: &Node) -> Step {
-    let names = || keys.iter().map(|key| options.scope.database.stored(key).into_owned()).collect();
-    call_on_stored(names, key, write, options, node)
+    let database = options.scope.database;
+    call_on_stored(|| stored_names(keys, database), &database.stored(key), write, options, node)
 }
 
-/// Like [`call_on`], for keys that may be in different databases. `names` gives their stored names.
+/// Like [`call_on`], for keys that may be in different databases. `names` gives their stored names, and `name` is one.
 pub(super) fn call_on_stored(
     names: impl FnOnce() -> Vec<Vec<u8>>,
-    key: &[u8],
+    name: &[u8],
     write: Write,
     options: &RequestOptions,
     node: &Node,
 ) -> Step {
-    let request = request_with(options.scope, node, key, Operation::Write(write));
+    let request = request_at(name, options.scope, Operation::Write(write), node);
     let short = Short::Call(options.last_write.clone());
-    let read_quorum = pre_read_quorum(options.scope.quorums, node, key);
+    let read_quorum = pre_read_quorum(options.scope.quorums, node, Namespace::split(name).1);
     // The common path: without a preliminary read, the keys need not be copied.
     if node.config.conditional_quorum.get() == 0 && read_quorum.is_none() && node.sees_owner(request.partition) {
         return Step::Short(Box::new(request), short);
@@ -349,6 +411,12 @@ impl RequestOptions {
 pub(super) fn per_partition(session: &Session, node: &Node, operation: &Operation) -> Vec<Request> {
     let at = |partition| Request { partition, ..partition_request(session, node, operation.clone()) };
     PartitionId::all().take(node.slots.partitions().into()).map(at).collect()
+}
+
+/// Builds a request for every partition that can hold keys of the session's database.
+pub(super) fn per_partition_of_database(session: &Session, node: &Node, operation: &Operation) -> Vec<Request> {
+    let at = |partition| Request { partition, ..partition_request(session, node, operation.clone()) };
+    PartitionId::all().take(node.slots.partitions_in(session.database).into()).map(at).collect()
 }
 
 /// Builds a request for every partition with a quorum of one, so that frequent polls can be answered locally.

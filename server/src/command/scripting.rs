@@ -20,12 +20,12 @@ mod values;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::{ByteString, Keys, Operation};
+use replica::{ByteString, Keys};
 use serde_bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::acl::{Access, User};
-use crate::command::requests::call;
+use crate::command::requests::{call, with_script_timeout};
 use crate::command::scripting::interpreter::check_source;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::subcommands;
@@ -136,18 +136,6 @@ pub(super) fn prepare_for_exec(command: &mut [ByteString], node: &Node) -> Optio
     }
     inline_source(command, node);
     is_named(command, &["EVALSHA", "EVALSHA_RO"]).then(no_script)
-}
-
-/// Extends the default timeout of a step's requests by the time that a script may run.
-pub(super) fn with_script_timeout(step: Step, node: &Node) -> Step {
-    let mut step = step.expanded();
-    if let Step::Ask(requests, _) = &mut step {
-        let timeout_ms = u32::try_from(node.config.timeout_ms.get() + node.config.script_ms.get()).ok();
-        for request in requests.iter_mut().filter(|request| matches!(request.operation, Operation::Write(_))) {
-            request.timeout_ms = request.timeout_ms.or(timeout_ms);
-        }
-    }
-    step.map_next(|next, node| with_script_timeout(next, node))
 }
 
 /// Rewrites an `EVALSHA` or `FCALL` as an `EVAL`, if this node knows the script or function.

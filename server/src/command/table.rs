@@ -9,7 +9,7 @@ use crate::command::data::{
     streams, strings,
 };
 use crate::command::dot::{
-    anti_entropy, buckets, causal, coverage, devices, export, faults, layout, loss, status, with,
+    anti_entropy, buckets, causal, coverage, devices, export, faults, layout, loss, slots, status, with,
 };
 use crate::command::spec::Command;
 use crate::command::spec::categories::{categories, categories_of_sub};
@@ -61,6 +61,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
         coverage::COMMANDS,
         status::COMMANDS,
         buckets::COMMANDS,
+        slots::COMMANDS,
         wait::COMMANDS,
         monitor::COMMANDS,
     ]

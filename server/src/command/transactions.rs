@@ -14,18 +14,20 @@ use replica::{Answer, ByteString, Keys, Namespace, Operation};
 
 use crate::acl::Access;
 use crate::command::data::json;
-use crate::command::data::sorting::reads_other_slots;
+use crate::command::data::sorting::unnamed_keys;
 use crate::command::direct;
 use crate::command::limits::check_name;
 use crate::command::procedures::transact;
-use crate::command::requests::{RequestOptions, call_across, call_on_stored, request};
-use crate::command::scripting::{prepare_for_exec, with_script_timeout};
+use crate::command::requests::{OneSlotCall, RequestOptions, call_on_stored, request, with_script_timeout};
+use crate::command::scripting::prepare_for_exec;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{find, reentry};
 use crate::command::spec::{ALL_KEYS, ANYWHERE, Command, IN_TURN, KeySpec, NO_KEYS, keyless_error, on_connection};
 use crate::node::Node;
 use crate::node::budget::Budget;
+use crate::node::cross_slot::Need;
+use crate::node::slot_moves::Digests;
 use crate::request::arguments::Arguments;
 use crate::request::call::{self, Call};
 use crate::request::error::refusal;
@@ -183,7 +185,7 @@ enum Local {
 }
 
 /// Returns the database that a command selects, if it is a valid `SELECT`.
-fn selected_database(command: &Command, arguments: &Arguments<'_>, node: &Node) -> Option<Namespace> {
+pub(super) fn selected_database(command: &Command, arguments: &Arguments<'_>, node: &Node) -> Option<Namespace> {
     (command.name == "SELECT").then(|| arguments.database(1, node).ok()).flatten()
 }
 
@@ -231,15 +233,19 @@ fn send(
     session: &mut Session,
     node: &Arc<Node>,
 ) -> Step {
-    let (names, has_others) = keys_of(&commands, watched, session.database, node);
+    let Used { names, need, has_move } = used_keys(&commands, watched, session.database, node);
     let keys: Vec<&[u8]> = names.iter().map(|name| Namespace::split(name).1).collect();
-    let is_multi_slot = has_others || !node.slots.are_together(keys.iter().copied());
+    let are_together = node.slots.are_stored_together(&names);
+    let is_multi_slot = !are_together || !need.is_empty();
     let is_cross_slot_call = node.spans_slots() && (is_multi_slot || has_script);
-    // `WATCH` guards only its own slot, so it rules out a cross-slot transaction.
-    if is_multi_slot && !is_cross_slot_call {
-        let may_split = watched.is_empty() && node.config.cross_slot.get() > 0;
-        let step = if may_split { cross_slot::exec(commands, session, node) } else { Err(Reply::cross_slot()) };
-        return step.unwrap_or_else(Step::Reply);
+    // `WATCH` guards only its own slot, so it rules out a split.
+    if is_multi_slot && !is_cross_slot_call && watched.is_empty() && !has_move {
+        let may_split = node.config.cross_slot.get() > 0;
+        match may_split.then(|| cross_slot::exec(&commands, session, node)) {
+            None => return Reply::cross_slot().into(),
+            Some(Err(refused)) if refused == Reply::cross_slot() => {}
+            Some(step) => return step.unwrap_or_else(Step::Reply),
+        }
     }
     if let Some(refused) = keys.iter().find_map(|key| check_name(node, key).err()) {
         return refused.into();
@@ -247,46 +253,57 @@ fn send(
     let Some(watched) = watched.known() else {
         return Reply::error("EXECABORT Transaction discarded: a watched key could not be read.").into();
     };
-    let work = |keys: &mut Keys<'_, '_>| transact((&watched, &commands), session.restricted_user(), keys, node);
-    let in_place = direct::Call { keys: &keys, is_cross_slot: is_cross_slot_call, may_write: true };
-    if is_cross_slot_call && !node.slots.are_together(keys.iter().copied()) {
+    if is_cross_slot_call && is_multi_slot && (has_move || !watched.is_empty()) {
+        need.iter().for_each(|set| node.note_need(set.clone()));
+        node.note_needed_keys(names.iter().map(|name| Namespace::split(name)));
+    } else if is_cross_slot_call && !are_together {
         node.note_cross_slot(&keys);
     }
-    if let Some(reply) = direct::call(in_place, session, node, work) {
+    let work = |keys: &mut Keys<'_, '_>| transact((&watched, &commands), session.restricted_user(), keys, node);
+    let has_one_database = names.iter().all(|name| Namespace::split(name).0 == session.database);
+    let in_place = direct::Call { keys: &keys, is_cross_slot: is_cross_slot_call, may_write: true };
+    if (has_one_database || is_cross_slot_call || node.slots.are_one())
+        && let Some(reply) = direct::call(in_place, session, node, work)
+    {
         return reply.into();
     }
-    let call = Call::Transaction { watched, commands }.on_behalf_of(&session.user);
-    if is_cross_slot_call {
-        return call_across(&keys, call.encode(), true, session, node);
+    if is_multi_slot || (has_script && !node.slots.are_one()) {
+        let user = Arc::clone(&session.user);
+        let encode = Box::new(move |watched: &Digests| {
+            Call::Transaction { watched: watched.clone(), commands: commands.clone() }.on_behalf_of(&user).encode()
+        });
+        return OneSlotCall { names, need, watched, encode, may_write: true, has_script }.send(session, node);
     }
+    let call = Call::Transaction { watched, commands }.on_behalf_of(&session.user);
     // Without keys, any coordinator will do.
-    let first_key = keys.first().copied().unwrap_or_default();
-    call_on_stored(|| names.clone(), first_key, call.to_write(), &RequestOptions::of(session), node)
+    let first = names.first().map_or(&[][..], Vec::as_slice);
+    call_on_stored(|| names.clone(), first, call.to_write(), &RequestOptions::of(session), node)
 }
 
-/// Returns the stored names of a transaction's keys, and whether a command uses further keys of other slots.
-fn keys_of(
-    commands: &[Vec<ByteString>],
-    watched: &Watched,
-    mut database: Namespace,
-    node: &Node,
-) -> (Vec<Vec<u8>>, bool) {
-    let mut names = watched.keys();
-    let mut has_others = false;
+/// The keys of a transaction.
+#[derive(Default)]
+struct Used {
+    /// The stored names of those that it names.
+    names: Vec<Vec<u8>>,
+    /// The others, unless they are in the slot of those.
+    need: Need,
+    /// Whether a command runs only if its own keys are in one slot, and they are not.
+    has_move: bool,
+}
+
+fn used_keys(commands: &[Vec<ByteString>], watched: &Watched, mut database: Namespace, node: &Node) -> Used {
+    let mut used = Used { names: watched.keys(), ..Used::default() };
     for arguments in commands.iter().map(|words| Arguments::kept(words)) {
         let Some(command) = find(arguments.get(0)) else { continue };
         database = selected_database(command, &arguments, node).unwrap_or(database);
-        has_others |= uses_other_slots(command, &arguments, node);
+        used.need.extend(unnamed_keys(command, &arguments, database, node).filter(|_| !node.slots.are_one()));
         // The command itself reports bad arguments.
         let keys = command.keys_in(&arguments).unwrap_or_default();
-        names.extend(keys.into_iter().map(|key| database.stored(key).into_owned()));
+        let is_one_call = command.on_connection.is_none() || command.keys == KeySpec::Scripted;
+        used.has_move |= is_one_call && keys.len() > 1 && !node.slots.are_together_in(database, keys.iter().copied());
+        used.names.extend(keys.into_iter().map(|key| database.stored(key).into_owned()));
     }
-    (names, has_others)
-}
-
-/// Returns whether a command uses keys that it does not name, outside the slot of those that it does.
-fn uses_other_slots(command: &Command, arguments: &Arguments<'_>, node: &Node) -> bool {
-    (command.has(Flags::ALL_KEYS) && !node.slots.are_one()) || reads_other_slots(arguments, node)
+    used
 }
 
 fn watch(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {

@@ -80,6 +80,11 @@ macro_rules! with_table {
                 /// The maximum size, in bytes, of the writes from other nodes that wait here for earlier ones; 0 for
                 /// 4 GiB, or 256 MiB with --in-memory. Beyond it, a copy that is catching up is not read until it has.
                 waiting_max_bytes: Bytes, "BYTES", 0, 0..=1 << 40;
+                /// 1: a script, move or watched transaction whose keys are in several slots first gathers them in one,
+                /// if every node holds every key or the first node has served it alone. 0: it fails with CROSSSLOT.
+                auto_slots: Switch, "0|1", 1, 0..=1;
+                /// The maximum size, in bytes, of the keys that --auto-slots gathers for one command.
+                auto_slot_max_bytes: Bytes, "BYTES", 256 << 20, 0..=1 << 40;
             }
             sync {
                 /// The number of messages that one device may send each second. A message counts once more for each 16

@@ -12,6 +12,7 @@ use crate::command::{authorize, dispatch};
 use crate::http::problem::{Problem, refused};
 use crate::node::Node;
 use crate::node::budget::Budget;
+use crate::node::slot_moves::Pass;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
 use crate::request::session::Session;
@@ -101,12 +102,12 @@ async fn execute(
     let mut replies = Vec::with_capacity(commands.len());
     for command in commands {
         let began = Instant::now();
-        let step = dispatch::begin(&Arguments::kept(&command), &mut session, node);
+        let (step, pass) = dispatch::begin_outside_moves(&Arguments::kept(&command), &mut session, node).await;
         // Time spent blocked does not count as latency.
         let is_blocking = matches!(step, Step::Wait(_));
-        let mut reply = run_steps(step, node, caller).await;
+        let mut reply = run_steps(step, pass, node, caller).await;
         if let Some(rest) = session.continuation.take() {
-            reply = run_steps(rest(reply, &mut session, node), node, caller).await;
+            reply = run_steps(rest(reply, &mut session, node), None, node, caller).await;
         }
         let took = if is_blocking { Duration::ZERO } else { began.elapsed() };
         node.stats.calls.record(session.stats_index, took, reply.is_error());
@@ -130,8 +131,15 @@ async fn execute(
 }
 
 /// Runs a command to completion even if the client disconnects. Only a blocked command is abandoned.
-async fn run_steps(step: Step, node: &Arc<Node>, caller: &mut oneshot::Sender<Vec<Reply>>) -> Reply {
-    match step.ask_replicas(Budget::of(node), None, node).await {
+async fn run_steps(
+    step: Step,
+    pass: Option<Pass>,
+    node: &Arc<Node>,
+    caller: &mut oneshot::Sender<Vec<Reply>>,
+) -> Reply {
+    let last = step.ask_replicas(Budget::of(node), None, node).await;
+    drop(pass);
+    match last {
         (Step::Reply(reply), budget) => budget.finish(reply),
         (Step::Replies(_), _) => Reply::error("ERR this command needs a connection of its own"),
         (Step::Wait(outcome), _) => tokio::select! {

@@ -1,63 +1,35 @@
-//! Maps keys to slots and partitions. As in Redis Cluster, the slot is a hash of the key or of its `{tag}`. With
-//! `--one-slot` all keys share one slot, as in a standalone Redis, so that a command, script or transaction can take
-//! any keys.
+//! Maps keys to slots and partitions. As in Redis Cluster, the slot is a hash of the key or of its `{tag}`. Rules can put
+//! a prefix, a database or all keys into one slot, so that a command, script or transaction can take any of them.
 //!
-//! The first node of a cluster chooses the mode permanently: existing keys are never moved. For the same reason,
-//! a bucket can be put into one slot, or taken out of it, only while it has no keys.
+//! While the rules change, the keys that move are *held* at their clients' nodes and *closed* at their coordinators.
 
+pub(crate) mod legacy;
+pub(crate) mod protocol;
+pub(crate) mod rules;
+
+use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{PoisonError, RwLock};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+use std::time::{Duration, Instant};
 
-use crc::{Crc, Table};
-use replica::{Actor, Capabilities, Decisions, Operation, PARTITIONS, PartitionId, Request};
+use replica::{Capabilities, Decisions, Namespace, NodeId, Operation, PARTITIONS, PartitionId, Request};
 
-/// The cluster metadata entry that turns on one-slot mode. On overflow, the greatest names are dropped first.
-const ONE_SLOT_ENTRY: &[u8] = b"all-in-one-slot";
-
-/// The slot of all keys in one-slot mode.
-pub(crate) const ONLY_SLOT: u16 = 0;
+use legacy::BucketSlot;
+use protocol::{Ballot, Roster, State};
+use rules::{Change, KeySet, ONLY_SLOT, Origin, Rules, keyslot, prefix_of};
 
 /// The handshake bit that announces one-slot mode. No capability of the replication layer uses it.
 const ONE_SLOT_BIT: Capabilities = Capabilities(1 << 48);
 
-/// The handshake bit that announces one-slot buckets.
-const BUCKETS_BIT: Capabilities = Capabilities(1 << 49);
+/// The handshake bit that announces other rules.
+const RULES_BIT: Capabilities = Capabilities(1 << 49);
 
-/// The prefix of a one-slot bucket's name in the cluster metadata; the key prefix follows.
-const BUCKET_PREFIX: &[u8] = b"bslots:";
+/// The longest time for which the keys of a decided move stay held, until the other nodes have heard of the outcome.
+const OUTCOME_WAIT: Duration = Duration::from_secs(2);
 
-/// The slots of the keys with a prefix.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct BucketSlot {
-    /// Whether they are all in the slot of the prefix.
-    pub(crate) is_one_slot: bool,
-    /// Whether writes to them are refused, because `is_one_slot` will change.
-    pub(crate) is_closed: bool,
-}
-
-impl BucketSlot {
-    /// Returns its name in the cluster metadata.
-    pub(crate) fn name(prefix: &[u8]) -> Vec<u8> {
-        [BUCKET_PREFIX, prefix].concat()
-    }
-
-    pub(crate) fn bits(self) -> u8 {
-        u8::from(self.is_one_slot) | u8::from(self.is_closed) << 1
-    }
-
-    /// Iterates over the buckets in the cluster metadata, each before those within it.
-    pub(crate) fn all(decisions: &Decisions) -> impl Iterator<Item = (Vec<u8>, Self)> + '_ {
-        decisions.iter().filter_map(|(name, values)| {
-            let prefix = name.strip_prefix(BUCKET_PREFIX)?.to_vec();
-            let bits = values.filter_map(|value| value.first().copied()).reduce(|one, other| one | other)?;
-            Some((prefix, Self { is_one_slot: bits & 1 > 0, is_closed: bits & 2 > 0 }))
-        })
-    }
-}
-
-/// Returns whether the cluster of a node with these capabilities has one-slot buckets.
-pub(crate) fn peer_has_buckets(theirs: Capabilities) -> bool {
-    theirs.has(BUCKETS_BIT)
+/// Returns whether the cluster of a node with these capabilities has one-slot buckets, or has moved keys.
+pub(crate) fn peer_has_rules(theirs: Capabilities) -> bool {
+    theirs.has(RULES_BIT)
 }
 
 /// Returns whether a node with these capabilities is in one-slot mode.
@@ -65,111 +37,253 @@ pub(crate) fn peer_is_one_slot(theirs: Capabilities) -> bool {
     theirs.has(ONE_SLOT_BIT)
 }
 
-/// Records one-slot mode in the cluster metadata.
-pub(crate) fn enable_one_slot(decisions: &mut Decisions, by: Actor) {
-    if decisions.of(ONE_SLOT_ENTRY).next().is_none() {
-        // The metadata is still too small to overflow.
-        let _ = decisions.decide(by, ONE_SLOT_ENTRY, Some(b"1"));
+/// The keys that a command may use.
+#[derive(Clone, Debug)]
+pub(crate) enum Footprint {
+    /// Those with these stored names.
+    Keys(Vec<Vec<u8>>),
+    AnyKey,
+    /// It counts keys, and cannot tell those that a move has left behind.
+    Count,
+}
+
+/// A node's knowledge of the rules, and of the moves that change them.
+#[derive(Debug, Default)]
+pub(crate) struct Known {
+    pub(crate) state: State,
+    /// The rules before the first move.
+    base: Rules,
+    /// The buckets that a node without slot moves has closed to writes.
+    closed_buckets: Vec<Vec<u8>>,
+    held: Vec<Change>,
+    closed: Vec<Change>,
+    /// The last proposal, and since when it is decided.
+    decided: Option<(Ballot, Instant)>,
+    /// Whether keys that a move has left behind are being removed.
+    is_sweeping: bool,
+    /// The unreachable node without which a move cannot end.
+    pub(crate) awaited: Option<NodeId>,
+}
+
+impl Known {
+    #[inline]
+    pub(crate) fn rules(&self) -> &Rules {
+        self.state.committed.as_ref().map_or(&self.base, |committed| &committed.rules)
+    }
+
+    pub(crate) fn holds(&self, footprint: &Footprint) -> bool {
+        match footprint {
+            Footprint::Keys(names) => self.held.iter().any(|change| names.iter().any(|name| change.moves(name))),
+            Footprint::AnyKey => !self.held.is_empty(),
+            Footprint::Count => !self.held.is_empty() || self.is_sweeping,
+        }
+    }
+
+    fn apply(&mut self, decisions: &Decisions, roster: &Roster) {
+        let state = State::of(decisions);
+        let buckets = || BucketSlot::all(decisions);
+        self.base.buckets = buckets().filter(|(_, it)| it.is_one_slot).map(|(prefix, _)| prefix).collect();
+        let closed_buckets = buckets().filter(|(_, it)| it.is_closed && state.committed.is_none());
+        self.closed_buckets = closed_buckets.map(|(prefix, _)| prefix).collect();
+        if legacy::has_one_slot(decisions) {
+            self.base.gather(&KeySet::All, Origin::Operator);
+        }
+        let decided = state.proposals.last().filter(|last| !state.is_undecided(last)).map(|last| last.ballot);
+        let since = self.decided.filter(|(ballot, _)| Some(*ballot) == decided).map(|(_, since)| since);
+        self.decided = decided.map(|ballot| (ballot, since.unwrap_or_else(Instant::now)));
+        let awaits_others = since.is_none_or(|since| since.elapsed() < OUTCOME_WAIT);
+        let held = state.proposals.iter().filter(|proposal| {
+            state.is_undecided(proposal) || state.lagging(proposal, roster).any(|it| awaits_others || *it == roster.me)
+        });
+        self.held = held.map(|proposal| proposal.change.clone()).collect();
+        let closed = state.proposals.iter().filter(|proposal| state.is_closed(proposal));
+        self.closed = closed.map(|proposal| proposal.change.clone()).collect();
+        self.is_sweeping = state.unswept().is_some() && roster.alive == roster.members;
+        self.awaited = state.awaited(roster);
+        self.state = state;
     }
 }
 
-/// Returns the slot of a key in Redis Cluster: that of its first `{tag}`, unless it has none or that is empty.
-#[inline]
-pub(crate) fn keyslot(key: &[u8]) -> u16 {
-    static XMODEM: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&crc::CRC_16_XMODEM);
-    let rest = memchr::memchr(b'{', key).map(|open| &key[open + 1..]);
-    let tag = rest.and_then(|rest| Some(&rest[..rest.iter().position(|byte| *byte == b'}')?]));
-    XMODEM.checksum(tag.filter(|tag| !tag.is_empty()).unwrap_or(key)) % 16_384
-}
-
-/// The slot mode of a node.
+/// The mapping of keys to slots.
 #[derive(Debug)]
 pub struct Slots {
     is_one_slot: AtomicBool,
-    has_buckets: AtomicBool,
-    buckets: RwLock<Vec<(Vec<u8>, BucketSlot)>>,
+    /// Whether requests must be checked: a key may be in another slot than its sender thinks, or be closed.
+    has_rules: AtomicBool,
+    /// Whether any [`Footprint`] is held.
+    is_moving: AtomicBool,
+    known: RwLock<Known>,
 }
 
 impl Slots {
     pub(crate) fn new(is_one_slot: bool) -> Self {
-        Self { is_one_slot: is_one_slot.into(), has_buckets: false.into(), buckets: RwLock::default() }
+        let mut known = Known::default();
+        known.base.gathered.extend(is_one_slot.then_some((KeySet::All, Origin::Operator)));
+        Self { is_one_slot: is_one_slot.into(), has_rules: false.into(), is_moving: false.into(), known: known.into() }
     }
 
-    /// Applies the buckets in the cluster metadata, and its mode permanently. Returns whether the mode changed.
-    pub(crate) fn apply(&self, decisions: &Decisions) -> bool {
-        let buckets = &mut *self.buckets.write().unwrap_or_else(PoisonError::into_inner);
-        *buckets = BucketSlot::all(decisions).collect();
-        self.has_buckets.store(!buckets.is_empty(), Ordering::Relaxed);
-        decisions.of(ONE_SLOT_ENTRY).next().is_some() && !self.is_one_slot.swap(true, Ordering::Relaxed)
+    #[inline]
+    pub(crate) fn known(&self) -> RwLockReadGuard<'_, Known> {
+        self.known.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Applies the rules and moves in the cluster metadata.
+    pub(crate) fn apply(&self, decisions: &Decisions, roster: &Roster) {
+        let known = &mut *self.known.write().unwrap_or_else(PoisonError::into_inner);
+        known.apply(decisions, roster);
+        let has_buckets = !known.base.buckets.is_empty() || !known.closed_buckets.is_empty();
+        let has_moves = known.state.committed.is_some() || known.state.unswept().is_some() || !known.held.is_empty();
+        self.has_rules.store(has_buckets || has_moves, Ordering::SeqCst);
+        self.is_one_slot.store(known.rules().gathering(&KeySet::All).is_some(), Ordering::SeqCst);
+        self.is_moving.store(known.holds(&Footprint::Count), Ordering::SeqCst);
+    }
+
+    /// Returns what is known, unless no key has a rule of its own. Costs one atomic load then.
+    #[inline]
+    fn if_ruled(&self) -> Option<RwLockReadGuard<'_, Known>> {
+        self.has_rules.load(Ordering::Acquire).then(|| self.known())
     }
 
     /// Returns whether all keys are in one slot.
     #[must_use]
+    #[inline]
     pub fn are_one(&self) -> bool {
-        self.is_one_slot.load(Ordering::Relaxed)
+        self.is_one_slot.load(Ordering::Acquire)
+    }
+
+    /// Returns whether all keys of a database are in one slot.
+    pub(crate) fn are_one_in(&self, database: Namespace) -> bool {
+        let gathers =
+            |known: RwLockReadGuard<'_, Known>| known.rules().gathering(&KeySet::Database(database)).is_some();
+        self.are_one() || self.if_ruled().is_some_and(gathers)
+    }
+
+    #[inline]
+    pub(crate) fn is_moving(&self) -> bool {
+        self.is_moving.load(Ordering::Acquire)
+    }
+
+    /// Returns the number of committed moves.
+    pub(crate) fn version(&self) -> u64 {
+        self.if_ruled().map_or(0, |known| known.state.version())
+    }
+
+    pub(crate) fn describe_gathered(&self) -> String {
+        KeySet::arguments(self.known().rules().gathered.keys())
     }
 
     /// Returns the capabilities that this node announces in the handshake.
     pub(crate) fn capabilities(&self) -> Capabilities {
         let bit = if self.are_one() { ONE_SLOT_BIT.0 } else { 0 };
-        let buckets = if self.has_buckets.load(Ordering::Relaxed) { BUCKETS_BIT.0 } else { 0 };
-        Capabilities(Capabilities::OURS.0 | bit | buckets)
+        let rules = if self.has_rules.load(Ordering::Relaxed) { RULES_BIT.0 } else { 0 };
+        Capabilities(Capabilities::OURS.0 | bit | rules)
     }
 
-    /// The slot of a key.
+    /// Returns why a node with these capabilities cannot be a peer.
+    pub(crate) fn refusal_of_peer(&self, theirs: Capabilities) -> Option<String> {
+        let why = "keys of this cluster have changed their slots, and a node of an earlier release would not find them: upgrade it";
+        (self.version() > 0 && !theirs.has(Capabilities::SLOT_MOVES)).then(|| why.to_owned())
+    }
+
+    /// The slot of a key of database 0.
     #[must_use]
     pub fn of(&self, key: &[u8]) -> u16 {
-        if self.are_one() { ONLY_SLOT } else { keyslot(self.bucket_of(key).unwrap_or(key)) }
+        self.slot_in(Namespace::default(), key)
     }
 
-    /// Returns the shortest prefix of a key that is a bucket of this kind. Costs one atomic load if there are no buckets.
     #[inline]
-    fn find<'k>(&self, key: &'k [u8], is_wanted: impl Fn(&BucketSlot) -> bool) -> Option<&'k [u8]> {
-        let buckets = self.has_buckets.load(Ordering::Relaxed).then(|| self.buckets.read())?;
-        let buckets = buckets.unwrap_or_else(PoisonError::into_inner);
-        let (prefix, _) = buckets.iter().find(|(prefix, it)| is_wanted(it) && key.starts_with(prefix))?;
-        Some(&key[..prefix.len()])
+    pub(crate) fn slot_in(&self, database: Namespace, key: &[u8]) -> u16 {
+        if self.are_one() {
+            return ONLY_SLOT;
+        }
+        self.if_ruled().map_or_else(|| keyslot(key), |known| known.rules().slot(database, key))
     }
 
-    /// Returns the prefix of the one-slot bucket that a key is in.
-    pub(crate) fn bucket_of<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
-        self.find(key, |bucket| bucket.is_one_slot)
+    /// The partition of a key of database 0.
+    #[must_use]
+    pub fn partition_of(&self, key: &[u8]) -> PartitionId {
+        self.partition_in(Namespace::default(), key)
     }
 
-    /// Returns whether a key may not be written, because its bucket is changing its slots.
-    pub(crate) fn is_closed(&self, key: &[u8]) -> bool {
-        self.find(key, |bucket| bucket.is_closed).is_some()
+    #[inline]
+    pub(crate) fn partition_in(&self, database: Namespace, key: &[u8]) -> PartitionId {
+        PartitionId::of_slot(self.slot_in(database, key))
+    }
+
+    #[inline]
+    pub(crate) fn partition_of_stored(&self, name: &[u8]) -> PartitionId {
+        let (database, key) = Namespace::split(name);
+        self.partition_in(database, key)
+    }
+
+    /// Returns whether a key that was found in a partition belongs there. A move leaves copies elsewhere for a while.
+    pub(crate) fn is_at_home(&self, name: &[u8], partition: PartitionId) -> bool {
+        self.if_ruled().is_none_or(|known| {
+            known.rules().partition(name) == partition || !known.state.proposals.iter().any(|it| it.change.moves(name))
+        })
+    }
+
+    /// Returns the partition in which a key is found, unless that is the one it had before any move. Dots mean nothing in
+    /// another partition, so whatever gives a client the dots of a key must include this.
+    pub(crate) fn if_moved(&self, name: &[u8], partition: PartitionId) -> Option<PartitionId> {
+        self.if_ruled().filter(|known| known.base.partition(name) != partition).map(|_| partition)
+    }
+
+    /// Returns the name to which the context tokens of a key are bound.
+    pub(crate) fn token_name<'k>(&self, database: Namespace, key: &'k [u8]) -> Cow<'k, [u8]> {
+        let moved = self.if_moved(&database.stored(key), self.partition_in(database, key));
+        moved.map_or(key.into(), |partition| [key, b"\0slot", &partition.number().to_be_bytes()].concat().into())
+    }
+
+    /// Returns the set that is gathered for the sake of a key, unless the key is in the common slot.
+    pub(crate) fn set_for(&self, database: Namespace, key: &[u8]) -> Option<KeySet> {
+        (self.slot_in(database, key) != ONLY_SLOT).then(|| self.prefix_for(key))
+    }
+
+    pub(crate) fn prefix_for(&self, key: &[u8]) -> KeySet {
+        KeySet::Prefix(prefix_of(self.known().rules().hashed(key)).into())
+    }
+
+    /// Returns whether requests on a key are refused, because it is changing its partition.
+    #[inline]
+    pub(crate) fn is_closed(&self, (database, key): (Namespace, &[u8])) -> bool {
+        self.is_moving() && self.known().closed.iter().any(|change| change.moves(&database.stored(key)))
+    }
+
+    /// Returns whether a node without slot moves has closed a key's bucket to writes.
+    #[inline]
+    pub(crate) fn is_bucket_closed(&self, key: &[u8]) -> bool {
+        self.if_ruled().is_some_and(|known| known.closed_buckets.iter().any(|prefix| key.starts_with(prefix)))
     }
 
     /// Returns the state of the bucket with exactly this prefix.
     pub(crate) fn bucket(&self, prefix: &[u8]) -> BucketSlot {
-        let buckets = self.buckets.read().unwrap_or_else(PoisonError::into_inner);
-        buckets.iter().find(|(known, _)| known == prefix).map(|(_, bucket)| *bucket).unwrap_or_default()
+        let known = self.known();
+        let is_closed = known.closed_buckets.iter().any(|closed| closed == prefix);
+        BucketSlot { is_one_slot: known.rules().buckets.contains(prefix), is_closed }
     }
 
-    /// Returns whether a request would write a key of a closed bucket, or would use a key of a one-slot bucket elsewhere
-    /// because its sender has not heard of the bucket yet.
+    /// Returns whether a request would use a closed key, or a key in another partition because its sender has other rules.
+    /// `names_of` gives the stored names of its keys.
     #[inline]
-    pub(crate) fn refuses<'r, K>(&self, request: &'r Request, keys_of: impl FnOnce(&'r Request) -> K) -> bool
+    pub(crate) fn refuses<'r, K>(&self, request: &'r Request, names_of: impl FnOnce(&'r Request) -> K) -> bool
     where
         K: Iterator<Item = &'r [u8]>,
     {
         let is_write = matches!(request.operation, Operation::Write(_));
-        self.has_buckets.load(Ordering::Relaxed)
-            && keys_of(request).any(|key| self.refuses_key(request.partition, key, is_write))
+        self.has_rules.load(Ordering::Acquire)
+            && names_of(request).any(|name| self.refuses_key(request.partition, name, is_write))
     }
 
-    /// As [`Slots::refuses`], for one key of a request.
+    /// As [`Slots::refuses`], for the key with this stored name.
     #[inline]
-    pub(crate) fn refuses_key(&self, partition: PartitionId, key: &[u8], is_write: bool) -> bool {
-        self.has_buckets.load(Ordering::Relaxed)
-            && (self.partition_of(key) != partition || (is_write && self.is_closed(key)))
-    }
-
-    /// The partition of a key.
-    #[must_use]
-    pub fn partition_of(&self, key: &[u8]) -> PartitionId {
-        PartitionId::of_slot(self.of(key))
+    pub(crate) fn refuses_key(&self, partition: PartitionId, name: &[u8], is_write: bool) -> bool {
+        self.if_ruled().is_some_and(|known| {
+            let is_in_bucket = |prefix: &Vec<u8>| Namespace::split(name).1.starts_with(prefix);
+            known.rules().partition(name) != partition
+                || known.closed.iter().any(|change| change.moves(name))
+                || (is_write && known.closed_buckets.iter().any(is_in_bucket))
+        })
     }
 
     /// Returns the number of partitions that can hold keys. They are numbered from 0.
@@ -178,12 +292,33 @@ impl Slots {
         if self.are_one() { 1 } else { PARTITIONS }
     }
 
-    /// Returns whether these keys are in one slot.
+    /// As [`Slots::partitions`], for the keys of one database.
+    pub(crate) fn partitions_in(&self, database: Namespace) -> u16 {
+        if self.are_one_in(database) { 1 } else { PARTITIONS }
+    }
+
+    /// Returns whether these keys of database 0 are in one slot.
     #[must_use]
     pub fn are_together<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> bool {
-        let mut keys = keys.into_iter().peekable();
-        let first = keys.next().filter(|_| keys.peek().is_some()).map(|key| self.of(key));
-        keys.all(|key| Some(self.of(key)) == first)
+        self.are_together_in(Namespace::default(), keys)
+    }
+
+    #[inline]
+    pub(crate) fn are_together_in<'k>(&self, database: Namespace, keys: impl IntoIterator<Item = &'k [u8]>) -> bool {
+        self.share_slot(keys.into_iter().map(|key| (database, key)))
+    }
+
+    /// Returns whether the keys with these stored names are in one slot.
+    pub(crate) fn are_stored_together(&self, names: &[Vec<u8>]) -> bool {
+        self.share_slot(names.iter().map(|name| Namespace::split(name)))
+    }
+
+    #[inline]
+    fn share_slot<'k>(&self, keys: impl Iterator<Item = (Namespace, &'k [u8])>) -> bool {
+        let mut keys = keys.peekable();
+        let slot = |(database, key)| self.slot_in(database, key);
+        let first = keys.next().filter(|_| keys.peek().is_some()).map(slot);
+        keys.all(|key| Some(slot(key)) == first)
     }
 }
 
@@ -194,20 +329,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keyslot_agrees_with_the_protocol_library() {
-        let mut rng = fastrand::Rng::with_seed(1);
-        for _ in 0..20_000 {
-            let key = Vec::from_iter((0..rng.usize(..40)).map(|_| b"{}abcdefg\xff"[rng.usize(..10)]));
-            assert_eq!(keyslot(&key), redis_protocol::redis_keyslot(&key), "{key:?}");
-        }
-    }
-
-    #[test]
-    fn request_without_a_key_of_its_own_is_refused_if_one_of_its_joined_keys_is_in_a_closed_bucket() {
+    fn request_without_a_key_of_its_own_is_refused_if_one_of_its_joined_keys_is_closed() {
         let slots = Slots::new(false);
-        let closed = BucketSlot { is_closed: true, ..BucketSlot::default() };
-        slots.buckets.write().expect("it is not poisoned").push((b"jobs:".to_vec(), closed));
-        slots.has_buckets.store(true, Ordering::Relaxed);
+        slots.known.write().expect("it is not poisoned").closed_buckets.push(b"jobs:".to_vec());
+        slots.has_rules.store(true, Ordering::Relaxed);
         let request = Request::new(slots.partition_of(b"{t}"), "", Operation::Write(Write::Call("".into())));
         assert!(!slots.refuses(&request, |_| [&b"{t}a"[..], b"{t}b"].into_iter()));
         assert!(slots.refuses(&request, |_| [&b"{t}a"[..], b"jobs:{t}"].into_iter()));

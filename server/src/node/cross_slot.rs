@@ -1,34 +1,54 @@
-//! Remembers the key prefixes that a single node has used across slots, to warn of them when it becomes a cluster.
+//! Remembers the keys that a single node has used across slots, so that it can gather them when it becomes a cluster.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
-use replica::Decisions;
+use replica::{Capabilities, Decisions, Namespace};
 
+use crate::keyspace::slots::protocol::encode;
+use crate::keyspace::slots::rules::{KeySet, MAX_AUTOMATIC_PREFIXES, prefix_of};
 use crate::node::Node;
 
-/// The name of the list in the cluster metadata, where it survives a restart.
-const METADATA_NAME: &[u8] = b"cross-slot-prefixes";
-/// The most prefixes that are kept, and their greatest length.
-const MAX_PREFIXES: usize = 32;
-const MAX_PREFIX_BYTES: usize = 32;
+/// The names of the lists in the cluster metadata, where they survive a restart.
+const PREFIXES: &[u8] = b"cross-slot-prefixes";
+const NEEDS: &[u8] = b"cross-slot-needs";
 
-/// The prefixes of keys that were in one command, script or transaction with a key of another slot.
+/// The sets of keys that must be in one slot for a command to run in a cluster.
+pub(crate) type Need = BTreeSet<KeySet>;
+
 #[derive(Debug, Default)]
-pub(crate) struct CrossSlotUse(RwLock<BTreeSet<Vec<u8>>>);
+struct Recorded {
+    /// The prefixes of keys in commands that a cluster executes too, but not atomically.
+    prefixes: BTreeSet<Vec<u8>>,
+    need: Need,
+}
 
-/// Returns a key up to its first colon, or else up to its first digit.
-fn prefix_of(key: &[u8]) -> &[u8] {
-    let key = &key[..key.len().min(MAX_PREFIX_BYTES)];
-    let end = memchr::memchr(b':', key).map(|at| at + 1).or_else(|| key.iter().position(u8::is_ascii_digit));
-    &key[..end.filter(|end| *end > 0).unwrap_or(key.len())]
+#[derive(Debug, Default)]
+pub(crate) struct CrossSlotUse {
+    recorded: RwLock<Recorded>,
+    /// What commands of this node have needed that could not wait for it.
+    wanted: Mutex<Need>,
 }
 
 impl CrossSlotUse {
-    /// Adds the prefixes in the cluster metadata.
     pub(crate) fn apply(&self, decisions: &Decisions) {
-        let listed = decisions.of(METADATA_NAME).filter_map(|list| postcard::from_bytes::<Vec<Vec<u8>>>(list).ok());
-        self.0.write().unwrap_or_else(PoisonError::into_inner).extend(listed.flatten());
+        let prefixes = decisions.of(PREFIXES).filter_map(|list| postcard::from_bytes::<Vec<Vec<u8>>>(list).ok());
+        let need = decisions.of(NEEDS).filter_map(|list| postcard::from_bytes::<Need>(list).ok());
+        let recorded = Recorded { prefixes: prefixes.flatten().collect(), need: need.flatten().collect() };
+        *self.recorded.write().unwrap_or_else(PoisonError::into_inner) = recorded;
+    }
+
+    fn recorded(&self) -> RwLockReadGuard<'_, Recorded> {
+        self.recorded.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns what the first node needed while it was alone.
+    pub(crate) fn recorded_need(&self) -> Need {
+        self.recorded().need.clone()
+    }
+
+    pub(crate) fn take_wanted(&self) -> Need {
+        std::mem::take(&mut self.wanted.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -39,36 +59,105 @@ impl Node {
         self.is_standalone() && !self.slots.are_one()
     }
 
-    /// Records that these keys were used together with keys of other slots.
+    /// Returns what puts the keys with these stored names into one slot.
+    pub(crate) fn need_of(&self, names: &[Vec<u8>]) -> Need {
+        let keys = names.iter().map(|name| Namespace::split(name));
+        keys.filter_map(|(database, key)| self.slots.set_for(database, key)).collect()
+    }
+
+    /// Returns why these keys are not gathered automatically, whatever their size.
+    pub(crate) fn objection_to(&self, need: &Need) -> Option<&'static str> {
+        let view = self.view();
+        let has_all_keys = view.members.current().count() <= view.members.replicas().into();
+        let recorded = self.cross_slot.recorded();
+        // A database that was recorded for its many prefixes stands for them.
+        let stands_for = |recorded: &KeySet, set| recorded.includes(set) || matches!(recorded, KeySet::Database(_));
+        if self.config.auto_slots.get() == 0 {
+            Some("auto-slots is off")
+        } else if !self.peers.all_have(Capabilities::SLOT_MOVES) {
+            Some("a node runs an earlier release, which must be upgraded first")
+        } else if !has_all_keys && !need.iter().all(|set| recorded.need.iter().any(|it| stands_for(it, set))) {
+            Some("the cluster has more nodes than replicas, and one slot uses only some of them")
+        } else {
+            None
+        }
+    }
+
+    /// Has these keys gathered in the background.
+    pub(crate) fn want(&self, need: Need) {
+        self.cross_slot.wanted.lock().unwrap_or_else(PoisonError::into_inner).extend(need);
+        self.slot_moves.changes.send_replace(());
+    }
+
+    /// Records that a command has used these keys of several slots, and would be split in a cluster.
     pub(crate) fn note_cross_slot(self: &Arc<Self>, keys: &[&[u8]]) {
         let list = {
-            let known = self.cross_slot.0.read().unwrap_or_else(PoisonError::into_inner);
-            let room = MAX_PREFIXES.saturating_sub(known.len());
+            let known = &self.cross_slot.recorded().prefixes;
+            let room = MAX_AUTOMATIC_PREFIXES.saturating_sub(known.len());
             let new = keys.iter().map(|key| prefix_of(key)).filter(|prefix| room > 0 && !known.contains(*prefix));
             let new: BTreeSet<&[u8]> = new.collect();
             if new.is_empty() {
                 return;
             }
-            postcard::to_allocvec(
-                &known.iter().map(Vec::as_slice).chain(new.into_iter().take(room)).collect::<Vec<_>>(),
-            )
+            encode(&known.iter().map(Vec::as_slice).chain(new.into_iter().take(room)).collect::<Vec<_>>())
         };
-        // If the metadata is full, the warning lacks these prefixes.
-        self.with_cluster(|cluster, _, out| _ = cluster.decide(METADATA_NAME, list.as_deref().ok(), out));
+        self.record(PREFIXES, Some(&list));
     }
 
-    /// Returns the prefixes that were used across slots and are in no one-slot bucket, escaped for display.
+    /// Records that a command has used these keys of several slots, and needs them in one slot in a cluster.
+    pub(crate) fn note_needed_keys<'k>(self: &Arc<Self>, keys: impl Iterator<Item = (Namespace, &'k [u8])>) {
+        let unrecorded: Vec<_> = {
+            let (recorded, known) = (self.cross_slot.recorded(), self.slots.known());
+            let is_recorded = |database, hashed| recorded.need.iter().any(|set| set.contains(database, hashed));
+            keys.filter(|(database, key)| !is_recorded(*database, known.rules().hashed(key))).collect()
+        };
+        for (database, key) in unrecorded {
+            let is_full = self.cross_slot.recorded().need.len() >= MAX_AUTOMATIC_PREFIXES;
+            let set =
+                self.slots.set_for(database, key).map(|set| if is_full { KeySet::Database(database) } else { set });
+            set.into_iter().for_each(|set| self.note_need(set));
+        }
+    }
+
+    pub(crate) fn note_need(self: &Arc<Self>, set: KeySet) {
+        if !self.cross_slot.recorded().need.iter().any(|recorded| recorded.includes(&set)) {
+            // Under the lock, so that no other worker's addition is lost. If the metadata is full, this one is.
+            self.with_cluster(|cluster, _, out| {
+                let mut need = self.cross_slot.recorded_need();
+                need.insert(set);
+                let _ = cluster.decide(NEEDS, Some(&encode(&need)), out);
+            });
+        }
+    }
+
+    /// Forgets what the first node needed, once that is gathered.
+    pub(crate) fn forget_need(self: &Arc<Self>) {
+        self.record(NEEDS, None);
+    }
+
+    fn record(self: &Arc<Self>, name: &[u8], value: Option<&[u8]>) {
+        // If the metadata is full, the warning lacks these prefixes.
+        self.with_cluster(|cluster, _, out| _ = cluster.decide(name, value, out));
+    }
+
+    /// Returns the prefixes that were used across slots and are not in one slot, escaped for display.
     pub(crate) fn cross_slot_prefixes(&self) -> Vec<String> {
-        let known = self.cross_slot.0.read().unwrap_or_else(PoisonError::into_inner);
-        let spread = known.iter().filter(|prefix| self.slots.bucket_of(prefix).is_none());
-        spread.map(|prefix| format!("\"{}\"", prefix.escape_ascii())).collect()
+        let (recorded, known) = (self.cross_slot.recorded(), self.slots.known());
+        let needed =
+            recorded.need.iter().filter_map(|set| if let KeySet::Prefix(it) = set { Some(&it.0) } else { None });
+        let is_spread = |prefix: &&Vec<u8>| {
+            let set = KeySet::Prefix(prefix.as_slice().into());
+            known.rules().bucket_of(prefix).is_none() && known.rules().gathering(&set).is_none()
+        };
+        let spread: BTreeSet<&Vec<u8>> = recorded.prefixes.iter().chain(needed).filter(is_spread).collect();
+        spread.into_iter().map(|prefix| format!("\"{}\"", prefix.escape_ascii())).collect()
     }
 
     pub(super) fn warn_of_cross_slot_use(&self) {
         let prefixes = self.cross_slot_prefixes();
-        if !prefixes.is_empty() && !self.slots.are_one() {
+        if !prefixes.is_empty() {
             tracing::warn!(
-                "another node has joined, and this one has served cross-slot commands on keys with the prefixes {}: in a cluster, such scripts and moves fail with CROSSSLOT, and other commands are atomic only per slot; keep those keys in one slot with a {{hash tag}} or DOT.BUCKET SET prefix ONESLOT",
+                "another node has joined, and this one has served cross-slot commands on keys with the prefixes {}: in a cluster, scripts, moves and watched transactions need their keys in one slot, and other commands are atomic only per slot; auto-slots gathers the keys of the former, and DOT.SLOTS GATHER PREFIX any others",
                 prefixes.join(", ")
             );
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use replica::{
-    Answer, Brief, Event, Failure, Incarnation, Message, NodeId, PartitionId, Request, RequestId, Reservation,
+    Answer, Brief, Context, Event, Failure, Incarnation, Message, NodeId, PartitionId, Request, RequestId, Reservation,
 };
 use tokio::sync::oneshot;
 use tokio_rustls::TlsAcceptor;
@@ -88,6 +88,9 @@ pub enum ToWorker {
     Submit(Vec<(RequestId, Box<Request>)>),
     /// The results of such requests.
     Briefs(Vec<(RequestId, Brief)>),
+    /// Wait until the commands in flight have ended and their writes are queued for the disk. Then report the clocks of
+    /// the partitions that have events here although this node does not serve them.
+    Drain(oneshot::Sender<Vec<(PartitionId, Context)>>),
 }
 
 /// The messages of one frame from another node.

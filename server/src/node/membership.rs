@@ -14,7 +14,7 @@ use crate::peer::PeerFrame;
 use crate::storage::disk;
 use crate::storage::engine::EngineError;
 use crate::storage::identity::{self, DECISIONS, IDENTITY, Identity, MEMBERS};
-use crate::storage::node_file::{NodeFile, NodeMetadata};
+use crate::storage::node_file::NodeMetadata;
 
 /// The membership state machine, and copies of its state that commands read without its lock.
 pub(crate) struct Membership {
@@ -39,8 +39,8 @@ pub(crate) struct Join {
     pub(crate) is_first: bool,
     /// If it brings keys into that cluster, whether they are in one slot.
     pub(crate) brought_keys_in_one_slot: Option<bool>,
-    /// Whether it had one-slot buckets before it joined.
-    pub(crate) had_slot_buckets: bool,
+    /// Whether it had one-slot buckets, or had moved keys, before it joined.
+    pub(crate) had_slot_rules: bool,
 }
 
 impl Membership {
@@ -129,11 +129,7 @@ impl Node {
         self.functions.apply(decisions);
         self.seals.apply(decisions);
         self.cross_slot.apply(decisions);
-        if self.slots.apply(decisions)
-            && let Some(Err(why)) = self.storage.node_file.as_ref().map(NodeFile::keep_one_slot)
-        {
-            disk::exit_on_failure(&EngineError::from(why));
-        }
+        self.apply_slots(decisions);
     }
 
     /// Reads the membership state machine.
@@ -199,6 +195,7 @@ impl Node {
         }
         self.membership.has_met_member.fetch_or(view.alive.len() > 1, Ordering::Relaxed);
         self.log_reachability(&before, &view);
+        self.apply_slots(decisions);
         self.sync.rooms.note_new_view();
         self.tracking.handle_view_change(self.id, &before, &view);
         self.send_to_workers(&Event::View(view));

@@ -93,6 +93,8 @@ pub(crate) async fn wait_for_decisions(node: &Node) {
         }
     }
     if node.options.one_slot && !node.slots.are_one() {
-        tracing::warn!("--one-slot is ignored: only the first node of a cluster can set it, at its first start");
+        tracing::warn!(
+            "--one-slot is ignored: only the first node of a cluster can set it, at its first start; DOT.SLOTS GATHER ALL moves existing keys"
+        );
     }
 }

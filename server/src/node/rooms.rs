@@ -27,6 +27,9 @@ impl Node {
         if self.waiting_clients.count() > 0 {
             self.waiting_clients.wake_keys(changes.keys(), changes.clears());
         }
+        if self.absent_watches.has_any() {
+            self.absent_watches.note_written(changes.written_keys());
+        }
         if self.sync.rooms.has_any() {
             self.wake_rooms(changes);
         }
@@ -44,7 +47,7 @@ impl Node {
     }
 
     fn owners(&self, key: &[u8], view: &View) -> Vec<NodeId> {
-        view.replicas(self.slots.partition_of(Namespace::split(key).1)).serving.clone()
+        view.replicas(self.slots.partition_of_stored(key)).serving.clone()
     }
 
     fn notify_owners(&self, key: &[u8], update: &News) {

@@ -57,6 +57,8 @@ pub enum Call {
     Flush(Option<Namespace>),
     /// Executes operations on the keys with these stored names, and returns their answers instead of a reply.
     Requests(Vec<ByteString>, Vec<Operation>),
+    /// An encoded step of a move of keys between slots.
+    Slots(ByteString),
 }
 
 /// The first byte of a [`Call::Requests`].
@@ -69,11 +71,11 @@ pub(crate) fn joined_keys(operation: &Operation) -> Option<Vec<&[u8]>> {
     Some(keys)
 }
 
-/// Iterates over the keys that a request names, without their databases: its own, or those of a [`Call::Requests`].
-pub(crate) fn keys_of(request: &Request) -> impl Iterator<Item = &[u8]> {
+/// Iterates over the stored names of a request's keys: its own, or those of a [`Call::Requests`].
+pub(crate) fn names_of(request: &Request) -> impl Iterator<Item = &[u8]> {
     let own = Some(request.key.as_slice()).filter(|key| !key.is_empty());
     let joined = if own.is_none() { joined_keys(&request.operation) } else { None };
-    own.into_iter().chain(joined.into_iter().flatten()).map(|key| Namespace::split(key).1)
+    own.into_iter().chain(joined.into_iter().flatten())
 }
 
 /// The first bytes of the two envelopes around an encoded call. No [`Call`] starts with them.

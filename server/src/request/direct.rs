@@ -13,8 +13,8 @@ use crate::request::session::{LastEvent, Mode, Session};
 pub(crate) enum Reach<'k> {
     /// Those of one partition, with what the reply exposes of them.
     Partition(PartitionId, Exposure),
-    /// These keys, and perhaps any others.
-    Across(&'k [&'k [u8]]),
+    /// These keys of a database, and perhaps any others.
+    Across(Namespace, &'k [&'k [u8]]),
 }
 
 /// Work on keys. It may run more than once, and only the last run counts.
@@ -38,8 +38,9 @@ impl Session {
     #[inline]
     pub(crate) fn executor_for(&self, keys: &[&[u8]], node: &Node) -> Option<&dyn Executor> {
         let config = &node.config;
-        let is_plain =
-            |key: &&[u8]| node.buckets.fill_in(self.quorums, key) == Quorums::default() && !node.slots.is_closed(key);
+        let is_plain = |key: &&[u8]| {
+            node.buckets.fill_in(self.quorums, key) == Quorums::default() && !node.slots.is_bucket_closed(key)
+        };
         let may_execute = node.is_standalone()
             && self.has_connection()
             && (self.coverage.is_none() && self.seen.is_none() && self.tracking.is_none() && self.mode == Mode::Off)

@@ -4,6 +4,7 @@ use replica::{Answer, Failure, StoreError};
 
 use crate::node::Node;
 use crate::request::flow::Step;
+use crate::request::slot_call::split_failure;
 use crate::resp::Reply;
 
 /// The result of a handler on the coordinator.
@@ -116,7 +117,7 @@ pub(crate) fn refusal_of(failure: &Failure, node: &Node) -> Reply {
         Failure::Busy { backlog_bytes } => Reply::error(format!(
             "BUSY {backlog_bytes} bytes are queued for this node's disk, so it refuses writes for now (CONFIG GET backlog-bytes); nothing was changed"
         )),
-        Failure::Application(why) => Reply::error(String::from_utf8_lossy(&why.0).into_owned()),
+        Failure::Application(why) => Reply::error(String::from_utf8_lossy(split_failure(&why.0).0).into_owned()),
     }
 }
 

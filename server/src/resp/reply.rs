@@ -123,7 +123,7 @@ impl Reply {
     /// The error for keys that are in different slots where one command needs them together.
     pub fn cross_slot() -> Self {
         Self::error(
-            "CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or create the cluster with --one-slot",
+            "CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or put them into one with DOT.SLOTS GATHER",
         )
     }
 

@@ -24,7 +24,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::clients::admission::Admission;
 use crate::clients::pubsub::{Delivery, Messages};
-use crate::command::{dispatch, scripting};
+use crate::command::{dispatch, holding, scripting};
 use crate::net::arrival::{self, Accepted, Connected};
 use crate::net::tls::TLS_TIMEOUT;
 use crate::node::Node;
@@ -57,6 +57,7 @@ const TURN_TIME: Duration = Duration::from_millis(1);
 const COMMANDS_PER_CLOCK_READING: usize = 8;
 /// A shorter wait is not deducted from a command's timeout.
 const MIN_DEDUCTED_WAIT: Duration = Duration::from_millis(10);
+const KNOWN_SCRIPTS: usize = 64;
 /// The TCP keepalive time, as in Redis.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(300);
 
@@ -142,8 +143,12 @@ struct Connection {
     /// The buffer size last reported.
     reported_bytes: usize,
     unfinished: Option<Unfinished>,
-    /// The next command waits for eviction, or for a pause to end.
+    /// The next command waits for eviction, for a slot move, or for a pause to end.
     is_delayed: Cell<bool>,
+    /// The reply to a command that has waited too long for a slot move, and the number of commands before it.
+    move_timeout: Rc<Cell<Option<(u64, Reply)>>>,
+    /// The digests of the scripts that it has run in a cluster.
+    known_scripts: Vec<u64>,
     /// A command was executed since the last turn ended.
     has_executed: bool,
     is_closing: bool,
@@ -179,6 +184,8 @@ impl Connection {
             reported_bytes: 0,
             unfinished: None,
             is_delayed: Cell::new(false),
+            move_timeout: Rc::default(),
+            known_scripts: Vec::new(),
             has_executed: false,
             is_closing: false,
             is_at_eof: false,
@@ -387,6 +394,10 @@ impl Connection {
                         self.wait_for(async move { node.pause.over().await });
                         break;
                     }
+                    if self.node.slots.is_moving() && self.is_held_by_move(len) {
+                        break;
+                    }
+                    let arguments = Arguments::new(&self.scanner, &self.input[self.consumed..]);
                     if self.node.awaits_eviction() && dispatch::may_add_data(&arguments) {
                         let node = Arc::clone(&self.node);
                         self.wait_for(async move { node.wait_for_eviction().await });
@@ -421,6 +432,34 @@ impl Connection {
         self.has_executed = true;
     }
 
+    /// Returns whether the command of `len` bytes cannot start, because its keys are moving between slots. It then waits, or
+    /// is refused if it has waited for too long.
+    #[cold]
+    fn is_held_by_move(&mut self, len: usize) -> bool {
+        let arguments = Arguments::new(&self.scanner, &self.input[self.consumed..]);
+        let footprint = holding::footprint(&arguments, &self.session, &self.node);
+        let refused = self.move_timeout.take().filter(|(commands, _)| *commands == self.session.client.commands());
+        if !self.node.slots.known().holds(&footprint) {
+            return false;
+        }
+        if let Some((_, refused)) = refused {
+            self.session.replies.begin();
+            let reply = [holding::refuse(&arguments, refused, &mut self.session, &self.node)];
+            let is_heard = self.session.replies.end();
+            self.outbox.fill(self.outbox.open_slot(), self.session.protocol, if is_heard { &reply } else { &[] });
+            self.is_delayed.set(false);
+            self.consumed += len;
+            return true;
+        }
+        let timeout_ms = holding::timeout_ms(&arguments, &self.session);
+        let (node, refusal, commands) =
+            (Arc::clone(&self.node), Rc::clone(&self.move_timeout), self.session.client.commands());
+        self.wait_for(
+            async move { refusal.set(node.pass(&footprint, timeout_ms).await.err().map(|it| (commands, it))) },
+        );
+        true
+    }
+
     /// Decides whether a command of `len` bytes must run alone.
     fn decide_order(&self, arguments: &Arguments<'_>, len: usize) {
         self.outbox.has_unrouted.set(self.outbox.has_unrouted.get() && self.outbox.in_flight() > 0);
@@ -430,7 +469,10 @@ impl Connection {
             false if simple.is_some_and(|it| !it.writes) && self.outbox.in_flight() > 0 => false,
             false => self.outbox.is_reading(|| dispatch::written_keys(arguments)),
         };
-        let runs_alone = may_overtake || simple.map_or_else(|| dispatch::is_in_turn(arguments), |it| it.is_in_turn);
+        // A script may have to gather its keys and start again, which it cannot once it is overtaken.
+        let may_gather = simple.is_none() && self.new_script(arguments).is_some();
+        let runs_alone =
+            may_overtake || may_gather || simple.map_or_else(|| dispatch::is_in_turn(arguments), |it| it.is_in_turn);
         // Between nodes, a long command could overtake others or be overtaken.
         let source_bytes = simple.map_or_else(|| scripting::source_bytes(arguments, &self.node), |_| 0);
         let is_long = len + source_bytes > IN_ORDER_BYTES;
@@ -438,6 +480,12 @@ impl Connection {
         // reads from the owners would be overtaken by later ones.
         let reads_first = self.node.asks_first() || self.session.mode != Mode::Off;
         self.outbox.runs_alone.set(runs_alone || is_long || reads_first || self.session.tracking.is_some());
+    }
+
+    /// Returns the digest of a script that this connection has not run yet, if it may need keys of other slots.
+    fn new_script(&self, arguments: &Arguments<'_>) -> Option<u64> {
+        let may_gather = !self.node.is_standalone() && !self.node.slots.are_one();
+        may_gather.then(|| holding::script_digest(arguments)).flatten().filter(|it| !self.known_scripts.contains(it))
     }
 
     /// Waits before the next command. The input stays buffered and is scanned again then.
@@ -520,6 +568,11 @@ impl Connection {
                     self.decide_order(&arguments, len);
                 }
                 let in_flight = InFlight { family, stats_index, is_heard, ..self.begin(at, slow_log_text(&arguments)) };
+                if let Some(script) = (!matches!(step, Step::Short(..))).then(|| self.new_script(&arguments)).flatten()
+                {
+                    self.known_scripts.insert(0, script);
+                    self.known_scripts.truncate(KNOWN_SCRIPTS);
+                }
                 // Starting a plain read or write takes about a microsecond, so several share one reading of the clock.
                 let is_plain = matches!(step, Step::Short(_, Short::Value(..) | Short::Write(..)));
                 if is_plain && !self.outbox.in_flight().is_multiple_of(COMMANDS_PER_CLOCK_READING) {

@@ -116,8 +116,8 @@ async fn check_joinable(node: &Node, other: &DialledNode, address: SocketAddr) -
             Err(Error::OtherSlots { address, are_one })
         }
         Some(_) if !node.options.bring_keys => Err(Error::OwnKeys(address)),
-        Some(_) if node.membership.join.had_slot_buckets || slots::peer_has_buckets(other.capabilities) => {
-            let why = "this node or the cluster has ONESLOT buckets, so their keys would be in different slots: start this node with an empty directory, and copy its keys with `dotted backup` and `dotted restore --replace`";
+        Some(_) if node.membership.join.had_slot_rules || slots::peer_has_rules(other.capabilities) => {
+            let why = "this node or the cluster has ONESLOT buckets or has moved keys between slots, so their keys would be in different slots: start this node with an empty directory, and copy its keys with `dotted backup` and `dotted restore --replace`";
             Err(Error::Setting("--bring-keys".to_owned(), why.to_owned()))
         }
         // If the member is unreachable at its advertised address, this node would join and then hear nothing.

@@ -121,6 +121,7 @@ async fn handshake(stream: TcpStream, node: &Node) -> std::io::Result<Option<Acc
     let refused = cert_refusal
         .or(remote_refusal)
         .or_else(|| incompatibility(hello.versions, hello.cluster, cluster))
+        .or_else(|| node.slots.refusal_of_peer(hello.capabilities))
         .or_else(|| wildcard_refusal(node.peer_address(), hello.peer_address));
     let is_itself = (hello.node, hello.incarnation) == (node.id, node.incarnation());
     if is_itself && node.peer_address() == hello.peer_address {

@@ -36,7 +36,7 @@ use crate::node::mailbox::{ToWorker, worker_of};
 use crate::os::clock;
 use crate::peer::CreditGuard;
 use crate::peer::transit::TransitDelay;
-use crate::request::call::{CrossSlot, keys_of};
+use crate::request::call::{CrossSlot, names_of};
 use crate::runtime::throttle::Throttle;
 use crate::runtime::worker::bulk::BulkQueue;
 use crate::runtime::worker::cross_slot::PendingCall;
@@ -204,7 +204,7 @@ impl Worker {
         Ok(Self {
             index,
             shards,
-            locate: Arc::new(move |key| shared.slots.partition_of(key)),
+            locate: Arc::new(move |name| shared.slots.partition_of_stored(name)),
             node,
             waiters: HashMap::default(),
             next_id: 0,
@@ -456,7 +456,7 @@ impl Worker {
             self.start_cross_slot(id, request, client);
             return self.perform_actions();
         }
-        if self.node.slots.refuses(&request, keys_of) {
+        if self.node.slots.refuses(&request, names_of) {
             self.actions.push(Action::Answer(id, Answer::Failed(Failure::NotAnOwner)));
             return self.perform_actions();
         }

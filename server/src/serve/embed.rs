@@ -8,7 +8,8 @@ use replica::{
 };
 
 use crate::command::map_reduce::{Job, What};
-use crate::keyspace::slots::ONLY_SLOT;
+use crate::keyspace::slots::Footprint;
+use crate::keyspace::slots::rules::{ONLY_SLOT, keyslot};
 use crate::node::Node;
 use crate::request::call::{self, Call};
 use crate::resp::Reply;
@@ -56,7 +57,7 @@ impl Node {
     pub async fn run<A: Application>(&self, application: &A, command: A::Command, quorum: Quorum) -> A::Reply {
         let partition_of: fn(&[u8]) -> PartitionId = match self.slots.are_one() {
             true => |_| PartitionId::of_slot(ONLY_SLOT),
-            false => |key| PartitionId::of_slot(redis_protocol::redis_keyslot(key)),
+            false => |key| PartitionId::of_slot(keyslot(key)),
         };
         let mut service = Service::new(application, partition_of);
         let mut step = service.command(0, command, quorum);
@@ -66,6 +67,9 @@ impl Node {
                 Step::Ask(requests) => requests,
                 Step::Wait => unreachable!("every request of the last step was answered"),
             };
+            // Without a pass, the requests are refused.
+            let _pass =
+                self.pass(&Footprint::Keys(requests.iter().map(|(_, it)| it.key.clone()).collect()), None).await;
             // Send all requests before waiting for the first.
             let waiting: Vec<_> = requests.into_iter().map(|(id, request)| (id, self.send_tagged(request))).collect();
             step = Step::Wait;
@@ -157,6 +161,7 @@ impl Node {
     }
 
     async fn call_procedure(&self, key: &[u8], operation: Operation) -> Result<Vec<u8>, Failure> {
+        let _pass = self.pass(&Footprint::Keys(vec![key.to_vec()]), None).await;
         match self.send_tagged(Request::new(self.slots.partition_of(key), key, operation)).await {
             Answer::Written(written) => Ok(written.said.0),
             Answer::Found(found) => Ok(found.said.0),
@@ -167,8 +172,9 @@ impl Node {
 
     /// Sends an application's request. Its calls are tagged, to distinguish them from the node's own commands.
     fn send_tagged(&self, mut request: Request) -> impl Future<Output = Answer> + Send + use<> {
-        if self.slots.bucket_of(&request.key).is_some() {
-            request.partition = self.slots.partition_of(&request.key);
+        let has_rule = self.slots.version() > 0 || self.slots.known().rules().bucket_of(&request.key).is_some();
+        if has_rule && !request.key.is_empty() {
+            request.partition = self.slots.partition_of_stored(&request.key);
         }
         let mut is_call = false;
         if let Operation::Write(Write::Call(call)) | Operation::Read(Read::Call(call)) = &mut request.operation {

@@ -7,7 +7,9 @@ use uuid::Uuid;
 
 use crate::config::{Placement, ServeOptions};
 use crate::error::Error;
-use crate::keyspace::{slots, token};
+use crate::keyspace::slots::legacy::{self, BucketSlot};
+use crate::keyspace::slots::protocol;
+use crate::keyspace::token;
 use crate::node::membership::Join;
 use crate::runtime::discover;
 use crate::serve::recovery::Opened;
@@ -32,6 +34,10 @@ fn had_one_slot(opened: &Opened) -> bool {
     opened.node_file.as_ref().is_some_and(NodeFile::has_one_slot)
 }
 
+fn kept_slot_rules(opened: &Opened) -> Option<Vec<u8>> {
+    opened.node_file.as_ref().and_then(NodeFile::slot_rules)
+}
+
 /// Returns whether the node joins a cluster for the first time, and with what.
 pub(super) fn join_of(options: &ServeOptions, opened: &Opened) -> Result<Join, Error> {
     let has_keys = || disk::has_keys(opened.records.as_ref()).map_err(|why| Error::of_records(&options.data, why));
@@ -40,7 +46,7 @@ pub(super) fn join_of(options: &ServeOptions, opened: &Opened) -> Result<Join, E
     Ok(Join {
         is_first,
         brought_keys_in_one_slot: (is_first && brings_keys).then_some(had_one_slot(opened)),
-        had_slot_buckets: slots::BucketSlot::all(&opened.decisions).next().is_some(),
+        had_slot_rules: BucketSlot::all(&opened.decisions).next().is_some() || kept_slot_rules(opened).is_some(),
     })
 }
 
@@ -72,11 +78,14 @@ pub(super) fn restore(
         members.map(|stored| if join.is_first { Members::new(stored.replicas, stored.nodes) } else { stored });
     let mut decisions = if join.is_first { Decisions::default() } else { opened.decisions.clone() };
     let has_one_slot = had_one_slot(opened) && !join.is_first;
+    if let Some(kept) = kept_slot_rules(opened).filter(|_| !join.is_first) {
+        protocol::restore_rules(&kept, &mut decisions, Actor { node, incarnation });
+    }
     let is_founder = options.join.is_none() && knows_no_peer(members.as_ref());
     if is_founder {
-        // Only at the first start: existing keys are never moved.
+        // Only at the first start: the flag moves no keys.
         if has_one_slot || options.one_slot && members.is_none() && decisions.is_empty() {
-            slots::enable_one_slot(&mut decisions, Actor { node, incarnation });
+            legacy::enable_one_slot(&mut decisions, Actor { node, incarnation });
         }
         token::ensure_secret(&mut decisions, Actor { node, incarnation });
     }

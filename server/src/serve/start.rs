@@ -150,6 +150,8 @@ impl Node {
             last_given: Default::default(),
             searches: Default::default(),
             cross_slot: Default::default(),
+            slot_moves: Default::default(),
+            absent_watches: Default::default(),
             acl,
             clients: Default::default(),
             next_client: AtomicU64::new(1),

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod credentials;
+mod slots;
 mod storage;
 
 use std::sync::Arc;
@@ -68,6 +69,7 @@ pub(super) fn start_threads(node: &Arc<Node>, needs_bootstrap: bool) -> Result<(
         storage::save_member_list(node);
         Task::new("node-file", node).spawn_thread(move |task| storage::save_node_file(task, needs_bootstrap))?;
     }
+    Task::new("slot-moves", node).spawn_thread(slots::run)?;
     Task::new("file-scrub", node).spawn_thread(storage::scrub_files)?;
     if node.options.sync.sync_keys.is_some() {
         Task::new("sync-keys", node).spawn_thread(credentials::fetch_keys)?;

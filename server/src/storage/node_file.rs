@@ -20,6 +20,8 @@ use crate::storage::identity::{self, Identity};
 
 /// The file that says that all keys are in one slot.
 const ONE_SLOT: &str = "one-slot";
+/// The file with the slot rules, once keys have moved between slots: the rules, and their CRC32.
+const SLOT_RULES: &str = "slot-rules";
 
 /// The contents of the node file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,12 +101,24 @@ impl NodeFile {
         self.directory.join(ONE_SLOT).exists()
     }
 
-    /// Removes the one-slot marker, when the node joins another cluster.
+    /// Removes the one-slot marker and the slot rules, when the node joins another cluster.
     ///
     /// # Errors
-    /// If the file cannot be removed.
+    /// If a file cannot be removed.
     pub fn forget_one_slot(&self) -> io::Result<()> {
-        if self.has_one_slot() { std::fs::remove_file(self.directory.join(ONE_SLOT)) } else { Ok(()) }
+        let paths = [ONE_SLOT, SLOT_RULES].map(|name| self.directory.join(name));
+        paths.iter().filter(|path| path.exists()).try_for_each(std::fs::remove_file)
+    }
+
+    /// Returns the encoded slot rules, unless their file is missing or damaged. It exists for the same reason as the marker.
+    pub(crate) fn slot_rules(&self) -> Option<Vec<u8>> {
+        let bytes = std::fs::read(self.directory.join(SLOT_RULES)).ok()?;
+        let (rules, checksum) = bytes.split_last_chunk()?;
+        (u32::from_be_bytes(*checksum) == crc32fast::hash(rules)).then(|| rules.to_vec())
+    }
+
+    pub(crate) fn keep_slot_rules(&self, rules: &[u8]) -> io::Result<()> {
+        replace_durably(&self.directory.join(SLOT_RULES), &[rules, &crc32fast::hash(rules).to_be_bytes()].concat())
     }
 
     /// Writes the one-slot marker.

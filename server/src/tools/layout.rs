@@ -209,7 +209,14 @@ pub(super) fn format_plan(plan: &OwnedFrame) -> String {
     let warnings: String = warnings.iter().map(|what| format!("warning: {}\n", text(what))).collect();
     let [id, moves, replicas] = ["plan", "moves", "replicas"].map(|name| field(plan, name));
     let bytes = format_size(plan, "bytes", "size unknown");
-    format!("plan {id}: {moves} replicas move, {bytes}; {replicas} replicas per partition\n{table}{warnings}")
+    let unspread = match named(plan, "one-slot-bytes") {
+        None | Some(OwnedFrame::Integer(0)) => String::new(),
+        _ => format!(
+            "{} of keys are kept in single slots, and more nodes cannot share them (DOT.SLOTS STATUS)\n",
+            format_size(plan, "one-slot-bytes", "an unknown size")
+        ),
+    };
+    format!("plan {id}: {moves} replicas move, {bytes}; {replicas} replicas per partition\n{table}{unspread}{warnings}")
 }
 
 /// Formats a size for display. `unknown` stands for a size that some node has not reported.

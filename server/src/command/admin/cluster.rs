@@ -11,6 +11,7 @@ use crate::command::requests::partition_request;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, NO_KEYS, OnConnection, READ_FAST, on_connection};
+use crate::keyspace::slots::rules::{ONLY_SLOT, keyslot};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::refusal;
@@ -211,15 +212,18 @@ fn keys_in_slot(slot: u16, arguments: &Arguments<'_>, session: &Session, node: &
         },
     };
     let all = Operation::Scan { from: replica::KeyHash(0), count_keys: u32::MAX, conflicts_only: false };
-    let partition = if node.slots.are_one() { node.slots.partition_of(b"") } else { PartitionId::of_slot(slot) };
+    let partition = PartitionId::of_slot(if node.slots.are_one_in(session.database) { ONLY_SLOT } else { slot });
     let scan = replica::Request { partition, ..partition_request(session, node, all) };
     let database = session.database;
     Step::ask_one(scan, move |answer, node| match answer {
         replica::Answer::Page(keys, ..) => {
             let own = keys.iter().map(|(key, _)| replica::Namespace::split(&key.0)).filter(|(of, _)| *of == database);
-            let own = own
-                .map(|(_, key)| key.to_vec())
-                .filter(|key| redis_protocol::redis_keyslot(node.slots.bucket_of(key).unwrap_or(key)) == slot);
+            // Clients compute slots from key names, even if the database has one slot.
+            let slot_of = |key: &[u8]| match node.slots.are_one_in(database) {
+                true => keyslot(key),
+                false => node.slots.slot_in(database, key),
+            };
+            let own = own.map(|(_, key)| key.to_vec()).filter(|key| slot_of(key) == slot);
             match limit {
                 None => Reply::count(own.count()).into(),
                 Some(limit) => Reply::array(own.take(limit)).into(),

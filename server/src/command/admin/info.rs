@@ -212,6 +212,8 @@ fn dotted(node: &Node) -> Lines {
         ("layout_version", view.members.version().to_string()),
         ("replicas", view.members.replicas.to_string()),
         ("one_slot", u8::from(node.slots.are_one()).to_string()),
+        ("gathered", node.slots.describe_gathered()),
+        ("slot_move_in_progress", u8::from(node.slots.is_moving()).to_string()),
         ("cross_slot_prefixes", node.cross_slot_prefixes().join(",")),
         ("members", view.members.current().count().to_string()),
         ("alive", alive.join(",")),

@@ -222,12 +222,12 @@ pub(crate) fn around(
         return begin(session);
     }
     let id = session.id;
-    let limit = node.config.tracked_keys.get();
+    let (database, limit) = (session.database, node.config.tracked_keys.get());
     let node = Arc::clone(node);
     keys.iter().for_each(|key| node.tracking.track(id, key, limit));
     begin(session).at_the_end(move || {
         for key in keys {
-            if !node.tracking.is_tracked(id, &key) || !owns(&node, node.slots.partition_of(&key)) {
+            if !node.tracking.is_tracked(id, &key) || !owns(&node, node.slots.partition_in(database, &key)) {
                 node.tracking.invalidate_for(id, &key);
             }
         }

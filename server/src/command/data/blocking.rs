@@ -6,21 +6,25 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::{Answer, ByteString, CellKind, Namespace, Operation, Read, Request};
+use replica::{Answer, ByteString, CellKind, Failure, Namespace, Operation, Read, Request};
 use tokio::time::{Instant, timeout_at};
 
 use crate::clients::blocked::Waiting;
 use crate::command::limits::check_name;
 use crate::command::requests::{Conditional, ask, call, request, send_conditional, with_cross_slot};
+use crate::command::slot_moves::gather;
 use crate::command::spec::COUNTED;
 use crate::command::spec::KeyList;
+use crate::keyspace::slots::Footprint;
 use crate::node::Node;
+use crate::node::cross_slot::Need;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::call::{self, Call};
 use crate::request::error::{Refused, refusal};
 use crate::request::flow::{Finish, Step};
 use crate::request::session::{LastWrite, Session};
 use crate::request::session_clock::Seen;
+use crate::request::slot_call::cross_slot_error;
 use crate::resp::{Reply, parse_integer};
 
 /// The polling interval of a blocked command.
@@ -39,8 +43,8 @@ struct Attempt {
     kind: CellKind,
     /// Whether it may pop several elements, in which case the client must be first in line.
     can_pop_many: bool,
-    /// Whether it pushes the element to another key.
-    is_move: bool,
+    /// The stored name of the key to which it pushes the element.
+    destination: Option<Vec<u8>>,
     last_write: LastWrite,
 }
 
@@ -54,8 +58,29 @@ impl Attempt {
             reply_key: None,
             kind: if matches!(command[0], [b'Z' | b'z', ..]) { CellKind::Score } else { CellKind::Item },
             can_pop_many: false,
-            is_move: false,
+            destination: None,
             last_write: session.last_write.clone(),
+        }
+    }
+
+    /// Returns the stored names of its keys.
+    fn names(&self) -> Vec<Vec<u8>> {
+        [&self.probe.key].into_iter().chain(&self.destination).cloned().collect()
+    }
+
+    /// Returns what must be gathered before it can be made.
+    fn need(&self, node: &Node) -> Option<Need> {
+        let names = self.destination.as_ref().filter(|_| !node.spans_slots()).map(|_| self.names())?;
+        (!node.slots.are_stored_together(&names)).then(|| node.need_of(&names))
+    }
+
+    /// Returns its request, for the slots that its keys have now.
+    fn to_request(&self, node: &Node) -> Request {
+        let request = rerouted(&self.request, node);
+        let names = self.destination.as_ref().map(|_| self.names());
+        match names.filter(|names| !node.slots.are_stored_together(names)) {
+            Some(names) => with_cross_slot(request, &names, true, node),
+            None => request,
         }
     }
 
@@ -66,6 +91,8 @@ impl Attempt {
                 self.last_write.note([(Namespace::split(&self.request.key).1.to_vec(), written.own.context.clone())]);
                 call::decode_reply(&written.said.0)
             }
+            // A single node refuses a cross-slot move once another has joined.
+            Answer::Failed(Failure::NotAnOwner) if self.need(node).is_some() => return None,
             other => refusal(other, node),
         };
         match (&self.reply_key, reply) {
@@ -91,7 +118,7 @@ impl Attempt {
 
     /// Returns whether this is a move whose source has the right type.
     fn has_valid_source(&self, found: &Answer) -> bool {
-        self.is_move && matches!(found, Answer::Found(found) if found.kind == Some(self.kind))
+        self.destination.is_some() && matches!(found, Answer::Found(found) if found.kind == Some(self.kind))
     }
 }
 
@@ -140,7 +167,9 @@ impl<'a> MultiPop<'a> {
 /// `LMPOP` and `ZMPOP`: pops from the first non-empty key.
 pub(crate) fn multi_pop(ends: Ends, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
     let keys = match MultiPop::parse(arguments, ends) {
-        Ok(pop) if node.slots.are_together(pop.sources.iter().copied()) => return call(arguments, session, node),
+        Ok(pop) if node.slots.are_together_in(session.database, pop.sources.iter().copied()) => {
+            return call(arguments, session, node);
+        }
         Ok(pop) => pop.sources,
         Err(refused) => return refused.into_step(node),
     };
@@ -184,11 +213,16 @@ fn attempts_per_key(command: &[&[u8]], keys: &[&[u8]], session: &Session, node: 
 /// `BLMOVE` and `BRPOPLPUSH`: runs `name source destination ..`, or blocks while the source is empty.
 pub(crate) fn block_on_move(command: &[&[u8]], timeout: &[u8], session: &Session, node: &Arc<Node>) -> Step {
     let keys = &command[1..3];
-    let mut attempt = Attempt { is_move: true, ..Attempt::new(command, keys[0], session, node) };
-    match node.slots.are_together(keys.iter().copied()) {
-        true => {}
-        false if node.spans_slots() => attempt.request = with_cross_slot(attempt.request, keys, true, node),
-        false => return Reply::cross_slot().into(),
+    let destination = Some(session.database.stored(keys[1]).into_owned());
+    let attempt = Attempt { destination, ..Attempt::new(command, keys[0], session, node) };
+    if let Some(need) = attempt.need(node)
+        && let Some(objection) =
+            node.objection_to(&need).or((!session.has_connection()).then_some("this command cannot wait"))
+    {
+        return cross_slot_error(&need, objection).into();
+    }
+    if node.spans_slots() && !node.slots.are_together_in(session.database, keys.iter().copied()) {
+        node.note_needed_keys(keys.iter().map(|key| (session.database, *key)));
     }
     begin(vec![attempt], timeout, &keys[..1], session, node)
 }
@@ -217,14 +251,14 @@ fn begin(attempts: Vec<Attempt>, timeout: &[u8], keys: &[&[u8]], session: &Sessi
             let node = Arc::clone(node);
             Step::Wait(Box::pin(async move { wait(attempts, (&keys, client), deadline, &node, seen.as_ref()).await }))
         }
-        false if attempts.iter().any(|attempt| attempt.is_move) => Reply::Null.into(),
+        false if attempts.iter().any(|attempt| attempt.destination.is_some()) => Reply::Null.into(),
         false => Reply::NullArray.into(),
     };
     ask(probes, move |found, node| {
         let is_promising = |index: &usize| {
             let attempt @ Attempt { probe, kind, .. } = &attempts[*index];
             let has_turn = |elements| !can_block || node.waiting_clients.leave_one(&probe.key, *kind, elements);
-            attempt.is_promising(&found[*index], has_turn)
+            attempt.need(node).is_none() && attempt.is_promising(&found[*index], has_turn)
         };
         let promising = (0..found.len()).rev().filter(is_promising).collect();
         try_next(promising, attempts, node, wait_or_nil)
@@ -243,7 +277,7 @@ fn try_next(
     };
     let tried = &attempts[index];
     let keys = vec![tried.probe.key.clone()];
-    let conditional = Conditional { request: tried.request.clone(), keys, read_quorum: None };
+    let conditional = Conditional { request: tried.to_request(node), keys, read_quorum: None };
     let finish: Finish = Box::new(move |answers, node| {
         let reply = answers.first().and_then(|answer| attempts[index].reply_to(answer, node));
         reply.map_or_else(|| try_next(promising, attempts, node, otherwise), Step::Reply)
@@ -259,8 +293,20 @@ async fn wait(
     seen: Option<&Seen>,
 ) -> Reply {
     let waiting = node.waiting_clients.enter(keys, client, attempts.first().map(|attempt| attempt.kind));
+    let footprint = Footprint::Keys(attempts.iter().flat_map(Attempt::names).collect());
     loop {
-        let probes: Vec<_> = attempts.iter().map(|attempt| Seen::ask(seen, node, attempt.probe.clone())).collect();
+        if let Some(need) = attempts.iter().find_map(|attempt| attempt.need(node)) {
+            if let Err(refused) = gather(&need, Namespace::split(&keys[0]).0, &mut Vec::new(), node).await {
+                return refused;
+            }
+            continue;
+        }
+        let pass = match node.pass(&footprint, None).await {
+            Ok(_) if attempts.iter().any(|attempt| attempt.need(node).is_some()) => continue,
+            Ok(pass) => pass,
+            Err(refused) => return refused,
+        };
+        let probes: Vec<_> = attempts.iter().map(|it| Seen::ask(seen, node, rerouted(&it.probe, node))).collect();
         let mut found = Vec::with_capacity(probes.len());
         for probe in probes {
             found.push(probe.await);
@@ -269,7 +315,7 @@ async fn wait(
             if !attempt.is_promising(found, |elements| waiting.has_turn(&attempt.probe.key, elements)) {
                 continue;
             }
-            let answer = Seen::ask(seen, node, attempt.request.clone()).await;
+            let answer = Seen::ask(seen, node, attempt.to_request(node)).await;
             match attempt.reply_to(&answer, node) {
                 // Keep waiting if the source has the wrong type, since it may change. A wrong destination is an error.
                 Some(reply) if reply == Reply::wrong_type() && !attempt.has_valid_source(found) => {}
@@ -277,10 +323,16 @@ async fn wait(
                 None => {}
             }
         }
+        drop(pass);
         if let Some(reply) = pause(&waiting, deadline, poll_interval(keys, node), Reply::NullArray).await {
             return reply;
         }
     }
+}
+
+/// Returns a request of a blocked command, for the partition that its key has now.
+pub(crate) fn rerouted(request: &Request, node: &Node) -> Request {
+    Request { partition: node.slots.partition_of_stored(&request.key), ..request.clone() }
 }
 
 /// Waits until a key changes, `interval` has passed or the deadline has come, so that the caller tries once more even
@@ -303,8 +355,8 @@ pub(crate) async fn pause(
 /// Returns the polling interval for the keys with these stored names.
 pub(crate) fn poll_interval(keys: &[Vec<u8>], node: &Node) -> Duration {
     let view = node.view();
-    let owns = |key: &[u8]| view.replicas(node.slots.partition_of(key)).serving.contains(&node.id);
-    if keys.iter().all(|key| owns(Namespace::split(key).1)) { OWNER_POLL_INTERVAL } else { POLL_INTERVAL }
+    let owns = |name: &Vec<u8>| view.replicas(node.slots.partition_of_stored(name)).serving.contains(&node.id);
+    if keys.iter().all(owns) { OWNER_POLL_INTERVAL } else { POLL_INTERVAL }
 }
 
 /// Parses a timeout in milliseconds.

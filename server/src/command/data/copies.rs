@@ -1,13 +1,14 @@
 //! Commands on whole keys: `COPY`, `MOVE`, `RENAME`, `DUMP`, `RESTORE`, `OBJECT` and `MEMORY`. Copies keep only winning
 //! siblings.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use replica::{Answer, CellKind, Found, Keys, Namespace, Observed, Operation, Read, Write};
 
 use crate::acl::Access;
 use crate::command::limits::{check_cells_of, check_name};
-use crate::command::requests::{RequestOptions, call, call_on, call_on_stored, read, request};
+use crate::command::requests::{RequestOptions, call, call_across, call_on, call_on_stored, reach_key, read, request};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
@@ -127,6 +128,7 @@ const RENAME: Transfer = Transfer {
 const RENAMENX: Transfer =
     Transfer { conditions: Conditions { absent_only: true }, done_reply: || Reply::Integer(1), ..RENAME };
 const COPY: Transfer = Transfer { is_move: false, missing_reply: || Reply::Integer(0), ..RENAMENX };
+const MOVE: Transfer = Transfer { is_move: true, ..COPY };
 
 fn rename(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     transfer(arguments, session, node, RENAME)
@@ -141,8 +143,8 @@ fn copy(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
 }
 
 fn move_key(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let call = |database| call_between(arguments, (arguments.get(1), database), session, node);
-    arguments.database(2, node).map_or_else(Step::Reply, call)
+    let between = |database| transfer(arguments, session, node, Transfer { database: Some(database), ..MOVE });
+    arguments.database(2, node).map_or_else(Step::Reply, between)
 }
 
 /// Forwards a command whose destination is in the slot of its source, and in this database.
@@ -152,7 +154,13 @@ fn call_between(arguments: &Arguments<'_>, (to, database): (&[u8], Namespace), s
         return refused.into();
     }
     let names = || vec![session.database.stored(from).into_owned(), database.stored(to).into_owned()];
-    call_on_stored(names, from, Write::Call(encode_command(arguments)), &RequestOptions::of(session), node)
+    call_on_stored(
+        names,
+        &session.database.stored(from),
+        Write::Call(encode_command(arguments)),
+        &RequestOptions::of(session),
+        node,
+    )
 }
 
 fn same_key() -> Reply {
@@ -178,8 +186,15 @@ fn copy_of(arguments: &Arguments<'_>, source: Namespace, node: &Node) -> Result<
 
 /// Renames or copies a key: in one batch within a slot, and otherwise as a separate read, write and removal.
 fn transfer(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, transfer: Transfer) -> Step {
-    let (from, to) = (arguments.get(1), arguments.get(2));
-    if node.slots.are_together([from, to]) {
+    let is_between_databases = transfer.is_move && transfer.database.is_some();
+    let (from, to) = (arguments.get(1), arguments.get(if is_between_databases { 1 } else { 2 }));
+    let names =
+        [session.database.stored(from), transfer.database.unwrap_or(session.database).stored(to)].map(Cow::into_owned);
+    if node.spans_slots() && !node.slots.are_stored_together(&names) && session.coverage.is_none() {
+        let call = Call::Command(arguments.to_kept()).on_behalf_of(&session.user).encode();
+        return call_across(&names, call, true, &RequestOptions::of(session), node);
+    }
+    if node.slots.are_stored_together(&names) {
         return match transfer.database {
             Some(database) => call_between(arguments, (to, database), session, node),
             None => call(arguments, session, node),
@@ -216,11 +231,15 @@ fn transfer(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, tran
 impl Transfer {
     /// Returns the writes that store a key under its new name and remove it under the old, if it exists.
     fn writes(self, found: Found, (from, to): (Vec<u8>, Vec<u8>)) -> Option<(Write, Write)> {
-        let event = if self.is_move { "rename_to" } else { "copy_to" };
+        let (event, removal) = match self {
+            Self { is_move: false, .. } => ("copy_to", ""),
+            Self { database: Some(_), .. } => ("move_to", "move_from"),
+            _ => ("rename_to", "rename_from"),
+        };
         let put = Call::StoreAs(event.to_owned(), to.into(), Box::new(Dump::of(&found)?), self.conditions);
         // Remove only what was copied: a concurrent write to the old name survives.
         let removed = found.cells.into_iter().filter(|_| self.is_move).map(|(id, cell)| (id, Observed::of(&cell)));
-        Some((put.to_write(), Call::ForgetAs("rename_from".to_owned(), from.into(), removed.collect()).to_write()))
+        Some((put.to_write(), Call::ForgetAs(removal.to_owned(), from.into(), removed.collect()).to_write()))
     }
 
     /// Executes it on the coordinator. Given the event of the destination, it records all events.
@@ -231,6 +250,7 @@ impl Transfer {
         keys: &mut Keys<'_, '_>,
         node: &Node,
     ) -> Done {
+        self.database.map_or(Ok(()), |database| reach_key((database, to), keys, node))?;
         let source = match Collection::of(from, keys)? {
             Some(collection) => Some(Source::Collection(collection)),
             None => Dump::of(&keys.read(from, &Read::All)?).map(Source::Dump),
@@ -286,7 +306,7 @@ fn move_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node:
     if database == keys.namespace() {
         return Err(same_key().into());
     }
-    Transfer { database, is_move: true, ..COPY }.execute((key, key), Some("move_to"), keys, node)
+    Transfer { database, ..MOVE }.execute((key, key), Some("move_to"), keys, node)
 }
 
 fn dump(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {

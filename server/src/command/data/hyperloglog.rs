@@ -133,7 +133,7 @@ fn with_union(
         return refused.into();
     }
     // A stand-in has only what was added during the netsplit.
-    let mut partitions = arguments.skip(1).map(|key| node.slots.partition_of(key));
+    let mut partitions = arguments.skip(1).map(|key| node.slots.partition_in(session.database, key));
     if let Some(partition) = partitions.find(|it| !node.sees_owner(*it)) {
         return refusal(&no_owner(partition, node), node).into();
     }

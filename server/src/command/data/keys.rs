@@ -1,5 +1,7 @@
 //! Commands that check, remove and list keys of any type.
 
+mod scan;
+
 use std::sync::Arc;
 
 use replica::{
@@ -7,10 +9,10 @@ use replica::{
 };
 
 use crate::acl::Access;
-use crate::command::data::key_pages;
 use crate::command::limits::check_name;
 use crate::command::requests::{
-    ask, ask_each, names_if_missed, notify_misses, partition_request, per_partition, read, try_ask,
+    ask, ask_each, names_if_missed, notify_misses, partition_request, per_partition, per_partition_of_database, read,
+    try_ask,
 };
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::flags::Flags;
@@ -28,7 +30,10 @@ use crate::request::direct::Via;
 use crate::request::error::{first_refusal, refusal};
 use crate::request::flow::{LARGE_CELLS, Step};
 use crate::request::session::Session;
-use crate::resp::{Reply, parse_integer};
+use crate::resp::Reply;
+
+use scan::scan;
+pub(crate) use scan::{KeyFilter, scan_keys};
 
 /// The most partitions, and roughly the most keys, that `FLUSHALL` clears in one round while other commands wait.
 const FLUSH_ROUND_PARTITIONS: u64 = 32;
@@ -39,8 +44,6 @@ const PAGES_PER_ROUND: usize = 8;
 const MAX_PAGE_KEYS: u32 = 100_000;
 /// The width of a key's hash.
 const HASH_BITS: u32 = 48;
-/// The number of cursor bits for the position within a partition.
-const POSITION_BITS: u32 = HASH_BITS - KeyHash::PAGE_BITS;
 
 const GROUP: &str = "generic";
 /// The flags of a command that reads all keys.
@@ -121,7 +124,7 @@ fn kind(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
 
 fn dbsize(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let database = session.database;
-    Step::ask_all(per_partition(session, node, &census(false, node)), move |answers, node| {
+    Step::ask_all(per_partition_of_database(session, node, &census(false, node)), move |answers, node| {
         let keys: u64 = answers.iter().map(|answer| key_count_in(database, answer)).sum();
         first_refusal(&answers, node).unwrap_or(Reply::Integer(keys as i64))
     })
@@ -136,12 +139,17 @@ fn key_count_in(database: Namespace, census: &Answer) -> u64 {
     census.census().find(|(of, _)| *of == database).map_or(0, |(_, count)| count.keys)
 }
 
-/// Keeps the keys of one database in a page, and gives them their own names.
-fn keys_in(database: Namespace, page: Vec<(ByteString, CellKind)>) -> impl Iterator<Item = (Vec<u8>, CellKind)> {
+/// Keeps the keys of one database in a page of a partition, and gives them their own names.
+fn keys_in(
+    (database, partition): (Namespace, PartitionId),
+    page: Vec<(ByteString, CellKind)>,
+    node: &Node,
+) -> impl Iterator<Item = (Vec<u8>, CellKind)> {
     page.into_iter().filter_map(move |(ByteString(mut name), kind)| {
         let (of, key) = Namespace::split(&name);
+        let is_wanted = of == database && node.slots.is_at_home(&name, partition);
         name.drain(..name.len() - key.len());
-        (of == database).then_some((name, kind))
+        is_wanted.then_some((name, kind))
     })
 }
 
@@ -150,7 +158,7 @@ fn keys_like(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>)
     let listing = Listing {
         database: session.database,
         pattern: arguments.get(1).to_vec(),
-        pending_pages: per_partition(session, node, &first),
+        pending_pages: per_partition_of_database(session, node, &first),
         matches: Vec::new(),
         budget: Budget::of(node),
     };
@@ -183,7 +191,8 @@ impl Listing {
 
     fn add(&mut self, page: Request, answer: Answer, node: &Node) -> Result<(), Reply> {
         let Answer::Page(keys, next, _) = answer else { return Err(refusal(&answer, node)) };
-        let matching = keys_in(self.database, keys).filter(|(key, _)| glob::matches(&self.pattern, key));
+        let matching =
+            keys_in((self.database, page.partition), keys, node).filter(|(key, _)| glob::matches(&self.pattern, key));
         self.matches.push(self.budget.collect(matching.map(|(key, _)| Reply::bulk(key)), Reply::size_bytes)?);
         let rest = next.map(|from| Operation::Scan { from, count_keys: MAX_PAGE_KEYS, conflicts_only: false });
         self.pending_pages.extend(rest.map(|operation| Request { operation, ..page }));
@@ -194,7 +203,7 @@ impl Listing {
 fn randomkey(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let template = partition_request(session, node, Operation::Count);
     let database = session.database;
-    try_ask(per_partition(session, node, &census(false, node)), move |answers, _| {
+    try_ask(per_partition_of_database(session, node, &census(false, node)), move |answers, _| {
         let counts = answers.iter().map(|answer| key_count_in(database, answer));
         let counts = PartitionId::all().zip(counts).filter(|(_, count)| *count > 0).collect();
         RandomKey { counts, template, database }.pick_partition()
@@ -224,7 +233,10 @@ impl RandomKey {
         let operation = Operation::Scan { from, count_keys, conflicts_only: false };
         Step::ask_one(Request { operation, ..self.template.clone() }, move |answer, node| {
             let Answer::Page(page, next, _) = answer else { return refusal(&answer, node).into() };
-            match (fastrand::choice(keys_in(self.database, page).collect::<Vec<_>>()), next) {
+            match (
+                fastrand::choice(keys_in((self.database, self.template.partition), page, node).collect::<Vec<_>>()),
+                next,
+            ) {
                 (Some((key, _)), _) => Reply::bulk(key).into(),
                 (None, Some(next)) => self.pick_key(next, MAX_PAGE_KEYS.min(count_keys * 4), has_wrapped),
                 (None, None) if has_wrapped => self.pick_partition(),
@@ -276,6 +288,9 @@ fn flush(write: Write, arguments: &Arguments<'_>, session: &Session, node: &Arc<
     let guard = FlushGuard(Arc::clone(node));
     let step = match node.spans_slots() {
         true => clear_atomically(&write, session, node),
+        false if matches!(write, Write::ClearNamespace(_)) => {
+            clear(per_partition_of_database(session, node, &Operation::Write(write)), 1)
+        }
         false => clear(per_partition(session, node, &Operation::Write(write)), 1),
     };
     step.at_the_end(|| drop(guard))
@@ -304,145 +319,4 @@ fn clear(mut partitions: Vec<Request>, at_once: u64) -> Step {
         let keys = answers.iter().map(removed).fold(1, u64::saturating_add);
         clear(partitions, (at_once * FLUSH_ROUND_KEYS / keys).clamp(1, FLUSH_ROUND_PARTITIONS))
     })
-}
-
-/// The keys that a scan lists.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum KeyFilter {
-    /// Those that `EXISTS` counts.
-    Present,
-    /// Those with siblings or several types.
-    Conflicts,
-    /// The present ones, and streams of an earlier release that have consumer groups but no entries.
-    All,
-}
-
-/// A scan over the partitions. The cursor is one decimal number that holds a partition and a position in it.
-struct KeyScan {
-    cursor: u64,
-    database: Namespace,
-    /// The number of partitions that can hold keys.
-    partition_count: u16,
-    pattern: Option<Vec<u8>>,
-    kind: Option<String>,
-    count: u32,
-    filter: KeyFilter,
-    matches: Vec<Vec<u8>>,
-}
-
-fn scan(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    scan_keys(arguments, KeyFilter::Present, session, node)
-}
-
-/// Replies with a page of the keys that pass the filter.
-pub(crate) fn scan_keys(arguments: &Arguments<'_>, filter: KeyFilter, session: &Session, node: &Node) -> Step {
-    match KeyScan::parse(arguments, filter, session, node) {
-        Ok(scan) => scan.step(1, partition_request(session, node, Operation::Count)),
-        Err(refused) => refused.into(),
-    }
-}
-
-impl KeyScan {
-    /// From `cursor [MATCH pattern] [COUNT n] [TYPE t]`.
-    fn parse(arguments: &Arguments<'_>, filter: KeyFilter, session: &Session, node: &Node) -> Result<Self, Reply> {
-        let from = std::str::from_utf8(arguments.get(1)).ok().and_then(|text| text.parse().ok());
-        let cursor = from.filter(|at| partition_at(*at).is_some()).ok_or_else(|| Reply::error("ERR invalid cursor"))?;
-        let mut scan = Self {
-            cursor,
-            database: session.database,
-            partition_count: node.slots.partitions(),
-            pattern: None,
-            kind: None,
-            count: 10,
-            filter,
-            matches: Vec::new(),
-        };
-        for at in (2..arguments.len()).step_by(2) {
-            if at + 1 >= arguments.len() {
-                return Err(Reply::syntax_error());
-            }
-            if arguments.is(at, "MATCH") {
-                scan.pattern = Some(arguments.get(at + 1).to_vec());
-            } else if arguments.is(at, "COUNT") {
-                let count = parse_integer(arguments.get(at + 1)).ok_or_else(Reply::not_an_integer)?;
-                let count = u64::try_from(count).ok().filter(|count| *count > 0).ok_or_else(Reply::syntax_error)?;
-                scan.count = count.min(100_000) as u32;
-            } else if arguments.is(at, "TYPE") && filter == KeyFilter::Present {
-                scan.kind = Some(arguments.text(at + 1).to_ascii_lowercase());
-            } else {
-                return Err(Reply::syntax_error());
-            }
-        }
-        Ok(scan)
-    }
-
-    /// Scans this many partitions at once, and doubles that each round until the page is full.
-    fn step(mut self, partitions: usize, template: Request) -> Step {
-        let Some(first) = self.partition() else { return self.reply(0).into() };
-        let all = PartitionId::all().take(self.partition_count.into());
-        let ids: Vec<PartitionId> = all.skip(usize::from(first.number())).take(partitions).collect();
-        let requests = ids.iter().map(|partition| {
-            let start = if *partition == first { self.cursor & ((1 << POSITION_BITS) - 1) } else { 0 };
-            let from = KeyHash(start << KeyHash::PAGE_BITS);
-            let count_keys = self.count;
-            let operation = match self.filter {
-                KeyFilter::All => key_pages::page_operation(from, count_keys),
-                filter => Operation::Scan { from, count_keys, conflicts_only: filter == KeyFilter::Conflicts },
-            };
-            Request { partition: *partition, operation, ..template.clone() }
-        });
-        let requests = requests.collect();
-        ask(requests, move |answers, node| {
-            for (partition, answer) in ids.iter().zip(answers) {
-                let (keys, next) = match answer {
-                    Answer::Page(keys, next, _) => (keys, next),
-                    Answer::Found(found) => match key_pages::decode_page(&found) {
-                        Ok(page) => page,
-                        Err(refused) => return refused.into(),
-                    },
-                    other => return refusal(&other, node).into(),
-                };
-                self.add(keys);
-                if let Some(KeyHash(hash)) = next {
-                    let position = hash >> KeyHash::PAGE_BITS;
-                    return self.reply(u64::from(partition.number()) << POSITION_BITS | position).into();
-                }
-                self.cursor = (u64::from(partition.number()) + 1) << POSITION_BITS;
-                if self.matches.len() >= self.count as usize {
-                    break;
-                }
-            }
-            if self.partition().is_none() {
-                return self.reply(0).into();
-            }
-            if self.matches.len() >= self.count as usize {
-                let cursor = self.cursor;
-                return self.reply(cursor).into();
-            }
-            self.step(partitions * 2, template)
-        })
-    }
-
-    /// Returns the next partition to scan, if any is left.
-    fn partition(&self) -> Option<PartitionId> {
-        partition_at(self.cursor).filter(|partition| partition.number() < self.partition_count)
-    }
-
-    fn add(&mut self, keys: Vec<(ByteString, CellKind)>) {
-        for (key, kind) in keys_in(self.database, keys) {
-            let matches = self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, &key));
-            if matches && self.kind.as_ref().is_none_or(|wanted| wanted.eq_ignore_ascii_case(type_name(kind))) {
-                self.matches.push(key);
-            }
-        }
-    }
-
-    fn reply(self, cursor: u64) -> Reply {
-        let keys = self.matches.into_iter().map(Reply::bulk).collect();
-        Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(keys)])
-    }
-}
-
-fn partition_at(cursor: u64) -> Option<PartitionId> {
-    u16::try_from(cursor >> POSITION_BITS).ok().and_then(PartitionId::new)
 }

@@ -30,6 +30,7 @@ use crate::command::spec::{
     Command, IN_TURN, KeySpec, ONE_KEY, READ_FAST, READ_IN_TURN, REMOVE, REMOVE_FAST, WRITE_FAST, on_connection,
     on_coordinator, on_keys,
 };
+use crate::keyspace::slots::Footprint;
 use crate::keyspace::stream::group;
 use crate::keyspace::stream::state::{self, Stream};
 use crate::keyspace::stream::{EntryId, unpack};
@@ -440,13 +441,19 @@ async fn wait(
 ) -> Reply {
     let keys = reading.keys();
     let waiting = node.waiting_clients.enter(&keys, client, None);
+    let footprint = Footprint::Keys(keys.clone());
     loop {
+        let pass = match node.pass(&footprint, None).await {
+            Ok(pass) => pass,
+            Err(refused) => return refused,
+        };
         let (requests, joined) = one_state::join(reading.requests(node), node);
         let polls: Vec<_> = requests.into_iter().map(|request| Seen::ask(seen, node, request)).collect();
         let mut answers = Vec::with_capacity(polls.len());
         for answer in polls {
             answers.push(answer.await);
         }
+        drop(pass);
         match reading.take(&one_state::split(answers, joined, node), node) {
             Err(refused) => return refused,
             Ok(read) if !read.is_empty() => return Reply::Keyed(read),
@@ -469,7 +476,7 @@ fn dot_xread(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>)
     if !session.has_connection() {
         return Reply::error("ERR DOT.XREAD cannot be used in a script or a transaction").into();
     }
-    let suffix = format!(".{:08x}", crc32fast::hash(key));
+    let suffix = format!(".{:08x}", crc32fast::hash(&node.slots.token_name(session.database, key)));
     if let Err(why) = resume(&cursor, arguments.get(2), suffix.as_bytes()) {
         return Reply::error(format!("BADCONTEXT {why}")).into();
     }
@@ -501,6 +508,6 @@ fn resume(cursor: &Seen, text: &[u8], suffix: &[u8]) -> Result<(), String> {
     match text.strip_suffix(suffix) {
         _ if text == b"-" => Ok(()),
         Some(text) => cursor.join_text(text),
-        None => Err("the cursor does not belong to this stream".to_owned()),
+        None => Err("the cursor does not belong to this stream, or the stream has moved to another slot".to_owned()),
     }
 }

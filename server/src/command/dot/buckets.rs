@@ -5,12 +5,14 @@ use std::sync::Arc;
 use replica::{ByteString, Capabilities, QuorumKind, Undecided};
 
 use crate::command::dot::{named, slot_buckets};
+use crate::command::slot_moves::{self, Edit, Unmoved};
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::config::zones;
 use crate::keyspace::buckets::{Bucket, MAX_BUCKETS, encode, name_of};
 use crate::keyspace::quorums::Quorums;
-use crate::keyspace::slots::BucketSlot;
+use crate::keyspace::slots::legacy::BucketSlot;
+use crate::keyspace::slots::rules::{KeySet, Rules};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
@@ -27,6 +29,8 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     "SET prefix [ONESLOT] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms]; GET key; LIST; DEL prefix: manages the default quorums of keys with a prefix, and whether they share a slot.",
     run,
 ).subcommands(subcommands::DOT_BUCKET)];
+
+pub(super) const MAX_PREFIX_BYTES: usize = 249;
 
 const USAGE: &str = "ERR DOT.BUCKET SET prefix [ONESLOT] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms] | \
                      GET key | LIST | DEL prefix";
@@ -65,6 +69,9 @@ fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Step, Reply> {
         return Err(Reply::error(USAGE));
     }
     let prefix = arguments.get(2);
+    if is_one_slot && prefix.len() > MAX_PREFIX_BYTES {
+        return Err(long_prefix(prefix));
+    }
     let replicas = node.view().members.replicas();
     let wanted = [quorums.r, quorums.w, quorums.pr, quorums.pw, quorums.dw].into_iter().flatten().max();
     if wanted.is_some_and(|wanted| wanted > replicas) {
@@ -89,13 +96,27 @@ fn with_slot(prefix: &[u8], quorums: Option<Quorums>, node: &Arc<Node>) -> Step 
     let prefix = prefix.to_vec();
     let node = Arc::clone(node);
     let change = async move {
-        slot_buckets::set(&prefix, quorums.is_some(), &node).await?;
+        set_slot(&prefix, quorums.is_some(), &node).await?;
         store(&prefix, quorums.as_ref(), &node)
     };
     Step::Wait(Box::pin(async {
         let changed = tokio::task::spawn_local(change).await;
         changed.unwrap_or_else(|why| Err(Reply::error(format!("ERR {why}")))).unwrap_or_else(|refused| refused)
     }))
+}
+
+async fn set_slot(prefix: &[u8], is_one: bool, node: &Arc<Node>) -> Result<(), Reply> {
+    let bucket = node.slots.bucket(prefix);
+    if node.slots.version() == 0 && (bucket.is_closed || !node.peers.all_have(Capabilities::SLOT_MOVES)) {
+        return slot_buckets::set(prefix, is_one, node).await;
+    }
+    let apply = |rules: &mut Rules| {
+        _ = if is_one { rules.buckets.insert(prefix.to_vec()) } else { rules.buckets.remove(prefix) }
+    };
+    let name = KeySet::Prefix(prefix.into());
+    let description = format!("the bucket with the {name} {} its own slot", if is_one { "gets" } else { "gives up" });
+    let edit = Edit { apply: &apply, description, max_bytes: None };
+    slot_moves::change(&edit, &mut Vec::new(), node).await.map_err(Unmoved::into_reply)
 }
 
 /// Sets or removes a bucket. On return the change is on this node's disk, and on its way to every reachable node.
@@ -112,11 +133,15 @@ pub(super) fn store_metadata(
     let mut outcome = Ok(());
     node.with_cluster(|cluster, _, out| outcome = cluster.decide(name, value, out));
     outcome.map_err(|why| match why {
-        Undecided::Name(_) => Reply::error(format!("ERR a prefix of {} bytes is too long: at most 249", prefix.len())),
+        Undecided::Name(_) => long_prefix(prefix),
         Undecided::Value(_) | Undecided::TooMany | Undecided::TooMuch => Reply::error(format!("ERR {why}")),
     })?;
     node.save_decisions();
     Ok(())
+}
+
+fn long_prefix(prefix: &[u8]) -> Reply {
+    Reply::error(format!("ERR a prefix of {} bytes is too long: at most {MAX_PREFIX_BYTES}", prefix.len()))
 }
 
 fn describe(bucket: &Bucket, node: &Node) -> Reply {

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use crdt::reading;
 use crdt::rules::Ttls;
-use replica::{Answer, ByteString, CellId, CellKind, CellState, Found, Keys, Observed, Operation, Read, Write};
+use replica::{
+    Answer, ByteString, CellId, CellKind, CellState, Found, Keys, Namespace, Observed, Operation, Read, Write,
+};
 use tokio::time::Instant;
 
 use crate::acl::Access;
-use crate::command::data::blocking::{POLL_INTERVAL, pause};
+use crate::command::data::blocking::{POLL_INTERVAL, pause, rerouted};
 use crate::command::data::expiry::ExpiryUnit;
 use crate::command::data::json;
 use crate::command::data::keys::{KeyFilter, scan_keys};
@@ -21,6 +23,7 @@ use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, WRITE, on_connection, on_coordinator};
 use crate::keyspace::merge_report::{dot_name, type_name};
+use crate::keyspace::slots::Footprint;
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::direct::Via;
@@ -188,7 +191,8 @@ fn get(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
     let get_request = request(session, node, &key, Operation::Read(Read::Cells(either_member(&cell))));
     read_then(get_request, node, move |found, node| match (found.kind, cell.kind) {
         (Some(CellKind::Document), CellKind::Value) => json::reads::read_siblings(&key, None, scope, node),
-        _ => siblings_reply(&found, &key, &cell_for_type(cell, &found), node).into(),
+        _ => siblings_reply(&found, &node.slots.token_name(scope.database, &key), &cell_for_type(cell, &found), node)
+            .into(),
     })
 }
 
@@ -206,7 +210,7 @@ fn cell_for_type(cell: CellId, found: &Found) -> CellId {
     }
 }
 
-/// Returns a cell's context and siblings, and the key's types if it has several.
+/// Returns a cell's context and siblings, and the key's types if it has several. `key` is the name in its tokens.
 pub(crate) fn siblings_reply(found: &Found, key: &[u8], cell: &CellId, node: &Node) -> Reply {
     let is_other_type = cell.kind == CellKind::Value && found.kind.is_some_and(|kind| kind != CellKind::Value);
     let mut reply = match found.cell(cell) {
@@ -250,7 +254,7 @@ fn siblings(live: &replica::Cell, cell: &CellId, node: &Node) -> Vec<Reply> {
 }
 
 fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    match DotSet::parse(arguments, node) {
+    match DotSet::parse(arguments, session.database, node) {
         // The value and its TTL must be one batch on the coordinator.
         Ok(DotSet { expires: Some(_), .. }) => call(arguments, session, node),
         // A conditional write may have to read from other owners first.
@@ -272,7 +276,7 @@ struct DotSet {
 }
 
 impl DotSet {
-    fn parse(arguments: &Arguments<'_>, node: &Node) -> Result<Self, Reply> {
+    fn parse(arguments: &Arguments<'_>, database: Namespace, node: &Node) -> Result<Self, Reply> {
         check_value(node, arguments.get(3))?;
         let Options { cell, also, if_current, if_present, ttl } = options(arguments, 4, node)?;
         if cell.kind == CellKind::Member {
@@ -285,7 +289,7 @@ impl DotSet {
         if expires.is_some() && cell.kind == CellKind::Field {
             return Err(Reply::error("ERR a field cannot have a TTL: use EXPIRE on its hash"));
         }
-        let observed = Box::new(node.seals.unseal(arguments.get(2), arguments.get(1), &cell)?);
+        let observed = Box::new(unseal(arguments, database, &cell, node)?);
         let values: Vec<ByteString> = std::iter::once(ByteString::from(arguments.get(3))).chain(also).collect();
         // Each value keeps a copy of the context until every owner has it.
         if values.len().saturating_mul(observed.context.stretches().count()) > MAX_INTERVALS {
@@ -301,7 +305,8 @@ impl DotSet {
 
 fn set_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let key = arguments.get(1);
-    let DotSet { cell, write, expires, if_present } = DotSet::parse(arguments, node)?;
+    let DotSet { cell, write, expires, if_present } =
+        DotSet::parse(arguments, keys.namespace().unwrap_or_default(), node)?;
     let expiry_ms = expires.map(|(unit, at)| unit.parse(arguments, at, keys.now_ms(), "dot.set")).transpose()?;
     if if_present && of_kind(keys, key, cell.kind, &Read::Cells(vec![cell.clone()]))?.of(cell.kind).next().is_none() {
         return Ok(Reply::Null);
@@ -311,7 +316,22 @@ fn set_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: 
         expire_written(key, &written, expiry_ms, keys)?;
         keys.note(key, "expire");
     }
-    Ok(Reply::Array(vec![node.seals.seal(&written.own, key, &cell), Reply::Integer(written.siblings as i64)]))
+    Ok(Reply::Array(vec![seal_written(&written, (key, &cell), keys, node), Reply::Integer(written.siblings as i64)]))
+}
+
+fn seal_written(written: &replica::Written, (key, cell): (&[u8], &CellId), keys: &Keys<'_, '_>, node: &Node) -> Reply {
+    node.seals.seal(&written.own, &node.slots.token_name(keys.namespace().unwrap_or_default(), key), cell)
+}
+
+/// Unseals the context that follows a command's key.
+fn unseal(arguments: &Arguments<'_>, database: Namespace, cell: &CellId, node: &Node) -> Result<Observed, Reply> {
+    node.seals.unseal(arguments.get(2), &node.slots.token_name(database, arguments.get(1)), cell).map_err(|it| match it
+    {
+        Reply::Error(why) if node.slots.version() > 0 => {
+            Reply::error(why + "; a key that has moved to another slot must be read again")
+        }
+        other => other,
+    })
 }
 
 /// Gives a TTL to the values of a string that a write has made. Other siblings keep theirs.
@@ -397,7 +417,7 @@ fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
         Some(ms) => expire_written(key, &written, ms, keys)?,
         None => {}
     }
-    Ok(Reply::Array(vec![node.seals.seal(&written.own, key, &cell), Reply::Integer(1)]))
+    Ok(Reply::Array(vec![seal_written(&written, (key, &cell), keys, node), Reply::Integer(1)]))
 }
 
 fn types(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -442,10 +462,11 @@ fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
         Err(refused) => return refused.into(),
     };
     let key = arguments.get(1).to_vec();
-    let observed = match check_name(node, &key).and_then(|()| unseal_member(arguments, cell.clone(), node)) {
-        Ok((_, observed)) => observed,
-        Err(refused) => return refused.into(),
-    };
+    let observed =
+        match check_name(node, &key).and_then(|()| unseal_member(arguments, session.database, cell.clone(), node)) {
+            Ok((_, observed)) => observed,
+            Err(refused) => return refused.into(),
+        };
     let ms = parse_integer(arguments.get(3)).filter(|ms| (0..=86_400_000).contains(ms));
     let Some(ms) = ms else {
         return Reply::error("ERR DOT.POLL takes a timeout of 0 (no limit) to 86400000 milliseconds").into();
@@ -458,22 +479,32 @@ fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
     let probe = request(session, node, &key, Operation::Read(Read::Cells(either_member(&cell))));
     let node = Arc::clone(node);
     let session_clock = session.seen.clone();
-    let client = session.id;
+    let (client, database) = (session.id, session.database);
     Step::Wait(Box::pin(async move {
         let waiting = node.waiting_clients.enter(std::slice::from_ref(&probe.key), client, None);
+        let footprint = Footprint::Keys(vec![probe.key.clone()]);
         loop {
-            let found = match Seen::ask(session_clock.as_ref(), &node, probe.clone()).await {
+            let pass = match node.pass(&footprint, None).await {
+                Ok(pass) => pass,
+                Err(refused) => return refused,
+            };
+            let read = rerouted(&probe, &node);
+            // The context says nothing of the dots in another partition.
+            let has_moved = read.partition != probe.partition;
+            let found = match Seen::ask(session_clock.as_ref(), &node, read).await {
                 Answer::Found(found) => found,
                 other => return refusal(&other, &node),
             };
-            let has_new_dot = |state: &CellState| state.live.dots().any(|dot| !observed.context.contains(dot));
+            let has_new_dot =
+                |state: &CellState| state.live.dots().any(|dot| has_moved || !observed.context.contains(dot));
             let target = cell_for_type(cell.clone(), &found);
             if found.cell(&target).is_some_and(has_new_dot) {
-                return siblings_reply(&found, &key, &target, &node);
+                return siblings_reply(&found, &node.slots.token_name(database, &key), &target, &node);
             }
             if !observed.context.is_empty() && found.cell(&target).is_none_or(|state| state.live.is_empty()) {
                 return answer(Reply::Null, Vec::new());
             }
+            drop(pass);
             if let Some(reply) = pause(&waiting, deadline, POLL_INTERVAL, Reply::Null).await {
                 return reply;
             }
@@ -483,7 +514,7 @@ fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
 
 fn del(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let cell = options(arguments, 3, node).and_then(Options::only_cell);
-    match cell.and_then(|cell| unseal_member(arguments, cell, node)) {
+    match cell.and_then(|cell| unseal_member(arguments, session.database, cell, node)) {
         Ok((cell, observed)) => {
             let write = Write::RemoveObserved(cell.clone(), Box::new(observed));
             write_cell(arguments.get(1), cell, write, session, node)
@@ -493,11 +524,13 @@ fn del(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
 }
 
 /// Unseals a client's context. For a member, the seal tells whether it belongs to a set or a sorted set.
-fn unseal_member(arguments: &Arguments<'_>, cell: CellId, node: &Node) -> Result<(CellId, Observed), Reply> {
-    let unseal = |cell: CellId| {
-        let observed = node.seals.unseal(arguments.get(2), arguments.get(1), &cell)?;
-        Ok((cell, observed))
-    };
+fn unseal_member(
+    arguments: &Arguments<'_>,
+    database: Namespace,
+    cell: CellId,
+    node: &Node,
+) -> Result<(CellId, Observed), Reply> {
+    let unseal = |cell: CellId| unseal(arguments, database, &cell, node).map(|observed| (cell, observed));
     let scored = (cell.kind == CellKind::Member).then(|| CellId::score(cell.name.as_slice()));
     unseal(cell).or_else(|refused| scored.and_then(|cell| unseal(cell).ok()).ok_or(refused))
 }
@@ -507,12 +540,12 @@ fn write_cell(key: &[u8], cell: CellId, write: Write, session: &Session, node: &
     if let Err(refused) = check_name(node, key) {
         return refused.into();
     }
-    let owned = key.to_vec();
+    let (owned, database) = (key.to_vec(), session.database);
     let last = session.last_write.clone();
     Step::ask_one(request(session, node, key, Operation::Write(write)), move |answer, node| match answer {
         Answer::Written(written) => {
             last.note([(owned.clone(), written.own.context.clone())]);
-            let context = node.seals.seal(&written.own, &owned, &cell);
+            let context = node.seals.seal(&written.own, &node.slots.token_name(database, &owned), &cell);
             Reply::Array(vec![context, Reply::Integer(written.siblings as i64)]).into()
         }
         other => refusal(&other, node).into(),

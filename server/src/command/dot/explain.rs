@@ -22,7 +22,7 @@ pub(crate) fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<N
     if let Err(refused) = check_name(node, key) {
         return refused.into();
     }
-    let slot = node.slots.of(key);
+    let slot = node.slots.slot_in(session.database, key);
     Step::ask_one(request(session, node, key, Operation::Explain), move |answer, node| match answer {
         Answer::Explained(reports) => describe(slot, &reports, &node.view()).into(),
         other => refusal(&other, node).into(),

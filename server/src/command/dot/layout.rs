@@ -189,16 +189,19 @@ fn describe_change(change: &LayoutChange, view: &View) -> String {
     }
 }
 
-/// Returns the plan for the staged changes, after asking for the sizes of the partitions that would move.
+/// Returns the plan for the staged changes, after asking for the sizes of the partitions that would move, and of those
+/// that hold keys which are kept in one slot.
 fn plan(session: &Session, node: &Arc<Node>) -> Step {
     let (proposal, view) = node.cluster(|cluster| (cluster.propose(), Arc::clone(cluster.view())));
     let proposal = match proposal {
         Ok(proposal) => proposal,
         Err(why) => return refused(&why, node).into(),
     };
-    let moving: BTreeSet<PartitionId> = proposal.plan.moves.iter().map(|it| it.partition).collect();
+    let common = node.slots.known().rules().common_partitions();
+    let moving: BTreeSet<PartitionId> =
+        proposal.plan.moves.iter().map(|it| it.partition).chain(common.clone()).collect();
     if moving.is_empty() {
-        return describe_plan(&proposal, &view, &Sizes::new()).into();
+        return describe_plan(&proposal, &view, &Sizes::new(), &common).into();
     }
     let template = request(session, node, b"", Operation::Weigh);
     let weigh = |it: &PartitionId| Request { partition: *it, timeout_ms: Some(SIZE_TIMEOUT_MS), ..template.clone() };
@@ -208,22 +211,23 @@ fn plan(session: &Session, node: &Arc<Node>) -> Step {
             Answer::Weighed(Some(bytes)) => Some((partition, bytes)),
             _ => None,
         });
-        describe_plan(&proposal, &view, &sizes.collect())
+        describe_plan(&proposal, &view, &sizes.collect(), &common)
     })
 }
 
 /// The known sizes of partitions, in bytes.
 type Sizes = BTreeMap<PartitionId, u64>;
 
-/// Returns the total size of the moves, or nil if any size is unknown.
-fn total_bytes<'m>(moves: impl Iterator<Item = &'m Move>, sizes: &Sizes) -> Reply {
-    let bytes = moves.map(|it| sizes.get(&it.partition)).try_fold(0, |all, bytes| Some(all + bytes?));
+/// Returns the total size of partitions, or nil if any size is unknown.
+fn total_bytes(partitions: impl Iterator<Item = PartitionId>, sizes: &Sizes) -> Reply {
+    let bytes = partitions.map(|it| sizes.get(&it)).try_fold(0, |all, bytes| Some(all + bytes?));
     bytes.map_or(Reply::Null, |bytes: u64| Reply::Integer(i64::try_from(bytes).unwrap_or(i64::MAX)))
 }
 
-fn describe_plan(proposal: &Proposal, view: &View, sizes: &Sizes) -> Reply {
+fn describe_plan(proposal: &Proposal, view: &View, sizes: &Sizes, common: &BTreeSet<PartitionId>) -> Reply {
     let plan = &proposal.plan;
-    let bytes = |of: &dyn Fn(&Move) -> bool| total_bytes(plan.moves.iter().filter(|it| of(it)), sizes);
+    let bytes =
+        |of: &dyn Fn(&Move) -> bool| total_bytes(plan.moves.iter().filter(|it| of(it)).map(|it| it.partition), sizes);
     let count = |of: &dyn Fn(&Move) -> bool| Reply::count(plan.moves.iter().filter(|it| of(it)).count());
     let every = proposal.load_before.keys().chain(plan.load.keys()).collect::<BTreeSet<_>>();
     let nodes = every.into_iter().map(|id| {
@@ -257,5 +261,6 @@ fn describe_plan(proposal: &Proposal, view: &View, sizes: &Sizes) -> Reply {
         ("nodes", Reply::Array(nodes.collect())),
         ("violations", Reply::Array(violations.collect())),
         ("bytes", bytes(&|_| true)),
+        ("one-slot-bytes", total_bytes(common.iter().copied(), sizes)),
     ])
 }

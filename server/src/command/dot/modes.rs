@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use crdt::reading;
-use replica::{Answer, CellId, Context, Observed, Operation, Read};
+use replica::{Answer, CellId, Context, Namespace, Observed, Operation, Read};
 
 use crate::command::requests::{ask, request};
 use crate::command::spec::flags::Flags;
@@ -78,13 +78,14 @@ pub(crate) fn around(
     if session.mode == Mode::Off {
         return step;
     }
+    let database = session.database;
     let probe_for = |key: &[u8]| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()])));
     match session.mode {
         Mode::Strict if !read.is_empty() => {
             let probes = read.iter().map(|key| probe_for(key)).collect();
             ask(probes, move |answers, node| {
                 for (key, answer) in read.iter().zip(&answers) {
-                    match context_of(answer, key, node) {
+                    match context_of(answer, (database, key), node) {
                         Ok((token, siblings @ 2..)) => return siblings_error(&token, siblings).into(),
                         Ok(_) => {}
                         Err(()) => return refusal(answer, node).into(),
@@ -101,7 +102,7 @@ pub(crate) fn around(
             // that. So a read gets the context from before it, and a write gets only its own events.
             if command.has(Flags::READ_ONLY) || (command.name == "GETEX" && arguments.len() == 2) {
                 return Step::ask_one(probe, move |answer, node| {
-                    let facts = context_of(&answer, &key, node);
+                    let facts = context_of(&answer, (database, &key), node);
                     step.then(move |reply, _| with_context(reply, mode, key, facts))
                 });
             }
@@ -109,9 +110,10 @@ pub(crate) fn around(
             step.then(move |reply, _| {
                 Step::ask_one(probe, move |mut answer, node| {
                     let own = last.get().into_iter().find(|(written, _)| *written == key).map(|(_, own)| own);
-                    let siblings = context_of(&answer, &key, node).map(|(_, siblings)| siblings);
+                    let siblings = context_of(&answer, (database, &key), node).map(|(_, siblings)| siblings);
                     keep_only(&mut answer, &own.unwrap_or_default());
-                    let facts = context_of(&answer, &key, node).and_then(|(token, _)| Ok((token, siblings?)));
+                    let facts =
+                        context_of(&answer, (database, &key), node).and_then(|(token, _)| Ok((token, siblings?)));
                     with_context(reply, mode, key, facts)
                 })
             })
@@ -154,12 +156,19 @@ fn keep_only(answer: &mut Answer, own: &Context) {
 }
 
 /// Returns a string's sealed context and its number of siblings.
-pub(crate) fn context_of(answer: &Answer, key: &[u8], node: &Node) -> Result<(Reply, usize), ()> {
+pub(crate) fn context_of(
+    answer: &Answer,
+    (database, key): (Namespace, &[u8]),
+    node: &Node,
+) -> Result<(Reply, usize), ()> {
     let Answer::Found(found) = answer else { return Err(()) };
     let Some(state) = found.cell(&CellId::value()) else { return Ok((Reply::Null, 0)) };
     let context = state.live.dots().copied().collect();
     let observed = Observed { context, seen: reading::tallies(&state.live).reset() };
-    Ok((node.seals.seal(&observed, key, &CellId::value()), reading::siblings(&state.live).len()))
+    Ok((
+        node.seals.seal(&observed, &node.slots.token_name(database, key), &CellId::value()),
+        reading::siblings(&state.live).len(),
+    ))
 }
 
 fn siblings_error(token: &Reply, siblings: usize) -> Reply {

@@ -1,4 +1,4 @@
-//! Puts an empty bucket into one slot, or takes it out again.
+//! Puts an empty bucket into one slot, or takes it out again, while a node runs a release that cannot move keys.
 //!
 //! Nodes learn of the change by gossip, at different times. So the bucket is first closed to writes. Each coordinator then
 //! confirms that it knows this and has no key of the bucket. Only then does the slot change, and the bucket open.
@@ -10,7 +10,7 @@ use replica::{Answer, Capabilities, Operation, PartitionId, Request};
 use tokio::time::{Instant, sleep};
 
 use crate::command::dot::buckets::store_metadata;
-use crate::keyspace::slots::BucketSlot;
+use crate::keyspace::slots::legacy::BucketSlot;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::call::{self, Call};

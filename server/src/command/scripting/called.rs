@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use replica::Namespace;
 use smallvec::SmallVec;
 
+use crate::keyspace::slots::rules::KeySet;
 use crate::node::Node;
+use crate::node::cross_slot::Need;
 use crate::node::publish::on_commit;
 
 /// The most keys of other slots that one script reports.
@@ -18,8 +21,9 @@ type Calls = ((u16, bool), u32, Duration);
 #[derive(Default)]
 pub(super) struct CallStats {
     calls: SmallVec<[Calls; 8]>,
-    /// The keys that the script could not use together in a cluster.
-    cross_slot_keys: BTreeSet<Vec<u8>>,
+    /// The keys that the script could not use together in a cluster, and whether it needs all keys of some databases.
+    cross_slot_keys: BTreeSet<(Namespace, Vec<u8>)>,
+    need: Need,
 }
 
 impl CallStats {
@@ -31,14 +35,19 @@ impl CallStats {
     }
 
     /// Records those of a command's keys that are not in the slot of the script's first.
-    pub(super) fn record_keys(&mut self, first: Option<&[u8]>, used: &[&[u8]], node: &Node) {
-        for key in
-            used.iter().filter(|key| first != Some(key) && !node.slots.are_together([first.unwrap_or_default(), key]))
-        {
+    pub(super) fn record_keys(&mut self, first: Option<&[u8]>, (database, used): (Namespace, &[&[u8]]), node: &Node) {
+        let is_apart = |key: &&&[u8]| {
+            first != Some(key) && !node.slots.are_together_in(database, [first.unwrap_or_default(), key])
+        };
+        for key in used.iter().filter(is_apart) {
             if self.cross_slot_keys.len() < MAX_REPORTED_KEYS {
-                self.cross_slot_keys.extend(first.into_iter().chain([*key]).map(<[u8]>::to_vec));
+                self.cross_slot_keys.extend(first.into_iter().chain([*key]).map(|key| (database, key.to_vec())));
             }
         }
+    }
+
+    pub(super) fn record_need(&mut self, set: KeySet) {
+        self.need.insert(set);
     }
 
     pub(super) fn report_on_commit(&mut self, node: &Arc<Node>) {
@@ -50,8 +59,9 @@ impl CallStats {
         for ((command, has_failed), count, time) in self.calls {
             (0..count).for_each(|_| node.stats.calls.record(Some(command), time / count, has_failed));
         }
+        self.need.into_iter().for_each(|set| node.note_need(set));
         if !self.cross_slot_keys.is_empty() {
-            node.note_cross_slot(&self.cross_slot_keys.iter().map(Vec::as_slice).collect::<Vec<_>>());
+            node.note_needed_keys(self.cross_slot_keys.iter().map(|(database, key)| (*database, key.as_slice())));
         }
     }
 }

@@ -9,6 +9,7 @@ use serde_bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::command::authorize::{self, check_in_script};
+use crate::command::data::sorting::unnamed_keys;
 use crate::command::limits::check_value;
 use crate::command::monitoring;
 use crate::command::scripting::called::CallStats;
@@ -160,7 +161,9 @@ impl<'r, 'a, 's> Commands<'r, 'a, 's> {
             node.touch(used.iter().copied());
         }
         if keys.has_all_partitions() {
-            self.called.record_keys(self.first_key, &used, node);
+            let database = keys.namespace().unwrap_or_default();
+            self.called.record_keys(self.first_key, (database, &used), node);
+            unnamed_keys(command, arguments, database, node).into_iter().for_each(|set| self.called.record_need(set));
         }
         // The reply moves into the interpreter, whose own limit counts it from then on.
         let held_bytes = keys.charged_bytes();

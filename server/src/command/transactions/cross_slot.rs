@@ -10,17 +10,19 @@ use std::sync::Arc;
 
 use replica::{Answer, ByteString, Namespace, Operation, PartitionId, Request};
 
+use crate::command::data::sorting::unnamed_keys;
 use crate::command::limits::check_name;
-use crate::command::requests::{Conditional, pre_read_quorum, record_last_write, request, send_conditional};
+use crate::command::requests::{Conditional, pre_read_quorum, record_last_write, request_at, send_conditional};
 use crate::command::spec::registry::find;
 use crate::command::spec::registry::reentry;
-use crate::command::transactions::{selected_database, uses_other_slots};
+use crate::command::transactions::selected_database;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::call::{self, Call};
 use crate::request::error::refusal;
 use crate::request::flow::{Finish, Step};
 use crate::request::session::{LastWrite, Session};
+use crate::request::slot_call::need_in;
 use crate::resp::Reply;
 
 /// The maximum number of commands whose own keys span partitions. They run one after the other.
@@ -52,22 +54,22 @@ struct Batch {
 ///
 /// # Errors
 /// A reply that refuses the whole transaction; nothing was changed.
-pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: &Arc<Node>) -> Result<Step, Reply> {
+pub(crate) fn exec(commands: &[Vec<ByteString>], session: &mut Session, node: &Arc<Node>) -> Result<Step, Reply> {
     let count = commands.len();
     let mut spanning = 0;
     let mut database = session.database;
     let mut stages = VecDeque::new();
     let mut batches = BTreeMap::<PartitionId, Batch>::new();
-    for (index, words) in commands.into_iter().enumerate() {
-        let arguments = Arguments::kept(&words);
+    for (index, words) in commands.iter().enumerate() {
+        let arguments = Arguments::kept(words);
         let command = find(arguments.get(0));
         // The command itself reports bad arguments, when its batch runs.
         let keys = command.and_then(|command| command.keys_in(&arguments).ok()).unwrap_or_default();
         keys.iter().try_for_each(|key| check_name(node, key))?;
-        let at = keys.first().map(|key| node.slots.partition_of(key));
+        let at = keys.first().map(|key| node.slots.partition_in(database, key));
         if let Some(command) = command.filter(|command| {
-            keys.iter().any(|key| Some(node.slots.partition_of(key)) != at)
-                || uses_other_slots(command, &arguments, node)
+            keys.iter().any(|key| Some(node.slots.partition_in(database, key)) != at)
+                || unnamed_keys(command, &arguments, database, node).is_some()
         }) {
             spanning += 1;
             if spanning > MAX_SPANNING {
@@ -103,7 +105,7 @@ pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: 
         batch.database = Some(database);
         batch.keys.extend(keys.into_iter().map(|key| database.stored(key).into_owned()));
         batch.positions.push(Some(index));
-        batch.commands.push(words);
+        batch.commands.push(words.clone());
     }
     stages.push_back(Stage::of(batches, session, node));
     Ok(run_stages(stages, vec![Reply::Null; count], session.last_write.clone(), node))
@@ -114,9 +116,9 @@ impl Stage {
         let calls = batches.into_iter().map(|(partition, Batch { keys, positions, commands, .. })| {
             debug_assert_eq!(positions.len(), commands.len(), "each command of a batch has a position");
             let call = Call::Transaction { watched: Vec::new(), commands }.on_behalf_of(&session.user);
-            let key = keys.first().map_or(&b""[..], |name| Namespace::split(name).1);
-            let plain = request(session, node, key, Operation::Write(call.to_write()));
-            let read_quorum = pre_read_quorum(session.quorums, node, key);
+            let name = keys.first().map_or(&b""[..], Vec::as_slice);
+            let plain = request_at(name, session.scope(), Operation::Write(call.to_write()), node);
+            let read_quorum = pre_read_quorum(session.quorums, node, Namespace::split(name).1);
             (Conditional { request: Request { partition, ..plain }, keys, read_quorum }, positions)
         });
         let mut batches: Vec<(Conditional, Positions)> = calls.collect();
@@ -135,8 +137,12 @@ fn run_stages(mut stages: VecDeque<Stage>, mut replies: Vec<Reply>, last: LastWr
         }),
         Some(Stage::Batches(batches)) => {
             let (requests, positions): (Vec<_>, Vec<Positions>) = batches.into_iter().unzip();
-            let keys = requests.iter().map(|it| it.request.key.clone()).collect();
+            let keys: Vec<_> = requests.iter().map(|it| it.request.key.clone()).collect();
             let finish: Finish = Box::new(move |answers, node| {
+                // The other batches have run, so the transaction cannot start again.
+                for (name, need) in keys.iter().zip(&answers).filter_map(|(name, it)| Some((name, need_in(it)?))) {
+                    node.want(need.into_iter().chain(node.need_of(std::slice::from_ref(name))).collect());
+                }
                 record_last_write(&last, keys, &answers);
                 for (positions, answer) in positions.iter().zip(answers) {
                     let result = match answer {

@@ -47,7 +47,7 @@ impl Device {
         let began = Instant::now();
         let argv = [command.into(), key.into(), ByteString(request)];
         let mut session = device_session(key, command == "DOT.PUSH", node);
-        let step = dispatch::begin(&Arguments::kept(&argv), &mut session, node);
+        let (step, _pass) = dispatch::begin_outside_moves(&Arguments::kept(&argv), &mut session, node).await;
         let (step, _) = step.ask_replicas(Budget::of(node), None, node).await;
         node.stats.calls.record(session.stats_index, began.elapsed(), !matches!(step, Step::Reply(Reply::Bulk(_))));
         match step {

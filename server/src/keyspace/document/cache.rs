@@ -21,6 +21,12 @@ const MAX_AUTHORS: usize = 100_000;
 /// A digest that no key with cells has.
 const STALE_DIGEST: u64 = 0;
 
+/// Returns a key's digest. It includes the partition, because the copy of a key that has moved may have equal dots.
+fn digest_of(key: &[u8], keys: &Keys<'_, '_>) -> Result<u64, Failure> {
+    let digest = keys.digest(key)?;
+    Ok(if digest == STALE_DIGEST { digest } else { digest ^ u64::from(keys.partition().number()) })
+}
+
 #[derive(Debug)]
 struct Cached {
     /// Each document with the digest of its key and its estimated memory, by stored name.
@@ -57,7 +63,7 @@ impl Documents {
         let cached = self.with(|all| all.documents.pop(&name).inspect(|(.., bytes)| all.bytes -= bytes));
         let (mut document, cached_digest, _) = cached.unwrap_or_default();
         let summary = keys.read(key, &Read::Summary)?;
-        let digest = keys.digest(key)?;
+        let digest = digest_of(key, keys)?;
         let is_other_type = summary.kind.is_some_and(|kind| kind != CellKind::Document);
         if is_other_type && summary.counts.of(CellKind::Document) == 0 {
             document = Document::default();
@@ -138,7 +144,7 @@ impl OpenDocument<'_> {
         self.digest = STALE_DIGEST;
         let stored = self.document.store(self.key, part, limit_bytes, keys)?;
         if stored.is_ok() {
-            self.digest = keys.digest(self.key)?;
+            self.digest = digest_of(self.key, keys)?;
         }
         Ok(stored)
     }

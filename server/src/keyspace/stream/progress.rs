@@ -129,7 +129,7 @@ impl Marks {
         SearchCache(hasher, searches): &SearchCache,
         visit: &mut dyn FnMut(EntryId, &CellState) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
-        let name = hasher.hash_one((key, &self.dots));
+        let name = hasher.hash_one((keys.partition(), key, &self.dots));
         let lock = || searches.lock().unwrap_or_else(PoisonError::into_inner);
         let complete =
             |marks: &[Mark]| marks.iter().filter(|mark| mark.is_complete(keys.clock())).map(|mark| mark.last).max();

@@ -149,12 +149,12 @@ impl Executor for Direct {
                 self.await_batch(owner, shard.core.awaited_flush(Some(partition)));
                 executed.map(|executed| executed.last_event)
             }
-            Reach::Across(keys) => {
-                let home = node.slots.partition_of(keys.first().copied().unwrap_or_default());
+            Reach::Across(database, keys) => {
+                let partition_of = |key| node.slots.partition_in(database, key);
+                let home = partition_of(keys.first().copied().unwrap_or_default());
                 let mut owners = SmallVec::<[usize; 16]>::from_slice(&[worker_of(home, node.workers())]);
                 if node.workers() > 1 {
-                    owners
-                        .extend(keys.iter().skip(1).map(|key| worker_of(node.slots.partition_of(key), node.workers())));
+                    owners.extend(keys.iter().skip(1).map(|key| worker_of(partition_of(key), node.workers())));
                     owners.sort_unstable();
                     owners.dedup();
                 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use replica::{Event, Evicted, Message, PartitionId, Settings, TICK_MS};
+use replica::{Context, Event, Evicted, Message, Namespace, PartitionId, Settings, TICK_MS};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
@@ -16,6 +16,7 @@ use crate::error::Error;
 use crate::net::arrival::Accepted;
 use crate::node::Node;
 use crate::node::mailbox::{FromPeer, ToWorker};
+use crate::node::slot_moves::DRAIN_POLL_TIME;
 use crate::os::clock;
 use crate::runtime::worker::settings::{cache_bytes, limit_process_memory, settings, waiting_limit_bytes};
 use crate::runtime::worker::shards::{Shard, Shards};
@@ -145,8 +146,26 @@ impl WorkerRef {
                 worker.shards.lock(worker.index).is_stopped = true;
                 tokio::task::spawn_local(self.clone().hand_over(done));
             }
+            ToWorker::Drain(done) => drop(tokio::task::spawn_local(self.clone().drain(done))),
             ToWorker::Reincarnate(incarnation) => worker.handle(Event::Reincarnate(incarnation)),
         }
+    }
+
+    async fn drain(self, done: oneshot::Sender<Vec<(PartitionId, Context)>>) {
+        self.crowd().begin_drain();
+        while !self.crowd().is_drained() && !done.is_closed() {
+            tokio::time::sleep(DRAIN_POLL_TIME).await;
+        }
+        self.end_turn();
+        let node = Arc::clone(&self.0.borrow().node);
+        let view = node.view();
+        let clocks = self.with_shard(|Shard { core, .. }| {
+            let unserved = core.share().filter(|partition| !view.replicas(*partition).serving.contains(&node.id));
+            let clocks = unserved.filter_map(|partition| Some((partition, core.clock(partition)?.clone())));
+            clocks.filter(|(_, clock)| !clock.is_empty()).collect()
+        });
+        // The caller may have given up.
+        node.peers.after_sending(move || _ = done.send(clocks));
     }
 
     /// Submits the rest of the log, and waits for its checkpoint unless that takes too long. The log has all writes anyway.
@@ -217,6 +236,9 @@ impl WorkerRef {
         if worker.ticks.is_multiple_of(TICKS_PER_SECOND) {
             if worker.index == 0 {
                 worker.node.stats.update_rate();
+                if worker.ticks.is_multiple_of(10 * TICKS_PER_SECOND) {
+                    worker.node.absent_watches.expire(worker.node.now_ms());
+                }
                 worker.node.clients.close_idle(worker.node.config.idle_s.get());
                 while worker.node.clients.evict_if_over(worker.node.config.clients_bytes.get()) {
                     worker.node.stats.count_evicted_client();
@@ -276,6 +298,10 @@ impl Worker {
         for (partition, key) in keys {
             if self.node.share_to_evict() == 0.0 {
                 break;
+            }
+            // A key that is evicted during its copy would be left with a part of its cells.
+            if self.node.slots.is_closed(Namespace::split(&key)) {
+                continue;
             }
             let mut shard = self.shards.lock(self.index);
             let Shard { core, disk, .. } = &mut *shard;

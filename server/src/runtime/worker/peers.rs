@@ -9,7 +9,7 @@ use crate::command::spec::effects;
 use crate::node::mailbox::FromPeer;
 use crate::peer::PeerFrame;
 use crate::peer::transit::TransitDelay;
-use crate::request::call::keys_of;
+use crate::request::call::names_of;
 use crate::resp::Reply;
 use crate::runtime::worker::{Deferred, TURN_MESSAGES, Worker};
 
@@ -57,11 +57,11 @@ impl Worker {
             return false;
         };
         if self.node.tracks_access() {
-            self.node.touch(keys_of(request));
+            self.node.touch(names_of(request).map(|name| Namespace::split(name).1));
         }
         let Request { partition, operation, .. } = request;
         let failure = match self.excess_backlog() {
-            _ if self.node.slots.refuses(request, keys_of) => Failure::NotAnOwner,
+            _ if self.node.slots.refuses(request, names_of) => Failure::NotAnOwner,
             _ if !matches!(operation, Operation::Write(_)) => return false,
             _ if delay.may_have_timed_out => {
                 self.node.peers.counters.dropped_late.add(1);
@@ -128,8 +128,9 @@ impl Worker {
             let tracks_access = node.tracks_access();
             let mut admits = |partition, stored: &[u8], is_write: bool| {
                 let key = Namespace::split(stored).1;
-                let is_admitted =
-                    admits_reads && (admits_writes || !is_write) && !node.slots.refuses_key(partition, key, is_write);
+                let is_admitted = admits_reads
+                    && (admits_writes || !is_write)
+                    && !node.slots.refuses_key(partition, stored, is_write);
                 if is_admitted && tracks_access {
                     node.touch([key]);
                 }

@@ -11,7 +11,7 @@ use replica::{Answer, Brief, Failure, Operation, PartitionId, Request, RequestId
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::node::mailbox::{ToWorker, worker_of};
-use crate::request::call::keys_of;
+use crate::request::call::names_of;
 use crate::request::short::Short;
 use crate::resp::Reply;
 use crate::runtime::worker::gather::InFlight;
@@ -92,7 +92,7 @@ impl Worker {
     pub(super) fn start_short(&mut self, id: RequestId, request: Box<Request>, at: Instant) {
         match self.excess_backlog().filter(|_| matches!(request.operation, Operation::Write(_))) {
             Some(backlog_bytes) => self.answer(id, Answer::Failed(Failure::Busy { backlog_bytes })),
-            None if self.node.slots.refuses(&request, keys_of) => self.answer(id, Answer::Failed(Failure::NotAnOwner)),
+            None if self.node.slots.refuses(&request, names_of) => self.answer(id, Answer::Failed(Failure::NotAnOwner)),
             None => drop(self.in_turn(self.now_at(at), None, |turn| turn.submit(id, request))),
         }
     }

@@ -1,0 +1,159 @@
+//! A node's part in moving keys between slots: its votes, and holding back the commands on those keys.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use replica::{ByteString, Context, Decisions, PartitionId, Undecided, View};
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::keyspace::slots::protocol::{self, Ballot, Roster, Vote};
+use crate::keyspace::slots::rules::Rules;
+use crate::keyspace::slots::{Footprint, legacy};
+use crate::node::Node;
+use crate::node::mailbox::ToWorker;
+use crate::resp::Reply;
+use crate::storage::disk;
+use crate::storage::engine::EngineError;
+use crate::storage::identity::{self, DECISIONS};
+
+/// How often a drain checks for the commands that it waits for.
+pub(crate) const DRAIN_POLL_TIME: Duration = Duration::from_millis(1);
+
+/// The stored names of watched keys, with their digests.
+pub(crate) type Digests = Vec<(ByteString, u64)>;
+
+#[derive(Debug, Default)]
+pub(crate) struct SlotMoves {
+    /// Signals a change of the metadata or the view.
+    pub(crate) changes: watch::Sender<()>,
+    /// One pass for each drain that has begun. New passes are clones of the last.
+    passes: Mutex<Vec<Pass>>,
+    /// Held by the one command that proposes a move. It keeps the last rules that exceeded a size limit, that limit, and the
+    /// time.
+    pub(crate) proposer: tokio::sync::Mutex<Option<(Rules, u64, Instant)>>,
+    /// The last proposal of this process, and the keys that its client watches. The copy renews their digests.
+    own: Mutex<Option<(Ballot, Digests)>>,
+}
+
+impl SlotMoves {
+    fn passes(&self) -> MutexGuard<'_, Vec<Pass>> {
+        self.passes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn new_pass(&self) -> Pass {
+        let mut passes = self.passes();
+        if passes.is_empty() {
+            passes.push(Pass::default());
+        }
+        passes[passes.len() - 1].clone()
+    }
+
+    fn have_earlier_passes_ended(&self) -> bool {
+        let mut passes = self.passes();
+        let earlier = passes.len().saturating_sub(1);
+        passes.extract_if(..earlier, |pass| Arc::strong_count(&pass.0) == 1).count() == earlier
+    }
+
+    pub(crate) fn with_own<T>(&self, work: impl FnOnce(&mut Option<(Ballot, Digests)>) -> T) -> T {
+        work(&mut self.own.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// No move of the keys that it was given for closes them while it exists. A connection's commands need none, because its
+/// worker counts them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Pass(Arc<()>);
+
+pub(crate) fn roster(view: &View) -> Roster {
+    let members: BTreeSet<_> = view.members.current().map(|(id, _)| *id).collect();
+    let alive = members.iter().copied().filter(|id| *id == view.me || view.alive.contains(id)).collect();
+    Roster { me: view.me, members, alive }
+}
+
+impl Node {
+    /// Applies the slot rules and moves of the cluster metadata, and keeps the rules in the data directory.
+    pub(super) fn apply_slots(&self, decisions: &Decisions) {
+        let version = self.slots.version();
+        self.slots.apply(decisions, &roster(&self.view()));
+        let committed = self.slots.known().state.committed.clone().filter(|it| it.version != version);
+        if let Some(node_file) = self.storage.node_file.as_ref().filter(|_| !self.is_yet_to_join()) {
+            let kept = match &committed {
+                Some(committed) => node_file.keep_slot_rules(&protocol::encode(committed)),
+                None if legacy::has_one_slot(decisions) && !node_file.has_one_slot() => node_file.keep_one_slot(),
+                None => Ok(()),
+            };
+            kept.unwrap_or_else(|why| disk::exit_on_failure(&EngineError::from(why)));
+        }
+        if committed.is_some() {
+            self.sync.rooms.note_new_view();
+        }
+        self.slot_moves.changes.send_replace(());
+    }
+
+    /// Applies what depends on the time since a move was decided.
+    pub(crate) fn refresh_slots(&self) {
+        self.cluster(|cluster| self.apply_slots(cluster.decisions()));
+    }
+
+    /// Casts a vote. It is on disk before any node, this one included, acts on it.
+    pub(crate) fn vote(self: &Arc<Self>, vote: &Vote) -> Result<(), Undecided> {
+        let mut outcome = Ok(());
+        self.with_cluster(|cluster, _, out| {
+            outcome = cluster.declare(protocol::VOTES, Some(&protocol::encode(vote)), out);
+            self.disk.put_and_wait(DECISIONS, identity::encode(cluster.decisions()));
+        });
+        outcome
+    }
+
+    /// Waits until no move holds these keys.
+    ///
+    /// # Errors
+    /// The client's own timeout has passed, or the move has waited for an unreachable node for `timeout-ms`.
+    pub(crate) async fn pass(&self, footprint: &Footprint, timeout_ms: Option<u32>) -> Result<Pass, Reply> {
+        let mut changes = self.slot_moves.changes.subscribe();
+        let own_deadline = timeout_ms.map(|ms| Instant::now() + Duration::from_millis(ms.into()));
+        let mut stalled_deadline = None;
+        loop {
+            // The pass comes first: a drain that begins after the check must wait for it.
+            let pass = self.slot_moves.new_pass();
+            if !self.slots.is_moving() || !self.slots.known().holds(footprint) {
+                return Ok(pass);
+            }
+            drop(pass);
+            let awaited = self.slots.known().awaited;
+            let limit = Duration::from_millis(self.config.timeout_ms.get());
+            stalled_deadline = awaited.map(|_| stalled_deadline.unwrap_or_else(|| Instant::now() + limit));
+            let Some(deadline) = own_deadline.or(stalled_deadline) else {
+                // The sender lives as long as the node.
+                let _ = changes.changed().await;
+                continue;
+            };
+            if timeout_at(deadline, changes.changed()).await.is_err() {
+                let name = awaited.map(|node| format!(", which waits for {}", self.view().name(node)));
+                return Err(Reply::error(format!(
+                    "TRYAGAIN keys are moving to another slot{} (DOT.SLOTS STATUS); nothing was changed",
+                    name.unwrap_or_default()
+                )));
+            }
+        }
+    }
+
+    /// Waits until the commands in flight have ended, and the writes so far are queued for the disk. Returns the clocks of
+    /// the partitions that this node holds writes of, although it does not serve them.
+    pub(crate) async fn drain_commands(&self) -> Vec<(PartitionId, Context)> {
+        self.slot_moves.passes().push(Pass::default());
+        while !self.slot_moves.have_earlier_passes_ended() {
+            sleep(DRAIN_POLL_TIME).await;
+        }
+        let mut clocks = Vec::new();
+        for worker in 0..self.workers() {
+            let (done, drained) = oneshot::channel();
+            self.send_to_worker(worker, ToWorker::Drain(done));
+            // A worker exits only with the process.
+            clocks.extend(drained.await.unwrap_or_default());
+        }
+        clocks
+    }
+}
