@@ -80,6 +80,26 @@ impl Hll {
         (count == REGISTERS).then_some(hll)
     }
 
+    /// Builds a sketch from the numbers and values of its registers in use. Returns `None` if one is out of range.
+    ///
+    /// ```
+    /// let hll = crdt::Hll::from_ranks([(7, 1), (900, 3)]).unwrap();
+    /// assert_eq!(hll.ranks().collect::<Vec<_>>(), [(7, 1), (900, 3)]);
+    /// assert_eq!(crdt::Hll::from_ranks([(16_384, 1)]), None);
+    /// ```
+    pub fn from_ranks(ranks: impl IntoIterator<Item = (u16, u8)>) -> Option<Self> {
+        let mut hll = Self::default();
+        for (register, rank) in ranks {
+            Self::is_possible(register, rank).then(|| hll.raise(register, rank))?;
+        }
+        Some(hll)
+    }
+
+    /// Iterates over the numbers and values of the registers in use, in order.
+    pub fn ranks(&self) -> impl Iterator<Item = (u16, u8)> + '_ {
+        self.iter()
+    }
+
     /// Returns the estimated number of distinct elements. O(registers).
     #[must_use]
     pub fn estimate(&self) -> u64 {

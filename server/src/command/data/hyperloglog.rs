@@ -1,14 +1,15 @@
 //! HyperLogLog commands. A sketch is one cell, whose siblings merge by taking the maximum of each register.
 
+mod redis_format;
 mod sketch;
 
 use std::sync::Arc;
 
 use crdt::reading;
-use replica::{CellId, CellKind, Found, Keys, Operation, Read};
+use replica::{Capabilities, CellId, CellKind, Found, Keys, Operation, Read};
 
 use crate::acl::Access;
-use crate::command::data::hyperloglog::sketch::Sketch;
+use crate::command::data::hyperloglog::sketch::{Hashes, Sketch, murmur};
 use crate::command::limits::check_name;
 use crate::command::requests::{RequestOptions, call_at, found_in, no_owner, request, try_ask};
 use crate::command::spec::access::KeyAccess;
@@ -25,8 +26,6 @@ use crate::request::flow::Step;
 use crate::request::session::Session;
 use crate::request::values::of_kind;
 use crate::resp::Reply;
-
-pub(crate) use sketch::is_redis_sketch;
 
 const GROUP: &str = "hyperloglog";
 
@@ -86,40 +85,71 @@ fn parse(bytes: &[u8]) -> Result<Sketch, Refused> {
 /// Adds one key's sketch to a union of keys.
 fn unite(all: &mut Sketch, one: &Sketch) -> Result<(), Refused> {
     if !all.can_join(one) {
-        let why = "ERR a HyperLogLog from Redis and one started on Dotted use different hash functions, so their union would count elements twice: count them separately";
+        let why = "ERR a HyperLogLog that an earlier release of Dotted has started uses another hash function than one of Redis, so their union would count elements twice: count them separately, or see hll-earlier-hash";
         return Err(Reply::error(why).into());
     }
     all.join(one);
     Ok(())
 }
 
-/// Returns the union of all siblings, and whether there were several.
-fn merged(found: &Found) -> Result<Option<(Sketch, bool)>, Refused> {
-    let Some(cell) = found.cell(&CellId::value()) else { return Ok(None) };
-    let siblings = reading::siblings(&cell.live);
-    let mut all: Option<Sketch> = None;
-    for sibling in &siblings {
-        let one = parse(&sibling.value)?;
-        all.get_or_insert_default().join(&one);
-    }
-    Ok(all.map(|all| (all, siblings.len() > 1)))
+fn siblings(found: &Found) -> Vec<Vec<u8>> {
+    let all = found.cell(&CellId::value()).map(|cell| reading::siblings(&cell.live)).unwrap_or_default();
+    all.into_iter().map(|sibling| sibling.value.into_owned()).collect()
 }
 
-fn value_of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<(Sketch, bool)>, Refused> {
-    merged(&of_kind(keys, key, CellKind::Value, &Read::Cells(vec![CellId::value()]))?)
+/// Returns the union of siblings, if there are any.
+fn merged(siblings: &[Vec<u8>]) -> Result<Option<Sketch>, Refused> {
+    let Some((first, others)) = siblings.split_first() else { return Ok(None) };
+    let mut all = parse(first)?;
+    others.iter().try_for_each(|other| parse(other).map(|other| all.join(&other)))?;
+    Ok(Some(all))
 }
 
-fn pfadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let before = value_of(keys, arguments.get(1))?;
-    let mut changes = before.is_none();
-    let (mut hll, has_siblings) = before.unwrap_or_default();
-    for element in arguments.skip(2) {
-        changes |= hll.add(element);
+fn siblings_of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Vec<Vec<u8>>, Refused> {
+    Ok(siblings(&of_kind(keys, key, CellKind::Value, &Read::Cells(vec![CellId::value()]))?))
+}
+
+/// A HyperLogLog on its way to a Redis.
+pub(crate) enum ForRedis {
+    Sketch(Vec<u8>),
+    /// It has only the hash function of an earlier release.
+    Uncountable,
+}
+
+/// Converts the siblings of a string, if they are HyperLogLogs. One in Redis' format keeps its bytes.
+pub(crate) fn for_redis(siblings: &[Vec<u8>]) -> Option<ForRedis> {
+    match siblings {
+        [only] if !only.starts_with(b"HYLLdot") => None,
+        _ => Some(merged(siblings).ok()??.to_redis().map_or(ForRedis::Uncountable, ForRedis::Sketch)),
     }
-    if changes || has_siblings {
-        keys.join(arguments.get(1), &hll.to_bytes())?;
+}
+
+/// Returns an empty sketch that every node can read, and that unites with those which the cluster may have.
+fn new_sketch(node: &Node) -> Sketch {
+    Sketch::new(match node.config.hll_earlier_hash.get() {
+        0 => Hashes::Murmur,
+        _ if !node.peers.all_have(Capabilities::SLOT_MOVES) => Hashes::Xxh3,
+        1 if !node.predates_redis_sketches() => Hashes::Murmur,
+        _ => Hashes::Both,
+    })
+}
+
+fn pfadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let key = arguments.get(1);
+    let mut siblings = siblings_of(keys, key)?;
+    if let [only] = &mut siblings[..]
+        && let Some(has_changed) = redis_format::add_to_dense(only, arguments.skip(2).map(murmur))
+    {
+        has_changed.then(|| keys.join(key, only)).transpose()?;
+        return Ok(Reply::Integer(has_changed.into()));
     }
-    Ok(Reply::Integer(changes.into()))
+    let mut sketch = merged(&siblings)?.unwrap_or_else(|| new_sketch(node));
+    let (mut counts_more, mut must_write) = (siblings.is_empty(), siblings.len() != 1);
+    for (is_counted, has_changed) in arguments.skip(2).map(|element| sketch.add(element)) {
+        (counts_more, must_write) = (counts_more | is_counted, must_write | has_changed);
+    }
+    must_write.then(|| keys.join(key, &sketch.to_bytes())).transpose()?;
+    Ok(Reply::Integer(counts_more.into()))
 }
 
 /// Reads all keys, and continues with their union.
@@ -139,10 +169,10 @@ fn with_union(
     }
     let read = |key| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()])));
     try_ask(arguments.skip(1).map(read).collect(), move |answers, node| {
-        let mut all = Sketch::default();
+        let mut all = new_sketch(node);
         let united = found_in(&answers).try_for_each(|found| match found.kind {
             Some(kind) if kind != CellKind::Value => Err(Refused::Reply(Reply::wrong_type())),
-            _ => merged(found).and_then(|one| one.map_or(Ok(()), |(one, _)| unite(&mut all, &one))),
+            _ => merged(&siblings(found))?.map_or(Ok(()), |one| unite(&mut all, &one)),
         });
         united.map_or_else(|refused| refused.into_step(node), |()| then(all, node))
     })
@@ -162,8 +192,8 @@ fn pfmerge(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 }
 
 /// Merges `PFMERGE`'s result into the destination, so that elements added meanwhile are kept.
-fn join(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let (mut hll, _) = value_of(keys, arguments.get(1))?.unwrap_or_default();
+fn join(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let mut hll = merged(&siblings_of(keys, arguments.get(1))?)?.unwrap_or_else(|| new_sketch(node));
     unite(&mut hll, &parse(arguments.get(2))?)?;
     keys.join(arguments.get(1), &hll.to_bytes())?;
     Ok(Reply::ok())

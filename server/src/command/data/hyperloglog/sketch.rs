@@ -1,109 +1,115 @@
-//! The value of a HyperLogLog key, and the hash function that it counts by.
+//! The value of a HyperLogLog key, and the hash functions that it counts by.
 //!
 //! ```text
-//! "HYLLdot1" | postcard of Hll                           started here: XXH3
 //! "HYLL" | encoding:1 | 0:3 | cached count:8 | registers  as Redis stores it: MurmurHash64A
-//! "HYLLdot2" | postcard of Hll                           one of Redis after a write here: MurmurHash64A
+//! "HYLLdot1" | postcard of Hll                           started by an earlier release: XXH3
+//! "HYLLdot2" | postcard of Hll                           one of Redis that such a release has written: MurmurHash64A
+//! "HYLLdot3" | postcard of two Hll                       MurmurHash64A and XXH3, so that it unites with either kind
 //! ```
-//! Both have 16,384 registers and the same estimator. A sketch keeps its hash function, so an element that Redis has
-//! counted is not counted again.
+//! All have 16,384 registers and the same estimator. Registers of different hash functions cannot be joined: an element
+//! would count twice.
 
 use crdt::{Hll, Lattice as _};
 
+use crate::command::data::hyperloglog::redis_format;
+
 const XXH3_MAGIC: &[u8] = b"HYLLdot1";
 const MURMUR_MAGIC: &[u8] = b"HYLLdot2";
+const BOTH_MAGIC: &[u8] = b"HYLLdot3";
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Hash {
-    #[default]
-    Xxh3,
+/// The hash functions of a new sketch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Hashes {
     Murmur,
+    Xxh3,
+    Both,
 }
 
-/// A HyperLogLog with its hash function.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The registers of a HyperLogLog for each hash function that it counts by. It has at least one.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Sketch {
-    hll: Hll,
-    hash: Hash,
+    murmur: Option<Hll>,
+    xxh3: Option<Hll>,
 }
 
 impl Sketch {
+    pub(super) fn new(hashes: Hashes) -> Self {
+        Self {
+            murmur: (hashes != Hashes::Xxh3).then(Hll::default),
+            xxh3: (hashes != Hashes::Murmur).then(Hll::default),
+        }
+    }
+
     pub(super) fn parse(value: &[u8]) -> Option<Self> {
-        let decoded = |magic, hash| Some(Self { hll: postcard::from_bytes(value.strip_prefix(magic)?).ok()?, hash });
-        let of_redis = || from_redis(value).map(|hll| Self { hll, hash: Hash::Murmur });
-        decoded(XXH3_MAGIC, Hash::Xxh3).or_else(|| decoded(MURMUR_MAGIC, Hash::Murmur)).or_else(of_redis)
+        let (murmur, xxh3) = match value.split_at_checked(XXH3_MAGIC.len())? {
+            (XXH3_MAGIC, rest) => (None, Some(postcard::from_bytes(rest).ok()?)),
+            (MURMUR_MAGIC, rest) => (Some(postcard::from_bytes(rest).ok()?), None),
+            (BOTH_MAGIC, rest) => postcard::from_bytes(rest).ok().map(|(murmur, xxh3)| (Some(murmur), Some(xxh3)))?,
+            _ => (Some(redis_format::decode(value)?), None),
+        };
+        Some(Self { murmur, xxh3 })
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        let magic = if self.hash == Hash::Xxh3 { XXH3_MAGIC } else { MURMUR_MAGIC };
         // Writing into memory does not fail for such types.
-        [magic, &postcard::to_allocvec(&self.hll).unwrap_or_default()].concat()
+        match (&self.murmur, &self.xxh3) {
+            (Some(murmur), None) => Ok(redis_format::encode(murmur)),
+            (Some(murmur), Some(xxh3)) => postcard::to_extend(&(murmur, xxh3), BOTH_MAGIC.to_vec()),
+            (None, xxh3) => postcard::to_extend(xxh3.as_ref().unwrap_or(&Hll::default()), XXH3_MAGIC.to_vec()),
+        }
+        .unwrap_or_default()
     }
 
-    /// Adds an element; says whether that changed a register.
-    pub(super) fn add(&mut self, element: &[u8]) -> bool {
-        match self.hash {
-            Hash::Xxh3 => self.hll.add(element).is_some(),
-            Hash::Murmur => self.hll.add_hash(murmur(element)).is_some(),
-        }
+    /// Returns it in Redis' format, if it has Redis' hash function.
+    pub(super) fn to_redis(&self) -> Option<Vec<u8>> {
+        self.murmur.as_ref().map(redis_format::encode)
+    }
+
+    /// Adds an element. Returns whether that changed a register that it is counted by, and whether it changed any.
+    pub(super) fn add(&mut self, element: &[u8]) -> (bool, bool) {
+        let by_murmur = self.murmur.as_mut().map(|hll| hll.add_hash(murmur(element)).is_some());
+        let by_xxh3 = self.xxh3.as_mut().is_some_and(|hll| hll.add(element).is_some());
+        (by_murmur.unwrap_or(by_xxh3), by_murmur == Some(true) || by_xxh3)
+    }
+
+    fn counted(&self) -> Option<&Hll> {
+        self.murmur.as_ref().or(self.xxh3.as_ref())
+    }
+
+    fn is_empty(&self) -> bool {
+        self.counted() == Some(&Hll::default())
     }
 
     /// Returns whether a union with `other` would count a shared element only once.
     pub(super) fn can_join(&self, other: &Self) -> bool {
-        self.hash == other.hash || [self, other].iter().any(|it| it.hll == Hll::default())
+        let share = |one: &Option<Hll>, other: &Option<Hll>| one.is_some() && other.is_some();
+        share(&self.murmur, &other.murmur) || share(&self.xxh3, &other.xxh3) || self.is_empty() || other.is_empty()
     }
 
+    /// Keeps the hash functions that both have. Without any, the registers are joined all the same.
     pub(super) fn join(&mut self, other: &Self) {
-        if self.hll == Hll::default() {
-            self.hash = other.hash;
+        if self.is_empty() {
+            return self.clone_from(other);
         }
-        self.hll.join(&other.hll);
+        if other.is_empty() || !self.can_join(other) {
+            let own = self.murmur.iter_mut().chain(&mut self.xxh3);
+            return own.zip(other.counted()).for_each(|(own, other)| own.join(other));
+        }
+        for (own, other) in [(&mut self.murmur, &other.murmur), (&mut self.xxh3, &other.xxh3)] {
+            match (own.as_mut(), other) {
+                (Some(own), Some(other)) => own.join(other),
+                _ => *own = None,
+            }
+        }
     }
 
     pub(super) fn estimate(&self) -> u64 {
-        self.hll.estimate()
-    }
-}
-
-/// Returns whether the value is a HyperLogLog in Redis' format.
-pub(crate) fn is_redis_sketch(value: &[u8]) -> bool {
-    from_redis(value).is_some()
-}
-
-fn from_redis(value: &[u8]) -> Option<Hll> {
-    match value.strip_prefix(b"HYLL")?.split_at_checked(12)? {
-        // Dense: six bits a register, least significant bit first.
-        ([0, ..], registers) if registers.len() == 12_288 => {
-            let four = |[low, middle, high]: &[u8; 3]| {
-                let bits = u32::from_le_bytes([*low, *middle, *high, 0]);
-                [0, 6, 12, 18].map(|shift| (bits >> shift & 63) as u8)
-            };
-            Hll::from_registers(registers.as_chunks().0.iter().flat_map(four))
-        }
-        // Sparse: runs of equal registers.
-        ([1, ..], mut rest) => {
-            let runs = std::iter::from_fn(|| {
-                let (rank, count, after) = match rest {
-                    [] => return None,
-                    [short @ 0..0x40, after @ ..] => (0, usize::from(*short), after),
-                    [high @ 0x40..0x80, low, after @ ..] => {
-                        (0, usize::from(u16::from_be_bytes([high & 0x3f, *low])), after)
-                    }
-                    [value @ 0x80..=0xff, after @ ..] => ((value >> 2 & 31) + 1, usize::from(value & 3), after),
-                    // Cut off within a run: no register holds this.
-                    [_, after @ ..] => (u8::MAX, 0, after),
-                };
-                rest = after;
-                Some(std::iter::repeat_n(rank, count + 1))
-            });
-            Hll::from_registers(runs.flatten())
-        }
-        _ => None,
+        self.counted().map_or(0, Hll::estimate)
     }
 }
 
 /// Austin Appleby's MurmurHash64A, with the seed that Redis uses.
-fn murmur(bytes: &[u8]) -> u64 {
+pub(super) fn murmur(bytes: &[u8]) -> u64 {
     const FACTOR: u64 = 0xc6a4_a793_5bd1_e995;
     let fold = |word: u64| word ^ (word >> 47);
     let (words, tail) = bytes.as_chunks();
@@ -131,6 +137,39 @@ mod tests {
             assert_eq!(with(wrong), None, "{wrong:?}");
         }
         assert_eq!(Sketch::parse(b"HYLLAND"), None);
+    }
+
+    #[test]
+    fn sketch_with_both_hashes_unites_with_either_kind_and_counts_shared_elements_once() {
+        let of = |hashes, elements: std::ops::Range<u8>| {
+            let mut sketch = Sketch::new(hashes);
+            elements.for_each(|element| _ = sketch.add(&[element]));
+            Sketch::parse(&sketch.to_bytes()).unwrap()
+        };
+        for hashes in [Hashes::Murmur, Hashes::Xxh3, Hashes::Both] {
+            let mut union = of(Hashes::Both, 0..20);
+            assert!(union.can_join(&of(hashes, 10..30)));
+            union.join(&of(hashes, 10..30));
+            assert_eq!(union, of(hashes, 0..30));
+        }
+        assert!(!of(Hashes::Murmur, 0..1).can_join(&of(Hashes::Xxh3, 0..1)));
+    }
+
+    #[test]
+    fn sketch_round_trips_through_both_encodings_of_redis_and_is_changed_in_place_alike() {
+        let mut sketch = Sketch::new(Hashes::Murmur);
+        let mut encodings = std::collections::BTreeSet::new();
+        for element in (0..6_000_u32).map(u32::to_be_bytes) {
+            let before = (element[3] < 4).then(|| sketch.to_bytes());
+            let (has_changed, _) = sketch.add(&element);
+            let Some(mut before) = before else { continue };
+            assert_eq!(Sketch::parse(&sketch.to_bytes()).as_ref(), Some(&sketch));
+            encodings.insert(before[4]);
+            if let Some(has_raised) = redis_format::add_to_dense(&mut before, [murmur(&element)].into_iter()) {
+                assert_eq!((has_raised, before), (has_changed, sketch.to_bytes()));
+            }
+        }
+        assert_eq!(encodings.len(), 2);
     }
 
     quickcheck::quickcheck! {
