@@ -234,3 +234,39 @@ fn script_does_not_time_out_behind_the_earlier_scripts_of_its_pipeline() {
     let replies = node.client().pipeline(&vec![vec!["EVAL", &script, "1", "k"]; 100]);
     assert_eq!(replies, Vec::from_iter((1..=100).map(|count: u8| count.to_string())));
 }
+
+#[test]
+fn coroutine_does_not_escape_the_time_limit() {
+    let node = crate::support::in_memory(&["--lua-time-limit", "50"]);
+    let script = "redis.call('set', 'k', 1) while true do coroutine.resume(coroutine.create(function() while true do end end)) end";
+    assert!(node.client().call(&["EVAL", script, "0"]).contains("took longer than 50 ms"));
+    assert_eq!(node.client().run("EXISTS k"), "0");
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn function_dump_and_restore_go_to_redis_and_back() {
+    let (node, data) = (crate::support::in_memory(&[]), tempfile::tempdir().unwrap());
+    let redis = crate::support::Redis::start("redis-server", data.path());
+    let [mut ours, mut theirs] = [node.client(), redis.client()];
+    let library =
+        |name: &str| format!("#!lua name={name}\nredis.register_function('{name}', function() return '{name}' end)");
+    ours.call(&["FUNCTION", "LOAD", &library("one")]);
+    theirs.call(&["FUNCTION", "LOAD", &library("two")]);
+    let [of_ours, of_theirs] = [&mut ours, &mut theirs].map(|client| client.call_frame(&["FUNCTION", "DUMP"]));
+    assert_eq!(theirs.call(&[&b"FUNCTION"[..], b"RESTORE", of_ours.bytes()]), "OK");
+    assert_eq!(ours.call(&[&b"FUNCTION"[..], b"RESTORE", of_theirs.bytes()]), "OK");
+    for (payload, policy) in [
+        (of_ours.bytes(), "APPEND"),
+        (of_ours.bytes(), "REPLACE"),
+        (b"x", "FLUSH"),
+        (of_ours.bytes(), "x"),
+        (of_ours.bytes(), "FLUSH"),
+    ] {
+        let [ours, theirs] = [&mut ours, &mut theirs].map(|client| {
+            let reply = client.call(&[&b"FUNCTION"[..], b"RESTORE", payload, policy.as_bytes()]);
+            (reply.split(' ').next().unwrap().to_owned(), client.run_all("FCALL one 0; FCALL two 0"))
+        });
+        assert_eq!(ours, theirs, "{policy}");
+    }
+}

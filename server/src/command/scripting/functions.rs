@@ -13,6 +13,7 @@ use crate::command::spec::subcommands;
 use crate::command::spec::{Command, NO_KEYS, on_connection};
 use crate::glob;
 use crate::keyspace::functions::{Function, Library, name_of};
+use crate::keyspace::rdb::{self, output::libraries_payload};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::Done;
@@ -37,7 +38,7 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
         &["noscript"],
         NO_KEYS,
         GROUP,
-        "Manages function libraries: LOAD [REPLACE] code, DELETE, FLUSH, LIST [LIBRARYNAME pattern] [WITHCODE], STATS.",
+        "Manages function libraries: LOAD [REPLACE] code, DELETE, FLUSH, LIST [LIBRARYNAME pattern] [WITHCODE], DUMP, RESTORE, STATS.",
         function,
     )
     .subcommands(subcommands::FUNCTION),
@@ -103,10 +104,9 @@ fn function(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Ste
         ("LIST", _) => list(arguments, node),
         ("STATS", 2) => Ok(stats(node)),
         ("KILL", 2) => Err(Reply::error("NOTBUSY No scripts in execution right now.")),
-        ("DUMP" | "RESTORE", _) => Err(Reply::error(
-            "ERR FUNCTION DUMP and RESTORE are not supported: copy libraries with FUNCTION LIST WITHCODE and FUNCTION LOAD",
-        )),
-        ("LOAD", _) => Err(subcommands::wrong_arity(arguments)),
+        ("DUMP", 2) => Ok(Reply::bulk(libraries_payload(node.functions.all().iter().map(|it| &it.code.0[..])))),
+        ("RESTORE", 3 | 4) => restore(arguments, node),
+        ("LOAD" | "RESTORE", _) => Err(subcommands::wrong_arity(arguments)),
         _ => Err(subcommands::unknown(arguments)),
     };
     reply.unwrap_or_else(|refused| refused).into()
@@ -141,20 +141,53 @@ fn library_name(code: &[u8]) -> Result<String, Reply> {
     }
 }
 
-fn load(code: &[u8], replaces: bool, node: &Arc<Node>) -> Result<Reply, Reply> {
+/// Compiles a library, and checks that it can join the others. With `replaces` it takes the place of one of its name.
+fn add(code: &[u8], replaces: bool, libraries: &mut Vec<Library>, node: &Node) -> Result<String, Reply> {
     let name = library_name(code)?;
-    let libraries = node.functions.all();
     if !replaces && libraries.iter().any(|library| library.name == name) {
         return Err(Reply::error(format!("ERR Library '{name}' already exists")));
     }
+    libraries.retain(|library| library.name != name);
     let functions = functions_of(code, std::time::Duration::from_millis(node.config.script_ms.get()))?;
-    let others = || libraries.iter().filter(|library| library.name != name).flat_map(|library| &library.functions);
+    let others = || libraries.iter().flat_map(|library| &library.functions);
     if let Some(taken) = functions.iter().find(|it| others().any(|other| other.name == it.name)) {
         return Err(Reply::error(format!("ERR Function {} already exists", taken.name)));
     }
-    let library = Library { name, functions, code: code.into() };
-    store_library(&library.name, Some(&library.encode()), node)?;
-    Ok(Reply::bulk(library.name))
+    libraries.push(Library { name: name.clone(), functions, code: code.into() });
+    Ok(name)
+}
+
+fn load(code: &[u8], replaces: bool, node: &Arc<Node>) -> Result<Reply, Reply> {
+    let mut libraries = node.functions.all().to_vec();
+    let name = add(code, replaces, &mut libraries, node)?;
+    store_library(&name, libraries.last().map(Library::encode).as_deref(), node)?;
+    Ok(Reply::bulk(name))
+}
+
+/// Checks all libraries of a payload before it changes any.
+fn restore(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> {
+    let policy = if arguments.len() == 4 { arguments.keyword(3) } else { "APPEND".to_owned() };
+    let before = node.functions.all();
+    let mut libraries = match policy.as_str() {
+        "APPEND" | "REPLACE" => before.to_vec(),
+        "FLUSH" => Vec::new(),
+        _ => {
+            return Err(Reply::error(
+                "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
+            ));
+        }
+    };
+    for code in rdb::libraries(arguments.get(2), replica::MAX_DECISIONS_BYTES as u64)? {
+        add(&code, policy == "REPLACE", &mut libraries, node).map_err(|refused| match refused {
+            Reply::Error(why) if why.starts_with("ERR Library '") => Reply::error(why.replace('\'', "")),
+            other => other,
+        })?;
+    }
+    for library in libraries.iter().filter(|library| !before.contains(library)) {
+        store_library(&library.name, Some(&library.encode()), node)?;
+    }
+    let mut removed = before.iter().filter(|old| libraries.iter().all(|library| library.name != old.name));
+    removed.try_for_each(|old| store_library(&old.name, None, node)).map(|()| Reply::ok())
 }
 
 /// Sets or removes a library. On return the change is on this node's disk, and on its way to every reachable node.

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mlua::{Function, Lua, LuaOptions, RegistryKey, StdLib, Table, Value, Variadic};
 use replica::{Failure, Keys};
@@ -29,7 +29,7 @@ thread_local! {
     static INTERPRETER: RefCell<Option<Box<Interpreter>>> = const { RefCell::new(None) };
 }
 
-/// A sandboxed interpreter: no files, no processes, and no loading of other code.
+/// A sandboxed interpreter: no files, no processes, and no bytecode.
 pub(super) struct Interpreter {
     lua: Lua,
     /// The globals of all scripts, and the functions of `sandbox.lua`.
@@ -97,23 +97,9 @@ pub(crate) fn execute_script(
     commands.failure.map_or_else(|| outcome.unwrap_or_else(Ok), Err)
 }
 
-/// Globals that are removed: loading code, other environments, the collector, and coroutines (which would escape the
-/// time limit).
-const FORBIDDEN: &[&str] = &[
-    "dofile",
-    "loadfile",
-    "load",
-    "loadstring",
-    "print",
-    "collectgarbage",
-    "newproxy",
-    "module",
-    "require",
-    "getfenv",
-    "setfenv",
-    "coroutine",
-    "gcinfo",
-];
+/// Globals that are removed: files, other environments, and loading bytecode. `sandbox.lua` has loaders of source text.
+const FORBIDDEN: &[&str] =
+    &["dofile", "loadfile", "load", "loadstring", "print", "newproxy", "module", "require", "getfenv", "setfenv"];
 
 impl Interpreter {
     pub(super) fn new() -> mlua::Result<Self> {
@@ -258,7 +244,9 @@ fn run_prelude(lua: &Lua) -> mlua::Result<(Function, Table)> {
         Value::Error(why) => Ok(caught_message(&why)),
         _ => Ok("an error value that is not a string".to_owned()),
     })?;
-    let given = (check, seek, expand, flatten, rep, text_of, out_of_memory, MAX_ARGUMENTS);
+    let created = Instant::now();
+    let clock = lua.create_function(move |_, ()| Ok(created.elapsed().as_secs_f64()))?;
+    let given = (check, seek, expand, flatten, rep, text_of, out_of_memory, MAX_ARGUMENTS, clock);
     lua.load(include_str!("prelude.lua")).set_name("=(server)").call(given)
 }
 

@@ -30,21 +30,42 @@ fn message_pack(lua: &Lua, limit_args: &Function) -> mlua::Result<Table> {
         lua.create_string(out)
     })?;
     library.set("pack", limit_args.call::<Function>(pack_all)?)?;
-    let unpack_all = lua.create_function(|lua, text: mlua::String| {
-        let text = text.as_bytes();
-        let mut budget = Budget::default();
-        let mut values = Variadic::new();
-        let mut rest = &text[..];
-        while !rest.is_empty() {
-            if values.len() as i64 >= MAX_RESULTS {
-                return Err(mlua::Error::runtime(format!("too many values to unpack: the limit is {MAX_RESULTS}")));
-            }
-            values.push(unpack(lua, &mut rest, &mut budget)?);
-        }
-        Ok(values)
-    })?;
-    library.set("unpack", unpack_all)?;
+    let unpack_all = |lua: &Lua, text: mlua::String| unpack_some(lua, &mut &text.as_bytes()[..], usize::MAX);
+    library.set("unpack", lua.create_function(unpack_all)?)?;
+    let unpack_one = |lua: &Lua, (text, offset)| unpack_from(lua, (text, 1, offset));
+    library.set("unpack_one", lua.create_function(unpack_one)?)?;
+    library.set("unpack_limit", lua.create_function(unpack_from)?)?;
     Ok(library)
+}
+
+fn unpack_some(lua: &Lua, rest: &mut &[u8], count: usize) -> mlua::Result<Variadic<Value>> {
+    let mut budget = Budget::default();
+    let mut values = Variadic::new();
+    while !rest.is_empty() && values.len() < count {
+        if values.len() as i64 >= MAX_RESULTS {
+            return Err(mlua::Error::runtime(format!("too many values to unpack: the limit is {MAX_RESULTS}")));
+        }
+        values.push(unpack(lua, rest, &mut budget)?);
+    }
+    Ok(values)
+}
+
+/// Returns the offset after up to `count` values, or -1 at the end of the text, and those values.
+fn unpack_from(lua: &Lua, (text, count, offset): (mlua::String, i64, Option<i64>)) -> mlua::Result<Variadic<Value>> {
+    let (text, offset) = (text.as_bytes(), offset.unwrap_or(0));
+    let (Ok(count), Ok(from)) = (usize::try_from(count), usize::try_from(offset)) else {
+        return Err(mlua::Error::runtime(format!(
+            "Invalid request to unpack with offset of {offset} and limit of {count}."
+        )));
+    };
+    let beyond = || mlua::Error::runtime(format!("Start offset {offset} greater than input length {}.", text.len()));
+    let mut rest = text.get(from..).ok_or_else(beyond)?;
+    if (count, from) == (0, 0) {
+        return unpack_some(lua, &mut rest, usize::MAX);
+    }
+    let mut values = unpack_some(lua, &mut rest, count)?;
+    values.insert(0, Value::Number(if rest.is_empty() { -1.0 } else { (text.len() - rest.len()) as f64 }));
+    Ok(values)
 }
 
 fn pack(lua: &Lua, value: &Value, out: &mut Vec<u8>, budget: &mut Budget) -> mlua::Result<()> {

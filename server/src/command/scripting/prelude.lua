@@ -1,6 +1,6 @@
 -- Sets up every interpreter. Command errors are tables with `err`, as in Redis 7. A script that is over its time limit
 -- cannot catch that error.
-local check_time, seek, expand, flatten, rep, text_of, out_of_memory, most = ...
+local check_time, seek, expand, flatten, rep, text_of, out_of_memory, most, clock = ...
 -- The table behind each read-only one.
 local hidden = {}
 local READ_ONLY = 'Attempt to modify a readonly table'
@@ -145,6 +145,29 @@ local function few(what)
         return what(...)
     end
 end
+-- An error of a limit ends a coroutine as any other, and must end the script too.
+local resume, create = coroutine.resume, coroutine.create
+local function resumed(ok, ...)
+    if ok then return finish(true, ...) end
+    return finish(false, plain((...)))
+end
+function coroutine.resume(...) return resumed(resume(...)) end
+local function unwrap(ok, ...)
+    if not ok then error_((...), 0) end
+    return ...
+end
+function coroutine.wrap(body)
+    local thread = create(body)
+    return function(...) return unwrap(resumed(resume(thread, ...))) end
+end
+-- The collector serves later scripts too, so its settings stay.
+local collect = collectgarbage
+function collectgarbage(option, size)
+    if option == 'stop' or option == 'restart' then return 0 end
+    if option == 'setpause' or option == 'setstepmul' then return 200 end
+    return finish(collect(option or 'collect', size or 0))
+end
+os = {clock = clock}
 -- A script's seed lasts only for its run.
 local random, randomseed, next_seed = math.random, math.randomseed, nil
 function math.randomseed(seed)
@@ -155,4 +178,5 @@ local function reset()
     if next_seed then randomseed(next_seed) end
     depth, next_seed = 0, nil
 end
-return few, {hidden = hidden, read_only_error = READ_ONLY, plain = plain, pack = pack, reset = reset, pcall = pcall_}
+return few, {hidden = hidden, read_only_error = READ_ONLY, plain = plain, pack = pack, reset = reset, pcall = pcall_,
+    loadstring = loadstring, setfenv = setfenv}

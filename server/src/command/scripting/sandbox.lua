@@ -28,6 +28,9 @@ function redis.call(...)
     failed, place = {err = said}, select(2, pcall(error, '', 3))
     error(failed, 0)
 end
+-- No script runs under a debugger.
+function redis.breakpoint() return false end
+function redis.debug() end
 function redis.acl_check_cmd(...) return (dispatch(CHECK, pack(...))) end
 
 local function refuse() error(READ_ONLY, 2) end
@@ -72,6 +75,23 @@ setmetatable(shared, {__index = function(_, name)
     error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
 end})
 local environment = setmetatable({}, {__index = shared, __newindex = refuse, __metatable = false})
+
+shared._G, hidden[environment] = environment, shared
+-- Compiles source text only, because bytecode could escape the sandbox.
+function shared.loadstring(text, name)
+    if type(text) == 'string' and string.byte(text) == 27 then return nil, 'attempt to load a binary chunk' end
+    local chunk, why = prelude.loadstring(text, name)
+    if not chunk then return nil, plain(why) end
+    return prelude.setfenv(chunk, environment)
+end
+function shared.load(read, name)
+    local pieces = {}
+    for piece in read do
+        if piece == '' then break end
+        pieces[#pieces + 1] = piece
+    end
+    return shared.loadstring(table.concat(pieces), name or '=(load)')
+end
 
 local function no_commands() error('a library cannot call commands while it loads', 3) end
 -- Runs a library, which passes its functions to `register`.
