@@ -1,11 +1,10 @@
 //! The event classes of keyspace notifications, and the current `notify-keyspace-events` setting.
 //!
-//! Events go to `__keyspace@<db>__:<key>` and `__keyevent@<db>__:<event>`; `node/notify.rs` publishes them. As in Redis
-//! Cluster, each node reports its own work: the coordinator reports a write, and every node that merges reports the
-//! merge. With the flag `C`, writes are reported to the subscribers of all nodes. While notifications are off, a write
-//! costs one atomic load.
+//! Events go to `__keyspace@<db>__:<key>` and `__keyevent@<db>__:<event>`; `node/notify.rs` publishes them. The
+//! coordinator reports a write to the subscribers of all nodes, and every node that merges reports the merge to its own.
+//! While notifications are off, a write costs one atomic load.
 
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 
 use crate::config::notify_flags::{
     CONCURRENCY, EVICTED, EXPIRED, Flag, Flags, GENERIC, HASH, LIST, MISS, MODULE, NEW, SET, SORTED, STREAM, STRING,
@@ -34,30 +33,49 @@ pub(crate) const EVENTS: &[(Flag, &[&str])] = &[
 
 /// The enabled classes of keyspace notifications.
 #[derive(Debug, Default)]
-pub struct Notifications(AtomicU16);
+pub struct Notifications {
+    flags: AtomicU16,
+    /// The flags that the cluster had last.
+    shared: AtomicU16,
+    /// Whether each member has been given flags itself.
+    is_set_everywhere: AtomicBool,
+}
 
 impl Notifications {
     /// Creates the setting with its initial flags.
     #[must_use]
     pub fn new(flags: Flags) -> Self {
-        Self(AtomicU16::new(flags.0))
+        Self { flags: flags.0.into(), ..Self::default() }
+    }
+
+    pub(crate) fn note_set_everywhere(&self, is_set: bool) {
+        self.is_set_everywhere.store(is_set, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_set_everywhere(&self) -> bool {
+        self.is_set_everywhere.load(Ordering::Relaxed)
+    }
+
+    /// Records the cluster's flags, and returns whether they have changed.
+    pub(crate) fn note_shared(&self, flags: Flags) -> bool {
+        self.shared.swap(flags.0, Ordering::Relaxed) != flags.0
     }
 
     /// Returns the current flags.
     #[must_use]
     pub fn flags(&self) -> Flags {
-        Flags(self.0.load(Ordering::Relaxed))
+        Flags(self.flags.load(Ordering::Relaxed))
     }
 
     /// Replaces the flags.
     pub fn ask_for(&self, flags: Flags) {
-        self.0.store(flags.0, Ordering::Relaxed);
+        self.flags.store(flags.0, Ordering::Relaxed);
     }
 
     /// Returns whether any flag is set.
     #[must_use]
     pub fn are_wanted(&self) -> bool {
-        self.0.load(Ordering::Relaxed) > 0
+        self.flags.load(Ordering::Relaxed) > 0
     }
 
     /// Returns a copy of the key if `keymiss` events are enabled.

@@ -1,11 +1,67 @@
 //! Publishes keyspace notifications to the subscribers of this node, or of all nodes.
 
-use replica::{MergeReport, Namespace, Noted, WriteNote};
+use std::sync::Arc;
+
+use replica::{Cluster, Decisions, MergeReport, Namespace, Noted, WriteNote};
 
 use crate::clients::notifications::{EVENTS, Notifications};
 use crate::clients::pubsub::Topic;
 use crate::config::notify_flags::{CONCURRENCY, EVERYWHERE, Flags, KEYEVENT, KEYSPACE};
 use crate::node::Node;
+
+/// The names in the cluster metadata of the last `CONFIG SET`, and of the flags with which each node was started.
+const CHOSEN: &[u8] = b"notify-keyspace-events";
+const AT_START: &[u8] = b"node:notify";
+/// The name under which a node declares that a client has turned notifications on at it.
+const TURNED_ON: &[u8] = b"node:notify-set";
+
+/// Declares the flags of a starting node. As in Redis, they end a `CONFIG SET` if the node is alone, or if they are new.
+pub(crate) fn declare_flags(cluster: &mut Cluster, flags: Flags) {
+    let (own, out) = (Some(flags.to_string()).filter(|flags| !flags.is_empty()), &mut Vec::new());
+    let (view, decisions) = (cluster.view(), cluster.decisions());
+    let before = decisions.declared(AT_START).find(|(node, _)| *node == view.me).map(|(_, flags)| flags);
+    let is_new = before != own.as_ref().map(String::as_bytes) || view.members.current().count() < 2;
+    // If the metadata is full, only this node has the flags.
+    if is_new && decisions.of(CHOSEN).next().is_some() {
+        let _ = cluster.decide(CHOSEN, None, out);
+    }
+    let _ = cluster.declare(TURNED_ON, None, out);
+    let _ = cluster.declare(AT_START, own.as_ref().map(String::as_bytes), out);
+}
+
+impl Node {
+    /// Executes `CONFIG SET notify-keyspace-events`.
+    pub(crate) fn choose_notifications(self: &Arc<Self>, flags: Flags) {
+        if !self.config.notifies_locally() {
+            // If the metadata is full, only this node has the flags.
+            self.with_cluster(|cluster, _, out| {
+                let _ = cluster.declare(TURNED_ON, (flags != Flags::default()).then_some(b"1"), out);
+                let _ = cluster.decide(CHOSEN, Some(flags.to_string().as_bytes()), out);
+            });
+        }
+        self.notifications.ask_for(flags);
+    }
+
+    /// Applies the cluster's flags: those of the last `CONFIG SET`, or else those with which any member was started.
+    pub(super) fn apply_notifications(&self, decisions: &Decisions) {
+        let view = self.view();
+        let is_member = |node| view.members.current().any(|(member, _)| *member == node);
+        let turned_on: Vec<_> = decisions.declared(AT_START).chain(decisions.declared(TURNED_ON)).collect();
+        let is_turned_on = |member| turned_on.iter().any(|(node, _)| *node == member);
+        self.notifications.note_set_everywhere(view.members.current().all(|(member, _)| is_turned_on(*member)));
+        let chosen: Vec<&[u8]> = decisions.of(CHOSEN).collect();
+        let at_start = decisions.declared(AT_START).filter(|(node, _)| chosen.is_empty() && is_member(*node));
+        let letters: Vec<u8> =
+            at_start.map(|(_, flags)| flags).chain(chosen.iter().copied()).flatten().copied().collect();
+        let flags = String::from_utf8_lossy(&letters).parse::<Flags>();
+        if let Ok(flags) = flags
+            && self.notifications.note_shared(flags)
+            && !self.config.notifies_locally()
+        {
+            self.notifications.ask_for(flags);
+        }
+    }
+}
 
 impl Notifications {
     /// Publishes an event on the key with this [stored name](Namespace::stored), if its class is enabled.
@@ -16,13 +72,18 @@ impl Notifications {
         }
         let class = EVENTS.iter().find(|(_, names)| names.contains(&event)).map(|(class, _)| *class);
         let Some(class) = class.filter(|class| flags.has(*class)) else { return };
-        let is_for_all = flags.has(EVERYWHERE) && class != CONCURRENCY;
-        if !is_for_all && node.pubsub.is_idle() {
+        let is_local = class == CONCURRENCY || (node.config.notifies_locally() && !flags.has(EVERYWHERE));
+        if is_local && node.pubsub.is_idle() {
             return;
         }
-        let publish = |channel: &[u8], message: &[u8]| match is_for_all {
-            true => node.publish_everywhere(Topic::Channel, channel, message),
-            false => node.pubsub.publish(Topic::Channel, channel, message),
+        // A client of Redis Cluster turns events on and subscribes at every node, and expects each event once.
+        let may_be_local = self.is_set_everywhere() && !flags.has(EVERYWHERE);
+        let publish = |channel: &[u8], message: &[u8]| {
+            if is_local || (may_be_local && node.pubsub.receivers(Topic::Channel, channel) > 0) {
+                node.pubsub.publish(Topic::Channel, channel, message)
+            } else {
+                node.publish_everywhere(Topic::Channel, channel, message)
+            }
         };
         let (database, key) = Namespace::split(key);
         if flags.has(KEYSPACE) {

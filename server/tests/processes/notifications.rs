@@ -42,12 +42,7 @@ fn received_events(nodes: &[Process], subscribers: &mut [Client]) -> Vec<Vec<Str
 
 /// Waits until a subscriber is told of this.
 fn until_event(subscriber: &mut Client, event: &str, key: &str) {
-    loop {
-        let message = subscriber.receive_text();
-        if message.lines().nth(2) == Some(&format!("__keyevent@0__:{event}")) && message.lines().nth(3) == Some(key) {
-            return;
-        }
-    }
+    while !subscriber.receive_text().ends_with(&format!("\n__keyevent@0__:{event}\n{key}")) {}
 }
 
 /// A subscriber at one node must get the events of keys that other nodes coordinate.
@@ -173,4 +168,46 @@ fn expiry_publishes_an_expired_event() {
     subscriber.run("PSUBSCRIBE __keyevent@0__:*");
     assert_eq!(client.run("SET brief v PX 20"), "OK");
     until_event(&mut subscriber, "expired", "brief");
+}
+
+#[test]
+fn one_client_turns_notifications_on_for_the_cluster_and_hears_every_expiry() {
+    let data = tempfile::tempdir().unwrap();
+    let nodes = three_nodes(data.path());
+    let [mut client, mut subscriber] = [nodes[1].client(), nodes[1].client()];
+    client.run("CONFIG SET notify-keyspace-events Ex");
+    subscriber.run("SUBSCRIBE __keyevent@0__:expired");
+    let mut keys: Vec<String> = (0..60).map(|n| format!("session:{n}")).collect();
+    keys.iter().for_each(|key| assert_eq!(client.run(&format!("SET {key} 1 PX 200")), "OK"));
+    let mut heard: Vec<String> =
+        keys.iter().map(|_| subscriber.receive_text().lines().nth(2).unwrap().to_owned()).collect();
+    heard.sort();
+    keys.sort();
+    assert_eq!(heard, keys);
+    assert_eq!(nodes[2].client().run("CONFIG GET notify-keyspace-events"), "notify-keyspace-events\nxE");
+}
+
+#[test]
+fn only_subscriber_of_nodes_that_all_have_flags_hears_every_write() {
+    let data = tempfile::tempdir().unwrap();
+    let nodes = crate::support::three_nodes_with(data.path(), &["--notify-keyspace-events", "E$"]);
+    let mut subscriber = nodes[1].client();
+    subscriber.run("SUBSCRIBE __keyevent@0__:set");
+    for key in (0..20).map(|n| format!("k{n}")) {
+        nodes[0].client().run(&format!("SET {key} 1"));
+        until_event(&mut subscriber, "set", &key);
+    }
+}
+
+#[test]
+fn sentinel_clients_are_told_to_leave_a_frozen_node() {
+    let data = tempfile::tempdir().unwrap();
+    let nodes = three_nodes(data.path());
+    let mut subscriber = nodes[1].client();
+    subscriber.run_all("SENTINEL GET-MASTER-ADDR-BY-NAME cache; SUBSCRIBE +switch-master");
+    nodes[0].signal("STOP");
+    for name in ["cache", "mymaster"] {
+        let switch = format!("{name} {} {}", nodes[0].address, nodes[1].address).replace(':', " ");
+        assert_eq!(subscriber.receive_text(), format!("message\n+switch-master\n{switch}"));
+    }
 }

@@ -1,7 +1,7 @@
 //! `SENTINEL`: the discovery commands of Redis Sentinel.
 //!
 //! Every node takes writes, so each answers as a sentinel whose master is that node itself. A client that is given all
-//! nodes as its sentinels finds a live one, and another when that fails.
+//! nodes as its sentinels finds a live one, and another when that fails. The others publish `+switch-master` then.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -47,6 +47,10 @@ fn sentinel(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
         let counts = [("num-slaves", 0), ("num-other-sentinels", others.len()), ("quorum", 1)];
         describe(name, own, &id_of(node.id), "master", counts)
     };
+    match arguments.len() {
+        2 => node.options.sentinel_master.split(',').for_each(|name| node.master_names.note(name.trim(), own)),
+        _ => node.master_names.note(&arguments.text(2), own),
+    }
     let reply = match arguments.keyword(1).as_str() {
         "GET-MASTER-ADDR-BY-NAME" => Reply::array([own.ip().to_string(), own.port().to_string()]),
         "MASTERS" => Reply::Array(node.options.sentinel_master.split(',').map(|name| master(name.trim())).collect()),
