@@ -3,6 +3,7 @@
 pub mod notify_flags;
 pub mod redis;
 mod resolve;
+pub(crate) mod save;
 mod settings;
 pub mod sources;
 mod sync;
@@ -21,7 +22,7 @@ use replica::{Evictable, Locality};
 use crate::config::notify_flags::Flags;
 use crate::config::sources::InForce;
 use crate::config::table::{declare_flags, with_table};
-use crate::config::units::Unit::{Bytes, Count, Switch};
+use crate::config::units::Unit::{Bytes, BytesOrShare, Count, Switch};
 use crate::config::units::{MICROSECONDS, MILLISECONDS, NEVER, SECONDS};
 use crate::net::address::{Place, resolved};
 use crate::net::tls::TlsOptions;
@@ -30,6 +31,7 @@ use crate::storage::disk::Durability;
 use crate::storage::engine::EngineKind;
 
 pub use resolve::Bind;
+pub use save::SavePoints;
 pub use settings::{Config, Setting};
 pub(crate) use sync::DEFAULT_CLAIM;
 pub use sync::SyncOptions;
@@ -39,6 +41,8 @@ pub use zones::Seeds;
 pub const MAX_NAME_BYTES: u64 = 16 * 1024;
 /// The upper bound of `--max-value-bytes`. Several siblings of this size still fit in one message between nodes.
 pub const MAX_VALUE_BYTES: u64 = 32 * 1024 * 1024;
+
+const DEFAULT_DATA: &str = "dotted-data";
 
 /// The policy for assigning partitions to joining nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -205,7 +209,7 @@ pub struct ServeOptions {
     #[arg(long, value_name = "HOST[:PORT]")]
     pub peer_advertise: Option<Place>,
     /// The data directory.
-    #[arg(long, visible_alias = "dir", default_value = "dotted-data", value_name = "DIR")]
+    #[arg(long, visible_alias = "dir", default_value = DEFAULT_DATA, value_name = "DIR")]
     pub data: PathBuf,
     /// The storage engine. A data directory can only be opened by the engine that created it. The memory engine loses
     /// all data when the node stops.
@@ -226,6 +230,13 @@ pub struct ServeOptions {
     /// Sets --durability by the names that Redis uses.
     #[arg(long, value_enum, ignore_case = true)]
     pub appendfsync: Option<AppendFsync>,
+    /// As in Redis: write the RDB file after so many seconds and writes, such as "3600 1 300 100". The node's own data does
+    /// not depend on it.
+    #[arg(long, default_value = "", value_name = "SECONDS WRITES ..")]
+    pub save: SavePoints,
+    /// The name of the RDB file in the data directory. SAVE and BGSAVE write it, and a new node loads it.
+    #[arg(long, default_value = "dump.rdb", value_name = "NAME", value_parser = save::file_name)]
+    pub dbfilename: String,
     /// The keys to evict when the node is over --maxmemory or --maxdisk.
     #[arg(long, value_enum, ignore_case = true, default_value_t = EvictionPolicy::Noeviction)]
     pub maxmemory_policy: EvictionPolicy,
@@ -271,7 +282,7 @@ pub struct ServeOptions {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub workers: Option<u16>,
     /// The keyspace events to publish. Ag$lshzxeKEtmdn are as in Redis. D adds the events sibling, merged and resolved.
-    /// C also sends events to subscribers on other nodes.
+    /// They apply to the whole cluster. C always sends events to the subscribers of all nodes.
     #[arg(long, default_value = "", value_name = "FLAGS")]
     pub notify_keyspace_events: Flags,
     /// The time that in-flight commands get to finish at shutdown, in milliseconds.

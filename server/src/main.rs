@@ -1,6 +1,5 @@
 //! The `dotted` binary: parses the command line, then runs a node or a tool.
 
-use std::error::Error as _;
 use std::ffi::OsString;
 use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
@@ -140,13 +139,7 @@ fn main() -> ExitCode {
     match parse().and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let mut text = error.to_string();
-            let mut cause = error.source();
-            while let Some(why) = cause {
-                text = format!("{text}: {why}");
-                cause = why.source();
-            }
-            logging::say_last(&text);
+            logging::say_last(&error.with_causes());
             ExitCode::FAILURE
         }
     }
@@ -162,7 +155,7 @@ fn parse() -> Result<Task, Error> {
     }
     let serve = command.find_subcommand("serve").cloned().unwrap_or_default();
     sources::check_environment(&serve)?;
-    let Translated { flags: given, ignored, .. } = redis::translate(given, &serve)?;
+    let Translated { flags: given, ignored, unset, .. } = redis::translate(given, &serve)?;
     // The first pass ignores errors, as the file may supply a flag that another flag requires.
     let lenient = command.clone().ignore_errors(true).try_get_matches_from(leading.iter().chain(&given));
     let first_pass = lenient.as_ref().ok().and_then(|matches| matches.subcommand_matches("serve"));
@@ -171,7 +164,7 @@ fn parse() -> Result<Task, Error> {
         return Ok(Arguments::from_arg_matches(&matches).unwrap_or_else(|why| why.exit()).task);
     };
     let file = match first_pass.get_one::<PathBuf>("config") {
-        Some(path) => File::read(path, &serve)?,
+        Some(path) => File::read(path, &serve)?.without(&unset),
         None => File::default(),
     };
     let flags = file.as_flags(&serve, first_pass).into_iter().map(OsString::from);

@@ -3,16 +3,18 @@
 pub(crate) mod budget;
 pub(crate) mod cross_slot;
 pub mod drain;
+pub(crate) mod failover;
 pub mod faults;
 pub(crate) mod holdings;
 pub mod mailbox;
 pub(crate) mod membership;
 pub(crate) mod memory;
-mod notify;
+pub(crate) mod notify;
 pub(crate) mod publish;
 pub(crate) mod ready;
 pub(crate) mod rooms;
 pub(crate) mod slot_moves;
+pub(crate) mod snapshots;
 pub(crate) mod tasks;
 pub(crate) mod zones;
 
@@ -97,6 +99,9 @@ pub struct Node {
     /// Its disk.
     pub disk: Disk,
     pub(crate) storage: Storage,
+    pub(crate) snapshots: tokio::sync::watch::Sender<snapshots::Snapshots>,
+    /// Set until the data of a Redis is loaded.
+    pub(crate) is_loading: AtomicBool,
     pub(crate) memory: Memory,
     /// The memory held by reads that wait for other nodes.
     pub read_budget: ReadBudget,
@@ -136,6 +141,7 @@ pub struct Node {
     /// Blocked clients.
     pub waiting_clients: WaitingClients,
     pub(crate) absent_watches: AbsentWatches,
+    pub(crate) master_names: failover::MasterNames,
     /// Pub/sub subscriptions.
     pub pubsub: PubSub,
     /// The enabled keyspace notifications.

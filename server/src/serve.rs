@@ -5,6 +5,7 @@ mod eviction;
 mod membership;
 pub(crate) mod network;
 pub mod recovery;
+mod redis_data;
 mod reload;
 mod shutdown;
 mod sockets;

@@ -13,6 +13,7 @@ mod follow;
 mod import;
 mod layout;
 mod membership;
+pub(crate) mod own;
 mod progress;
 mod scrub;
 mod status;

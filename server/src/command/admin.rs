@@ -10,5 +10,6 @@ pub(super) mod reflection;
 pub(super) mod sentinel;
 pub(super) mod server;
 pub(super) mod settings;
+pub(crate) mod snapshots;
 pub(crate) mod tracking;
 pub(super) mod wait;

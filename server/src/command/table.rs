@@ -2,7 +2,7 @@
 
 use crate::acl::Catalog;
 use crate::command::admin::{
-    acl, cluster, connection, info, monitor, pubsub, reflection, sentinel, server, settings, wait,
+    acl, cluster, connection, info, monitor, pubsub, reflection, sentinel, server, settings, snapshots, wait,
 };
 use crate::command::data::{
     bits, copies, expiry, field_expiry, geo, hashes, hyperloglog, json, keys, lcs, lists, sets, sorted, sorting,
@@ -46,6 +46,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
         settings::COMMANDS,
         reflection::COMMANDS,
         server::COMMANDS,
+        snapshots::COMMANDS,
         sentinel::COMMANDS,
         causal::COMMANDS,
         export::COMMANDS,

@@ -101,7 +101,7 @@ pub(super) fn queue(command: &Command, arguments: &Arguments<'_>, session: &mut 
     // These wait, or do not have exactly one reply.
     let cannot_queue = command.name.starts_with("DOT.")
         || command.has(Flags::PUBSUB_MODE)
-        || matches!(command.name, "MONITOR" | "SHUTDOWN");
+        || matches!(command.name, "MONITOR" | "SAVE" | "SHUTDOWN");
     if command.is_node_local() && cannot_queue {
         transaction.is_broken = true;
         return keyless_error(command);

@@ -4,8 +4,10 @@ use std::ffi::OsString;
 
 use clap::Command;
 
+use crate::config::save;
 use crate::config::units::boolean;
 use crate::error::Error;
+use crate::resp::{Access, Limits, Scan, Scanner};
 
 /// The effect of a Redis setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +25,7 @@ const IGNORED: &str = "
     acl-pubsub-default active-* activedefrag activerehashing always-show-logo aof-* aof_rewrite_cpulist appenddirname
     appendfilename array-* auto-aof-* availability-zone bgsave-cpulist bgsave_cpulist bind-source-addr bio-cpulist
     bio_cpulist busy-reply-threshold client-default-resp client-output-buffer-limit client-query-buffer-limit cluster-*
-    commandlog-* crash-* daemonize dbfilename debug-context disable-thp dual-channel-replication-enabled dynamic-hz
+    commandlog-* crash-* daemonize debug-context disable-thp dual-channel-replication-enabled dynamic-hz
     enable-debug-assert enable-debug-command enable-module-command enable-protected-configs events-per-io-thread
     extended-redis-compatibility gopher-enabled hash-max-* hash-seed hide-user-data-from-log hll-sparse-max-bytes hz
     ignore-warnings import-mode io-threads* jemalloc-bg-thread key-load-delay key-memory-histograms latency-* lazyexpire-*
@@ -31,7 +33,7 @@ const IGNORED: &str = "
     lua-enable-* lua-replicate-commands masterauth masteruser max-new-* maxmemory-eviction-tenacity maxmemory-samples
     min-io-threads-avoid-copy-reply min-replicas-max-lag min-slaves-max-lag min-string-size-avoid-copy-reply* mptcp
     no-appendfsync-on-rewrite oom-score-adj* pidfile prefetch-batch-max-size primaryauth primaryuser proc-title-template
-    propagation-error-behavior proto-max-bulk-len rdb* rdma-* repl-* replica-* sanitize-dump-payload save server-cpulist
+    propagation-error-behavior proto-max-bulk-len rdb* rdma-* repl-* replica-* sanitize-dump-payload server-cpulist
     server_cpulist set-max-* set-proc-title shutdown-* slave-* slot-migration-* slowlog-entry-* slowlog-max-len
     socket-mark-id stop-writes-on-bgsave-error stream-idmp-* stream-node-* supervised syslog-* tcp-backlog tcp-keepalive
     tls-auto-reload-interval tls-dh-params-file tls-prefer-server-ciphers tls-session-* use-exit-on-panic watchdog-period
@@ -93,6 +95,17 @@ pub(crate) fn without_client_certificates(ignored: &[(String, String)]) -> bool 
     last.is_some_and(|(_, value)| boolean(value) != Some(true))
 }
 
+/// Splits a line of `redis.conf`, which is quoted as an inline command is.
+pub(super) fn split_words(line: &[u8]) -> Result<Vec<String>, &'static str> {
+    let text = [b" ", line, b"\n"].concat();
+    let mut scanner = Scanner::new(Limits::default(), Access::Authenticated);
+    let Ok(Scan::Command { .. }) = scanner.scan(&text) else {
+        return Err("its quotes are unbalanced, or it is too long");
+    };
+    let words = (0..scanner.arg_count()).map(|at| String::from_utf8(scanner.arg(&text, at).to_vec()));
+    words.collect::<Result<_, _>>().map_err(|_| "it is not valid UTF-8")
+}
+
 /// Returns the message that refuses a setting.
 pub(crate) fn refusal(name: &str, why: &str) -> String {
     format!("{name} cannot be honoured: {why}")
@@ -106,6 +119,40 @@ pub struct Translated {
     pub flags: Vec<OsString>,
     /// The Redis settings without effect, with their values.
     pub ignored: Vec<(String, String)>,
+    /// The settings that an empty value has turned off. A configuration file must not set them.
+    pub unset: Vec<String>,
+}
+
+/// The settings that Redis writes with an empty value if they are not set.
+pub(super) const UNSET_IF_EMPTY: [&str; 3] = ["requirepass", "aclfile", "unixsocket"];
+
+impl Translated {
+    /// Adds a flag. As in Redis, it replaces an earlier one of its name, except that save points add up.
+    fn set(&mut self, name: &str, value: Option<&str>) {
+        let name = if name == "dir" { "data" } else { name };
+        let value_in = |flag: &OsString| {
+            let rest = flag.to_str()?.strip_prefix("--")?.strip_prefix(name)?;
+            rest.strip_prefix('=').or(rest.is_empty().then_some("")).map(str::to_owned)
+        };
+        let earlier = self.flags.extract_if(.., |flag| name != "join" && value_in(flag).is_some()).last();
+        self.unset.retain(|unset| unset != name);
+        match value {
+            Some("") if UNSET_IF_EMPTY.contains(&name) => self.unset.push(name.to_owned()),
+            Some(value) if name == "save" => {
+                let points = save::accumulate(earlier.as_ref().and_then(value_in).as_deref(), value);
+                self.flags.push(format!("--save={points}").into());
+            }
+            Some(value) => self.flags.push(format!("--{name}={value}").into()),
+            None => self.flags.push(format!("--{name}").into()),
+        }
+    }
+}
+
+/// Splits a flag into its name and the value that is attached by `=`, or by a space as in `"--save 60 1"`.
+fn split_flag(flag: &str) -> (String, Option<String>) {
+    let Some((name, rest)) = flag.split_once(['=', ' ']) else { return (flag.to_ascii_lowercase(), None) };
+    let words = flag[name.len()..].starts_with(' ').then(|| split_words(rest.as_bytes()).ok()).flatten();
+    (name.to_ascii_lowercase(), Some(words.map_or_else(|| rest.to_owned(), |words| words.join(" "))))
 }
 
 /// Translates the arguments after `serve`: a configuration file as the first, Redis settings as flags, and a switch that
@@ -120,20 +167,25 @@ pub fn translate(arguments: impl Iterator<Item = OsString>, command: &Command) -
         translated.flags.extend(["--config".into(), file]);
     }
     while let Some(argument) = arguments.next() {
-        let Some(flag) = argument.to_str().and_then(|flag| flag.strip_prefix("--")) else {
+        let Some((name, attached)) = argument.to_str().and_then(|flag| flag.strip_prefix("--")).map(split_flag) else {
             translated.flags.push(argument);
             continue;
         };
-        let (name, attached) = flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
+        let name = name.as_str();
         let own =
             command.get_arguments().find(|it| it.get_long() == Some(name) || (name == "dir" && it.get_id() == "data"));
-        let is_multi_value = name == "bind" || (own.is_none() && meaning(name, "").is_some());
-        let mut values: Vec<String> = attached.map(str::to_owned).into_iter().collect();
-        let is_value = |next: &OsString| match next.to_str() {
-            Some(next) if is_multi_value => !next.starts_with("--"),
-            Some(next) => own.is_some_and(|it| it.is_require_equals_set()) && boolean(next).is_some(),
-            None => false,
+        let is_multi_value = ["bind", "save"].contains(&name) || (own.is_none() && meaning(name, "").is_some());
+        let is_value = |next: &OsString| match (next.to_str(), own) {
+            (Some(next), _) if is_multi_value => !next.starts_with("--"),
+            (Some(next), Some(own)) if own.is_require_equals_set() => boolean(next).is_some(),
+            // A password may look like a flag, unless it is one.
+            (Some(next), Some(_)) if name == "requirepass" => {
+                next.strip_prefix("--").is_none_or(|flag| command.get_arguments().all(|it| it.get_long() != Some(flag)))
+            }
+            (Some(next), Some(own)) => own.get_action().takes_values() && !next.starts_with("--"),
+            _ => false,
         };
+        let mut values: Vec<String> = attached.iter().cloned().collect();
         while attached.is_none()
             && (is_multi_value || values.is_empty())
             && let Some(value) = arguments.next_if(is_value)
@@ -142,11 +194,11 @@ pub fn translate(arguments: impl Iterator<Item = OsString>, command: &Command) -
         }
         let value = values.join(" ");
         match meaning(name, &value).filter(|_| own.is_none()) {
-            Some(Meaning::Flag(name, value)) => translated.flags.push(format!("--{name}={value}").into()),
+            Some(Meaning::Flag(name, value)) => translated.set(name, Some(&value)),
             Some(Meaning::Ignored) => translated.ignored.push((name.to_owned(), value)),
             Some(Meaning::Refused(why)) => return Err(Error::Setting(format!("--{name}"), refusal(name, why))),
-            None if values.is_empty() => translated.flags.push(argument),
-            None => translated.flags.push(format!("--{name}={value}").into()),
+            None if own.is_none() => translated.flags.push(argument),
+            None => translated.set(name, (!values.is_empty() || name == "save").then_some(&value)),
         }
     }
     if without_client_certificates(&translated.ignored) {

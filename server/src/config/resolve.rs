@@ -96,6 +96,11 @@ impl ServeOptions {
         Ok(self)
     }
 
+    /// Returns whether no data directory was given.
+    pub(crate) fn has_default_data(&self) -> bool {
+        self.rank("data") == 0 && self.data.as_os_str() == super::DEFAULT_DATA
+    }
+
     /// Iterates over the hosts of `--bind` besides that of `--listen`.
     pub(crate) fn extra_hosts(&self) -> impl Iterator<Item = IpAddr> + '_ {
         self.bind.iter().flat_map(|hosts| &hosts.0[1..]).copied()

@@ -10,8 +10,8 @@ use clap::ValueEnum as _;
 use replica::Locality;
 
 use crate::config::table::with_table;
-use crate::config::units::Unit::{Bytes, Count, Switch};
-use crate::config::units::{MICROSECONDS, MILLISECONDS, NEVER, SECONDS, Unit};
+use crate::config::units::Unit::{Bytes, BytesOrShare, Count, Switch};
+use crate::config::units::{MICROSECONDS, MILLISECONDS, NEVER, PERCENT, SECONDS, Unit};
 use crate::config::{EvictionPolicy, MAX_NAME_BYTES, MAX_VALUE_BYTES, ServeOptions};
 
 /// A numeric setting that `CONFIG SET` can change.
@@ -48,6 +48,7 @@ impl Display for Setting {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
         match self.get() {
             NEVER => f.write_str("-1"),
+            value @ PERCENT.. if self.unit == BytesOrShare => write!(f, "{}%", value - PERCENT),
             value => value.fmt(f),
         }
     }
@@ -104,6 +105,17 @@ impl Config {
     #[must_use]
     pub fn eviction(&self) -> EvictionPolicy {
         EvictionPolicy::value_variants()[usize::from(self.eviction.load(Ordering::Relaxed))]
+    }
+
+    /// Returns the value of `maxmemory-clients` in bytes.
+    pub(crate) fn clients_limit_bytes(&self) -> u64 {
+        let value = self.clients_bytes.get();
+        value.checked_sub(PERCENT).map_or(value, |percent| self.max_memory.get() / 100 * percent)
+    }
+
+    /// Returns whether keyspace notifications are those of this node alone. Cluster clients subscribe at every node.
+    pub(crate) fn notifies_locally(&self) -> bool {
+        self.notify_local.get() > 0 || self.announce_cluster.get() > 0
     }
 
     pub(crate) fn set_eviction(&self, policy: EvictionPolicy) {

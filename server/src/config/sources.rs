@@ -13,8 +13,8 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use toml::de::{DeInteger, DeTable, DeValue};
 
 use crate::config::redis::{self, Meaning};
+use crate::config::save;
 use crate::error::Error;
-use crate::resp::{Access, Limits, Scan, Scanner};
 
 /// The prefix of every environment variable.
 pub(crate) const ENV_PREFIX: &str = "DOTTED_";
@@ -188,7 +188,7 @@ impl File {
         Ok(())
     }
 
-    /// Adds a setting. It replaces an earlier one of the same name.
+    /// Adds a setting. It replaces an earlier one of the same name, except that save points add up.
     fn set(&mut self, name: String, value: String, origin: Origin, command: &Command) -> Result<(), String> {
         let Some((_, flag)) = settings(command).find(|(known, _)| *known == name) else {
             match redis::meaning(&name, &value).ok_or_else(|| unknown_setting(&name, command))? {
@@ -198,13 +198,20 @@ impl File {
             }
             return Ok(());
         };
-        self.lines.retain(|line| line.name != name);
-        // Redis writes these with an empty value if they are not set.
-        if !(value.is_empty() && ["requirepass", "aclfile", "unixsocket"].contains(&name.as_str())) {
+        let earlier = self.lines.extract_if(.., |line| line.name == name).last().filter(|_| name == "save");
+        let value = save::accumulate(earlier.as_ref().map(|line| line.value.as_str()), &value);
+        if !(value.is_empty() && redis::UNSET_IF_EMPTY.contains(&name.as_str())) {
             check(flag, &name, &value)?;
             self.lines.push(Line { name, value, origin });
         }
         Ok(())
+    }
+
+    /// Returns the file without these settings.
+    #[must_use]
+    pub fn without(mut self, names: &[String]) -> Self {
+        self.lines.retain(|line| !names.contains(&line.name));
+        self
     }
 
     /// Returns the file's Redis settings that have no effect, with their values.
@@ -266,21 +273,13 @@ fn toml_settings(text: &str) -> Settings {
     Ok(settings)
 }
 
-/// Reads the format of `redis.conf`, whose lines are quoted as inline commands are.
+/// Reads the format of `redis.conf`.
 fn redis_settings(text: &[u8]) -> Settings {
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).zip(1..);
-    let setting = |(text, line): (&[u8], usize)| {
-        let text = [b" ", text, b"\n"].concat();
-        let mut scanner = Scanner::new(Limits::default(), Access::Authenticated);
-        let Ok(Scan::Command { .. }) = scanner.scan(&text) else {
-            return Err((line, "its quotes are unbalanced, or it is too long".to_owned()));
-        };
-        let words = (0..scanner.arg_count()).map(|at| std::str::from_utf8(scanner.arg(&text, at)));
-        match words.collect::<Result<Vec<&str>, _>>().as_deref() {
-            Ok([name, values @ ..]) if !values.is_empty() => Ok((name.to_ascii_lowercase(), values.join(" "), line)),
-            Ok(_) => Err((line, "a setting needs a name and a value".to_owned())),
-            Err(_) => Err((line, "it is not valid UTF-8".to_owned())),
-        }
+    let setting = |(text, line): (&[u8], usize)| match redis::split_words(text).as_deref() {
+        Ok([name, values @ ..]) if !values.is_empty() => Ok((name.to_ascii_lowercase(), values.join(" "), line)),
+        Ok(_) => Err((line, "a setting needs a name and a value".to_owned())),
+        Err(why) => Err((line, (*why).to_owned())),
     };
     lines.filter(|(text, _)| !text.is_empty() && text[0] != b'#').map(setting).collect()
 }

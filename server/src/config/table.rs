@@ -50,8 +50,8 @@ macro_rules! with_table {
                 /// The maximum number of connected clients. Further clients get an error and are disconnected.
                 maxclients as max_clients: Count, "CLIENTS", 10_000, 1..=1_000_000;
                 /// The maximum total size, in bytes, of client buffers (incomplete commands and unread replies). Beyond
-                /// it, the client with the largest buffers is disconnected. 0: no limit.
-                maxmemory_clients as clients_bytes: Bytes, "BYTES", 1 << 30, 0..=1 << 40;
+                /// it, the client with the largest buffers is disconnected. 10%: that share of --maxmemory. 0: no limit.
+                maxmemory_clients as clients_bytes: BytesOrShare, "BYTES", 1 << 30, 0..=1 << 40;
                 /// The maximum number of bytes waiting to be written to disk. Beyond it, writes fail with BUSY until
                 /// the disk catches up.
                 backlog_bytes: Bytes, "BYTES", 256 << 20, 1 << 20..=1 << 40;
@@ -85,6 +85,13 @@ macro_rules! with_table {
                 auto_slots: Switch, "0|1", 1, 0..=1;
                 /// The maximum size, in bytes, of the keys that --auto-slots gathers for one command.
                 auto_slot_max_bytes: Bytes, "BYTES", 256 << 20, 0..=1 << 40;
+                /// 1: as in Redis Cluster, this node has its own notify-keyspace-events, and only its subscribers hear
+                /// of the writes that it coordinates. 0: the cluster has one setting.
+                notify_local: Switch, "0|1", 0, 0..=1;
+                /// A new HyperLogLog also counts by the hash function of releases before 0.3, so that it unites with
+                /// theirs. It is then not in Redis' format. 0: never. 1: if such a release has created the cluster. 2:
+                /// always.
+                hll_earlier_hash: Count, "0|1|2", 1, 0..=2;
             }
             sync {
                 /// The number of messages that one device may send each second. A message counts once more for each 16

@@ -8,6 +8,8 @@ pub(crate) enum Unit {
     Count,
     /// As in Redis, `1k` is 1,000 bytes and `1kb` 1,024.
     Bytes,
+    /// Bytes, or a percentage, which is added to [`PERCENT`].
+    BytesOrShare,
     /// A duration. A bare number counts units of this many microseconds.
     Time(u64),
     /// 1 for yes, 0 for no.
@@ -20,6 +22,9 @@ pub(crate) const SECONDS: Unit = Unit::Time(1_000_000);
 
 /// A threshold that nothing reaches. It is written -1, as in Redis.
 pub(crate) const NEVER: u64 = u64::MAX;
+
+/// The number that stands for 0 %.
+pub(crate) const PERCENT: u64 = 1 << 62;
 
 /// Reads a boolean.
 pub(crate) fn boolean(text: &str) -> Option<bool> {
@@ -73,11 +78,15 @@ impl Unit {
     /// # Errors
     /// A description of what the setting takes.
     pub(crate) fn parse(self, text: &str, range: &RangeInclusive<u64>) -> Result<u64, String> {
+        if self == Unit::BytesOrShare {
+            let Some(percent) = text.trim().strip_suffix('%') else { return Unit::Bytes.parse(text, range) };
+            return Unit::Count.parse(percent, &(0..=100)).map(|percent| PERCENT + percent);
+        }
         let is_never = *range.end() == NEVER && text.trim().parse::<i64>().is_ok_and(i64::is_negative);
         let value = if is_never { Some(NEVER) } else { self.read(text) };
         let value = value.ok_or(match self {
             Unit::Count => "takes a number",
-            Unit::Bytes => "takes a number of bytes, or a size such as 100mb",
+            Unit::Bytes | Unit::BytesOrShare => "takes a number of bytes, or a size such as 100mb",
             MICROSECONDS => "takes a number of whole microseconds, or a duration such as 10ms",
             MILLISECONDS => "takes a number of whole milliseconds, or a duration such as 5s",
             Unit::Time(_) => "takes a number of whole seconds, or a duration such as 5m",

@@ -1,9 +1,10 @@
-//! Reads the RDB format of Redis 6 to 8 and of Valkey: snapshots, and the payloads of `DUMP`.
+//! Reads the RDB format of Redis up to 8 and of Valkey: snapshots, and the payloads of `DUMP`. [`output`] writes it.
 //!
 //! The published parsers skip streams, do not know Valkey's format, or trust their input, which here may come from any
 //! client.
 
 mod input;
+pub(crate) mod output;
 mod packed;
 mod stream;
 
@@ -101,9 +102,13 @@ impl<R: Read> Snapshot<R> {
                 0xf8 => input.skip_lengths(1)?,
                 // Data that a module keeps beside the keys.
                 0xf7 => skip_module(input)?,
-                0xf5 => return Ok(Some(Item::Library(input.string()?))),
+                output::LIBRARY => return Ok(Some(Item::Library(input.string()?))),
                 // The sizes of a slot.
                 0xf4 => input.skip_lengths(3)?,
+                // The name and the slot ranges of an import into a Valkey cluster.
+                0xf3 if self.version == VALKEY_VERSION => {
+                    drop(input.string().and_then(|_| input.repeated(|it| it.skip_lengths(2)))?)
+                }
                 code @ 0xf0.. => return Err(Unreadable::Unknown(format!("the opcode {code}"))),
                 kind => {
                     let key = input.string()?;
@@ -123,19 +128,39 @@ fn is_known(version: u16) -> bool {
     REDIS_VERSIONS.contains(&version) || version == VALKEY_VERSION
 }
 
+/// Returns the body and the version of a payload, if its checksum is right and its version is known.
+fn verified(bytes: &[u8]) -> Option<(&[u8], u16)> {
+    let (rest, checksum) = bytes.split_last_chunk()?;
+    let (body, version) = rest.split_last_chunk().map(|(body, version)| (body, u16::from_le_bytes(*version)))?;
+    (CHECKSUM.checksum(rest) == u64::from_le_bytes(*checksum) && is_known(version)).then_some((body, version))
+}
+
+fn unverified() -> Reply {
+    Reply::error("ERR DUMP payload version or checksum are wrong")
+}
+
+/// Decodes the output of `FUNCTION DUMP` into the sources of its libraries, which may take up to `limit_bytes`.
+///
+/// # Errors
+/// The reply of `FUNCTION RESTORE`.
+pub(crate) fn libraries(bytes: &[u8], limit_bytes: u64) -> Result<Vec<Vec<u8>>, Reply> {
+    let mut input = Input::new(verified(bytes).ok_or_else(unverified)?.0, limit_bytes);
+    let mut sources = Vec::new();
+    while let Ok(opcode) = input.byte() {
+        if opcode != output::LIBRARY {
+            return Err(Reply::error("ERR given type is not a function"));
+        }
+        sources.push(input.string().map_err(|why| Reply::error(format!("ERR {why}")))?);
+    }
+    Ok(sources)
+}
+
 /// Decodes the output of Redis' `DUMP`, which may take up to `limit_bytes`.
 ///
 /// # Errors
 /// The reply of `RESTORE`.
 pub(crate) fn payload(bytes: &[u8], limit_bytes: u64) -> Result<Dump, Reply> {
-    let checked =
-        bytes.split_last_chunk().filter(|(rest, checksum)| CHECKSUM.checksum(rest) == u64::from_le_bytes(**checksum));
-    let parts = checked
-        .and_then(|(rest, _)| rest.split_last_chunk())
-        .map(|(body, version)| (body, u16::from_le_bytes(*version)));
-    let Some(([kind, body @ ..], version)) = parts.filter(|(_, version)| is_known(*version)) else {
-        return Err(Reply::error("ERR DUMP payload version or checksum are wrong"));
-    };
+    let Some(([kind, body @ ..], version)) = verified(bytes) else { return Err(unverified()) };
     match contents(*kind, version, &mut Input::new(body, limit_bytes)) {
         Ok(Some(contents)) => Ok(Dump { contents, deadline_ms: None }),
         Ok(None) => Err(Reply::error("ERR the payload is of a module's type, and Dotted has no modules")),
@@ -159,6 +184,7 @@ fn contents<R: Read>(kind: u8, version: u16, input: &mut Input<R>) -> Parsed<Opt
         4 => Contents::Hash(input.repeated(|input| Ok((string(input)?, string(input)?)))?),
         5 => Contents::Sorted(input.repeated(|input| Ok((string(input)?, f64::from_bits(input.u64_le()?))))?),
         7 => return skip_module(input).map(|()| None),
+        9 => Contents::Hash(fields(packed::zipmap(input)?)?),
         10 => Contents::List(packed::ziplist(input)?),
         11 => Contents::Set(packed::intset(input)?),
         12 => Contents::Sorted(scored(packed::ziplist(input)?)?),
@@ -178,16 +204,17 @@ fn contents<R: Read>(kind: u8, version: u16, input: &mut Input<R>) -> Parsed<Opt
         22 if version == VALKEY_VERSION => Contents::hash(input.repeated(|input| {
             Ok((string(input)?, string(input)?, Some(input.u64_le()?).filter(|at_ms| *at_ms != u64::MAX)))
         })?),
-        24 => {
-            // Each expiry time is 0 for none, or one more than its distance from the earliest.
-            let earliest_ms = input.u64_le()?;
+        22 | 24 => {
+            // Each expiry time is 0 for none, or one more than its distance from the earliest. Release candidates of Redis
+            // 7.4 wrote the types 22 and 23, without that.
+            let earliest_ms = if kind == 24 { input.u64_le()? } else { 1 };
             Contents::hash(input.repeated(|input| {
                 let at_ms = input.length()?.checked_sub(1).map(|distance| earliest_ms.saturating_add(distance));
                 Ok((string(input)?, string(input)?, at_ms))
             })?)
         }
-        25 => {
-            input.u64_le()?;
+        23 | 25 => {
+            (kind == 25).then(|| input.u64_le()).transpose()?;
             let field = |[field, value, at_ms]: [ByteString; 3]| {
                 Ok((field, value, u64::try_from(packed::integer(&at_ms)?).ok().filter(|ms| *ms > 0)))
             };

@@ -37,6 +37,8 @@ pub(crate) enum Accepted {
     /// With the acceptor of its TLS handshake, if it has one.
     Tcp(TcpStream, Option<tokio_rustls::TlsAcceptor>),
     Unix(UnixStream),
+    /// From inside the process.
+    Own(UnixStream),
 }
 
 /// Turns on kernel receive timestamps. They have no measurable cost, and cannot be obtained afterwards.

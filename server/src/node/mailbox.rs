@@ -88,6 +88,8 @@ pub enum ToWorker {
     Submit(Vec<(RequestId, Box<Request>)>),
     /// The results of such requests.
     Briefs(Vec<(RequestId, Brief)>),
+    /// A connection from inside the process, which needs no password.
+    AcceptOwn(std::os::unix::net::UnixStream),
     /// Wait until the commands in flight have ended and their writes are queued for the disk. Then report the clocks of
     /// the partitions that have events here although this node does not serve them.
     Drain(oneshot::Sender<Vec<(PartitionId, Context)>>),

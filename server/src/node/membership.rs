@@ -16,6 +16,9 @@ use crate::storage::engine::EngineError;
 use crate::storage::identity::{self, DECISIONS, IDENTITY, Identity, MEMBERS};
 use crate::storage::node_file::NodeMetadata;
 
+/// The name in the cluster metadata of a cluster whose HyperLogLogs have had Redis' hash function from its start.
+pub(crate) const REDIS_SKETCHES: &[u8] = b"redis-sketches";
+
 /// The membership state machine, and copies of its state that commands read without its lock.
 pub(crate) struct Membership {
     cluster: Mutex<Cluster>,
@@ -27,6 +30,7 @@ pub(crate) struct Membership {
     is_standalone: AtomicBool,
     /// Whether another member has been reachable since the start.
     pub(crate) has_met_member: AtomicBool,
+    has_only_redis_sketches: AtomicBool,
     /// Changes to its partitions that are not yet announced.
     pub(crate) partition_changes: PartitionChanges,
     pub(crate) zone_lags: ZoneLags,
@@ -52,6 +56,7 @@ impl Membership {
             has_orphan_partitions: AtomicBool::new(false),
             is_standalone: AtomicBool::new(false),
             has_met_member: AtomicBool::new(false),
+            has_only_redis_sketches: AtomicBool::new(false),
             partition_changes: PartitionChanges::default(),
             zone_lags: ZoneLags::default(),
             join,
@@ -130,6 +135,14 @@ impl Node {
         self.seals.apply(decisions);
         self.cross_slot.apply(decisions);
         self.apply_slots(decisions);
+        self.apply_notifications(decisions);
+        let has_mark = decisions.of(REDIS_SKETCHES).next().is_some();
+        self.membership.has_only_redis_sketches.store(has_mark, Ordering::Relaxed);
+    }
+
+    /// Returns whether a release whose HyperLogLogs have another hash function has created the cluster.
+    pub(crate) fn predates_redis_sketches(&self) -> bool {
+        !self.membership.has_only_redis_sketches.load(Ordering::Relaxed)
     }
 
     /// Reads the membership state machine.
@@ -194,17 +207,21 @@ impl Node {
             self.warn_of_cross_slot_use();
         }
         self.membership.has_met_member.fetch_or(view.alive.len() > 1, Ordering::Relaxed);
-        self.log_reachability(&before, &view);
+        self.report_reachability(&before, &view);
         self.apply_slots(decisions);
+        self.apply_notifications(decisions);
         self.sync.rooms.note_new_view();
         self.tracking.handle_view_change(self.id, &before, &view);
         self.send_to_workers(&Event::View(view));
     }
 
-    fn log_reachability(&self, before: &View, now: &View) {
+    fn report_reachability(&self, before: &View, now: &View) {
         for (other, _) in now.members.current().filter(|(other, _)| **other != self.id) {
             match (before.alive.contains(other), now.alive.contains(other)) {
-                (true, false) => tracing::warn!("{} is unreachable", now.name(*other)),
+                (true, false) => {
+                    tracing::warn!("{} is unreachable", now.name(*other));
+                    self.announce_failover(*other, now);
+                }
                 (false, true) => tracing::info!("{} is reachable", now.name(*other)),
                 _ => {}
             }

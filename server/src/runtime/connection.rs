@@ -22,6 +22,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
+use crate::acl::User;
 use crate::clients::admission::Admission;
 use crate::clients::pubsub::{Delivery, Messages};
 use crate::command::{dispatch, holding, scripting};
@@ -70,6 +71,12 @@ pub(crate) async fn accept_any(client: Accepted, worker: WorkerRef, node: Arc<No
             let address = format!("{}:0", path.replace(|it: char| it.is_whitespace() || it.is_control(), "_"));
             serve(stream, address.clone(), address, worker, node).await;
         }
+        Accepted::Own(stream) => {
+            let (mut session, messages) = Session::new(&node, "rdb-file:0".to_owned(), String::new());
+            (session.user, session.is_authenticated, session.touches_keys) = (User::internal(), true, false);
+            session.client.spare(true);
+            serve_session(stream, (session, messages), worker, node).await;
+        }
     }
 }
 
@@ -91,7 +98,15 @@ pub async fn accept(stream: TcpStream, tls: Option<TlsAcceptor>, worker: WorkerR
 }
 
 async fn serve(stream: impl Connected, peer: String, local: String, worker: WorkerRef, node: Arc<Node>) {
-    let (session, messages) = Session::new(&node, peer, local);
+    serve_session(stream, Session::new(&node, peer, local), worker, node).await;
+}
+
+async fn serve_session(
+    stream: impl Connected,
+    (session, messages): (Session, Messages),
+    worker: WorkerRef,
+    node: Arc<Node>,
+) {
     let id = session.id;
     let client = Arc::clone(&session.client);
     client.note_socket(stream.socket().map(TcpStream::as_raw_fd));
@@ -333,7 +348,7 @@ impl Connection {
             let queued = self.session.transaction.as_ref().map_or(0, |transaction| transaction.bytes);
             let room = self.input.capacity() - self.input.len();
             self.session.client.note_buffers([self.input.len(), room, queued, replies]);
-            let limit_bytes = self.node.config.clients_bytes.get();
+            let limit_bytes = self.node.config.clients_limit_bytes();
             if self.node.clients.note_buffered(&self.session.client, bytes as u64, limit_bytes) {
                 self.node.stats.count_evicted_client();
             }

@@ -10,7 +10,8 @@ use crate::error::Error;
 use crate::keyspace::slots::legacy::{self, BucketSlot};
 use crate::keyspace::slots::protocol;
 use crate::keyspace::token;
-use crate::node::membership::Join;
+use crate::node::membership::{Join, REDIS_SKETCHES};
+use crate::node::notify;
 use crate::runtime::discover;
 use crate::serve::recovery::Opened;
 use crate::serve::sockets::Addresses;
@@ -34,14 +35,17 @@ fn had_one_slot(opened: &Opened) -> bool {
     opened.node_file.as_ref().is_some_and(NodeFile::has_one_slot)
 }
 
+pub(super) fn has_keys(options: &ServeOptions, opened: &Opened) -> Result<bool, Error> {
+    disk::has_keys(opened.records.as_ref()).map_err(|why| Error::of_records(&options.data, why))
+}
+
 fn kept_slot_rules(opened: &Opened) -> Option<Vec<u8>> {
     opened.node_file.as_ref().and_then(NodeFile::slot_rules)
 }
 
 /// Returns whether the node joins a cluster for the first time, and with what.
 pub(super) fn join_of(options: &ServeOptions, opened: &Opened) -> Result<Join, Error> {
-    let has_keys = || disk::has_keys(opened.records.as_ref()).map_err(|why| Error::of_records(&options.data, why));
-    let brings_keys = options.join.is_some() && has_keys()?;
+    let brings_keys = options.join.is_some() && has_keys(options, opened)?;
     let is_first = options.join.is_some() && knows_no_peer(opened.members.as_ref());
     Ok(Join {
         is_first,
@@ -87,12 +91,17 @@ pub(super) fn restore(
         if has_one_slot || options.one_slot && members.is_none() && decisions.is_empty() {
             legacy::enable_one_slot(&mut decisions, Actor { node, incarnation });
         }
+        if members.is_none() && decisions.of(REDIS_SKETCHES).next().is_none() && !has_keys(options, opened)? {
+            // The metadata is still too small to overflow.
+            let _ = decisions.decide(Actor { node, incarnation }, REDIS_SKETCHES, Some(b"1"));
+        }
         token::ensure_secret(&mut decisions, Actor { node, incarnation });
     }
 
     let cluster = Cluster::new(node, member, members, options.replicas);
     let mut cluster = cluster.with_decisions(decisions).with_automatic_layouts();
     discover::declare_node(&mut cluster, options, addresses.advertised_peer, is_founder)?;
+    notify::declare_flags(&mut cluster, options.notify_keyspace_events);
     let joined_in = opened.node_file.as_ref().map(|node_file| node_file.joined_in(joins, moved_from.is_some()));
     let cluster = cluster.joined_in(joined_in.transpose().map_err(in_directory)?.unwrap_or(Incarnation(0)));
     let cluster = if options.placement == Placement::Planned { cluster.with_planned_placement() } else { cluster };

@@ -4,6 +4,7 @@ use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::net::UnixListener;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use replica::NodeId;
@@ -70,6 +71,9 @@ pub(crate) async fn start_network(node: &Arc<Node>, network: Network) -> Result<
     tokio::task::spawn_local(async move {
         wait_for_contact(&node).await;
         wait_for_decisions(&node).await;
+        while node.is_loading.load(Ordering::Relaxed) {
+            tokio::time::sleep(CONTACT_POLL_TIME).await;
+        }
         let files = file_limit::for_clients();
         let wanted = node.config.max_clients.get();
         if files < wanted {

@@ -1,6 +1,6 @@
 //! Node start-up: binds the ports, opens the records, establishes identity and membership, and starts the threads.
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
@@ -22,6 +22,7 @@ use crate::net::tls::Certificates;
 use crate::node::mailbox::ToWorker;
 use crate::node::membership::Membership;
 use crate::node::memory::Memory;
+use crate::node::snapshots::Snapshots;
 use crate::node::{DeviceSync, Node, Running, Storage, WorkerHandle};
 use crate::peer::Peers;
 use crate::runtime::connection;
@@ -31,7 +32,7 @@ use crate::serve::membership::{self, Restored};
 use crate::serve::network::{Network, start_network};
 use crate::serve::recovery::{self, Opened};
 use crate::serve::sockets::{Addresses, Sockets};
-use crate::serve::tasks;
+use crate::serve::{redis_data, tasks};
 use crate::storage::compaction::LiveBytes;
 use crate::storage::disk::{Disk, Durability};
 use crate::storage::identity::{self, Identity};
@@ -83,12 +84,10 @@ impl Node {
         let losses = Losses::open((!options.is_in_memory()).then_some(&options.data), workers);
         let opened = recovery::open(&options, &losses)?;
         let join = membership::join_of(&options, &opened)?;
+        let load = redis_data::plan(&options, opened.members.is_none() && !membership::has_keys(&options, &opened)?)?;
         let disk = start_disk(&options, &opened, inboxes.clone())?;
         sockets.listen(&options)?;
         warn_of_little_room(&options);
-        if opened.members.is_none() {
-            warn_of_redis_files(&options);
-        }
         let Restored { cluster, has_one_slot, moved_from } =
             membership::restore(&options, &opened, &join, name, sockets.addresses)?;
 
@@ -112,11 +111,14 @@ impl Node {
             inboxes,
         };
         let node = Arc::new(Self::assemble(options, application, parts, sockets.addresses));
+        node.is_loading.store(load.is_some(), Ordering::Relaxed);
         node.initialize();
         tasks::start_threads(&node, opened.needs_bootstrap)?;
         let Sockets { clients, unix, peers, http, addresses } = sockets;
         let ready = http::start(&node, http)?;
         start_threads(&node, receivers, Network { clients, unix, peers, link_requests, moved_from })?;
+        load.map_or(Ok(()), |load| load.run(&node))?;
+        node.is_loading.store(false, Ordering::Relaxed);
         // HTTP answers only once the workers run. There is no receiver if it is off.
         let _ = ready.send(());
         Ok(Running { node, client_address: addresses.client })
@@ -152,6 +154,9 @@ impl Node {
             cross_slot: Default::default(),
             slot_moves: Default::default(),
             absent_watches: Default::default(),
+            master_names: Default::default(),
+            snapshots: Snapshots::new(&options),
+            is_loading: false.into(),
             acl,
             clients: Default::default(),
             next_client: AtomicU64::new(1),
@@ -185,7 +190,9 @@ impl Node {
             tracing::warn!("a loss of data is not acknowledged yet: {loss}");
         }
         self.resize_access_table();
-        self.config.ignore(self.options.ignored.iter().cloned());
+        let has_unused_schedule = self.options.is_in_memory() && !self.options.save.is_empty();
+        let schedule = has_unused_schedule.then(|| ("save".to_owned(), self.options.save.to_string()));
+        self.config.ignore(self.options.ignored.iter().cloned().chain(schedule));
         self.with_cluster(|cluster, _, out| cluster.start(out));
         // The initial state is not a change, so nothing else would write it.
         self.save_members();
@@ -211,16 +218,6 @@ fn warn_of_little_room(options: &ServeOptions) {
     if let Some(free_bytes) = options.free_bytes().filter(|free| *free < LOW_DISK_BYTES) {
         let data = options.data.display();
         tracing::warn!(free_bytes, "{data} is nearly full: the node exits if a write does not fit; free some space");
-    }
-}
-
-/// Warns a new node's operator of Redis data that they may expect it to load.
-fn warn_of_redis_files(options: &ServeOptions) {
-    let name = options.ignored.iter().rfind(|(name, _)| name == "dbfilename").map_or("dump.rdb", |(_, name)| name);
-    for path in [name, "appendonlydir", "appendonly.aof"].map(|name| options.data.join(name)) {
-        if path.exists() {
-            tracing::warn!("{0} is not loaded: `dotted import {0}` copies its keys to this node", path.display());
-        }
     }
 }
 

@@ -4,6 +4,7 @@
 mod cluster;
 mod credentials;
 mod slots;
+mod snapshots;
 mod storage;
 
 use std::sync::Arc;
@@ -67,6 +68,7 @@ pub(super) fn start_on_worker(node: &Arc<Node>) {
 pub(super) fn start_threads(node: &Arc<Node>, needs_bootstrap: bool) -> Result<(), Error> {
     if !node.options.is_in_memory() {
         storage::save_member_list(node);
+        Task::new("snapshots", node).spawn_thread(snapshots::run)?;
         Task::new("node-file", node).spawn_thread(move |task| storage::save_node_file(task, needs_bootstrap))?;
     }
     Task::new("slot-moves", node).spawn_thread(slots::run)?;

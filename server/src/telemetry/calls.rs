@@ -46,6 +46,10 @@ impl Calls {
         }
     }
 
+    pub(crate) fn count(&self, command: u16) -> u64 {
+        self.0.get(usize::from(command)).map_or(0, |counters| counters.calls.load(Relaxed))
+    }
+
     /// Formats a command's counters as Redis does, unless it was never called.
     pub(crate) fn describe(&self, command: u16) -> Option<String> {
         let Counters { calls, total_nanos: nanos, rejected, failed } = self.0.get(usize::from(command))?;

@@ -1,8 +1,8 @@
 //! `dotted backup` and `dotted restore`: saves keys as a file of commands that recreate them.
 //!
 //! A backup is a sequence of RESP commands, which `redis-cli --pipe` accepts. It ends with a trailer that any server
-//! can execute: `ECHO "dotted-backup <version> <keys> <CRC32 of all preceding bytes, hexadecimal>"`. The version is 5
-//! if the file has a `SELECT`, a document, the state of a stream or the TTL of a field, else 4 if it has a `DOT.IMPORT`,
+//! can execute: `ECHO "dotted-backup <version> <keys> <CRC32 of all preceding bytes, hexadecimal>"`. The version is 6
+//! if the file has an [optional command](OPTIONAL) or a slot rule, else 5 if it has a `SELECT`, a document, the state of a stream or the TTL of a field, else 4 if it has a `DOT.IMPORT`,
 //! else 3 if it has functions or buckets, else 2 if it has consumer groups, else 1.
 //!
 //! Restored writes get new dots from the target cluster, so no dot of the old cluster is reused.
@@ -12,17 +12,33 @@ use std::io::Read;
 use std::io::{BufReader, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use redis_protocol::resp2::decode::decode;
 
 use crate::error::Error;
+use crate::keyspace::rdb::output::{FIELD_TTL_VERSION, OLDEST_VERSION};
 use crate::os::files;
 use crate::tools::client::{Argv, Client, ServerOptions, argv, encode, number, select, strings};
-use crate::tools::copy::{KEYS_PROGRESS, OnExisting, Outcome, SEND_BYTES, Selection, ServerSink, Sink, copy, key_of};
+use crate::tools::copy::{
+    KEYS_PROGRESS, OnExisting, Outcome, SEND_BYTES, Selection, ServerSink, Sink, copy, key_of, write_rdb,
+};
 use crate::tools::import::note_other_masters;
 use crate::tools::progress::bar;
 
 const TRAILER: &str = "dotted-backup";
+
+/// The script that wraps a `DOT.IMPORT` without which a Redis can do. A server that lacks the command skips it.
+const OPTIONAL: &[u8] = b"local r=redis.pcall('DOT.IMPORT',KEYS[1],unpack(ARGV)) \
+    if r.err and not r.err:find('Unknown Redis command') then return r end";
+
+/// The formats of a backup file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Format {
+    /// Commands that recreate everything, for `dotted restore` and `redis-cli --pipe`.
+    Commands,
+    /// A dump.rdb, for Redis, Valkey and `dotted import`. What Redis cannot hold is reported.
+    Rdb,
+}
 
 /// The flags of `dotted backup`.
 #[derive(Args, Clone, Debug)]
@@ -34,8 +50,15 @@ pub struct BackupOptions {
     /// Back up only keys that match this pattern.
     #[arg(long, value_name = "PATTERN")]
     matching: Option<String>,
-    /// Exit with status 0 even if the server could not export everything (a Redis, or an earlier release of Dotted).
-    /// Each loss is still reported.
+    /// The format of the file.
+    #[arg(long, value_enum, default_value_t = Format::Commands)]
+    format: Format,
+    /// The RDB version: 9 for Redis 5 and 6, 10 for Redis 7 and Valkey, 12 for Redis 7.4 [default: 10, or 12 if a hash has
+    /// TTLs of fields].
+    #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u16).range(i64::from(OLDEST_VERSION)..=i64::from(FIELD_TTL_VERSION)))]
+    rdb_version: Option<u16>,
+    /// Exit with status 0 even if the server could not export everything (a Redis, or an earlier release of Dotted), or an
+    /// RDB file cannot hold it. Each loss is still reported.
     #[arg(long)]
     accept_losses: bool,
 }
@@ -62,23 +85,33 @@ pub fn backup(options: &BackupOptions) -> Result<(), Error> {
         return Err(Error::File(options.file.clone(), std::io::ErrorKind::IsADirectory.into()));
     }
     let mut from = options.from.connect()?;
-    let partial = options.file.with_added_extension("partial");
-    let out = BufWriter::new(files::create_private(&partial).map_err(|why| Error::File(partial.clone(), why))?);
-    let to = FileSink { out, path: partial.clone(), checksum: crc32fast::Hasher::new(), version: 1, database: 0 };
-    // A partial backup is useless, and may be what filled the disk.
-    let mut outcome = write_all(&mut from, options, to).inspect_err(|_| drop(std::fs::remove_file(&partial)))?;
-    files::rename_durably(&partial, &options.file).map_err(|why| Error::File(options.file.clone(), why))?;
-    outcome.print_summary("saved");
-    note_other_masters(&mut from, &mut outcome.losses);
-    outcome.losses.report(options.accept_losses)
-}
-
-fn write_all(from: &mut Client, options: &BackupOptions, mut to: FileSink) -> Result<Outcome, Error> {
     let selection = Selection {
         only_database: options.from.node.database,
         database_syntax: "the address with /",
         pattern: options.matching.as_deref(),
     };
+    let mut outcome = match (options.format, options.rdb_version) {
+        (Format::Commands, None) => write_commands(&mut from, selection, &options.file)?,
+        (_, version) => write_rdb(&mut from, selection, (&options.file, version))?,
+    };
+    outcome.print_summary("saved");
+    note_other_masters(&mut from, &mut outcome.losses);
+    outcome.losses.report(options.accept_losses)
+}
+
+fn write_commands(from: &mut Client, selection: Selection<'_>, path: &Path) -> Result<Outcome, Error> {
+    if path.extension().is_some_and(|ending| ending == "rdb") {
+        tracing::warn!("{} gets commands, which Redis does not load as a dump: add --format rdb", path.display());
+    }
+    let partial = path.with_added_extension("partial");
+    let out = BufWriter::new(files::create_private(&partial).map_err(|why| Error::File(partial.clone(), why))?);
+    let to = FileSink { out, path: partial.clone(), checksum: crc32fast::Hasher::new(), version: 1, database: 0 };
+    // A partial backup is useless, and may be what filled the disk.
+    let outcome = write_all(from, selection, to).inspect_err(|_| drop(std::fs::remove_file(&partial)))?;
+    files::rename_durably(&partial, path).map(|()| outcome).map_err(|why| Error::File(path.to_owned(), why))
+}
+
+fn write_all(from: &mut Client, selection: Selection<'_>, mut to: FileSink) -> Result<Outcome, Error> {
     let outcome = copy(from, selection, &mut to)?;
     let trailer = format!("{TRAILER} {} {} {:08x}", to.version, outcome.copied, to.checksum.clone().finalize());
     to.put(argv([&b"ECHO"[..], trailer.as_bytes()]))?;
@@ -116,7 +149,7 @@ pub fn restore(options: &RestoreOptions) -> Result<(), Error> {
     let mut to = ServerSink::new(client, if options.replace { OnExisting::Replace } else { OnExisting::AssumeEmpty });
     let mut last = None;
     read_backup(&options.file, &mut |command| {
-        if [&b"FUNCTION"[..], b"DOT.BUCKET"].contains(&command[0].as_slice()) {
+        if [&b"FUNCTION"[..], b"DOT.BUCKET", b"DOT.SLOTS"].contains(&command[0].as_slice()) {
             return to.put_keyless(command);
         }
         if let Some(database) = selected_database(&command) {
@@ -150,18 +183,27 @@ fn read_backup(path: &Path, visit: &mut dyn FnMut(Argv) -> Result<(), Error>) ->
     let mut chunk = vec![0; SEND_BYTES];
     loop {
         let read = file.read(&mut chunk).map_err(failed)?;
+        if unread.is_empty()
+            && checksum.clone().finalize() == 0
+            && (chunk.starts_with(b"REDIS") || chunk.starts_with(b"VALKEY"))
+        {
+            return Err(invalid("it is an RDB file, which `dotted import` loads"));
+        }
         unread.extend_from_slice(&chunk[..read]);
         let mut consumed = 0;
         while let Some((frame, used)) =
             decode(&unread[consumed..]).map_err(|_| invalid("it is not a sequence of RESP commands"))?
         {
-            let command = argv(strings(&frame));
+            let mut command = argv(strings(&frame));
+            if command.len() > 3 && command[1] == OPTIONAL && command[0] == b"EVAL" {
+                command.splice(..3, [b"DOT.IMPORT".to_vec()]);
+            }
             let whole = &unread[consumed..consumed + used];
             consumed += used;
             if command.len() == 2 && command[0] == b"ECHO" {
                 let trailer = String::from_utf8_lossy(&command[1]).into_owned();
                 let mut rest = trailer.strip_prefix(TRAILER).unwrap_or_default().split_whitespace();
-                let version = rest.next().filter(|version| ["1", "2", "3", "4", "5"].contains(version));
+                let version = rest.next().filter(|version| ["1", "2", "3", "4", "5", "6"].contains(version));
                 let version = version.ok_or_else(|| invalid("its trailer has an unsupported version"))?;
                 let keys = rest.next().and_then(|keys| keys.parse().ok()).unwrap_or(0);
                 if trailer != format!("{TRAILER} {version} {keys} {:08x}", checksum.finalize()) {
@@ -206,6 +248,11 @@ impl Sink for FileSink {
         Ok(true)
     }
 
+    fn put_optional(&mut self, mut command: Argv) -> Result<(), Error> {
+        command.splice(..1, argv([&b"EVAL"[..], OPTIONAL, b"1"]));
+        self.put(command)
+    }
+
     fn put_keyless(&mut self, command: Argv) -> Result<(), Error> {
         self.version = self.version.max(3);
         self.put(command)
@@ -213,6 +260,7 @@ impl Sink for FileSink {
 
     fn put(&mut self, command: Argv) -> Result<(), Error> {
         self.version = self.version.max(match command[0].as_slice() {
+            b"EVAL" | b"DOT.SLOTS" => 6,
             b"SELECT" | b"XSETID" | b"HPEXPIREAT" => 5,
             b"DOT.IMPORT" if command.get(2).is_some_and(|kind| kind == b"json") => 5,
             b"DOT.IMPORT" => 4,

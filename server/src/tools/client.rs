@@ -211,9 +211,8 @@ impl<T: Read + Write + Send> Stream for T {}
 /// A connection.
 pub(super) struct Client {
     stream: Box<dyn Stream>,
-    socket: TcpStream,
-    /// Its address and timeout, and its last use.
-    opened_with: (Address, Duration),
+    /// Its socket, address and timeout, unless it is inside the process.
+    remote: Option<(TcpStream, Address, Duration)>,
     used_at: Instant,
     database: u32,
     unread: Vec<u8>,
@@ -259,21 +258,26 @@ impl Client {
             }
             None => Box::new(stream),
         };
-        let mut client = Self {
-            stream,
-            socket,
-            opened_with: (address.clone(), timeout),
-            used_at: Instant::now(),
-            database: 0,
-            unread: Vec::new(),
-            address: address.to_string(),
-            retries_transient: false,
-        };
+        let remote = Some((socket, address.clone(), timeout));
+        let mut client = Self { remote, ..Self::over(stream, &address.to_string()) };
         if let Some(login) = address.auth_command() {
             client.call(&login)?;
         }
         client.select(address.database.unwrap_or(0))?;
         Ok(client)
+    }
+
+    /// Returns a client on an open stream. Errors call the server by this name.
+    pub(super) fn over(stream: impl Stream + 'static, name: &str) -> Self {
+        Self {
+            stream: Box::new(stream),
+            remote: None,
+            used_at: Instant::now(),
+            database: 0,
+            unread: Vec::new(),
+            address: name.to_owned(),
+            retries_transient: false,
+        }
     }
 
     /// Selects a database, unless it is selected.
@@ -289,7 +293,10 @@ impl Client {
     pub(super) fn into_stream(mut self, command: &Argv, timeout: Duration) -> Result<Box<dyn Stream>, Error> {
         let mut bytes = Vec::new();
         encode(command, &mut bytes);
-        let sent = self.stream.write_all(&bytes).and_then(|()| self.socket.set_read_timeout(Some(timeout)));
+        let sent = self
+            .stream
+            .write_all(&bytes)
+            .and_then(|()| self.remote.iter().try_for_each(|(socket, ..)| socket.set_read_timeout(Some(timeout))));
         sent.map_err(|why| self.unreachable(why)).map(|()| self.stream)
     }
 
@@ -341,13 +348,15 @@ impl Client {
         if std::mem::replace(&mut self.used_at, Instant::now()).elapsed() < MIN_IDLE_TIME {
             return Ok(());
         }
-        let peeked = self.socket.set_nonblocking(true).and_then(|()| self.socket.peek(&mut [0]));
-        if !peeked.is_err_and(|why| why.kind() == ErrorKind::WouldBlock) {
-            let mut new = Self::connect_with(&self.opened_with.0, self.opened_with.1)?;
-            new.select(self.database)?;
-            *self = Self { retries_transient: self.retries_transient, ..new };
+        let Some((socket, address, timeout)) = &self.remote else { return Ok(()) };
+        let peeked = socket.set_nonblocking(true).and_then(|()| socket.peek(&mut [0]));
+        if peeked.is_err_and(|why| why.kind() == ErrorKind::WouldBlock) {
+            return socket.set_nonblocking(false).map_err(|why| self.unreachable(why));
         }
-        self.socket.set_nonblocking(false).map_err(|why| self.unreachable(why))
+        let mut new = Self::connect_with(address, *timeout)?;
+        new.select(self.database)?;
+        *self = Self { retries_transient: self.retries_transient, ..new };
+        Ok(())
     }
 
     fn pipeline_once(&mut self, commands: &[Argv]) -> Result<Vec<OwnedFrame>, Error> {

@@ -11,6 +11,7 @@ mod scan;
 mod server;
 mod snapshot;
 mod source;
+mod to_rdb;
 
 pub(super) use dumps::put_dump;
 pub(super) use losses::Losses;
@@ -18,6 +19,7 @@ pub(super) use scan::Scan;
 pub(super) use server::{OnExisting, ServerSink};
 pub(super) use snapshot::copy_snapshot;
 use source::Source;
+pub(super) use to_rdb::write_rdb;
 
 use crate::error::Error;
 use crate::tools::client::{Argv, Client, number, strings, text};
@@ -83,7 +85,12 @@ pub(super) trait Sink {
     /// Makes the keys that follow go to this database. Returns whether the destination has it.
     fn select(&mut self, database: u32) -> Result<bool, Error>;
 
-    /// Writes a command that has no key: a function library, or the settings of a bucket.
+    /// Writes a command that adds to the earlier ones what only Dotted can hold, and that a Redis may do without.
+    fn put_optional(&mut self, command: Argv) -> Result<(), Error> {
+        self.put(command)
+    }
+
+    /// Writes a command that has no key: a function library, the settings of a bucket, or a slot rule.
     fn put_keyless(&mut self, command: Argv) -> Result<(), Error>;
 
     /// Returns whether the sink uses this key itself, in which case the source's key of that name is not copied.
@@ -135,7 +142,7 @@ pub(super) fn databases(from: &mut Client) -> Result<Vec<u32>, Error> {
 pub(super) fn copy(from: &mut Client, selection: Selection<'_>, to: &mut dyn Sink) -> Result<Outcome, Error> {
     let mut outcome = Outcome::default();
     let mut source = Source::new(from, selection.pattern, &mut outcome.losses)?;
-    // A bucket can be put into one slot only before it has keys.
+    // Slot rules come first, so that no key has to move.
     if selection.pattern.is_none() {
         source.keyless_commands(&mut outcome.losses)?.into_iter().try_for_each(|command| to.put_keyless(command))?;
     }

@@ -195,8 +195,6 @@ fn requirepass_demands_basic_auth_except_for_health() {
     assert_eq!(http.get("/health").status, 200);
     let with = |secret: &str| http.call("GET", "/kv", &[("Authorization", secret)], b"").status;
     assert_eq!(with("Basic ZGVmYXVsdDpzZXNhbWU="), 200);
-    let empty = Process::try_serve(std::path::Path::new("."), &["--in-memory", "--requirepass", ""]);
-    assert!(empty.err().expect("it is none").contains("a value is required for '--requirepass"));
     for wrong in ["Basic ZGVmYXVsdDp3cm9uZw==", "Basic b3RoZXI6c2VzYW1l", "Basic ?", "Bearer sesame", "Basic"] {
         assert_eq!(with(wrong), 401, "{wrong}");
     }

@@ -5,10 +5,10 @@ use std::process::{Child, Command, Output, Stdio};
 
 use crate::support::{Client, Process, Redis, dotted, error_of, in_memory, stdout_of};
 
-const SERVERS: [&str; 2] = ["redis-server", "valkey-server"];
+pub(crate) const SERVERS: [&str; 2] = ["redis-server", "valkey-server"];
 
 /// Writes at random. Values come in every encoding, and the keys that end in 0 get large.
-fn write(client: &mut Client, rng: &mut fastrand::Rng, commands: usize) {
+pub(crate) fn write(client: &mut Client, rng: &mut fastrand::Rng, commands: usize) {
     let all = "SET s? V; INCR n?; APPEND a? V; RPUSH l? V V; LPOP l?; RPOPLPUSH l1 l2; SADD e? V; SADD i? N; SPOP e?; HSET h? V V; \
                ZADD z? N.5 V; ZPOPMIN z?; XADD x? MAXLEN 900 * f V; XADD x? * g V h V; XTRIM x1 MAXLEN 0; XGROUP CREATE x? g 0; \
                XREADGROUP GROUP g c COUNT 2 STREAMS x? >; HSETEX t? PXAT 4102444800000 FIELDS 1 V V; HSET t? V V; \
@@ -61,7 +61,7 @@ fn contents(client: &mut Client) -> Vec<String> {
     all
 }
 
-fn assert_same(ours: &mut Client, theirs: &mut Client) {
+pub(crate) fn assert_same(ours: &mut Client, theirs: &mut Client) {
     let (ours, theirs) = (contents(ours), contents(theirs));
     assert!(theirs.len() > 50);
     ours.iter().zip(&theirs).for_each(|(ours, theirs)| assert!(ours == theirs, "{ours:.200}\n{theirs:.200}"));

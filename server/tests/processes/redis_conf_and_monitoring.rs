@@ -68,3 +68,23 @@ fn every_node_answers_as_the_sentinel_of_itself() {
         assert!(masters.starts_with("name mymaster") && masters.contains("num-other-sentinels 2"), "{masters}");
     }
 }
+
+#[test]
+fn command_lines_of_redis_start_with_the_settings_that_redis_would_have() {
+    let data = tempfile::tempdir().unwrap();
+    let file = data.path().join("redis.conf");
+    std::fs::write(&file, "requirepass secret\nsave 900 1\nsave 300 10\n").unwrap();
+    let cases: [(&[&str], &str, &str); 7] = [
+        (&["--config", file.to_str().unwrap(), "--requirepass", ""], "CONFIG GET save", "save 900 1 300 10"),
+        (&["--requirepass", "-x1"], "AUTH -x1", "OK"),
+        (&["--save 60 1", "--save", "300", "10"], "CONFIG GET save", "save 60 1 300 10"),
+        (&["--save", "60 1", "--save \"\""], "CONFIG GET save", "save "),
+        (&["--maxmemory 100mb", "--MAXMEMORY", "200mb"], "CONFIG GET maxmemory", "maxmemory 209715200"),
+        (&["--appendonly", "no", "--appendonly", "yes"], "CONFIG GET appendfsync", "appendfsync always"),
+        (&["--maxmemory-clients", "10%"], "CONFIG GET maxmemory-clients", "maxmemory-clients 10%"),
+    ];
+    for (at, (flags, command, reply)) in cases.into_iter().enumerate() {
+        let node = crate::support::Process::serve(&data.path().join(at.to_string()), flags);
+        assert_eq!(node.client().run_all(command).trim_end(), reply.trim_end(), "{flags:?}");
+    }
+}

@@ -10,6 +10,7 @@ use replica::{Answer, Failure, KeyCount, Namespace, PARTITIONS, PartitionId};
 use crate::clients::pubsub::Topic;
 use crate::command::admin::reflection::name_of;
 use crate::command::admin::settings::durability;
+use crate::command::admin::snapshots::write_commands;
 use crate::command::data::keys::census;
 use crate::command::requests::per_partition_r1;
 use crate::command::spec::flags::Flags;
@@ -157,13 +158,15 @@ fn memory(node: &Node) -> Lines {
 }
 
 fn persistence(node: &Node) -> Lines {
-    let now_s = crate::os::clock::wall_ms() / 1_000;
+    let saves = node.snapshots.borrow().clone();
     vec![
         ("loading", "0".to_owned()),
-        ("rdb_changes_since_last_save", "0".to_owned()),
-        ("rdb_bgsave_in_progress", "0".to_owned()),
-        ("rdb_last_save_time", now_s.to_string()),
-        ("rdb_last_bgsave_status", "ok".to_owned()),
+        ("rdb_changes_since_last_save", write_commands(node).abs_diff(saves.writes).to_string()),
+        ("rdb_bgsave_in_progress", u8::from(saves.is_running).to_string()),
+        ("rdb_last_save_time", saves.saved_at_s.to_string()),
+        ("rdb_last_bgsave_status", if saves.error.is_some() { "err" } else { "ok" }.to_owned()),
+        ("rdb_last_save_losses", saves.losses.join("; ")),
+        ("rdb_saves", saves.ended.to_string()),
         ("aof_enabled", u8::from(!node.options.is_in_memory()).to_string()),
         ("aof_rewrite_in_progress", "0".to_owned()),
         ("aof_last_write_status", "ok".to_owned()),

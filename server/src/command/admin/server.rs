@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::command::spec::flags::Flags;
+use crate::command::admin::snapshots::save_now;
 use crate::command::spec::{ANYWHERE, Command, NO_KEYS, on_connection, subcommands};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -24,19 +24,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     ),
     on_connection("ROLE", 1, &["loading", "stale", "fast"], NO_KEYS, GROUP, "Returns master, on every node.", role)
         .categories(&["admin", "dangerous", "fast"]),
-    on_connection(
-        "LASTSAVE",
-        1,
-        &["loading", "stale", "fast"],
-        NO_KEYS,
-        GROUP,
-        "Returns the current time: writes need no snapshot.",
-        lastsave,
-    )
-    .with(Flags::DESCRIBES_NODE)
-    .categories(&["admin", "dangerous", "fast"]),
-    on_connection("SAVE", 1, &["admin"], NO_KEYS, GROUP, "Does nothing: writes need no snapshot.", save),
-    on_connection("BGSAVE", -1, &["admin"], NO_KEYS, GROUP, "Does nothing: writes need no snapshot.", bgsave),
     on_connection(
         "BGREWRITEAOF",
         1,
@@ -86,18 +73,6 @@ fn time(_: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
 
 fn role(_: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
     Reply::Array(vec![Reply::bulk("master"), Reply::Integer(0), Reply::Array(Vec::new())]).into()
-}
-
-fn lastsave(_: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
-    Reply::Integer((crate::os::clock::wall_ms() / 1_000) as i64).into()
-}
-
-fn save(_: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
-    Reply::ok().into()
-}
-
-fn bgsave(_: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
-    Reply::status("Background saving started").into()
 }
 
 fn bgrewriteaof(_: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
@@ -156,8 +131,8 @@ fn module(arguments: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
     }
 }
 
-/// Saves no snapshot: acknowledged writes are already as durable as the durability mode promises.
-fn shutdown(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
+/// Writes the RDB file only with `SAVE`: acknowledged writes are already as durable as the durability mode promises.
+fn shutdown(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let words: Vec<String> = (1..arguments.len()).map(|at| arguments.keyword(at)).collect();
     let has = |word: &str| words.iter().any(|given| given == word);
     let are_known = words.iter().all(|word| ["NOSAVE", "SAVE", "NOW", "FORCE", "ABORT"].contains(&word.as_str()));
@@ -166,6 +141,19 @@ fn shutdown(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Ste
     }
     if has("ABORT") {
         return Reply::error("ERR No shutdown in progress.").into();
+    }
+    if has("SAVE") && !node.options.is_in_memory() {
+        let (node, client, is_forced) = (Arc::clone(node), Arc::clone(&session.client), has("FORCE"));
+        return Step::Wait(Box::pin(async move {
+            // A save that is running may lack the last writes.
+            let _ = node.snapshots.subscribe().wait_for(|state| !state.is_running).await;
+            if save_now(&node).await.is_err() && !is_forced {
+                return Reply::error("ERR Errors trying to SHUTDOWN. Check logs.");
+            }
+            node.stop.notify_one();
+            client.kill.notify_one();
+            std::future::pending().await
+        }));
     }
     node.stop.notify_one();
     // No reply, as in Redis: clients treat any reply as a failure.

@@ -11,7 +11,7 @@ use crate::command::spec::{Command, NO_KEYS, on_connection, subcommands};
 use crate::config::notify_flags::Flags;
 use crate::config::redis::{Meaning, meaning, refusal};
 use crate::config::units::boolean;
-use crate::config::{AppendFsync, EvictionPolicy, Setting, zones};
+use crate::config::{AppendFsync, EvictionPolicy, SavePoints, Setting, save, zones};
 use crate::glob;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -81,7 +81,8 @@ fn config_get(arguments: &Arguments<'_>, node: &Node) -> Reply {
         (POLICY, node.config.eviction().name()),
         (NOTIFY, node.notifications.flags().to_string()),
         ("port", node.options.listen.port().to_string()),
-        ("save", String::new()),
+        ("dbfilename", node.snapshots.borrow().file_name.clone()),
+        ("save", node.snapshots.borrow().schedule.to_string()),
         ("zone", node.view().zone(node.id).to_owned()),
     ];
     values.extend(node.config.all().map(|setting| (setting.name, setting.to_string())));
@@ -110,6 +111,8 @@ enum Change<'n> {
     Notifications(Flags),
     Policy(EvictionPolicy),
     Locality(Locality),
+    Schedule(SavePoints),
+    FileName(String),
     Ignored(String, String),
 }
 
@@ -132,6 +135,15 @@ impl<'n> Change<'n> {
                 let names: Vec<String> = EvictionPolicy::value_variants().iter().map(|policy| policy.name()).collect();
                 format!("argument(s) must be one of the following: {}", names.join(", "))
             }),
+            "save" => {
+                value.parse().and_then(|points: SavePoints| match points.is_empty() || !node.options.is_in_memory() {
+                    true => Ok(Self::Schedule(points)),
+                    false => Err(refusal(name, "this node was started without a data directory")),
+                })
+            }
+            // A client must not be able to name another file of the data directory.
+            "dbfilename" if !value.ends_with(".rdb") => Err(refusal(name, "the name must end in .rdb")),
+            "dbfilename" => save::file_name(value).map(Self::FileName),
             "appendonly" => boolean(value).ok_or("argument must be 'yes' or 'no'".to_owned()).and_then(|is_wanted| {
                 ignored(!is_wanted || !node.options.is_in_memory(), "this node was started without a data directory")
             }),
@@ -150,7 +162,7 @@ impl<'n> Change<'n> {
 }
 
 /// Applies all of the given settings, or none.
-fn config_set(arguments: &Arguments<'_>, node: &Node) -> Reply {
+fn config_set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Reply {
     let mut changes = Vec::new();
     for at in (2..arguments.len()).step_by(2) {
         let name = arguments.text(at).to_ascii_lowercase();
@@ -167,7 +179,9 @@ fn config_set(arguments: &Arguments<'_>, node: &Node) -> Reply {
     for change in changes {
         match change {
             Change::Number(setting, value) => setting.set(value),
-            Change::Notifications(flags) => node.notifications.ask_for(flags),
+            Change::Notifications(flags) => node.choose_notifications(flags),
+            Change::Schedule(points) => node.snapshots.send_modify(|state| state.schedule = points),
+            Change::FileName(name) => node.snapshots.send_modify(|state| state.file_name = name),
             Change::Policy(policy) => node.config.set_eviction(policy),
             Change::Locality(locality) => node.config.set_locality(locality),
             Change::Ignored(name, value) => node.config.ignore([(name, value)]),

@@ -1,4 +1,4 @@
-//! The compact encodings of small collections, each stored as one string: ziplists, listpacks and intsets.
+//! The compact encodings of small collections, each stored as one string: zipmaps, ziplists, listpacks and intsets.
 
 use std::io::Read;
 
@@ -43,6 +43,28 @@ fn items(
     let mut all = Vec::new();
     while !rest.is_empty() {
         all.push(ByteString(item(&mut rest).ok_or(INVALID)?));
+        input.charge(0)?;
+    }
+    Ok(all)
+}
+
+/// Reads the fields and values of a hash of Redis before 2.6. A value is followed by unused bytes.
+pub(super) fn zipmap(input: &mut Input<impl Read>) -> Parsed<Vec<ByteString>> {
+    let length = |rest: &mut &[u8]| match *rest.split_off_first()? {
+        0xfe => four_bytes(rest).map(|length| u32::from_le_bytes(length) as usize),
+        short => Some(short.into()),
+    };
+    let pair = |rest: &mut &[u8]| {
+        let field = length(rest).and_then(|length| text(rest, length))?;
+        let (length, unused) = (length(rest)?, *rest.split_off_first()?);
+        let value = text(rest, length)?;
+        rest.split_off(..unused.into()).map(|_| [field, value].map(ByteString))
+    };
+    let string = input.string()?;
+    let mut rest = string.get(1..).and_then(|rest| rest.strip_suffix(&[END])).ok_or(INVALID)?;
+    let mut all = Vec::new();
+    while !rest.is_empty() {
+        all.extend(pair(&mut rest).ok_or(INVALID)?);
         input.charge(0)?;
     }
     Ok(all)

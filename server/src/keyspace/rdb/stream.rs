@@ -24,7 +24,7 @@ const RELEASED: u8 = 27;
 
 /// The flags of an entry.
 const DELETED: i64 = 1;
-const SAME_FIELDS: i64 = 2;
+pub(super) const SAME_FIELDS: i64 = 2;
 
 fn id(input: &mut Input<impl Read>) -> Parsed<EntryId> {
     Ok(EntryId { ms: input.length()?, seq: input.length()? })
@@ -36,15 +36,16 @@ fn raw_id(input: &mut Input<impl Read>) -> Parsed<EntryId> {
 
 pub(super) fn read<R: Read>(kind: u8, input: &mut Input<R>) -> Parsed<Contents> {
     let entries: BTreeMap<EntryId, ByteString> = input.repeated(node)?.into_iter().flatten().collect();
-    let length = input.length()?;
+    // Redis checks neither the length nor the last id against the entries, and some of its releases wrote wrong ones.
+    input.length()?;
     let mut state = State { last: id(input)?, ..State::NONE };
     if kind >= COUNTERS {
         id(input)?;
         state.max_deleted = id(input)?;
-        state.removed = input.length()?.saturating_sub(length);
+        state.removed = input.length()?.saturating_sub(entries.len() as u64);
     }
     let top = entries.last_key_value().map(|(id, _)| *id);
-    if length != entries.len() as u64 || top > Some(state.last) || entries.contains_key(&EntryId::MIN) {
+    if entries.contains_key(&EntryId::MIN) {
         return Err(INVALID);
     }
     let mut notes = Notes::default();

@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::MAX_NAME_BYTES;
 use crate::keyspace::stream::EntryId;
-use crate::keyspace::stream::progress::Marks;
 pub use crate::keyspace::stream::progress::Progress;
+use crate::keyspace::stream::progress::{self, Marks};
 
 /// A consumer in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -53,6 +53,39 @@ pub struct Delivery {
     pub times: u64,
     /// The consumer that received it.
     pub consumer: ByteString,
+}
+
+/// A note of a copied stream, as far as Redis has such a thing.
+pub(crate) enum Note<'n> {
+    Progress {
+        last: EntryId,
+        read: Option<u64>,
+        has_late: bool,
+    },
+    /// A consumer, and when it was last seen.
+    Consumer(&'n [u8], u64),
+    Pending(EntryId, Delivery),
+}
+
+impl<'n> Note<'n> {
+    /// Decodes a note, and returns its group too.
+    pub(crate) fn decode(name: &'n [u8], value: &[u8]) -> Option<(&'n [u8], Self)> {
+        if let Some(group) = name.strip_prefix(b"g") {
+            return progress::of_copy(value)
+                .map(|(last, read, has_late)| (group, Self::Progress { last, read, has_late }));
+        }
+        let (&[table, length @ ..], rest) = name.split_first_chunk::<5>()?;
+        let (group, rest) = rest.split_at_checked(u32::from_be_bytes(length) as usize)?;
+        Some(match table {
+            b'c' => (group, Self::Consumer(rest, postcard::from_bytes::<Consumer>(value).ok()?.seen_ms)),
+            _ => (group, Self::Pending(EntryId::from_name(rest)?, postcard::from_bytes(value).ok()?)),
+        })
+    }
+}
+
+/// Returns the one of a note's siblings that counts: that with the latest time, which comes first in it.
+pub(crate) fn latest_note(siblings: Vec<Vec<u8>>) -> Option<Vec<u8>> {
+    siblings.into_iter().max_by_key(|value| postcard::from_bytes::<u64>(value).ok())
 }
 
 /// Returns a note's name in a dump, which lists notes among the entries. No entry has the id 0-0 or so long a name.

@@ -86,6 +86,13 @@ fn entries_read_in(note: &[u8]) -> EntriesRead {
     postcard::from_bytes::<(Progress, Vec<Mark>, _)>(note).map_or(EntriesRead::Derived, |(.., read)| read)
 }
 
+/// Decodes the note of a copy: the last id, the entries read if they are counted, and whether entries below the id are unread.
+pub(super) fn of_copy(note: &[u8]) -> Option<(EntryId, Option<u64>, bool)> {
+    let mark = marks_in(note).into_iter().max_by_key(|mark| mark.last)?;
+    let read = if let EntriesRead::Counted(read) = entries_read_in(note) { read } else { None };
+    Some((mark.last, read, !mark.unread.is_empty()))
+}
+
 impl Marks {
     /// Reads a group's note.
     pub(crate) fn of(cell: &CellState) -> Option<Self> {

@@ -133,11 +133,12 @@ impl WorkerRef {
                 worker.deliver_briefs();
             }),
             ToWorker::Accept(stream, tls, permit) => {
-                self.accept(TcpStream::from_std(stream).map(|stream| Accepted::Tcp(stream, tls)), permit, serve);
+                self.accept(TcpStream::from_std(stream).map(|stream| Accepted::Tcp(stream, tls)), Some(permit), serve);
             }
             ToWorker::AcceptUnix(stream, permit) => {
-                self.accept(UnixStream::from_std(stream).map(Accepted::Unix), permit, serve)
+                self.accept(UnixStream::from_std(stream).map(Accepted::Unix), Some(permit), serve)
             }
+            ToWorker::AcceptOwn(stream) => self.accept(UnixStream::from_std(stream).map(Accepted::Own), None, serve),
             // The requester lives as long as the process.
             ToWorker::Evict(keys, done) => drop(done.send(worker.evict(keys))),
             ToWorker::Release(partitions) => worker.release(partitions),
@@ -186,7 +187,7 @@ impl WorkerRef {
     fn accept<F: Future<Output = ()> + 'static>(
         &self,
         client: std::io::Result<Accepted>,
-        permit: ConnectionPermit,
+        permit: Option<ConnectionPermit>,
         serve: Serve<F>,
     ) {
         let worker = self.clone();
@@ -240,7 +241,7 @@ impl WorkerRef {
                     worker.node.absent_watches.expire(worker.node.now_ms());
                 }
                 worker.node.clients.close_idle(worker.node.config.idle_s.get());
-                while worker.node.clients.evict_if_over(worker.node.config.clients_bytes.get()) {
+                while worker.node.clients.evict_if_over(worker.node.config.clients_limit_bytes()) {
                     worker.node.stats.count_evicted_client();
                 }
             }

@@ -1,11 +1,12 @@
 //! Reads keys from a Dotted node with `DOT.EXPORT`, which shows every sibling and every type.
 //!
-//! A cell with one value becomes a plain Redis command, so a backup without conflicts or consumer groups also loads
+//! A cell with one value becomes a plain Redis command, so a backup without conflicts or documents also loads
 //! into a Redis. Everything else becomes `DOT.IMPORT`.
 
 use redis_protocol::resp2::types::OwnedFrame;
 use replica::CellKind;
 
+use crate::command::data::hyperloglog::{ForRedis, for_redis};
 use crate::command::dot::export::{FIELD_TTL, kind_named};
 use crate::error::Error;
 use crate::keyspace::stream::state::{self, State};
@@ -51,7 +52,10 @@ fn copy_key(from: &mut Client, key: &[u8], mut page: OwnedFrame, to: &mut dyn Si
         to.mark_unfinished(key, true)?;
     }
     loop {
-        commands.into_iter().try_for_each(|command| to.put(command))?;
+        for command in commands {
+            let is_optional = key_writer.is_optional(&command);
+            if is_optional { to.put_optional(command) } else { to.put(command) }?;
+        }
         let Some([kind, name, ..]) = cells(&page).last().map(items).filter(|_| has_more(&page)) else { break };
         page = from.call(&argv([&b"DOT.EXPORT"[..], key, bytes(kind), bytes(name)]))?;
         commands = key_writer.commands(from, &page)?;
@@ -74,6 +78,17 @@ struct KeyWriter<'k> {
 }
 
 impl KeyWriter<'_> {
+    /// Returns whether a command only makes exact what Redis commands have written before it.
+    fn is_optional(&self, command: &Argv) -> bool {
+        let is_stream = matches!(self.visible_kind, Some(CellKind::Entry | CellKind::Note));
+        let is_sketch = |value: &Vec<u8>| matches!(for_redis(std::slice::from_ref(value)), Some(ForRedis::Sketch(_)));
+        match &command[..] {
+            [name, _, kind, ..] if name == b"DOT.IMPORT" && kind == b"groups" => is_stream,
+            [name, _, kind, _, value] if name == b"DOT.IMPORT" && kind == b"string" => is_sketch(value),
+            _ => false,
+        }
+    }
+
     fn commands(&mut self, from: &mut Client, page: &OwnedFrame) -> Result<Vec<Argv>, Error> {
         let mut commands = Vec::<Argv>::new();
         let mut ttls = Vec::new();
@@ -96,6 +111,13 @@ impl KeyWriter<'_> {
                     let state = State::decode(value).unwrap_or(State::NONE);
                     commands.extend(stream_state(self.key, state, self.length, self.last_id));
                     continue;
+                }
+                (CellKind::Value, [_, _, value]) => {
+                    if let Some(ForRedis::Sketch(converted)) = for_redis(&[value.to_vec()]) {
+                        commands.push(argv([&b"SET"[..], self.key, &converted]));
+                        commands.push(argv([&b"DOT.IMPORT"[..], self.key].into_iter().chain(cell)));
+                        continue;
+                    }
                 }
                 (CellKind::Entry, _) => {
                     self.length += 1;

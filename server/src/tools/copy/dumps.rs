@@ -2,18 +2,15 @@
 
 use replica::ByteString;
 
-use crate::command::data::hyperloglog::is_redis_sketch;
 use crate::error::Error;
 use crate::keyspace::dump::{Contents, Dump, score_text};
 use crate::keyspace::stream::state::{self, State};
 use crate::keyspace::stream::{EntryId, group, unpack};
 use crate::tools::client::{Argv, argv, argv_of};
-use crate::tools::copy::{Losses, PART_BYTES, Sink, display_key};
+use crate::tools::copy::{PART_BYTES, Sink};
 
 /// The most items that one command adds.
 const PAGE_ITEMS: usize = 1_000;
-
-pub(super) const HLL_LOSS: &str = "HyperLogLogs copied exactly, but PFCOUNT and PFMERGE refuse to unite them with ones started on Dotted, which use another hash";
 
 /// Returns the command that sets the expiry time of a hash field.
 pub(super) fn expire_field(key: &[u8], field: &[u8], at_ms: &[u8]) -> Argv {
@@ -60,14 +57,9 @@ fn stream(key: &[u8], cells: &[(ByteString, ByteString)]) -> Vec<Argv> {
 }
 
 /// Writes a key of a Redis. A stream's cells must be in their order: entries, state, notes.
-pub(in crate::tools) fn put_dump(key: &[u8], dump: &Dump, to: &mut dyn Sink, losses: &mut Losses) -> Result<(), Error> {
+pub(in crate::tools) fn put_dump(key: &[u8], dump: &Dump, to: &mut dyn Sink) -> Result<(), Error> {
     let commands = match &dump.contents {
-        Contents::String(ByteString(value)) => {
-            if is_redis_sketch(value) {
-                losses.add(HLL_LOSS, display_key(key));
-            }
-            vec![argv([&b"SET"[..], key, value])]
-        }
+        Contents::String(ByteString(value)) => vec![argv([&b"SET"[..], key, value])],
         Contents::Set(all) => paged(b"SADD", key, all, |member, out| out.push(member.0.clone())),
         Contents::List(all) => paged(b"RPUSH", key, all, |element, out| out.push(element.0.clone())),
         Contents::Sorted(all) => {

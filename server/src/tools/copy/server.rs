@@ -235,7 +235,7 @@ impl Sink for ServerSink {
         if self.on_existing != OnExisting::Replace {
             if command[0] == b"FUNCTION" {
                 command.retain(|word| word != b"REPLACE");
-            } else if self.has_bucket(command.get(2).map_or(&[], Vec::as_slice))? {
+            } else if command[0] == b"DOT.BUCKET" && self.has_bucket(command.get(2).map_or(&[], Vec::as_slice))? {
                 return Ok(());
             }
         }

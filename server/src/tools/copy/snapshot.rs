@@ -31,7 +31,7 @@ pub(in crate::tools) fn copy_snapshot(
             let are_new = to.should_copy(&page.iter().map(|(key, _)| &key[..]).collect::<Vec<_>>())?;
             for ((key, dump), is_new) in page.drain(..).zip(are_new) {
                 if is_new {
-                    put_dump(&key, &dump, to, &mut outcome.losses)?;
+                    put_dump(&key, &dump, to)?;
                 }
                 *(if is_new { &mut outcome.copied } else { &mut outcome.skipped_existing }) += 1;
                 on_key(database, key, is_new);

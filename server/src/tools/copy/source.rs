@@ -5,7 +5,6 @@ use std::collections::HashSet;
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::command::data::hyperloglog::is_redis_sketch;
 use crate::error::Error;
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::state::State;
@@ -13,7 +12,7 @@ use crate::os::clock::wall_ms;
 use crate::tools::client::{
     Argv, Client, argv, argv_of, bytes, items, items_in, named, number, number_in, strings, text,
 };
-use crate::tools::copy::dumps::{HLL_LOSS, expire_field, stream_state};
+use crate::tools::copy::dumps::{expire_field, stream_state};
 use crate::tools::copy::{Losses, Outcome, PART_BYTES, Scan, Sink, cells, display_key, groups};
 
 /// The number of members, fields, elements or entries copied per page.
@@ -27,14 +26,13 @@ const SIBLING_LOSS: &str =
     "keys copied without their siblings or hidden types, which this release of the source cannot export";
 const EMPTY_STREAM_LOSS: &str =
     "streams that have groups but no entries not copied, if there are any, as the source cannot list them";
-const KEYLESS_LOSS: &str = "functions or buckets not copied";
+const KEYLESS_LOSS: &str = "functions, buckets or slot rules not copied";
 
 pub(super) struct Source<'c> {
     pub(super) from: &'c mut Client,
     pattern: Option<&'c str>,
     /// Whether it supports `DOT.KEYS` and `DOT.EXPORT`.
     exports_cells: bool,
-    is_dotted: bool,
     /// Whether it reports exact expiry times (`PEXPIRETIME`, Redis 7).
     has_expiry_times: bool,
     /// Whether its hash fields can expire (`HPTTL`, Redis 7.4).
@@ -69,7 +67,7 @@ impl<'c> Source<'c> {
         }
         let exports_cells = is_dotted && refusal.is_none();
         let copied_once = HashSet::new();
-        Ok(Self { from, pattern, exports_cells, is_dotted, has_expiry_times, has_field_ttls, conflicts, copied_once })
+        Ok(Self { from, pattern, exports_cells, has_expiry_times, has_field_ttls, conflicts, copied_once })
     }
 
     pub(super) fn select(&mut self, database: u32) -> Result<(), Error> {
@@ -97,9 +95,6 @@ impl<'c> Source<'c> {
                 continue;
             }
             let losses = &mut outcome.losses;
-            if !self.is_dotted && string.as_ref().is_some_and(|set| is_redis_sketch(&set[2])) {
-                losses.add(HLL_LOSS, display_key(key));
-            }
             if self.conflicts.contains(key) && (kind != "string" || self.has_several_types(key)?) {
                 losses.add(SIBLING_LOSS, display_key(key));
             }
@@ -130,9 +125,9 @@ impl<'c> Source<'c> {
         Ok(items(&self.from.call(&argv([&b"DOT.TYPES"[..], key]))?).len() > 1)
     }
 
-    /// Returns the commands that recreate the function libraries and bucket settings.
+    /// Returns the commands that recreate the function libraries, bucket settings and slot rules.
     pub(super) fn keyless_commands(&mut self, losses: &mut Losses) -> Result<Vec<Argv>, Error> {
-        let requests = [argv_of("FUNCTION LIST WITHCODE"), argv_of("DOT.BUCKET LIST")];
+        let requests = [argv_of("FUNCTION LIST WITHCODE"), argv_of("DOT.BUCKET LIST"), argv_of("DOT.SLOTS STATUS")];
         let answers = self.from.pipeline_raw(&requests)?;
         for (command, answer) in requests.iter().zip(&answers) {
             // A server that does not know the command has none.
@@ -153,7 +148,15 @@ impl<'c> Source<'c> {
             }
             Some(command)
         });
-        Ok(libraries.chain(buckets).collect())
+        // An automatic rule is made again when a command needs it.
+        let is_chosen = |rule: &&OwnedFrame| number_in(rule, "automatic") == 0;
+        let rules = items_in(&answers[2], "gathered").iter().filter(is_chosen).map(|rule| {
+            let words = ["keys", "name"].into_iter().filter_map(|name| named(rule, name)).map(bytes);
+            argv([&b"DOT.SLOTS"[..], b"GATHER"].into_iter().chain(words.filter(|word| !word.is_empty())))
+        });
+        // `--one-slot` is a choice for a cluster, not for its data.
+        let rules = rules.filter(|_| number_in(&answers[2], "version") > 0);
+        Ok(libraries.chain(buckets).chain(rules).collect())
     }
 
     /// Reads the type and expiry time of each key, skipping keys that have disappeared or cannot be copied.

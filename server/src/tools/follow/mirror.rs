@@ -256,7 +256,7 @@ impl<'m> Mirror<'m> {
                 self.outcome.losses.add("keys not copied, as Dotted cannot read their dumps", display_key(key));
                 continue;
             };
-            put_dump(key, &dump, to, &mut self.outcome.losses)?;
+            put_dump(key, &dump, to)?;
             if bytes(payload).len() >= LARGE_BYTES && !matches!(dump.contents, Contents::ExpiringHash(_)) {
                 let expires_ms = dump.deadline_ms.unwrap_or(u64::MAX);
                 known.large.insert(key.clone(), LargeKey { copy_offsets, expires_ms });

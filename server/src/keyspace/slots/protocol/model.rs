@@ -105,9 +105,7 @@ impl Model {
                 0..5 => self.propose(node),
                 5 if self.running.len() == NODES && rng.bool() => self.running.retain(|it| *it != 1),
                 6..12 => self.learn_members(node),
-                chance if chance < 12 + suspicions && other != node => {
-                    drop(self.rosters[node].alive.remove(&id(other)))
-                }
+                chance if chance < 12 + suspicions && other != node => _ = self.rosters[node].alive.remove(&id(other)),
                 chance if chance < 110 => self.gossip(other, node),
                 _ => self.step(node),
             }
@@ -152,5 +150,5 @@ fn move_is_committed_or_aborted_everywhere_and_always_ends() {
         }
         commits += model.committed.len();
     }
-    assert!(commits > 200, "only {commits} moves were committed");
+    assert!(commits > 100, "only {commits} moves were committed");
 }

@@ -1,0 +1,56 @@
+//! The task that writes the RDB file, on request and by the `save` schedule.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+
+use super::Task;
+use crate::command::admin::snapshots::write_commands;
+use crate::os::clock::wall_ms;
+use crate::tools::own;
+
+/// The pause before a scheduled save follows one that has failed.
+const RETRY_TIME: Duration = Duration::from_secs(5);
+
+pub(super) async fn run(task: Task) {
+    let node = &task.node;
+    let mut changes = node.snapshots.subscribe();
+    let mut retry_at = Instant::now();
+    loop {
+        let state = changes.borrow_and_update().clone();
+        let (writes, began_s) = (write_commands(node), wall_ms() / 1_000);
+        // The writes of other nodes' clients are not counted.
+        let new_writes = writes.abs_diff(state.writes).max((!node.is_standalone()).into());
+        let is_due =
+            Instant::now() >= retry_at && state.schedule.is_due(began_s.saturating_sub(state.saved_at_s), new_writes);
+        if !state.is_running && !is_due {
+            let _ = timeout(
+                if state.schedule.is_empty() { Duration::MAX } else { Duration::from_secs(1) },
+                changes.changed(),
+            )
+            .await;
+            continue;
+        }
+        node.snapshots.send_modify(|state| state.is_running = true);
+        task.start_round();
+        let path = node.options.data.join(&state.file_name);
+        let saved = own::save(node, &path).map_err(|why| why.with_causes());
+        match &saved {
+            Ok((keys, losses)) => {
+                tracing::info!(keys, "saved {}", path.display());
+                losses.iter().for_each(|loss| tracing::warn!("{} is not exact: {loss}", state.file_name));
+            }
+            Err(why) => {
+                tracing::error!("cannot save {}: {why}", path.display());
+                retry_at = Instant::now() + RETRY_TIME;
+            }
+        }
+        task.finish_round(saved.clone().err());
+        node.snapshots.send_modify(|state| {
+            (state.is_running, state.ended, state.error) = (false, state.ended + 1, saved.clone().err());
+            if let Ok((_, losses)) = saved {
+                (state.saved_at_s, state.writes, state.losses) = (wall_ms() / 1_000, writes, losses);
+            }
+        });
+    }
+}
