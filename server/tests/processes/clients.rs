@@ -44,40 +44,75 @@ fn node_redis_works_on_one_node_and_on_three() {
     run_on_one_and_three_nodes("node", "node_redis.js");
 }
 
-/// Two nodes that keep all keys in one slot.
-fn two_nodes_with_one_slot(data: &std::path::Path) -> [Process; 2] {
-    let first = Process::serve(&data.join("a"), &["--name", "a", "--one-slot"]);
-    let second = Process::serve(&data.join("b"), &["--name", "b", "--join", &first.peer_address()]);
-    [first, second]
-}
-
 #[test]
 #[ignore = "needs Celery, RQ, dramatiq, huey and limits"]
-fn python_job_queues_and_rate_limiters_work_on_a_one_slot_cluster() {
+fn python_job_queues_and_rate_limiters_work_on_three_nodes() {
     let data = tempfile::tempdir().expect("a directory");
-    let [_first, second] = two_nodes_with_one_slot(data.path());
-    run("python3", "frameworks.py", &[port(&second)]);
+    run("python3", "frameworks.py", &[port(&three_nodes(data.path())[1])]);
 }
 
 #[test]
 #[ignore = "needs BullMQ"]
-fn bullmq_works_with_one_slot_or_a_hash_tag() {
+fn bullmq_works_on_three_nodes_with_or_without_a_hash_tag() {
     let data = tempfile::tempdir().expect("a directory");
-    let [_first, second] = two_nodes_with_one_slot(&data.path().join("one"));
-    run("node", "bullmq.js", &[port(&second), "bull"]);
     let three = three_nodes(data.path());
-    run("node", "bullmq.js", &[port(&three[1]), "{bull}"]);
+    ["{bull}", "bull"].into_iter().for_each(|prefix| run("node", "bullmq.js", &[port(&three[1]), prefix]));
+}
+
+/// Runs five frameworks at a node, and calls `meanwhile` once each has had some jobs.
+fn run_steady_jobs<T>(node: &Process, meanwhile: impl FnOnce() -> T) {
+    const FRAMEWORKS: [(&str, &str, &str); 5] = [
+        ("python3", "steady_jobs.py", "celery"),
+        ("python3", "steady_jobs.py", "rq"),
+        ("python3", "steady_jobs.py", "channels"),
+        ("node", "steady_jobs.js", "bullmq"),
+        ("ruby", "steady_jobs.rb", "sidekiq"),
+    ];
+    std::thread::scope(|scope| {
+        let programs =
+            FRAMEWORKS.map(|(program, script, name)| scope.spawn(move || run(program, script, &[port(node), name])));
+        let mut client = node.client();
+        let mut progress =
+            || FRAMEWORKS.map(|(.., name)| client.run(&format!("GET progress:{name}")).parse().unwrap_or(0));
+        let mut wait_for_jobs = || {
+            let before = progress();
+            let is_behind = |now: [u32; 5]| now.into_iter().zip(before).any(|(now, before)| now < before + 40);
+            while is_behind(progress()) && !programs.iter().any(|program| program.is_finished()) {
+                std::thread::sleep(std::time::Duration::from_millis(50));
+            }
+        };
+        wait_for_jobs();
+        let _nodes = meanwhile();
+        wait_for_jobs();
+        node.client().run("SET stop 1");
+        programs.into_iter().for_each(|program| program.join().expect("every job runs once"));
+    });
+}
+
+#[test]
+#[ignore = "needs Celery, RQ, channels_redis, BullMQ and Sidekiq"]
+fn five_frameworks_run_every_job_once_on_three_nodes_and_on_one_that_grows_to_three() {
+    let data = tempfile::tempdir().expect("a directory");
+    let join = |first: &Process, place: &str| {
+        let nodes = ["b", "c"]
+            .map(|name| Process::serve(&data.path().join(place).join(name), &["--join", &first.peer_address()]));
+        let has_all = |shown: &str, what: &str| shown.matches(what).count() == 3;
+        first.client().until("DOT.LAYOUT SHOW", |it| has_all(it, "alive\n1") && has_all(it, "serving\n1024"));
+        nodes
+    };
+    let first = Process::serve(&data.path().join("growing/a"), &[]);
+    run_steady_jobs(&first, || join(&first, "growing"));
+    let first = Process::serve(&data.path().join("three/a"), &[]);
+    run_steady_jobs(&join(&first, "three")[0], || ());
 }
 
 #[test]
 #[ignore = "needs Bull and BullMQ"]
 fn bull_and_bullmq_run_every_job_of_bulk_adds_flows_and_retries() {
     let data = tempfile::tempdir().expect("a directory");
-    let [_first, second] = two_nodes_with_one_slot(&data.path().join("one"));
-    run("node", "job_counts.js", &[port(&second), "bull"]);
     run("node", "job_counts.js", &[port(&Process::serve(&data.path().join("alone"), &[])), "bull"]);
     let three = three_nodes(data.path());
-    run("node", "job_counts.js", &[port(&three[1]), "{bull}"]);
+    ["{bull}", "bull"].into_iter().for_each(|prefix| run("node", "job_counts.js", &[port(&three[1]), prefix]));
 }
 
 #[test]
@@ -86,15 +121,15 @@ fn sidekiq_runs_every_large_scheduled_or_retried_job() {
     let data = tempfile::tempdir().expect("a directory");
     let one = Process::serve(&data.path().join("alone"), &[]);
     run("ruby", "sidekiq_jobs.rb", &[port(&one)]);
-    let [_first, second] = two_nodes_with_one_slot(data.path());
-    run("ruby", "sidekiq_jobs.rb", &[port(&second)]);
+    run("ruby", "sidekiq_jobs.rb", &[port(&three_nodes(data.path())[1])]);
 }
 
 #[test]
 #[ignore = "needs Django and channels_redis"]
 fn django_and_channels_run_with_their_documented_settings() {
     let data = tempfile::tempdir().expect("a directory");
-    run("python3", "django_site.py", &[port(&Process::serve(data.path(), &[]))]);
+    run("python3", "django_site.py", &[port(&Process::serve(&data.path().join("alone"), &[]))]);
+    run("python3", "django_site.py", &[port(&three_nodes(data.path())[1])]);
 }
 
 #[test]

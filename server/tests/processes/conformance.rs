@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
 
 mod acl;
+mod blocking;
 mod random;
 
 use std::collections::BTreeMap;

@@ -72,3 +72,20 @@ fn a_backup_and_a_restart_keep_databases_field_ttls_and_empty_streams() {
             .contains("3 existing keys were overwritten")
     );
 }
+
+#[test]
+fn scan_of_a_small_database_skips_the_keys_of_the_others() {
+    let node = crate::support::in_memory(&[]);
+    let mut client = node.client();
+    client.call(&["EVAL", "for i = 1, 20000 do redis.call('set', 'a' .. i, 1) end", "0"]);
+    assert_eq!(client.run_all("SELECT 1; SET only 1; SCAN 0; SELECT 2; SCAN 0"), "OK; OK; 0 only; OK; 0");
+    client.call(&["EVAL", "for i = 1, 500 do redis.call('set', 'b' .. i, 1) end", "0"]);
+    let (mut cursor, mut pages, mut keys) = ("0".to_owned(), 0, Vec::new());
+    while pages == 0 || cursor != "0" {
+        let page = client.run(&format!("SCAN {cursor}"));
+        keys.extend(page.lines().skip(1).map(str::to_owned));
+        (cursor, pages) = (page.lines().next().unwrap().to_owned(), pages + 1);
+    }
+    assert_eq!((keys.len(), keys.iter().collect::<std::collections::BTreeSet<_>>().len()), (500, 500));
+    assert!(pages <= 51, "{pages} pages");
+}

@@ -1,6 +1,6 @@
-//! A single node takes any keys together, and a cluster those of a one-slot bucket.
+//! A single node takes any keys together.
 
-use crate::support::{Process, three_nodes};
+use crate::support::Process;
 
 const ACCOUNTS: &str = "a0 a1 a2 a3 a4 a5 a6 a7";
 
@@ -41,20 +41,7 @@ fn first_join_logs_the_key_prefixes_used_in_cross_slot_commands() {
     assert_eq!(first.client().run_all("RPUSH jobs:new x; BLMOVE jobs:new jobs:busy LEFT LEFT 0"), "1; x");
     let _second = Process::serve(&data.path().join("b"), &["--name", "b", "--join", &first.peer_address()]);
     first.until_logged("prefixes \"jobs:\"");
-    assert!(first.client().run("RPOPLPUSH jobs:busy jobs:new").starts_with("CROSSSLOT"));
-}
-
-#[test]
-fn bucket_oneslot_can_change_only_while_the_bucket_is_empty() {
-    let data = tempfile::tempdir().expect("a directory");
-    let nodes = three_nodes(data.path());
-    let mut client = nodes[0].client();
-    let refused = client.run_all("SELECT 1; SET jobs:x 1; DOT.BUCKET SET jobs: ONESLOT; GET jobs:x");
-    assert!(refused.contains("only while it has no keys") && refused.ends_with("; 1"), "{refused}");
-    assert_eq!(client.run_all("DEL jobs:x; DOT.BUCKET SET jobs: ONESLOT"), "1; OK");
-    assert_eq!(nodes[2].client().run_all("RPUSH jobs:new x; RPOPLPUSH jobs:new jobs:busy"), "1; x");
-    assert!(client.run("RPOPLPUSH a b").starts_with("CROSSSLOT"));
-    assert!(client.run("DOT.BUCKET DEL jobs:").contains("only while it has no keys"));
+    assert_eq!(first.client().run("RPOPLPUSH jobs:busy jobs:new"), "x");
 }
 
 #[test]

@@ -35,7 +35,7 @@ fn one_slot_cluster_runs_multi_key_commands_on_any_keys_from_any_node() {
 #[test]
 fn transaction_refuses_keyless_commands_unsafe_cross_slot_use_and_inner_dot_with() {
     let data = tempfile::tempdir().expect("a directory");
-    let nodes = crate::support::three_nodes(data.path());
+    let nodes = crate::support::three_nodes_with(data.path(), &["--auto-slots", "0"]);
     let mut client = nodes[0].client();
     for command in ["SUBSCRIBE ch", "MONITOR", "DOT.SCRUB"] {
         let said = client.run_pipeline(&["MULTI", command, "SET k v", "EXEC"]);
@@ -242,7 +242,7 @@ fn sort_by_and_get_read_other_slots_in_a_transaction() {
         client.run(command);
     }
     assert_eq!(client.run("EXEC"), "10\n3\n20\n2\n30\n1\n30");
-    assert!(client.run("EVAL return(redis.call('SORT',KEYS[1],'BY','w*')) 1 ids").starts_with("CROSSSLOT"));
+    assert_eq!(client.run("EVAL return(redis.call('SORT',KEYS[1],'BY','w*')) 1 ids"), "3\n2\n1");
 }
 
 /// Two of these need more stack slots than the interpreter has, and one a hundred gigabytes.
