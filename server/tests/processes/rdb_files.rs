@@ -32,7 +32,7 @@ fn data_goes_from_redis_to_dotted_and_back_equal() {
     let mut client = source.client();
     write(&mut client, &mut fastrand::Rng::with_seed(3), 6_000);
     client.call(&["FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() return 7 end)"]);
-    client.run_all("SELECT 0; PEXPIREAT l0 4102444800000; PFADD visitors a b; XDEL x0 1-1; SAVE");
+    client.run_all("SELECT 0; PEXPIREAT l0 4102444800000; PFADD visitors a b; PFCOUNT visitors; XDEL x0 1-1; SAVE");
     let node = Process::serve(first.path(), &[]);
     assert_same(&mut node.client(), &mut client);
     assert_eq!(node.client().run("SAVE"), "OK");

@@ -285,6 +285,7 @@ struct Xread {
     streams: Vec<StreamFrom>,
     count: u32,
     scope: Scope,
+    is_blocked: bool,
 }
 
 impl BlockingRead for Xread {
@@ -309,6 +310,8 @@ impl BlockingRead for Xread {
         for ((key, id), answer) in self.streams.iter_mut().zip(answers) {
             let found = match answer {
                 Answer::Found(found) if found.kind.is_none_or(|kind| kind == CellKind::Entry) => found,
+                // As in Redis, a blocked client waits until the key is a stream again.
+                Answer::Found(_) if self.is_blocked => continue,
                 Answer::Found(_) => return Err(Reply::wrong_type()),
                 other => return Err(refusal(other, node)),
             };
@@ -325,6 +328,7 @@ impl BlockingRead for Xread {
                 read.push((Reply::copied(key), Reply::Array(entries)));
             }
         }
+        self.is_blocked = true;
         Ok(read)
     }
 }
@@ -430,7 +434,7 @@ fn parse_xread(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Res
         };
         streams.push((key.to_vec(), id));
     }
-    Ok((Xread { streams, count, scope: session.scope() }, block))
+    Ok((Xread { streams, count, scope: session.scope(), is_blocked: false }, block))
 }
 
 async fn wait(
