@@ -159,7 +159,7 @@ fn data_directories_and_backups_are_readable_only_by_their_owner() {
 
 #[test]
 #[ignore = "needs valkey-server 9"]
-fn import_from_valkey_converts_all_types_and_reports_every_loss() {
+fn import_from_valkey_converts_all_types() {
     let data = tempfile::tempdir().unwrap();
     let (source, node) = (Redis::start("valkey-server", data.path()), in_memory(&[]));
     let (mut from, mut to) = (source.client(), node.client());
@@ -208,11 +208,7 @@ fn import_from_valkey_converts_all_types_and_reports_every_loss() {
     ] {
         from.run(command);
     }
-    let why = error_of(&import(&[]));
-    for loss in ["another hash: ", "--accept-losses"] {
-        assert!(why.contains(loss), "{loss} is not in {why}");
-    }
-    stdout_of(&import(&["--accept-losses"]));
+    assert!(stdout_of(&import(&[])).starts_with("8 keys imported"));
     let reads = "HGET h f; HPEXPIRETIME h FIELDS 1 f; XADD cut 2-1 f v; XINFO STREAM cut; SELECT 2; GET k; SELECT 0";
     assert_eq!(to.run_all(reads), from.run_all(reads));
     let words = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
@@ -222,12 +218,13 @@ fn import_from_valkey_converts_all_types_and_reports_every_loss() {
         words("PFMERGE all sparse dense"),
         words("PFCOUNT all"),
         words("PFCOUNT dense"),
+        words("PFADD native x"),
+        words("PFCOUNT native dense"),
+        words("PFMERGE native dense"),
+        words("PFCOUNT native"),
     ] {
         assert_eq!(to.call(&command), from.call(&command), "{:?}", &command[..2]);
     }
-    to.run("PFADD native x");
-    assert!(to.run("PFCOUNT native dense").contains("different hash functions"));
-    assert!(to.run("PFMERGE native dense").contains("different hash functions"));
 }
 
 #[test]
