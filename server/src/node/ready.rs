@@ -69,8 +69,10 @@ pub(crate) async fn wait_for_contact(node: &Node) {
         let knows_others = node.options.join.is_none() || view.members.current().count() > 1;
         knows_others && view.members.current().all(|(other, _)| view.alive.contains(other))
     };
+    // Loading the data may have taken longer than the wait.
+    let deadline_ms = node.now_ms() + replica::SILENCE_MS;
     // Writes to a node that a peer objects to would be lost.
-    while node.peers.is_objected_to() || (!is_in_contact() && node.now_ms() < replica::SILENCE_MS) {
+    while node.peers.is_objected_to() || (!is_in_contact() && node.now_ms() < deadline_ms) {
         tokio::time::sleep(CONTACT_POLL_TIME).await;
     }
 }

@@ -41,11 +41,14 @@ impl Core {
         self.role_of(self.me.node, partition) == Part::Owner && self.can_be_read(partition)
     }
 
-    /// Returns whether this node can read in place of a slow coordinator. An owner uses its own copy, unless a delta waits
-    /// there, which may be that of its client's last write. Any other node asks another owner.
+    /// Returns whether this node can read in place of a slow coordinator. An owner uses its own copy, unless it is still
+    /// catching up after an absence, or a delta waits there, which may be that of its client's last write. Any other
+    /// node asks another owner.
     pub(super) fn can_replace(&self, coordinator: NodeId, route: Route) -> bool {
         match self.partitions.get(route.partition).filter(|local| local.cluster.is_replica) {
-            Some(local) => self.is_readable_owner(route.partition) && !local.has_waiting(),
+            Some(local) => {
+                self.is_readable_owner(route.partition) && !local.catch_up.may_be_stale && !local.has_waiting()
+            }
             None => self.other_owner(coordinator, route).is_some(),
         }
     }

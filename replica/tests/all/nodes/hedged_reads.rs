@@ -74,6 +74,20 @@ fn read_via_any_node_succeeds_while_any_one_other_node_is_stalled() {
     }
 }
 
+#[test]
+fn restarted_owner_does_not_hedge_with_its_own_copy_until_it_has_caught_up() {
+    let mut two = Nodes::new(2, Settings::default());
+    two.send(0, request("k", Operation::Write(Write::Set(b"old".to_vec()))));
+    two.up(&[0]);
+    two.send(0, Request { quorum: Quorum::of(1), ..request("k", Operation::Write(Write::RemoveKey)) });
+    two.lose(|from, _, _| from == 0);
+    two.reopen(1);
+    two.up(&[0, 1]);
+    let mut answers = two.send(1, Request { quorum: Quorum::of(1), ..read() });
+    answers.extend(two.answers_to(|two| two.pass_time(3)));
+    assert!(!has_value(&answers), "{answers:?}");
+}
+
 /// A read does not wait for an owner that declines or is marked down.
 #[test]
 fn pending_read_switches_to_another_owner_when_its_peer_is_marked_down() {
