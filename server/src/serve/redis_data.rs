@@ -30,6 +30,13 @@ pub(super) fn plan(options: &ServeOptions, is_new: bool) -> Result<Option<Load>,
     let marker = (!options.is_in_memory()).then(|| options.data.join(MARKER));
     let was_interrupted = marker.as_ref().is_some_and(|marker| marker.exists());
     if !is_new && !was_interrupted {
+        let file = options.data.join(&options.dbfilename);
+        if own::is_foreign(&file, &options.data) {
+            tracing::warn!(
+                "{0} is not loaded, as the node is not new: `dotted import {0}` copies its keys",
+                file.display()
+            );
+        }
         return Ok(None);
     }
     let setting =

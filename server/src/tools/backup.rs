@@ -15,10 +15,11 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use redis_protocol::resp2::decode::decode;
 
+use crate::command::dot::export::SLOTS_MOVED;
 use crate::error::Error;
 use crate::keyspace::rdb::output::{FIELD_TTL_VERSION, OLDEST_VERSION};
 use crate::os::files;
-use crate::tools::client::{Argv, Client, ServerOptions, argv, encode, number, select, strings};
+use crate::tools::client::{Argv, Client, ServerOptions, argv, encode, info_field, number, select, strings, text};
 use crate::tools::copy::{
     KEYS_PROGRESS, OnExisting, Outcome, SEND_BYTES, Selection, ServerSink, Sink, copy, key_of, write_rdb,
 };
@@ -50,9 +51,9 @@ pub struct BackupOptions {
     /// Back up only keys that match this pattern.
     #[arg(long, value_name = "PATTERN")]
     matching: Option<String>,
-    /// The format of the file.
-    #[arg(long, value_enum, default_value_t = Format::Commands)]
-    format: Format,
+    /// The format of the file [default: commands, or rdb with --rdb-version].
+    #[arg(long, value_enum)]
+    format: Option<Format>,
     /// The RDB version: 9 for Redis 5 and 6, 10 for Redis 7 and Valkey, 12 for Redis 7.4 [default: 10, or 12 if a hash has
     /// TTLs of fields].
     #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u16).range(i64::from(OLDEST_VERSION)..=i64::from(FIELD_TTL_VERSION)))]
@@ -90,13 +91,42 @@ pub fn backup(options: &BackupOptions) -> Result<(), Error> {
         database_syntax: "the address with /",
         pattern: options.matching.as_deref(),
     };
-    let mut outcome = match (options.format, options.rdb_version) {
-        (Format::Commands, None) => write_commands(&mut from, selection, &options.file)?,
-        (_, version) => write_rdb(&mut from, selection, (&options.file, version))?,
-    };
+    let mut outcome = restart_after_slot_moves(|| match (options.format, options.rdb_version) {
+        (None | Some(Format::Commands), None) => write_commands(&mut from, selection, &options.file),
+        (Some(Format::Commands), Some(_)) => {
+            Err(Error::Setting("--rdb-version".to_owned(), "it is only for --format rdb".to_owned()))
+        }
+        (_, version) => write_rdb(&mut from, selection, (&options.file, version)),
+    })?;
     outcome.print_summary("saved");
     note_other_masters(&mut from, &mut outcome.losses);
+    if let Some(why) = unreachable_majority(&mut from) {
+        outcome.losses.add("the latest writes may be missing", why);
+    }
     outcome.losses.report(options.accept_losses)
+}
+
+/// Writes a file again if keys have moved between slots during its scan, as it must have each key once.
+pub(super) fn restart_after_slot_moves(mut write: impl FnMut() -> Result<Outcome, Error>) -> Result<Outcome, Error> {
+    const RESTARTS: usize = 5;
+    for _ in 0..RESTARTS {
+        match write() {
+            Err(Error::Answer { why, .. }) if why.starts_with(SLOTS_MOVED) => {
+                tracing::info!("keys have moved between slots, so the backup starts again");
+            }
+            result => return result,
+        }
+    }
+    write()
+}
+
+/// Returns a description if so many members are unreachable from the server that they alone can have accepted writes.
+pub(super) fn unreachable_majority(from: &mut Client) -> Option<String> {
+    let info = text(&from.call_line("INFO dotted").ok()?);
+    let count = |name| info_field(&info, name)?.parse::<usize>().ok();
+    let (members, replicas) = (count("members")?, count("replicas")?);
+    let unreachable = members.saturating_sub(info_field(&info, "alive")?.split(',').count());
+    (unreachable > replicas.min(members) / 2).then(|| format!("{unreachable} of {members} members are unreachable"))
 }
 
 fn write_commands(from: &mut Client, selection: Selection<'_>, path: &Path) -> Result<Outcome, Error> {

@@ -1,18 +1,42 @@
 //! Loads and saves a node's RDB file, as a client inside its process.
 
 use std::fs::File;
-use std::io::{BufReader, Read as _};
+use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use crate::error::Error;
-use crate::keyspace::rdb::{Item, Snapshot};
+use crate::keyspace::rdb::{Item, Snapshot, Unreadable};
 use crate::node::Node;
 use crate::node::mailbox::ToWorker;
+use crate::os::files;
+use crate::tools::backup::{restart_after_slot_moves, unreachable_majority};
 use crate::tools::client::Client;
 use crate::tools::copy::{OnExisting, Selection, ServerSink, copy_snapshot, display_key, write_rdb};
 
 const EVERYTHING: Selection<'static> = Selection { only_database: None, database_syntax: "", pattern: None };
+
+/// The file in the data directory with the fingerprint of the RDB file that the node last loaded or saved.
+const FINGERPRINT: &str = "rdb-fingerprint";
+
+/// Returns the checksum with which an RDB file ends, and its length.
+fn fingerprint(path: &Path) -> io::Result<Vec<u8>> {
+    let mut file = File::open(path)?;
+    let length = file.metadata()?.len();
+    file.seek(SeekFrom::Start(length.saturating_sub(8)))?;
+    let mut bytes = length.to_le_bytes().to_vec();
+    file.read_to_end(&mut bytes).map(|_| bytes)
+}
+
+/// Returns whether there is a file that the node with this data directory has neither loaded nor saved.
+pub(crate) fn is_foreign(path: &Path, data: &Path) -> bool {
+    path.is_file() && fingerprint(path).ok() != std::fs::read(data.join(FINGERPRINT)).ok()
+}
+
+fn remember(node: &Node, path: &Path) -> Result<(), Error> {
+    let to = node.options.data.join(FINGERPRINT);
+    fingerprint(path).and_then(|bytes| files::replace_durably(&to, &bytes)).map_err(|why| Error::File(to, why))
+}
 
 fn connect(node: &Node) -> Result<Client, Error> {
     let (own, served) = UnixStream::pair().map_err(Error::Thread)?;
@@ -32,8 +56,18 @@ pub(crate) fn save(node: &Node, path: &Path) -> Result<(u64, Vec<String>), Error
             "it is not an RDB file, so it is not replaced".to_owned(),
         ));
     }
-    write_rdb(&mut connect(node)?, EVERYTHING, (path, None))
-        .map(|outcome| (outcome.copied, outcome.losses.lines().collect()))
+    let mut client = connect(node)?;
+    if let Some(why) = unreachable_majority(&mut client) {
+        return Err(Error::Setting(path.display().to_string(), why));
+    }
+    if is_foreign(path, &node.options.data) {
+        let kept = path.with_added_extension(format!("before-{}", crate::os::clock::wall_ms()));
+        files::rename_durably(path, &kept).map_err(|why| Error::File(kept.clone(), why))?;
+        tracing::warn!("this node has not loaded or saved {}, which is kept as {}", path.display(), kept.display());
+    }
+    let outcome = restart_after_slot_moves(|| write_rdb(&mut client, EVERYTHING, (path, None)))?;
+    remember(node, path)?;
+    Ok((outcome.copied, outcome.losses.lines().collect()))
 }
 
 fn open(path: &Path) -> Result<BufReader<File>, Error> {
@@ -54,7 +88,13 @@ pub(crate) fn obstacle(path: &Path) -> Result<Option<String>, Error> {
             None => return Ok(None),
         }
     };
-    Ok(Snapshot::open(open(path)?).and_then(check).unwrap_or_else(|why| Some(why.to_string())))
+    Snapshot::open(open(path)?).and_then(check).or_else(|why| match why {
+        // `dotted import` cannot read it either.
+        Unreadable::Damaged(_) | Unreadable::Io(_) => {
+            Err(Error::Setting(path.display().to_string(), format!("{why}: replace the file, or move it away")))
+        }
+        _ => Ok(Some(why.to_string())),
+    })
 }
 
 /// Removes all keys and functions, and loads those of a file, if one is given. Returns the number of keys.
@@ -65,5 +105,12 @@ pub(crate) fn load(node: &Node, path: Option<&Path>) -> Result<u64, Error> {
     let mut to = ServerSink::new(client, OnExisting::AssumeEmpty);
     let mut outcome =
         copy_snapshot((&path.display().to_string(), open(path)?), EVERYTHING, &mut to, &mut |_, _, _| {})?;
-    to.finish(&mut outcome, "loaded").map(|()| outcome.copied)
+    to.finish(&mut outcome, "loaded")?;
+    if node.stats.evicted_keys() > 0 {
+        return Err(Error::Setting("maxmemory or maxdisk".to_owned(), "it is too low for all keys".to_owned()));
+    }
+    if !node.options.is_in_memory() {
+        remember(node, path)?;
+    }
+    Ok(outcome.copied)
 }

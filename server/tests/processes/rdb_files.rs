@@ -150,3 +150,52 @@ fn new_node_loads_a_dump_once_or_refuses_with_the_command_to_run() {
     command.args(["serve", "--listen", "127.0.0.1:0"]).current_dir(beside.path());
     assert_eq!(Process::run(command).unwrap().client().run("GET gone"), "1");
 }
+
+#[test]
+fn dump_that_the_node_has_not_loaded_is_kept_by_a_save() {
+    let source = in_memory(&[]);
+    source.client().run("SET foreign 1");
+    let (foreign, data) =
+        (std::fs::read(saved(&source).path().join("dump.rdb")).unwrap(), tempfile::tempdir().unwrap());
+    let node = Process::serve(data.path(), &[]);
+    std::fs::write(data.path().join("dump.rdb"), &foreign).unwrap();
+    assert_eq!(node.client().run_all("SET own 1; SAVE; SET own 2; SAVE"), "OK; OK; OK; OK");
+    let paths = std::fs::read_dir(data.path()).unwrap().map(|entry| entry.unwrap().path());
+    let kept: Vec<_> = paths.filter(|path| text(path).contains("dump.rdb.before-")).collect();
+    assert_eq!(kept.iter().map(|path| std::fs::read(path).unwrap()).collect::<Vec<_>>(), [foreign]);
+}
+
+#[test]
+fn load_that_evicts_keys_is_refused() {
+    let source = in_memory(&[]);
+    let mut client = source.client();
+    (0..40).for_each(|at| drop(client.run(&format!("SETRANGE k{at} 100000 x"))));
+    let flags = ["--maxmemory", "3mb", "--maxmemory-policy", "allkeys-lru"];
+    let refusal = Process::try_serve(saved(&source).path(), &flags).err().expect("it is refused");
+    assert!(refusal.contains("it is too low for all keys"), "{refusal}");
+}
+
+#[test]
+fn node_without_a_majority_keeps_its_last_save() {
+    let data = tempfile::tempdir().unwrap();
+    let mut nodes = three_nodes(data.path());
+    let mut client = nodes[0].client();
+    assert_eq!(client.run_all("SET a 1; SAVE"), "OK; OK");
+    nodes[1..].iter_mut().for_each(Process::kill);
+    client.until("SAVE", |reply| reply.contains("2 of 3 members are unreachable"));
+    assert!(data.path().join("a/dump.rdb").exists());
+}
+
+#[test]
+fn keys_of_redis_json_are_loaded_and_imported() {
+    let data = tempfile::tempdir().unwrap();
+    // A module's value: its id, one string and the end. A checksum of zero is not checked.
+    let value = b"\x07\x01d\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x09{\"a\":[1]}\x00";
+    let file = data.path().join("dump.rdb");
+    std::fs::write(&file, [&b"REDIS0010\xfe\x00"[..], value, b"\xff", &[0; 8]].concat()).unwrap();
+    let target = in_memory(&[]);
+    stdout_of(&dotted(&["import", text(&file), "--node", &target.address]));
+    for node in [target, Process::serve(data.path(), &[])] {
+        assert_eq!(node.client().run("JSON.GET d $.a"), "[[1]]");
+    }
+}

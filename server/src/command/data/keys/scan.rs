@@ -52,6 +52,8 @@ struct KeyScan {
     uncounted: usize,
     /// Whether partitions without keys of the database may be left out.
     may_skip: bool,
+    /// Whether every node can look for conflicts inside documents.
+    opens_documents: bool,
     /// The keys met so far of the database, and of others.
     own_keys: usize,
     foreign_keys: usize,
@@ -90,7 +92,7 @@ impl KeyScan {
             _ if cursor == 0 || cursor & VERSION_MASK == version_bits => cursor & !VERSION_MASK,
             // A backup must have each key once.
             _ if filter == KeyFilter::All => {
-                return Err(Reply::error("TRYAGAIN keys have moved between slots during this scan: start it again"));
+                return Err(Reply::error(format!("{}: start it again", crate::command::dot::export::SLOTS_MOVED)));
             }
             // Keys may have moved to where the scan has been. `SCAN` may repeat keys, but must not miss one.
             _ => 0,
@@ -106,6 +108,7 @@ impl KeyScan {
             uncounted: partitions.len(),
             partitions,
             may_skip: filter != KeyFilter::All && node.peers.all_have(Capabilities::NAMESPACES),
+            opens_documents: node.peers.all_have(Capabilities::SLOT_MOVES),
             own_keys: 0,
             foreign_keys: 0,
             pattern: None,
@@ -151,6 +154,7 @@ impl KeyScan {
             let count_keys = if self.is_sparse() { self.count.max(self.foreign_keys as u32) } else { self.count };
             let operation = match self.filter {
                 KeyFilter::All => key_pages::page_operation(from, count_keys),
+                KeyFilter::Conflicts if self.opens_documents => key_pages::conflicts_operation(from, count_keys),
                 filter => Operation::Scan { from, count_keys, conflicts_only: filter == KeyFilter::Conflicts },
             };
             Request { partition: *partition, operation, ..template.clone() }
