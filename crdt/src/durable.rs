@@ -11,7 +11,8 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use causal::{ActorId, Lease, Leased, Minter};
+use causal::{ActorId, Hlc, Lease, Leased, Minter};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::bytes::change::{ChangeEvent, Changes};
 use crate::durable::log::{Contents, Log, Record};
@@ -164,9 +165,67 @@ where
         &mut self,
         change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, E>,
     ) -> Result<R, E> {
-        let (delta, result) = self.replica.prepare((self.options.clock)(), change)?;
+        let wall_ms = self.wall_ms();
+        let (delta, result) = self.replica.prepare(wall_ms, change)?;
         self.commit(&delta, None)?;
         Ok(result)
+    }
+
+    /// Gives a replica that has never held anything its initial values, and returns whether it did.
+    ///
+    /// They lose against every edit. Replicas that make the same `change` write the same dots, so the values are not doubled
+    /// and do not come back after a removal. `change` runs twice, and cannot be undone.
+    ///
+    /// ```
+    /// use crdt::prelude::*;
+    /// let [mut a, mut b] = [(); 2].map(|()| Durable::<Text, _>::in_memory());
+    /// a.initialize(|note| note.push("Dear "))?;
+    /// a.edit(|note| note.push("Ann"))?;
+    /// b.initialize(|note| note.push("Dear "))?;
+    /// sync(&mut a, &mut b)?;
+    /// assert_eq!(b.to_string(), "Dear Ann");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// Those of [`Self::edit`].
+    pub fn initialize<E: From<Error<A>>>(
+        &mut self,
+        change: impl Fn(&mut Edit<'_, S>) -> Result<(), E>,
+    ) -> Result<bool, E> {
+        self.initialize_as(change, |_, delta| ActorId(xxh3_64(delta)))
+    }
+
+    /// Like [`Self::initialize`]. `actor_for` gets the bytes of the change.
+    pub(crate) fn initialize_as<E: From<Error<A>>>(
+        &mut self,
+        change: impl Fn(&mut Edit<'_, S>) -> Result<(), E>,
+        actor_for: impl FnOnce(&mut Self, &[u8]) -> ActorId,
+    ) -> Result<bool, E> {
+        let as_actor = |id| {
+            let mut replica = Replica::<S>::new(minter::<S>(id, &State::new()));
+            replica.begin(Hlc(0));
+            let (touched, done) = replica.draft(&change);
+            done.map(|()| replica.drafted(touched))
+        };
+        let first = if self.history.version.is_empty() { as_actor(ActorId(0))? } else { Delta::default() };
+        if first.is_empty() {
+            return Ok(false);
+        }
+        let id = actor_for(self, &first.to_bytes());
+        let delta = as_actor(id)?;
+        let change = self.history.next(&id.into(), 0, delta.to_bytes());
+        self.flush(Some(&Record::Change(&change)))?;
+        self.history.record(Step::Change(change));
+        self.take(&delta);
+        Ok(true)
+    }
+
+    /// Returns the time of an edit.
+    fn wall_ms(&mut self) -> u64 {
+        let wall_ms = (self.options.clock)();
+        self.replica.limit_clock(wall_ms);
+        wall_ms
     }
 
     /// Reverts this replica's latest edit since it was opened, and returns whether there was one.
@@ -223,10 +282,18 @@ where
     /// Drops the bookkeeping of removals that every replica has seen, here and, with the next sync, at the others. See
     /// [`Replica::compact`]. A peer whose session [is synced](crate::SyncSession::is_synced) needs no digest.
     ///
+    /// The history of changes is dropped too, so no removed value stays in the storage or is sent to a peer.
+    ///
     /// # Errors
     /// [`Error::Behind`] if another replica has writes that this one lacks, or [`Error::Records`].
     pub fn compact(&mut self, others: &[Digest<S>]) -> Result<(), Error<A>> {
-        self.apply(&self.state().compaction(others)?)?;
+        let (garbage, erasure) = (self.state().compaction(others)?, self.state().erasure(others)?);
+        // The last compaction may be all that the history holds.
+        if !garbage.is_empty() || self.history.recent.back().is_some_and(|last| last.delta != erasure.to_bytes()) {
+            let before = self.history.version.clone();
+            self.apply(&erasure)?;
+            self.history.forget(&before);
+        }
         self.log.rewrite(self.id, self.replica.state(), &self.history).map_err(failed)
     }
 
@@ -243,7 +310,8 @@ where
     }
 
     fn revert(&mut self, direction: Direction) -> Result<bool, Error<A>> {
-        let delta = self.undo.prepare(direction, &mut self.replica, (self.options.clock)())?;
+        let wall_ms = self.wall_ms();
+        let delta = self.undo.prepare(direction, &mut self.replica, wall_ms)?;
         Ok(delta.map(|delta| self.commit(&delta, Some(direction))).transpose()?.is_some())
     }
 
@@ -268,6 +336,12 @@ where
             self.history.record(Step::Change(change));
         }
         Ok(())
+    }
+
+    /// Drops the changes that a version includes, from the storage with its next write. Their sender may have compacted.
+    fn erase(&mut self, known: &Version<A>) {
+        self.history.forget(known);
+        self.log.expire();
     }
 
     /// Makes the state durable, and then a record that it does not include yet.
@@ -323,12 +397,18 @@ where
             Update::Change(change, delta) => {
                 self.check(&delta, change.actor == *self.actor())?;
                 self.log.add(&Record::Change(&change));
+                if !delta.is_named() && delta.touched().is_bottom() {
+                    self.erase(&self.history.version.clone());
+                }
                 (Step::Change(change), delta)
             }
             Update::Patch(version, patch) => {
                 patch.verify(self.state())?;
                 self.check(&patch.delta, version.of(self.actor()).count > self.history.version.of(self.actor()).count)?;
                 self.log.add(&Record::Jump(&version, &patch.delta.to_bytes()));
+                if !patch.delta.is_named() {
+                    self.erase(&version);
+                }
                 (Step::Jump(version), patch.delta)
             }
         };

@@ -4,19 +4,21 @@
 //! WebSocket; another transport needs only to carry its messages whole and in order.
 //!
 //! The node keeps a [`Subscription`] for each open document. That turns the device's messages into *pulls* and *pushes*,
-//! [`Request`]s which the key's coordinator answers from its [`Hub`]. A hub trusts no device: it accepts new dots only from
-//! actors whose secrets the device has shown. FORMAT.md specifies the messages.
+//! [`Request`]s which the key's coordinator answers from its [`Hub`]. A hub trusts no device: it accepts changes only from
+//! actors whose secrets the device has shown, and checks each. FORMAT.md specifies the messages.
 
 mod device;
 #[cfg(any(unix, windows))]
 mod document;
 mod message;
+mod note;
 mod problem;
+mod rebase;
 mod subscription;
 
 pub use device::{Device, DeviceError, Peer, Status};
 #[cfg(any(unix, windows))]
-pub use document::{Author, Hub, Part};
+pub use document::{Author, Horizon, Hub, Part};
 pub use message::{Lives, MAX_PRESENCE_BYTES, SUBPROTOCOL, Secret};
 pub use problem::{Problem, ProblemKind};
 pub use subscription::{Opening, Request, Subscription, Task};

@@ -4,6 +4,8 @@ pub(crate) mod by_field;
 pub(crate) mod dot_map;
 pub(crate) mod edit;
 pub(crate) mod lattice;
+#[cfg(feature = "hub")]
+pub(crate) mod rebase;
 pub(crate) mod replica;
 pub(crate) mod runs;
 pub(crate) mod session;

@@ -331,7 +331,7 @@ fn mutated_uploads_are_refused_or_merge_on_all_devices() {
 }
 
 #[test]
-fn device_is_not_synced_while_the_node_has_lost_edits_it_sent_earlier() {
+fn device_reports_edits_that_the_node_has_lost_and_uploads_them_after_reconnecting() {
     let (mut node, mut reader, mut author) = (Node::default(), device(1), Author::default());
     for value in ["backed up", "lost"] {
         let part = node.hub.edit(&mut author, 1, |doc| doc.set(value)).unwrap();
@@ -339,16 +339,14 @@ fn device_is_not_synced_while_the_node_has_lost_edits_it_sent_earlier() {
     }
     let is_missing =
         |it: &Device<Memory>| matches!(it.status(), Status::Failed(why) if why.kind == ProblemKind::Missing);
-    let (mut subscription, lost) = (node.sync(&mut reader).0, node.parts.pop().unwrap());
-    node.load();
-    node.pull(&mut subscription).iter().for_each(|message| reader.receive(message));
-    assert!(is_missing(&reader));
     let mut subscription = node.sync(&mut reader).0;
-    assert!(is_missing(&reader));
-    node.parts.push(lost);
+    node.parts.pop();
     node.load();
     node.pull(&mut subscription).iter().for_each(|message| reader.receive(message));
-    assert_eq!(reader.status(), Status::Synced);
+    assert!(is_missing(&reader));
+    node.sync(&mut reader);
+    node.load();
+    assert_eq!((reader.status(), node.hub.json().to_value()), (Status::Synced, json!("lost")));
 }
 
 #[test]
@@ -377,4 +375,62 @@ impl crdt::Storage for Copied<'_> {
     fn replace(&mut self, bytes: &[u8]) -> std::io::Result<()> {
         self.0.replace(bytes)
     }
+}
+
+#[test]
+fn device_rebases_its_edits_after_their_anchors_were_compacted() {
+    let (mut node, mut author, mut phone) = (Node::default(), Author::default(), device(1));
+    let list: Vec<_> = [json!({"n": 1})].into_iter().chain(vec![json!({"n": "secret"}); 40]).collect();
+    phone.edit(|doc| doc.key("list").set(list)).unwrap();
+    node.sync(&mut phone);
+    phone.edit(|doc| doc.key("list").array().push()?.set(3).and(doc.key("count").add(1))).unwrap();
+    node.hub.edit(&mut author, 1, |doc| (0..40).try_for_each(|_| doc.key("list").array().remove(1))).unwrap();
+    node.hub.compact(&mut author, 2, crdt::hub::Horizon::Now).unwrap();
+    node.store(Part::Snapshot);
+    node.load();
+    let [up, _] = node.sync(&mut phone).1;
+    assert!(up.contains(&vec![9]), "it has asked for the whole document");
+    let expected = json!({"list": [{"n": 1}, 3], "count": 1});
+    assert_eq!(
+        (phone.status(), phone.to_value(), node.hub.json().to_value()),
+        (Status::Synced, expected.clone(), expected)
+    );
+    let [_, down] = node.sync(&mut device(2)).1;
+    assert!(!down.iter().chain(&node.parts).any(|bytes| bytes.windows(6).any(|it| it == b"secret")));
+}
+
+#[test]
+fn twins_of_one_actor_both_keep_their_edits() {
+    let twin = |last: u8| {
+        let mut draws = 0;
+        let random = move || {
+            draws += 1;
+            Ok([if draws == 1 { 1 } else { last + draws }; 16])
+        };
+        let mut twin = Device::open(Memory::default(), || 1_800_000_000_000, random).unwrap();
+        twin.edit(|doc| doc.key("list").array().push()?.set(0).and(doc.key("count").add(1))).unwrap();
+        twin
+    };
+    let (mut node, mut twins) = (Node::default(), [twin(10), twin(20)]);
+    for (number, twin) in (1..).zip(&mut twins) {
+        node.sync(twin);
+        twin.edit(|doc| doc.key("list").array().push()?.set(number).and(doc.key("count").add(10 * number))).unwrap();
+    }
+    [0, 1, 0].into_iter().for_each(|at| drop(node.sync(&mut twins[at])));
+    let stored = node.hub.json().to_value();
+    assert!(twins.iter().all(|twin| twin.status() == Status::Synced && twin.to_value() == stored));
+    assert_eq!((&stored["count"], stored["list"].as_array().unwrap().len()), (&json!(31), 3));
+}
+
+#[test]
+fn unsent_edits_are_counted_across_restarts() {
+    let storage = Memory::default();
+    let mut phone = device_in(storage.clone(), 1);
+    (0..2).for_each(|_| phone.edit(|doc| doc.add(1)).unwrap());
+    assert_eq!(phone.unsent(), 2);
+    Node::default().sync(&mut phone);
+    phone.save().unwrap();
+    phone.edit(|doc| doc.add(1)).unwrap();
+    drop(phone);
+    assert_eq!(device_in(storage, 2).unsent(), 1);
 }

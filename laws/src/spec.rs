@@ -3,6 +3,7 @@
 //! Commands and values are JSON for programs in other languages. The README lists them all.
 
 mod counter;
+mod document;
 mod list;
 mod map;
 mod register;
@@ -15,6 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use counter::{Counter, CounterCommand, GrowOnlyCounter};
+pub use document::{Document, DocumentCommand, DocumentValue};
 pub use list::{List, ListCommand, ListWithoutInterleaving};
 pub use map::{AddWinsMap, LwwMap, MapCommand, MapOfSets, MapOfSetsCommand, MultiValueMap};
 pub use register::{LwwRegister, MultiValueRegister, RegisterCommand};

@@ -66,6 +66,21 @@ impl<S: StoreBytes> Patch<S> {
         }
     }
 
+    #[cfg(feature = "hub")]
+    pub(crate) fn senders_context(&self) -> &CausalContext<S::Actor> {
+        &self.context
+    }
+
+    /// Returns the sender's state, if this answers the digest of an empty one.
+    #[cfg(feature = "hub")]
+    pub(crate) fn into_state(self) -> Option<State<S>> {
+        (self.shared == 0 && *self.delta.context() == self.context).then(|| {
+            let mut state = State::<S>::new();
+            state.take(&self.delta);
+            state
+        })
+    }
+
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         put_counted(&self.context.to_bytes(), out);
         put_varint(self.shared, out);

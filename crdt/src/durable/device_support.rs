@@ -6,7 +6,7 @@ use crate::durable::log::{Record, Replayed};
 use crate::durable::{Durable, failed, minter};
 use crate::kernel::undo::UndoStack;
 use crate::sync::history::{History, Version};
-use crate::{Delta, Error, Replica, State, Storage, StoreBytes};
+use crate::{ChangeEvent, ChangeKind, Error, Replica, State, Storage, StoreBytes};
 
 impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
     pub(crate) fn note(&self) -> &[u8] {
@@ -43,16 +43,27 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
         true
     }
 
-    /// Replaces the storage with an empty replica of a new actor, whose note is made once that is drawn.
-    pub(crate) fn reset(&mut self, note: impl FnOnce() -> Vec<u8>) -> Result<(), Error<ActorId>> {
-        let id = (self.options.new_actor)().map_err(failed)?;
-        let (state, history) = (State::<S>::new(), History::new(Version::default(), Vec::new()));
-        let before = std::mem::replace(&mut self.log.note, note());
+    /// Draws an actor that no replica has had.
+    pub(crate) fn new_actor(&mut self) -> Result<ActorId, Error<ActorId>> {
+        (self.options.new_actor)().map_err(failed)
+    }
+
+    /// Replaces the replica and its storage.
+    pub(crate) fn replace(
+        &mut self,
+        (state, version): (State<S>, Version<ActorId>),
+        (id, note): (ActorId, Vec<u8>),
+        is_local: bool,
+    ) -> Result<(), Error<ActorId>> {
+        let history = History::new(version, Vec::new());
+        let before = std::mem::replace(&mut self.log.note, note);
         self.log.rewrite(id, &state, &history).inspect_err(|_| self.log.note = before).map_err(failed)?;
-        let effect = self.state().effect(&Delta::from_parts(S::default(), self.state().context().clone(), false));
-        (self.id, self.history, self.replica) = (id, history, Replica::new(minter(id, &state)));
-        self.undo = UndoStack::new(self.options.undo_steps);
-        self.publish(&effect, true);
+        let has_changed = state != *self.state();
+        let minter = minter(id, &state);
+        self.replica = Replica::recover(state, minter).unwrap_or_else(|_| unreachable!("the lease covers the state"));
+        (self.id, self.history, self.undo) = (id, history, UndoStack::new(self.options.undo_steps));
+        let event = ChangeEvent { path: Vec::new(), kind: ChangeKind::Value, is_local };
+        self.subscribers.retain(|subscriber| !has_changed || subscriber.send(event.clone()).is_ok());
         Ok(())
     }
 }

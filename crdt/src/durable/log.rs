@@ -195,6 +195,11 @@ impl<T: Storage> Log<T> {
         Some(records)
     }
 
+    /// Makes the next write replace the storage's contents.
+    pub(super) fn expire(&mut self) {
+        self.len = None;
+    }
+
     /// Queues a record that the state includes.
     pub(super) fn add<A: ActorBytes>(&mut self, record: &Record<'_, A>) {
         record.write(&mut self.pending);

@@ -1,22 +1,20 @@
 //! [`Device`], an app's replica of one document.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod link;
+
 use std::ops::Deref;
 use std::sync::mpsc::{Receiver, channel};
 use std::{fmt, io};
 
-use causal::{ActorId, DecodeError, Reader};
+use causal::ActorId;
 use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 
-use crate::hub::message::{
-    Change, Down, Lives, MAX_PRESENCE_BYTES, Secret, Up, Version, actor_of, read_lives, write_lives,
-};
-use crate::hub::problem::{Problem, ProblemKind};
-use crate::sync::history::Update;
-use crate::{
-    ChangeEvent, Delta, Digest, Durable, Edit, Error, Json, OpenError, Options, Patch, Storage, SyncError,
-    Syncable as _,
-};
+use crate::hub::device::link::Link;
+use crate::hub::message::{MAX_PRESENCE_BYTES, Secret, Up, Version, actor_of};
+use crate::hub::note::Note;
+use crate::hub::problem::Problem;
+use crate::{ChangeEvent, Durable, Edit, Error, Json, OpenError, Options, State, Storage, Syncable as _};
 
 /// The sync state of a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,48 +72,6 @@ impl From<Error<ActorId>> for DeviceError {
     }
 }
 
-/// The facts that a device stores beside its replica.
-#[derive(Default)]
-struct Note {
-    is_deleted: bool,
-    lives: Lives,
-    secrets: BTreeMap<ActorId, Secret>,
-}
-
-impl Note {
-    fn to_bytes(&self) -> Vec<u8> {
-        let mut out = vec![self.is_deleted.into()];
-        write_lives(&self.lives, &mut out);
-        out.extend(self.secrets.values().flatten());
-        out
-    }
-
-    fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let Some((is_deleted, rest)) = bytes.split_first() else { return Ok(Self::default()) };
-        let from = &mut Reader::new(rest);
-        let lives = read_lives(from)?;
-        let secrets = from.rest().as_chunks().0.iter().map(|secret| (actor_of(secret), *secret)).collect();
-        Ok(Self { is_deleted: *is_deleted == 1, lives, secrets })
-    }
-}
-
-/// The state of a connection.
-#[derive(Default)]
-struct Link {
-    outbox: Vec<Vec<u8>>,
-    limit_bytes: usize,
-    /// The changes that a quorum holds. `None` until the node has said.
-    stored: Option<Version>,
-    /// The changes that the device had before the node first said so. The node must have all that others made.
-    expected: Version,
-    proved: BTreeSet<ActorId>,
-    /// Whether an upload, or the request for a digest, awaits its answer.
-    is_waiting: bool,
-    digest: Option<Digest<Json>>,
-    problem: Option<Problem>,
-    peers: BTreeMap<u64, Peer>,
-}
-
 /// A durable replica of one document of a cluster. Reads go to the [`Json`].
 ///
 /// Call [`Self::connect`] for each connection. Then send what [`Self::poll`] returns, and poll again after each edit and each
@@ -128,6 +84,8 @@ pub struct Device<T> {
     presence: Vec<u8>,
     /// Whether to upload the sum of the edits, after the edits themselves were too large.
     prefers_patch: bool,
+    /// The number of its own changes that a node has confirmed.
+    confirmed: u64,
     link: Option<Link>,
 }
 
@@ -167,14 +125,15 @@ impl<T: Storage> Device<T> {
         if durable.note().is_empty() && !durable.unflushed_history().version.is_empty() {
             return Err(OpenError::OtherType { storage: name });
         }
-        let mut device = Self { durable, note, drawn, presence: Vec::new(), prefers_patch: false, link: None };
+        let (confirmed, presence) = (note.confirmed, Vec::new());
+        let mut device = Self { durable, note, drawn, presence, prefers_patch: false, confirmed, link: None };
         device.save_note();
         Ok(device)
     }
 
     /// Queues the note for the next write, with the secrets of the current actor and of all that have edited.
     fn save_note(&mut self) {
-        self.note.secrets.extend(self.drawn.try_iter().map(|secret| (actor_of(&secret), secret)));
+        self.note.add_secrets(self.drawn.try_iter());
         let (current, version) = (self.durable.actor(), &self.durable.unflushed_history().version);
         self.note.secrets.retain(|actor, _| actor == current || version.of(actor).count > 0);
         self.durable.set_note(self.note.to_bytes());
@@ -206,6 +165,25 @@ impl<T: Storage> Device<T> {
         self.editable()?.try_edit(change)
     }
 
+    /// Gives a device that has never held anything its initial values, as [`Durable::initialize`] does. If the document turns
+    /// out to have others' edits and not these values, they are dropped again, unless this device has edited since.
+    ///
+    /// # Errors
+    /// Those of [`Self::try_edit`].
+    pub fn initialize<E: From<Error<ActorId>>>(
+        &mut self,
+        change: impl Fn(&mut Edit<'_, Json>) -> Result<(), E>,
+    ) -> Result<bool, E> {
+        let note = &mut self.note;
+        // Every device with these values has the secret of their actor.
+        self.durable.initialize_as(change, |durable, delta| {
+            let secret = Sha256::digest(delta).first_chunk().copied().unwrap_or_default();
+            note.add_secrets([secret]);
+            durable.set_note(note.to_bytes());
+            actor_of(&secret)
+        })
+    }
+
     /// Reverts the latest edit, as [`Durable::undo`] does.
     ///
     /// # Errors
@@ -232,12 +210,22 @@ impl<T: Storage> Device<T> {
     /// # Errors
     /// [`DeviceError`] if the storage fails.
     pub fn reset(&mut self) -> Result<(), DeviceError> {
-        let mut note = Note::default();
-        self.durable.reset(|| {
-            note.secrets.extend(self.drawn.try_iter().map(|secret| (actor_of(&secret), secret)));
-            note.to_bytes()
-        })?;
-        (self.note, self.link) = (note, None);
+        let actor = self.durable.new_actor()?;
+        self.replace((State::new(), Version::default()), (actor, Note::default()), true)?;
+        self.link = None;
+        Ok(())
+    }
+
+    /// Replaces the replica, and goes on as an actor that was just drawn.
+    fn replace(
+        &mut self,
+        replica: (State<Json>, Version),
+        (actor, mut note): (ActorId, Note),
+        is_local: bool,
+    ) -> Result<(), Error<ActorId>> {
+        note.add_secrets(self.drawn.try_iter());
+        self.durable.replace(replica, (actor, note.to_bytes()), is_local)?;
+        (self.confirmed, self.note) = (note.confirmed, note);
         Ok(())
     }
 
@@ -247,7 +235,9 @@ impl<T: Storage> Device<T> {
     pub fn follow(&mut self, appended: &[u8]) -> bool {
         let note = self.durable.follow(appended).then(|| Note::from_bytes(self.durable.note()).ok()).flatten();
         // A subscription is bound to the lives that it was opened with.
-        note.filter(|note| note.lives == self.note.lives).map(|note| self.note = note).is_some()
+        let Some(note) = note.filter(|note| note.lives == self.note.lives) else { return false };
+        (self.confirmed, self.note) = (self.confirmed.max(note.confirmed), note);
+        true
     }
 
     /// Shows the document's other devices a value, such as a cursor, for as long as this one is connected. `null` shows none.
@@ -266,163 +256,31 @@ impl<T: Storage> Device<T> {
         self.link.iter().flat_map(|link| &link.peers).map(|(id, peer)| (*id, peer))
     }
 
-    /// Returns the sync state.
+    /// Returns the number of this device's edits that no node has confirmed. After a restart it includes those that were
+    /// confirmed since the last [`Self::save`].
     #[must_use]
-    pub fn status(&self) -> Status {
-        let ours = &self.durable.unflushed_history().version;
-        match &self.link {
-            _ if self.note.is_deleted => Status::Deleted,
-            Some(Link { problem: Some(problem), .. }) => Status::Failed(problem.clone()),
-            Some(Link { stored: Some(stored), expected, .. })
-                if !expected.beyond(stored).only(|actor| !self.note.secrets.contains_key(actor)).is_empty() =>
-            {
-                Status::Failed(ProblemKind::Missing.because("the cluster lacks edits that this device has got from it"))
-            }
-            Some(Link { stored: Some(stored), .. }) => {
-                match stored.beyond(ours).is_empty() && self.unconfirmed(stored).is_empty() {
-                    true => Status::Synced,
-                    false => Status::Syncing,
-                }
-            }
-            _ => Status::Offline,
-        }
+    pub fn unsent(&self) -> u64 {
+        self.count_own(self.version()).saturating_sub(self.confirmed)
     }
 
-    /// Returns the heads of this device's actors that are ahead of a version.
-    fn unconfirmed(&self, stored: &Version) -> Version {
-        self.durable.unflushed_history().version.beyond(stored).only(|actor| self.note.secrets.contains_key(actor))
-    }
-
-    /// Starts a subscription to the key. No message of an earlier one may be received after this.
-    pub fn connect(&mut self, key: &[u8]) {
-        let expected = self.durable.unflushed_history().version.clone();
-        let open = Up::Open(key, self.note.lives.clone(), expected.clone());
-        let presence = Some(Up::Presence(&self.presence)).filter(|_| !self.presence.is_empty());
-        let outbox = [open].iter().chain(&presence).map(Up::to_bytes).collect();
-        self.link = Some(Link { outbox, expected, ..Link::default() });
-    }
-
-    /// Ends the subscription, and returns the message that tells the node so.
-    pub fn disconnect(&mut self) -> Vec<u8> {
-        self.link = None;
-        Up::Close.to_bytes()
-    }
-
-    /// Stores what has been received, and returns the messages to send.
-    pub fn poll(&mut self) -> Vec<Vec<u8>> {
-        let Some(mut link) = self.link.take() else { return Vec::new() };
-        let flushed = self.durable.history().map(drop).map_err(|why| SyncError::from(why).into());
-        if let Err(problem) = flushed.and_then(|()| self.upload(&mut link)) {
-            link.problem = Some(problem);
-        }
-        std::mem::take(&mut self.link.insert(link).outbox)
-    }
-
-    fn upload(&mut self, link: &mut Link) -> Result<(), Problem> {
-        let is_free = !link.is_waiting && link.problem.is_none() && !self.note.is_deleted;
-        let Some(stored) = link.stored.as_ref().filter(|_| is_free) else { return Ok(()) };
-        let (history, own) = (self.durable.unflushed_history(), self.unconfirmed(stored));
-        if own.is_empty() {
-            (self.prefers_patch, link.digest) = (false, None);
-            return Ok(());
-        }
-        link.is_waiting = true;
-        // The lives are stored before any edit leaves, so a device that misses an answer cannot undo a deletion.
-        if self.note.lives.is_empty() {
-            link.outbox.push(Up::Create.to_bytes());
-            return Ok(());
-        }
-        for (actor, secret) in &self.note.secrets {
-            if own.of(actor).count > 0 && link.proved.insert(*actor) {
-                link.outbox.push(Up::Prove(*secret).to_bytes());
-            }
-        }
-        let mut theirs = history.version.only(|actor| own.of(actor).count == 0);
-        theirs.join(stored);
-        let changes = history.missing(&theirs).filter(|_| !self.prefers_patch);
-        let changes = changes.map(|all| Up::Changes(all.into_iter().cloned().collect()).to_bytes());
-        link.outbox.push(match (changes.filter(|it| it.len() <= link.limit_bytes), link.digest.take()) {
-            (Some(changes), _) => changes,
-            (None, None) => Up::AskDigest.to_bytes(),
-            (None, Some(digest)) => {
-                let mut patch = Vec::new();
-                self.durable.state().patch(&digest).write(&mut patch);
-                let (upload, limit) = (Up::Patch([stored.clone(), own], &patch).to_bytes(), link.limit_bytes);
-                let why = format!("edits of {} bytes exceed the limit of {limit} on a document", upload.len());
-                Some(upload).filter(|it| it.len() <= limit).ok_or(ProblemKind::TooLarge.because(why))?
-            }
-        });
-        Ok(())
-    }
-
-    /// Takes a message from the node.
-    pub fn receive(&mut self, message: &[u8]) {
-        let Some(mut link) = self.link.take() else { return };
-        if let Err(problem) = self.handle(message, &mut link) {
-            link.problem.get_or_insert(problem);
-        }
-        self.save_note();
-        self.link = Some(link);
-    }
-
-    fn handle(&mut self, message: &[u8], link: &mut Link) -> Result<(), Problem> {
-        match Down::from_bytes(message)? {
-            Down::Opened(limit_bytes, lives) => {
-                link.limit_bytes = usize::try_from(limit_bytes).unwrap_or(usize::MAX);
-                // A deleted document comes back with a backup.
-                if !lives.is_empty() {
-                    (self.note.lives, self.note.is_deleted) = (lives, false);
-                }
-            }
-            Down::Changes(changes) => {
-                for change in changes {
-                    link.stored.iter_mut().for_each(|stored| stored.raise(&change.actor, change.head()));
-                    self.merge(change)?;
-                }
-            }
-            Down::Patch(version, patch) => {
-                self.durable.merge_update(Update::Patch(version, Patch::from_bytes(patch)?))?
-            }
-            Down::Have(version) => self.confirm(&version, link)?,
-            Down::Done(version) => {
-                link.is_waiting = false;
-                self.confirm(&version, link)?;
-            }
-            Down::Problem(problem) => {
-                self.prefers_patch |= problem.kind == ProblemKind::TooLarge;
-                return Err(problem);
-            }
-            Down::AskDigest => link.outbox.push(Up::Digest(&self.durable.state().digest().to_bytes()).to_bytes()),
-            Down::Digest(digest) => (link.digest, link.is_waiting) = (Some(Digest::from_bytes(digest)?), false),
-            Down::Deleted => {
-                (self.note.is_deleted, link.stored, link.is_waiting) = (true, None, false);
-                link.expected = self.durable.unflushed_history().version.clone();
-            }
-            Down::Presence(id, user, state) => match serde_json::from_slice(state) {
-                Ok(state) => drop(link.peers.insert(id, Peer { user: String::from_utf8_lossy(user).into(), state })),
-                Err(_) => drop(link.peers.remove(&id)),
-            },
+    /// Stores which edits are confirmed. Call it when the document is idle, and before it is closed.
+    ///
+    /// # Errors
+    /// [`DeviceError`] if the storage fails.
+    pub fn save(&mut self) -> Result<(), DeviceError> {
+        if std::mem::replace(&mut self.note.confirmed, self.confirmed) != self.confirmed {
+            self.save_note();
+            self.durable.history()?;
         }
         Ok(())
     }
 
-    fn confirm(&self, version: &Version, link: &mut Link) -> Result<(), Problem> {
-        self.durable.unflushed_history().version.agrees(version)?;
-        link.stored.get_or_insert_default().join(version);
-        Ok(())
+    fn version(&self) -> &Version {
+        &self.durable.unflushed_history().version
     }
 
-    fn merge(&mut self, change: Change) -> Result<(), Problem> {
-        let (ours, head) = (self.durable.unflushed_history().version.of(&change.actor), change.head());
-        if ours == change.after {
-            let delta = Delta::from_bytes(&change.delta)?;
-            Ok(self.durable.merge_update(Update::Change(change, delta))?)
-        } else if ours.count < change.after.count {
-            Err(ProblemKind::Invalid.because("a change has come before its predecessor"))
-        } else if ours == head || ours.count > head.count {
-            Ok(())
-        } else {
-            Err(SyncError::ActorReused.into())
-        }
+    /// Returns the number of this device's changes that a version includes.
+    fn count_own(&self, version: &Version) -> u64 {
+        self.note.secrets.keys().map(|actor| version.of(actor).count.min(self.version().of(actor).count)).sum()
     }
 }

@@ -37,8 +37,25 @@ pub enum Part {
 #[derive(Debug, Default)]
 pub struct Author(Option<(ActorId, Head)>);
 
-/// A node's replica of a document: the join of its stored parts, and their latest changes. It never compacts, because it
-/// cannot know which devices are away.
+impl Author {
+    /// Continues as an actor that only this process has used on the document, after its author was dropped.
+    #[must_use]
+    pub fn resume(actor: ActorId, hub: &Hub) -> Self {
+        Self(Some((actor, hub.history.version.of(&actor))))
+    }
+}
+
+/// The removals that a [compaction](Hub::compact) may forget.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Horizon<'m> {
+    /// All of them. A device whose unsent edits depend on one rebases.
+    Now,
+    /// Those that had been made at a [mark](Hub::mark).
+    Mark(&'m [u8]),
+}
+
+/// A node's replica of a document: the join of its stored parts, and their latest changes.
 #[derive(Debug)]
 pub struct Hub {
     replica: Replica<Json>,
@@ -184,11 +201,9 @@ impl Hub {
         wall_ms: u64,
         change: impl FnOnce(&mut Edit<'_, Json>) -> Result<(), Error<ActorId>>,
     ) -> Result<Part, Error<ActorId>> {
-        let actor = match author.0 {
-            Some((actor, head)) if self.history.version.of(&actor) == head => actor,
-            _ => ActorId::random().map_err(|why| Error::Lease(why.to_string()))?,
-        };
+        let actor = self.actor_of(author)?;
         self.replica.set_minter(minter(actor, self.replica.state()));
+        self.replica.limit_clock(wall_ms);
         let (delta, ()) = self.replica.try_edit(wall_ms, change)?;
         if delta.is_empty() {
             return Ok(Part::None);
@@ -198,6 +213,50 @@ impl Hub {
         author.0 = Some((actor, change.head()));
         self.history.record(Step::Change(change));
         Ok(Part::Changes(part))
+    }
+
+    fn actor_of(&self, author: &Author) -> Result<ActorId, Error<ActorId>> {
+        match author.0 {
+            Some((actor, head)) if self.history.version.of(&actor) == head => Ok(actor),
+            _ => ActorId::random().map_err(|why| Error::Lease(why.to_string())),
+        }
+    }
+
+    /// Returns a summary of what has been removed so far, for a later [`Horizon::Mark`].
+    #[must_use]
+    pub fn mark(&self) -> Vec<u8> {
+        self.replica.state().digest().to_bytes()
+    }
+
+    /// Drops the bookkeeping of removals and the history of changes. Store a [snapshot](Self::snapshot) afterwards. A mark
+    /// of another document drops only the history. O(n).
+    ///
+    /// # Errors
+    /// [`Error::Lease`] if there are no random numbers.
+    pub fn compact(&mut self, author: &mut Author, wall_ms: u64, horizon: Horizon<'_>) -> Result<(), Error<ActorId>> {
+        let actor = self.actor_of(author)?;
+        let others = match horizon {
+            Horizon::Now => Some(Vec::new()),
+            Horizon::Mark(mark) => Digest::from_bytes(mark).ok().map(|digest| vec![digest]),
+        };
+        let delta = others.and_then(|others| self.replica.state().compaction(&others).ok()).unwrap_or_default();
+        // No history has the change, so other nodes and devices catch up by a patch, and drop theirs.
+        let (head, mut version) =
+            (self.history.next(&actor, wall_ms, delta.to_bytes()).head(), self.history.version.clone());
+        version.raise(&actor, head);
+        author.0 = Some((actor, head));
+        self.history.forget(&version);
+        self.take(Step::Jump(version), &delta);
+        Ok(())
+    }
+
+    /// Writes the arrays and texts again whose tombstones outweigh their contents, so that a later compaction can drop all of
+    /// those. An insertion that is concurrent with this loses its place. O(n).
+    ///
+    /// # Errors
+    /// Those of [`Self::edit`].
+    pub fn rewrite_sequences(&mut self, author: &mut Author, wall_ms: u64) -> Result<Part, Error<ActorId>> {
+        self.edit(author, wall_ms, |root| root.rewrite_sequences())
     }
 
     /// Answers a pull. `limit_bytes` is the longest upload that the node accepts.
@@ -236,21 +295,19 @@ impl Hub {
                     self.accept(change, &request.actors, &mut part)?;
                 }
             }
-            Up::Patch([base, _], _) if !base.beyond(&self.history.version).is_empty() => {
+            Up::Patch([base, _], _) | Up::Refill([base, _], _) if !base.beyond(&self.history.version).is_empty() => {
                 return Err(
                     ProblemKind::Missing.because("the node lacks edits that the device has left out of its patch")
                 );
             }
             Up::Patch([_, version], patch) => {
                 uploaded = version.only(|actor| request.actors.contains(actor));
-                self.history.version.agrees(&uploaded)?;
-                is_jump = !uploaded.beyond(&self.history.version).is_empty();
-                if is_jump {
-                    let patch = Patch::read(patch)?;
-                    patch.verify(self.replica.state())?;
-                    self.check(&patch.delta, &request.actors)?;
-                    self.take(Step::Jump(uploaded.clone()), &patch.delta);
-                }
+                is_jump = self.accept_patch(&uploaded, patch, &request.actors)?;
+            }
+            Up::Refill([_, version], patch) => {
+                let actors = version.beyond(&self.history.version).actors().copied().collect();
+                is_jump = self.accept_patch(&version, patch, &actors)?;
+                uploaded = version;
             }
             _ => return Err(ProblemKind::Invalid.because("a push must hold an upload")),
         }
@@ -260,6 +317,19 @@ impl Hub {
             _ => Part::Changes(part),
         };
         Ok((part, Down::answer(&[Down::Done(uploaded)])))
+    }
+
+    /// Merges a patch that writes as these actors, and returns whether the hub lacked it.
+    fn accept_patch(&mut self, version: &Version, patch: &[u8], actors: &BTreeSet<ActorId>) -> Result<bool, Problem> {
+        self.history.version.agrees(version)?;
+        let is_new = !version.beyond(&self.history.version).is_empty();
+        if is_new {
+            let patch = Patch::read(patch)?;
+            patch.verify(self.replica.state())?;
+            self.check(&patch.delta, actors)?;
+            self.take(Step::Jump(version.clone()), &patch.delta);
+        }
+        Ok(is_new)
     }
 
     /// Merges a device's change and appends it to `part`, unless the hub has it.
@@ -272,6 +342,10 @@ impl Hub {
             let delta =
                 delta.ok_or_else(|| ProblemKind::Invalid.because("a change must name the places that it edits"))?;
             self.check(&delta, actors)?;
+            // A merge would take such a dot for one that was removed.
+            if !delta.touched().dots().intersection(self.replica.state().context()).is_empty() {
+                return Err(SyncError::ActorReused.into());
+            }
             change.write(part);
             self.take(Step::Change(change), &delta);
             Ok(())
@@ -288,12 +362,14 @@ impl Hub {
     /// might merge any other differently.
     fn check(&mut self, delta: &Delta<Json>, actors: &BTreeSet<ActorId>) -> Result<(), Problem> {
         let state = self.replica.state();
-        if !without(&delta.context().minus(state.context()), actors).is_empty()
-            || !state.has_anchors_of(delta.touched())
-        {
+        if !without(&delta.context().minus(state.context()), actors).is_empty() {
             return Err(
                 ProblemKind::Missing.because("the edit builds on edits of others that the cluster does not have")
             );
+        }
+        if !state.has_anchors_of(delta.touched(), state.context()) {
+            let why = "the edit builds on elements that the cluster lacks or has compacted; if this lasts, upgrade the client";
+            return Err(ProblemKind::Missing.because(why));
         }
         if !without(&delta.touched().dots(), actors).is_empty() {
             return Err(ProblemKind::Forbidden.because("a device cannot write as another actor"));

@@ -50,7 +50,7 @@ fn whole<T>(message: T, from: &Reader<'_>) -> Result<T, DecodeError> {
     if from.rest().is_empty() { Ok(message) } else { Err(from.refuse(Reason::NotCanonical)) }
 }
 
-/// A message from a device. It waits for the answer to an upload (`Create`, `Changes`, `Patch`) before the next.
+/// A message from a device. It waits for the answer to an upload (`Create`, `Changes`, `Patch`, `Refill`) before the next.
 pub(super) enum Up<'m> {
     Open(&'m [u8], Lives, Version),
     Close,
@@ -62,6 +62,10 @@ pub(super) enum Up<'m> {
     Digest(&'m [u8]),
     AskDigest,
     Presence(&'m [u8]),
+    /// The subscription starts over, with the whole document as a patch.
+    Restart,
+    /// Like `Patch`, with edits of any actors, which the cluster has lost.
+    Refill([Version; 2], &'m [u8]),
 }
 
 impl<'m> Up<'m> {
@@ -81,14 +85,15 @@ impl<'m> Up<'m> {
                 out.push(4);
                 changes.iter().for_each(|change| change.write(&mut out));
             }
-            Self::Patch(versions, patch) => {
-                out.push(5);
+            Self::Patch(versions, patch) | Self::Refill(versions, patch) => {
+                out.push(if matches!(self, Self::Patch(..)) { 5 } else { 10 });
                 versions.iter().for_each(|version| version.write(&mut out));
                 out.extend(*patch);
             }
             Self::Digest(digest) => out.extend([&[6], *digest].concat()),
             Self::AskDigest => out.push(7),
             Self::Presence(state) => out.extend([&[8], *state].concat()),
+            Self::Restart => out.push(9),
         }
         out
     }
@@ -105,6 +110,8 @@ impl<'m> Up<'m> {
             [6] => Self::Digest(rest(from)?),
             [7] => Self::AskDigest,
             [8] => Self::Presence(rest(from)?),
+            [9] => Self::Restart,
+            [10] => Self::Refill([Version::read(from)?, Version::read(from)?], rest(from)?),
             _ => return Err(from.refuse(Reason::NotCanonical)),
         };
         whole(message, from)
@@ -128,6 +135,8 @@ pub(super) enum Down<'m> {
     Deleted,
     /// Another device's id, user and presence. An empty presence says that it has left.
     Presence(u64, &'m [u8], &'m [u8]),
+    /// Only for the device's node: no device is recorded as syncing the document.
+    Unclaimed,
 }
 
 impl<'m> Down<'m> {
@@ -156,6 +165,7 @@ impl<'m> Down<'m> {
             Self::AskDigest => out.push(6),
             Self::Digest(digest) => out.extend([&[7], *digest].concat()),
             Self::Deleted => out.push(8),
+            Self::Unclaimed => out.push(10),
             Self::Presence(id, user, state) => {
                 out.extend([&[9], &id.to_le_bytes()[..]].concat());
                 put_counted(user, &mut out);
@@ -181,6 +191,7 @@ impl<'m> Down<'m> {
             [7] => Self::Digest(rest(from)?),
             [8] => Self::Deleted,
             [9] => Self::Presence(u64::from_le_bytes(from.array()?), from.counted()?, rest(from)?),
+            [10] => Self::Unclaimed,
             _ => return Err(from.refuse(Reason::NotCanonical)),
         };
         whole(message, from)

@@ -30,9 +30,10 @@ pub enum ProblemKind {
     Invalid,
     /// The key holds another type.
     WrongType,
-    /// The device has edits of others that the cluster does not have.
+    /// An upload builds on edits that the node does not have.
     Missing,
-    /// The device's storage was rolled back or copied unnoticed, and edited since. Only a reset ends this.
+    /// The device's storage was rolled back or copied unnoticed, and edited since. The device rebases by itself, so
+    /// this shows only if that has failed.
     ActorReused,
     /// The device's storage has failed.
     Storage,

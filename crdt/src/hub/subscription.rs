@@ -7,6 +7,7 @@ use causal::{ActorBytes as _, ActorId, DecodeError, Reader};
 use crate::bytes::{put_counted, put_varint};
 use crate::hub::message::{Down, Lives, MAX_PRESENCE_BYTES, Up, Version, actor_of, read_lives, write_lives};
 use crate::hub::problem::{Problem, ProblemKind};
+use crate::{Json, State};
 
 /// The longest message that opens a subscription, and the most actors that one may prove: as many as that message can name.
 const MAX_OPEN_BYTES: usize = 1024 * 1024;
@@ -23,6 +24,8 @@ pub struct Request<'r> {
     pub(super) actors: BTreeSet<ActorId>,
     /// The upload of a push, or the device's digest in a pull.
     pub(super) body: &'r [u8],
+    /// Whether its node is of a release that does not know [`Down::Unclaimed`].
+    is_of_old_node: bool,
 }
 
 impl<'r> Request<'r> {
@@ -33,6 +36,7 @@ impl<'r> Request<'r> {
         put_varint(self.actors.len() as u64, &mut out);
         self.actors.iter().for_each(|actor| actor.write(&mut out));
         put_counted(self.body, &mut out);
+        out.push(1);
         out
     }
 
@@ -48,6 +52,7 @@ impl<'r> Request<'r> {
             version: Version::read(from)?,
             actors: (0..from.varint()?).map(|_| ActorId::read(from)).collect::<Result<_, _>>()?,
             body: from.counted()?,
+            is_of_old_node: from.rest().is_empty(),
         })
     }
 
@@ -61,6 +66,18 @@ impl<'r> Request<'r> {
     #[must_use]
     pub fn creates(&self) -> bool {
         self.body == Up::Create.to_bytes()
+    }
+
+    /// Returns whether it is a push that only records that a device syncs the document.
+    #[must_use]
+    pub fn claims(&self) -> bool {
+        self.body.is_empty()
+    }
+
+    /// Returns the end of an answer to this pull that asks its node for a [claim](Subscription::claim).
+    #[must_use]
+    pub fn unclaimed(&self) -> Vec<u8> {
+        if self.is_of_old_node { Vec::new() } else { Down::answer(&[Down::Unclaimed]) }
     }
 
     /// Returns the answer that says that the device's document was deleted.
@@ -131,6 +148,7 @@ pub struct Subscription {
     has_asked_digest: bool,
     owes_digest: bool,
     owes_done: bool,
+    owes_claim: bool,
 }
 
 impl Subscription {
@@ -150,12 +168,17 @@ impl Subscription {
                 self.actors.insert(actor_of(&secret));
                 Task::None
             }
-            Up::Create | Up::Changes(_) | Up::Patch(..) => {
+            Up::Create | Up::Changes(_) | Up::Patch(..) | Up::Refill(..) => {
                 let (lives, actors) = (self.lives.clone(), self.actors.clone());
                 Task::Push(Request { lives, actors, body: message, ..Request::default() }.to_bytes())
             }
             Up::Digest(digest) => {
                 self.digest = digest.to_vec();
+                Task::Pull
+            }
+            Up::Restart => {
+                let (lives, actors) = (std::mem::take(&mut self.lives), std::mem::take(&mut self.actors));
+                *self = Self { lives, actors, digest: State::<Json>::new().digest().to_bytes(), ..Self::default() };
                 Task::Pull
             }
             Up::AskDigest => {
@@ -177,6 +200,12 @@ impl Subscription {
         let (lives, version, digest) = (self.lives.clone(), self.sent.clone(), std::mem::take(&mut self.digest));
         self.has_asked_digest &= digest.is_empty();
         Request { lives, version, wants_digest: self.owes_digest, body: &digest, ..Request::default() }.to_bytes()
+    }
+
+    /// Returns the push that records that a device syncs the document, if the last pull has asked for one. Ignore its answer.
+    pub fn claim(&mut self) -> Option<Vec<u8>> {
+        std::mem::take(&mut self.owes_claim)
+            .then(|| Request { lives: self.lives.clone(), ..Request::default() }.to_bytes())
     }
 
     /// Takes the answer to a pull or a push, and returns the messages for the device.
@@ -223,6 +252,10 @@ impl Subscription {
             Down::AskDigest if std::mem::replace(&mut self.has_asked_digest, true) => return None,
             Down::Digest(_) => self.owes_digest = false,
             Down::Deleted => self.told = None,
+            Down::Unclaimed => {
+                self.owes_claim = true;
+                return None;
+            }
             Down::AskDigest | Down::Problem(_) | Down::Presence(..) => {}
         }
         Some(message)

@@ -59,6 +59,17 @@ macro_rules! __by_field {
         }
     };
     ({ $($field:ident)+ } visitors) => {
+        $crate::__by_field!({ $($field)+ } walks);
+
+        fn each_garbage(
+            &self,
+            cut: &$crate::internal::Cut<Self::Actor>,
+            visit: &mut $crate::internal::VisitRun<'_, Self::Actor>,
+        ) {
+            $($crate::DotStore::each_garbage(&self.$field, cut, visit);)+
+        }
+    };
+    ({ $($field:ident)+ } walks) => {
         fn is_bottom(&self) -> bool {
             $($crate::DotStore::is_bottom(&self.$field))&&+
         }
@@ -73,14 +84,6 @@ macro_rules! __by_field {
 
         fn each_stray(&self, other: &Self, visit: &mut $crate::internal::VisitRun<'_, Self::Actor>) {
             $($crate::DotStore::each_stray(&self.$field, &other.$field, visit);)+
-        }
-
-        fn each_garbage(
-            &self,
-            cut: &$crate::internal::Cut<Self::Actor>,
-            visit: &mut $crate::internal::VisitRun<'_, Self::Actor>,
-        ) {
-            $($crate::DotStore::each_garbage(&self.$field, cut, visit);)+
         }
 
         fn latest(&self) -> $crate::causal::Hlc {

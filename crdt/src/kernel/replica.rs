@@ -99,6 +99,13 @@ impl<S: DotStore> Replica<S> {
         self.clock.tick(wall_ms)
     }
 
+    /// Stops following a timestamp that is far ahead of the wall clock, so that one wrong clock does not order later writes.
+    pub(crate) fn limit_clock(&mut self, wall_ms: u64) {
+        if self.clock.last().millis() > wall_ms.saturating_add(MAX_AHEAD_MS) {
+            self.reset_clock();
+        }
+    }
+
     pub(crate) fn last_tick(&self) -> Hlc {
         self.clock.last()
     }
@@ -188,12 +195,12 @@ impl<S: DotStore> Replica<S> {
         self.state.take(delta);
     }
 
-    /// Drops the bookkeeping of removed counters and emptied sequences that every replica has seen removed, and returns
+    /// Drops the bookkeeping of removed counters and elements that every replica has seen removed, and returns
     /// the delta that does the same at the others. O(n).
     ///
     /// `others` must hold a digest of every other replica that may ever sync again, except those that are known to equal
     /// this one. A replica that is left out loses no write, but its increments of a removed counter bring the old total
-    /// back, and its insertions into a removed text may be ordered differently from replica to replica.
+    /// back, and its insertions beside removed elements may go to the start or the end.
     ///
     /// # Errors
     /// [`Error::Behind`] if another replica has writes that this one lacks. Sync first.

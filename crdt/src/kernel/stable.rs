@@ -7,6 +7,7 @@
 use causal::CausalContext;
 
 use crate::kernel::runs::collect;
+use crate::kernel::twins::held;
 use crate::{Delta, Digest, DotStore, Error, State};
 
 /// A stable cut: the dots that every replica has.
@@ -20,6 +21,23 @@ pub struct Cut<A> {
 impl<S: DotStore> State<S> {
     /// Returns the delta that compacts this state, given the digests of all other replicas. O(n).
     pub(crate) fn compaction(&self, others: &[Digest<S>]) -> Result<Delta<S>, Error<S::Actor>> {
+        self.cut(others).map(|cut| Delta::from_parts(S::default(), self.garbage(&cut), false))
+    }
+
+    /// Like [`Self::compaction`], and also names the removed dots that have left no bookkeeping. So a replica that merges it
+    /// knows that there was a compaction.
+    pub(crate) fn erasure(&self, others: &[Digest<S>]) -> Result<Delta<S>, Error<S::Actor>> {
+        let cut = self.cut(others)?;
+        let mut dots = cut.removed.minus(&held(&**self));
+        dots.union(&self.garbage(&cut));
+        Ok(Delta::from_parts(S::default(), dots, false))
+    }
+
+    fn garbage(&self, cut: &Cut<S::Actor>) -> CausalContext<S::Actor> {
+        collect(|visit| self.each_garbage(cut, visit))
+    }
+
+    fn cut(&self, others: &[Digest<S>]) -> Result<Cut<S::Actor>, Error<S::Actor>> {
         let (mut seen, mut live) = (self.context().clone(), CausalContext::new());
         for (context, theirs) in others.iter().map(Digest::parts) {
             if !self.context().covers(context) {
@@ -28,7 +46,6 @@ impl<S: DotStore> State<S> {
             seen = seen.intersection(context);
             live.union(theirs);
         }
-        let cut = Cut { removed: seen.minus(&live), seen };
-        Ok(Delta::from_parts(S::default(), collect(|visit| self.each_garbage(&cut, visit)), false))
+        Ok(Cut { removed: seen.minus(&live), seen })
     }
 }

@@ -1,12 +1,16 @@
 //! Replicated sequences. An element stays between the neighbours it was inserted between.
 
+mod by_dot;
 mod bytes;
 mod changes;
 mod compaction;
 pub(crate) mod cursor;
 mod draft;
 mod edit;
+mod garbage;
 mod order;
+#[cfg(feature = "hub")]
+mod rebase;
 mod records;
 mod snapshot;
 mod span;
@@ -33,7 +37,7 @@ use crate::{DotStore, Edit, Error};
 /// another.
 ///
 /// A removed element leaves a tombstone, so that concurrent insertions next to it can be placed. Consecutive tombstones
-/// are stored as one span. Those of an empty sequence can be [compacted](crate::Replica::compact).
+/// are stored as one span. Most can be [compacted](crate::Replica::compact).
 ///
 /// ```
 /// use causal::Minter;
@@ -94,11 +98,6 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
     /// Returns the elements in order, as slices.
     pub(crate) fn slices(&self) -> impl Iterator<Item = &[T]> + '_ {
         self.order.placed.iter().map(|span| span.values.as_slice())
-    }
-
-    /// Returns the values of all live elements, placed or not.
-    pub(crate) fn live_values(&self) -> impl Iterator<Item = &T> + '_ {
-        self.order.spans().flat_map(|span| &span.values)
     }
 
     /// Returns whether some elements wait for their anchors.
@@ -353,9 +352,7 @@ impl<A: Actor, T: Clone + PartialEq> DotStore for Seq<A, T> {
 
     fn each_garbage(&self, cut: &Cut<A>, visit: &mut VisitRun<'_, A>) {
         let is_stable = |span: &Span<T>| overlap(&cut.removed, self.order.names.name(span.id.actor), span.run()).0;
-        if self.is_empty() && !self.has_waiting() && self.order.spans().all(is_stable) {
-            self.each_stray(&Self::default(), visit);
-        }
+        self.garbage(is_stable).runs().for_each(|(actor, run)| visit(actor, run));
     }
 
     fn renumbered(&self, number: &mut dyn FnMut(u64) -> u64) -> Option<Self> {
@@ -374,9 +371,10 @@ impl<A: Actor, T: Clone + PartialEq> DotStore for Seq<A, T> {
 /// Deltas: spans that are not placed.
 impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
     /// Returns whether every anchor in a delta is an element of it or of this sequence, and none is on the wrong side.
-    #[cfg(all(feature = "hub", any(unix, windows)))]
-    pub(crate) fn has_anchors_of(&self, delta: &Self) -> bool {
-        delta.order.spans().all(|span| {
+    /// Elements that are `seen` need no anchors.
+    #[cfg(feature = "hub")]
+    pub(crate) fn has_anchors_of(&self, delta: &Self, seen: &CausalContext<A>) -> bool {
+        delta.order.spans().filter(|it| !overlap(seen, delta.order.names.name(it.id.actor), it.run()).0).all(|span| {
             let anchors = [span.left, span.right].map(|id| id.map(|id| (id, delta.order.names.dot(id))));
             let places = anchors.each_ref().map(|anchor| self.position_of(&anchor.as_ref()?.1).map(|(index, _)| index));
             let is_earlier = |id: &Id| id.actor != span.id.actor || id.counter < span.id.counter;

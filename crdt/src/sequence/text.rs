@@ -132,6 +132,11 @@ impl<A: Actor> Text<A> {
     pub fn characters(&self) -> &Seq<A, char> {
         &self.characters
     }
+
+    #[cfg(feature = "json")]
+    pub(crate) fn characters_mut(&mut self) -> &mut Seq<A, char> {
+        &mut self.characters
+    }
 }
 
 impl<A: Actor> Edit<'_, Text<A>> {
@@ -209,7 +214,7 @@ impl<A: Actor> Edit<'_, Text<A>> {
         self.len() == 0
     }
 
-    fn characters(&mut self) -> Edit<'_, Seq<A, char>> {
+    pub(crate) fn characters(&mut self) -> Edit<'_, Seq<A, char>> {
         self.field(|text| &text.characters, |text| &mut text.characters)
     }
 }

@@ -71,6 +71,11 @@ impl<A: Actor> Version<A> {
         Self(self.0.iter().filter(|(actor, _)| is_wanted(actor)).map(|(actor, head)| (actor.clone(), *head)).collect())
     }
 
+    #[cfg(feature = "hub")]
+    pub(crate) fn actors(&self) -> impl Iterator<Item = &A> {
+        self.0.keys()
+    }
+
     /// Returns the entries that are ahead of another version's.
     pub(crate) fn beyond(&self, other: &Self) -> Self {
         let ahead = self.0.iter().filter(|(actor, head)| other.of(actor).count < head.count);
@@ -173,6 +178,13 @@ pub struct History<A> {
 impl<A: Actor> History<A> {
     pub(crate) fn new(version: Version<A>, recent: Vec<Change<A>>) -> Self {
         Self { version, bytes: recent.iter().map(|it| CHANGE_BYTES + it.delta.len()).sum(), recent: recent.into() }
+    }
+
+    /// Forgets the changes that a version includes. They may hold removed values.
+    pub(crate) fn forget(&mut self, known: &Version<A>) {
+        let recent = std::mem::take(&mut self.recent).into_iter();
+        let recent = recent.filter(|change| known.of(&change.actor).count <= change.after.count).collect();
+        *self = Self::new(std::mem::take(&mut self.version), recent);
     }
 
     /// Returns an actor's next change.

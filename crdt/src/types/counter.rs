@@ -1,5 +1,7 @@
 //! Resettable counters and numbers. They count exactly the increments that no visible reset has seen, in bounded space.
 
+#[cfg(feature = "json")]
+mod documents;
 mod undo;
 
 use causal::{Actor, ActorBytes, ActorId, Dot, DotFun, Hlc, Run};
@@ -184,11 +186,7 @@ impl<A: Actor> Edit<'_, Counter<A>> {
     /// [`Error::Overflow`] if the actor's running total would overflow `i64`; [`Error::Lease`] or [`Error::Exhausted`]
     /// if no dot can be minted.
     pub fn add(&mut self, amount: i64) -> Result<(), Error<A>> {
-        self.add_exactly(amount.into())
-    }
-
-    pub(crate) fn add_exactly(&mut self, amount: Decimal) -> Result<(), Error<A>> {
-        increment(self.field(|counter| &counter.live, |counter| &mut counter.live), amount).map(drop)
+        increment(self.field(|counter| &counter.live, |counter| &mut counter.live), amount.into()).map(drop)
     }
 }
 

@@ -5,12 +5,16 @@
 //! The others, and those of removed items, are *stale*; the next edit of the list removes them.
 
 mod bytes;
-
-use std::collections::BTreeMap;
+#[cfg(feature = "json")]
+pub(crate) mod documents;
+mod index;
 
 use causal::{Actor, CausalContext, Dot, Hlc};
 
+use crate::kernel::runs::VisitRun;
+use crate::kernel::stable::Cut;
 use crate::kernel::store::Removal;
+use crate::types::list::index::Index;
 use crate::{AwMap, DotSet, DotStore, Edit, Error, Seq, dot_store};
 
 /// A list whose elements are replicated types, and can be edited in place and moved.
@@ -34,11 +38,9 @@ use crate::{AwMap, DotSet, DotStore, Edit, Error, Seq, dot_store};
 pub struct List<S: DotStore> {
     slots: Seq<S::Actor, Slot<S::Actor>>,
     items: AwMap<ItemId<S::Actor>, Item<S>>,
-    /// In a state: whether visible slots and present items may not match one to one.
-    is_untidy: bool,
-    /// In a state: the indexes of the stale slots, ascending.
-    stale: Vec<usize>,
-    /// In an edit's delta: whether the edit has removed them.
+    /// In a state: what the slots and items imply.
+    index: Option<Box<Index<S::Actor>>>,
+    /// In an edit's delta: whether the edit has removed the stale slots.
     is_cleaned: bool,
 }
 
@@ -79,13 +81,13 @@ impl<S: DotStore> PartialEq for List<S> {
 
 impl<S: DotStore> List<S> {
     fn of(slots: Seq<S::Actor, Slot<S::Actor>>, items: AwMap<ItemId<S::Actor>, Item<S>>) -> Self {
-        Self { slots, items, is_untidy: false, stale: Vec::new(), is_cleaned: false }
+        Self { slots, items, index: None, is_cleaned: false }
     }
 
     /// Returns the number of elements.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.slots.len() - self.stale.len()
+        self.view().len()
     }
 
     /// Returns whether it is empty.
@@ -97,42 +99,16 @@ impl<S: DotStore> List<S> {
     /// Returns the element at an index. O(log n).
     #[must_use]
     pub fn get(&self, index: usize) -> Option<&S> {
-        let slot = self.stale.iter().fold(index, |slot, stale| slot.saturating_add(usize::from(*stale <= slot)));
-        self.value(&self.slots.get(slot)?.item)
+        self.value(&self.view().get(index)?.item)
     }
 
     /// Returns the elements in order.
     pub fn iter(&self) -> impl Iterator<Item = &S> + '_ {
-        let slots = self.slots.iter().enumerate().filter(|(index, _)| self.stale.binary_search(index).is_err());
-        slots.filter_map(|(_, slot)| self.value(&slot.item))
+        self.view().iter().filter_map(|slot| self.value(&slot.item))
     }
 
     fn value(&self, id: &ItemId<S::Actor>) -> Option<&S> {
         self.items.entries().get(id).filter(|item| !item.present.is_empty()).map(|item| &item.value)
-    }
-
-    /// Returns whether a delta's slots [have their anchors](Seq::has_anchors_of), and `holds` is true of each value in it.
-    #[cfg(all(feature = "hub", any(unix, windows)))]
-    pub(crate) fn has_anchors_of(&self, delta: &Self, holds: impl Fn(&S, &S) -> bool) -> bool {
-        self.slots.has_anchors_of(&delta.slots)
-            && self.items.all_with(&delta.items, |ours, theirs| holds(&ours.value, &theirs.value))
-    }
-
-    /// Finds the stale slots. O(n log n).
-    fn index(&mut self) {
-        self.stale.clear();
-        let mut latest = BTreeMap::new();
-        for (index, slot) in self.slots.iter().enumerate() {
-            let rank = (slot.at, self.slots.dot_at(index), index);
-            let earlier = latest.remove(&slot.item).into_iter().chain([rank]);
-            let mut ranks: Vec<_> = earlier.collect();
-            ranks.sort();
-            latest.extend(ranks.pop_if(|_| self.value(&slot.item).is_some()).map(|winner| (&slot.item, winner)));
-            self.stale.extend(ranks.into_iter().map(|(_, _, index)| index));
-        }
-        self.stale.sort_unstable();
-        let present = self.items.entries().keys().filter(|id| self.value(id).is_some()).count();
-        self.is_untidy = !self.stale.is_empty() || present != latest.len() || self.slots.has_waiting();
     }
 }
 
@@ -141,36 +117,26 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
 
     const HAS_PAYLOADS: bool = true;
 
-    crate::__by_field!({ slots items } agrees group visitors revert);
+    crate::__by_field!({ slots items } agrees group walks revert);
 
     fn join(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>) {
         self.slots.join(own, &other.slots, theirs);
         self.items.join(own, &other.items, theirs);
-        self.index();
+        self.build_index();
     }
 
     fn join_delta(&mut self, own: &CausalContext<A>, delta: &Self, theirs: &CausalContext<A>) {
-        if delta.slots.is_bottom() && delta.items.entries().is_empty() {
-            return;
-        }
-        // If every item gains as many slots as it gains presence, a tidy list stays tidy.
-        let killed = self
-            .slots
-            .removed_by(&delta.slots, &Removal { dots: CausalContext::new(), is_named: true, includes_hidden: false });
-        let (added, mut balance) = (delta.slots.part(&theirs.minus(own)), BTreeMap::<&ItemId<A>, isize>::new());
-        let presence = |list: &Self, sign: isize| {
-            let present = delta.items.entries().keys().filter(|id| list.value(id).is_some());
-            present.map(|id| (id, sign)).collect::<Vec<_>>()
-        };
-        let before = presence(self, 1);
-        self.slots.join_delta(own, &delta.slots, theirs);
-        self.items.join_delta(own, &delta.items, theirs);
-        let slots = added.live_values().map(|slot| (&slot.item, 1)).chain(killed.iter().map(|slot| (&slot.item, -1)));
-        for (id, change) in slots.chain(before).chain(presence(self, -1)) {
-            *balance.entry(id).or_default() += change;
-        }
-        if self.is_untidy || self.slots.has_waiting() || balance.values().any(|sum| *sum != 0) {
-            self.index();
+        self.join_and_index(own, delta, theirs);
+    }
+
+    /// What a concurrent edit has left of a removed item is garbage too.
+    fn each_garbage(&self, cut: &Cut<A>, visit: &mut VisitRun<'_, A>) {
+        self.slots.each_garbage(cut, visit);
+        self.items.each_garbage(cut, visit);
+        for (id, item) in self.items.entries().iter().filter(|(_, item)| item.present.is_empty()) {
+            if cut.removed.contains(&id.0) && cut.seen.covers(&crate::kernel::twins::held(item)) {
+                item.each_stray(&Item::default(), visit);
+            }
         }
     }
 
@@ -180,6 +146,9 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
 
     fn clear(place: &mut Edit<'_, Self>) -> Result<(), Error<A>> {
         place.delta.is_cleaned = true;
+        if let Some(base) = place.base.filter(|base| base.index.is_some()) {
+            place.slots().remove_hidden(&base.slots, &base.slots.dots().minus(&base.view().dots()));
+        }
         place.slots().clear()?;
         place.items().clear()
     }
@@ -192,21 +161,19 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
         Some(Self::of(self.slots.renumbered(number)?, self.items.renumbered(number)?))
     }
 
-    /// Its `is_cleaned` says that the list had stale slots. They are left out, so that an undo does not restore them.
+    /// Events and undo leave out what does not show.
     fn removed_by(&self, delta: &Self, removal: &Removal<A>) -> Self {
-        let mut slots = self.slots.removed_by(&delta.slots, removal);
-        if !self.stale.is_empty() && !removal.includes_hidden {
-            let stale = self.stale.iter().filter_map(|index| self.slots.dot_at(*index)).collect();
-            slots = slots.part(&slots.dots().minus(&stale));
-        }
-        Self { is_cleaned: !self.stale.is_empty(), ..Self::of(slots, self.items.removed_by(&delta.items, removal)) }
+        let slots = if removal.includes_hidden { &self.slots } else { self.view() };
+        let mut items = self.items.removed_by(&delta.items, removal);
+        items.retain(|id| removal.includes_hidden || !self.is_hidden(id));
+        Self::of(slots.removed_by(&delta.slots, removal), items)
     }
 }
 
 impl<'e, A: Actor, S: DotStore<Actor = A>> Edit<'e, List<S>> {
     /// Returns the number of elements, including this edit's changes.
     pub fn len(&mut self) -> usize {
-        if self.delta.is_cleaned { self.slots().len() } else { self.base.map_or(0, List::len) }
+        self.slots().len()
     }
 
     /// Returns whether it is empty.
@@ -276,17 +243,19 @@ impl<'e, A: Actor, S: DotStore<Actor = A>> Edit<'e, List<S>> {
         items.into_at(item).into_field(|item| &item.value, |item| &mut item.value)
     }
 
-    /// Checks an index, which may be `beyond` the last element. Then removes the stale slots, so that an element's index
-    /// is that of its slot.
+    /// Checks an index, which may be `beyond` the last element. Then removes the stale slots, so that none
+    /// outranks a later move.
     fn clean(&mut self, index: usize, beyond: usize) -> Result<(), Error<A>> {
         let len = self.len();
         if index >= len + beyond {
             return Err(Error::OutOfRange { index, len });
         }
         self.session.check_indexes()?;
-        let stale = self.base.filter(|_| !self.delta.is_cleaned).map(|list| list.stale.as_slice());
-        self.delta.is_cleaned = true;
-        stale.into_iter().flatten().rev().try_for_each(|slot| self.slots().remove(*slot..slot + 1))
+        let is_cleaned = std::mem::replace(&mut self.delta.is_cleaned, true);
+        if let Some((base, index)) = self.base.filter(|_| !is_cleaned).and_then(|it| Some((it, it.index.as_ref()?))) {
+            self.slots().remove_hidden(&base.slots, &index.stale.iter().cloned().collect());
+        }
+        Ok(())
     }
 
     fn item_at(&mut self, index: usize) -> Result<ItemId<A>, Error<A>> {
@@ -301,7 +270,7 @@ impl<'e, A: Actor, S: DotStore<Actor = A>> Edit<'e, List<S>> {
     }
 
     fn slots(&mut self) -> Edit<'_, Seq<A, Slot<A>>> {
-        self.field(|list| &list.slots, |list| &mut list.slots)
+        self.field(|list| list.view(), |list| &mut list.slots)
     }
 
     fn items(&mut self) -> Edit<'_, AwMap<ItemId<A>, Item<S>>> {

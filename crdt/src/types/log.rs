@@ -150,6 +150,9 @@ impl<A: Actor, V: Clone + PartialEq> Edit<'_, Log<A, V>> {
     /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn append(&mut self, value: V) -> Result<(), Error<A>> {
         let (at, actor) = (self.now(), self.actor().clone());
+        // A replica does not follow a clock that is far ahead, but its entry must follow those that it has.
+        let last = self.base.and_then(|log| log.entries.iter().next_back()).map(|(last, _)| last.next(0));
+        let at = at.max(last.unwrap_or_default());
         let mut entries = self.field(|log| &log.entries, |log| &mut log.entries);
         entries.at(at).at(actor).mint(|_| Stamped { at, value }).map(drop)
     }

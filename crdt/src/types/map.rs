@@ -62,6 +62,15 @@ impl<K, S> AwMap<K, S> {
         &self.entries
     }
 
+    /// In a delta: keeps only the entries with these keys.
+    pub(crate) fn retain(&mut self, keep: impl Fn(&K) -> bool)
+    where
+        K: Ord + Clone,
+        S: DotStore,
+    {
+        self.entries.retain(|key, _| keep(key));
+    }
+
     /// Returns all entries, packed or not, by ascending key.
     fn all(&self) -> impl Iterator<Item = (&K, Held<'_, S>)> {
         let mut plain = self.entries.pairs().map(|(key, store)| (key, Held::Plain(store))).peekable();
@@ -97,16 +106,32 @@ impl<S: PartialEq> PartialEq for Held<'_, S> {
     }
 }
 
+#[cfg(feature = "hub")]
 impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
     /// Returns whether `holds` is true of each entry of a delta and this map's entry under its key.
-    #[cfg(all(feature = "hub", any(unix, windows)))]
     pub(crate) fn all_with(&self, delta: &Self, holds: impl Fn(&S, &S) -> bool) -> bool {
-        delta.all().all(|(key, theirs)| match self.entries.get(key) {
-            Some(ours) => holds(ours, &theirs),
-            None => holds(&self.packed.as_ref().and_then(|all| all.get(key)).unwrap_or_default(), &theirs),
-        })
+        let nothing = S::default();
+        delta.all().all(|(key, theirs)| holds(self.find(key).as_deref().unwrap_or(&nothing), &theirs))
     }
 
+    /// Visits the store of every entry, with visible contents or not.
+    pub(crate) fn each_value(&self, mut visit: impl FnMut(&S)) {
+        self.all().for_each(|(_, store)| visit(&store));
+    }
+
+    /// Returns the delta that has, under the new name of each key, what `rebased` makes of its entries here and in `theirs`.
+    pub(crate) fn rebased(&self, theirs: &Self, name: impl Fn(&K) -> K, rebased: impl Fn(&S, &S) -> S) -> Self {
+        let nothing = S::default();
+        let entries = self.all().map(|(key, ours)| {
+            let key = name(key);
+            let store = rebased(&ours, theirs.find(&key).as_deref().unwrap_or(&nothing));
+            (key, store)
+        });
+        Self::of(entries.filter(|(_, store)| !store.is_bottom()).collect())
+    }
+}
+
+impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
     /// Returns the value under a key, if it has visible contents. O(log n).
     #[must_use]
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&S>

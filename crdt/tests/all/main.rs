@@ -2,6 +2,7 @@
 
 mod bytes;
 mod collections;
+mod documents;
 mod examples;
 mod harness;
 mod laws;

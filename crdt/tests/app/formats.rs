@@ -8,6 +8,12 @@ use crate::{Disk, TaskFields as _, Tasks, replica};
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/format/app-vectors.txt");
 
+fn stored(name: &str) -> Vec<u8> {
+    let lines = std::fs::read_to_string(FILE).unwrap();
+    let hex = lines.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')).unwrap();
+    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
+}
+
 #[test]
 fn app_formats_match_the_stored_vectors_and_still_decode() {
     let disk = Disk::default();
@@ -22,13 +28,17 @@ fn app_formats_match_the_stored_vectors_and_still_decode() {
     .unwrap();
     let mut session = SyncSession::new();
     session.receive(&mut tasks, &SyncSession::new().poll(&mut peer).unwrap()).unwrap();
+    // Its array and its text have one atom each, which no edit writes any more.
+    let released_json = State::<Json>::from_bytes(&stored("json")).unwrap();
+    assert_eq!(released_json.to_value(), json.to_value());
     let now = [
         ("log", disk.bytes()),
         ("saved", tasks.state().save()),
         ("patch", tasks.state().patch(&peer.state().digest()).to_bytes()),
         ("stream", session.poll(&mut tasks).unwrap()),
         ("cursor", tasks.get("t").unwrap().notes.cursor(1, Bias::Left).unwrap().to_bytes()),
-        ("json", json.state().to_bytes()),
+        ("json", released_json.to_bytes()),
+        ("json-with-creations", json.state().to_bytes()),
     ];
     let line = |(name, bytes): &(&str, Vec<u8>)| format!("{name} {}\n", PathSegment::Bytes(bytes.clone()));
     let text: String = now.iter().map(line).collect();

@@ -1,4 +1,4 @@
-//! The tombstones of an empty sequence: packing them in a map, and dropping them once they are stable.
+//! Drops compacted tombstones, and packs those of an empty sequence in a map.
 
 use causal::{Actor, CausalContext, MAX_COUNTER};
 
@@ -25,7 +25,12 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
             return;
         }
         drop(anchors);
-        let kept = collect(|visit| self.each_stray(&Self::default(), visit)).minus(&gone);
+        self.drop_elements(&gone, theirs, is_state);
+    }
+
+    /// Drops elements. An anchor that is then in `theirs` and not in the sequence counts as none.
+    pub(super) fn drop_elements(&mut self, gone: &CausalContext<A>, theirs: &CausalContext<A>, is_state: bool) {
+        let kept = collect(|visit| self.each_stray(&Self::default(), visit)).minus(gone);
         let Self { order, .. } = self.part(&kept);
         self.order = Ordered { names: order.names.clone(), ..Ordered::default() };
         let is_compacted = |order: &Ordered<A, T>, id: Id| {

@@ -378,16 +378,18 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
     /// left anchor.
     fn among_concurrent(&self, span: &Span<T>, at: Option<Place>) -> Option<Place> {
         let (mut here, mut passing, mut next) = (at, false, at);
+        let right_of = |span: &Span<T>| if span.left.is_none() { self.right_at_top(span.right) } else { span.right };
+        let own_right = right_of(span);
         while let Some(place) = next {
             if !passing {
                 here = next;
             }
             let other = self.placed.get(place);
-            if Some(other.id) == span.right {
+            if Some(other.id) == own_right {
                 return here;
             }
             let left = self.compare(other.left, span.left, End::Start);
-            let right = self.compare(other.right, span.right, End::Finish);
+            let right = self.compare(right_of(other), own_right, End::Finish);
             if left == Ordering::Less || (left.is_eq() && right.is_eq() && self.comes_before(span.id, other.id)) {
                 return here;
             }
@@ -397,6 +399,12 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
             next = self.placed.next(place);
         }
         if passing { here } else { None }
+    }
+
+    /// Returns the right anchor by which an element without a left one is placed. If that was compacted, the right one may
+    /// have a left anchor itself. It then counts as none too, or the order would depend on the order of arrival.
+    pub(super) fn right_at_top(&self, right: Option<Id>) -> Option<Id> {
+        right.filter(|right| self.span_of(*right).is_none_or(|(span, offset)| span.left_of(offset).is_none()))
     }
 
     fn comes_before(&self, x: Id, y: Id) -> bool {

@@ -27,8 +27,8 @@ pub(super) fn revert<A: Actor, T: Clone + PartialEq>(
             }
         }
     }
-    // Elements whose tombstones were compacted go to the start, each after the one before.
-    let mut last_at_start = None;
+    // Elements whose tombstones were compacted follow the one that was restored before them, or else go to the start.
+    let mut last_gap = None;
     for span in removed.order.spans() {
         let (mut old, mut values) = (removed.order.names.dot(span.id), span.values.as_slice());
         let pieces = base.pieces_of(&old, span.len);
@@ -38,8 +38,8 @@ pub(super) fn revert<A: Actor, T: Clone + PartialEq>(
         let gaps: Vec<(Option<Id>, usize)> = if is_compacted { vec![(None, span.len)] } else { behind.collect() };
         for (tombstone, len) in gaps {
             let mut in_delta = |id: Id| Id { actor: delta.order.names.intern(base.order.names.name(id.actor)), ..id };
-            let [left, right] = [tombstone, base.order.successor(tombstone)].map(|id| id.map(&mut in_delta));
-            let mut left = left.or(last_at_start);
+            let gap = [tombstone, base.order.successor(tombstone)].map(|id| id.map(&mut in_delta));
+            let [mut left, right] = last_gap.filter(|_| is_compacted).unwrap_or(gap);
             for (first, values) in mint_runs(session, values.split_off(..len).into_iter().flatten().cloned())? {
                 let id = Id { actor: delta.order.names.intern(&first.actor), counter: first.counter };
                 let span = Span { id, len: values.len(), left, right, values };
@@ -47,7 +47,7 @@ pub(super) fn revert<A: Actor, T: Clone + PartialEq>(
                 (old, left) = (Dot { counter: old.counter + span.len as u64, ..old }, Some(span.last()));
                 delta.order.keep(span);
             }
-            last_at_start = if is_compacted { left } else { last_at_start };
+            last_gap = Some([left, right]);
         }
     }
     Ok(())

@@ -19,7 +19,7 @@ impl<A: Actor> Edit<'_, Json<A>> {
     /// Replaces the value with the contents of a [`Document`]. It is a new write, so only one replica should make it.
     ///
     /// Sets, lists and byte strings become arrays, and a text stays a text. Siblings, and the types of a place that has
-    /// several, become [conflicts](Json::conflicts); arrays among them are concatenated.
+    /// several, become [conflicts](Json::conflicts).
     ///
     /// # Errors
     /// Those of [`Self::set`].
@@ -32,10 +32,9 @@ impl<A: Actor> Edit<'_, Json<A>> {
         let counter = document.counter().map(|counter| counter.value().into());
         let set = document.set().map(|set| set.iter().map(value_of).collect());
         let list = document.list().map(|list| list.iter().map(value_of).collect());
-        siblings.chain(counter).chain(set).chain(list).try_for_each(|value: Value| self.fill(&value))?;
+        siblings.chain(counter).chain(set).chain(list).try_for_each(|value: Value| self.fill(&value, None))?;
         if let Some(text) = document.text() {
-            self.put(Atom::Text)?;
-            self.text().push(&text.to_string())?;
+            self.fill_text(&text.to_string())?;
         }
         if let Some(map) = document.map() {
             self.put(Atom::Object)?;

@@ -64,17 +64,14 @@ impl<A: ActorBytes> ItemBytes for Slot<A> {
 impl<A: ActorBytes, S: StoreBytes<Actor = A>> List<S> {
     fn indexed_if_state(mut self, from: &StoreReader<'_, A>) -> Self {
         if !from.is_delta() {
-            self.index();
+            self.build_index();
         }
         self
     }
 
-    /// Returns the index of an item in a list without stale slots. O(log n) unless it was moved.
+    /// Returns the index of an item. O(log n).
     fn index_of(&self, id: &ItemId<A>) -> Option<usize> {
-        let first_slot = self.slots.position_of(&Dot { counter: id.0.counter + 1, ..id.0.clone() });
-        let unmoved =
-            first_slot.map(|(index, _)| index).filter(|at| self.slots.get(*at).is_some_and(|it| it.item == *id));
-        unmoved.or_else(|| self.slots.iter().position(|slot| slot.item == *id))
+        self.view().position_of(&self.slot_of(id)?).map(|(index, _)| index)
     }
 }
 
@@ -117,8 +114,8 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> StoreBytes for List<S> {
     }
 
     fn each_change(&self, effect @ [added, removed]: [&Self; 2], to: &mut Changes) {
-        let is_plain = self.stale.is_empty() && !removed.is_cleaned && !self.slots.has_waiting();
-        let Some(splices) = self.slots.splices([&added.slots, &removed.slots]).filter(|_| is_plain) else {
+        let is_plain = self.index.as_ref().is_none_or(|index| !index.has_jumped) && !self.slots.has_waiting();
+        let Some(splices) = self.view().splices([&added.slots, &removed.slots]).filter(|_| is_plain) else {
             if !effect.into_iter().all(Self::is_bottom) {
                 to.push(ChangeKind::Value);
             }

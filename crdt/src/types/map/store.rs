@@ -13,7 +13,7 @@ use crate::types::map::{AwMap, Held};
 use crate::{DotMap, DotStore, Edit, Error, KeyBytes, StoreBytes, StoreReader, StoreWriter, Visit, Wanted};
 
 impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
-    fn find(&self, key: &K) -> Option<Held<'_, S>> {
+    pub(super) fn find(&self, key: &K) -> Option<Held<'_, S>> {
         self.entries.get(key).map(Held::Plain).or_else(|| self.packed.as_ref()?.get(key).map(Held::Unpacked))
     }
 

@@ -1,0 +1,127 @@
+//! Rebasing: a device takes the node's state, and writes what only it has again as a new actor.
+//!
+//! That is needed if the node has compacted the anchors of its edits, or holds other edits of its actor.
+
+use std::collections::BTreeMap;
+
+use causal::{ActorId, CausalContext, Run};
+
+use crate::hub::message::{Change, Version};
+use crate::kernel::rebase::Rebase;
+use crate::kernel::runs::collect;
+use crate::kernel::twins::held;
+use crate::sync::history::History;
+use crate::{Delta, DotStore as _, Json, State};
+
+type Dots = CausalContext<ActorId>;
+
+/// The device's side of a rebase.
+pub(super) struct Ours<'o> {
+    pub(super) state: &'o State<Json>,
+    pub(super) history: &'o History<ActorId>,
+    /// Its latest changes, which no node has confirmed.
+    pub(super) unsent: Vec<&'o Change>,
+}
+
+/// Returns the dots of an actor from a counter on.
+fn dots_from(context: &Dots, actor: &ActorId, first: u64) -> Dots {
+    let tail = collect(|visit| visit(actor, Run { first, last: causal::MAX_COUNTER }));
+    tail.intersection(context)
+}
+
+/// Returns for each actor the first dot that is at different places, or has different payloads.
+fn first_clashes(ours: &Json, theirs: &Json) -> BTreeMap<ActorId, u64> {
+    let mut common = held(ours).intersection(&held(theirs));
+    let strays = collect(|visit| ours.part(&common).each_stray(theirs, visit));
+    let (mut firsts, mut clashes) = (BTreeMap::new(), Vec::from_iter(strays.runs().map(|(it, run)| (*it, run.first))));
+    loop {
+        for (actor, counter) in clashes.drain(..) {
+            firsts.entry(actor).and_modify(|first: &mut u64| *first = counter.min(*first)).or_insert(counter);
+            common = common.minus(&dots_from(&common, &actor, counter));
+        }
+        match theirs.agrees(&ours.part(&common)) {
+            Ok(()) => return firsts,
+            Err(twice) => clashes.push((twice.0.actor, twice.0.counter)),
+        }
+    }
+}
+
+fn delta_of(change: &Change) -> Delta<Json> {
+    Delta::from_own_bytes(&change.delta).unwrap_or_default()
+}
+
+impl Ours<'_> {
+    /// Returns the actors whose edits differ from those of the node, each with its first dot that does.
+    fn forks(&self, theirs: &State<Json>, version: &Version) -> BTreeMap<ActorId, u64> {
+        let clashes = first_clashes(self.state, theirs);
+        let mut forks = BTreeMap::new();
+        for (actor, _) in self.state.context().iter() {
+            let (own, other) = (self.history.version.of(actor), version.of(actor));
+            let mut chain = self.history.recent.iter().filter(|it| it.actor == *actor).map(|it| it.after).chain([own]);
+            let is_ancestor = chain.find(|head| head.count == other.count).map(|head| head == other);
+            let unsent: Vec<Delta<Json>> =
+                self.unsent.iter().filter(|it| it.actor == *actor).map(|it| delta_of(it)).collect();
+            let is_forked = match is_ancestor {
+                Some(is_ancestor) => !is_ancestor,
+                None if other.count > own.count && !unsent.is_empty() => true,
+                None => version.only(|it| it == actor).agrees(&self.history.version).is_err(),
+            };
+            let clash = clashes.get(actor).copied();
+            if is_forked || clash.is_some() {
+                forks.insert(*actor, self.first_dot_of_fork(actor, &unsent, clash, theirs));
+            }
+        }
+        forks
+    }
+
+    /// A fork begins after the last unsent change of which the node holds anything, and before the first clash.
+    fn first_dot_of_fork(
+        &self,
+        actor: &ActorId,
+        unsent: &[Delta<Json>],
+        clash: Option<u64>,
+        theirs: &State<Json>,
+    ) -> u64 {
+        let (mut first, mut has_clashed) = (None, false);
+        for delta in unsent {
+            let added = dots_from(&delta.touched().dots(), actor, 1);
+            let Some(start) = added.dots().next().map(|dot| dot.counter) else { continue };
+            has_clashed |= clash.is_some_and(|clash| clash <= added.max(actor));
+            let missing = collect(|visit| delta.touched().each_stray(theirs, visit));
+            first = if has_clashed || missing.covers(&added) { first.or(Some(start)) } else { None };
+        }
+        // The dot before a slot is that of its item, which has no payload that could clash.
+        let before_clash = clash.filter(|clash| first.is_none_or(|first| *clash < first)).map(|it| (it - 1).max(1));
+        before_clash.or(first).unwrap_or(self.state.context().max(actor).min(theirs.context().max(actor)) + 1)
+    }
+
+    /// Returns the node's state and version with all edits that only the device has, as those of a new actor.
+    pub(super) fn onto(&self, mut theirs: State<Json>, mut version: Version, actor: ActorId) -> (State<Json>, Version) {
+        let (context, forks) = (self.state.context(), self.forks(&theirs, &version));
+        // The old dots count as removed, in case an upload of them is still under way.
+        let (mut news, mut removed) = (context.minus(theirs.context()), context.minus(theirs.context()));
+        for (actor, first) in &forks {
+            news.union(&dots_from(context, actor, *first));
+            removed = removed.minus(&dots_from(context, actor, 1));
+        }
+        let mut rebase = Rebase::new(actor, &news);
+        for change in self.history.recent.iter().filter(|change| forks.contains_key(&change.actor)) {
+            delta_of(change).touched().each_counter(&mut |counter| {
+                let shared =
+                    counter.totals().filter(|it| it.run.actor == change.actor && it.mark.upto < forks[&change.actor]);
+                rebase.totals.extend(shared.map(|seen| (seen.run, seen.mark)));
+            });
+        }
+        let added = Delta::from_parts(self.state.rebased(&theirs, &rebase), rebase.context(), true);
+        let gone =
+            theirs.dots().intersection(&context.minus(&news)).minus(&self.state.dots()).minus(&rebase.kept.take());
+        removed.union(&gone);
+        theirs.take(&Delta::from_parts(self.state.part(&gone), removed, false));
+        theirs.take(&added);
+        version.join(&self.history.version.only(|actor| !forks.contains_key(actor)));
+        if !added.is_empty() || !gone.is_empty() {
+            version.raise(&actor, self.history.next(&actor, 0, added.to_bytes()).head());
+        }
+        (theirs, version)
+    }
+}

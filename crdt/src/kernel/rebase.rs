@@ -1,0 +1,54 @@
+//! [`Rebase`], the plan by which a replica writes its edits again on top of another state.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use causal::{Actor, CausalContext, Dot, DotFun, Run};
+
+use crate::{Mark, Payload};
+
+/// The dots that only a replica has, and their new names: those of one new actor, in the same order.
+pub(crate) struct Rebase<A> {
+    actor: A,
+    /// For the first dot of each run: its length, and its first new counter.
+    runs: BTreeMap<Dot<A>, (u64, u64)>,
+    len: u64,
+    /// For the first dot of a run of increments: the last of its totals that the other state includes, if that is known.
+    pub(crate) totals: BTreeMap<Dot<A>, Mark>,
+    /// The dots that the replica has replaced, and that must stay in the other state.
+    pub(crate) kept: RefCell<CausalContext<A>>,
+}
+
+impl<A: Actor> Rebase<A> {
+    pub(crate) fn new(actor: A, news: &CausalContext<A>) -> Self {
+        let mut rebase =
+            Self { actor, runs: BTreeMap::new(), len: 0, totals: BTreeMap::new(), kept: RefCell::default() };
+        for (actor, run) in news.runs() {
+            let len = run.last - run.first + 1;
+            rebase.runs.insert(Dot::new(actor.clone(), run.first), (len, rebase.len + 1));
+            rebase.len += len;
+        }
+        rebase
+    }
+
+    /// Returns the new name of a dot, if it gets one.
+    pub(crate) fn new_name(&self, dot: &Dot<A>) -> Option<Dot<A>> {
+        let (first, (len, new)) = self.runs.range(..=dot).next_back().filter(|(first, _)| first.actor == dot.actor)?;
+        let offset = dot.counter - first.counter;
+        (offset < *len).then(|| Dot::new(self.actor.clone(), new + offset))
+    }
+
+    /// Returns all new names.
+    pub(crate) fn context(&self) -> CausalContext<A> {
+        let mut context = CausalContext::new();
+        if self.len > 0 {
+            context.insert_run(self.actor.clone(), Run { first: 1, last: self.len });
+        }
+        context
+    }
+
+    /// Returns those dots of a place that get new names, under those.
+    pub(crate) fn place<V: Payload<A>>(&self, ours: &DotFun<A, V>) -> DotFun<A, V> {
+        ours.iter().filter_map(|(dot, value)| Some((self.new_name(dot)?, value.clone()))).collect()
+    }
+}

@@ -1,0 +1,115 @@
+//! The entries that only the counter of a JSON number has. A plain counter ignores them.
+//!
+//! An assignment holds the bits of a float: the sum of an actor's amounts beyond the digits of a [`Decimal`]. A reset without
+//! marks says that the increments were made on a number that had been set.
+
+use causal::{Actor, Dot, Hlc};
+
+#[cfg(feature = "hub")]
+use crate::kernel::rebase::Rebase;
+use crate::types::counter::{Contribution, Counter};
+use crate::{Decimal, Edit, Error};
+#[cfg(feature = "hub")]
+use crate::{Mark, Seen, Tally};
+
+fn remainder_in<A>(entry: &Contribution<A>) -> Option<f64> {
+    let Contribution::Set { value, .. } = entry else { return None };
+    Some(f64::from_bits(value.cast_unsigned())).filter(|remainder| remainder.abs() < 1.0)
+}
+
+fn run_of<A: Actor>(dot: &Dot<A>, entry: &Contribution<A>) -> Option<Dot<A>> {
+    if let Contribution::Tally(tally) = entry { Some(Dot { counter: tally.run, ..dot.clone() }) } else { None }
+}
+
+impl<A: Actor> Counter<A> {
+    /// Returns the sum beyond the digits of [`Self::exact`], if the number must be a float.
+    pub(crate) fn remainder(&self) -> Option<f64> {
+        self.live.iter().filter_map(|(_, entry)| remainder_in(entry)).reduce(|sum, it| sum + it)
+    }
+
+    /// Returns whether the increments were made on more than is left: on a number that was set, or on earlier increments.
+    pub(crate) fn had_base(&self) -> bool {
+        let marks = || self.live.iter().flat_map(|(_, entry)| entry.seen());
+        self.live.iter().any(|(dot, entry)| match entry {
+            Contribution::Reset(marks) => marks.is_empty(),
+            _ => run_of(dot, entry).is_some_and(|run| marks().any(|seen| seen.run == run)),
+        })
+    }
+}
+
+impl<A: Actor> Edit<'_, Counter<A>> {
+    /// Adds an amount with a remainder, to a number that has or has not been set.
+    pub(crate) fn add_to(&mut self, has_base: bool, amount: Decimal, remainder: Option<f64>) -> Result<(), Error<A>> {
+        let actor = self.actor().clone();
+        let mut place = self.field(|counter| &counter.live, |counter| &mut counter.live);
+        let own = place.everything().filter(|(dot, it)| dot.actor == actor && !matches!(it, Contribution::Reset(_)));
+        let own: Vec<_> = own.map(|(dot, entry)| (dot.clone(), remainder_in(entry))).collect();
+        if amount != Decimal::default() || remainder.is_none() {
+            super::increment(place.reborrow(), amount)?;
+        }
+        if let Some(remainder) = remainder {
+            let sum = own.iter().filter_map(|(_, remainder)| *remainder).fold(remainder, |sum, it| sum + it);
+            place.mint(|_| Contribution::Set { at: Hlc(0), value: sum.to_bits().cast_signed(), seen: Vec::new() })?;
+            own.iter().filter(|(_, it)| it.is_some()).for_each(|(dot, _)| place.supersede(dot.clone()));
+        }
+        if has_base && own.is_empty() {
+            place.mint(|_| Contribution::Reset(Vec::new()))?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(feature = "hub")]
+impl<A: Actor> Counter<A> {
+    pub(crate) fn to_float(&self) -> f64 {
+        self.exact().to_string().parse().unwrap_or_default()
+    }
+
+    /// Iterates over the totals that it knows of each run of increments.
+    pub(crate) fn totals(&self) -> impl Iterator<Item = Seen<A>> {
+        self.live.iter().flat_map(|(dot, entry)| {
+            let own = run_of(dot, entry).into_iter().flat_map(move |run| {
+                let Contribution::Tally(tally) = entry else { unreachable!("only a tally has a run") };
+                [Mark { upto: dot.counter, total: tally.total }, tally.reset]
+                    .map(|mark| Seen { run: run.clone(), mark })
+            });
+            own.chain(entry.seen().iter().cloned()).filter(|seen| seen.mark.upto > 0)
+        })
+    }
+
+    /// Returns a delta for `theirs` with all that gets a new name, and an unused new dot if some increments are left out
+    /// because their amount is not known.
+    pub(crate) fn rebased(&self, theirs: &Self, rebase: &Rebase<A>) -> (Self, Option<Dot<A>>) {
+        let is_shared = |seen: &Seen<A>| rebase.new_name(&Dot::new(seen.run.actor.clone(), seen.mark.upto)).is_none();
+        let (mut delta, mut uncounted) = (Self { live: rebase.place(&self.live) }, None);
+        for (dot, entry) in self.live.iter() {
+            let Some(new) = rebase.new_name(dot) else { continue };
+            let Some((run, Contribution::Tally(tally))) = run_of(dot, entry).zip(Some(entry)) else {
+                if !entry.seen().is_empty() {
+                    let marks: Vec<_> = entry.seen().iter().filter(|seen| is_shared(seen)).cloned().collect();
+                    delta.live.retain(|other, _| *other != new);
+                    if !marks.is_empty() {
+                        delta.live.insert(new, Contribution::Reset(marks));
+                    }
+                }
+                continue;
+            };
+            let in_theirs: Vec<_> = theirs.totals().filter(|seen| seen.run == run).collect();
+            let resets = self.totals().filter(|seen| seen.run == run && seen.mark.upto < dot.counter);
+            let known = in_theirs.iter().filter(|seen| is_shared(seen)).cloned().chain(resets).map(|seen| seen.mark);
+            let base = known.chain(rebase.totals.get(&run).copied()).max_by_key(|mark| mark.upto);
+            let continued = theirs.live.iter().filter(|(dot, entry)| run_of(dot, entry).as_ref() == Some(&run));
+            rebase.kept.borrow_mut().extend(continued.map(|(dot, _)| dot.clone()));
+            delta.live.retain(|other, _| *other != new);
+            let is_known = base.is_some() || in_theirs.is_empty() || rebase.new_name(&run).is_some();
+            match tally.total.checked_sub(base.unwrap_or_default().total).filter(|_| is_known) {
+                Some(total) => {
+                    let tally = Tally { run: new.counter, total, reset: Mark::default() };
+                    delta.live.insert(new, Contribution::Tally(tally));
+                }
+                None => uncounted = Some(new),
+            }
+        }
+        (delta, uncounted)
+    }
+}

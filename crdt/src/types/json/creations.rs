@@ -1,0 +1,275 @@
+//! Concurrent creations of an array or a text, of which one shows.
+//!
+//! A creation writes an atom before its contents and an equal one after them, so it owns the dots between the two. The
+//! contents of all creations are in one list or text, and those of the losers are hidden. What was inserted later, or by a
+//! release that wrote one atom, has no owner and always shows.
+
+use std::sync::OnceLock;
+
+use causal::{Actor, CausalContext, Dot, Hlc, Run};
+use serde_json::Value;
+
+use crate::types::json::atom::Atom;
+use crate::types::json::{Atoms, INITIAL, Json};
+use crate::{DotStore as _, List, Text};
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Creation<A> {
+    at: Hlc,
+    pub(super) first_atom: Dot<A>,
+    pub(super) last_atom: Dot<A>,
+}
+
+impl<A: Actor> Creation<A> {
+    fn len(&self) -> u64 {
+        self.last_atom.counter - self.first_atom.counter - 1
+    }
+
+    fn first(&self) -> Dot<A> {
+        Dot::new(self.first_atom.actor.clone(), self.first_atom.counter + 1)
+    }
+
+    /// Returns the number of its dots before one that it owns.
+    fn offset_of(&self, dot: &Dot<A>) -> Option<u64> {
+        (self.first_atom < *dot && *dot < self.last_atom).then(|| dot.counter - self.first_atom.counter - 1)
+    }
+
+    fn dots(&self) -> CausalContext<A> {
+        let (mut dots, first) = (CausalContext::new(), self.first());
+        if self.len() > 0 {
+            dots.insert_run(first.actor, Run { first: first.counter, last: self.last_atom.counter - 1 });
+        }
+        dots
+    }
+}
+
+/// Returns the creations of one kind, by ascending dots.
+pub(super) fn creations<A: Actor>(atoms: &Atoms<A>, kind: &Atom) -> Vec<Creation<A>> {
+    let (mut found, mut all) = (Vec::new(), atoms.iter().filter(|(_, atom)| atom.value == *kind).peekable());
+    while let Some((first, atom)) = all.next() {
+        let last = all.next_if(|(last, other)| last.actor == first.actor && other.at == atom.at);
+        found.extend(last.map(|(last, _)| Creation {
+            at: atom.at,
+            first_atom: first.clone(),
+            last_atom: last.clone(),
+        }));
+    }
+    found
+}
+
+/// The creations of one kind at a place where some must be hidden.
+#[derive(Clone, Debug)]
+pub(super) struct Rivals<A> {
+    creations: Vec<Creation<A>>,
+    /// Whether any atom of this kind is no initial value.
+    has_edit: bool,
+    /// For each creation: whether its contents have been edited.
+    is_edited: Vec<bool>,
+    winner: Option<usize>,
+}
+
+/// The elements that a creation owns: for each, its offset, its index among all, and its value unless that was edited.
+type Owned<T> = Vec<(u64, usize, Option<T>)>;
+
+impl<A: Actor> Rivals<A> {
+    fn of(atoms: &Atoms<A>, kind: &Atom) -> Option<Self> {
+        let creations = if atoms.len() > 2 { creations(atoms, kind) } else { return None };
+        let has_edit = atoms.iter().any(|(_, atom)| atom.value == *kind && atom.at != INITIAL);
+        let has_losers = creations.len() > 1 || (has_edit && creations.iter().any(|it| it.at == INITIAL));
+        has_losers.then_some(Self { creations, has_edit, is_edited: Vec::new(), winner: None })
+    }
+
+    fn is_same_as(&self, other: &Self) -> bool {
+        self.creations == other.creations && self.has_edit == other.has_edit
+    }
+
+    /// Chooses the latest of the edited creations, or else of all. Of equal ones the first shows, so that what was appended
+    /// to any of them follows it.
+    fn choose<T: PartialEq>(&mut self, owned: impl Fn(&Creation<A>) -> Owned<T>) {
+        let all = self.creations.iter().enumerate().filter(|(_, it)| it.at != INITIAL || !self.has_edit);
+        self.winner = all.clone().max_by_key(|(at, it)| (self.is_edited[*at], it.at)).map(|(at, _)| at);
+        if let Some(latest) = self.winner.filter(|latest| !self.is_edited[*latest]) {
+            let contents = owned(&self.creations[latest]);
+            let all = all.map(|(at, creation)| (at, owned(creation)));
+            let equal = all.filter(|(_, other)| other.len() == contents.len() && is_part_of(other, &contents));
+            self.winner = equal.min_by_key(|(_, other)| other.first().map(|(_, index, _)| *index)).map(|(at, _)| at);
+        }
+    }
+
+    fn losers(&self) -> impl Iterator<Item = (usize, &Creation<A>)> {
+        self.creations.iter().enumerate().filter(|(at, _)| Some(*at) != self.winner)
+    }
+
+    /// Returns the dots that are hidden while a creation shows.
+    fn hidden_by(&self, shown: Option<usize>) -> CausalContext<A> {
+        let mut hidden = CausalContext::new();
+        let others = self.creations.iter().enumerate().filter(|(at, _)| Some(*at) != shown);
+        others.for_each(|(_, creation)| hidden.union(&creation.dots()));
+        hidden
+    }
+
+    pub(super) fn hidden(&self) -> CausalContext<A> {
+        self.hidden_by(self.winner)
+    }
+
+    pub(super) fn is_losers_atom(&self, dot: &Dot<A>) -> bool {
+        self.losers().any(|(_, creation)| [&creation.first_atom, &creation.last_atom].contains(&dot))
+    }
+
+    /// Returns the hidden dots for each loser that is a sibling, the latest first. One that nobody has edited is none if it is
+    /// an initial value, or what the winner was before its edits.
+    fn siblings<T: PartialEq>(&self, owned: impl Fn(&Creation<A>) -> Owned<T>) -> Vec<CausalContext<A>> {
+        let winner = self.winner.map(|at| (self.creations[at].len(), owned(&self.creations[at])));
+        let is_copy = |it: &Creation<A>| {
+            winner.as_ref().is_some_and(|(len, contents)| *len == it.len() && is_part_of(contents, &owned(it)))
+        };
+        let losers = self.losers().filter(|(at, it)| self.is_edited[*at] || (it.at != INITIAL && !is_copy(it)));
+        let mut losers: Vec<_> = losers.collect();
+        losers.sort_by_key(|(_, creation)| creation.at);
+        losers.into_iter().rev().map(|(at, _)| self.hidden_by(Some(at))).collect()
+    }
+}
+
+/// Returns whether each unedited element is also in the contents of an unedited creation, at the same offset.
+fn is_part_of<T: PartialEq>(part: &Owned<T>, whole: &Owned<T>) -> bool {
+    part.iter().filter(|(.., value)| value.is_some()).all(|(offset, _, value)| {
+        whole.binary_search_by_key(offset, |(offset, ..)| *offset).is_ok_and(|at| whole[at].2 == *value)
+    })
+}
+
+fn holds_only<A: Actor>(element: &Json<A>, creation: &Creation<A>) -> bool {
+    let mut holds_only = true;
+    element.each_dot(&mut |dot| holds_only &= creation.offset_of(dot).is_some());
+    holds_only
+}
+
+fn owned_elements<A: Actor>(list: &List<Json<A>>, creation: &Creation<A>) -> Owned<Value> {
+    let owned = list.all_elements().enumerate().filter_map(|(index, (dot, element))| {
+        Some((creation.offset_of(dot)?, index, holds_only(element, creation).then(|| element.to_value())))
+    });
+    owned.collect()
+}
+
+fn owned_characters<A: Actor>(text: &Text<A>, creation: &Creation<A>) -> Owned<char> {
+    let all = text.characters().dotted().enumerate();
+    all.filter_map(|(index, (dot, character))| Some((creation.offset_of(&dot)?, index, Some(*character)))).collect()
+}
+
+/// The rivals of a text, and a copy of it without the hidden characters.
+#[derive(Clone, Debug)]
+pub(super) struct TextView<A: Actor> {
+    pub(super) rivals: Rivals<A>,
+    pub(super) text: Text<A>,
+}
+
+/// The facts that a state's atoms imply, at a place that has rivals.
+#[derive(Clone, Debug)]
+pub(super) struct Views<A: Actor> {
+    pub(super) array: Option<Rivals<A>>,
+    /// It is made on first use, because a text in ordered storage is loaded in parts.
+    text: OnceLock<Option<TextView<A>>>,
+    /// Whether the last merge may have changed a winner.
+    pub(super) has_jumped: bool,
+}
+
+/// A delta that was just merged: the context before it, its store, and its context.
+pub(super) type Merged<'m, A> = (&'m CausalContext<A>, &'m Json<A>, &'m CausalContext<A>);
+
+impl<A: Actor> Json<A> {
+    pub(super) fn text_view(&self) -> Option<&TextView<A>> {
+        let build = || {
+            let (mut rivals, mut text) = (self.text_rivals()?, self.fields.text.or_empty().into_owned());
+            rivals.choose(|creation| owned_characters(&text, creation));
+            text.characters_mut().kill(&rivals.hidden());
+            Some(TextView { rivals, text })
+        };
+        self.views.as_ref()?.text.get_or_init(build).as_ref()
+    }
+
+    /// Returns the rivals of the text, without a winner.
+    fn text_rivals(&self) -> Option<Rivals<A>> {
+        let (mut rivals, text) = (Rivals::of(&self.fields.atoms, &Atom::Text)?, self.fields.text.or_empty());
+        let is_edited = |it: &Creation<A>| !text.characters().is_intact(&it.first(), it.len() as usize);
+        rivals.is_edited = rivals.creations.iter().map(is_edited).collect();
+        Some(rivals)
+    }
+
+    /// Updates the views after a change. If that is a delta, it costs little unless a creation gets its first edit.
+    pub(super) fn update_views(&mut self, merged: Option<Merged<'_, A>>) {
+        if self.views.is_none() && self.fields.atoms.len() <= 2 {
+            return;
+        }
+        let old = self.views.take().filter(|_| merged.is_some());
+        let (old_array, old_text) = old.map(|old| (old.array, old.text.into_inner().flatten())).unwrap_or_default();
+        let (array, has_array_jumped) = self.array_rivals(old_array, merged);
+        if self.fields.array.store().is_some() {
+            self.fields.array.store_mut().hide(array.as_ref().map(Rivals::hidden).unwrap_or_default());
+        }
+        let has_text_rivals = Rivals::of(&self.fields.atoms, &Atom::Text).is_some();
+        let text = old_text.zip(merged).and_then(|(view, merged)| self.follow(view, merged));
+        let has_jumped = has_array_jumped || (has_text_rivals && text.is_none());
+        let text = text.map_or_else(OnceLock::new, |view| Some(view).into());
+        self.views = (array.is_some() || has_text_rivals).then(|| Box::new(Views { array, text, has_jumped }));
+    }
+
+    /// Merges a delta into the view of the text, unless the winner may have changed.
+    fn follow(&self, mut view: TextView<A>, (own, delta, theirs): Merged<'_, A>) -> Option<TextView<A>> {
+        let rivals = self.text_rivals()?;
+        let is_complete = rivals.creations.iter().all(|creation| own.covers(&creation.dots()));
+        let is_same = is_complete && rivals.is_same_as(&view.rivals) && rivals.is_edited == view.rivals.is_edited;
+        delta.fields.text.store().filter(|_| is_same).into_iter().for_each(|it| view.text.join_delta(own, it, theirs));
+        is_same.then_some(view)
+    }
+
+    /// Returns the rivals of the array, and whether they were judged anew.
+    fn array_rivals(&self, old: Option<Rivals<A>>, merged: Option<Merged<'_, A>>) -> (Option<Rivals<A>>, bool) {
+        let Some(mut rivals) = Rivals::of(&self.fields.atoms, &Atom::Array) else { return (None, false) };
+        let (list, old) = (self.fields.array.or_empty(), old.filter(|old| old.is_same_as(&rivals)));
+        let is_edited = |(at, creation): (usize, &Creation<A>)| {
+            let dots = creation.dots();
+            let (Some(old), Some((own, delta, theirs))) = (&old, merged) else { return !list.is_intact(&dots) };
+            let (named, delta) = (theirs.intersection(&dots), delta.fields.array.or_empty());
+            let mut touched = list.elements_in(&delta).filter(|(dot, _)| dots.contains(dot)).peekable();
+            match touched.peek() {
+                None if named.is_empty() => old.is_edited[at],
+                _ if own.covers(&dots) && !delta.dots().covers(&named) => true,
+                _ => touched.any(|(_, element)| !holds_only(element, creation)) || !list.is_intact(&dots),
+            }
+        };
+        rivals.is_edited = rivals.creations.iter().enumerate().map(is_edited).collect();
+        if let Some(old) = old.filter(|old| old.is_edited == rivals.is_edited) {
+            return (Some(old), false);
+        }
+        rivals.choose(|creation| owned_elements(&list, creation));
+        (Some(rivals), true)
+    }
+
+    /// Returns the values of the losing creations of a kind.
+    pub(super) fn losing_values(&self, kind: &Atom) -> Vec<Value> {
+        let (list, text) = (self.fields.array.or_empty(), self.fields.text.or_empty());
+        let array = |hidden: CausalContext<A>| -> Value {
+            list.all_elements().filter(|(dot, _)| !hidden.contains(dot)).map(|(_, it)| it.to_value()).collect()
+        };
+        let string = |hidden: CausalContext<A>| -> Value {
+            let placed = text.characters().dotted().take(text.len());
+            placed.filter(|(dot, _)| !hidden.contains(dot)).map(|(_, it)| it).collect::<String>().into()
+        };
+        let values: Vec<Value> = match (kind, self.views.as_ref().and_then(|views| views.array.as_ref())) {
+            (Atom::Array, Some(rivals)) => {
+                rivals.siblings(|it| owned_elements(&list, it)).into_iter().map(array).collect()
+            }
+            (Atom::Text, _) => {
+                let siblings = self.text_view().map(|view| view.rivals.siblings(|it| owned_characters(&text, it)));
+                siblings.into_iter().flatten().map(string).collect()
+            }
+            _ => Vec::new(),
+        };
+        let mut distinct = Vec::from_iter((!values.is_empty()).then(|| self.value_as(kind)));
+        for value in values {
+            if !distinct.contains(&value) {
+                distinct.push(value);
+            }
+        }
+        distinct.into_iter().skip(1).collect()
+    }
+}

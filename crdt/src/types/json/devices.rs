@@ -1,0 +1,101 @@
+//! The operations on a [`Json`] that only devices and their nodes need.
+
+use causal::{Actor, CausalContext};
+use serde_json::Value;
+
+use crate::kernel::rebase::Rebase;
+use crate::types::json::atom::Atom;
+use crate::types::json::store::Fields;
+use crate::types::json::{INITIAL, Json};
+use crate::{Boxed, Counter, DotStore, Stamped, Text};
+
+impl<A: Actor> Json<A> {
+    /// Returns whether all that a delta inserts into arrays and texts is anchored in the same one. Elements that are `seen`
+    /// need no anchors.
+    pub(crate) fn has_anchors_of(&self, delta: &Self, seen: &CausalContext<A>) -> bool {
+        let (ours, Fields { text, array, object, .. }) = (&self.fields, &delta.fields);
+        let holds = |ours: &Self, theirs: &Self| ours.has_anchors_of(theirs, seen);
+        text.store().is_none_or(|text| ours.text.or_empty().characters().has_anchors_of(text.characters(), seen))
+            && array.store().is_none_or(|array| ours.array.or_empty().has_anchors_of(array, seen, holds))
+            && object.store().is_none_or(|object| ours.object.or_empty().all_with(object, holds))
+    }
+
+    pub(crate) fn each_counter(&self, visit: &mut dyn FnMut(&Counter<A>)) {
+        self.fields.increments.store().into_iter().for_each(&mut *visit);
+        self.fields.array.store().into_iter().for_each(|list| list.each_value(|it| it.each_counter(visit)));
+        self.fields.object.store().into_iter().for_each(|map| map.each_value(|it| it.each_counter(visit)));
+    }
+
+    /// Returns a delta for `theirs` with all that gets a new name.
+    pub(crate) fn rebased(&self, theirs: &Self, rebase: &Rebase<A>) -> Self {
+        fn boxed<S: DotStore>([ours, theirs]: [&Boxed<S>; 2], rebased: impl FnOnce(&S, &S) -> S) -> Boxed<S> {
+            let delta = ours.store().map(|ours| rebased(ours, &theirs.or_empty()));
+            delta.filter(|delta| !delta.is_bottom()).map(Boxed::of).unwrap_or_default()
+        }
+        let (both, inner) = ([&self.fields, &theirs.fields], |ours: &Self, theirs: &Self| ours.rebased(theirs, rebase));
+        let mut atoms = rebase.place(&self.fields.atoms);
+        let increments = boxed(both.map(|it| &it.increments), |ours, theirs| {
+            let (delta, uncounted) = ours.rebased(theirs, rebase);
+            // The number as it is here becomes a sibling, if the increments that only it has cannot be told.
+            if let Some(dot) = uncounted {
+                let number = self.to_value().as_f64().unwrap_or_default() - theirs.to_float() - delta.to_float();
+                let number = if number.fract() == 0.0 { Value::from(number as i64) } else { number.into() };
+                atoms.insert(dot, Stamped { at: INITIAL.next(0), value: Atom::of(&number) });
+            }
+            delta
+        });
+        Self::of(Fields {
+            atoms,
+            increments,
+            text: boxed(both.map(|it| &it.text), |ours, theirs| {
+                let mut text = Text::default();
+                *text.characters_mut() = ours.characters().rebased(theirs.characters(), rebase, |_| None, |it| *it);
+                text
+            }),
+            array: boxed(both.map(|it| &it.array), |ours, theirs| ours.rebased(theirs, rebase, inner)),
+            object: boxed(both.map(|it| &it.object), |ours, theirs| ours.rebased(theirs, String::clone, inner)),
+        })
+    }
+}
+
+#[cfg(any(unix, windows))]
+impl<A: Actor> crate::Edit<'_, Json<A>> {
+    /// Writes each array and text again that is mostly tombstones, so that all of those follow its last element and can be
+    /// compacted. It must be the only step of its edit. A concurrent insertion then ends up at the end.
+    pub(crate) fn rewrite_sequences(&mut self) -> Result<(), crate::Error<A>> {
+        use crate::types::list::documents::Origin;
+        let Some(old) = self.base else { return Ok(()) };
+        for (key, _) in old.members().filter(|(_, member)| member.has_wasteful_sequence()) {
+            self.key(key).rewrite_sequences()?;
+        }
+        for (index, _) in old.elements().enumerate().filter(|(_, element)| element.has_wasteful_sequence()) {
+            self.index(index)?.rewrite_sequences()?;
+        }
+        match (old.is_wasteful(), old.text(), old.array()) {
+            (true, Some(text), _) => self.set_text(&text.to_string()),
+            (true, _, Some(list)) => {
+                let origins: Vec<Origin> = (0..list.len()).map(Origin::Moves).collect();
+                self.array().rearrange(&origins, |_| true, |_, _| Ok(()))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(any(unix, windows))]
+impl<A: Actor> Json<A> {
+    /// Returns whether the tombstones of its array or text take more room than the contents.
+    fn is_wasteful(&self) -> bool {
+        /// The tombstones that are always tolerated, and the number of characters that take the room of one.
+        const MIN_SPANS: usize = 32;
+        const SPAN_CHARACTERS: usize = 8;
+        let text = self.text().map(|text| (text.characters().removed_spans(), text.len() / SPAN_CHARACTERS));
+        let array = self.array().map(|list| (list.removed_spans(), 4 * list.len()));
+        text.or(array).is_some_and(|(removed, live)| removed > live.max(MIN_SPANS)) && !self.has_conflict()
+    }
+
+    fn has_wasteful_sequence(&self) -> bool {
+        let mut inner = self.members().map(|(_, member)| member).chain(self.elements());
+        self.is_wasteful() || inner.any(Self::has_wasteful_sequence)
+    }
+}

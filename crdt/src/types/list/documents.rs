@@ -1,0 +1,128 @@
+//! The operations on a [`List`] that only a JSON value needs.
+
+use causal::{Actor, CausalContext, Dot};
+
+#[cfg(feature = "hub")]
+use crate::kernel::rebase::Rebase;
+#[cfg(feature = "hub")]
+use crate::types::list::{Item, Slot};
+use crate::types::list::{ItemId, List};
+use crate::{DotStore, Edit, Error};
+
+impl<A: Actor, S: DotStore<Actor = A>> List<S> {
+    /// Iterates over the elements, hidden or not, each with a dot by which it is present.
+    pub(crate) fn all_elements<'l>(&'l self) -> impl Iterator<Item = (&'l Dot<A>, &'l S)>
+    where
+        A: 'l,
+    {
+        let is_stale = |dot: &Dot<A>| self.index.as_ref().is_some_and(|index| index.stale.contains(dot));
+        let placed = self.slots.dotted().take(self.slots.len());
+        placed.filter(move |(dot, _)| !is_stale(dot)).filter_map(|(_, slot)| self.element(&slot.item))
+    }
+
+    fn element(&self, id: &ItemId<A>) -> Option<(&Dot<A>, &S)> {
+        let item = self.items.entries().get(id)?;
+        item.present.iter().next().map(|(dot, _)| (dot, &item.value))
+    }
+
+    /// Iterates over the elements whose values a delta touches.
+    pub(crate) fn elements_in<'l>(&'l self, delta: &'l Self) -> impl Iterator<Item = (&'l Dot<A>, &'l S)>
+    where
+        A: 'l,
+    {
+        delta.items.entries().keys().filter_map(|id| self.element(id))
+    }
+
+    /// Returns whether the elements that are present by these dots hold all of them, and no others. O(n).
+    pub(crate) fn is_intact(&self, dots: &CausalContext<A>) -> bool {
+        let (mut inside, mut has_others) = (0, false);
+        for (_, value) in self.all_elements().filter(|(dot, _)| dots.contains(dot)) {
+            inside += 1;
+            value.each_dot(&mut |dot| if dots.contains(dot) { inside += 1 } else { has_others = true });
+        }
+        self.slots.each_dot(&mut |dot| inside += u64::from(dots.contains(dot)));
+        inside == dots.len() && !has_others
+    }
+}
+
+#[cfg(feature = "hub")]
+impl<A: Actor, S: DotStore<Actor = A>> List<S> {
+    /// Returns whether a delta's slots [have their anchors](crate::Seq::has_anchors_of), and `holds` is true of each value
+    /// in it.
+    pub(crate) fn has_anchors_of(&self, delta: &Self, seen: &CausalContext<A>, holds: impl Fn(&S, &S) -> bool) -> bool {
+        self.slots.has_anchors_of(&delta.slots, seen)
+            && self.items.all_with(&delta.items, |ours, theirs| holds(&ours.value, &theirs.value))
+    }
+
+    /// Visits the value of every item, present or not.
+    pub(crate) fn each_value(&self, mut visit: impl FnMut(&S)) {
+        self.items.each_value(|item| visit(&item.value));
+    }
+
+    /// Returns a delta for `theirs` with all that gets a new name.
+    pub(crate) fn rebased(&self, theirs: &Self, rebase: &Rebase<A>, value: impl Fn(&S, &S) -> S) -> Self {
+        let name = |id: &ItemId<A>| rebase.new_name(&id.0).map_or_else(|| id.clone(), ItemId);
+        let moved_to = |slot: &Slot<A>| theirs.slot_of(&name(&slot.item));
+        let slots = self.slots.rebased(&theirs.slots, rebase, moved_to, |it| Slot { item: name(&it.item), at: it.at });
+        let items = self.items.rebased(&theirs.items, name, |ours, theirs| Item {
+            present: rebase.place(&ours.present),
+            value: value(&ours.value, &theirs.value),
+        });
+        Self::of(slots, items)
+    }
+
+    #[cfg(any(unix, windows))]
+    pub(crate) fn removed_spans(&self) -> usize {
+        self.slots.removed_spans()
+    }
+}
+
+/// The origin of an element of a rearranged list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    New,
+    /// The element at this index. Those that stay have ascending indexes.
+    Stays(usize),
+    Moves(usize),
+}
+
+impl Origin {
+    pub(crate) fn index(self) -> Option<usize> {
+        if let Self::Stays(index) | Self::Moves(index) = self { Some(index) } else { None }
+    }
+}
+
+impl<A: Actor, S: DotStore<Actor = A>> Edit<'_, List<S>> {
+    /// Removes, moves and inserts elements, so that each has the given origin. `visit` then gets each with its index, unless
+    /// it is an old one that `is_done`.
+    pub(crate) fn rearrange(
+        &mut self,
+        origins: &[Origin],
+        is_done: impl Fn(usize) -> bool,
+        mut visit: impl FnMut(usize, &mut Edit<'_, S>) -> Result<(), Error<A>>,
+    ) -> Result<(), Error<A>> {
+        let mut fates = vec![Origin::New; self.len()];
+        origins.iter().for_each(|origin| origin.index().into_iter().for_each(|index| fates[index] = *origin));
+        let mut lifted = Vec::new();
+        for (index, fate) in fates.into_iter().enumerate().rev() {
+            if fate == Origin::New {
+                self.remove(index)?;
+            } else if fate == Origin::Moves(index) {
+                lifted.push((index, self.item_at(index)?));
+                self.slots().remove(index..index + 1)?;
+            }
+        }
+        for (index, origin) in origins.iter().enumerate() {
+            if let Origin::Moves(from) = origin {
+                let item = lifted[lifted.partition_point(|(other, _)| other > from)].1.clone();
+                self.insert_slot(index, item)?;
+            }
+            if *origin == Origin::New {
+                visit(index, &mut self.insert(index)?)?;
+            } else if !is_done(index) {
+                visit(index, &mut self.at(index)?)?;
+            }
+        }
+        Ok(())
+    }
+}
