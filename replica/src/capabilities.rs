@@ -84,7 +84,8 @@ impl Capabilities {
     pub const CAUSAL_ORDER: Self = Self(134_217_728);
     /// Reads [bundles](crate::Bundle).
     pub const BUNDLES: Self = Self(268_435_456);
-    /// Its application moves existing keys between slots, and shares the classes of keyspace events that clients want.
+    /// Its application moves existing keys between slots, shares the classes of keyspace events that clients want, and
+    /// compacts documents.
     pub const SLOT_MOVES: Self = Self(536_870_912);
     /// All capabilities of this build.
     pub const OURS: Self = Self::SLOT_MOVES.with_earlier();

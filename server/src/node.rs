@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
-use replica::{Event, Failure, Keys, MergeReport, Namespace, NodeId, Procedures, ReadBudget};
+use replica::{Capabilities, Event, Failure, Keys, MergeReport, Namespace, NodeId, Procedures, ReadBudget};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::acl::Acl;
@@ -224,7 +224,8 @@ impl Node {
 
     /// Opens the document of a key, which may not exist.
     pub(crate) fn document<'a>(&'a self, key: &'a [u8], keys: &Keys<'_, '_>) -> Result<OpenDocument<'a>, Failure> {
-        self.sync.documents.open(key, keys, &self.view(), &self.config)
+        let has_marks = self.peers.all_have(Capabilities::SLOT_MOVES);
+        self.sync.documents.open(key, keys, &self.view(), (&self.config, has_marks))
     }
 
     /// Sends a worker a message.

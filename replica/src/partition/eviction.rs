@@ -54,6 +54,8 @@ pub enum Evicted {
 pub struct EvictionCandidate {
     /// Its stored name.
     pub key: Vec<u8>,
+    /// The type that it shows.
+    pub kind: Option<CellKind>,
     /// Its expiry time, in Unix milliseconds.
     pub expires_ms: Option<u64>,
     /// Whether its eviction removes nothing that clients see.
@@ -108,7 +110,7 @@ impl Partition {
             _ => false,
         };
         let guards_removal = !open.record.is_present() && self.resets_remote_increments(txn, &open)?;
-        Ok(Some(EvictionCandidate { key, expires_ms: found.deadline_ms, is_hidden, guards_removal }))
+        Ok(Some(EvictionCandidate { key, kind: found.kind, expires_ms: found.deadline_ms, is_hidden, guards_removal }))
     }
 
     fn has_expired_entries(&self, txn: &Txn<'_>, open: &OpenKey, now_ms: u64) -> Result<bool, StoreError> {

@@ -203,6 +203,12 @@ impl<'a, 's> Keys<'a, 's> {
         self.partitions.current().is_alone()
     }
 
+    /// Returns whether every replica has an event, and all events that are concurrent with it.
+    #[must_use]
+    pub fn is_settled(&self, dot: &Dot) -> bool {
+        self.partitions.current().is_settled(dot)
+    }
+
     /// Returns the dot of the next event. It is unique in the partition, and changes with each write.
     #[must_use]
     pub fn next_dot(&self) -> Dot {

@@ -2,10 +2,12 @@
 
 use clap::ValueEnum as _;
 use replica::{
-    Answer, ByteString, EvictionCandidate, Failure, KeyHash, Keys, Namespace, Operation, PartitionId, Read, Request,
+    Answer, ByteString, CellKind, EvictionCandidate, Failure, KeyHash, Keys, Namespace, Operation, PartitionId, Read,
+    Request,
 };
 
 use crate::config::EvictionPolicy;
+use crate::keyspace::document;
 use crate::node::Node;
 use crate::request::call::{self, Call};
 use crate::resp::Reply;
@@ -40,7 +42,14 @@ pub(super) fn sample(count: u32, policy: &str, keys: &Keys<'_, '_>, node: &Node)
     let policy = EvictionPolicy::from_str(policy, false).map_err(|_| Failure::NotUnderstood)?;
     let from = KeyHash(fastrand::u64(..1 << 48));
     let sampled = keys.eviction_candidates(policy.evictable(), from, count as usize)?;
-    let ranked: Vec<Candidate> = sampled.into_iter().map(|it| (rank(&it, policy, node), it.key.into())).collect();
+    let mut ranked: Vec<Candidate> = Vec::new();
+    for candidate in sampled {
+        // A device would be told that its document was deleted.
+        let is_spared = candidate.kind == Some(CellKind::Document)
+            && !node.buckets.is_evictable(Namespace::split(&candidate.key).1)
+            && document::has_devices(&candidate.key, keys)?;
+        ranked.extend((!is_spared).then(|| (rank(&candidate, policy, node), candidate.key.into())));
+    }
     // Writing into memory does not fail for such types.
     Ok(Reply::bulk(postcard::to_allocvec(&ranked).unwrap_or_default()))
 }

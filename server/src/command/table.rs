@@ -41,6 +41,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
         json::reads::COMMANDS,
         json::writes::COMMANDS,
         json::arrays::COMMANDS,
+        json::numbers::COMMANDS,
         pubsub::COMMANDS,
         info::COMMANDS,
         settings::COMMANDS,

@@ -7,6 +7,7 @@ use clap::builder::NonEmptyStringValueParser;
 
 use crate::config::MAX_VALUE_BYTES;
 use crate::config::table::{declare_flags, with_table};
+use crate::config::units::SECONDS;
 use crate::config::units::Unit::{Bytes, Count};
 
 /// The claim that holds a token's prefixes, unless `--sync-claim` names another.

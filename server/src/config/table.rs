@@ -99,6 +99,9 @@ macro_rules! with_table {
                 sync_rate: Count, "MESSAGES", 500, 1..=1_000_000;
                 /// The maximum size of a stored JSON document, with its metadata, in bytes.
                 max_document_bytes: Bytes, "BYTES", 4 << 20, 1_024..=MAX_VALUE_BYTES / 2;
+                /// The time for which a document that devices sync remembers its removals, in seconds. A device that was
+                /// away for longer may have to rebase its unsent edits.
+                document_horizon: SECONDS, "SECONDS", 30 * 86_400, 0..=3_650 * 86_400;
                 /// The memory for decoded documents, in bytes. The last one used always stays.
                 document_cache_bytes: Bytes, "BYTES", 256 << 20, 0..=1 << 40;
             }

@@ -16,6 +16,10 @@ pub const MAX_BUCKETS: usize = 256;
 const NAME_PREFIX: &[u8] = b"bucket:";
 /// The encoding version.
 const VERSION: u8 = 1;
+/// The bits of the last byte, if there is one. Without any, the locality is the cluster.
+const ZONE: u8 = 1;
+const NO_LOCALITY: u8 = 2;
+const EVICTABLE: u8 = 4;
 
 /// One bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +38,8 @@ pub struct Buckets {
     has_buckets: AtomicBool,
     /// The longest prefix first.
     all: RwLock<Arc<[Bucket]>>,
+    /// The prefixes of those whose documents may be evicted although devices sync them.
+    evictable: RwLock<Vec<Vec<u8>>>,
 }
 
 impl Buckets {
@@ -49,6 +55,11 @@ impl Buckets {
         self.all().iter().find(|bucket| key.starts_with(&bucket.prefix)).cloned()
     }
 
+    pub(crate) fn is_evictable(&self, key: &[u8]) -> bool {
+        let evictable = self.evictable.read().unwrap_or_else(PoisonError::into_inner);
+        !evictable.is_empty() && self.of(key).is_some_and(|bucket| evictable.contains(&bucket.prefix))
+    }
+
     /// Fills the unset options from the key's bucket. Costs one atomic load while there are no buckets.
     #[must_use]
     pub fn fill_in(&self, chosen: Quorums, key: &[u8]) -> Quorums {
@@ -62,7 +73,10 @@ impl Buckets {
 
     /// Replaces the buckets with those in the cluster metadata.
     pub(crate) fn apply(&self, decisions: &Decisions) {
-        let mut all: Vec<Bucket> = decisions.iter().filter_map(|(name, values)| decode_bucket(name, values)).collect();
+        let all: Vec<_> = decisions.iter().filter_map(|(name, values)| decode_bucket(name, values)).collect();
+        let evictable = all.iter().filter(|(_, is_evictable)| *is_evictable).map(|(bucket, _)| bucket.prefix.clone());
+        *self.evictable.write().unwrap_or_else(PoisonError::into_inner) = evictable.collect();
+        let mut all: Vec<Bucket> = all.into_iter().map(|(bucket, _)| bucket).collect();
         all.sort_by_key(|bucket| std::cmp::Reverse(bucket.prefix.len()));
         self.has_buckets.store(!all.is_empty(), Ordering::Relaxed);
         *self.all.write().unwrap_or_else(PoisonError::into_inner) = all.into();
@@ -85,20 +99,32 @@ pub fn encode(quorums: &Quorums) -> Vec<u8> {
     bytes
 }
 
-fn decode_bucket<'v>(name: &[u8], values: impl Iterator<Item = &'v [u8]>) -> Option<Bucket> {
+/// Like [`encode`], for a bucket that may be evictable. An earlier release cannot read such a one.
+pub(crate) fn encode_with(quorums: &Quorums, is_evictable: bool) -> Vec<u8> {
+    let mut bytes = encode(quorums);
+    if is_evictable {
+        let locality = bytes.pop_if(|_| quorums.locality.is_some());
+        bytes.push(locality.unwrap_or(NO_LOCALITY) | EVICTABLE);
+    }
+    bytes
+}
+
+/// Returns a bucket, and whether all its concurrent settings are evictable.
+fn decode_bucket<'v>(name: &[u8], values: impl Iterator<Item = &'v [u8]>) -> Option<(Bucket, bool)> {
     let prefix = name.strip_prefix(NAME_PREFIX)?.to_vec();
     let read = |value: &[u8]| match value.split_first() {
         Some((&VERSION, rest)) => {
             let (quorums, rest) = postcard::take_from_bytes(rest).ok()?;
-            let locality = rest.first().map(|byte| if *byte == 1 { Locality::Zone } else { Locality::Cluster });
-            Some(Quorums { locality, ..quorums })
+            let bits = rest.first().copied().unwrap_or(NO_LOCALITY);
+            let locality = if bits & ZONE > 0 { Locality::Zone } else { Locality::Cluster };
+            Some((Quorums { locality: (bits & NO_LOCALITY == 0).then_some(locality), ..quorums }, bits & EVICTABLE > 0))
         }
         // Written by a later release.
         _ => None,
     };
-    let settings: Vec<Quorums> = values.filter_map(read).collect();
-    let quorums = settings.iter().copied().reduce(strictest)?;
-    Some(Bucket { prefix, quorums, siblings: settings.len() })
+    let settings: Vec<(Quorums, bool)> = values.filter_map(read).collect();
+    let quorums = settings.iter().map(|(quorums, _)| *quorums).reduce(strictest)?;
+    Some((Bucket { prefix, quorums, siblings: settings.len() }, settings.iter().all(|(_, is_evictable)| *is_evictable)))
 }
 
 /// Merges concurrent settings: the larger of each number, and a strict quorum or one coordinator if either asks for it.

@@ -9,9 +9,12 @@
 //! life = postcard(partition, dot of the creation)
 //! note = name: 'j' level hash:16        value: postcard(lives) part
 //! ```
-//! Sixteen parts of one level fold into one of the next, and a snapshot replaces all once they outgrow the last one.
+//! Sixteen parts of one level fold into one of the next, and a snapshot replaces all once they outgrow the last one. Two
+//! more notes say that devices sync the document, and hold the mark of its next [compaction].
 
 mod cache;
+mod compaction;
+mod value;
 
 use crdt::hub::{Author, Hub, Lives, Part, Problem, ProblemKind};
 use crdt::{Json, reading};
@@ -19,9 +22,17 @@ use replica::{ByteString, CellId, CellKind, Dot, Failure, Found, Keys, Partition
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_128;
 
-pub(crate) use cache::{Documents, OpenDocument};
+use crate::keyspace::document::compaction::Mark;
+
+pub(crate) use cache::{Documents, Extent, OpenDocument};
+pub(crate) use value::{create, text_in};
 
 const PART: u8 = b'j';
+/// The names of the other notes.
+pub(crate) const DEVICES: &[u8] = b"Jdevices";
+const MARK: &[u8] = b"Jmark";
+/// The value of an anchor if [`DEVICES`] has been kept since its creation. Others are empty.
+const RECORDS_DEVICES: &[u8] = &[1];
 /// The level of a snapshot.
 const SNAPSHOT: u8 = u8::MAX;
 const PARTS_PER_FOLD: usize = 16;
@@ -30,9 +41,19 @@ const MIN_CHANGE_BYTES: usize = 4 * 1024;
 /// The least metadata that a stored value has.
 const VALUE_BYTES: usize = 8;
 
-/// Returns whether a note belongs to a document.
 pub(crate) fn is_part(name: &[u8]) -> bool {
     name.first() == Some(&PART)
+}
+
+/// Returns whether a note belongs to a document.
+pub(crate) fn is_note(name: &[u8]) -> bool {
+    is_part(name) || [DEVICES, MARK].contains(&name)
+}
+
+/// Returns whether devices sync the document of a key.
+pub(crate) fn has_devices(key: &[u8], keys: &Keys<'_, '_>) -> Result<bool, Failure> {
+    let note = CellId { kind: CellKind::Note, name: DEVICES.into() };
+    Ok(keys.read(key, &Read::Cells(vec![note]))?.of(CellKind::Note).next().is_some())
 }
 
 /// Returns a lower bound on the stored size of a value, and its depth.
@@ -58,29 +79,40 @@ fn failure(why: impl std::fmt::Display) -> Failure {
     Failure::Application(format!("ERR {why}").into())
 }
 
-/// Returns the value in a read of a whole key.
-pub(crate) fn value_in(found: &Found) -> Option<Value> {
-    let mut document = Document::default();
-    document.load(found, |_| false).ok().map(|()| document.json().to_value())
+/// The reason that a life has no anchor here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Absence {
+    /// The partition's clock remembers its dot.
+    Deleted,
+    /// It has not been received yet.
+    Pending,
+    /// It is of another cluster, or this one has been restored to a time before it.
+    Unknown,
 }
 
-/// Writes a document to a key that does not exist.
-pub(crate) fn create(key: &[u8], text: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
-    let value: Value = serde_json::from_slice(text).map_err(failure)?;
-    let mut document = Document::default();
-    let part = document.hub.edit(&mut Author::default(), keys.now_ms(), |root| root.set(value)).map_err(failure)?;
-    document.store(key, part, u64::MAX, keys)?.map_err(failure)
-}
-
-/// Returns whether a life without an anchor here was deleted, rather than not received yet. The partition's clock
-/// remembers its dot for ever. A life from another cluster counts as deleted.
-pub(crate) fn is_deleted(life: &[u8], keys: &Keys<'_, '_>, view: &View) -> bool {
-    match postcard::from_bytes::<(PartitionId, Dot)>(life) {
-        Ok((partition, dot)) if partition == keys.partition() && view.members.nodes.contains_key(&dot.actor.node) => {
-            keys.clock().contains(&dot)
-        }
-        _ => true,
+pub(crate) fn absence(life: &[u8], keys: &Keys<'_, '_>, view: &View) -> Absence {
+    let Ok((partition, dot)) = postcard::from_bytes::<(PartitionId, Dot)>(life) else { return Absence::Deleted };
+    let is_whole = || view.members.current().all(|(node, _)| view.alive.contains(node));
+    match view.members.nodes.get(&dot.actor.node) {
+        _ if partition == keys.partition() && keys.clock().contains(&dot) => Absence::Deleted,
+        None => Absence::Unknown,
+        // The key has moved from another slot, and its lives with it.
+        Some(_) if partition != keys.partition() => Absence::Deleted,
+        Some(creator) if creator.incarnation != dot.actor.incarnation && is_whole() => Absence::Unknown,
+        Some(_) => Absence::Pending,
     }
+}
+
+/// The bounds within which a write must stay.
+#[derive(Clone, Copy)]
+struct Limit {
+    bytes: u64,
+    /// `None` while a node does not know marks.
+    horizon_ms: Option<u64>,
+}
+
+impl Limit {
+    const NONE: Self = Self { bytes: u64::MAX, horizon_ms: None };
 }
 
 /// A live part.
@@ -109,6 +141,11 @@ pub(crate) struct Document {
     parts: Vec<StoredPart>,
     /// The names of parts with only deleted lives.
     dead_parts: Vec<ByteString>,
+    anchors: Lives,
+    /// Whether it is known to be synced by devices, and whether that would be known.
+    pub(crate) has_devices: bool,
+    records_devices: bool,
+    mark: Option<Mark>,
 }
 
 impl Document {
@@ -126,6 +163,10 @@ impl Document {
 
     fn bytes(&self) -> usize {
         self.parts.iter().map(|part| part.bytes).sum()
+    }
+
+    fn snapshot_sizes(&self) -> impl Iterator<Item = usize> {
+        self.parts.iter().filter(|part| part.level() == SNAPSHOT).map(|part| part.bytes)
     }
 
     /// Brings the document up to date with a read of its whole key.
@@ -160,46 +201,70 @@ impl Document {
         self.parts = live_parts.into_iter().zip(includes).map(stored).collect();
         self.lives = lives;
         self.dead_parts = dead_parts;
+        self.anchors = anchors;
+        let note = |wanted| found.of(CellKind::Note).find(|(name, _)| *name == wanted).map(|(_, cell)| cell);
+        let mut values = found.of(CellKind::Document).map(|(_, cell)| reading::winner(&cell.live));
+        self.records_devices = values.all(|value| value.as_deref() == Some(RECORDS_DEVICES));
+        self.has_devices = note(DEVICES).is_some();
+        self.mark = note(MARK).and_then(Mark::of);
         Ok(())
     }
 
     /// Stores what the hub has gained, and creates the document unless it exists. Writes nothing if it would grow past the
-    /// limit.
+    /// limit even without its removals.
     fn store(
         &mut self,
         key: &[u8],
-        part: Part,
-        limit_bytes: u64,
+        (author, mut part): (&mut Author, Part),
+        limit: Limit,
         keys: &mut Keys<'_, '_>,
     ) -> Result<Result<(), Problem>, Failure> {
-        let written = match part {
+        let needs_mark = match limit.horizon_ms.filter(|_| part != Part::None) {
+            Some(horizon_ms) => self.compact_if_due((author, &mut part), horizon_ms, keys)?,
+            None => false,
+        };
+        let mut written = match part {
             Part::None => None,
-            Part::Changes(changes) if self.has_room_for(changes.len(), limit_bytes) => Some((0, changes)),
+            Part::Changes(changes) if self.has_room_for(changes.len(), limit.bytes) => Some((0, changes)),
             _ => Some((SNAPSHOT, self.hub.snapshot())),
         };
-        let bytes = written.as_ref().map_or(0, |(_, part)| part.len());
-        if bytes as u64 > limit_bytes && bytes > self.bytes() {
-            return Ok(Err(too_large(bytes, limit_bytes)));
+        let room = limit.bytes.max(self.bytes() as u64);
+        if let Some((_, snapshot)) = written.as_mut().filter(|(_, part)| part.len() as u64 > room) {
+            self.compact_all(author, keys)?;
+            *snapshot = self.hub.snapshot();
+            if snapshot.len() as u64 > room {
+                return Ok(Err(too_large(snapshot.len(), limit.bytes)));
+            }
         }
-        if !self.exists() {
-            self.write_anchor(key, keys)?;
+        if self.anchors.is_empty() {
+            self.create_anchor(key, keys)?;
         }
         let Some((level, part)) = written else { return Ok(Ok(())) };
         let replaced = self.parts.extract_if(.., |old| level == SNAPSHOT && old.is_in_hub).collect();
         self.put(key, (level, &part), replaced, keys)?;
-        self.fold(key, keys).map(Ok)
+        self.fold(key, keys)?;
+        if needs_mark { self.write_mark(key, keys) } else { Ok(()) }.map(Ok)
     }
 
-    fn write_anchor(&mut self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+    fn create_anchor(&mut self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
         let life = postcard::to_allocvec(&(keys.partition(), keys.next_dot())).map_err(failure)?;
-        keys.put_siblings(key, &CellId { kind: CellKind::Document, name: life.clone() }, &[ByteString::default()])?;
-        self.lives.insert(life);
-        Ok(())
+        // Devices may know the lives of a document that comes from elsewhere.
+        self.records_devices = self.lives.is_empty();
+        self.lives.insert(life.clone());
+        self.anchors.insert(life);
+        self.write_anchors(key, keys)
+    }
+
+    /// Writes the anchors under new dots, so that they survive a concurrent deletion.
+    fn write_anchors(&self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+        let value = [ByteString::from(if self.records_devices { RECORDS_DEVICES } else { &[] })];
+        let mut anchors = self.anchors.iter().map(|life| CellId { kind: CellKind::Document, name: life.clone() });
+        anchors.try_for_each(|anchor| keys.put_siblings(key, &anchor, &value))
     }
 
     /// Returns whether changes can be stored without a snapshot. Parts with fewer tags may end before the changes do.
     fn has_room_for(&self, bytes: usize, limit_bytes: u64) -> bool {
-        let snapshots: Vec<usize> = self.parts.iter().filter(|it| it.level() == SNAPSHOT).map(|it| it.bytes).collect();
+        let snapshots: Vec<usize> = self.snapshot_sizes().collect();
         let snapshot = snapshots.iter().sum::<usize>();
         let total = self.bytes() + bytes;
         snapshots.len() < 2

@@ -115,7 +115,7 @@ impl Dump {
                 Contents::Sorted(cells.filter_map(|(name, cell)| Some((name.into(), score_of(&cell.live)?))).collect())
             }
             CellKind::Item => Contents::List(cells.filter_map(|(_, cell)| value_of(cell)).collect()),
-            CellKind::Document => Contents::Json(document::value_in(found)?.to_string().into()),
+            CellKind::Document => Contents::Json(document::text_in(found)?.into()),
             CellKind::Deadline | CellKind::Note => return None,
         };
         Some(Self { contents, deadline_ms: found.deadline_ms })
@@ -209,7 +209,7 @@ fn stream_cells(stream: &Found) -> Vec<(ByteString, ByteString)> {
         let value = if name == state::NAME { State::of(cell).encode() } else { value_of(cell)? };
         Some((ByteString::from(name), value))
     });
-    let notes = stream.of(CellKind::Note).filter(|(name, _)| !document::is_part(name)).filter_map(|(name, cell)| {
+    let notes = stream.of(CellKind::Note).filter(|(name, _)| !document::is_note(name)).filter_map(|(name, cell)| {
         let progress = group::marks_in(name, cell).map(|marks| progress_for_copy(&marks, stream));
         Some((group::beside_entries(name), progress.or_else(|| value_of(cell))?))
     });

@@ -4,6 +4,7 @@
 //! client.
 
 mod input;
+mod module;
 pub(crate) mod output;
 mod packed;
 mod stream;
@@ -101,7 +102,7 @@ impl<R: Read> Snapshot<R> {
                 0xf9 => drop(input.byte()?),
                 0xf8 => input.skip_lengths(1)?,
                 // Data that a module keeps beside the keys.
-                0xf7 => skip_module(input)?,
+                0xf7 => drop(module::read(input)?),
                 output::LIBRARY => return Ok(Some(Item::Library(input.string()?))),
                 // The sizes of a slot.
                 0xf4 => input.skip_lengths(3)?,
@@ -169,7 +170,7 @@ pub(crate) fn payload(bytes: &[u8], limit_bytes: u64) -> Result<Dump, Reply> {
     }
 }
 
-/// Reads a value of a type. Skips one of a module.
+/// Reads a value of a type. Skips one of an unknown module.
 fn contents<R: Read>(kind: u8, version: u16, input: &mut Input<R>) -> Parsed<Option<Contents>> {
     let string = |input: &mut Input<R>| input.string().map(ByteString);
     let scored = |items| {
@@ -183,7 +184,7 @@ fn contents<R: Read>(kind: u8, version: u16, input: &mut Input<R>) -> Parsed<Opt
         3 => Contents::Sorted(input.repeated(|input| Ok((string(input)?, text_score(input)?)))?),
         4 => Contents::Hash(input.repeated(|input| Ok((string(input)?, string(input)?)))?),
         5 => Contents::Sorted(input.repeated(|input| Ok((string(input)?, f64::from_bits(input.u64_le()?))))?),
-        7 => return skip_module(input).map(|()| None),
+        7 => return Ok(module::read(input)?.map(|text| Contents::Json(text.into()))),
         9 => Contents::Hash(fields(packed::zipmap(input)?)?),
         10 => Contents::List(packed::ziplist(input)?),
         11 => Contents::Set(packed::intset(input)?),
@@ -243,21 +244,6 @@ fn text_score(input: &mut Input<impl Read>) -> Parsed<f64> {
         255 => Ok(f64::NEG_INFINITY),
         254 => Ok(f64::INFINITY),
         length => parse_score(&input.bytes(length.into())?),
-    }
-}
-
-/// Skips a module's id and its tagged values.
-fn skip_module(input: &mut Input<impl Read>) -> Parsed<()> {
-    input.length()?;
-    loop {
-        match input.length()? {
-            0 => return Ok(()),
-            1 | 2 => input.skip_lengths(1)?,
-            3 => drop(input.bytes(4)?),
-            4 => drop(input.bytes(8)?),
-            5 => drop(input.string()?),
-            _ => return Err(Unreadable::Damaged("a module's value has an unknown tag")),
-        }
     }
 }
 

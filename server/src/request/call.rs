@@ -59,6 +59,8 @@ pub enum Call {
     Requests(Vec<ByteString>, Vec<Operation>),
     /// An encoded step of a move of keys between slots.
     Slots(ByteString),
+    /// Returns a page of the partition's keys that have conflicts, also inside documents.
+    Conflicts(KeyHash, u32),
 }
 
 /// The first byte of a [`Call::Requests`].

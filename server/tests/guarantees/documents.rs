@@ -1,4 +1,5 @@
 //! Documents on the simulated cluster: a model of their deletion, and devices that lose answers, change nodes and stay away.
+//! The devices also meet whole sets, initial values, compactions, rebases, and a cluster that has lost everything.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -89,8 +90,11 @@ impl Phone {
     fn open(storage: Memory, seed: u64) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let (skew_ms, secret) = (random.u64(..100_000), move || Ok(random.u128(..).to_le_bytes()));
-        let device =
+        let mut device =
             Device::open(storage.clone(), move || crate::cluster::START_MS + skew_ms - 50_000, secret).unwrap();
+        if seed.is_multiple_of(2) {
+            device.initialize(|doc| doc.set(json!({"log": [], "count": 0, "title": "Untitled"}))).unwrap();
+        }
         Self { device, storage, link: None, up: VecDeque::new(), down: VecDeque::new() }
     }
 
@@ -122,6 +126,7 @@ impl Phone {
         }
         let pull = subscription.pull();
         ask(subscription, false, pull);
+        subscription.claim().into_iter().for_each(|claim| drop(cluster.for_device(*node, true, claim)));
     }
 
     fn sync(&mut self, cluster: &mut Cluster, node: usize) {
@@ -173,6 +178,8 @@ fn simulate(seed: u64) {
     let mut cluster = Cluster::new(&vec![0; size], 1);
     let mut phones: Vec<Phone> = (0..3).map(|_| Phone::open(Memory::default(), random.u64(..))).collect();
     let (mut edits, mut made) = (Vec::new(), vec![Vec::new(); phones.len()]);
+    let (compacts, is_restored) = (seed % 2 == 1, seed % 3 == 1 && !deletes);
+    let mut has_title = false;
     for step in 0..300 {
         let (which, node) = (random.usize(..phones.len()), random.usize(..size));
         let phone = &mut phones[which];
@@ -192,7 +199,13 @@ fn simulate(seed: u64) {
                 assert!(!cluster.run(node, "JSON.NUMINCRBY k .count 1").reply[0].starts_with('-'));
                 edits.push(step);
             }
-            25..33 => edit_anything(&mut phone.device, &mut random),
+            25..31 => edit_anything(&mut phone.device, &mut random),
+            31 => {
+                let mut whole = value(&mut cluster, node);
+                whole["title"] = step.into();
+                has_title |= cluster.run(node, &format!("JSON.SET k $ {whole}")).reply == ["OK"];
+            }
+            32 if compacts => drop(cluster.run(node, "JSON.COMPACT k")),
             33..58 => phone.serve(&mut cluster),
             58..85 => phone.down.pop_front().into_iter().for_each(|message| phone.device.receive(&message)),
             85..92 => phone.connect(node),
@@ -214,6 +227,11 @@ fn simulate(seed: u64) {
         phones.iter_mut().for_each(|phone| phone.device.edit(|doc| doc.key("late").set(true)).unwrap());
         cluster.run(0, "DEL k");
     }
+    if is_restored {
+        // The cluster loses everything. Devices have all that Redis clients wrote, and edits that no node has seen.
+        phones[0].sync(&mut cluster, 0);
+        cluster = Cluster::new(&vec![0; size], 1);
+    }
     for _ in 0..3 {
         phones.iter_mut().for_each(|phone| phone.sync(&mut cluster, random.usize(..size)));
     }
@@ -223,8 +241,9 @@ fn simulate(seed: u64) {
         return;
     }
     assert_eq!((logged(&stored), &stored["count"]), (edits.clone(), &json!(edits.len())), "seed {seed}");
+    assert_eq!(stored["title"].is_number(), has_title, "seed {seed}");
     for phone in &phones {
-        assert_eq!(phone.device.status(), Status::Synced, "seed {seed}");
+        assert_eq!((phone.device.status(), phone.device.unsent()), (Status::Synced, 0), "seed {seed}");
         assert!(phone.device.to_value() == stored, "seed {seed}");
     }
 }

@@ -123,6 +123,74 @@ fn device_learns_that_its_document_was_deleted_and_a_restore_revives_it() {
 }
 
 #[test]
+fn edits_of_closed_documents_and_of_an_earlier_run_are_uploaded() {
+    let (data, node) = (tempfile::tempdir().unwrap(), in_memory(&HTTP));
+    let client = Client::open(data.path(), Options::new([url(&node)]).offline()).unwrap();
+    for key in (0..20).map(|at| format!("k{at}")) {
+        client.document(&key).unwrap().edit(|doc| doc.add(1)).unwrap();
+        client.close(&key);
+    }
+    assert_eq!(client.unsent().unwrap().values().sum::<u64>(), 20);
+    drop(client);
+    let (client, late) = open(data.path(), Options::new([url(&node)]), "late");
+    client.close("late");
+    late.edit(|doc| doc.set(1)).unwrap();
+    until(|| client.unsent().unwrap().is_empty());
+    assert_eq!(node.client().run_all("DBSIZE; JSON.GET k19"), "21; 1");
+}
+
+#[test]
+fn initial_values_lose_against_edits_and_a_new_cluster_gets_the_document_again() {
+    let (data, node) = (tempfile::tempdir().unwrap(), in_memory(&HTTP));
+    let start = |name: &str, node: &Process| {
+        let (client, document) = open(&data.path().join(name), Options::new([url(node)]), "k");
+        document.initialize(|doc| doc.set(json!({"title": "Untitled", "columns": ["todo"]}))).unwrap();
+        document.wait_synced(TIMEOUT).unwrap();
+        (client, document)
+    };
+    drop(start("laptop", &node));
+    node.client().run("JSON.SET k $.title 1");
+    assert_eq!(start("phone", &node).1.value(), json!({"title": 1, "columns": ["todo"]}));
+    let empty = in_memory(&HTTP);
+    drop(start("phone", &empty));
+    assert_eq!(empty.client().run("JSON.GET k"), r#"{"columns":["todo"],"title":1}"#);
+}
+
+#[test]
+fn texts_stay_texts_when_their_key_is_copied_or_merged() {
+    let (data, node) = (tempfile::tempdir().unwrap(), in_memory(&HTTP));
+    let mut redis = node.client();
+    redis.call(&["JSON.SET", "a", "$", r#"{"l":["hello"],"s":"hello"}"#]);
+    redis.run_all(
+        "JSON.TOTEXT a $.l[0]; JSON.TOTEXT a $.s; COPY a b; MOVE b 1; SELECT 1; MOVE b 0; SELECT 0; RENAME b c",
+    );
+    redis.call(&["JSON.MERGE", "c", "$", r#"{"s":"hello!"}"#]);
+    redis.call(&["EVAL", "return redis.call('RESTORE', 'k', 0, redis.call('DUMP', 'c'))", "0"]);
+    let (_client, document) = open(data.path(), Options::new([url(&node)]), "k");
+    document.wait_synced(TIMEOUT).unwrap();
+    assert_eq!(
+        (document.value(), document.read(|it| it.paths_of_texts().len())),
+        (json!({"l": ["hello"], "s": "hello!"}), 2)
+    );
+}
+
+#[test]
+fn eviction_spares_a_synced_document_unless_its_bucket_is_evictable() {
+    let (data, node) = (tempfile::tempdir().unwrap(), in_memory(&HTTP));
+    let (client, kept) = open(data.path(), Options::new([url(&node)]), "kept");
+    for document in [kept, client.document("cache:1").unwrap()] {
+        document.edit(|doc| doc.set(1)).unwrap();
+        document.wait_synced(TIMEOUT).unwrap();
+    }
+    let mut redis = node.client();
+    redis.run_all(
+        "DOT.BUCKET SET cache: EVICTABLE; JSON.SET plain $ 1; CONFIG SET maxmemory-policy allkeys-lru maxmemory 1",
+    );
+    until(|| node.client().run_all("SET push 1; EXISTS cache:1 plain").ends_with("; 0"));
+    assert_eq!(redis.run("EXISTS kept"), "1");
+}
+
+#[test]
 fn a_document_whose_first_edit_was_refused_can_be_set_with_nx() {
     let data = tempfile::tempdir().unwrap();
     let node = in_memory(&[&HTTP[..], &["--max-document-bytes", "10kb"]].concat());

@@ -161,9 +161,40 @@ fn concurrent_edits_merge_and_conflicts_are_resolved_by_path() {
         JSON.GET d => {"l":[1,1],"n":3,"who":"bob"}
         DOT.GET d => context nil siblings value "bob" path $.who value "ann" path $.who
         DOT.GET d PATH $.n => context nil siblings value 3 path $.n
+        DOT.CONFLICTS 0 COUNT 1000 => 0 d
         DOT.RESOLVE d PICK 3 PATH $.who => ERR PICK takes a number from 1 to 2..
         DOT.RESOLVE d PICK 2 PATH $.who => nil 1
         DOT.GET d PATH who => context nil siblings value "ann" path $.who
     "#;
     check(&mut c.client(), script);
+}
+
+#[test]
+fn paths_numbers_and_the_last_member_follow_redis_json() {
+    let script = r#"
+        JSON.SET d $ {"l":[{"s":"Ab","n":2},{"s":"cd","n":9223372036854775807}]} => OK
+        JSON.GET d $.l.[?(@.s=~"(?i)^a")].n => [2]
+        JSON.GET d $.l[?(@.n>2&&@.s!="x")].s => ["cd"]
+        JSON.NUMPOWBY d $.l[0].n 3 => [8]
+        JSON.NUMINCRBY d $.l[1].n 1 => ERR..
+        JSON.NUMMULTBY d $.l[1].n 1e308 => ERR..
+        JSON.RESP d .l[0] => { n 8 s Ab
+        JSON.GET d FORMAT EXPAND => ERR FORMAT argument is not supported on RESP2
+        JSON.DEL d $.l => 1
+        EXISTS d => 0
+    "#;
+    let node = in_memory(&[]);
+    check(&mut node.client(), script);
+}
+
+#[test]
+fn document_that_is_set_again_and_again_stays_small() {
+    let node = in_memory(&[]);
+    let mut client = node.client();
+    for round in 0..1_500 {
+        let value = format!(r#"{{"tags":[{round},1],"rows":[{{"id":{round}}},{{"id":"x"}}],"k{round}":[1]}}"#);
+        assert_eq!(client.call(&["JSON.SET", "d", "$", &value]), "OK");
+    }
+    let bytes: usize = client.run("MEMORY USAGE d").parse().unwrap();
+    assert!(bytes < 20_000, "{bytes}");
 }

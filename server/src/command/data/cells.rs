@@ -59,7 +59,7 @@ pub(crate) fn export(
             _ => Start::First,
         };
         let mut add = |name: &[u8], cell: &replica::CellState| {
-            if kind == CellKind::Note && document::is_part(name) {
+            if kind == CellKind::Note && document::is_note(name) && !(has_document && name == document::DEVICES) {
                 return ControlFlow::Continue(());
             }
             let values: Vec<Vec<u8>> = match group::marks_in(name, cell).filter(|_| kind == CellKind::Note) {
@@ -177,7 +177,7 @@ pub(crate) fn import(key: &[u8], cell: Cell, keys: &mut Keys<'_, '_>, node: &Nod
         CellKind::Value => name.is_empty(),
         CellKind::Score => parse_float(&value.0).is_some_and(|score| !score.is_nan()),
         CellKind::Entry => stream::is_cell(&name, &value.0),
-        CellKind::Note => group::is_note(&name),
+        CellKind::Note => group::is_note(&name) || name == document::DEVICES,
         CellKind::Deadline => name.is_empty() && parse_integer(&value.0).is_some(),
         _ => true,
     };

@@ -1,6 +1,8 @@
 //! The commands of RedisJSON. A command finds the places that its path selects, and plans its edits from their values.
 
 pub(in crate::command) mod arrays;
+mod format;
+pub(in crate::command) mod numbers;
 mod path;
 pub(in crate::command) mod reads;
 pub(in crate::command) mod writes;
@@ -10,12 +12,12 @@ use std::sync::Arc;
 use crdt::prelude::EditError;
 use crdt::{Edit, Json, PathSegment};
 use replica::{ByteString, Keys};
-use serde_json::{Number, Value};
+use serde_json::Value;
 
 use crate::command::data::json::path::{Path, Place};
 use crate::command::limits::{check_document, require_documents};
 use crate::command::requests::{call, forward_read};
-use crate::keyspace::document::{self, OpenDocument};
+use crate::keyspace::document::{self, Extent, OpenDocument};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
@@ -30,7 +32,12 @@ const RESP3: &str = "RESP3";
 enum Change {
     Set(Value),
     Remove,
-    Add(Number),
+    Add(i64),
+    /// Adds to a number that is a float afterwards, also if the sum is whole.
+    AddFloat {
+        amount: f64,
+        is_whole: bool,
+    },
     /// Appends to a text, into which a plain string is first converted.
     Append(String),
     /// Inserts elements before an index.
@@ -43,7 +50,7 @@ impl Change {
             Self::Set(value) => document::measure(value).0,
             Self::Insert(_, all) => all.iter().map(|value| document::measure(value).0).sum(),
             Self::Append(text) => text.len(),
-            Self::Remove | Self::Add(_) => 0,
+            Self::Remove | Self::Add(_) | Self::AddFloat { .. } => 0,
         }
     }
 
@@ -51,10 +58,9 @@ impl Change {
         match self {
             Self::Set(value) => root.at(place, |it| it.set(value)),
             Self::Remove => root.remove_at(place),
-            Self::Add(by) => root.at(place, |it| match by.as_i64() {
-                Some(whole) => it.add(whole),
-                None => it.add_float(by.as_f64().unwrap_or_default()),
-            }),
+            Self::Add(amount) => root.at(place, |it| it.add(amount)),
+            Self::AddFloat { amount, is_whole: true } => root.at(place, |it| it.add_as_float(amount)),
+            Self::AddFloat { amount, is_whole: false } => root.at(place, |it| it.add_float(amount)),
             Self::Append(text) => root.at(place, |it| it.text().push(&text)),
             Self::Insert(index, all) => root
                 .at(place, |it| (index..).zip(all).try_for_each(|(index, value)| it.array().insert(index)?.set(value))),
@@ -66,12 +72,14 @@ impl Change {
 struct Plan<'n> {
     changes: Vec<(Place, Change)>,
     bytes: usize,
+    /// Whether they set the whole value.
+    is_whole: bool,
     node: &'n Node,
 }
 
 impl<'n> Plan<'n> {
     fn new(node: &'n Node) -> Self {
-        Self { changes: Vec::new(), bytes: 0, node }
+        Self { changes: Vec::new(), bytes: 0, is_whole: false, node }
     }
 
     fn add(&mut self, place: &[PathSegment], change: Change) -> Result<(), Reply> {
@@ -87,10 +95,13 @@ impl<'n> Plan<'n> {
         }
         require_documents(self.node)?;
         self.changes.sort_by(|(one, _), (other, _)| other.cmp(one));
-        let only_removes = self.changes.iter().all(|(_, change)| matches!(change, Change::Remove));
+        let extent = match self.changes.iter().all(|(_, change)| matches!(change, Change::Remove)) {
+            true => Extent::Removals,
+            false if self.is_whole => Extent::Whole,
+            false => Extent::Parts,
+        };
         let mut changes = self.changes.into_iter();
-        Ok(document
-            .edit(only_removes, keys, |root| changes.try_for_each(|(place, change)| change.apply(&place, root)))?)
+        Ok(document.edit(extent, keys, |root| changes.try_for_each(|(place, change)| change.apply(&place, root)))?)
     }
 }
 
@@ -157,10 +168,20 @@ pub(in crate::command) fn for_resp3(arguments: &Arguments<'_>, session: &Session
         _ if session.protocol != Protocol::Resp3 => return None,
         2 if is_one_of(&["JSON.TYPE"]) => &[".", RESP3],
         3 if is_one_of(&["JSON.TYPE"]) => &[RESP3],
-        4 if is_one_of(&["JSON.NUMINCRBY", "JSON.NUMMULTBY"]) => &[RESP3],
+        4 if is_one_of(&["JSON.NUMINCRBY", "JSON.NUMMULTBY", "JSON.NUMPOWBY"]) => &[RESP3],
+        4.. if is_one_of(&["JSON.GET", "JSON.ARRPOP"]) && has_format(arguments) => &[RESP3],
         _ => return None,
     };
     Some(arguments.to_kept().into_iter().chain(added.iter().map(|word| ByteString::from(*word))).collect())
+}
+
+fn has_format(arguments: &Arguments<'_>) -> bool {
+    (2..arguments.len() - 1).any(|at| arguments.is(at, "FORMAT"))
+}
+
+/// Returns the number of a command's own arguments, if it has a `FORMAT` and was changed by [`for_resp3`].
+fn resp3_len(arguments: &Arguments<'_>) -> Option<usize> {
+    Some(arguments.len() - 1).filter(|last| arguments.is(*last, RESP3) && has_format(arguments))
 }
 
 /// Returns whether a command with `len` arguments of its own was changed by [`for_resp3`].
@@ -174,9 +195,10 @@ fn is_resp3(arguments: &Arguments<'_>, len: usize) -> Result<bool, Reply> {
 
 /// Starts a command whose reply depends on the protocol.
 fn by_protocol(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let words = for_resp3(arguments, session).unwrap_or_else(|| arguments.to_kept());
-    match arguments.is(0, "JSON.TYPE") {
-        true => forward_read(&Arguments::kept(&words), session, node),
-        false => call(&Arguments::kept(&words), session, node),
+    let words = for_resp3(arguments, session);
+    let arguments = &words.as_deref().map_or(*arguments, Arguments::kept);
+    match arguments.is(0, "JSON.TYPE") || arguments.is(0, "JSON.GET") {
+        true => forward_read(arguments, session, node),
+        false => call(arguments, session, node),
     }
 }

@@ -1,7 +1,10 @@
 //! Pages of all keys of a partition, empty streams included.
 
+use std::collections::BTreeSet;
+
 use replica::{ByteString, CellKind, Failure, Found, KeyHash, Keys, Operation, Read};
 
+use crate::node::Node;
 use crate::request::call::{self, Call};
 use crate::resp::Reply;
 
@@ -17,6 +20,30 @@ pub(crate) fn page_operation(from: KeyHash, count: u32) -> Operation {
 pub(crate) fn page_of_all_keys(from: KeyHash, count: u32, keys: &Keys<'_, '_>) -> Result<Reply, Failure> {
     // Writing into memory does not fail for such types.
     Ok(Reply::bulk(postcard::to_allocvec(&keys.page_with_notes(from, count)?).unwrap_or_default()))
+}
+
+/// Returns the operation that asks a partition for a page of `DOT.CONFLICTS`.
+pub(crate) fn conflicts_operation(from: KeyHash, count: u32) -> Operation {
+    Operation::Read(Read::Call(Call::Conflicts(from, count).encode()))
+}
+
+/// Answers [`conflicts_operation`] at the coordinator.
+pub(crate) fn page_of_conflicts(from: KeyHash, count: u32, keys: &Keys<'_, '_>, node: &Node) -> Result<Reply, Failure> {
+    let (all, next) = keys.page(from, count, false)?;
+    let with_siblings: BTreeSet<ByteString> = keys.page(from, count, true)?.0.into_iter().map(|(key, _)| key).collect();
+    let (held_bytes, mut page) = (keys.charged_bytes(), Vec::new());
+    for (key, kind) in all {
+        let has_conflict = match kind {
+            CellKind::Document if keys.read(&key.0, &Read::Summary)?.kinds_present == 1 => {
+                !node.document(&key.0, keys)?.json().paths_with_conflicts().is_empty()
+            }
+            _ => with_siblings.contains(&key),
+        };
+        keys.set_charged_bytes(held_bytes)?;
+        page.extend(has_conflict.then_some((key, kind)));
+    }
+    // Writing into memory does not fail for such types.
+    Ok(Reply::bulk(postcard::to_allocvec(&(page, next)).unwrap_or_default()))
 }
 
 /// Decodes the page in the coordinator's answer.

@@ -9,7 +9,7 @@ use crate::command::slot_moves::{self, Edit, Unmoved};
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::config::zones;
-use crate::keyspace::buckets::{Bucket, MAX_BUCKETS, encode, name_of};
+use crate::keyspace::buckets::{Bucket, MAX_BUCKETS, encode_with, name_of};
 use crate::keyspace::quorums::Quorums;
 use crate::keyspace::slots::legacy::BucketSlot;
 use crate::keyspace::slots::rules::{KeySet, Rules};
@@ -26,13 +26,13 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin", IN_TURN],
     NO_KEYS,
     "dot",
-    "SET prefix [ONESLOT] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms]; GET key; LIST; DEL prefix: manages the default quorums of keys with a prefix, and whether they share a slot.",
+    "SET prefix [ONESLOT] [EVICTABLE] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms]; GET key; LIST; DEL prefix: manages the default quorums of keys with a prefix, and whether they share a slot.",
     run,
 ).subcommands(subcommands::DOT_BUCKET)];
 
 pub(super) const MAX_PREFIX_BYTES: usize = 249;
 
-const USAGE: &str = "ERR DOT.BUCKET SET prefix [ONESLOT] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms] | \
+const USAGE: &str = "ERR DOT.BUCKET SET prefix [ONESLOT] [EVICTABLE] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms] | \
                      GET key | LIST | DEL prefix";
 
 fn run(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
@@ -60,9 +60,10 @@ fn run(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
 
 fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Step, Reply> {
     // Parse as the options of `DOT.WITH`, with the prefix in place of the command name.
-    let is_option = |at: &usize| *at == 2 || !arguments.is(*at, "ONESLOT");
+    const SWITCHES: [&str; 2] = ["ONESLOT", "EVICTABLE"];
+    let is_option = |at: &usize| *at == 2 || !SWITCHES.iter().any(|switch| arguments.is(*at, switch));
     let options: Vec<ByteString> = (2..arguments.len()).filter(is_option).map(|at| arguments.get(at).into()).collect();
-    let is_one_slot = options.len() + 2 < arguments.len();
+    let [is_one_slot, is_evictable] = SWITCHES.map(|switch| (3..arguments.len()).any(|at| arguments.is(at, switch)));
     let options = Arguments::kept(&options);
     let WithOptions { quorums, wants_receipt: receipt, inner_index: inner } = with_options(&options)?;
     if receipt || inner < options.len() {
@@ -82,22 +83,26 @@ fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Step, Reply> {
     if quorums.locality.is_some() {
         node.require(Capabilities::ZONES, "has no LOCALITY")?;
     }
+    if is_evictable {
+        node.require(Capabilities::SLOT_MOVES, "has no EVICTABLE")?;
+    }
     let all = node.buckets.all();
     if all.len() >= MAX_BUCKETS && !all.iter().any(|bucket| bucket.prefix == prefix) {
         return Err(Reply::error(format!(
             "ERR the limit of {MAX_BUCKETS} buckets is reached: DOT.BUCKET DEL removes one"
         )));
     }
-    Ok(if is_one_slot { with_slot(prefix, Some(quorums), node) } else { store(prefix, Some(&quorums), node)?.into() })
+    let settings = Some(encode_with(&quorums, is_evictable));
+    Ok(if is_one_slot { with_slot(prefix, settings, node) } else { store(prefix, settings.as_deref(), node)?.into() })
 }
 
 /// Sets a one-slot bucket, or removes one. It is completed even if the client disconnects.
-fn with_slot(prefix: &[u8], quorums: Option<Quorums>, node: &Arc<Node>) -> Step {
+fn with_slot(prefix: &[u8], settings: Option<Vec<u8>>, node: &Arc<Node>) -> Step {
     let prefix = prefix.to_vec();
     let node = Arc::clone(node);
     let change = async move {
-        set_slot(&prefix, quorums.is_some(), &node).await?;
-        store(&prefix, quorums.as_ref(), &node)
+        set_slot(&prefix, settings.is_some(), &node).await?;
+        store(&prefix, settings.as_deref(), &node)
     };
     Step::Wait(Box::pin(async {
         let changed = tokio::task::spawn_local(change).await;
@@ -120,8 +125,8 @@ async fn set_slot(prefix: &[u8], is_one: bool, node: &Arc<Node>) -> Result<(), R
 }
 
 /// Sets or removes a bucket. On return the change is on this node's disk, and on its way to every reachable node.
-fn store(prefix: &[u8], quorums: Option<&Quorums>, node: &Arc<Node>) -> Result<Reply, Reply> {
-    store_metadata((&name_of(prefix), prefix), quorums.map(encode).as_deref(), node).map(|()| Reply::ok())
+fn store(prefix: &[u8], settings: Option<&[u8]>, node: &Arc<Node>) -> Result<Reply, Reply> {
+    store_metadata((&name_of(prefix), prefix), settings, node).map(|()| Reply::ok())
 }
 
 /// Sets or removes the entry of a prefix in the cluster metadata.
@@ -160,6 +165,7 @@ fn describe(bucket: &Bucket, node: &Node) -> Reply {
     settings.extend(write_back.then(|| (text("MONOTONIC"), Reply::Integer(1))));
     settings.extend(locality.map(|it| (text("LOCALITY"), text(zones::name_of(it)))));
     settings.extend(node.slots.bucket(&bucket.prefix).is_one_slot.then(|| (text("ONESLOT"), Reply::Integer(1))));
+    settings.extend(node.buckets.is_evictable(&bucket.prefix).then(|| (text("EVICTABLE"), Reply::Integer(1))));
     named([
         ("prefix", Reply::copied(&bucket.prefix)),
         ("settings", Reply::Map(settings)),

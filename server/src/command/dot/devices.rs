@@ -11,7 +11,7 @@ use crate::command::requests::read_on_coordinator;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::{Command, ONE_KEY, READ, WRITE, on_coordinator};
-use crate::keyspace::document::{OpenDocument, is_deleted};
+use crate::keyspace::document::{Absence, OpenDocument, absence};
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -40,8 +40,11 @@ pub(crate) static COMMANDS: &[Command] = &[
     )
     .access(KeyAccess::All(Access::BOTH))
     .categories(&["dot", "write", "dangerous", "slow"])
-    .notifies(Events::IfWritten("json.sync")),
+    .notifies(Events::Own),
 ];
+
+/// The most lives that a device may bring to a document.
+const MAX_NEW_LIVES: usize = 64;
 
 /// Returns the session on which a node executes the requests of a device.
 ///
@@ -65,10 +68,13 @@ pub fn device_session(key: &[u8], is_push: bool, node: &Node) -> Session {
 
 /// Returns the answer to a device whose document is not the one that the key holds.
 fn refusal(request: &Request<'_>, document: &OpenDocument<'_>, keys: &Keys<'_, '_>, node: &Node) -> Option<Vec<u8>> {
-    let absent: Vec<&Vec<u8>> = request.lives().difference(&document.lives).collect();
-    if absent.iter().any(|life| is_deleted(life, keys, &node.view())) {
+    let absent = request.lives().difference(&document.lives);
+    let absent: Vec<Absence> = absent.map(|life| absence(life, keys, &node.view())).collect();
+    if absent.contains(&Absence::Deleted) {
         Some(Request::deleted())
-    } else if !absent.is_empty() {
+    } else if absent.len() > MAX_NEW_LIVES {
+        Some(ProblemKind::TooLarge.because(format!("a device can bring {MAX_NEW_LIVES} unknown creations")).to_answer())
+    } else if absent.contains(&Absence::Pending) {
         Some(ProblemKind::Unavailable.because("the document has not reached its coordinator yet").to_answer())
     } else {
         document
@@ -84,12 +90,21 @@ fn run(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
     Ok(Reply::bulk(match refusal(&request, &document, keys, node) {
         Some(refused) => refused,
         None if arguments.is(0, "DOT.PULL") => {
-            let limit_bytes = node.config.max_document_bytes.get();
-            document.hub.pull(&request, &document.lives, limit_bytes).unwrap_or_else(|problem| problem.to_answer())
+            // A device uploads a document that the cluster has never heard of.
+            let lives = &document.lives | request.lives();
+            let answer = document.hub.pull(&request, &lives, node.config.max_document_bytes.get());
+            let claim = if document.is_unclaimed() { request.unclaimed() } else { Vec::new() };
+            answer.map_or_else(|problem| problem.to_answer(), |answer| [answer, claim].concat())
         }
+        None if request.claims() => document.claim(keys).map(|()| Vec::new())?,
         None => {
             require_documents(node)?;
-            document.push(&request, keys)?
+            let (existed, events) = (document.exists(), keys.events());
+            let answer = document.push(&request, keys)?;
+            if keys.events() > events {
+                ["new", "json.sync"][usize::from(existed)..].iter().for_each(|it| keys.note(arguments.get(1), it));
+            }
+            answer
         }
     }))
 }

@@ -82,6 +82,8 @@ fn cell_name(id: &CellId) -> Vec<u8> {
         CellKind::Item => format!("element {}", hex()),
         CellKind::Document => "creation of the document".to_owned(),
         CellKind::Note if document::is_part(&id.name) => format!("part {}", &hex()[2..]),
+        CellKind::Note if id.name == document::DEVICES => "devices sync the document".to_owned(),
+        CellKind::Note if document::is_note(&id.name) => "mark of the next compaction".to_owned(),
         CellKind::Deadline => "deadline".to_owned(),
         CellKind::Note => format!("note {}", id.name.escape_ascii()),
         CellKind::Entry => EntryId::from_name(&id.name).map_or_else(String::new, |id| format!("entry {id}")),

@@ -161,6 +161,11 @@ pub(crate) fn set<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     it.on_first([(is_set, "set"), (is_set && it.has_option(3, TTL_OPTIONS), "expire")])
 }
 
+/// A `JSON.SET` of the value that is there writes nothing, and still has its event.
+pub(crate) fn json_set<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
+    it.on_first([(*it.reply == Reply::ok(), "json.set")])
+}
+
 pub(crate) fn getex<'k>(it: &Outcome<'_, 'k>) -> KeyEvents<'k> {
     let expires = it.first_exists() && it.has_option(2, TTL_OPTIONS);
     it.on_first([(it.wrote && it.has_option(2, &["PERSIST"]), "persist"), (it.wrote && expires, "expire")])

@@ -99,6 +99,10 @@ impl Document {
             if self.room.take_staleness() || must_pull {
                 let pull = self.subscription.pull();
                 self.request("DOT.PULL", pull).await;
+                if let Some(claim) = self.subscription.claim() {
+                    let _permit = self.device.request_permits.acquire().await;
+                    Box::pin(self.device.execute("DOT.PUSH", &self.key, claim)).await;
+                }
             }
             for other in self.room.take_presences() {
                 self.device.send(self.handle, &Subscription::presence(other.id, &other.user, &other.state.0)).await;

@@ -3,20 +3,20 @@
 use std::ops::Deref;
 use std::sync::{Mutex, PoisonError};
 
-use crdt::hub::{Author, Part, Problem, ProblemKind, Request};
-use crdt::prelude::EditError;
+use crdt::hub::{Author, Lives, Part, Problem, ProblemKind, Request};
+use crdt::prelude::{ActorId, EditError};
 use crdt::{Edit, Json};
 use lru::LruCache;
-use replica::{CellKind, Failure, Keys, Read, View};
-use xxhash_rust::xxh3::xxh3_64;
+use replica::{CellKind, Failure, Keys, Read, View, Write};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::config::Config;
-use crate::keyspace::document::{Document, failure, is_deleted};
+use crate::keyspace::document::{Absence, DEVICES, Document, Limit, absence, failure};
 
 /// The estimated memory of a decoded document: a factor per stored byte, plus a constant.
 const MEMORY_PER_BYTE: usize = 32;
 const EMPTY_BYTES: usize = 1_024;
-/// The number of keys for which the node remembers its actor. It edits any other as a new one, which adds 40 bytes.
+/// The number of keys for which the node remembers its last change.
 const MAX_AUTHORS: usize = 100_000;
 /// A digest that no key with cells has.
 const STALE_DIGEST: u64 = 0;
@@ -33,6 +33,18 @@ struct Cached {
     documents: LruCache<Vec<u8>, (Document, u64, usize)>,
     bytes: usize,
     authors: LruCache<u64, Author>,
+    /// A random number, from which the actors of this process are derived.
+    salt: u64,
+}
+
+/// How much of a document an edit writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// Only removals, which have no limit.
+    Removals,
+    Parts,
+    /// The whole value. It is also a creation, and survives a concurrent deletion.
+    Whole,
 }
 
 /// The decoded documents of a node.
@@ -41,8 +53,8 @@ pub(crate) struct Documents(Mutex<Cached>);
 
 impl Default for Documents {
     fn default() -> Self {
-        let cached = Cached { documents: LruCache::unbounded(), bytes: 0, authors: LruCache::unbounded() };
-        Self(Mutex::new(cached))
+        let salt = ActorId::random().map_or_else(|_| fastrand::u64(..), |random| random.0);
+        Self(Mutex::new(Cached { documents: LruCache::unbounded(), bytes: 0, authors: LruCache::unbounded(), salt }))
     }
 }
 
@@ -57,7 +69,7 @@ impl Documents {
         key: &'a [u8],
         keys: &Keys<'_, '_>,
         view: &View,
-        config: &'a Config,
+        (config, has_marks): (&'a Config, bool),
     ) -> Result<OpenDocument<'a>, Failure> {
         let name = keys.namespace().map_or(key.into(), |database| database.stored(key)).into_owned();
         let cached = self.with(|all| all.documents.pop(&name).inspect(|(.., bytes)| all.bytes -= bytes));
@@ -68,9 +80,9 @@ impl Documents {
         if is_other_type && summary.counts.of(CellKind::Document) == 0 {
             document = Document::default();
         } else if digest == STALE_DIGEST || digest != cached_digest {
-            document.load(&keys.read(key, &Read::All)?, |life| is_deleted(life, keys, view))?;
+            document.load(&keys.read(key, &Read::All)?, |life| absence(life, keys, view) != Absence::Pending)?;
         }
-        Ok(OpenDocument { cache: self, config, key, name, document, digest, is_other_type })
+        Ok(OpenDocument { cache: self, config, has_marks, key, name, document, digest, is_other_type })
     }
 }
 
@@ -78,6 +90,8 @@ impl Documents {
 pub(crate) struct OpenDocument<'a> {
     cache: &'a Documents,
     config: &'a Config,
+    /// Whether every node knows the notes that are no parts.
+    has_marks: bool,
     key: &'a [u8],
     name: Vec<u8>,
     document: Document,
@@ -96,57 +110,116 @@ impl Deref for OpenDocument<'_> {
 }
 
 impl OpenDocument<'_> {
-    /// Edits the document as this node, and creates it unless it exists. An edit that only removes has no limit.
+    /// Edits the document as this node, and creates it unless it exists.
     pub(crate) fn edit(
         &mut self,
-        only_removes: bool,
+        extent: Extent,
         keys: &mut Keys<'_, '_>,
         change: impl FnOnce(&mut Edit<'_, Json>) -> Result<(), EditError>,
     ) -> Result<(), Failure> {
-        let id = xxh3_64(&self.name);
-        let mut author = self.cache.with(|cache| cache.authors.pop(&id)).unwrap_or_default();
-        let part = self.document.hub.edit(&mut author, keys.now_ms(), change);
-        self.cache.with(|cache| {
-            cache.authors.put(id, author);
-            if cache.authors.len() > MAX_AUTHORS {
-                cache.authors.pop_lru();
-            }
+        let is_creation = extent == Extent::Whole && self.exists();
+        let stored = self.write(extent != Extent::Removals, keys, |document, author, keys| {
+            let part = document.hub.edit(author, keys.now_ms(), change).map_err(failure)?;
+            // A deletion removes the parts that it has seen.
+            Ok(if is_creation && !keys.is_alone() { Part::Snapshot } else { part })
         });
-        let limit_bytes = if only_removes { u64::MAX } else { self.config.max_document_bytes.get() };
-        self.store(part.map_err(failure)?, limit_bytes, keys)?.map_err(failure)
+        stored?.map_err(failure)?;
+        if is_creation {
+            self.document.write_anchors(self.key, keys)?;
+            self.digest = digest_of(self.key, keys)?;
+        }
+        Ok(())
     }
 
-    /// Merges and stores a device's upload, and returns the answer.
+    /// Forgets all removals.
+    pub(crate) fn compact(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+        self.write(false, keys, |it, author, keys| it.compact_all(author, keys).map(|()| Part::Snapshot))?
+            .map_err(failure)
+    }
+
+    /// Merges and stores a device's upload, and returns the answer. The document takes the lives that it did not know.
     pub(crate) fn push(&mut self, request: &Request<'_>, keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
         if request.lives().is_empty() && !request.creates() {
             return Ok(ProblemKind::Invalid.because("a device must create a document before it uploads").to_answer());
         }
         self.digest = STALE_DIGEST;
-        let answer = match self.document.hub.push(request) {
-            Ok((part, answer)) => self.store(part, self.config.max_document_bytes.get(), keys)?.map(|()| answer),
-            Err(problem) => Err(problem),
+        let (part, answer) = match self.document.hub.push(request) {
+            Ok(pushed) => pushed,
+            Err(problem) => return Ok(problem.to_answer()),
         };
-        Ok(answer.unwrap_or_else(|problem| problem.to_answer()))
+        let part = if self.adopt(request.lives()) { Part::Snapshot } else { part };
+        let had_devices = std::mem::replace(&mut self.document.has_devices, true);
+        let stored = self.write(true, keys, |_, _, _| Ok(part))?;
+        self.document.has_devices = had_devices;
+        match stored {
+            Ok(()) => self.claim(keys).map(|()| answer),
+            Err(problem) => Ok(problem.to_answer()),
+        }
+    }
+
+    /// Returns whether [`Self::claim`] would write.
+    pub(crate) fn is_unclaimed(&self) -> bool {
+        self.has_marks && self.exists() && !self.has_devices
+    }
+
+    /// Records that a device syncs the document.
+    pub(crate) fn claim(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+        if self.is_unclaimed() {
+            self.digest = STALE_DIGEST;
+            keys.write(self.key, &Write::Put(CellKind::Note, vec![(DEVICES.into(), "1".into())]))?;
+            (self.document.has_devices, self.digest) = (true, digest_of(self.key, keys)?);
+        }
+        Ok(())
     }
 
     /// Merges an [export](Document::export). Devices that know its lives go on syncing. Fails with `None` if it is damaged.
     pub(crate) fn import(&mut self, bytes: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Option<Failure>> {
         self.digest = STALE_DIGEST;
         let lives = self.document.hub.import(bytes).map_err(|_| None)?;
-        if !self.exists() {
-            self.document.write_anchor(self.key, keys)?;
-        }
-        self.document.lives.extend(lives);
-        Ok(self.store(Part::Snapshot, u64::MAX, keys)?.map_err(failure)?)
+        self.adopt(&lives);
+        Ok(self.write(false, keys, |_, _, _| Ok(Part::Snapshot))?.map_err(failure)?)
     }
 
-    fn store(&mut self, part: Part, limit_bytes: u64, keys: &mut Keys<'_, '_>) -> Result<Result<(), Problem>, Failure> {
+    /// Adds lives, and returns whether any is new. A snapshot must then be stored.
+    fn adopt(&mut self, lives: &Lives) -> bool {
+        let before = self.lives.len();
+        self.document.lives.extend(lives.iter().cloned());
+        self.lives.len() > before
+    }
+
+    /// Stores the part that `make` returns.
+    fn write(
+        &mut self,
+        is_limited: bool,
+        keys: &mut Keys<'_, '_>,
+        make: impl FnOnce(&mut Document, &mut Author, &Keys<'_, '_>) -> Result<Part, Failure>,
+    ) -> Result<Result<(), Problem>, Failure> {
+        let id = xxh3_64(&self.name);
+        let (known, salt) = self.cache.with(|cache| (cache.authors.pop(&id), cache.salt));
+        // A new actor each time that the author is forgotten would make the document grow with every edit.
+        let life = self.anchors.first().filter(|_| self.records_devices && !self.has_devices);
+        let resumed = life.map(|life| Author::resume(ActorId(xxh3_64_with_seed(life, salt ^ id)), &self.hub));
+        let mut author = known.or(resumed).unwrap_or_default();
+        let limit = Limit {
+            bytes: if is_limited { self.config.max_document_bytes.get() } else { u64::MAX },
+            horizon_ms: self.has_marks.then(|| self.config.document_horizon.get() * 1_000),
+        };
         self.digest = STALE_DIGEST;
-        let stored = self.document.store(self.key, part, limit_bytes, keys)?;
-        if stored.is_ok() {
-            self.digest = digest_of(self.key, keys)?;
+        let part = make(&mut self.document, &mut author, keys);
+        let stored = part.and_then(|part| self.document.store(self.key, (&mut author, part), limit, keys));
+        self.cache.with(|cache| {
+            cache.authors.put(id, author);
+            if cache.authors.len() > MAX_AUTHORS {
+                cache.authors.pop_lru();
+            }
+        });
+        match stored {
+            Ok(Ok(())) => self.digest = digest_of(self.key, keys)?,
+            // It may hold lives that were not stored.
+            Ok(Err(_)) => self.document = Document::default(),
+            Err(_) => {}
         }
-        Ok(stored)
+        stored
     }
 }
 

@@ -104,7 +104,8 @@ impl<'c> Source<'c> {
                 "set" => self.copy_by_scan(b"SSCAN", b"SADD", key, to)?,
                 "zset" => self.copy_by_scan(b"ZSCAN", b"ZADD", key, to)?,
                 "list" => self.copy_list(key, to)?,
-                _ if self.copy_stream(key, to)? => true,
+                "ReJSON-RL" if self.copy_json(key, to)? => false,
+                "stream" if self.copy_stream(key, to)? => true,
                 _ => {
                     to.mark_unfinished(key, false)?;
                     continue;
@@ -119,6 +120,12 @@ impl<'c> Source<'c> {
             outcome.copied += 1;
         }
         Ok(())
+    }
+
+    /// Returns whether the key still exists.
+    fn copy_json(&mut self, key: &[u8], to: &mut dyn Sink) -> Result<bool, Error> {
+        let OwnedFrame::BulkString(text) = self.from.call(&argv([&b"JSON.GET"[..], key]))? else { return Ok(false) };
+        to.put(argv([&b"JSON.SET"[..], key, b"$", &text])).map(|()| true)
     }
 
     fn has_several_types(&mut self, key: &[u8]) -> Result<bool, Error> {
@@ -142,7 +149,8 @@ impl<'c> Source<'c> {
         let buckets = items(&answers[1]).iter().filter_map(|bucket| {
             let mut command = argv([&b"DOT.BUCKET"[..], b"SET", bytes(named(bucket, "prefix")?)]);
             for [name, value] in items(named(bucket, "settings")?).as_chunks().0 {
-                let is_switch = [&b"STRICT"[..], b"SLOPPY", b"MONOTONIC", b"ONESLOT"].contains(&bytes(name));
+                let is_switch =
+                    [&b"STRICT"[..], b"SLOPPY", b"MONOTONIC", b"ONESLOT", b"EVICTABLE"].contains(&bytes(name));
                 command.push(bytes(name).to_vec());
                 command.extend((!is_switch).then(|| text(value).into_bytes()));
             }
@@ -172,7 +180,7 @@ impl<'c> Source<'c> {
             match kind.as_str() {
                 "none" => {}
                 "list" | "stream" if !self.copied_once.insert(key.to_vec()) => {}
-                "string" | "hash" | "set" | "zset" | "list" | "stream" => {
+                "string" | "hash" | "set" | "zset" | "list" | "stream" | "ReJSON-RL" => {
                     let expires_at_ms = (expiry_ms >= 0).then(|| from_ms.saturating_add(expiry_ms));
                     found.push(SourceKey { key, kind, expires_at_ms, string: None });
                 }

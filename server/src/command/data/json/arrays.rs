@@ -6,12 +6,16 @@ use crdt::{Json, List, PathSegment};
 use replica::Keys;
 use serde_json::Value;
 
+use crate::acl::Access;
+use crate::command::data::json::format::Format;
 use crate::command::data::json::path::Path;
 use crate::command::data::json::reads::{inspect, reading};
 use crate::command::data::json::writes::editing;
-use crate::command::data::json::{Change, child, update};
+use crate::command::data::json::{Change, by_protocol, child, resp3_len, update};
 use crate::command::limits::parse_json;
-use crate::command::spec::{Command, REMOVE, WRITE};
+use crate::command::spec::access::KeyAccess;
+use crate::command::spec::events::Events;
+use crate::command::spec::{Command, ONE_KEY, REMOVE, WRITE, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
@@ -40,13 +44,18 @@ pub(crate) static COMMANDS: &[Command] = &[
         "key path index json [json ..]: inserts into arrays before an index.",
         insert,
     ),
-    editing(
-        ("JSON.ARRPOP", "json.arrpop"),
+    on_connection(
+        "JSON.ARRPOP",
         -2,
         REMOVE,
-        "key [path [index]]: removes and returns an element of arrays, by default the last.",
-        pop,
-    ),
+        ONE_KEY,
+        "json",
+        "key [FORMAT STRINGS | EXPAND1 | EXPAND] [path [index]]: removes and returns an element of arrays, by default the last.",
+        by_protocol,
+    )
+    .and_on_coordinator(pop)
+    .access(KeyAccess::All(Access::BOTH))
+    .notifies(Events::IfWritten("json.arrpop")),
     editing(
         ("JSON.ARRTRIM", "json.arrtrim"),
         5,
@@ -105,14 +114,25 @@ fn insert(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
 }
 
 fn pop(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let path = Path::optional(arguments, 1)?;
-    let index = optional(arguments, 3)?.unwrap_or(-1);
+    let (len, has_format) = (resp3_len(arguments), arguments.len() > 3 && arguments.is(2, "FORMAT"));
+    let format = if has_format { Format::parse(&arguments.keyword(3), "STRINGS")? } else { Format::Text };
+    let (path, index) = match (2 + 2 * usize::from(has_format)..len.unwrap_or(arguments.len())).collect::<Vec<_>>()[..]
+    {
+        _ if has_format && len.is_none() => return Err(Format::needs_resp3().into()),
+        [] => (Path::parse(if has_format { b"$" } else { b"." })?, -1),
+        [path] => (Path::parse(arguments.get(path))?, -1),
+        [path, index] => (Path::parse(arguments.get(path))?, arguments.integer(index)?),
+        _ => return Err(Reply::wrong_number_of_arguments("json.arrpop").into()),
+    };
+    if format != Format::Text && path.is_legacy {
+        return Err(Reply::error("ERR this FORMAT needs a path that starts with $").into());
+    }
     update((arguments.get(1), &path, "an array"), keys, node, |place, json, plan| {
         let Some(len) = len_of(json) else { return Ok(None) };
         let at = absolute(index, len).min(len as i64 - 1).max(0) as usize;
         let Some(element) = json.index(at) else { return Ok(Some(Reply::Null)) };
         plan.add(&child(place, PathSegment::Index(at)), Change::Remove)?;
-        Ok(Some(Reply::bulk(element.to_value().to_string())))
+        Ok(Some(format.reply(&element.to_value())))
     })
 }
 

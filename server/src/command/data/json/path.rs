@@ -1,20 +1,15 @@
-//! Paths into a document: JSONPath (RFC 9535), which starts with `$`, and RedisJSON's legacy form, which does not.
-//!
-//! A path of only names and indexes is followed in the document. Any other is evaluated on a copy of the whole value.
+//! Paths into a document: JSONPath, which starts with `$`, and RedisJSON's legacy form, which does not.
 
-use std::collections::BTreeSet;
+mod parser;
+mod query;
+
 use std::fmt::Write as _;
 
 use crdt::{Json, List, PathSegment};
-use serde_json_path::{JsonPath, PathElement};
 
+use crate::command::data::json::path::query::{Query, Segment};
 use crate::request::arguments::Arguments;
 use crate::resp::Reply;
-
-/// The limits on a path with wildcards or filters. Parsing takes time exponential in its nesting, and evaluation in its descents.
-const MAX_QUERY_BYTES: usize = 1_024;
-const MAX_NESTING: usize = 6;
-const MAX_DESCENTS: usize = 3;
 
 /// The path from the root to a value.
 pub(super) type Place = Vec<PathSegment>;
@@ -27,7 +22,7 @@ enum Selector {
 
 enum Form {
     Singular(Vec<Selector>),
-    Query(JsonPath),
+    Query(Vec<Segment>),
 }
 
 pub(super) struct Path {
@@ -69,35 +64,6 @@ fn singular(mut text: &str) -> Option<Vec<Selector>> {
     Some(selectors)
 }
 
-/// Returns the greatest nesting of brackets outside strings.
-fn nesting(text: &str) -> usize {
-    let mut depth = 0_usize;
-    let mut deepest = 0;
-    let mut quote = None;
-    let mut characters = text.chars();
-    while let Some(character) = characters.next() {
-        match (quote, character) {
-            (Some(_), '\\') => drop(characters.next()),
-            (Some(open), _) => quote = quote.filter(|_| character != open),
-            (None, '"' | '\'') => quote = Some(character),
-            (None, '(' | '[') => depth += 1,
-            (None, ')' | ']') => depth = depth.saturating_sub(1),
-            (None, _) => {}
-        }
-        deepest = deepest.max(depth);
-    }
-    deepest
-}
-
-fn query(text: &str) -> Result<JsonPath, Reply> {
-    if text.len() > MAX_QUERY_BYTES || nesting(text) > MAX_NESTING || text.matches("..").count() > MAX_DESCENTS {
-        return Err(Reply::error(format!(
-            "ERR a path with wildcards or filters is limited to {MAX_QUERY_BYTES} bytes, {MAX_NESTING} levels of brackets and {MAX_DESCENTS} descents"
-        )));
-    }
-    JsonPath::parse(text).map_err(|why| Reply::error(format!("ERR invalid JSONPath: {why}")))
-}
-
 fn follow<'j>(selectors: &[Selector], root: &'j Json) -> Option<(Place, &'j Json)> {
     selectors.iter().try_fold((Vec::new(), root), |(mut place, json), selector| {
         place.push(match selector {
@@ -137,7 +103,10 @@ impl Path {
             _ if given.starts_with(['.', '[']) => format!("${given}"),
             _ => format!("$.{given}"),
         };
-        let form = singular(&text[1..]).map_or_else(|| query(&text).map(Form::Query), |all| Ok(Form::Singular(all)))?;
+        let form = match singular(&text[1..]) {
+            Some(selectors) => Form::Singular(selectors),
+            None => Form::Query(parser::parse(&text).map_err(Reply::error)?),
+        };
         Ok(Self { text, is_legacy, form })
     }
 
@@ -159,22 +128,10 @@ impl Path {
 
     /// Returns the selected values in order, each once.
     pub(super) fn find<'j>(&self, root: &'j Json) -> Vec<(Place, &'j Json)> {
-        let query = match &self.form {
-            Form::Singular(selectors) => return Vec::from_iter(follow(selectors, root)),
-            Form::Query(query) => query,
-        };
-        let segment = |element: &PathElement<'_>| match element {
-            PathElement::Name(name) => PathSegment::Name((*name).to_owned()),
-            PathElement::Index(index) => PathSegment::Index(*index),
-        };
-        let value = root.to_value();
-        let mut seen = BTreeSet::new();
-        let found = query.query_located(&value);
-        let places = found.locations().map(|location| location.iter().map(segment).collect::<Place>());
-        places
-            .filter(|place| seen.insert(place.clone()))
-            .filter_map(|place| root.at(&place).map(|json| (place, json)))
-            .collect()
+        match &self.form {
+            Form::Singular(selectors) => Vec::from_iter(follow(selectors, root)),
+            Form::Query(segments) => Query::new(root).find(segments, root),
+        }
     }
 
     /// Returns the place at which a write creates the value of a path that selects none: a new member of an object.
@@ -185,7 +142,7 @@ impl Path {
             (Selector::Name(name), Some((place, parent))) if parent.is_object() => {
                 Ok(Some(super::child(&place, PathSegment::Name(name.clone()))))
             }
-            (Selector::Index(_), Some((_, parent))) if parent.is_array() => {
+            (Selector::Index(_), Some((_, parent))) if parent.is_array() || parent.is_object() => {
                 Err(Reply::error("ERR array index out of range"))
             }
             _ => Ok(None),

@@ -1,16 +1,19 @@
 //! The commands that read documents.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use crdt::{AwMap, Json};
 use replica::{Answer, ByteString, Keys, Operation, Read};
 use serde_json::Value;
 
+use crate::command::data::json::format::{Format, nested};
 use crate::command::data::json::path::{Path, text_of};
-use crate::command::data::json::{by_protocol, is_resp3, no_such_key, open, primitive, type_of};
+use crate::command::data::json::{by_protocol, is_resp3, no_such_key, open, primitive, resp3_len, type_of};
 use crate::command::limits::check_name;
-use crate::command::requests::{read_on_coordinator, read_then, request_with};
-use crate::command::spec::{ALL_BUT_LAST, Command, ONE_KEY, OnCoordinator, READ, on_connection};
+use crate::command::requests::{forward_read_at, read_on_coordinator, read_then, request_with};
+use crate::command::spec::{ALL_BUT_LAST, Command, KeySpec, ONE_KEY, OnCoordinator, READ, on_connection};
+use crate::keyspace::document::measure;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::call::{Call, decode_reply};
@@ -28,7 +31,27 @@ pub(super) const fn reading(name: &'static str, arity: i64, summary: &'static st
 }
 
 pub(crate) static COMMANDS: &[Command] = &[
-    reading("JSON.GET", -2, "key [INDENT s] [NEWLINE s] [SPACE s] [path ..]: returns values as JSON.", get),
+    on_connection(
+        "JSON.GET",
+        -2,
+        READ,
+        ONE_KEY,
+        "json",
+        "key [INDENT s] [NEWLINE s] [SPACE s] [FORMAT STRING | EXPAND1 | EXPAND] [path ..]: returns values as JSON, or in RESP3.",
+        by_protocol,
+    )
+    .and_on_coordinator(get),
+    reading("JSON.RESP", -2, "key [path]: returns values as nested arrays.", resp),
+    on_connection(
+        "JSON.DEBUG",
+        -3,
+        READ,
+        KeySpec::Fixed(2, 2, 1),
+        "json",
+        "MEMORY key [path]: returns the least sizes of values, in bytes.",
+        |arguments, session, node| forward_read_at(arguments.get(2), arguments, session, node),
+    )
+    .and_on_coordinator(memory),
     on_connection(
         "JSON.MGET",
         -3,
@@ -111,20 +134,29 @@ impl Spacing<'_> {
 fn get(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let mut spacing = Spacing::default();
     let mut paths = Vec::new();
-    let mut at = 2;
-    while at < arguments.len() {
+    let (mut at, mut format, resp3_len) = (2, Format::Text, resp3_len(arguments));
+    let len = resp3_len.unwrap_or(arguments.len());
+    while at < len {
         let option = match arguments.keyword(at).as_str() {
             "INDENT" => Some(&mut spacing.indent),
             "NEWLINE" => Some(&mut spacing.newline),
             "SPACE" => Some(&mut spacing.space),
             _ => None,
         };
-        match option.filter(|_| at + 1 < arguments.len()) {
+        match option.filter(|_| at + 1 < len) {
             Some(option) => {
                 at += 1;
                 *option = arguments.get(at);
             }
             None if arguments.is(at, "NOESCAPE") => {}
+            None if arguments.is(at, "FORMAT") && at + 1 < len => {
+                at += 1;
+                match (resp3_len, paths.is_empty()) {
+                    (None, true) => return Err(Format::needs_resp3().into()),
+                    (None, false) => _ = Format::parse(&arguments.keyword(at), "STRING")?,
+                    (Some(_), _) => format = Format::parse(&arguments.keyword(at), "STRING")?,
+                }
+            }
             None => paths.push((arguments.text(at), Path::parse(arguments.get(at))?)),
         }
         at += 1;
@@ -136,21 +168,29 @@ fn get(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
     if !document.exists() {
         return Ok(Reply::Null);
     }
-    let are_legacy = paths.iter().all(|(_, path)| path.is_legacy);
+    if format != Format::Text && paths.is_empty() {
+        paths.push((String::new(), Path::parse(b"$")?));
+    }
+    let are_legacy = format == Format::Text && paths.iter().all(|(_, path)| path.is_legacy);
     let mut held_bytes = keys.charged_bytes();
-    let mut selected = serde_json::Map::new();
+    let (mut selected, mut expanded) = (serde_json::Map::new(), Vec::new());
     for (given, path) in &paths {
         let mut values = Vec::new();
         for (_, json) in path.find(document.json()).into_iter().take(if are_legacy { 1 } else { usize::MAX }) {
             let value = json.to_value();
-            held_bytes += crate::keyspace::document::measure(&value).0;
+            held_bytes += measure(&value).0;
             keys.set_charged_bytes(held_bytes)?;
             values.push(value);
+        }
+        if format != Format::Text {
+            expanded.push(Reply::Array(values.iter().map(|value| format.reply(value)).collect()));
+            continue;
         }
         let value = if are_legacy { values.pop().ok_or_else(|| path.missing())? } else { values.into() };
         selected.insert(given.clone(), value);
     }
     let value = match paths.len() {
+        _ if format != Format::Text => return Ok(Reply::Array(expanded)),
         0 => document.json().to_value(),
         1 => selected.into_values().next().unwrap_or_default(),
         _ => selected.into(),
@@ -197,6 +237,25 @@ fn types(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
         () => Reply::Array(names.collect()),
     };
     Ok(if is_wrapped { Reply::Array(vec![reply]) } else { reply })
+}
+
+fn resp(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let (path, held_bytes) = (Path::optional(arguments, 0)?, Cell::new(keys.charged_bytes()));
+    // Nested values may be selected many times over. Beyond the limit the call fails, whatever it replies.
+    inspect((arguments.get(1), &path, "value"), keys, node, |json| {
+        let value = keys.set_charged_bytes(held_bytes.get()).ok().map(|()| json.to_value())?;
+        held_bytes.update(|bytes| bytes + measure(&value).0);
+        Some(nested(&value))
+    })
+}
+
+fn memory(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    if !arguments.is(1, "MEMORY") || arguments.len() > 4 {
+        return Err(Reply::error("ERR JSON.DEBUG MEMORY key [path]").into());
+    }
+    let size = |json: &Json| Some(Reply::count(measure(&json.to_value()).0));
+    let reply = inspect((arguments.get(2), &Path::parse(arguments.get(3))?, "value"), keys, node, size)?;
+    Ok(if reply == Reply::Null { Reply::Integer(0) } else { reply })
 }
 
 fn strlen(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {

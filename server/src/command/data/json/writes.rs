@@ -1,20 +1,19 @@
-//! The commands that set, merge and remove the values of documents, and edit numbers, booleans and strings.
+//! The commands that set, merge and remove the values of documents, and edit booleans and strings.
 
 use std::sync::Arc;
 
 use crdt::{AwMap, DotStore as _, Json, List, PathSegment};
 use replica::{Failure, Keys, Write};
-use serde_json::{Number, Value};
+use serde_json::Value;
 
 use crate::acl::Access;
+use crate::command::data::json::format::value_and_options;
 use crate::command::data::json::path::{Path, Place};
-use crate::command::data::json::{Change, Plan, by_protocol, child, existing, is_resp3, open, primitive, update};
+use crate::command::data::json::{Change, Plan, child, existing, open, primitive, update};
 use crate::command::limits::parse_json;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::{self, Events};
-use crate::command::spec::{
-    Command, FlagNames, KeySpec, ONE_KEY, OnCoordinator, REMOVE, WRITE, on_connection, on_coordinator,
-};
+use crate::command::spec::{Command, FlagNames, KeySpec, ONE_KEY, OnCoordinator, REMOVE, WRITE, on_coordinator};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
@@ -33,19 +32,15 @@ pub(super) const fn editing(
         .notifies(Events::IfWritten(event))
 }
 
-const fn arithmetic((name, event): (&'static str, &'static str), summary: &'static str) -> Command {
-    let row = on_connection(name, -4, WRITE, ONE_KEY, "json", summary, by_protocol).and_on_coordinator(compute);
-    row.access(KeyAccess::All(Access::BOTH)).notifies(Events::IfWritten(event))
-}
-
 pub(crate) static COMMANDS: &[Command] = &[
     editing(
         ("JSON.SET", "json.set"),
         -4,
         WRITE,
-        "key path json [NX | XX]: sets values, or adds a member to an object.",
+        "key path json [NX | XX] [FORMAT JSON | BSON]: sets values, or adds a member to an object. It writes only what differs.",
         set,
-    ),
+    )
+    .notifies(Events::Custom(events::json_set)),
     on_coordinator(
         "JSON.MSET",
         -4,
@@ -56,7 +51,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         mset,
     )
     .notifies(Events::Custom(events::json_mset)),
-    editing(("JSON.MERGE", "json.merge"), 4, WRITE, "key path json: applies a merge patch (RFC 7396).", merge),
+    editing(("JSON.MERGE", "json.merge"), -4, WRITE, "key path json [FORMAT JSON | BSON]: applies a merge patch (RFC 7396).", merge),
     editing(("JSON.DEL", "json.del"), -2, REMOVE, "key [path]: removes values; at the root, the key.", del),
     editing(("JSON.FORGET", "json.del"), -2, REMOVE, "key [path]: another name of JSON.DEL.", del),
     editing(
@@ -66,8 +61,13 @@ pub(crate) static COMMANDS: &[Command] = &[
         "key [path]: empties objects and arrays, and sets numbers to 0.",
         clear,
     ),
-    arithmetic(("JSON.NUMINCRBY", "json.numincrby"), "key path number: adds to numbers. Concurrent increments add up."),
-    arithmetic(("JSON.NUMMULTBY", "json.nummultby"), "key path number: sets numbers to their products with it."),
+    editing(
+        ("JSON.COMPACT", "json.compact"),
+        2,
+        REMOVE,
+        "key: forgets all that was removed from a document. Devices that are away may have to rebase.",
+        compact,
+    ),
     editing(("JSON.TOGGLE", "json.toggle"), -2, WRITE, "key [path]: negates booleans.", toggle),
     editing(("JSON.STRAPPEND", "json.strappend"), -3, WRITE, "key [path] json: appends to strings.", strappend),
     editing(
@@ -107,18 +107,21 @@ fn write_at(
 }
 
 fn set_value(at: (&[u8], &Path), value: &Value, allowed: (bool, bool), keys: &mut Keys<'_, '_>, node: &Node) -> Done {
-    write_at(at, allowed, keys, node, |place, _, plan| plan.add(place, Change::Set(value.clone())))
+    write_at(at, allowed, keys, node, |place, _, plan| {
+        plan.is_whole |= place.is_empty();
+        plan.add(place, Change::Set(value.clone()))
+    })
 }
 
 fn set(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let allowed = match (arguments.len(), arguments.keyword(4).as_str()) {
-        (4, _) => (true, true),
-        (5, "NX") => (true, false),
-        (5, "XX") => (false, true),
+    let path = Path::parse(arguments.get(2))?;
+    let (value, options) = value_and_options(arguments, node)?;
+    let allowed = match &options[..] {
+        [] => (true, true),
+        [only] if only == "NX" => (true, false),
+        [only] if only == "XX" => (false, true),
         _ => return Err(Reply::syntax_error().into()),
     };
-    let path = Path::parse(arguments.get(2))?;
-    let value = parse_json(arguments.get(3), node)?;
     set_value((arguments.get(1), &path), &value, allowed, keys, node)
 }
 
@@ -164,7 +167,10 @@ fn plan_merge(place: &[PathSegment], before: Option<&Json>, patch: &Value, plan:
 
 fn merge(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let path = Path::parse(arguments.get(2))?;
-    let patch = parse_json(arguments.get(3), node)?;
+    let (patch, options) = value_and_options(arguments, node)?;
+    if !options.is_empty() {
+        return Err(Reply::syntax_error().into());
+    }
     write_at((arguments.get(1), &path), (true, true), keys, node, |place, before, plan| {
         plan_merge(place, before, &patch, plan)
     })
@@ -187,7 +193,13 @@ fn del(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
     }
     outermost(path.find(document.json())).iter().try_for_each(|(place, _)| plan.add(place, Change::Remove))?;
     let removed = plan.changes.len();
-    plan.execute(&mut document, keys).map(|()| Reply::count(removed))
+    plan.execute(&mut document, keys)?;
+    // As in RedisJSON, the key goes with its last member. A device would take that for a deletion.
+    let root = document.json();
+    if removed > 0 && root.object().is_none() && root.array().is_none() && !document.has_devices {
+        keys.apply(key, &Write::RemoveKey)?;
+    }
+    Ok(Reply::count(removed))
 }
 
 fn clear(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
@@ -208,48 +220,9 @@ fn clear(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
     plan.execute(&mut document, keys).map(|()| Reply::count(cleared))
 }
 
-fn product(one: &Number, other: &Number) -> Option<Number> {
-    let exact = one.as_i64().zip(other.as_i64()).and_then(|(one, other)| one.checked_mul(other));
-    exact.map(Number::from).or_else(|| Number::from_f64(one.as_f64()? * other.as_f64()?))
-}
-
-/// `JSON.NUMINCRBY` and `JSON.NUMMULTBY`.
-fn compute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let is_array = is_resp3(arguments, 4)?;
-    let path = Path::parse(arguments.get(2))?;
-    let Value::Number(by) = parse_json(arguments.get(3), node)? else {
-        return Err(Reply::error("ERR bad input number").into());
-    };
-    let mut document = existing(arguments.get(1), keys, node)?;
-    let mut plan = Plan::new(node);
-    let mut places = Vec::new();
-    for (place, json) in path.find(document.json()) {
-        let Some(Value::Number(number)) = primitive(json) else {
-            places.push(None);
-            continue;
-        };
-        let change = match arguments.is(0, "JSON.NUMINCRBY") {
-            true => Change::Add(by.clone()),
-            false => {
-                Change::Set(product(&number, &by).ok_or_else(|| Reply::error("ERR result is not a number"))?.into())
-            }
-        };
-        plan.add(&place, change)?;
-        places.push(Some(place));
-    }
-    plan.execute(&mut document, keys)?;
-    let now = |place: &Option<Place>| {
-        place.as_ref().and_then(|it| document.json().at(it)).map_or(Value::Null, Json::to_value)
-    };
-    let values: Vec<Value> = places.iter().map(now).collect();
-    let number =
-        |value: &Value| value.as_i64().map(Reply::Integer).or(value.as_f64().map(Reply::Double)).unwrap_or(Reply::Null);
-    match values.iter().rfind(|value| !value.is_null()) {
-        None if path.is_legacy => Err(path.type_mismatch("a number").into()),
-        _ if is_array => Ok(Reply::Array(values.iter().map(number).collect())),
-        Some(last) if path.is_legacy => Ok(Reply::bulk(last.to_string())),
-        _ => Ok(Reply::bulk(Value::from(values).to_string())),
-    }
+fn compact(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    existing(arguments.get(1), keys, node)?.compact(keys)?;
+    Ok(Reply::ok())
 }
 
 fn toggle(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
@@ -315,7 +288,9 @@ pub(in crate::command) fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_,
             _ => return Err(Reply::syntax_error().into()),
         };
         let why = || Reply::error(format!("ERR PICK takes a number from 1 to {count}, as DOT.GET lists them"));
-        plan.add(place, Change::Set(chosen.ok_or_else(why)?))?;
+        let chosen = chosen.ok_or_else(why)?;
+        let is_removal = json.is_remnant() && chosen.is_null() && how != "VALUE";
+        plan.add(place, if is_removal { Change::Remove } else { Change::Set(chosen) })?;
     }
     plan.execute(&mut document, keys).map(|()| Reply::Array(vec![Reply::Null, Reply::Integer(1)]))
 }

@@ -1,0 +1,61 @@
+//! A document as JSON text, which `DUMP`, `COPY`, `RENAME` and `MOVE` carry.
+//!
+//! Whitespace after the value says which of its strings are texts: a tab for a text, and a space for a plain string, in the
+//! order of their paths. A reader that does not know this gets plain strings.
+
+use std::collections::BTreeSet;
+
+use crdt::hub::Author;
+use crdt::{Json, PathSegment};
+use replica::{Failure, Found, Keys};
+use serde_json::Value;
+
+use crate::keyspace::document::{Document, Limit, failure};
+
+/// Visits the strings of a value in the order of their paths.
+fn each_string<'v>(value: &'v Value, path: &mut Vec<PathSegment>, visit: &mut dyn FnMut(&[PathSegment], &'v str)) {
+    let mut inner: Vec<(PathSegment, &Value)> = match value {
+        Value::String(string) => return visit(path, string),
+        Value::Array(all) => (0..).map(PathSegment::Index).zip(all).collect(),
+        Value::Object(all) => all.iter().map(|(key, member)| (PathSegment::Name(key.clone()), member)).collect(),
+        _ => return,
+    };
+    inner.sort_by(|(one, _), (other, _)| one.cmp(other));
+    for (segment, value) in inner {
+        path.push(segment);
+        each_string(value, path, visit);
+        path.pop();
+    }
+}
+
+fn text_of(json: &Json) -> String {
+    let (value, texts) = (json.to_value(), BTreeSet::from_iter(json.paths_of_texts()));
+    let mut text = value.to_string();
+    if !texts.is_empty() {
+        each_string(&value, &mut Vec::new(), &mut |path, _| text.push(if texts.contains(path) { '\t' } else { ' ' }));
+    }
+    text
+}
+
+/// Returns the document in a read of a whole key.
+pub(crate) fn text_in(found: &Found) -> Option<String> {
+    let mut document = Document::default();
+    document.load(found, |_| false).ok().map(|()| text_of(document.json()))
+}
+
+/// Writes a document to a key that does not exist.
+pub(crate) fn create(key: &[u8], text: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+    let value: Value = serde_json::from_slice(text).map_err(failure)?;
+    let (mut marks, mut texts) = (text[text.trim_ascii_end().len()..].iter(), Vec::new());
+    if marks.len() > 0 {
+        each_string(&value, &mut Vec::new(), &mut |path, string| {
+            texts.extend((marks.next() == Some(&b'\t')).then(|| (path.to_vec(), string)));
+        });
+    }
+    let (mut document, author) = (Document::default(), &mut Author::default());
+    let part = document.hub.edit(author, keys.now_ms(), |root| {
+        root.set(value.clone())?;
+        texts.iter().try_for_each(|(path, string)| root.at(path, |place| place.set_text(string)))
+    });
+    document.store(key, (author, part.map_err(failure)?), Limit::NONE, keys)?.map_err(failure)
+}
