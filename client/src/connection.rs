@@ -136,7 +136,7 @@ async fn carry(
                     // One write to each document's disk stores all that has arrived.
                     subscriptions.receive(std::iter::once(first).chain(std::iter::from_fn(|| source.next().now_or_never()).take(256)))?;
                 }
-                () = shared.wake.notified() => subscriptions.update()?,
+                () = shared.wake.signal.notified() => subscriptions.update()?,
                 () = sleep_until(subscriptions.retry_at.unwrap_or(heard)), if subscriptions.retry_at.is_some() => subscriptions.retry(has_other_nodes, refused)?,
                 () = sleep_until(heard + *patience) => {
                     *patience = (*patience * 2).min(8 * SILENT_TIME);
@@ -191,9 +191,9 @@ impl Subscriptions<'_> {
         }
     }
 
-    /// Follows the client's open documents, and sends their edits.
+    /// Follows the documents that must sync, and sends their edits.
     fn update(&mut self) -> Result<(), Failure> {
-        let open = lock(&self.shared.open).clone();
+        let open = lock(&self.shared.copies).syncing();
         self.end(|replica, _| !open.contains_key(&replica.key));
         open.values().try_for_each(|replica| {
             replica.with(|state| {
@@ -232,7 +232,7 @@ impl Subscriptions<'_> {
                 self.poll(state);
             });
         }
-        Ok(())
+        if lock(&self.shared.copies).is_uploading() { self.update() } else { Ok(()) }
     }
 
     /// Opens the failed documents again, at another node if this one cannot serve them.

@@ -11,8 +11,8 @@ use crdt::hub::{Device, DeviceError, Peer, Secret, Status};
 use crdt::prelude::EditError;
 use crdt::{ChangeEvent, Directory, Edit, Json, OpenError};
 use serde_json::Value;
-use tokio::sync::Notify;
 
+use crate::copies::Wake;
 use crate::lock;
 
 /// Something that has happened to a document.
@@ -42,7 +42,18 @@ pub(crate) struct Replica {
     pub(crate) key: String,
     state: Mutex<State>,
     status_changed: Condvar,
-    wake: Arc<Notify>,
+    /// The number of unsent edits and the status. They have their own lock, because an edit's closure may call the client.
+    progress: Mutex<(u64, Status)>,
+    wake: Arc<Wake>,
+    /// The last field, so that it is dropped after the storage.
+    _token: Arc<()>,
+}
+
+impl Drop for Replica {
+    fn drop(&mut self) {
+        // If this fails, the next connection confirms the edits again.
+        let _ = lock(&self.state).device.save();
+    }
 }
 
 fn random_secret() -> io::Result<Secret> {
@@ -51,18 +62,31 @@ fn random_secret() -> io::Result<Secret> {
 }
 
 impl Replica {
-    pub(crate) fn open(key: &str, directory: &Path, wake: Arc<Notify>) -> Result<Self, OpenError> {
+    pub(crate) fn open(key: &str, directory: &Path, wake: Arc<Wake>, token: Arc<()>) -> Result<Self, OpenError> {
         let clock = || UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
         let mut device = Device::open(Directory::open(directory)?, clock, random_secret)?;
         let (changes, status) = (device.subscribe(), device.status());
+        let progress = Mutex::new((device.unsent(), status.clone()));
         let state = State { device, handle: None, changes, subscribers: Vec::new(), status, peers: BTreeMap::new() };
-        Ok(Self { key: key.to_owned(), state: Mutex::new(state), status_changed: Condvar::new(), wake })
+        Ok(Self {
+            key: key.to_owned(),
+            state: Mutex::new(state),
+            status_changed: Condvar::new(),
+            progress,
+            wake,
+            _token: token,
+        })
+    }
+
+    pub(crate) fn progress(&self) -> (u64, Status) {
+        lock(&self.progress).clone()
     }
 
     /// Runs `work`, and sends the events that it causes.
     pub(crate) fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
         let state = &mut *lock(&self.state);
         let result = work(state);
+        *lock(&self.progress) = (state.device.unsent(), state.device.status());
         let mut events: Vec<Event> = state.changes.try_iter().map(Event::Changed).collect();
         if state.status != state.device.status() {
             state.status = state.device.status();
@@ -91,7 +115,7 @@ impl fmt::Debug for Document {
 impl Document {
     fn change<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
         let result = self.0.with(work);
-        self.0.wake.notify_one();
+        self.0.wake.edited(self.0.key.clone());
         result
     }
 
@@ -112,6 +136,25 @@ impl Document {
     /// If `change` or the disk fails, or the document was deleted. Nothing is changed then.
     pub fn edit<T>(&self, change: impl FnOnce(&mut Edit<'_, Json>) -> Result<T, EditError>) -> Result<T, DeviceError> {
         self.change(|state| state.device.edit(change))
+    }
+
+    /// Gives a document that is still empty on this device its initial values, and returns whether it was. They lose against
+    /// every edit, and count once however many devices supply them. `change` may run twice.
+    ///
+    /// # Errors
+    /// Those of [`Self::edit`].
+    pub fn initialize(
+        &self,
+        change: impl Fn(&mut Edit<'_, Json>) -> Result<(), EditError>,
+    ) -> Result<bool, DeviceError> {
+        Ok(self.change(|state| state.device.initialize(change))?)
+    }
+
+    /// Returns the number of this device's edits that no node has confirmed. After a crash it may be too high until a node
+    /// answers.
+    #[must_use]
+    pub fn unsent(&self) -> u64 {
+        self.0.progress().0
     }
 
     /// Reverts this device's latest edit, and returns whether there was one. Others' edits stay.

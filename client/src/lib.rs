@@ -2,13 +2,14 @@
 #![forbid(unsafe_code)]
 
 mod connection;
+mod copies;
 mod document;
 mod options;
 mod token;
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::{fmt, fs, io};
 
@@ -18,25 +19,18 @@ pub use crdt::{ChangeEvent, ChangeKind, Json, OpenError, PathSegment, Unit};
 pub use document::{Document, Event};
 pub use options::Options;
 pub use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
-use crate::document::Replica;
-
-/// The file in a document's directory that holds its key.
-const KEY_FILE: &str = "key";
+use crate::copies::{Copies, Wake};
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The state that a client shares with its thread.
-#[derive(Default)]
 struct Shared {
-    /// The documents that sync.
-    open: Mutex<HashMap<String, Arc<Replica>>>,
-    /// Tells the thread that a document may have something to send.
-    wake: Arc<Notify>,
+    copies: Mutex<Copies>,
+    wake: Arc<Wake>,
     error: Mutex<Option<String>>,
 }
 
@@ -44,8 +38,6 @@ struct Shared {
 pub struct Client {
     directory: PathBuf,
     shared: Arc<Shared>,
-    /// The documents that were closed and may still have handles.
-    closed: Mutex<HashMap<String, Weak<Replica>>>,
     is_online: Option<watch::Sender<bool>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -57,7 +49,8 @@ impl fmt::Debug for Client {
 }
 
 impl Client {
-    /// Opens or creates a directory, and starts to connect. It does not wait for a node.
+    /// Opens or creates a directory, and starts to connect. It does not wait for a node. Edits that an earlier run has
+    /// left are uploaded.
     ///
     /// # Errors
     /// If the directory cannot be created, or the options have no node or one that is no `ws://` or `wss://` URL.
@@ -65,14 +58,17 @@ impl Client {
         options.check()?;
         fs::create_dir_all(&directory)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (shared, (is_online, wanted)) = (Arc::<Shared>::default(), watch::channel(options.is_online));
+        let (directory, wake) = (directory.as_ref().to_owned(), Arc::<Wake>::default());
+        let copies = Copies::new(directory.clone(), Arc::clone(&wake));
+        copies.keys()?.into_iter().for_each(|key| wake.edited(key));
+        let shared = Arc::new(Shared { copies: Mutex::new(copies), wake, error: Mutex::default() });
+        let (is_online, wanted) = watch::channel(options.is_online);
         let connect = connection::run(Arc::clone(&shared), options, wanted);
         let thread = std::thread::Builder::new().name("dotted-client".to_owned()).spawn(move || {
             runtime.block_on(connect);
             runtime.shutdown_background();
         })?;
-        let directory = directory.as_ref().to_owned();
-        Ok(Self { directory, shared, closed: Mutex::default(), is_online: Some(is_online), thread: Some(thread) })
+        Ok(Self { directory, shared, is_online: Some(is_online), thread: Some(thread) })
     }
 
     /// Opens the local copy of a key's document, which starts as `null`, and syncs it until [`Self::close`].
@@ -80,31 +76,26 @@ impl Client {
     /// # Errors
     /// If the copy is damaged or cannot be read, or another client has it open.
     pub fn document(&self, key: &str) -> Result<Document, OpenError> {
-        let mut open = lock(&self.shared.open);
-        let replica = match open.get(key).cloned().or_else(|| lock(&self.closed).remove(key)?.upgrade()) {
-            Some(replica) => replica,
-            None => {
-                let name: String = Sha256::digest(key)[..16].iter().map(|byte| format!("{byte:02x}")).collect();
-                let directory = self.directory.join(name);
-                let replica = Replica::open(key, &directory, Arc::clone(&self.shared.wake))?;
-                if fs::read(directory.join(KEY_FILE)).ok().is_none_or(|stored| stored != key.as_bytes()) {
-                    fs::write(directory.join(KEY_FILE), key)?;
-                }
-                Arc::new(replica)
-            }
-        };
-        open.insert(key.to_owned(), Arc::clone(&replica));
-        self.shared.wake.notify_one();
-        Ok(Document(replica))
+        lock(&self.shared.copies).open(key).map(Document)
     }
 
-    /// Stops syncing a document. Its copy stays on disk, with any edits that are not uploaded yet.
+    /// Stops following a document. Its copy stays on disk, and its edits are still uploaded.
     pub fn close(&self, key: &str) {
-        let mut open = lock(&self.shared.open);
-        let mut closed = lock(&self.closed);
-        closed.retain(|_, replica| replica.strong_count() > 0);
-        closed.extend(open.remove_entry(key).map(|(key, replica)| (key, Arc::downgrade(&replica))));
-        self.shared.wake.notify_one();
+        lock(&self.shared.copies).close(key);
+    }
+
+    /// Returns the keys of the documents, open or not, that have [unsent](Document::unsent) edits, with their numbers.
+    /// It reads every copy.
+    ///
+    /// # Errors
+    /// Those of [`Self::document`].
+    pub fn unsent(&self) -> Result<BTreeMap<String, u64>, OpenError> {
+        let mut unsent = BTreeMap::new();
+        for key in self.keys()? {
+            let edits = lock(&self.shared.copies).load(&key)?.progress().0;
+            unsent.extend((edits > 0).then_some((key, edits)));
+        }
+        Ok(unsent)
     }
 
     /// Returns the sorted keys of the documents in the directory.
@@ -112,11 +103,7 @@ impl Client {
     /// # Errors
     /// If it cannot be read.
     pub fn keys(&self) -> io::Result<Vec<String>> {
-        let entries = fs::read_dir(&self.directory)?.collect::<io::Result<Vec<_>>>()?;
-        let mut keys: Vec<String> =
-            entries.iter().filter_map(|it| fs::read_to_string(it.path().join(KEY_FILE)).ok()).collect();
-        keys.sort_unstable();
-        Ok(keys)
+        lock(&self.shared.copies).keys()
     }
 
     /// Goes offline, or starts to connect again.

@@ -1,8 +1,9 @@
 import { Connection, type ConnectionOptions } from "./connection.js";
-import { Document } from "./document.js";
+import { Document, type Initial } from "./document.js";
 import { Emitter } from "./emitter.js";
 import { init } from "./engine.js";
 import type { Storage } from "./storage.js";
+import { Uploads } from "./uploads.js";
 
 export interface Options extends ConnectionOptions {
   /** The place of the local copies: `inIndexedDb(name)`, `inDirectory(path)` or `inMemory()`. */
@@ -30,7 +31,11 @@ export class Client extends Emitter<ClientEvents> {
   readonly #connection: Connection;
   readonly #storage: Storage;
   readonly #documents = new Map<string, Promise<Document>>();
-  readonly #closing = new Map<string, Promise<void>>();
+  /** The copies in memory: those of the app, and those that are borrowed. */
+  readonly #loaded = new Map<string, Document>();
+  /** The end of the last task that opens, borrows or closes each copy. */
+  readonly #turns = new Map<string, Promise<void>>();
+  readonly #uploads = new Uploads((key, work) => this.#borrow(key, true, work));
 
   private constructor(options: Options) {
     super();
@@ -38,38 +43,83 @@ export class Client extends Emitter<ClientEvents> {
     this.#storage = options.storage;
     this.#connection = new Connection({ WebSocket: Client.fallback, ...options }, (error) => {
       this.#documents.forEach((opening) => void opening.then((document) => document.reconnect(), () => {}));
+      this.#uploads.setConnected(this.#connection.node !== undefined);
       this.emit("connection", { node: this.#connection.node, error });
     });
     this.persistent = Promise.resolve(options.storage.persist?.() ?? false).catch(() => false);
   }
 
-  /** Creates a client and starts to connect. It does not wait for a node. */
+  /** Creates a client and starts to connect. It does not wait for a node. Edits that an earlier run has left are uploaded. */
   static async open(options: Options): Promise<Client> {
     await init();
     const client = new Client(options);
+    // A storage that fails says so when the app uses it.
+    client.keys().then((keys) => keys.forEach((key) => client.#uploads.add(key)), () => {});
     client.setOnline(options.online ?? true);
     return client;
   }
 
-  /** Opens the local copy of a key's document, and syncs it until it is closed. */
-  document(key: string): Promise<Document> {
+  /** Opens the local copy of a key's document, and syncs it until it is closed. See `Document.initialize` for `initial`. */
+  document(key: string, { initial }: { initial?: Initial } = {}): Promise<Document> {
     if (typeof key !== "string") return Promise.reject(new TypeError("a key must be a string"));
+    if (!this.#documents.has(key)) this.#documents.set(key, this.#open(key));
+    const opening = this.#documents.get(key)!;
+    return initial === undefined ? opening : opening.then((document) => document.initialize(initial).then(() => document));
+  }
+
+  #open(key: string): Promise<Document> {
     const onClose = (closed: Promise<void>): void => {
       this.#documents.delete(key);
-      this.#closing.set(key, closed.catch(() => {}).then(() => void this.#closing.delete(key)));
+      void this.#inTurn(key, async () => {
+        await closed.catch(() => {});
+        if (this.#loaded.get(key)?.unsent) this.#uploads.add(key);
+        this.#loaded.delete(key);
+      });
     };
-    const open = async (): Promise<Document> => {
-      await this.#closing.get(key);
-      return Document.open(key, this.#storage, this.#connection, onClose).catch((error: unknown) => {
+    this.#uploads.stop(key);
+    return this.#inTurn(key, async () => {
+      const document = await Document.open(key, this.#storage, () => this.#connection, onClose).catch((error: unknown) => {
         this.#documents.delete(key);
         throw error;
       });
-    };
-    if (!this.#documents.has(key)) this.#documents.set(key, open());
-    return this.#documents.get(key)!;
+      this.#loaded.set(key, document);
+      return document;
+    });
   }
 
-  /** Returns the keys of the stored documents. Open them all to upload what is left. */
+  #inTurn<T>(key: string, work: () => Promise<T>): Promise<T> {
+    const done = Promise.resolve(this.#turns.get(key)).then(work);
+    const end = (): void => void (this.#turns.get(key) === ended && this.#turns.delete(key));
+    const ended: Promise<void> = done.then(end, end);
+    this.#turns.set(key, ended);
+    return done;
+  }
+
+  /** Opens a copy for the time of `work`, unless the app has it open. Resolves to the number of its unsent edits. */
+  #borrow(key: string, uploads: boolean, work?: (document: Document) => Promise<void>): Promise<number> {
+    return this.#inTurn(key, async () => {
+      if (this.#loaded.has(key) || (uploads && this.#documents.has(key))) return this.#loaded.get(key)?.unsent ?? 0;
+      const document = await Document.open(key, this.#storage, (unsent) => (uploads && unsent > 0 ? this.#connection : undefined), () => {});
+      this.#loaded.set(key, document);
+      await work?.(document);
+      await document.close().finally(() => this.#loaded.delete(key));
+      return document.unsent;
+    });
+  }
+
+  /** Returns the keys of the documents, open or not, that have unsent edits, with their numbers. It reads every copy. */
+  async unsent(): Promise<Map<string, number>> {
+    const unsent = new Map<string, number>();
+    for (const key of await this.keys()) {
+      // An upload keeps its turn until it is done, so wait only until it has loaded the copy.
+      while (!this.#loaded.has(key) && this.#turns.has(key)) await new Promise((resolve) => setTimeout(resolve));
+      const edits = this.#loaded.get(key)?.unsent ?? (await this.#borrow(key, false));
+      if (edits > 0) unsent.set(key, edits);
+    }
+    return unsent;
+  }
+
+  /** Returns the keys of the stored documents. */
   keys(): Promise<string[]> {
     return this.#storage.keys();
   }
@@ -79,9 +129,10 @@ export class Client extends Emitter<ClientEvents> {
     this.#connection.setOnline(isOnline);
   }
 
-  /** Closes all documents and the connection. */
+  /** Closes all documents and the connection. The next client on this storage uploads what is unsent. */
   async close(): Promise<void> {
     await Promise.all([...this.#documents.values()].map((opening) => opening.then((document) => document.close(), () => {})));
     this.setOnline(false);
+    await Promise.all(this.#turns.values());
   }
 }

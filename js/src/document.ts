@@ -28,7 +28,14 @@ export interface DocumentEvents {
   change: Change[];
   status: Status;
   peers: Peer[];
+  unsent: number;
 }
+
+/** The values with which a document starts, or a function that sets them, for example to create texts. */
+export type Initial = JsonInput | ((draft: Draft) => void);
+
+/** The time without an edit after which a document stores that its edits are confirmed. */
+const SAVE_MS = 1_000;
 
 let lastId = 0;
 
@@ -47,18 +54,20 @@ export class Document extends Emitter<DocumentEvents> {
   #peers: Peer[] = [];
   #retry?: ReturnType<typeof setTimeout>;
   #retries = 0;
+  #unsent = 0;
+  #save?: ReturnType<typeof setTimeout>;
 
   private constructor(
     readonly key: string,
-    private readonly connection: Connection,
+    private readonly connect: (unsent: number) => Connection | undefined,
     private readonly onClose: (closed: Promise<void>) => void,
   ) {
     super();
   }
 
-  /** @internal */
-  static async open(key: string, storage: Storage, connection: Connection, onClose: (closed: Promise<void>) => void): Promise<Document> {
-    const document = new Document(key, connection, onClose);
+  /** @internal `connect` returns the connection, unless a copy with so many unsent edits is not to sync. */
+  static async open(key: string, storage: Storage, connect: Document["connect"], onClose: Document["onClose"]): Promise<Document> {
+    const document = new Document(key, connect, onClose);
     document.#log = await storage.open(key, () => document.#inBackground(() => {}));
     await document.#turn(() => {}).catch((error: unknown) => document.#log.close().then(() => Promise.reject(error)));
     return document;
@@ -71,6 +80,11 @@ export class Document extends Emitter<DocumentEvents> {
 
   get status(): Status {
     return this.#status;
+  }
+
+  /** The number of this device's edits that no node has confirmed. After a crash it may be too high until a node answers. */
+  get unsent(): number {
+    return this.#unsent;
   }
 
   /** The other devices that show a presence. */
@@ -99,6 +113,15 @@ export class Document extends Emitter<DocumentEvents> {
    */
   edit(change: (draft: Draft) => void): Promise<void> {
     return this.#turn(() => void this.#call("edit", record(change)));
+  }
+
+  /**
+   * Gives a document that is still empty on this device its initial values, and resolves to whether it was.
+   * They lose against every edit, and count once however many devices supply them.
+   */
+  initialize(initial: Initial): Promise<boolean> {
+    const change = typeof initial === "function" ? (initial as (draft: Draft) => void) : (draft: Draft) => draft.set([], initial);
+    return this.#turn(() => this.#call<boolean>("initialize", record(change))[0]);
   }
 
   /** Reverts the latest edit made through this object, and resolves to whether there was one. Others' edits stay. */
@@ -137,10 +160,13 @@ export class Document extends Emitter<DocumentEvents> {
     }).finally(() => (stop(), signal?.removeEventListener("abort", check)));
   }
 
-  /** Stops syncing, after the edits that were begun. The copy stays in storage, with any edits that are not uploaded yet. */
+  /** Stops following the document, after the edits that were begun. The copy stays in storage, and the client uploads its edits. */
   close(): Promise<void> {
     const close = async (): Promise<void> => {
+      // If this fails, the next connection confirms the edits again.
+      if (this.#save) await this.#catchUp().then(() => (this.#call("save"), this.#flush())).catch(() => {});
       clearTimeout(this.#retry);
+      clearTimeout(this.#save);
       this.#unsubscribe();
       this.#call("close");
       await this.#log.close();
@@ -165,7 +191,7 @@ export class Document extends Emitter<DocumentEvents> {
   }
 
   #subscribe(): void {
-    this.#channel = this.connection.open((message) => {
+    this.#channel = this.connect(this.#call<number>("unsent")[0])?.open((message) => {
       if (this.#inbox.push(message) > 1) return;
       this.#inBackground(() => this.#inbox.splice(0).forEach((it) => this.#call("receive", null, it)));
     });
@@ -208,7 +234,7 @@ export class Document extends Emitter<DocumentEvents> {
   }
 
   async #flush(): Promise<void> {
-    if (!this.#channel) this.#subscribe();
+    if (!this.#channel && !this.#closed) this.#subscribe();
     const [news, written, ...messages] = this.#call<{ replaces: boolean; changes: Change[]; status: Status; peers: Peer[] }>("poll");
     try {
       if (written?.length) await this.#log.write(written, news.replaces);
@@ -219,11 +245,20 @@ export class Document extends Emitter<DocumentEvents> {
       throw error;
     }
     messages.forEach((message) => this.#channel?.send(message));
+    this.#count(this.#call<number>("unsent")[0]);
     const changes: Change[] = this.#isReloaded ? [{ kind: "value", path: [], isLocal: false }] : news.changes;
     this.#isReloaded = false;
     if (changes.length > 0) this.emit("change", changes);
     if (JSON.stringify(news.peers) !== JSON.stringify(this.#peers)) this.emit("peers", (this.#peers = news.peers));
     this.#show(news.status);
+  }
+
+  #count(unsent: number): void {
+    if (unsent < this.#unsent) {
+      clearTimeout(this.#save);
+      this.#save = setTimeout(() => this.#inBackground(() => (this.#call("save"), (this.#save = undefined))), SAVE_MS);
+    }
+    if (unsent !== this.#unsent) this.emit("unsent", (this.#unsent = unsent));
   }
 
   #show(status: Status): void {
@@ -235,7 +270,8 @@ export class Document extends Emitter<DocumentEvents> {
   #tryAgain(): void {
     this.#retry = undefined;
     if (this.#status.state !== "failed") return;
-    if (this.#status.problem === "forbidden") void this.connection.renewToken();
-    if (this.#status.problem !== "unavailable" || !this.connection.failOver(this.#status.message)) this.reconnect();
+    const connection = this.connect(this.#unsent);
+    if (this.#status.problem === "forbidden") void connection?.renewToken();
+    if (this.#status.problem !== "unavailable" || !connection?.failOver(this.#status.message)) this.reconnect();
   }
 }

@@ -8,7 +8,7 @@ export type Path = readonly (string | number)[];
  * A value of another type there fails the edit.
  */
 export interface Draft {
-  /** Replaces a value. Objects and arrays that devices set concurrently merge; of other values the latest wins. */
+  /** Sets a value. Of an object, an array or a text only what differs is written, so concurrent edits of the rest are kept. */
   set(path: Path, value: JsonInput): void;
   /** Removes a member, if it exists, or an element. */
   remove(path: Path): void;
@@ -20,7 +20,7 @@ export interface Draft {
   insert(path: Path, index: number, value: JsonInput): void;
   /** Moves an element of an array. Concurrent edits of it follow. */
   move(path: Path, from: number, to: number): void;
-  /** Replaces a value with a text, which devices can then edit together. It reads as a string. Texts that are set concurrently are concatenated. */
+  /** Replaces a value with a text, which devices can then edit together. It reads as a string. Of texts that are created concurrently, one shows. */
   setText(path: Path, text: string): void;
   /** Replaces a range of a text, in UTF-16 code units. */
   splice(path: Path, index: number, removed: number, inserted: string): void;

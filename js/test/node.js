@@ -208,3 +208,38 @@ test("a DVV set keeps concurrent values and drops those that a write has seen", 
   assert.deepEqual(merged.update("a", "v4", merged.context).sync(merged).values, ["v4"]);
   assert.throws(() => DvvSet.from(Uint8Array.of(1, 2, 3)));
 });
+
+test("edits of closed documents and of an earlier client are uploaded", async () => {
+  const storage = inDirectory(join(root, "uploads"));
+  const [first, offline] = await open("up:0", { storage, online: false });
+  await first.close();
+  for (let at = 0; at < 20; at += 1) {
+    const document = await offline.document(`up:${at}`);
+    await document.edit((draft) => draft.add([], 1));
+    assert.equal(document.unsent, 1);
+    await document.close();
+  }
+  assert.equal((await offline.unsent()).size, 20);
+  await offline.close();
+  const [late, client] = await open("up:late", { storage });
+  await Promise.all([late.edit((draft) => draft.set([], 1)), late.close(), client.document("up:3")]);
+  for (let tries = 0; (await client.unsent()).size > 0; tries += 1) {
+    assert.ok(tries < 1000);
+    await setTimeout(10);
+  }
+  assert.equal((await command("KEYS", "up:*")).length, 21);
+});
+
+test("initial values lose against edits, and count once", async () => {
+  const start = async () => {
+    const [, client] = await open("other");
+    const board = await client.document("board", { initial: { title: "Untitled", columns: ["todo"] } });
+    await board.synced();
+    return board;
+  };
+  const laptop = await start();
+  await laptop.edit((draft) => (draft.set(["title"], "My trip"), draft.push(["columns"], "done")));
+  await laptop.synced();
+  const phone = await start();
+  assert.deepEqual([phone.value, phone.conflicts()], [{ title: "My trip", columns: ["todo", "done"] }, []]);
+});

@@ -51,7 +51,8 @@ function render() {
 function showStatus({ state, message }) {
   by("status").textContent = message ?? state;
   by("status").className = state;
-  if (state === "deleted") list.reset();
+  // The device may have the only copy of some edits, so its user decides.
+  if (state === "deleted" && (list.unsent === 0 || confirm("The list was deleted. Discard your unsent changes?"))) list.reset();
 }
 
 list.on("change", render);
