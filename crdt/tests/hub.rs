@@ -77,7 +77,8 @@ impl Node {
 }
 
 fn device_in(storage: Memory, number: u8) -> Device<Memory> {
-    Device::open(storage, || 1_800_000_000_000, move || Ok([number; 16])).unwrap()
+    let mut secrets = u128::from_le_bytes([number; 16])..;
+    Device::open(storage, || 1_800_000_000_000, move || Ok(secrets.next().unwrap().to_le_bytes())).unwrap()
 }
 
 fn device(number: u8) -> Device<Memory> {

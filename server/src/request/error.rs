@@ -135,3 +135,6 @@ pub(crate) fn partly_executed(refused: Reply) -> Reply {
         other => other,
     }
 }
+
+/// The start of the error for a cursor of `DOT.KEYS` from before a slot move.
+pub(crate) const SLOTS_MOVED: &str = "TRYAGAIN keys have moved between slots during this scan";

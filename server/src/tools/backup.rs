@@ -15,10 +15,10 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use redis_protocol::resp2::decode::decode;
 
-use crate::command::dot::export::SLOTS_MOVED;
 use crate::error::Error;
 use crate::keyspace::rdb::output::{FIELD_TTL_VERSION, OLDEST_VERSION};
 use crate::os::files;
+use crate::request::error::SLOTS_MOVED;
 use crate::tools::client::{Argv, Client, ServerOptions, argv, encode, info_field, number, select, strings, text};
 use crate::tools::copy::{
     KEYS_PROGRESS, OnExisting, Outcome, SEND_BYTES, Selection, ServerSink, Sink, copy, key_of, write_rdb,

@@ -200,7 +200,7 @@ fn simulate(seed: u64) {
                 edits.push(step);
             }
             25..31 => edit_anything(&mut phone.device, &mut random),
-            31 => {
+            31 if !cluster.run(node, "JSON.TYPE k").reply[0].starts_with('-') => {
                 let mut whole = value(&mut cluster, node);
                 whole["title"] = step.into();
                 has_title |= cluster.run(node, &format!("JSON.SET k $ {whole}")).reply == ["OK"];

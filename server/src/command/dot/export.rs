@@ -20,9 +20,6 @@ use crate::resp::Reply;
 /// The type of the cell that follows a hash field with a TTL. Its value is the expiry time.
 pub(crate) const FIELD_TTL: &str = "field-ttl";
 
-/// The start of the error for a cursor of `DOT.KEYS` from before a slot move.
-pub(crate) const SLOTS_MOVED: &str = "TRYAGAIN keys have moved between slots during this scan";
-
 pub(crate) static COMMANDS: &[Command] = &[
     on_connection(
         "DOT.KEYS",

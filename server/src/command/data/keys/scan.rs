@@ -13,7 +13,7 @@ use crate::glob;
 use crate::keyspace::merge_report::type_name;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::error::refusal;
+use crate::request::error::{SLOTS_MOVED, refusal};
 use crate::request::flow::Step;
 use crate::request::session::Session;
 use crate::resp::{Reply, parse_integer};
@@ -92,7 +92,7 @@ impl KeyScan {
             _ if cursor == 0 || cursor & VERSION_MASK == version_bits => cursor & !VERSION_MASK,
             // A backup must have each key once.
             _ if filter == KeyFilter::All => {
-                return Err(Reply::error(format!("{}: start it again", crate::command::dot::export::SLOTS_MOVED)));
+                return Err(Reply::error(format!("{SLOTS_MOVED}: start it again")));
             }
             // Keys may have moved to where the scan has been. `SCAN` may repeat keys, but must not miss one.
             _ => 0,
