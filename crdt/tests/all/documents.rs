@@ -110,7 +110,7 @@ fn compaction_drops_removed_elements_and_their_values() {
     let mut own = replica(1);
     let _ = own.edit(|it| it.set((0..2_000).map(|n| json!({"secret": n})).collect::<Value>())).unwrap();
     (1..2_000).rev().for_each(|at| drop(own.edit(|it| it.array().remove(at)).unwrap()));
-    own.compact(&[]).unwrap();
+    let _ = own.compact(&[]).unwrap();
     assert_eq!((own.to_value(), own.state().save().len() < 300), (json!([{"secret": 0}]), true));
 }
 
