@@ -138,6 +138,18 @@ impl Document {
         self.change(|state| state.device.edit(change))
     }
 
+    /// Like [`Self::edit`]. Consecutive edits of one group, at most a second apart, are undone together.
+    ///
+    /// # Errors
+    /// Those of [`Self::edit`].
+    pub fn edit_in_group<T>(
+        &self,
+        group: &str,
+        change: impl FnOnce(&mut Edit<'_, Json>) -> Result<T, EditError>,
+    ) -> Result<T, DeviceError> {
+        self.change(|state| state.device.in_group(group).edit(change))
+    }
+
     /// Gives a document that is still empty on this device its initial values, and returns whether it was. They lose against
     /// every edit, and count once however many devices supply them. `change` may run twice.
     ///

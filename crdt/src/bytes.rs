@@ -25,15 +25,15 @@ mod store;
 pub(crate) mod tagged;
 pub(crate) mod values;
 
-use std::collections::BTreeMap;
-
 use causal::{ActorBytes, CausalContext, DecodeError, Dot, Hlc, MAX_COUNTER, Reader, Reason};
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::bytes::change::{ChangeKind, Changes};
 use crate::bytes::tagged::{FieldReader, FieldWriter, OPAQUE};
 use crate::error::MAX_DEPTH;
 use crate::kernel::runs::overlap;
+use crate::small_map::SmallMap;
 use crate::{Delta, Digest, DotStore, Payload, State};
 
 pub(crate) use item::put_varint;
@@ -48,6 +48,8 @@ const DIGEST: u8 = 6;
 /// The kind of stored records. Only the context record has a header.
 const RECORD: u8 = 7;
 const SNAPSHOT: u8 = 8;
+/// The first capacity of a buffer, which most deltas and type names fit.
+const SHORT_BYTES: usize = 64;
 
 /// Selects the places that [`StoreBytes::unload`] visits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,6 +130,12 @@ pub trait StoreBytes: DotStore<Actor: ActorBytes> {
             to.push(ChangeKind::Value);
         }
     }
+
+    /// Adds the store to the last event, as one of its values.
+    #[doc(hidden)]
+    fn carry(&self, to: &mut Changes) {
+        to.carry_store(self);
+    }
 }
 
 /// A payload with a binary encoding.
@@ -153,11 +161,11 @@ pub trait PayloadBytes<A>: Payload<A> {
 #[derive(Debug)]
 pub struct StoreWriter<A> {
     out: Vec<u8>,
-    numbers: BTreeMap<A, u32>,
+    numbers: SmallMap<A, u32>,
     /// Actors that were written but are not in the context.
     others: Vec<A>,
     /// The last counter written, by actor.
-    last: Vec<u64>,
+    last: SmallVec<[u64; 2]>,
     stamp: u64,
     fields: FieldWriter,
     pub(crate) is_snapshot: bool,
@@ -165,9 +173,10 @@ pub struct StoreWriter<A> {
 
 impl<A: ActorBytes> StoreWriter<A> {
     fn new(context: &CausalContext<A>) -> Self {
-        let numbers: BTreeMap<A, u32> = context.iter().map(|(actor, _)| actor.clone()).zip(0..).collect();
-        let (last, fields) = (vec![0; numbers.len()], FieldWriter::default());
-        Self { out: Vec::new(), last, numbers, others: Vec::new(), stamp: 0, fields, is_snapshot: false }
+        let mut numbers = SmallMap::None;
+        context.iter().zip(0..).for_each(|((actor, _), number)| numbers.insert(actor.clone(), number));
+        let (out, last) = (Vec::with_capacity(SHORT_BYTES), SmallVec::from_elem(0, numbers.len()));
+        Self { out, last, numbers, others: Vec::new(), stamp: 0, fields: FieldWriter::default(), is_snapshot: false }
     }
 
     /// Writes a byte.
@@ -243,8 +252,10 @@ impl<A: ActorBytes> StoreWriter<A> {
     }
 
     fn finish(self, kind: u8, name: &str, context: &CausalContext<A>) -> Vec<u8> {
-        let mut out = header(kind, name);
-        put_counted(&context.to_bytes(), &mut out);
+        let context = context.to_bytes();
+        let mut out = Vec::with_capacity(6 + context.len() + self.out.len());
+        out.extend_from_slice(&header_bytes(kind, name));
+        put_counted(&context, &mut out);
         self.append_to(&mut out);
         out
     }
@@ -333,6 +344,17 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
         T::read_item(before, &mut self.from)
     }
 
+    /// Reads a number of items, which is not trusted.
+    pub(crate) fn items<T: ItemBytes>(&mut self, count: usize) -> Result<SmallVec<[T; 1]>, DecodeError> {
+        let ascii = self.from.rest().get(..count).filter(|bytes| count > 1 && bytes.is_ascii());
+        if let Some(items) = ascii.and_then(T::from_ascii) {
+            return self.from.take(count).map(|_| SmallVec::from_vec(items));
+        }
+        let mut items = SmallVec::with_capacity(count.min(1_024));
+        (0..count).try_for_each(|_| self.item(None).map(|item| items.push(item)))?;
+        Ok(items)
+    }
+
     fn number(&mut self) -> Result<usize, DecodeError> {
         let number = self.varint()?;
         let number = usize::try_from(number).ok().filter(|number| *number < self.actors.len());
@@ -400,9 +422,13 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
     }
 }
 
-fn header(kind: u8, name: &str) -> Vec<u8> {
+fn header_bytes(kind: u8, name: &str) -> [u8; 4] {
     let [.., x, y, z] = xxh3_64(name.as_bytes()).to_be_bytes();
-    vec![VERSION << 4 | kind, x, y, z]
+    [VERSION << 4 | kind, x, y, z]
+}
+
+fn header(kind: u8, name: &str) -> Vec<u8> {
+    header_bytes(kind, name).to_vec()
 }
 
 fn read_header(from: &mut Reader<'_>, kind: u8, name: &str) -> Result<(), DecodeError> {
@@ -411,7 +437,7 @@ fn read_header(from: &mut Reader<'_>, kind: u8, name: &str) -> Result<(), Decode
         return Err(from.refuse(Reason::UnknownVersion(version)));
     }
     let of_type: [u8; 3] = from.array()?;
-    if header(kind, name) == [version, of_type[0], of_type[1], of_type[2]] {
+    if header_bytes(kind, name) == [version, of_type[0], of_type[1], of_type[2]] {
         Ok(())
     } else {
         Err(DecodeError { offset: 0, reason: Reason::OtherKind(version) })
@@ -419,7 +445,7 @@ fn read_header(from: &mut Reader<'_>, kind: u8, name: &str) -> Result<(), Decode
 }
 
 fn name_of<S: StoreBytes>() -> String {
-    let mut name = String::new();
+    let mut name = String::with_capacity(SHORT_BYTES);
     S::name(&mut name);
     name
 }

@@ -5,11 +5,12 @@ mod device_support;
 mod log;
 pub(crate) mod options;
 pub(crate) mod storage;
+mod subscribers;
 
 use std::convert::Infallible;
 use std::fmt;
 use std::ops::Deref;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::Receiver;
 
 use causal::{ActorId, Hlc, Lease, Leased, Minter};
 use xxhash_rust::xxh3::xxh3_64;
@@ -18,6 +19,8 @@ use crate::bytes::change::{ChangeEvent, Changes};
 use crate::durable::log::{Contents, Log, Record};
 use crate::durable::options::{OpenError, Options};
 use crate::durable::storage::{Directory, Storage};
+use crate::durable::subscribers::Subscribers;
+use crate::kernel::runs::overlap;
 use crate::kernel::undo::{Direction, UndoStack};
 use crate::sync::Syncable;
 use crate::sync::history::{History, Step, Update, Version};
@@ -46,8 +49,21 @@ pub struct Durable<S: StoreBytes, T = Directory> {
     log: Log<T>,
     options: Options,
     undo: UndoStack<S>,
-    subscribers: Vec<Sender<ChangeEvent>>,
+    /// The group of the next edit.
+    group: Option<String>,
+    subscribers: Subscribers,
     dropped_bytes: usize,
+    /// Set if edits are queued like other records.
+    deferral: Option<Deferral<S>>,
+}
+
+/// What a rebase of the deferred edits needs to know of the state before them.
+pub(crate) struct Deferral<S> {
+    /// The last counter of this actor.
+    pub(crate) last_dot: u64,
+    /// What the edits have replaced, as far as `is_needed` selects it.
+    pub(crate) replaced: Vec<S>,
+    is_needed: fn(&S) -> bool,
 }
 
 /// The lease of a durable replica is its log: a dot is stored before it leaves, so all up to the last stored one are taken.
@@ -120,8 +136,9 @@ where
         let (is_new, id) = (id.is_none(), id.map_or_else(&mut options.new_actor, Ok)?);
         let minter = minter(id, &state);
         let replica = Replica::recover(state, minter).unwrap_or_else(|_| unreachable!("the lease covers the state"));
-        let (undo, subscribers) = (UndoStack::new(options.undo_steps), Vec::new());
-        let mut durable = Self { replica, id, history, log, options, undo, subscribers, dropped_bytes };
+        let (undo, subscribers) = (UndoStack::new(options.undo_steps), Subscribers::default());
+        let mut durable =
+            Self { replica, id, history, log, options, undo, group: None, subscribers, dropped_bytes, deferral: None };
         if is_new {
             // It is stored with the next write, so a replica on a full disk can still be read.
             durable.log.add(&Record::<A>::Actor(id));
@@ -165,10 +182,32 @@ where
         &mut self,
         change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, E>,
     ) -> Result<R, E> {
-        let wall_ms = self.wall_ms();
+        let (wall_ms, group) = (self.wall_ms(), self.group.take());
         let (delta, result) = self.replica.prepare(wall_ms, change)?;
-        self.commit(&delta, None)?;
+        match (self.commit(delta, wall_ms)?, group) {
+            (Some(effect), Some(name)) => self.undo.record_in_group(name, wall_ms, effect),
+            (Some(effect), None) => self.undo.record(None, effect),
+            (None, _) => {}
+        }
         Ok(result)
+    }
+
+    /// Puts the next edit into a group. Consecutive edits of one group, at most a second apart, are undone together.
+    ///
+    /// ```
+    /// use crdt::prelude::*;
+    /// # let mut note = Durable::<Text, _>::open_with(crdt::Memory::default(), crdt::Options::new(|| 0, ActorId::random))?;
+    /// note.edit(|note| note.push("Dear "))?;
+    /// for key in ["A", "n", "n"] {
+    ///     note.in_group("typing").edit(|note| note.push(key))?;
+    /// }
+    /// note.undo()?;
+    /// assert_eq!(note.to_string(), "Dear ");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn in_group(&mut self, name: &str) -> &mut Self {
+        self.group = Some(name.to_owned());
+        self
     }
 
     /// Gives a replica that has never held anything its initial values, and returns whether it did.
@@ -215,7 +254,7 @@ where
         let id = actor_for(self, &first.to_bytes());
         let delta = as_actor(id)?;
         let change = self.history.next(&id.into(), 0, delta.to_bytes());
-        self.flush(Some(&Record::Change(&change)))?;
+        self.flush(Some(&Record::Change(&change)), 0)?;
         self.history.record(Step::Change(change));
         self.take(&delta);
         Ok(true)
@@ -231,7 +270,8 @@ where
     /// Reverts this replica's latest edit since it was opened, and returns whether there was one.
     ///
     /// It is a new edit, which syncs like any other. Others' edits stay: a value that they have overwritten keeps theirs, a
-    /// counter keeps their increments, and a text keeps what they typed. If two replicas remove the same text, element or
+    /// counter keeps their increments, a text keeps what they typed, and an element or container stays if they have written
+    /// into it. If two replicas remove the same text, element or
     /// counter and both undo that, it is restored twice. A removal that was compacted is the last that can be undone.
     ///
     /// # Errors
@@ -257,9 +297,7 @@ where
     /// Returns a channel of all later changes, local and remote. They are sent before the call that makes them returns.
     /// Drop the receiver to unsubscribe.
     pub fn subscribe(&mut self) -> Receiver<ChangeEvent> {
-        let (sender, receiver) = channel();
-        self.subscribers.push(sender);
-        receiver
+        self.subscribers.add()
     }
 
     /// Merges and stores a delta that did not come through the sync protocol.
@@ -268,7 +306,12 @@ where
     /// [`Error::DoubleSpent`] if it shows an actor that was used twice, or [`Error::Records`]. Nothing is changed then.
     pub fn apply(&mut self, delta: &Delta<S>) -> Result<(), Error<A>> {
         self.check(delta, false)?;
-        self.store_own(delta).map(|()| self.take(delta))
+        if !delta.is_empty() {
+            let wall_ms = (self.options.clock)();
+            self.store_own(delta, wall_ms)?;
+            self.take(delta);
+        }
+        Ok(())
     }
 
     /// Merges and stores a whole state, such as one that was [saved](State::save).
@@ -312,29 +355,47 @@ where
     fn revert(&mut self, direction: Direction) -> Result<bool, Error<A>> {
         let wall_ms = self.wall_ms();
         let delta = self.undo.prepare(direction, &mut self.replica, wall_ms)?;
-        Ok(delta.map(|delta| self.commit(&delta, Some(direction))).transpose()?.is_some())
+        let effect = self.commit(delta.unwrap_or_default(), wall_ms)?;
+        Ok(effect.map(|effect| self.undo.record(Some(direction), effect)).is_some())
     }
 
-    /// Stores and merges the delta of an edit.
-    fn commit(&mut self, delta: &Delta<S>, direction: Option<Direction>) -> Result<(), Error<A>> {
+    /// Stores and merges the delta of an edit. Returns what it has added and removed, unless it is empty.
+    fn commit(&mut self, delta: Delta<S>, wall_ms: u64) -> Result<Option<[S; 2]>, Error<A>> {
         if delta.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
-        self.store_own(delta)?;
-        let effect = self.state().effect(delta);
-        self.replica.take(delta);
-        self.publish(&effect, true);
-        self.undo.record(direction, effect);
-        Ok(())
+        self.store_own(&delta, wall_ms)?;
+        let effect = if self.subscribers.is_empty() {
+            // All live dots of an edit are new, so for an undo the delta stands for what it has added.
+            let replaces = delta.context().runs().any(|(actor, run)| overlap(self.state().context(), actor, run).1);
+            let removed = if replaces { self.state().removed_by(&delta, false) } else { S::default() };
+            self.replica.take(&delta);
+            [delta.into_store(), removed]
+        } else {
+            let effect = self.state().effect(&delta);
+            self.replica.take(&delta);
+            self.publish(&effect, true);
+            effect
+        };
+        if let Some(deferral) = self.deferral.as_mut().filter(|deferral| (deferral.is_needed)(&effect[1])) {
+            deferral.replaced.push(effect[1].clone());
+        }
+        Ok(Some(effect))
     }
 
     /// Stores a delta that is about to be merged as this actor's next change.
-    fn store_own(&mut self, delta: &Delta<S>) -> Result<(), Error<A>> {
-        if !delta.is_empty() {
-            let change = self.history.next(self.replica.actor(), (self.options.clock)(), delta.to_bytes());
-            self.flush(Some(&Record::Change(&change)))?;
-            self.history.record(Step::Change(change));
+    fn store_own(&mut self, delta: &Delta<S>, wall_ms: u64) -> Result<(), Error<A>> {
+        let change = self.history.next(self.replica.actor(), wall_ms, delta.to_bytes());
+        if let Some(deferral) = &mut self.deferral {
+            if !self.log.has_deferred() {
+                deferral.last_dot = self.replica.state().context().max(self.replica.actor());
+                deferral.replaced.clear();
+            }
+            self.log.defer(&change);
+        } else {
+            self.flush(Some(&Record::Change(&change)), wall_ms)?;
         }
+        self.history.record(Step::Change(change));
         Ok(())
     }
 
@@ -345,8 +406,11 @@ where
     }
 
     /// Makes the state durable, and then a record that it does not include yet.
-    fn flush(&mut self, next: Option<&Record<'_, A>>) -> Result<(), Error<A>> {
-        self.log.flush(self.id, self.replica.state(), &self.history, next).map_err(failed)
+    fn flush(&mut self, next: Option<&Record<'_, A>>, wall_ms: u64) -> Result<(), Error<A>> {
+        if self.log.should_rewrite(next.is_some(), wall_ms) {
+            self.log.rewrite(self.id, self.replica.state(), &self.history).map_err(failed)?;
+        }
+        self.log.append(next).map_err(failed)
     }
 
     /// Checks a delta from elsewhere. If this replica has forgotten edits of its own, it goes on as a new actor.
@@ -365,10 +429,7 @@ where
     }
 
     fn publish(&mut self, effect: &[S; 2], is_local: bool) {
-        if !self.subscribers.is_empty() {
-            let events = Changes::of(&*self.replica, effect, is_local);
-            self.subscribers.retain(|subscriber| events.iter().all(|event| subscriber.send(event.clone()).is_ok()));
-        }
+        self.subscribers.send(Changes::of(&*self.replica, effect, is_local));
     }
 }
 
@@ -381,7 +442,15 @@ where
     type Store = S;
 
     fn history(&mut self) -> Result<&History<A>, Error<A>> {
-        self.flush(None).map(|()| &self.history)
+        if self.log.has_pending() {
+            let wall_ms = (self.options.clock)();
+            self.flush(None, wall_ms)?;
+        }
+        Ok(&self.history)
+    }
+
+    fn batch_events(&mut self, is_batching: bool) {
+        self.subscribers.set_batching(is_batching);
     }
 
     fn version(&mut self) -> Result<&Version<A>, Error<A>> {

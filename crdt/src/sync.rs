@@ -35,6 +35,10 @@ pub trait Syncable {
     /// Merges an update that follows the history. It need not be durable before the next call of `history`.
     #[doc(hidden)]
     fn merge_update(&mut self, update: Update<Self::Store>) -> Result<(), SyncError<ActorOf<Self>>>;
+
+    /// Begins or ends a batch of updates, whose events may be merged.
+    #[doc(hidden)]
+    fn batch_events(&mut self, _is_batching: bool) {}
 }
 
 /// Syncs two replicas of one process. Between processes, use a [`SyncSession`].

@@ -54,14 +54,14 @@ impl Node {
     }
 
     /// Connects a device, and returns all messages up and down until both are silent.
-    fn sync(&mut self, device: &mut Device<Memory>) -> (Subscription, [Vec<Vec<u8>>; 2]) {
+    fn sync(&mut self, device: &mut Device<impl crdt::Storage>) -> (Subscription, [Vec<Vec<u8>>; 2]) {
         device.connect(b"k");
         let mut subscription = Subscription::default();
         let messages = self.carry(device, &mut subscription);
         (subscription, messages)
     }
 
-    fn carry(&mut self, device: &mut Device<Memory>, subscription: &mut Subscription) -> [Vec<Vec<u8>>; 2] {
+    fn carry(&mut self, device: &mut Device<impl crdt::Storage>, subscription: &mut Subscription) -> [Vec<Vec<u8>>; 2] {
         let [mut up, mut down] = [Vec::new(), Vec::new()];
         loop {
             let sent = device.poll();
@@ -77,7 +77,7 @@ impl Node {
 }
 
 fn device_in(storage: Memory, number: u8) -> Device<Memory> {
-    let mut secrets = u128::from_le_bytes([number; 16])..;
+    let mut secrets = (0..).map(move |drawn| u128::from_le_bytes([number; 16]) ^ drawn);
     Device::open(storage, || 1_800_000_000_000, move || Ok(secrets.next().unwrap().to_le_bytes())).unwrap()
 }
 
@@ -434,4 +434,112 @@ fn unsent_edits_are_counted_across_restarts() {
     phone.edit(|doc| doc.add(1)).unwrap();
     drop(phone);
     assert_eq!(device_in(storage, 2).unsent(), 1);
+}
+
+/// Storage that tabs share: its bytes, and how often they were replaced.
+#[derive(Clone, Default)]
+struct Shared(std::rc::Rc<std::cell::RefCell<(Vec<u8>, usize)>>);
+
+impl crdt::Storage for Shared {
+    fn load(&mut self) -> std::io::Result<Option<crdt::Loaded>> {
+        let bytes = self.0.borrow().0.clone();
+        Ok((!bytes.is_empty()).then_some(crdt::Loaded { bytes, is_original: true }))
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+        self.0.borrow_mut().0.extend(bytes);
+        Ok(())
+    }
+
+    fn replace(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+        self.0.replace_with(|(_, replaced)| (bytes.to_vec(), *replaced + 1));
+        Ok(())
+    }
+}
+
+/// A holder of shared storage that edits outside its turns, and keeps a view from events.
+struct Tab {
+    device: Device<Shared>,
+    storage: Shared,
+    /// The length of the storage and the number of its replacements, at the end of the last turn.
+    seen: (usize, usize),
+    events: std::sync::mpsc::Receiver<ChangeEvent>,
+    view: serde_json::Value,
+}
+
+impl Tab {
+    fn load(storage: &Shared, seed: u64) -> Device<Shared> {
+        let (mut random, mut now_ms) = (fastrand::Rng::with_seed(seed), (1_800_000_000_000..).step_by(2_000));
+        Device::open(storage.clone(), move || now_ms.next().unwrap(), move || Ok(random.u128(..).to_le_bytes()))
+            .unwrap()
+    }
+
+    fn open(storage: &Shared, seed: u64) -> Self {
+        let (mut device, (bytes, replaced)) = (Self::load(storage, seed), storage.0.borrow().clone());
+        device.defer_edits();
+        let (events, view, seen) = (device.subscribe(), device.to_value(), (bytes.len(), replaced));
+        Self { device, storage: storage.clone(), seen, events, view }
+    }
+
+    fn turn(&mut self, node: Option<&mut Node>, seed: u64) {
+        let (bytes, replaced) = self.storage.0.borrow().clone();
+        let unread = bytes.get(self.seen.0..).filter(|_| replaced == self.seen.1);
+        if !unread.is_some_and(|unread| unread.is_empty() || self.device.follow(unread)) {
+            assert_eq!(self.device.take_over(Self::load(&self.storage, seed)), Ok(true));
+        }
+        node.into_iter().for_each(|node| drop(node.sync(&mut self.device)));
+        self.device.store().unwrap();
+        self.seen = (self.storage.0.borrow().0.len(), self.storage.0.borrow().1);
+        assert!(self.events.try_iter().all(|event| event.apply_to(&mut self.view)));
+        assert_eq!(self.view, self.device.to_value());
+    }
+}
+
+#[test]
+fn tabs_that_edit_outside_their_turns_lose_and_double_nothing() {
+    for seed in 0..150 {
+        let (mut random, storage, mut node) = (fastrand::Rng::with_seed(seed), Shared::default(), Node::default());
+        let mut tabs = [(); 3].map(|()| Tab::open(&storage, random.u64(..)));
+        let (mut phone, mut edits) = (device(1), Vec::new());
+        for step in 0..60_u8 {
+            let letter = char::from(b'A' + step);
+            let (tab, padding) = (&mut tabs[random.usize(..3)], if random.u8(..8) == 0 { 30_000 } else { 0 });
+            let noise: String = std::iter::repeat_with(|| random.alphanumeric()).take(padding).collect();
+            let edit = |doc: &mut Edit<'_, Json>| {
+                doc.key("padding").set(noise).and(doc.key("count").add(1))?;
+                doc.key("text").text().insert(0, &letter.to_string())?;
+                doc.key("log").array().push()?.set(letter.to_string())
+            };
+            match random.u8(..10) {
+                0..4 => edits.push(tab.device.edit(edit).map(|()| letter).unwrap()),
+                4 => edits.push(phone.edit(edit).map(|()| letter).unwrap()),
+                5 => drop(node.sync(&mut phone)),
+                6 => tab.turn(Some(&mut node), random.u64(..)),
+                _ => tab.turn(None, random.u64(..)),
+            }
+        }
+        for _ in 0..2 {
+            tabs.iter_mut().for_each(|tab| tab.turn(Some(&mut node), random.u64(..)));
+            node.sync(&mut phone);
+        }
+        let stored = node.hub.json().to_value();
+        let log = stored["log"].as_array().unwrap().iter().map(|it| it.as_str().unwrap()).collect::<String>();
+        for letters in [&log, stored["text"].as_str().unwrap()] {
+            let mut letters: Vec<char> = letters.chars().collect();
+            letters.sort_unstable();
+            assert_eq!((&letters, &stored["count"]), (&edits, &json!(edits.len())), "seed {seed}");
+        }
+        assert!(tabs.iter().all(|tab| tab.view == stored && tab.device.status() == Status::Synced), "seed {seed}");
+        assert_eq!(Tab::load(&storage, 0).to_value(), stored, "seed {seed}");
+    }
+}
+
+#[test]
+fn deferred_edits_are_discarded_if_another_tab_has_reset_the_document() {
+    let storage = Shared::default();
+    let mut one = Tab::open(&storage, 1);
+    one.device.edit(|doc| doc.set(1)).and(one.device.store()).unwrap();
+    Tab::open(&storage, 2).device.reset().unwrap();
+    one.device.edit(|doc| doc.set(2)).unwrap();
+    assert_eq!((one.device.take_over(Tab::load(&storage, 3)), one.device.to_value()), (Ok(false), json!(null)));
 }

@@ -46,6 +46,12 @@ fn check(bytes: &[u8], offset: u64) -> [u8; 4] {
 
 /// Encodes a frame that starts at `offset`, or returns `None` if the payload is too long.
 pub(crate) fn encode(payload: &[u8], offset: u64) -> Option<Vec<u8>> {
+    let mut frame = Vec::new();
+    append(payload, offset, &mut frame).map(|()| frame)
+}
+
+/// Like [`encode`], into a buffer.
+pub(crate) fn append(payload: &[u8], offset: u64, out: &mut Vec<u8>) -> Option<()> {
     if payload.len() > MAX_PAYLOAD_BYTES {
         return None;
     }
@@ -61,7 +67,13 @@ pub(crate) fn encode(payload: &[u8], offset: u64) -> Option<Vec<u8>> {
     };
     let [a, b, c, d] = (body.len() as u32).to_le_bytes();
     let head = [kind, a, b, c, d];
-    Some([&head[..], &check(&head, offset), body, &check(body, offset), &[END]].concat())
+    out.reserve(HEAD_BYTES + body.len() + TAIL_BYTES);
+    out.extend_from_slice(&head);
+    out.extend_from_slice(&check(&head, offset));
+    out.extend_from_slice(body);
+    out.extend_from_slice(&check(body, offset));
+    out.push(END);
+    Some(())
 }
 
 /// Returns the body of what follows a frame's header, if it is intact.

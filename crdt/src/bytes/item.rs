@@ -27,6 +27,12 @@ pub trait ItemBytes: Sized {
         None
     }
 
+    /// Decodes one item from each byte of ASCII, if the items are characters.
+    #[doc(hidden)]
+    fn from_ascii(_bytes: &[u8]) -> Option<Vec<Self>> {
+        None
+    }
+
     /// Appends the encoded item. `before`, if given, is smaller.
     fn write_item(&self, before: Option<&Self>, out: &mut Vec<u8>);
 
@@ -90,6 +96,10 @@ impl ItemBytes for char {
 
     fn as_character(&self) -> Option<char> {
         Some(*self)
+    }
+
+    fn from_ascii(bytes: &[u8]) -> Option<Vec<Self>> {
+        Some(bytes.iter().copied().map(char::from).collect())
     }
 
     fn write_item(&self, before: Option<&Self>, out: &mut Vec<u8>) {

@@ -168,11 +168,10 @@ impl<K: KeyBytes, S: StoreBytes> StoreBytes for DotMap<K, S> {
         let nothing = S::default();
         for key in added.keys_with(removed) {
             let effect = [added, removed].map(|it| it.get(key).unwrap_or(&nothing));
-            to.under(key.path_segment(), |to| match self.get(key).filter(|store| store.shows()) {
-                Some(store) => store.each_change(effect, to),
-                None if effect[1].shows() => to.push(ChangeKind::Removed),
-                None => {}
-            });
+            let store = self.get(key).filter(|store| store.shows());
+            if store.is_some() || effect[1].shows() {
+                to.under(key.path_segment(), store, effect);
+            }
         }
     }
 }

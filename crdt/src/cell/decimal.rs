@@ -69,6 +69,17 @@ impl Decimal {
         is_one.then_some(Self { whole, part })
     }
 
+    /// Returns the nearest float.
+    #[cfg(feature = "json")]
+    pub(crate) fn to_float(self) -> f64 {
+        let units = self.units().unsigned_abs();
+        let (shift, divisor) = (units.leading_zeros().min(127), ONE.unsigned_abs());
+        let (quotient, remainder) = ((units << shift) / divisor, (units << shift) % divisor);
+        // The quotient has more bits than a float, so its last one can stand for the remainder in rounding.
+        let magnitude = (quotient | u128::from(remainder > 0)) as f64 / (1_u128 << shift) as f64;
+        if self.units() < 0 { -magnitude } else { magnitude }
+    }
+
     /// Returns the sum, or `None` on overflow.
     #[must_use]
     pub fn checked_add(self, other: Self) -> Option<Self> {
@@ -232,6 +243,16 @@ mod tests {
                 Some(it) => it.to_string().parse() == Ok(it) && Decimal::from_parts(it.whole(), it.part()) == Some(it),
                 None => part != 0 && whole.signum() == -part.signum(),
             }
+        }
+    }
+
+    #[test]
+    #[cfg(feature = "json")]
+    fn conversion_to_a_float_rounds_as_parsing_does() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let drawn = std::iter::repeat_with(|| random.i128(..) >> random.u32(8..128)).take(20_000);
+        for decimal in drawn.chain([0, super::ONE * ((1 << 53) + 1)]).filter_map(super::Decimal::of) {
+            assert_eq!(Ok(decimal.to_float()), decimal.to_string().parse(), "{decimal}");
         }
     }
 }

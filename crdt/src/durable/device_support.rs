@@ -2,11 +2,12 @@
 
 use causal::ActorId;
 
+use crate::bytes::change::Changes;
 use crate::durable::log::{Record, Replayed};
-use crate::durable::{Durable, failed, minter};
+use crate::durable::{Deferral, Durable, failed, minter};
 use crate::kernel::undo::UndoStack;
-use crate::sync::history::{History, Version};
-use crate::{ChangeEvent, ChangeKind, Error, Replica, State, Storage, StoreBytes};
+use crate::sync::history::{Change, History, Step, Version};
+use crate::{Delta, Error, Replica, State, Storage, StoreBytes};
 
 impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
     pub(crate) fn note(&self) -> &[u8] {
@@ -26,9 +27,33 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
         &self.history
     }
 
-    /// Takes in what another holder of the storage has appended. Returns `false` if the replica must be opened again.
+    pub(crate) fn defer_edits(&mut self, is_needed: fn(&S) -> bool) {
+        self.deferral.get_or_insert(Deferral { last_dot: 0, replaced: Vec::new(), is_needed });
+    }
+
+    /// Returns the edits that are not stored yet.
+    pub(crate) fn deferred_edits(&self) -> Vec<(Change<ActorId>, Delta<S>)> {
+        self.log.pending_changes()
+    }
+
+    pub(crate) fn deferral(&self) -> Option<&Deferral<S>> {
+        self.deferral.as_ref()
+    }
+
+    /// Takes in what another holder of the storage has appended. Returns `false` if the replica must be opened again, as
+    /// when that holder has edited as the actor of a deferred edit.
     pub(crate) fn follow(&mut self, appended: &[u8]) -> bool {
         let Some(records) = self.log.follow(appended) else { return false };
+        let deferred = self.deferred_edits();
+        let clashes = |record: &Replayed<S>| match (record, deferred.first()) {
+            (Replayed::Step(Step::Change(theirs), _), Some((ours, _))) => theirs.actor == ours.actor,
+            (Replayed::Step(Step::Jump(theirs), _), Some((ours, _))) => theirs.of(&ours.actor).count > ours.after.count,
+            (Replayed::Actor(_), Some(_)) => true,
+            _ => false,
+        };
+        if records.iter().any(clashes) {
+            return false;
+        }
         for record in records {
             match record {
                 Replayed::Actor(id) => self.id = id,
@@ -41,6 +66,41 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
         }
         self.replica.set_minter(minter(self.id, self.replica.state()));
         true
+    }
+
+    /// Takes in a newer opening of the same storage and goes on with its log, in which the deferred edits are queued again.
+    ///
+    /// It keeps its actor if that has edited, so that two holders that have parted do not meet again.
+    pub(crate) fn merge_opening(&mut self, stored: Self) {
+        let (theirs, deferred) = (&stored.history, self.deferred_edits());
+        if let Some(changes) = theirs.missing(&self.history.version) {
+            for change in changes {
+                self.take(&Delta::from_own_bytes(&change.delta).unwrap_or_default());
+            }
+        }
+        // A compaction leaves no change behind.
+        self.take(&stored.state().diff(&self.state().digest()));
+        let keeps_actor = !stored.log.has_pending() && self.history.version.of(&self.id).count > 0;
+        self.id = if keeps_actor { self.id } else { stored.id };
+        self.replica.set_minter(minter(self.id, self.replica.state()));
+        self.take_log(stored);
+        for (change, _) in deferred {
+            self.log.defer(&change);
+            self.history.record(Step::Change(change));
+        }
+    }
+
+    /// Becomes a newer opening of the same storage, and discards the deferred edits.
+    pub(crate) fn become_opening(&mut self, mut stored: Self) {
+        std::mem::swap(&mut self.replica, &mut stored.replica);
+        (self.id, self.undo) = (stored.id, UndoStack::new(self.options.undo_steps));
+        self.take_log(stored);
+        self.subscribers.send(Changes::of_replacement(&*self.replica, false));
+    }
+
+    /// Goes on with the log and the history of a newer opening.
+    pub(crate) fn take_log(&mut self, stored: Self) {
+        (self.log, self.history) = (stored.log, stored.history);
     }
 
     /// Draws an actor that no replica has had.
@@ -62,8 +122,9 @@ impl<S: StoreBytes<Actor = ActorId>, T: Storage> Durable<S, T> {
         let minter = minter(id, &state);
         self.replica = Replica::recover(state, minter).unwrap_or_else(|_| unreachable!("the lease covers the state"));
         (self.id, self.history, self.undo) = (id, history, UndoStack::new(self.options.undo_steps));
-        let event = ChangeEvent { path: Vec::new(), kind: ChangeKind::Value, is_local };
-        self.subscribers.retain(|subscriber| !has_changed || subscriber.send(event.clone()).is_ok());
+        if has_changed && !self.subscribers.is_empty() {
+            self.subscribers.send(Changes::of_replacement(&*self.replica, is_local));
+        }
         Ok(())
     }
 }

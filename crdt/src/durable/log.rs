@@ -12,15 +12,21 @@ use crate::sync::history::{Change, History, Step, Version};
 use crate::{Delta, State, StoreBytes};
 
 const MAGIC: &[u8; 3] = b"dcl";
-const VERSION: u8 = 1;
+/// The versions of a snapshot: with each recent change in full, and with runs of them in a short form.
+const PLAIN: u8 = 1;
+const PACKED: u8 = 2;
+/// The most changes that are written in full. Every release reads that form.
+const MAX_PLAIN_CHANGES: usize = 64;
 
 const ACTOR: u8 = 1;
 const CHANGE: u8 = 2;
 const JUMP: u8 = 3;
 const NOTE: u8 = 4;
 
-/// A new snapshot is written once the records after the last exceed it and this size.
-const LEAST_RECORD_BYTES: usize = 64 * 1024;
+/// A new snapshot is written once the records after the last exceed this size and an eighth of its frame.
+const LEAST_RECORD_BYTES: u64 = 8 * 1024;
+/// Within this time of the last snapshot, the limit is that of [`burst_bytes`].
+const BURST_MS: u64 = 1_000;
 /// The unit in which a disk loses unsynced writes.
 const SECTOR_BYTES: usize = 512;
 
@@ -95,13 +101,19 @@ pub(super) struct Contents<S: StoreBytes> {
 impl<S: StoreBytes> Contents<S> {
     fn of_snapshot(payload: &[u8]) -> Result<Self, DecodeError> {
         let mut from = Reader::new(payload);
-        match (from.array()? == *MAGIC, from.array()?) {
-            (true, [VERSION]) => {}
+        let is_packed = match (from.array()? == *MAGIC, from.array()?) {
+            (true, [version @ (PLAIN | PACKED)]) => version == PACKED,
             (true, [other]) => return Err(from.refuse(Reason::UnknownVersion(other))),
             (false, _) => return Err(from.refuse(Reason::Damaged)),
+        };
+        let (id, version, mut recent) = (ActorId::read(&mut from)?, Version::read(&mut from)?, Vec::new());
+        for _ in 0..from.varint()? {
+            recent.push(if is_packed {
+                Change::read_after(recent.last(), &mut from)
+            } else {
+                Change::read(&mut from)
+            }?);
         }
-        let (id, version) = (ActorId::read(&mut from)?, Version::read(&mut from)?);
-        let recent = (0..from.varint()?).map(|_| Change::read(&mut from)).collect::<Result<_, _>>()?;
         let state = State::from_snapshot(from.rest())?;
         Ok(Self { id: Some(id), state, history: History::new(version, recent), dropped_bytes: 0 })
     }
@@ -126,15 +138,28 @@ fn is_torn(bytes: &[u8], at: usize, why: Broken) -> bool {
     }
 }
 
+/// Returns the most bytes of records between two snapshots, given the sizes of the last one and of its state. It is high
+/// enough that a burst of edits spends little of its time on snapshots.
+fn burst_bytes(snapshot_bytes: usize, state_bytes: usize) -> usize {
+    state_bytes.saturating_mul(16).clamp(64 * 1024, 2 * 1024 * 1024).max(snapshot_bytes)
+}
+
 pub(super) struct Log<T> {
     storage: T,
     /// The length of the stored frames. `None` if the storage must be rewritten: it is new, or may end in a torn frame.
     len: Option<u64>,
-    /// The sizes of the snapshot and of the records after it, before compression.
-    snapshot_bytes: usize,
+    /// The size of the records after the snapshot before compression, and its limit.
     record_bytes: usize,
+    max_record_bytes: usize,
+    /// The length of the snapshot's frame, and the time at which the records last replaced it.
+    snapshot_len: u64,
+    rewritten_ms: u64,
     /// Records that the state includes and the storage does not.
     pending: Vec<u8>,
+    /// The number of those bytes that are deferred edits.
+    deferred_bytes: usize,
+    /// The buffer of the last frame.
+    frame: Vec<u8>,
     /// The latest [`Record::Note`].
     pub(super) note: Vec<u8>,
 }
@@ -143,8 +168,18 @@ impl<T: Storage> Log<T> {
     /// Reads a log. It writes nothing.
     pub(super) fn open<S: StoreBytes>(mut storage: T, salvages: bool) -> Result<(Self, Contents<S>), OpenError> {
         let (loaded, name) = (storage.load()?, storage.name());
-        let mut log =
-            Self { storage, len: None, snapshot_bytes: 0, record_bytes: 0, pending: Vec::new(), note: Vec::new() };
+        let mut log = Self {
+            storage,
+            len: None,
+            record_bytes: 0,
+            max_record_bytes: 0,
+            snapshot_len: 0,
+            rewritten_ms: 0,
+            pending: Vec::new(),
+            deferred_bytes: 0,
+            frame: Vec::new(),
+            note: Vec::new(),
+        };
         let Some(causal::Loaded { bytes, is_original }) = loaded else {
             let history = History::new(Version::default(), Vec::new());
             return Ok((log, Contents { id: None, state: State::new(), history, dropped_bytes: 0 }));
@@ -157,7 +192,7 @@ impl<T: Storage> Log<T> {
         };
         let (snapshot, mut at) = frame::decode(&bytes, 0, MAX_PAYLOAD_BYTES).map_err(|_| damaged(0))?;
         let mut contents = Contents::<S>::of_snapshot(&snapshot).map_err(|why| undecoded(why, 0))?;
-        log.snapshot_bytes = snapshot.len();
+        (log.max_record_bytes, log.snapshot_len) = (burst_bytes(snapshot.len(), 0), at as u64);
         while at < bytes.len() {
             match frame::decode(&bytes[at..], at as u64, MAX_PAYLOAD_BYTES) {
                 Ok((payload, len)) => {
@@ -185,7 +220,7 @@ impl<T: Storage> Log<T> {
     /// Decodes frames that another holder of the storage has appended. Returns `None` if they do not continue this log.
     #[cfg(feature = "hub")]
     pub(super) fn follow<S: StoreBytes>(&mut self, mut bytes: &[u8]) -> Option<Vec<Replayed<S>>> {
-        let (mut end, mut records) = (self.len.filter(|_| self.pending.is_empty())?, Vec::new());
+        let (mut end, mut records) = (self.len.filter(|_| self.pending.len() == self.deferred_bytes)?, Vec::new());
         while !bytes.is_empty() {
             let (payload, len) = frame::decode(bytes, end, MAX_PAYLOAD_BYTES).ok()?;
             replay(&payload, |record| records.push(record)).ok()?;
@@ -205,30 +240,66 @@ impl<T: Storage> Log<T> {
         record.write(&mut self.pending);
     }
 
+    /// Queues an edit.
+    pub(super) fn defer<A: ActorBytes>(&mut self, change: &Change<A>) {
+        let before = self.pending.len();
+        self.add(&Record::Change(change));
+        self.deferred_bytes += self.pending.len() - before;
+    }
+
+    /// Returns the changes that are queued.
+    #[cfg(feature = "hub")]
+    pub(super) fn pending_changes<S: StoreBytes>(&self) -> Vec<(Change<S::Actor>, Delta<S>)> {
+        let mut changes = Vec::new();
+        let replayed = replay(&self.pending, |record| {
+            if let Replayed::Step(Step::Change(change), delta) = record {
+                changes.push((change, delta));
+            }
+        });
+        debug_assert!(replayed.is_ok(), "it has just written them");
+        changes
+    }
+
+    pub(super) fn has_deferred(&self) -> bool {
+        self.deferred_bytes > 0
+    }
+
+    pub(super) fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
+    /// Returns whether a write of the queued records, and perhaps of one more, should begin with a new snapshot.
+    pub(super) fn should_rewrite(&mut self, has_next: bool, wall_ms: u64) -> bool {
+        let Some(len) = self.len else { return has_next || self.has_pending() };
+        let stored_bytes = len + self.pending.len() as u64 - self.snapshot_len;
+        let is_long = self.record_bytes + self.pending.len() > self.max_record_bytes
+            || (wall_ms.abs_diff(self.rewritten_ms) >= BURST_MS
+                && stored_bytes > LEAST_RECORD_BYTES.max(self.snapshot_len / 8));
+        if is_long {
+            self.rewritten_ms = wall_ms;
+        }
+        is_long
+    }
+
     /// Makes the queued records durable, and then `next`, which the state does not include yet.
-    pub(super) fn flush<S: StoreBytes>(
-        &mut self,
-        id: ActorId,
-        state: &State<S>,
-        history: &History<S::Actor>,
-        next: Option<&Record<'_, S::Actor>>,
-    ) -> io::Result<()> {
-        if self.pending.is_empty() && next.is_none() {
-            return Ok(());
-        }
-        let is_long = self.record_bytes + self.pending.len() > self.snapshot_bytes.max(LEAST_RECORD_BYTES);
-        if is_long || self.len.is_none() {
-            self.rewrite(id, state, history)?;
-        }
-        let mut payload = self.pending.clone();
-        next.into_iter().for_each(|record| record.write(&mut payload));
-        if let Some(len) = self.len.take_if(|_| !payload.is_empty()) {
-            let frame = encode(&payload, len)?;
-            self.storage.append(&frame)?;
-            (self.len, self.record_bytes) = (Some(len + frame.len() as u64), self.record_bytes + payload.len());
-            self.pending = Vec::new();
-        }
+    pub(super) fn append<A: ActorBytes>(&mut self, next: Option<&Record<'_, A>>) -> io::Result<()> {
+        let queued = self.pending.len();
+        next.into_iter().for_each(|record| self.add(record));
+        let Some(len) = self.len.take_if(|_| !self.pending.is_empty()) else { return Ok(()) };
+        self.frame.clear();
+        let stored = encode(&self.pending, len, &mut self.frame).and_then(|()| self.storage.append(&self.frame));
+        stored.inspect_err(|_| self.pending.truncate(queued))?;
+        (self.len, self.record_bytes) = (Some(len + self.frame.len() as u64), self.record_bytes + self.pending.len());
+        self.clear_buffers();
         Ok(())
+    }
+
+    fn clear_buffers(&mut self) {
+        for buffer in [&mut self.pending, &mut self.frame] {
+            buffer.clear();
+            buffer.shrink_to(SECTOR_BYTES);
+        }
+        self.deferred_bytes = 0;
     }
 
     /// Replaces the storage's contents with a snapshot.
@@ -238,26 +309,34 @@ impl<T: Storage> Log<T> {
         state: &State<S>,
         history: &History<S::Actor>,
     ) -> io::Result<()> {
-        let mut payload = [&MAGIC[..], &[VERSION]].concat();
+        let is_packed = history.recent.len() > MAX_PLAIN_CHANGES;
+        let mut payload = [&MAGIC[..], &[if is_packed { PACKED } else { PLAIN }]].concat();
         id.write(&mut payload);
         history.version.write(&mut payload);
         put_varint(history.recent.len() as u64, &mut payload);
-        history.recent.iter().for_each(|change| change.write(&mut payload));
+        for (at, change) in history.recent.iter().enumerate() {
+            let before = history.recent.get(at.wrapping_sub(1));
+            if is_packed { change.write_after(before, &mut payload) } else { change.write(&mut payload) }
+        }
+        let state_start = payload.len();
         payload.extend(state.to_snapshot());
-        let (mut frame, mut note) = (encode(&payload, 0)?, Vec::new());
+        let (mut frames, mut note) = (Vec::new(), Vec::new());
+        encode(&payload, 0, &mut frames)?;
+        let snapshot_len = frames.len() as u64;
         if !self.note.is_empty() {
             Record::<S::Actor>::Note(&self.note).write(&mut note);
-            frame.extend(encode(&note, frame.len() as u64)?);
+            encode(&note, snapshot_len, &mut frames)?;
         }
         self.len = None;
-        self.storage.replace(&frame)?;
-        (self.len, self.snapshot_bytes, self.record_bytes) = (Some(frame.len() as u64), payload.len(), 0);
-        self.pending = Vec::new();
+        self.storage.replace(&frames)?;
+        (self.len, self.snapshot_len) = (Some(frames.len() as u64), snapshot_len);
+        (self.max_record_bytes, self.record_bytes) = (burst_bytes(payload.len(), payload.len() - state_start), 0);
+        self.clear_buffers();
         Ok(())
     }
 }
 
-fn encode(payload: &[u8], offset: u64) -> io::Result<Vec<u8>> {
-    frame::encode(payload, offset)
+fn encode(payload: &[u8], offset: u64, out: &mut Vec<u8>) -> io::Result<()> {
+    frame::append(payload, offset, out)
         .ok_or_else(|| io::Error::new(io::ErrorKind::FileTooLarge, "the object exceeds 2 GiB"))
 }

@@ -1,9 +1,11 @@
 //! [`Device`], an app's replica of one document.
 
+mod holders;
 mod link;
 
 use std::ops::Deref;
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::Receiver;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fmt, io};
 
 use causal::ActorId;
@@ -80,13 +82,17 @@ pub struct Device<T> {
     durable: Durable<Json, T>,
     note: Note,
     /// The secrets of the actors that the replica draws.
-    drawn: Receiver<Secret>,
+    drawn: Arc<Mutex<Vec<Secret>>>,
     presence: Vec<u8>,
     /// Whether to upload the sum of the edits, after the edits themselves were too large.
     prefers_patch: bool,
     /// The number of its own changes that a node has confirmed.
     confirmed: u64,
     link: Option<Link>,
+}
+
+fn lock(secrets: &Mutex<Vec<Secret>>) -> MutexGuard<'_, Vec<Secret>> {
+    secrets.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<T> fmt::Debug for Device<T> {
@@ -114,11 +120,9 @@ impl<T: Storage> Device<T> {
         clock: impl FnMut() -> u64 + Send + 'static,
         mut random: impl FnMut() -> io::Result<Secret> + Send + 'static,
     ) -> Result<Self, OpenError> {
-        let ((draws, drawn), name) = (channel(), storage.name());
-        let new_actor = move || {
-            let secret = random()?;
-            draws.send(secret).map(|()| actor_of(&secret)).map_err(io::Error::other)
-        };
+        let (drawn, name) = (Arc::default(), storage.name());
+        let draws = Arc::clone(&drawn);
+        let new_actor = move || random().inspect(|secret| lock(&draws).push(*secret)).map(|secret| actor_of(&secret));
         let durable = Durable::<Json, T>::open_with(storage, Options::new(clock, new_actor))?;
         let note =
             Note::from_bytes(durable.note()).map_err(|_| OpenError::Damaged { storage: name.clone(), offset: 0 })?;
@@ -133,7 +137,7 @@ impl<T: Storage> Device<T> {
 
     /// Queues the note for the next write, with the secrets of the current actor and of all that have edited.
     fn save_note(&mut self) {
-        self.note.add_secrets(self.drawn.try_iter());
+        self.note.add_secrets(lock(&self.drawn).drain(..));
         let (current, version) = (self.durable.actor(), &self.durable.unflushed_history().version);
         self.note.secrets.retain(|actor, _| actor == current || version.of(actor).count > 0);
         self.durable.set_note(self.note.to_bytes());
@@ -152,6 +156,15 @@ impl<T: Storage> Device<T> {
         change: impl FnOnce(&mut Edit<'_, Json>) -> Result<R, Error<ActorId>>,
     ) -> Result<R, DeviceError> {
         Ok(self.editable()?.edit(change)?)
+    }
+
+    /// Puts the next edit into a group, as [`Durable::in_group`] does.
+    pub fn in_group(&mut self, name: &str) -> &mut Self {
+        // A refused edit would leave its group to the next.
+        if let Ok(durable) = self.editable() {
+            durable.in_group(name);
+        }
+        self
     }
 
     /// Like [`Self::edit`], for a change that may fail with an error of the application.
@@ -223,21 +236,10 @@ impl<T: Storage> Device<T> {
         (actor, mut note): (ActorId, Note),
         is_local: bool,
     ) -> Result<(), Error<ActorId>> {
-        note.add_secrets(self.drawn.try_iter());
+        note.add_secrets(lock(&self.drawn).drain(..));
         self.durable.replace(replica, (actor, note.to_bytes()), is_local)?;
         (self.confirmed, self.note) = (note.confirmed, note);
         Ok(())
-    }
-
-    /// Takes in what another holder of the same storage has appended, such as another browser tab. Holders must take turns,
-    /// and follow at the start of each. Returns `false` if the device must be opened again instead.
-    #[must_use]
-    pub fn follow(&mut self, appended: &[u8]) -> bool {
-        let note = self.durable.follow(appended).then(|| Note::from_bytes(self.durable.note()).ok()).flatten();
-        // A subscription is bound to the lives that it was opened with.
-        let Some(note) = note.filter(|note| note.lives == self.note.lives) else { return false };
-        (self.confirmed, self.note) = (self.confirmed.max(note.confirmed), note);
-        true
     }
 
     /// Shows the document's other devices a value, such as a cursor, for as long as this one is connected. `null` shows none.

@@ -21,6 +21,8 @@ pub(super) struct Ours<'o> {
     pub(super) history: &'o History<ActorId>,
     /// Its latest changes, which no node has confirmed.
     pub(super) unsent: Vec<&'o Change>,
+    /// Values that its edits have replaced, which the history may no longer hold.
+    pub(super) replaced: &'o [Json],
 }
 
 /// Returns the dots of an actor from a counter on.
@@ -96,22 +98,38 @@ impl Ours<'_> {
     }
 
     /// Returns the node's state and version with all edits that only the device has, as those of a new actor.
-    pub(super) fn onto(&self, mut theirs: State<Json>, mut version: Version, actor: ActorId) -> (State<Json>, Version) {
-        let (context, forks) = (self.state.context(), self.forks(&theirs, &version));
+    pub(super) fn onto(&self, theirs: State<Json>, version: Version, actor: ActorId) -> (State<Json>, Version) {
+        self.onto_from(&self.forks(&theirs, &version), theirs, version, actor)
+    }
+
+    /// Like [`Self::onto`], given the first counter of each actor that differs.
+    pub(super) fn onto_from(
+        &self,
+        forks: &BTreeMap<ActorId, u64>,
+        mut theirs: State<Json>,
+        mut version: Version,
+        actor: ActorId,
+    ) -> (State<Json>, Version) {
+        let context = self.state.context();
         // The old dots count as removed, in case an upload of them is still under way.
         let (mut news, mut removed) = (context.minus(theirs.context()), context.minus(theirs.context()));
-        for (actor, first) in &forks {
+        for (actor, first) in forks {
             news.union(&dots_from(context, actor, *first));
             removed = removed.minus(&dots_from(context, actor, 1));
         }
         let mut rebase = Rebase::new(actor, &news);
-        for change in self.history.recent.iter().filter(|change| forks.contains_key(&change.actor)) {
-            delta_of(change).touched().each_counter(&mut |counter| {
-                let shared =
-                    counter.totals().filter(|it| it.run.actor == change.actor && it.mark.upto < forks[&change.actor]);
-                rebase.totals.extend(shared.map(|seen| (seen.run, seen.mark)));
+        let mut note_totals = |earlier: &Json| {
+            earlier.each_counter(&mut |counter| {
+                for seen in counter.totals().filter(|it| forks.get(&it.run.actor).is_some_and(|at| it.mark.upto < *at))
+                {
+                    let known = rebase.totals.entry(seen.run).or_insert(seen.mark);
+                    *known = if known.upto < seen.mark.upto { seen.mark } else { *known };
+                }
             });
-        }
+        };
+        let changes = self.history.recent.iter().filter(|change| forks.contains_key(&change.actor));
+        changes.for_each(|change| note_totals(delta_of(change).touched()));
+        self.replaced.iter().for_each(note_totals);
         let added = Delta::from_parts(self.state.rebased(&theirs, &rebase), rebase.context(), true);
         let gone =
             theirs.dots().intersection(&context.minus(&news)).minus(&self.state.dots()).minus(&rebase.kept.take());

@@ -189,6 +189,25 @@ impl<S: DotStore> Replica<S> {
         done.map(|result| (Delta::new(touched, std::mem::take(&mut self.session.context)), result))
     }
 
+    /// Like [`Self::prepare`], for a series of changes, each of which needs the state after those before it. O(n).
+    pub(crate) fn prepare_series<T>(
+        &mut self,
+        wall_ms: u64,
+        series: impl IntoIterator<Item = T>,
+        mut change: impl FnMut(&mut Edit<'_, S>, T) -> Result<(), Error<S::Actor>>,
+    ) -> Result<Delta<S>, Error<S::Actor>> {
+        let (original, mut deltas, mut minted) = (self.state.clone(), Vec::new(), Vec::new());
+        let done = series.into_iter().try_for_each(|step| {
+            let (delta, ()) = self.prepare(wall_ms, |edit| change(edit, step))?;
+            minted.append(&mut self.session.minted);
+            self.take(&delta);
+            deltas.push(delta);
+            Ok::<(), Error<S::Actor>>(())
+        });
+        (self.state, self.session.minted) = (original, minted);
+        done.and_then(|()| Ok(Delta::group_all(deltas)?.unwrap_or_default())).inspect_err(|_| self.session.fail())
+    }
+
     /// Merges the delta that was prepared last.
     pub(crate) fn take(&mut self, delta: &Delta<S>) {
         self.session.minted.clear(); // they are spent

@@ -10,6 +10,10 @@ use causal::{Actor, Dot, DotFun, Run};
 use crate::kernel::runs::run_of;
 use crate::{Delta, DotStore, Edit, Error, Payload, Replica};
 
+/// The longest pause between the edits of a group, and their greatest number.
+const MAX_PAUSE_MS: u64 = 1_000;
+const MAX_GROUP_LEN: usize = 1_000;
+
 /// The dots under which undos have restored removed values: for a first old dot, a length and a first new dot.
 #[derive(Clone, Debug)]
 pub struct Renames<A> {
@@ -18,6 +22,8 @@ pub struct Renames<A> {
     pending: Vec<(Dot<A>, NewName<A>)>,
     /// Whether that undo has restored compacted elements. Earlier steps would not find their places among them.
     pub(crate) ends_history: bool,
+    /// Whether it is an undo, which keeps what holds others' edits, and not a redo.
+    pub(crate) is_undo: bool,
 }
 
 type NewName<A> = (u64, Dot<A>);
@@ -72,22 +78,24 @@ pub(crate) enum Direction {
     Redo,
 }
 
-/// The edits that can be undone and redone, each as what it added and what it removed.
+/// What an edit added, and what it removed.
+type Effect<S> = [S; 2];
+
+/// The edits that can be undone and redone.
 #[derive(Clone, Debug)]
 pub(crate) struct UndoStack<S: DotStore> {
-    /// By [`Direction`], the latest last.
-    steps: [VecDeque<[S; 2]>; 2],
+    /// By [`Direction`], the latest last. Each step is a group of edits.
+    steps: [VecDeque<Vec<Effect<S>>>; 2],
     renames: Renames<S::Actor>,
+    /// The name of the latest step and the time of its last edit, while more can join it.
+    open_group: Option<(String, u64)>,
     pub(crate) limit: usize,
 }
 
 impl<S: DotStore> UndoStack<S> {
     pub(crate) fn new(limit: usize) -> Self {
-        Self {
-            steps: Default::default(),
-            renames: Renames { known: BTreeMap::new(), pending: Vec::new(), ends_history: false },
-            limit,
-        }
+        let renames = Renames { known: BTreeMap::new(), pending: Vec::new(), ends_history: false, is_undo: false };
+        Self { steps: Default::default(), renames, open_group: None, limit }
     }
 
     pub(crate) fn len(&self, direction: Direction) -> usize {
@@ -101,11 +109,15 @@ impl<S: DotStore> UndoStack<S> {
         replica: &mut Replica<S>,
         wall_ms: u64,
     ) -> Result<Option<Delta<S>>, Error<S::Actor>> {
-        let steps = &mut self.steps[direction as usize];
+        let (steps, renames) = (&mut self.steps[direction as usize], &mut self.renames);
+        self.open_group = None;
         while let Some(step) = steps.back() {
-            self.renames.pending.clear();
-            self.renames.ends_history = false;
-            let (delta, ()) = replica.prepare(wall_ms, |edit| S::revert(edit, step.each_ref(), &mut self.renames))?;
+            renames.pending.clear();
+            (renames.ends_history, renames.is_undo) = (false, direction == Direction::Undo);
+            let delta = match step.as_slice() {
+                [only] => replica.prepare(wall_ms, |edit| S::revert(edit, only.each_ref(), renames))?.0,
+                group => Self::revert_group(group, replica, wall_ms, renames)?,
+            };
             if !delta.is_empty() {
                 return Ok(Some(delta));
             }
@@ -114,8 +126,27 @@ impl<S: DotStore> UndoStack<S> {
         Ok(None)
     }
 
+    /// Prepares one edit that reverts several. O(size of the object).
+    fn revert_group(
+        group: &[Effect<S>],
+        replica: &mut Replica<S>,
+        wall_ms: u64,
+        renames: &mut Renames<S::Actor>,
+    ) -> Result<Delta<S>, Error<S::Actor>> {
+        let mut so_far = renames.clone();
+        replica.prepare_series(wall_ms, group.iter().rev(), |edit, effect| {
+            if !so_far.ends_history {
+                S::revert(edit, effect.each_ref(), &mut so_far)?;
+                renames.ends_history = so_far.ends_history;
+                renames.pending.extend(so_far.pending.iter().cloned());
+                so_far.known.extend(so_far.pending.drain(..));
+            }
+            Ok(())
+        })
+    }
+
     /// Records a committed edit, which was prepared here if it has a direction.
-    pub(crate) fn record(&mut self, direction: Option<Direction>, step: [S; 2]) {
+    pub(crate) fn record(&mut self, direction: Option<Direction>, effect: Effect<S>) {
         if let Some(direction) = direction {
             self.steps[direction as usize].pop_back();
             self.steps[direction as usize].retain(|_| !self.renames.ends_history);
@@ -127,9 +158,24 @@ impl<S: DotStore> UndoStack<S> {
             }
         }
         let steps = &mut self.steps[usize::from(direction == Some(Direction::Undo))];
-        steps.push_back(step);
-        if steps.len() > self.limit {
-            steps.pop_front();
+        // The oldest step gives the new one its memory.
+        let mut step = if steps.len() >= self.limit { steps.pop_front() } else { None }.unwrap_or_default();
+        step.clear();
+        step.shrink_to(1);
+        step.reserve_exact(1);
+        step.push(effect);
+        steps.extend((self.limit > 0).then_some(step));
+        self.open_group = None;
+    }
+
+    /// Records a committed edit as part of the latest step, if that is a recent one of the same name.
+    pub(crate) fn record_in_group(&mut self, name: String, wall_ms: u64, effect: Effect<S>) {
+        let is_open = |(open, last_ms): (String, u64)| open == name && wall_ms.abs_diff(last_ms) <= MAX_PAUSE_MS;
+        let joins = self.open_group.take().is_some_and(is_open);
+        match self.steps[Direction::Undo as usize].back_mut().filter(|it| joins && it.len() < MAX_GROUP_LEN) {
+            Some(group) => group.push(effect),
+            None => self.record(None, effect),
         }
+        self.open_group = Some((name, wall_ms));
     }
 }

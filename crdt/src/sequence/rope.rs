@@ -13,6 +13,7 @@
 //! ([`Rope::has_missing_nodes`]), its result is invalid and the rope accepts no more changes. The caller loads the node and
 //! retries.
 
+mod lengths;
 mod pages;
 mod records;
 
@@ -20,6 +21,7 @@ use std::cmp::Ordering;
 
 use crate::sequence::rope::pages::{NONE, Pages};
 
+pub(crate) use lengths::Lengths;
 pub(crate) use records::{HEAD, PageItem, check, checked};
 
 /// An item of a rope.
@@ -68,12 +70,23 @@ impl<T> Default for Leaf<T> {
     }
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct Child<K> {
     node: u32,
     weight: usize,
     /// At most the child's first item, and greater than all items of the previous child. Arbitrary for the first child.
     first: K,
+    lengths: Lengths,
+}
+
+impl<K> Child<K> {
+    fn new(node: u32, weight: usize, first: K) -> Self {
+        Self { node, weight, first, lengths: Lengths::default() }
+    }
+
+    fn set_weight(&mut self, weight: usize) {
+        (self.weight, self.lengths) = (weight, Lengths::default());
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -359,6 +372,17 @@ impl<T: Item> Rope<T> {
         Some(place)
     }
 
+    /// Appends items to a rope that is wholly in memory, and calls `placed` with the leaf of each. O(1) amortised for each.
+    pub(crate) fn extend(&mut self, mut items: impl Iterator<Item = T>, mut placed: impl FnMut(&T, u32)) {
+        while let Some(Place { leaf, at }) = items.next().and_then(|first| self.insert(None, first, |_, _| {})) {
+            let (at, filled) = (at as usize, &mut self.leaves.at_mut(leaf).items);
+            filled.extend(items.by_ref().take(self.max_items - filled.len()));
+            filled[at..].iter().for_each(|item| placed(item, leaf));
+            let weight = filled[at + 1..].iter().map(Item::weight).sum();
+            self.reweigh(leaf, weight, 0);
+        }
+    }
+
     /// Changes an item in place.
     pub(crate) fn update<R>(&mut self, place: Place, change: impl FnOnce(&mut T) -> R) -> Option<R> {
         self.holds(place.leaf)?;
@@ -409,7 +433,7 @@ impl<T: Item> Rope<T> {
         while parent != NONE {
             let branch = self.branches.at_mut(parent);
             if let Some(child) = branch.children.iter_mut().find(|child| child.node == node) {
-                child.weight = child.weight + more - less;
+                child.set_weight(child.weight + more - less);
             }
             (node, parent) = (parent, branch.parent);
         }
@@ -450,14 +474,14 @@ impl<T: Item> Rope<T> {
         if let Some(next) = self.leaves.get_mut(after) {
             next.before = new;
         }
-        self.adopt(parent, place.leaf, Child { node: new, weight, first }, 0);
+        self.adopt(parent, place.leaf, Child::new(new, weight, first), 0);
         if at <= keep && at < max_items { place } else { Place { leaf: new, at: (at - keep) as u32 } }
     }
 
     /// Gives a branch a child that was split off the one before it. `below`: how many levels are below that child.
     fn adopt(&mut self, parent: u32, sibling: u32, child: Child<T::Key>, below: u32) {
         if parent == NONE {
-            let older = Child { node: sibling, weight: self.weight - child.weight, first: child.first.clone() };
+            let older = Child::new(sibling, self.weight - child.weight, child.first.clone());
             let new = child.node;
             let root = self.branches.allocate_node(Branch { children: vec![older, child], parent: NONE });
             self.set_parent(sibling, root, below);
@@ -468,7 +492,8 @@ impl<T: Item> Rope<T> {
         let branch = self.branches.at_mut(parent);
         let children = &mut branch.children;
         let Some(at) = children.iter().position(|known| known.node == sibling) else { return };
-        children[at].weight -= child.weight;
+        let rest = children[at].weight - child.weight;
+        children[at].set_weight(rest);
         children.insert(at + 1, child);
         if children.len() <= MAX_FANOUT {
             return;
@@ -479,7 +504,7 @@ impl<T: Item> Rope<T> {
         let (above, moved): (_, Vec<u32>) = (branch.parent, upper.iter().map(|child| child.node).collect());
         let new = self.branches.allocate_node(Branch { children: upper, parent: above });
         moved.into_iter().for_each(|node| self.set_parent(node, new, below));
-        self.adopt(above, parent, Child { node: new, weight, first }, below + 1);
+        self.adopt(above, parent, Child::new(new, weight, first), below + 1);
     }
 
     fn set_parent(&mut self, node: u32, parent: u32, below: u32) {

@@ -15,6 +15,7 @@ mod records;
 mod snapshot;
 mod span;
 mod undo;
+mod units;
 
 use std::ops::{Bound, Range, RangeBounds};
 
@@ -117,7 +118,9 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
     /// Returns the number of spans, including tombstones. This measures the overhead beyond the elements.
     #[must_use]
     pub fn runs(&self) -> usize {
-        self.order.spans().count()
+        let (spans, is_whole) = (self.order.spans(), self.order.size.is_none());
+        let continued = spans.zip(self.order.spans().skip(1)).filter(|(it, next)| is_whole && it.is_continued_by(next));
+        self.order.spans().count() - continued.count()
     }
 
     /// Merges the spans of `other`. A state places the new ones, and a delta keeps them as they are.
@@ -364,7 +367,7 @@ impl<A: Actor, T: Clone + PartialEq> DotStore for Seq<A, T> {
     }
 
     fn revert(place: &mut Edit<'_, Self>, step: [&Self; 2], renames: &mut Renames<A>) -> Result<(), Error<A>> {
-        undo::revert(place, step, renames)
+        place.revert(step, renames, true)
     }
 }
 

@@ -20,34 +20,6 @@ pub enum Unit {
     Utf8,
 }
 
-impl Unit {
-    fn of(self, character: char) -> usize {
-        match self {
-            Unit::Char => 1,
-            Unit::Utf16 => character.len_utf16(),
-            Unit::Utf8 => character.len_utf8(),
-        }
-    }
-
-    /// Converts an index into these runs of characters. It fails inside a character and past the end.
-    fn convert<'t>(self, index: usize, to: Unit, runs: impl Iterator<Item = &'t [char]>) -> Option<usize> {
-        let (mut left, mut converted) = (index, 0);
-        for run in runs {
-            if run.len() <= left && run.iter().fold(0, |all, character| all | u32::from(*character)) < 0x80 {
-                (left, converted) = (left - run.len(), converted + run.len());
-                continue;
-            }
-            for character in run {
-                if left == 0 {
-                    return Some(converted);
-                }
-                (left, converted) = (left.checked_sub(self.of(*character))?, converted + to.of(*character));
-            }
-        }
-        (left == 0).then_some(converted)
-    }
-}
-
 /// Replicated text: a sequence of characters. Indexes count Unicode scalar values, unless a [`Unit`] is given.
 ///
 /// ```
@@ -77,9 +49,15 @@ store_bytes!(Text<A: ActorBytes> by A, "text" { characters: Seq<A, char> });
 
 impl<A: Actor> std::fmt::Display for Text<A> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let mut text = String::with_capacity(self.len());
-        self.characters.slices().for_each(|run| text.extend(run));
-        f.write_str(&text)
+        let mut bytes = Vec::with_capacity(self.len());
+        for run in self.characters.slices() {
+            if run.iter().fold(0, |all, character| all | u32::from(*character)) < 0x80 {
+                bytes.extend(run.iter().map(|character| *character as u8));
+            } else {
+                run.iter().for_each(|character| bytes.extend(character.encode_utf8(&mut [0; 4]).bytes()));
+            }
+        }
+        f.write_str(str::from_utf8(&bytes).map_err(|_| std::fmt::Error)?)
     }
 }
 
@@ -102,17 +80,18 @@ impl<A: Actor> Text<A> {
         self.characters.range(indexes).collect()
     }
 
-    /// Returns the length in a unit. O(n).
+    /// Returns the length in a unit. O(log n) amortised.
     #[must_use]
     pub fn len_in(&self, unit: Unit) -> usize {
-        self.characters.iter().map(|character| unit.of(*character)).sum()
+        self.characters.offset_at(Unit::Char, self.len(), |it| *it).of(unit)
     }
 
     /// Converts an index from one unit to another, or returns `None` if it is inside a character or past the end.
-    /// O(index).
+    /// O(log n) amortised.
     #[must_use]
     pub fn convert(&self, index: usize, from: Unit, to: Unit) -> Option<usize> {
-        from.convert(index, to, self.characters.slices())
+        let offset = self.characters.offset_at(from, index, |it| *it);
+        (offset.of(from) == index).then(|| offset.of(to))
     }
 
     /// Returns a cursor at an index. See [`Seq::cursor`].
@@ -165,7 +144,7 @@ impl<A: Actor> Edit<'_, Text<A>> {
         self.characters().remove(indexes)
     }
 
-    /// Replaces a range, given in any unit, with other text. O(range's end) unless the unit is [`Unit::Char`].
+    /// Replaces a range, given in any unit, with other text. O(log n + characters) amortised.
     ///
     /// ```
     /// use crdt::prelude::*;
@@ -188,15 +167,13 @@ impl<A: Actor> Edit<'_, Text<A>> {
     }
 
     fn in_characters(&mut self, unit: Unit, range: Range<usize>) -> Result<Range<usize>, Error<A>> {
-        // No character is shorter than one unit.
-        let head = self.characters().values(..range.start.max(range.end));
-        let mut convert = |index: usize| {
-            unit.convert(index, Unit::Char, std::iter::once(head.as_slice())).ok_or_else(|| {
-                let len = self.characters().values(..).into_iter().map(|character| unit.of(character)).sum();
-                Error::OutOfRange { index, len }
-            })
+        let mut characters = self.characters();
+        let mut convert = |index: usize| match characters.offset_at(unit, index) {
+            offset if offset.of(unit) == index => Ok(offset.chars),
+            _ => Err(Error::OutOfRange { index, len: characters.offset_at(unit, usize::MAX).of(unit) }),
         };
-        Ok(convert(range.start)?..convert(range.end)?)
+        let start = convert(range.start)?;
+        Ok(start..if range.end == range.start { start } else { convert(range.end)? })
     }
 
     /// Returns the current characters in a range of indexes, clamped to the text.

@@ -148,6 +148,29 @@ impl<A: ActorBytes> Change<A> {
             delta: from.counted()?.to_vec(),
         })
     }
+
+    /// Like [`Self::write`], but leaves out the actor and the head if it continues the change before it.
+    pub(crate) fn write_after(&self, before: Option<&Self>, out: &mut Vec<u8>) {
+        let continues = before.is_some_and(|before| before.actor == self.actor && before.head() == self.after);
+        out.push(continues.into());
+        if continues {
+            put_varint(self.later_ms, out);
+            put_counted(&self.delta, out);
+        } else {
+            self.write(out);
+        }
+    }
+
+    pub(crate) fn read_after(before: Option<&Self>, from: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        match (from.array()?, before) {
+            ([0], _) => Self::read(from),
+            ([1], Some(before)) => {
+                let (later_ms, delta) = (from.varint()?, from.counted()?.to_vec());
+                Ok(Self { actor: before.actor.clone(), after: before.head(), later_ms, delta })
+            }
+            _ => Err(from.refuse(Reason::NotCanonical)),
+        }
+    }
 }
 
 /// A step in a history: one change, or a jump to a version whose changes are not known one by one.

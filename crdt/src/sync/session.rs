@@ -125,6 +125,7 @@ impl<S: StoreBytes> SyncSession<S> {
         self.unless_failed(|session| {
             session.inbox.extend_from_slice(bytes);
             let (inbox, mut at) = (std::mem::take(&mut session.inbox), 0);
+            replica.batch_events(true);
             let outcome = loop {
                 let offset = session.received_bytes + at as u64;
                 let handled = match frame::decode(&inbox[at..], offset, session.limit_bytes) {
@@ -140,6 +141,7 @@ impl<S: StoreBytes> SyncSession<S> {
                     Err(why) => break Err(why),
                 }
             };
+            replica.batch_events(false);
             session.received_bytes += at as u64;
             session.inbox = if at == 0 { inbox } else { inbox[at..].to_vec() };
             // One write stores all that has arrived.

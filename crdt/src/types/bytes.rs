@@ -357,6 +357,10 @@ impl<S: StoreBytes> StoreBytes for Boxed<S> {
             self.or_empty().each_change(effect.map(Self::or_empty).each_ref().map(|it| &**it), to);
         }
     }
+
+    fn carry(&self, to: &mut Changes) {
+        self.or_empty().carry(to);
+    }
 }
 
 /// Reads the contents of a box.

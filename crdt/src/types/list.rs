@@ -9,11 +9,14 @@ mod bytes;
 pub(crate) mod documents;
 mod index;
 
+use std::collections::BTreeSet;
+
 use causal::{Actor, CausalContext, Dot, Hlc};
 
 use crate::kernel::runs::VisitRun;
 use crate::kernel::stable::Cut;
 use crate::kernel::store::Removal;
+use crate::kernel::undo::Renames;
 use crate::types::list::index::Index;
 use crate::{AwMap, DotSet, DotStore, Edit, Error, Seq, dot_store};
 
@@ -117,7 +120,7 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
 
     const HAS_PAYLOADS: bool = true;
 
-    crate::__by_field!({ slots items } agrees group walks revert);
+    crate::__by_field!({ slots items } agrees group walks);
 
     fn join(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>) {
         self.slots.join(own, &other.slots, theirs);
@@ -167,6 +170,26 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
         let mut items = self.items.removed_by(&delta.items, removal);
         items.retain(|id| removal.includes_hidden || !self.is_hidden(id));
         Self::of(slots.removed_by(&delta.slots, removal), items)
+    }
+
+    /// An inserted element stays if it still holds something once this replica's part of it is reverted.
+    fn revert(place: &mut Edit<'_, Self>, step: [&Self; 2], renames: &mut Renames<A>) -> Result<(), Error<A>> {
+        let ([added, removed], nothing, mut kept) = (step, Item::default(), BTreeSet::new());
+        for id in added.items.entries().keys_with(removed.items.entries()) {
+            let step = step.map(|it| it.items.entries().get(id).unwrap_or(&nothing));
+            let mut item = place.reborrow().into_field(|list| &list.items, |list| &mut list.items).into_at(id.clone());
+            let mut value = item.field(|it| &it.value, |it| &mut it.value);
+            S::revert(&mut value, step.map(|it| &it.value), renames)?;
+            if renames.is_undo && !step[0].present.is_empty() && value.current().shows() {
+                kept.insert(id);
+            } else {
+                let mut present = item.field(|it| &it.present, |it| &mut it.present);
+                DotStore::revert(&mut present, step.map(|it| &it.present), renames)?;
+            }
+        }
+        let slots = added.slots.dotted().filter(|(_, slot)| !kept.contains(&slot.item));
+        let slots = added.slots.part(&slots.map(|(dot, _)| dot).collect());
+        place.field(|list| &list.slots, |list| &mut list.slots).revert([&slots, &removed.slots], renames, false)
     }
 }
 

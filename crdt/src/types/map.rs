@@ -57,6 +57,10 @@ impl<K, S> AwMap<K, S> {
         Self { entries, packed: None, unpacked: None }
     }
 
+    fn packed(&self) -> Option<&Packed<K, S>> {
+        self.packed.as_deref().filter(|_| packed::IS_ENABLED)
+    }
+
     /// Returns the entries that are not packed: in a delta, all that it touches.
     pub(crate) fn entries(&self) -> &DotMap<K, S> {
         &self.entries
@@ -75,8 +79,8 @@ impl<K, S> AwMap<K, S> {
     fn all(&self) -> impl Iterator<Item = (&K, Held<'_, S>)> {
         let mut plain = self.entries.pairs().map(|(key, store)| (key, Held::Plain(store))).peekable();
         let mut packed =
-            self.packed.iter().flat_map(|it| it.iter()).map(|(key, it)| (key, Held::Unpacked(it))).peekable();
-        std::iter::from_fn(move || match (plain.peek(), packed.peek(), &self.packed) {
+            self.packed().into_iter().flat_map(|it| it.iter()).map(|(key, it)| (key, Held::Unpacked(it))).peekable();
+        std::iter::from_fn(move || match (plain.peek(), packed.peek(), self.packed()) {
             (Some((one, _)), Some((other, _)), Some(all)) if (all.order)(one, other).is_lt() => plain.next(),
             _ => packed.next().or_else(|| plain.next()),
         })
@@ -169,7 +173,7 @@ impl<'e, K: Ord + Clone, S: DotStore> Edit<'e, AwMap<K, S>> {
     pub(crate) fn into_at(self, key: K) -> Edit<'e, S> {
         let AwMap { entries, unpacked, .. } = self.delta;
         let plain = self.base.and_then(|map| map.entries.get(&key));
-        *unpacked = self.base.filter(|_| plain.is_none()).and_then(|map| map.packed.as_ref()?.get(&key)).map(Box::new);
+        *unpacked = self.base.filter(|_| plain.is_none()).and_then(|map| map.packed()?.get(&key)).map(Box::new);
         Edit {
             base: plain.or(unpacked.as_deref()),
             delta: entries.touch(key),

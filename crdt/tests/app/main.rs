@@ -8,7 +8,9 @@ mod formats;
 mod specifications;
 mod syncing;
 mod twins;
+mod undo;
 mod values;
+mod views;
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -88,5 +90,48 @@ fn edit_at_random(tasks: &mut Edit<'_, Tasks>, random: &mut fastrand::Rng) -> Re
         2 => tasks.at(key).likes().add(random.i64(1..9)),
         3 if len > 0 => tasks.at(key).notes().remove(len / 2..len),
         _ => tasks.at(key).notes().insert(random.usize(..=len), ["a", "é🦀", "xyz"][random.usize(..3)]),
+    }
+}
+
+/// Makes a random edit of any kind at a random place of a document.
+fn edit_json_at_random<A: causal::Actor>(
+    place: &mut Edit<'_, Json<A>>,
+    random: &mut fastrand::Rng,
+) -> Result<(), crdt::Error<A>> {
+    use serde_json::json;
+    let (word, key) = (["a", "é🦀", "xyz"][random.usize(..3)], ["x", "y", "z"][random.usize(..3)]);
+    match (place.type_name(), random.u8(..12)) {
+        ("object", 1) => place.remove(key),
+        ("object", 2..) => edit_json_at_random(&mut place.key(key), random),
+        ("number", 4..) => place.add(1),
+        ("text", step @ 1..) => {
+            let end = random.usize(..=place.text().len());
+            place.text().splice(
+                Unit::Char,
+                end.saturating_sub(usize::from(step % 3))..end,
+                &word.repeat((step % 2).into()),
+            )
+        }
+        ("array", step @ 1..) => {
+            let len = place.array().len();
+            let [one, other] = [(); 2].map(|()| random.usize(..len.max(1)));
+            match step {
+                1 | 2 if len > 0 => place.array().remove(one),
+                3 | 4 if len > 0 => place.array().move_to(one, other),
+                5..9 if len > 0 => edit_json_at_random(&mut place.index(one)?, random),
+                _ => {
+                    place.array().insert(one)?.set([json!({"x": 1}), json!(word), json!([])][random.usize(..3)].clone())
+                }
+            }
+        }
+        _ => match random.u8(..7) {
+            0 => place.set_text(word),
+            1 => place.text().push(word),
+            2 => place.set(json!([1, word])),
+            3 => place.array().push()?.set(word),
+            4 => place.set(random.u8(..)),
+            5 => place.add(2),
+            _ => place.set(json!({key: [], "y": word})),
+        },
     }
 }

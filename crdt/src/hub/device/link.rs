@@ -257,7 +257,7 @@ impl<T: Storage> Device<T> {
         let unsent = own.clone().skip(own.count().saturating_sub(self.unsent() as usize)).collect();
         let rebased = match self.has_unwanted_initial(&version, link) {
             true => (theirs, version.clone()),
-            false => Ours { state, history, unsent }.onto(theirs, version.clone(), actor),
+            false => Ours { state, history, unsent, replaced: &[] }.onto(theirs, version.clone(), actor),
         };
         self.replace(rebased, (actor, Note { confirmed: 0, ..self.note.clone() }), false).map_err(failed)?;
         self.confirmed = self.count_own(&version);

@@ -13,7 +13,38 @@ const MAX_FREE: usize = 64;
 #[derive(Clone, Debug)]
 pub(super) enum Pages<N> {
     All { nodes: Vec<N>, free: Vec<u32> },
-    Part(Box<Part<N>>),
+    Part(Stored<N>),
+}
+
+#[cfg(not(crdt_small_code))]
+type Stored<N> = Box<Part<N>>;
+
+/// The npm package keeps no rope in records. With this empty type the compiler drops the code for that.
+#[cfg(crdt_small_code)]
+#[derive(Clone, Debug)]
+pub(super) struct Stored<N>(std::convert::Infallible, std::marker::PhantomData<N>);
+
+#[cfg(crdt_small_code)]
+impl<N> Stored<N> {
+    fn new(_: Part<N>) -> Self {
+        unreachable!("this build has no stored objects")
+    }
+}
+
+#[cfg(crdt_small_code)]
+impl<N> std::ops::Deref for Stored<N> {
+    type Target = Part<N>;
+
+    fn deref(&self) -> &Part<N> {
+        match self.0 {}
+    }
+}
+
+#[cfg(crdt_small_code)]
+impl<N> std::ops::DerefMut for Stored<N> {
+    fn deref_mut(&mut self) -> &mut Part<N> {
+        match self.0 {}
+    }
 }
 
 /// A partly loaded set of nodes. A node that is not loaded reads as blank and is recorded as missing. The operation's
@@ -72,8 +103,9 @@ impl<N> Part<N> {
 
 impl<N: Default> Pages<N> {
     /// Creates a set of stored nodes, none of them loaded.
+    #[cfg_attr(crdt_small_code, expect(unreachable_code, reason = "it has no stored objects"))]
     pub(super) fn elsewhere(bounds: Bounds) -> Self {
-        Self::Part(Box::new(Part {
+        Self::Part(Stored::new(Part {
             here: BTreeMap::new(),
             changed: BTreeSet::new(),
             missing: Mutex::default(),

@@ -128,7 +128,7 @@ impl<T: PageItem> Rope<T> {
                 let mut branch = Branch { parent: link(&mut from)?, children: Vec::new() };
                 while !from.rest().is_empty() {
                     let (node, weight) = (link(&mut from)?, from.varint()? as usize);
-                    branch.children.push(Child { node, weight, first: T::read_key(&mut from)? });
+                    branch.children.push(Child::new(node, weight, T::read_key(&mut from)?));
                 }
                 self.branches.arrive(number, branch);
             }
@@ -147,7 +147,7 @@ impl<T: PageItem> Rope<T> {
     fn branch_bytes(branch: &Branch<T::Key>) -> Vec<u8> {
         let mut out = Vec::new();
         put_link(branch.parent, &mut out);
-        for Child { node, weight, first } in &branch.children {
+        for Child { node, weight, first, .. } in &branch.children {
             put_link(*node, &mut out);
             put_varint(*weight as u64, &mut out);
             T::write_key(first, &mut out);

@@ -38,7 +38,7 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> StoreBytes for Seq<A, T> {
     }
 
     fn read(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError> {
-        Self::read_with(from, |from| from.item(None))
+        Self::read_with(from, StoreReader::items)
     }
 
     fn write_tagged(&self, to: &mut StoreWriter<A>) {
@@ -58,7 +58,9 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> StoreBytes for Seq<A, T> {
             return from.tagged(VARINTS, Self::read);
         }
         let value = |bytes| T::read_item(None, &mut Reader::new(bytes));
-        from.tagged(ITEMS, |from| Self::read_with(from, |from| from.counted(value)))
+        from.tagged(ITEMS, |from| {
+            Self::read_with(from, |from, count| (0..count).map(|_| from.counted(value)).collect())
+        })
     }
 
     fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {
@@ -103,7 +105,7 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> Seq<A, T> {
 
     fn read_with<'a>(
         from: &mut StoreReader<'a, A>,
-        read: impl Fn(&mut StoreReader<'a, A>) -> Result<T, DecodeError>,
+        read: impl Fn(&mut StoreReader<'a, A>, usize) -> Result<SmallVec<[T; 1]>, DecodeError>,
     ) -> Result<Self, DecodeError> {
         if from.is_snapshot() && from.item(None)? {
             return Self::read_in_order(from, read);
@@ -115,7 +117,7 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> Seq<A, T> {
                 return Err(from.refuse(Reason::NotCanonical));
             }
             let id = Id { actor: seq.order.names.intern(&actor), counter: 0 };
-            let mut end = Span { id, len: 1, left: None, right: None, values: SmallVec::new() };
+            let mut end = Span::new(id, 1, [None; 2], SmallVec::new());
             for _ in 0..from.varint()? {
                 let span = seq.read_run(&end, from, &read)?;
                 end = span.removed_part(span.len - 1, span.len);
@@ -158,7 +160,7 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> Seq<A, T> {
         &mut self,
         end: &Span<T>,
         from: &mut StoreReader<'a, A>,
-        read: impl Fn(&mut StoreReader<'a, A>) -> Result<T, DecodeError>,
+        read: impl Fn(&mut StoreReader<'a, A>, usize) -> Result<SmallVec<[T; 1]>, DecodeError>,
     ) -> Result<Span<T>, DecodeError> {
         let flags = from.byte()?;
         let is_continuation = flags & CONTINUES > 0;
@@ -177,11 +179,8 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> Seq<A, T> {
             false => (self.read_anchor(flags >> 2, id, from)?, self.read_anchor(flags >> 4, id, from)?),
         };
         let len = usize::try_from(len).map_err(|_| from.refuse(Reason::Overflow))?;
-        let alive = if flags & ALIVE > 0 { len } else { 0 };
-        // The length is not trusted.
-        let mut values = SmallVec::with_capacity(alive.min(1_024));
-        (0..alive).try_for_each(|_| read(from).map(|value| values.push(value)))?;
-        Ok(Span { id, len, left, right, values })
+        let values = read(from, if flags & ALIVE > 0 { len } else { 0 })?;
+        Ok(Span::new(id, len, [left, right], values))
     }
 
     fn read_anchor(&mut self, kind: u8, of: Id, from: &mut StoreReader<'_, A>) -> Result<Option<Id>, DecodeError> {

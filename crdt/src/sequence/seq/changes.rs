@@ -4,12 +4,12 @@ use std::cmp::Ordering;
 
 use causal::{Actor, Dot};
 
-use crate::ItemBytes;
-use crate::bytes::change::{ChangeKind, Changes, TextOffset};
+use crate::bytes::change::{ChangeKind, Changes};
 use crate::kernel::store::Removal;
 use crate::sequence::rope::Place;
 use crate::sequence::seq::Seq;
 use crate::sequence::seq::span::{Id, Span};
+use crate::{ItemBytes, Unit};
 
 /// Consecutive elements of one span.
 pub(super) struct Stretch<'s, T> {
@@ -131,18 +131,15 @@ impl<A: Actor, T: ItemBytes + Clone + PartialEq> Seq<A, T> {
     /// Implements `StoreBytes::each_change`.
     pub(super) fn report(&self, effect: [&Self; 2], to: &mut Changes) {
         let Some(splices) = self.splices(effect) else { return to.push(ChangeKind::Value) };
-        let (mut at, mut characters) = (TextOffset::default(), self.iter().filter_map(T::as_character));
         for splice in splices {
             let text = |values: &[T]| values.iter().map(T::as_character).collect::<Option<String>>();
-            let (Some(removed), Some(inserted)) = (text(&splice.removed), text(&splice.inserted)) else {
+            if let (Some(removed), Some(inserted)) = (text(&splice.removed), text(&splice.inserted)) {
+                let at = self.offset_at(Unit::Char, splice.index, |it| it.as_character().unwrap_or_default());
+                to.push(ChangeKind::Text { at, removed, inserted });
+            } else {
                 to.push(splice.kind());
-                continue;
-            };
-            for character in characters.by_ref().take(splice.index - at.chars) {
-                (at.utf16, at.utf8) = (at.utf16 + character.len_utf16(), at.utf8 + character.len_utf8());
+                splice.inserted.iter().for_each(|item| to.carry_item(item));
             }
-            at.chars = splice.index;
-            to.push(ChangeKind::Text { at, removed, inserted });
         }
     }
 }

@@ -4,6 +4,7 @@ use causal::{Actor, ActorBytes, ActorId, DecodeError, Dot, MAX_COUNTER, Reader, 
 
 use crate::bytes::put_varint;
 use crate::sequence::seq::Seq;
+use crate::sequence::seq::span::Id;
 
 /// The neighbour that a cursor stays with when something is inserted at its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,14 +41,17 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
         (index <= self.len()).then(|| TextCursor { neighbour: neighbour.and_then(|index| self.dot_at(index)), bias })
     }
 
-    /// Returns the current index of a cursor. If its neighbour was removed, that is where the neighbour was. Returns `None`
-    /// if the neighbour has not arrived yet, belongs to another sequence, or was compacted. O(log n).
+    /// Returns the current index of a cursor. If its neighbour was removed, that is where the neighbour was, until an undo
+    /// restores it. Returns `None` if the neighbour has not arrived yet, belongs to another sequence, or was compacted.
+    /// O(log n).
     #[must_use]
     pub fn index_of(&self, cursor: &TextCursor<A>) -> Option<usize> {
         let Some(neighbour) = &cursor.neighbour else {
             return Some(if cursor.bias == Bias::Left { 0 } else { self.len() });
         };
-        let (index, is_live) = self.position_of(neighbour)?;
+        let id = Id { actor: self.order.names.number(&neighbour.actor)?, counter: neighbour.counter };
+        let latest = std::iter::successors(Some(id), |id| self.restored(*id)).last()?;
+        let (index, is_live) = self.position_of(&self.order.names.dot(latest))?;
         Some(index + usize::from(is_live && cursor.bias == Bias::Left))
     }
 

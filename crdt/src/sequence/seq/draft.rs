@@ -31,7 +31,7 @@ impl Item for Piece {
 }
 
 impl Piece {
-    fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self {
             Piece::Before(range) => range.len(),
             Piece::New { len, .. } => *len,

@@ -78,7 +78,7 @@ impl<A: Actor, T: Clone + PartialEq> Edit<'_, Seq<A, T>> {
         session.check_indexes()?;
         for (first, values) in mint_runs(session, values)? {
             let id = Id { actor: delta.order.names.intern(&first.actor), counter: first.counter };
-            let span = Span { id, len: values.len(), left, right, values };
+            let span = Span::new(id, values.len(), [left, right], values);
             let inserted = Inserted { id, len: span.len, left, right };
             delta.draft.record(before, Step { replaces: index..index, inserted: Some(inserted) });
             (left, index) = (Some(span.last()), index + span.len);

@@ -21,7 +21,7 @@ use smallvec::SmallVec;
 
 use crate::kernel::runs::{collect, overlap};
 use crate::sequence::rope::{Item, Place, Rope};
-use crate::sequence::seq::span::{Id, Names, Span};
+use crate::sequence::seq::span::{Id, MAX_LIVE_LEN, Names, Span};
 use crate::small_map::SmallMap;
 
 /// The most bytes of elements in a stored span, unless it has only one element.
@@ -274,7 +274,8 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
     fn continued_by(&self, span: &Span<T>) -> Option<Place> {
         let place = Some(self.hint.place()).filter(|_| self.size.is_none() && self.loose.is_empty())?;
         let next = || self.placed.next(place).map(|next| self.placed.get(next).id);
-        (self.placed.try_get(place)?.is_continued_by(span) && next() == span.right).then_some(place)
+        let typed = self.placed.try_get(place)?;
+        (typed.is_continued_by(span) && self.fits(typed, span) && next() == span.right).then_some(place)
     }
 
     /// Returns whether an element is in a context and not in the skeleton.
@@ -428,31 +429,36 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
         }
     }
 
-    /// Splits a span into parts that fit into records.
+    /// Splits a span into parts that [fit](Self::fits).
     pub(super) fn cut(&self, mut span: Span<T>) -> SmallVec<[Span<T>; 1]> {
-        let Some(size) = self.size.filter(|_| span.values.len() > 1) else { return SmallVec::from_iter([span]) };
-        let (mut parts, mut bytes) = (SmallVec::new(), 0);
-        let mut part = Span { len: 0, values: SmallVec::new(), ..span.clone_names() };
-        for value in std::mem::take(&mut span.values) {
-            let more = size(&value);
-            if part.len > 0 && bytes + more > MAX_RUN_BYTES {
-                let (id, left) = (part.id.plus(part.len), Some(part.last()));
-                let next = Span { id, len: 0, left, right: part.right, values: SmallVec::new() };
-                parts.push(std::mem::replace(&mut part, next));
-                bytes = 0;
+        let (mut ends, mut bytes) = (SmallVec::<[usize; 1]>::new(), 0);
+        match self.size {
+            None => ends.extend((MAX_LIVE_LEN..span.values.len()).step_by(MAX_LIVE_LEN)),
+            Some(size) => {
+                for (at, more) in span.values.iter().map(size).enumerate() {
+                    if at > 0 && bytes + more > MAX_RUN_BYTES {
+                        ends.push(at);
+                        bytes = 0;
+                    }
+                    bytes += more;
+                }
             }
-            bytes += more;
-            part.len += 1;
-            part.values.push(value);
         }
-        parts.push(part);
+        let mut parts: SmallVec<[Span<T>; 1]> = ends.iter().rev().map(|end| span.split_off(*end)).collect();
+        if !parts.is_empty() {
+            span.values.shrink_to_fit();
+        }
+        parts.push(span);
+        parts.reverse();
         parts
     }
 
-    /// Returns whether both spans together fit into a record.
+    /// Returns whether both spans together are short enough for one, and fit into a record if they must.
     fn fits(&self, span: &Span<T>, next: &Span<T>) -> bool {
-        let bytes = |size: fn(&T) -> usize| span.values.iter().chain(&next.values).map(size).sum::<usize>();
-        self.size.is_none_or(|size| bytes(size) <= MAX_RUN_BYTES)
+        match self.size {
+            None => span.values.len() + next.values.len() <= MAX_LIVE_LEN,
+            Some(size) => span.values.iter().chain(&next.values).map(size).sum::<usize>() <= MAX_RUN_BYTES,
+        }
     }
 
     /// Puts a span before `at`; one that continues the span before it becomes part of that.
@@ -509,7 +515,7 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
             let Some(cut) = self.after(place, before) else { return };
             place = cut;
         }
-        self.placed.update(place, |span| span.values.clear());
+        self.placed.update(place, Span::kill);
         let place = self.merge_with_the_one_before(place);
         if let Some(next) = self.placed.next(place) {
             self.merge_with_the_one_before(next);
@@ -541,7 +547,7 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
         let count = most.min(span.len - offset);
         let rest = (offset + count < span.len).then(|| span.split_off(offset + count));
         let mut killed = if offset > 0 { self.keep_waiting(span.split_off(offset), span) } else { span };
-        killed.values.clear();
+        killed.kill();
         let killed = match rest {
             Some(rest) => self.keep_waiting(rest, killed),
             None => killed,

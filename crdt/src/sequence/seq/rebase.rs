@@ -51,7 +51,7 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
         for at in by_age {
             let left = placed.range(..at).next_back().map(|before| ids[*before]).or(left);
             let right = placed.range(at..).next().map(|after| ids[*after]).or(right);
-            self.order.keep(Span { id: ids[at], len: 1, left, right, values: [news[at].1.clone()].into() });
+            self.order.keep(Span::new(ids[at], 1, [left, right], [news[at].1.clone()].into()));
             placed.insert(at);
         }
     }

@@ -157,7 +157,7 @@ impl<T: ItemBytes> PageItem for Span<T> {
         let name = name.ok_or(from.refuse(Reason::Damaged))?;
         let values = if alive == 0 { 0 } else { len };
         let values = (0..values).map(|_| T::read_item(None, from)).collect::<Result<SmallVec<_>, _>>()?;
-        Ok(Self { id: name, len, left, right, values })
+        Ok(Self::new(name, len, [left, right], values))
     }
 
     fn write_key((): &(), _: &mut Vec<u8>) {}

@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 
 use crate::sequence::seq::Seq;
 use crate::sequence::seq::order::Start;
-use crate::sequence::seq::span::{Id, Span};
+use crate::sequence::seq::span::{Id, MAX_LIVE_LEN, Span};
 use crate::{StoreReader, StoreWriter};
 
 const ALIVE: u8 = 1;
@@ -25,7 +25,7 @@ const OTHER_ACTOR: u8 = 2;
 
 /// Stands for the span before the first.
 fn start<T>() -> Span<T> {
-    Span { id: Id { actor: 0, counter: 0 }, len: 1, left: None, right: None, values: SmallVec::new() }
+    Span::new(Id { actor: 0, counter: 0 }, 1, [None; 2], SmallVec::new())
 }
 
 impl<A: ActorBytes, T: Clone + PartialEq> Seq<A, T> {
@@ -34,33 +34,37 @@ impl<A: ActorBytes, T: Clone + PartialEq> Seq<A, T> {
         to.varint(names.len() as u64);
         (0..names.len() as u32).for_each(|number| to.actor(names.name(number)));
         let spans: Vec<&Span<T>> = self.order.placed.iter().collect();
-        to.varint(spans.len() as u64);
-        for (at, span) in spans.iter().enumerate() {
-            let before = at.checked_sub(1).map_or(&first, |before| spans[before]);
+        let runs: Vec<&[&Span<T>]> =
+            spans.chunk_by(|span, next| span.is_live() && span.is_continued_by(next)).collect();
+        to.varint(runs.len() as u64);
+        let mut before = &first;
+        for (at, run) in runs.iter().enumerate() {
+            let span = run[0];
             let kind = |anchor, usual: [Option<Id>; 3]| usual.iter().position(|it| *it == anchor).unwrap_or(3) as u8;
             let left =
                 kind(span.left, [None, Some(before.last()), Some(Id { counter: span.id.counter - 1, ..span.id })]);
-            let right = kind(span.right, [None, before.right, spans.get(at + 1).map(|next| next.id)]);
+            let right = kind(span.right, [None, before.right, runs.get(at + 1).map(|next| next[0].id)]);
             let is_other = span.id.actor != before.id.actor;
             to.byte(u8::from(span.is_live()) | if is_other { OTHER_ACTOR } else { 0 } | left << 2 | right << 4);
             if is_other {
                 to.varint(span.id.actor.into());
             }
             to.signed(span.id.counter.wrapping_sub(before.last().counter + 1).cast_signed());
-            to.varint(span.len as u64);
+            to.varint(run.iter().map(|span| span.len as u64).sum());
             for anchor in
                 [(left, span.left), (right, span.right)].into_iter().filter(|it| it.0 == 3).filter_map(|it| it.1)
             {
                 to.varint(anchor.actor.into());
                 to.signed(span.id.counter.wrapping_sub(anchor.counter).cast_signed());
             }
+            before = run[run.len() - 1];
         }
         self.iter().for_each(|value| write(value, to));
     }
 
     pub(super) fn read_in_order<'a>(
         from: &mut StoreReader<'a, A>,
-        read: impl Fn(&mut StoreReader<'a, A>) -> Result<T, DecodeError>,
+        read: impl Fn(&mut StoreReader<'a, A>, usize) -> Result<SmallVec<[T; 1]>, DecodeError>,
     ) -> Result<Self, DecodeError> {
         let mut seq = Self::default();
         for _ in 0..from.varint()? {
@@ -71,30 +75,29 @@ impl<A: ActorBytes, T: Clone + PartialEq> Seq<A, T> {
             let next = seq.read_span(spans.last_mut(), &first, from)?;
             spans.push(next);
         }
-        let mut starts = Vec::with_capacity(spans.len());
-        for (flags, mut span) in spans {
-            if flags & ALIVE > 0 {
-                // The length is not trusted.
-                let mut values = Vec::with_capacity(span.len.min(1_024));
-                for _ in 0..span.len {
-                    values.push(read(from)?);
+        let mut parts = Vec::with_capacity(spans.len());
+        for (flags, whole) in spans {
+            seq.order.note_end(&whole);
+            let (is_live, mut done) = (flags & ALIVE > 0, 0);
+            while done < whole.len {
+                let len = if is_live { MAX_LIVE_LEN.min(whole.len - done) } else { whole.len };
+                let mut span = whole.removed_part(done, done + len);
+                if is_live {
+                    span.values = read(from, len)?;
                 }
-                span.values = SmallVec::from_vec(values);
+                parts.push(span);
+                done += len;
             }
-            seq.order.note_end(&span);
-            let (id, last) = (span.id, span.last());
-            // Appending moves no other span.
-            starts.extend(
-                seq.order.placed.insert(None, span, |_, _| {}).map(|place| (Start { id, leaf: place.leaf }, last)),
-            );
         }
+        let mut starts = Vec::with_capacity(parts.len());
+        seq.order
+            .placed
+            .extend(parts.into_iter(), |span, leaf| starts.push((Start { id: span.id, leaf }, span.last())));
         starts.sort_unstable_by_key(|(start, _)| u128::from(start.id.actor) << 64 | u128::from(start.id.counter));
         if !starts.is_sorted_by(|(_, last), (next, _)| *last < next.id) {
             return Err(from.refuse(Reason::NotCanonical));
         }
-        for (start, _) in starts {
-            seq.order.starts.insert(None, start, |_, _| {});
-        }
+        seq.order.starts.extend(starts.into_iter().map(|(start, _)| start), |_, _| {});
         Ok(seq)
     }
 
@@ -129,6 +132,6 @@ impl<A: ActorBytes, T: Clone + PartialEq> Seq<A, T> {
         let left = anchor(flags >> 2, [None, Some(last), Some(Id { counter: id.counter - 1, ..id })])?;
         let right = anchor(flags >> 4, [None, right_before, None])?;
         let len = usize::try_from(len).map_err(|_| from.refuse(Reason::Overflow))?;
-        Ok((flags, Span { id, len, left, right, values: SmallVec::new() }))
+        Ok((flags, Span::new(id, len, [left, right], SmallVec::new())))
     }
 }

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use causal::{Dot, Run};
 use smallvec::SmallVec;
 
-use crate::sequence::rope::Item;
+use crate::sequence::rope::{Item, Lengths};
+
+/// The most elements of a live span that is placed. It bounds the cost of splitting and measuring one.
+pub(crate) const MAX_LIVE_LEN: usize = 256;
 
 /// The id of an element: its dot, with the actor as a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +34,8 @@ pub(crate) struct Span<T> {
     pub(crate) right: Option<Id>,
     /// One value per element, or none if the span is a tombstone.
     pub(crate) values: SmallVec<[T; 1]>,
+    /// In a text: the lengths of the values.
+    pub(crate) lengths: Lengths,
 }
 
 impl<T> Item for Span<T> {
@@ -44,6 +49,15 @@ impl<T> Item for Span<T> {
 }
 
 impl<T> Span<T> {
+    pub(crate) fn new(id: Id, len: usize, [left, right]: [Option<Id>; 2], values: SmallVec<[T; 1]>) -> Self {
+        Self { id, len, left, right, values, lengths: Lengths::default() }
+    }
+
+    /// Turns it into a tombstone.
+    pub(crate) fn kill(&mut self) {
+        (self.values, self.lengths) = (SmallVec::new(), Lengths::default());
+    }
+
     pub(crate) fn is_live(&self) -> bool {
         !self.values.is_empty()
     }
@@ -71,8 +85,8 @@ impl<T> Span<T> {
     pub(crate) fn split_off(&mut self, at: usize) -> Self {
         let values = if self.is_live() { self.values.drain(at..).collect() } else { SmallVec::new() };
         let (id, left, len) = (self.id.plus(at), self.left_of(at), self.len - at);
-        self.len = at;
-        Self { id, len, left, right: self.right, values }
+        (self.len, self.lengths) = (at, Lengths::default());
+        Self::new(id, len, [left, self.right], values)
     }
 
     /// Returns whether `next` continues this run, and both are live or both removed.
@@ -85,7 +99,7 @@ impl<T> Span<T> {
 
     /// Appends a span that [continues](Self::is_continued_by) this one.
     pub(crate) fn append(&mut self, next: Self) {
-        self.len += next.len;
+        (self.len, self.lengths) = (self.len + next.len, Lengths::default());
         self.values.extend(next.values);
     }
 }
@@ -93,7 +107,7 @@ impl<T> Span<T> {
 impl<T> Span<T> {
     /// Returns a copy without values.
     pub(crate) fn clone_names(&self) -> Self {
-        Self { id: self.id, len: self.len, left: self.left, right: self.right, values: SmallVec::new() }
+        Self::new(self.id, self.len, [self.left, self.right], SmallVec::new())
     }
 }
 
@@ -101,25 +115,18 @@ impl<T: Clone> Span<T> {
     /// A part of it.
     pub(crate) fn part(&self, from: usize, to: usize) -> Self {
         let values = if self.is_live() { self.values[from..to].iter().cloned().collect() } else { SmallVec::new() };
-        Self { id: self.id.plus(from), len: to - from, left: self.left_of(from), right: self.right, values }
+        Self::new(self.id.plus(from), to - from, [self.left_of(from), self.right], values)
     }
 
     /// Returns a part of the span as a tombstone.
     pub(crate) fn removed_part(&self, from: usize, to: usize) -> Self {
-        let (id, left) = (self.id.plus(from), self.left_of(from));
-        Self { id, len: to - from, left, right: self.right, values: SmallVec::new() }
+        Self::new(self.id.plus(from), to - from, [self.left_of(from), self.right], SmallVec::new())
     }
 
     /// Returns a copy with its actor numbers mapped by `name`.
     pub(crate) fn renamed(&self, mut name: impl FnMut(u32) -> u32) -> Self {
         let mut rename = |id: Id| Id { actor: name(id.actor), ..id };
-        Self {
-            id: rename(self.id),
-            len: self.len,
-            left: self.left.map(&mut rename),
-            right: self.right.map(rename),
-            values: self.values.clone(),
-        }
+        Self::new(rename(self.id), self.len, [self.left, self.right].map(|id| id.map(&mut rename)), self.values.clone())
     }
 }
 

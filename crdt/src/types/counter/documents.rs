@@ -62,7 +62,7 @@ impl<A: Actor> Edit<'_, Counter<A>> {
 #[cfg(feature = "hub")]
 impl<A: Actor> Counter<A> {
     pub(crate) fn to_float(&self) -> f64 {
-        self.exact().to_string().parse().unwrap_or_default()
+        self.exact().to_float()
     }
 
     /// Iterates over the totals that it knows of each run of increments.

@@ -42,7 +42,7 @@ impl Atom {
 
     /// Returns a primitive value. A number gets `added`, and becomes a float with a fraction or beyond 64 bits.
     pub(super) fn to_value(&self, added: Decimal) -> Value {
-        let float = || added.to_string().parse::<f64>().unwrap_or_default();
+        let float = || added.to_float();
         let integer = |number: i128| {
             if !added.is_whole() {
                 return (number as f64 + float()).into();

@@ -34,8 +34,9 @@ impl<A: Actor> Edit<'_, Json<A>> {
     }
 
     fn add_fraction(&mut self, amount: f64, stays_float: bool) -> Result<(), Error<A>> {
-        let parts = |digits: String| Some((digits.parse().ok()?, amount - digits.parse::<f64>().ok()?));
-        let parts = parts(amount.to_string()).or_else(|| parts(format!("{amount:.17}")));
+        let shortest = serde_json::Number::from_f64(amount).and_then(|number| number.to_string().parse().ok());
+        let rounded = || Decimal::from_parts(0, (amount * 1e17).round() as i64).filter(|_| amount.abs() < 1.0);
+        let parts = shortest.or_else(rounded).map(|exact: Decimal| (exact, amount - exact.to_float()));
         let add = |(exact, remainder)| self.add_exactly(exact, Some(remainder).filter(|it| stays_float || *it != 0.0));
         match parts.map_or(Err(Error::Overflow), add) {
             Err(Error::Overflow) => {

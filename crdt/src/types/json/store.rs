@@ -1,6 +1,6 @@
 //! Merging, undo and encoding of a [`Json`]: those of its fields, and the upkeep of its views.
 
-use causal::{Actor, ActorBytes, CausalContext, DecodeError, Reader};
+use causal::{Actor, ActorBytes, CausalContext, DecodeError, Dot, Reader};
 
 use crate::bytes::change::{ChangeKind, Changes};
 use crate::kernel::runs::VisitRun;
@@ -120,7 +120,12 @@ impl<A: Actor> DotStore for Json<A> {
         let mut removed = self.fields.removed_by(&delta.fields, removal);
         if let Some(views) = self.views.as_ref().filter(|_| !removal.includes_hidden) {
             let rivals = views.array.iter().chain(self.text_view().map(|view| &view.rivals));
-            removed.atoms.retain(|dot, _| !rivals.clone().any(|rivals| rivals.is_losers_atom(dot)));
+            let is_loser = |dot: &Dot<A>| rivals.clone().any(|rivals| rivals.is_losers_atom(dot));
+            // A loser's atom may be the reason that its kind wins against another.
+            let has_other_kind = |kind: &Atom| self.fields.atoms.iter().any(|(_, atom)| atom.value != *kind);
+            let latest = self.fields.atoms.iter().max_by_key(|(dot, atom)| (atom.at, *dot));
+            let deciding = latest.filter(|(_, atom)| has_other_kind(&atom.value)).map(|(dot, _)| dot);
+            removed.atoms.retain(|dot, _| !is_loser(dot) || Some(dot) == deciding);
             if let Some(view) = self.text_view().filter(|_| removed.text.store().is_some()) {
                 removed.text = Boxed::of(view.text.removed_by(&delta.fields.text.or_empty(), removal));
             }
@@ -128,7 +133,7 @@ impl<A: Actor> DotStore for Json<A> {
         Self::of(removed)
     }
 
-    /// A restored creation gets its last atom after its contents.
+    /// A restored creation gets its last atom after its contents. A container that holds others' edits stays.
     fn revert(place: &mut Edit<'_, Self>, step: [&Self; 2], renames: &mut Renames<A>) -> Result<(), Error<A>> {
         let [added, removed] = step.map(|it| &it.fields);
         let created = [Atom::Array, Atom::Text].map(|kind| creations(&removed.atoms, &kind));
@@ -145,6 +150,15 @@ impl<A: Actor> DotStore for Json<A> {
         revert!(increments text array object);
         for (old, atom) in removed.atoms.iter().filter(|(dot, _)| is_restored && opening.get(dot).is_none()) {
             renames.add(old.clone(), 1, fields.field(|it| &it.atoms, |it| &mut it.atoms).mint(|_| atom.clone())?);
+        }
+        let is_container = |kind: &Atom| matches!(kind, Atom::Object | Atom::Array | Atom::Text);
+        let containers = added.atoms.iter().filter(|(_, atom)| renames.is_undo && is_container(&atom.value));
+        if containers.clone().next().is_some() {
+            let now = place.current();
+            let has_atom = |kind: &Atom| now.fields.atoms.iter().any(|(_, atom)| atom.value == *kind);
+            let is_needed = |kind: &Atom| now.contents().any(|shown| shown == kind) && !has_atom(kind);
+            let needed = containers.filter(|(_, atom)| is_needed(&atom.value)).map(|(dot, _)| renames.latest(dot));
+            place.session.context = place.session.context.minus(&needed.collect());
         }
         Ok(())
     }
@@ -204,5 +218,9 @@ impl<A: ActorBytes> StoreBytes for Json<A> {
             _ if effect.into_iter().all(Self::is_bottom) && !has_jumped => {}
             _ => to.push(ChangeKind::Value),
         }
+    }
+
+    fn carry(&self, to: &mut Changes) {
+        to.carry_json(self.to_value());
     }
 }

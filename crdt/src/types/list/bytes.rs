@@ -121,16 +121,19 @@ impl<A: ActorBytes, S: StoreBytes<Actor = A>> StoreBytes for List<S> {
             }
             return;
         };
-        splices.iter().for_each(|splice| to.push(splice.kind()));
+        let nothing = S::default();
+        for splice in &splices {
+            to.push(splice.kind());
+            splice.inserted.iter().for_each(|slot| self.value(&slot.item).unwrap_or(&nothing).carry(to));
+        }
         let inserted: BTreeSet<&ItemId<A>> =
             splices.iter().flat_map(|it| &it.inserted).map(|slot| &slot.item).collect();
-        let nothing = S::default();
         for id in added.items.entries().keys_with(removed.items.entries()).difference(&inserted) {
             if let Some(value) = self.value(id)
                 && let Some(index) = self.index_of(id)
             {
                 let effect = effect.map(|it| it.items.entries().get(*id).map_or(&nothing, |item| &item.value));
-                to.under(PathSegment::Index(index), |to| value.each_change(effect, to));
+                to.under(PathSegment::Index(index), Some(value), effect);
             }
         }
     }

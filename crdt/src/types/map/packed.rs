@@ -14,6 +14,8 @@ use crate::DotStore;
 use crate::bytes::item::{unzigzag, zigzag};
 use crate::bytes::{put_counted, put_varint};
 
+/// The npm package leaves packing out, for its size.
+pub(super) const IS_ENABLED: bool = !cfg!(crdt_small_code);
 /// The most keys in a chunk. Inserting one copies the chunk's keys and records.
 const CHUNK_KEYS: usize = 256;
 /// The number of templates that a store is compared with.
@@ -131,7 +133,7 @@ impl<K: Ord + Clone, S: DotStore> Packed<K, S> {
 
     /// Removes an entry and returns its store.
     pub(super) fn take(this: &mut Option<Box<Self>>, key: &K) -> Option<S> {
-        let packed = this.as_mut()?;
+        let packed = this.as_mut().filter(|_| IS_ENABLED)?;
         let (first, chunk) = packed.chunks.range_mut(..=key).next_back()?;
         let at = chunk.keys.binary_search(key).ok()?;
         let (record, range) = chunk.records().nth(at)?;
@@ -148,7 +150,9 @@ impl<K: Ord + Clone, S: DotStore> Packed<K, S> {
 
     /// Adds an entry under a new key if it can be packed, and returns whether it was.
     pub(super) fn put(this: &mut Option<Box<Self>>, key: &K, store: &S) -> bool {
-        let Some(numbers) = Some(store).filter(|it| !it.shows()).and_then(numbers_of) else { return false };
+        let Some(numbers) = Some(store).filter(|it| IS_ENABLED && !it.shows()).and_then(numbers_of) else {
+            return false;
+        };
         let chunks =
             &mut this.get_or_insert_with(|| Box::new(Self { chunks: BTreeMap::new(), order: K::cmp, unpack })).chunks;
         let first = chunks.range(..=key).next_back().or(chunks.first_key_value()).map(|(first, _)| first.clone());

@@ -14,12 +14,12 @@ use crate::{DotMap, DotStore, Edit, Error, KeyBytes, StoreBytes, StoreReader, St
 
 impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
     pub(super) fn find(&self, key: &K) -> Option<Held<'_, S>> {
-        self.entries.get(key).map(Held::Plain).or_else(|| self.packed.as_ref()?.get(key).map(Held::Unpacked))
+        self.entries.get(key).map(Held::Plain).or_else(|| self.packed()?.get(key).map(Held::Unpacked))
     }
 
     /// Returns the packed entries.
     fn hidden(&self) -> impl Iterator<Item = (&K, S)> {
-        self.packed.iter().flat_map(|packed| packed.iter())
+        self.packed().into_iter().flat_map(|packed| packed.iter())
     }
 
     /// Changes one entry of a state.
@@ -46,14 +46,14 @@ impl<K: Ord + Clone, S: DotStore> DotStore for AwMap<K, S> {
     crate::__by_field!({ entries } group shows);
 
     fn agrees(&self, other: &Self) -> Result<(), DoubleSpentDot<S::Actor>> {
-        if self.packed.is_none() && other.packed.is_none() {
+        if self.packed().is_none() && other.packed().is_none() {
             return self.entries.agrees(&other.entries);
         }
         other.all().try_for_each(|(key, theirs)| self.find(key).map_or(Ok(()), |ours| ours.agrees(&theirs)))
     }
 
     fn join(&mut self, own: &CausalContext<S::Actor>, other: &Self, theirs: &CausalContext<S::Actor>) {
-        if self.packed.is_none() && other.packed.is_none() {
+        if self.packed().is_none() && other.packed().is_none() {
             self.entries.join(own, &other.entries, theirs);
             return self.pack();
         }
@@ -79,7 +79,7 @@ impl<K: Ord + Clone, S: DotStore> DotStore for AwMap<K, S> {
     }
 
     fn is_bottom(&self) -> bool {
-        self.packed.is_none() && self.entries.is_bottom()
+        self.packed().is_none() && self.entries.is_bottom()
     }
 
     fn each_dot(&self, visit: &mut dyn FnMut(&Dot<S::Actor>)) {
@@ -92,7 +92,7 @@ impl<K: Ord + Clone, S: DotStore> DotStore for AwMap<K, S> {
 
     fn clear(place: &mut Edit<'_, Self>) -> Result<(), Error<S::Actor>> {
         let mut keys = place.field(|map| &map.entries, |map| &mut map.entries).keys();
-        keys.extend(place.base.iter().flat_map(|map| &map.packed).flat_map(|packed| packed.keys()).cloned());
+        keys.extend(place.base.and_then(AwMap::packed).into_iter().flat_map(|packed| packed.keys()).cloned());
         keys.into_iter().try_for_each(|key| S::clear(&mut place.at(key)))
     }
 
@@ -123,7 +123,7 @@ impl<K: Ord + Clone, S: DotStore> DotStore for AwMap<K, S> {
             return self.part(&removal.dots);
         }
         let mut removed = self.entries.removed_by(&delta.entries, removal);
-        if let Some(packed) = self.packed.as_ref().filter(|_| removal.includes_hidden) {
+        if let Some(packed) = self.packed().filter(|_| removal.includes_hidden) {
             for (key, part) in delta.entries.iter() {
                 packed.get(key).into_iter().for_each(|it| *removed.touch(key.clone()) = it.removed_by(part, removal));
             }
@@ -164,7 +164,7 @@ impl<K: KeyBytes, S: StoreBytes> StoreBytes for AwMap<K, S> {
     }
 
     fn write(&self, to: &mut StoreWriter<S::Actor>) {
-        to.varint((self.entries.len() + self.packed.as_ref().map_or(0, |packed| packed.keys().count())) as u64);
+        to.varint((self.entries.len() + self.packed().map_or(0, |packed| packed.keys().count())) as u64);
         let mut before = None;
         for (key, store) in self.all() {
             to.item(key, before.replace(key));

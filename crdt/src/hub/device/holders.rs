@@ -1,0 +1,81 @@
+//! Storage that is asynchronous, or shared by several holders such as browser tabs.
+
+use crate::hub::device::{Device, DeviceError};
+use crate::hub::note::Note;
+use crate::hub::rebase::Ours;
+use crate::{Storage, Syncable as _};
+
+impl<T: Storage> Device<T> {
+    /// Makes later edits return before they are stored. [`Self::store`] stores them, and [`Self::poll`] does before it
+    /// uploads any. A holder can then edit outside its turn.
+    pub fn defer_edits(&mut self) {
+        // The amount of an increment is the difference to the total that it has replaced.
+        self.durable.defer_edits(|replaced| {
+            let mut has_counter = false;
+            replaced.each_counter(&mut |_| has_counter = true);
+            has_counter
+        });
+    }
+
+    /// Stores the deferred edits, and all that has been received.
+    ///
+    /// # Errors
+    /// [`DeviceError`] if the storage fails.
+    pub fn store(&mut self) -> Result<(), DeviceError> {
+        Ok(self.durable.history().map(drop)?)
+    }
+
+    /// Takes in what another holder of the same storage has appended, such as another browser tab. Holders must take turns,
+    /// and follow at the start of each. Returns `false` if the storage must be opened again instead, for [`Self::take_over`].
+    #[must_use]
+    pub fn follow(&mut self, appended: &[u8]) -> bool {
+        let note = self.durable.follow(appended).then(|| Note::from_bytes(self.durable.note()).ok()).flatten();
+        // A subscription is bound to the lives that it was opened with.
+        let Some(note) = note.filter(|note| note.lives == self.note.lives) else { return false };
+        self.merge_note(note);
+        true
+    }
+
+    /// Takes in a newer opening of the same storage, and goes on with that one's handle to it. The subscription ends, so
+    /// connect again.
+    ///
+    /// Returns whether the deferred edits are kept. They are not if another holder has reset the document.
+    ///
+    /// # Errors
+    /// [`DeviceError`] if the storage fails. The device must be opened again then.
+    pub fn take_over(&mut self, stored: Self) -> Result<bool, DeviceError> {
+        let deferred = self.durable.deferred_edits();
+        let first_deferred = |actor: &_| deferred.iter().map(|(change, _)| change).find(|it| it.actor == *actor);
+        self.link = None;
+        let (ours, theirs) = (self.version(), stored.version().clone());
+        let stored_count = |actor| first_deferred(actor).map_or(ours.of(actor), |change| change.after).count;
+        if ours.actors().any(|actor| stored_count(actor) > theirs.of(actor).count) {
+            self.durable.become_opening(stored.durable);
+            (self.confirmed, self.note) = (stored.confirmed, stored.note);
+            return Ok(deferred.is_empty());
+        }
+        if deferred.iter().all(|(change, _)| theirs.of(&change.actor).count <= change.after.count) {
+            self.durable.merge_opening(stored.durable);
+            self.merge_note(stored.note);
+            return Ok(true);
+        }
+        // Both have edited as one actor, so this one writes its edits again as another.
+        let actor = self.durable.new_actor()?;
+        let deferral = self.durable.deferral().expect("there are deferred edits");
+        let (forks, replaced) = ([(*self.durable.actor(), deferral.last_dot + 1)].into(), &deferral.replaced);
+        let (state, history) = (self.durable.state(), self.durable.unflushed_history());
+        let ours = Ours { state, history, unsent: Vec::new(), replaced };
+        let rebased = ours.onto_from(&forks, stored.durable.state().clone(), theirs, actor);
+        self.durable.take_log(stored.durable);
+        self.replace(rebased, (actor, stored.note), false)?;
+        Ok(true)
+    }
+
+    /// Takes another holder's note, which may lack the secret of this one's actor.
+    fn merge_note(&mut self, mut note: Note) {
+        let own = self.note.secrets.iter().filter(|(actor, _)| self.version().of(actor).count > 0);
+        note.secrets.extend(own.chain(self.note.secrets.get_key_value(self.durable.actor())));
+        (self.confirmed, self.note) = (self.confirmed.max(note.confirmed), note);
+        self.durable.set_note(self.note.to_bytes());
+    }
+}

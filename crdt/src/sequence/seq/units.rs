@@ -1,0 +1,64 @@
+//! Positions in a sequence of characters, in every unit.
+
+use causal::Actor;
+
+use crate::sequence::seq::Seq;
+use crate::sequence::seq::draft::Piece;
+use crate::sequence::seq::span::Span;
+use crate::{Edit, TextOffset, Unit};
+
+/// Advances over characters for as long as they end at or before an index.
+fn advance(from: TextOffset, unit: Unit, index: usize, characters: impl Iterator<Item = char>) -> TextOffset {
+    let ends = characters.scan(from, |end, character| {
+        *end = end.plus(TextOffset { chars: 1, utf16: character.len_utf16(), utf8: character.len_utf8() });
+        Some(*end)
+    });
+    ends.take_while(|end| end.of(unit) <= index).last().unwrap_or(from)
+}
+
+fn ascii(len: usize) -> TextOffset {
+    TextOffset { chars: len, utf16: len, utf8: len }
+}
+
+impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
+    /// Returns the last position between characters that is at or before an index. O(log n) amortised.
+    pub(crate) fn offset_at(&self, unit: Unit, index: usize, character: impl Fn(&T) -> char) -> TextOffset {
+        let measure = |span: &Span<T>| {
+            let characters = span.values.iter().map(&character);
+            span.lengths.get_or(span.values.len(), || match characters.clone().fold(0, |all, it| all | u32::from(it)) {
+                ..0x80 => ascii(span.values.len()),
+                _ => advance(TextOffset::default(), unit, usize::MAX, characters),
+            })
+        };
+        match self.order.placed.seek(unit, index, &measure) {
+            (passed, Some(span)) if measure(span).utf8 == span.len => passed.plus(ascii(index - passed.of(unit))),
+            (passed, Some(span)) => advance(passed, unit, index, span.values.iter().map(&character)),
+            (passed, None) => passed,
+        }
+    }
+}
+
+impl<A: Actor> Edit<'_, Seq<A, char>> {
+    /// Like [`Seq::offset_at`], including this edit's changes.
+    pub(crate) fn offset_at(&mut self, unit: Unit, index: usize) -> TextOffset {
+        let (base, len) = (self.base, self.len());
+        let before = |unit, index| base.map(|base| base.offset_at(unit, index, |it| *it)).unwrap_or_default();
+        let Some(overlay) = self.delta.draft.overlay(base.map_or(0, Seq::len)) else { return before(unit, index) };
+        let mut passed = TextOffset::default();
+        for piece in overlay.range(0..len.min(index.saturating_add(1))) {
+            let end = passed.chars + piece.len();
+            passed = match piece {
+                Piece::New { .. } => advance(passed, unit, index, self.values(passed.chars..end).into_iter()),
+                Piece::Before(range) => {
+                    let [first, last] = [range.start, range.end].map(|index| before(Unit::Char, index));
+                    let wanted = first.of(unit).saturating_add(index - passed.of(unit));
+                    passed.plus(if wanted < last.of(unit) { before(unit, wanted) } else { last }.minus(first))
+                }
+            };
+            if passed.chars < end {
+                break;
+            }
+        }
+        passed
+    }
+}
