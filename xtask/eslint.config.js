@@ -15,5 +15,5 @@ module.exports = [
   js.configs.recommended,
   { languageOptions: { sourceType: 'commonjs', globals: globals.node } },
   { files: ['js/**', '**/*.mjs'], languageOptions: { sourceType: 'module', globals: { ...globals.node, ...globals.browser } } },
-  ...typescript.configs.recommended.map((config) => ({ ...config, files: ['js/**/*.ts'] })),
+  ...typescript.configs.recommended.map((config) => ({ ...config, files: ['js/**/*.{ts,tsx}'] })),
 ];

@@ -1,7 +1,7 @@
 import { Connection, type ConnectionOptions } from "./connection.js";
 import { Document, type Initial } from "./document.js";
 import { Emitter } from "./emitter.js";
-import { init } from "./engine.js";
+import { type Json, init } from "./engine.js";
 import type { Storage } from "./storage.js";
 import { Uploads } from "./uploads.js";
 
@@ -10,6 +10,11 @@ export interface Options extends ConnectionOptions {
   storage: Storage;
   /** False to wait for `setOnline(true)` before connecting. */
   online?: boolean;
+}
+
+export interface DocumentOptions<T = Json> {
+  /** The values with which a new document starts. They do not decide its type. */
+  initial?: Initial<[T][T extends unknown ? 0 : never]>;
 }
 
 export interface ClientEvents {
@@ -31,6 +36,8 @@ export class Client extends Emitter<ClientEvents> {
   readonly #connection: Connection;
   readonly #storage: Storage;
   readonly #documents = new Map<string, Promise<Document>>();
+  /** The number of users of each open document. It is infinite for one that the app closes itself. */
+  readonly #users = new Map<string, { count: number }>();
   /** The copies in memory: those of the app, and those that are borrowed. */
   readonly #loaded = new Map<string, Document>();
   /** The end of the last task that opens, borrows or closes each copy. */
@@ -60,16 +67,41 @@ export class Client extends Emitter<ClientEvents> {
   }
 
   /** Opens the local copy of a key's document, and syncs it until it is closed. See `Document.initialize` for `initial`. */
-  document(key: string, { initial }: { initial?: Initial } = {}): Promise<Document> {
-    if (typeof key !== "string") return Promise.reject(new TypeError("a key must be a string"));
+  document<T = Json>(key: string, options: DocumentOptions<T> = {}): Promise<Document<T>> {
+    this.#users.set(key, { count: Infinity });
+    return this.#document(key, options);
+  }
+
+  /** Like `document`, for parts of an app that share one. It closes once all have released it, unless `document` opened it too. */
+  acquire<T = Json>(key: string, options: DocumentOptions<T> = {}): { document: Promise<Document<T>>; release(): void } {
+    const users = this.#users.get(key) ?? { count: 0 };
+    this.#users.set(key, users);
+    users.count += 1;
+    const document = this.#document(key, options);
+    const opening = this.#documents.get(key);
+    const closeIfUnused = (opened: Document): unknown => this.#users.get(key) === users && users.count === 0 && opened.close();
+    let isHeld = true;
+    const release = (): void => {
+      if (isHeld) users.count -= 1;
+      isHeld = false;
+      // A component that is mounted again at once keeps its document.
+      setTimeout(() => void opening?.then(closeIfUnused).catch(() => {}));
+    };
+    return { document, release };
+  }
+
+  async #document<T>(key: string, { initial }: DocumentOptions<T>): Promise<Document<T>> {
+    if (typeof key !== "string") throw new TypeError("a key must be a string");
     if (!this.#documents.has(key)) this.#documents.set(key, this.#open(key));
-    const opening = this.#documents.get(key)!;
-    return initial === undefined ? opening : opening.then((document) => document.initialize(initial).then(() => document));
+    const document = (await this.#documents.get(key)) as unknown as Document<T>;
+    if (initial !== undefined) await document.initialize(initial as Initial<T>);
+    return document;
   }
 
   #open(key: string): Promise<Document> {
     const onClose = (closed: Promise<void>): void => {
       this.#documents.delete(key);
+      this.#users.delete(key);
       void this.#inTurn(key, async () => {
         await closed.catch(() => {});
         if (this.#loaded.get(key)?.unsent) this.#uploads.add(key);
@@ -99,7 +131,7 @@ export class Client extends Emitter<ClientEvents> {
   #borrow(key: string, uploads: boolean, work?: (document: Document) => Promise<void>): Promise<number> {
     return this.#inTurn(key, async () => {
       if (this.#loaded.has(key) || (uploads && this.#documents.has(key))) return this.#loaded.get(key)?.unsent ?? 0;
-      const document = await Document.open(key, this.#storage, (unsent) => (uploads && unsent > 0 ? this.#connection : undefined), () => {});
+      const document = await Document.open(key, this.#storage, (unsent) => (uploads && unsent() > 0 ? this.#connection : undefined), () => {});
       this.#loaded.set(key, document);
       await work?.(document);
       await document.close().finally(() => this.#loaded.delete(key));
@@ -120,7 +152,7 @@ export class Client extends Emitter<ClientEvents> {
   }
 
   /** Returns the keys of the stored documents. */
-  keys(): Promise<string[]> {
+  async keys(): Promise<string[]> {
     return this.#storage.keys();
   }
 

@@ -1,15 +1,12 @@
+import { type Change, applyChanges } from "./changes.js";
 import { type Channel, type Connection, pauseMs } from "./connection.js";
-import { type Draft, type Path, record } from "./draft.js";
+import { type Draft, record, stringifyPath } from "./draft.js";
 import { Emitter } from "./emitter.js";
-import { type Json, type JsonInput, call } from "./engine.js";
+import { type Json, type JsonInput, type Response, call, stringify } from "./engine.js";
+import type { At, Input, Path, PathOf, PathTo } from "./paths.js";
 import type { Log, Storage, Unread } from "./storage.js";
 
-/** A change to one place. The changes of one event apply in order. `isLocal` is false for those of another tab. */
-export type Change = { path: Path; isLocal: boolean } & (
-  | { kind: "value" | "removed" }
-  | { kind: "splice"; index: number; removed: number; inserted: number }
-  | { kind: "text"; index: number; removed: string; inserted: string }
-);
+export type { Change } from "./changes.js";
 
 /** The reason that a document does not sync. It keeps its edits and tries again. */
 export type Problem = "unavailable" | "forbidden" | "too-large" | "invalid" | "wrong-type" | "missing" | "actor-reused" | "storage";
@@ -32,24 +29,50 @@ export interface DocumentEvents {
 }
 
 /** The values with which a document starts, or a function that sets them, for example to create texts. */
-export type Initial = JsonInput | ((draft: Draft) => void);
+export type Initial<T = Json> = Input<T> | ((draft: Draft<T>) => void);
+
+export interface EditOptions {
+  /** Consecutive edits of one group, at most a second apart, are undone together. */
+  group?: string;
+  /** Any value. The edit's changes carry it, so that a view can skip its own. */
+  origin?: unknown;
+}
+
+/** The edits that the next write stores. */
+interface Batch {
+  stored: Promise<void>;
+  resolve(): void;
+  reject(error: unknown): void;
+}
 
 /** The time without an edit after which a document stores that its edits are confirmed. */
 const SAVE_MS = 1_000;
 
-let lastId = 0;
+const CURSOR = /^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/;
 
-/** A JSON document on this device. Get one from `Client.document`. */
-export class Document extends Emitter<DocumentEvents> {
-  readonly #id = ++lastId;
+/** The ids of documents in the module. That of a closed document is used again. */
+let lastId = 0;
+const freeIds: number[] = [];
+
+/** A JSON document on this device. Get one from `Client.document`. `T` is the type of its value, which is not checked at run time. */
+export class Document<T = Json> extends Emitter<DocumentEvents> {
+  #id? = freeIds.pop() ?? ++lastId;
   #log!: Log;
   #channel?: Channel;
   #inbox: Uint8Array[] = [];
-  /** Whether the copy in memory may differ from the stored one, and whether it has been loaded since the last event. */
+  /** Whether the copy in memory must be loaded again, as after a failed write. */
   #isStale = true;
-  #isReloaded = false;
+  /** Whether another tab has stored something that only the whole log explains. */
+  #needsWhole = false;
+  #batch?: Batch;
+  /** The number of changes that wait for their turn. Later edits wait behind them. */
+  #queued = 0;
+  #hasListeners = false;
+  #snapshot?: { value: T | null };
+  /** The status of the last poll. A failure of the storage hides it. */
+  #polled: Status = { state: "offline" };
   #closed?: Promise<void>;
-  #presence: JsonInput = null;
+  #presence = "null";
   #status: Status = { state: "offline" };
   #peers: Peer[] = [];
   #retry?: ReturnType<typeof setTimeout>;
@@ -59,7 +82,7 @@ export class Document extends Emitter<DocumentEvents> {
 
   private constructor(
     readonly key: string,
-    private readonly connect: (unsent: number) => Connection | undefined,
+    private readonly connect: (unsent: () => number) => Connection | undefined,
     private readonly onClose: (closed: Promise<void>) => void,
   ) {
     super();
@@ -68,14 +91,27 @@ export class Document extends Emitter<DocumentEvents> {
   /** @internal `connect` returns the connection, unless a copy with so many unsent edits is not to sync. */
   static async open(key: string, storage: Storage, connect: Document["connect"], onClose: Document["onClose"]): Promise<Document> {
     const document = new Document(key, connect, onClose);
-    document.#log = await storage.open(key, () => document.#inBackground(() => {}));
-    await document.#turn(() => {}).catch((error: unknown) => document.#log.close().then(() => Promise.reject(error)));
+    try {
+      document.#log = await storage.open(key, () => document.#inBackground(() => {}));
+      await document.#turn(() => {});
+    } catch (error) {
+      document.#closed = Promise.resolve();
+      document.#free();
+      await document.#log?.close();
+      throw error;
+    }
     return document;
   }
 
   /** A copy of the whole value; `null` before the first edit. */
-  get value(): Json {
-    return this.get([]) ?? null;
+  get value(): T | null {
+    return (this.#get([]) ?? null) as T | null;
+  }
+
+  /** The whole value, not to be modified. It costs nothing to read again, and a change replaces only the objects on its path. */
+  get snapshot(): T | null {
+    this.#listen();
+    return (this.#snapshot ??= { value: this.value }).value;
   }
 
   get status(): Status {
@@ -92,55 +128,89 @@ export class Document extends Emitter<DocumentEvents> {
     return this.#peers;
   }
 
+  get isClosed(): boolean {
+    return this.#closed !== undefined;
+  }
+
+  /** The presence that this device shows. */
+  get presence(): Json {
+    return JSON.parse(this.#presence) as Json;
+  }
+
+  override on<Name extends keyof DocumentEvents>(name: Name, listener: (event: DocumentEvents[Name]) => void): () => void {
+    if (name === "change") this.#listen();
+    return super.on(name, listener);
+  }
+
   /** Returns a copy of the value at a path. */
-  get(path: Path): Json | undefined {
-    return this.#call<Json[]>("get", path)[0][0];
+  get<P extends PathOf<T>>(path: P): At<T, P> | undefined {
+    return this.#get(path) as At<T, P> | undefined;
   }
 
   /** Returns the different values that concurrent writes have left at a path, the winner first. `set` replaces them all. */
-  siblings(path: Path): Json[] {
-    return this.#call<Json[]>("siblings", path)[0];
+  siblings(path: PathOf<T>): Json[] {
+    return this.#call<Json[]>("siblings", stringifyPath(path)).result;
   }
 
   /** Returns the paths that have several siblings. */
   conflicts(): Path[] {
-    return this.#call<Path[]>("conflicts")[0];
+    return this.#call<Path[]>("conflicts").result;
   }
 
   /**
-   * Edits the document atomically, and resolves once the edit is stored on this device.
-   * `change` runs a moment later, so look up indexes in it. It reads the document as it was before the edit.
+   * Returns a cursor, which keeps its place in a text and means the same on every device. It stays with the character to its
+   * right, or left. Returns `undefined` if there is no text, or no such index in it.
    */
-  edit(change: (draft: Draft) => void): Promise<void> {
-    return this.#turn(() => void this.#call("edit", record(change)));
+  cursor<P extends PathOf<T>>(path: PathTo<T, P, string>, index: number, bias: "left" | "right" = "right"): string | undefined {
+    const [bytes] = this.#call("cursor", `[${stringifyPath(path)},${stringify(index ?? NaN)},${stringify(bias)}]`).blobs;
+    return bytes && btoa(String.fromCharCode(...bytes));
+  }
+
+  /** Returns the index of a cursor, or `undefined` if its character has not arrived or belongs to another text. */
+  indexOf<P extends PathOf<T>>(path: PathTo<T, P, string>, cursor: string): number | undefined {
+    const bytes = Uint8Array.from(CURSOR.test(cursor) ? atob(cursor) : "", (character) => character.charCodeAt(0));
+    return this.#call<number | null>("indexOf", `[${stringifyPath(path)}]`, bytes).result ?? undefined;
+  }
+
+  /**
+   * Edits the document atomically and at once, and resolves when the edit is stored on this device. `change` reads the document
+   * as it was before the edit. If storing fails, all edits that are not stored are reverted and rejected, and none is uploaded.
+   */
+  edit(change: (draft: Draft<T>) => void, options?: EditOptions): Promise<void> {
+    const group = options?.group;
+    const edit = () => this.#call("edit", group === undefined ? `[${record(change)}]` : `[${record(change)},${stringify(group)}]`);
+    return this.#atOnce(edit, options?.origin);
   }
 
   /**
    * Gives a document that is still empty on this device its initial values, and resolves to whether it was.
    * They lose against every edit, and count once however many devices supply them.
    */
-  initialize(initial: Initial): Promise<boolean> {
-    const change = typeof initial === "function" ? (initial as (draft: Draft) => void) : (draft: Draft) => draft.set([], initial);
-    return this.#turn(() => this.#call<boolean>("initialize", record(change))[0]);
+  initialize(initial: Initial<T>): Promise<boolean> {
+    const change = (typeof initial === "function" ? initial : (draft: Draft) => draft.set([], initial as JsonInput)) as (draft: Draft) => void;
+    return this.#inOrder(() => this.#announce(this.#call<boolean>("initialize", record(change))));
   }
 
-  /** Reverts the latest edit made through this object, and resolves to whether there was one. Others' edits stay. */
+  /** Reverts the latest edit or group made through this object, and resolves to whether there was one. Others' edits stay. */
   undo(): Promise<boolean> {
-    return this.#turn(() => this.#call<boolean>("undo")[0]);
+    return this.#revert("undo");
   }
 
   redo(): Promise<boolean> {
-    return this.#turn(() => this.#call<boolean>("redo")[0]);
+    return this.#revert("redo");
   }
 
   /** Discards the local copy with its unsynced edits, and gets whatever the key holds now. Call it after a deletion. */
   reset(): Promise<void> {
-    return this.#turn(() => (this.#unsubscribe(), void this.#call("reset")));
+    return this.#inOrder(() => (this.#unsubscribe(), void this.#announce(this.#call("reset"))));
   }
 
   /** Shows the other devices a value for as long as this one is connected. It is not stored. `null` shows none. */
-  setPresence(state: JsonInput): Promise<void> {
-    return this.#turn(() => (this.#call("presence", state), void (this.#presence = state)));
+  async setPresence(state: JsonInput): Promise<void> {
+    const json = stringify(state ?? null);
+    this.#call("presence", json);
+    this.#presence = json;
+    await this.#turn(() => {});
   }
 
   /** Resolves once the status is `synced`. Rejects if the document is deleted or closed, or the signal aborts. */
@@ -163,12 +233,13 @@ export class Document extends Emitter<DocumentEvents> {
   /** Stops following the document, after the edits that were begun. The copy stays in storage, and the client uploads its edits. */
   close(): Promise<void> {
     const close = async (): Promise<void> => {
-      // If this fails, the next connection confirms the edits again.
-      if (this.#save) await this.#catchUp().then(() => (this.#call("save"), this.#flush())).catch(() => {});
+      const save = (): Promise<void> => this.#catchUp().then(() => (this.#call("save"), this.#flush()));
+      // If only the confirmations are lost, the next connection repeats them.
+      if (this.#save || this.#batch) await save().catch((error: unknown) => this.#discard(error));
       clearTimeout(this.#retry);
       clearTimeout(this.#save);
       this.#unsubscribe();
-      this.#call("close");
+      this.#free();
       await this.#log.close();
       this.emit("status", (this.#status = { state: "offline" }));
     };
@@ -181,41 +252,131 @@ export class Document extends Emitter<DocumentEvents> {
     this.#inBackground(() => this.#unsubscribe());
   }
 
-  #call<T>(operation: string, argument?: unknown, bytes?: Uint8Array): [T, ...Uint8Array[]] {
-    return call<T>({ id: this.#id, operation, argument, now: Date.now() }, bytes);
+  #call<R>(operation: string, argument = "0", bytes?: Uint8Array): Response<R> {
+    if (this.#id === undefined) throw new Error("the document is closed");
+    return call<R>(this.#id, operation, argument, bytes);
+  }
+
+  #free(): void {
+    this.#call("close");
+    freeIds.push(this.#id!);
+    this.#id = undefined;
+  }
+
+  #get(path: unknown): Json | undefined {
+    const { result } = this.#call<string | Json[]>("get", stringifyPath(path));
+    return typeof result === "string" ? result : result[0];
+  }
+
+  #listen(): void {
+    if (!this.#hasListeners && !this.#closed) this.#call("subscribe");
+    this.#hasListeners = true;
+  }
+
+  /** Emits the changes of a call, and returns its result. No edit may come between the two, or its indexes would be stale. */
+  #announce<R>({ result, changes }: Response<R>, origin?: unknown): R {
+    if (changes === undefined) return result;
+    const all = JSON.parse(changes) as Change[];
+    if (origin !== undefined) all.forEach((change) => (change.origin = origin));
+    this.#emitChanges(all);
+    return result;
+  }
+
+  #emitChanges(changes: Change[]): void {
+    if (this.#snapshot) this.#snapshot.value = applyChanges(this.#snapshot.value, changes);
+    this.emit("change", changes);
+  }
+
+  /** Makes an edit now, and stores it in the next turn. */
+  #atOnce(edit: () => Response<unknown>, origin?: unknown): Promise<void> {
+    if (this.#queued > 0 || this.#isStale || this.#closed) return this.#inOrder(() => void this.#announce(edit(), origin));
+    let response: Response<unknown>;
+    try {
+      response = edit();
+    } catch (error) {
+      return Promise.reject(error);
+    }
+    const { stored } = (this.#batch ??= this.#newBatch());
+    this.#announce(response, origin);
+    return stored;
+  }
+
+  #revert(operation: "undo" | "redo"): Promise<boolean> {
+    let response: Response<boolean>;
+    return this.#atOnce(() => (response = this.#call<boolean>(operation))).then(() => response.result);
+  }
+
+  #newBatch(): Batch {
+    const batch = {} as Batch;
+    batch.stored = new Promise((resolve, reject) => ((batch.resolve = resolve), (batch.reject = reject)));
+    const store = async (): Promise<void> => {
+      if (this.#batch === batch) await this.#catchUp();
+      if (this.#batch === batch) await this.#flush();
+    };
+    // A log may grant a turn within the call, before the batch is the current one.
+    void Promise.resolve()
+      .then(() => this.#log.exclusive(store))
+      .catch((error: unknown) => this.#batch === batch && (this.#discard(error), this.#showFailure(error)));
+    return batch;
+  }
+
+  /** Rejects the edits that are not stored. The next turn reverts them. */
+  #discard(error: unknown): void {
+    this.#batch?.reject(error);
+    [this.#batch, this.#isStale] = [undefined, true];
+  }
+
+  /** Runs a change in a turn, and keeps later edits behind it. */
+  #inOrder<R>(change: () => R): Promise<R> {
+    let isQueued = true;
+    const leave = (): void => void (isQueued && ((isQueued = false), (this.#queued -= 1)));
+    this.#queued += 1;
+    return this.#turn(() => (leave(), change())).finally(leave);
   }
 
   #unsubscribe(): void {
-    this.#channel?.close(this.#call("disconnect")[1]!);
+    this.#channel?.close(this.#call("disconnect").blobs[0]!);
     [this.#channel, this.#inbox] = [undefined, []];
   }
 
   #subscribe(): void {
-    this.#channel = this.connect(this.#call<number>("unsent")[0])?.open((message) => {
+    this.#channel = this.connect(() => this.#call<number>("unsent").result)?.open((message) => {
       if (this.#inbox.push(message) > 1) return;
-      this.#inBackground(() => this.#inbox.splice(0).forEach((it) => this.#call("receive", null, it)));
+      this.#inBackground(() => this.#inbox.splice(0).forEach((it) => this.#announce(this.#call("receive", "0", it))));
     });
-    if (this.#channel) this.#call("connect", this.key);
+    if (this.#channel) this.#call("connect", stringify(this.key));
   }
 
   #load({ bytes, isOriginal }: Unread): void {
     this.#unsubscribe();
     const seed = crypto.getRandomValues(new Uint8Array(32)).join();
-    call({ id: this.#id, operation: "open", name: `the copy of ${JSON.stringify(this.key)}`, isOriginal, seed }, bytes);
+    const argument = stringify({ name: `the copy of ${JSON.stringify(this.key)}`, isOriginal, seed });
+    const wasStale = this.#isStale;
+    try {
+      const response = this.#call<boolean>(wasStale ? "open" : "takeOver", argument, bytes);
+      if (!wasStale && !response.result) this.#discard(new Error("another tab has reset the document"));
+      [this.#isStale, this.#needsWhole] = [false, false];
+      if (!wasStale) return void this.#announce(response);
+    } catch (error) {
+      this.#discard(error);
+      throw error;
+    }
     this.#call("presence", this.#presence);
-    [this.#isStale, this.#isReloaded] = [false, true];
+    if (!this.#hasListeners) return;
+    this.#call("subscribe");
+    this.#emitChanges([{ kind: "value", path: [], value: this.value as Json, isLocal: false }]);
   }
 
   /** Takes in what other tabs have stored. */
   async #catchUp(): Promise<void> {
-    const unread = await this.#log.read(this.#isStale);
+    const unread = await this.#log.read(this.#isStale || this.#needsWhole);
     if (unread.isWhole) return this.#load(unread);
-    this.#isStale = unread.bytes.length > 0 && !this.#call<boolean>("follow", null, unread.bytes)[0];
-    if (this.#isStale) await this.#catchUp();
+    if (unread.bytes.length > 0 && !this.#isStale) this.#needsWhole = !this.#announce(this.#call<boolean>("follow", "0", unread.bytes));
+    if (this.#isStale || this.#needsWhole) await this.#catchUp();
   }
 
-  /** Runs `work` on the current document, stores its effects, and only then sends and announces them. */
-  #turn<T>(work: () => T): Promise<T> {
+  /** Runs `work` on the current document, stores its effects, and only then sends them. */
+  #turn<R>(work: () => R): Promise<R> {
     if (this.#closed) return Promise.reject(new Error("the document is closed"));
     return this.#log.exclusive(async () => {
       await this.#catchUp();
@@ -228,29 +389,32 @@ export class Document extends Emitter<DocumentEvents> {
   }
 
   #inBackground(work: () => void): void {
-    this.#turn(work).catch((error: unknown) => {
-      if (!this.#closed) this.#show({ state: "failed", problem: "storage", message: String(error) });
-    });
+    this.#turn(work).catch((error: unknown) => this.#showFailure(error));
+  }
+
+  #showFailure(error: unknown): void {
+    if (!this.#closed) this.#show({ state: "failed", problem: "storage", message: String(error) });
   }
 
   async #flush(): Promise<void> {
     if (!this.#channel && !this.#closed) this.#subscribe();
-    const [news, written, ...messages] = this.#call<{ replaces: boolean; changes: Change[]; status: Status; peers: Peer[] }>("poll");
+    const { result, blobs } = this.#call<[boolean, number, Status?, Peer[]?]>("poll");
+    const [[replaces, unsent, status, peers], [written, ...messages], batch] = [result, blobs, this.#batch];
+    this.#batch = undefined;
     try {
-      if (written?.length) await this.#log.write(written, news.replaces);
+      if (written?.length) await this.#log.write(written, replaces);
     } catch (error) {
-      this.#isStale = true;
-      await this.#catchUp();
-      this.#show({ state: "failed", problem: "storage", message: String(error) });
+      this.#discard(error);
+      await this.#catchUp().finally(() => (this.#showFailure(error), batch?.reject(error)));
       throw error;
     }
     messages.forEach((message) => this.#channel?.send(message));
-    this.#count(this.#call<number>("unsent")[0]);
-    const changes: Change[] = this.#isReloaded ? [{ kind: "value", path: [], isLocal: false }] : news.changes;
-    this.#isReloaded = false;
-    if (changes.length > 0) this.emit("change", changes);
-    if (JSON.stringify(news.peers) !== JSON.stringify(this.#peers)) this.emit("peers", (this.#peers = news.peers));
-    this.#show(news.status);
+    this.#count(unsent);
+    if (peers && JSON.stringify(peers) !== JSON.stringify(this.#peers)) this.emit("peers", (this.#peers = peers));
+    this.#polled = status ?? this.#polled;
+    if (this.#polled !== this.#status) this.#show(this.#polled);
+    else if (this.#status.state === "failed") this.#scheduleRetry();
+    batch?.resolve();
   }
 
   #count(unsent: number): void {
@@ -263,14 +427,19 @@ export class Document extends Emitter<DocumentEvents> {
 
   #show(status: Status): void {
     if (status.state === "synced") this.#retries = 0;
-    if (status.state === "failed" && !this.#closed) this.#retry ??= setTimeout(() => this.#tryAgain(), pauseMs(2 + this.#retries++));
+    if (status.state === "failed") this.#scheduleRetry();
     if (JSON.stringify(status) !== JSON.stringify(this.#status)) this.emit("status", (this.#status = status));
+    else if (status === this.#polled) this.#polled = this.#status;
+  }
+
+  #scheduleRetry(): void {
+    if (!this.#closed) this.#retry ??= setTimeout(() => this.#tryAgain(), pauseMs(2 + this.#retries++));
   }
 
   #tryAgain(): void {
     this.#retry = undefined;
     if (this.#status.state !== "failed") return;
-    const connection = this.connect(this.#unsent);
+    const connection = this.connect(() => this.#unsent);
     if (this.#status.problem === "forbidden") void connection?.renewToken();
     if (this.#status.problem !== "unavailable" || !connection?.failOver(this.#status.message)) this.reconnect();
   }

@@ -1,44 +1,61 @@
-import { type JsonInput, stringify } from "./engine.js";
+import { type Json, stringify } from "./engine.js";
+import type { At, ElementInput, Input, PathOf, PathTo } from "./paths.js";
 
-/** The way from the root of a document to a value: keys of objects, and indexes of arrays. */
-export type Path = readonly (string | number)[];
+export type { Path } from "./paths.js";
 
 /**
  * The steps of one edit. A step creates the objects on its path, and its number, array or text, where there is nothing or `null`.
  * A value of another type there fails the edit.
  */
-export interface Draft {
+export interface Draft<T = Json> {
   /** Sets a value. Of an object, an array or a text only what differs is written, so concurrent edits of the rest are kept. */
-  set(path: Path, value: JsonInput): void;
+  set<P extends PathOf<T>>(path: P, value: Input<At<T, P>>): void;
   /** Removes a member, if it exists, or an element. */
-  remove(path: Path): void;
+  remove(path: PathOf<T>): void;
   /** Adds to a number. Concurrent increments add up. */
-  add(path: Path, amount: number): void;
+  add<P extends PathOf<T>>(path: PathTo<T, P, number>, amount: number): void;
   /** Appends to an array. */
-  push(path: Path, value: JsonInput): void;
+  push<P extends PathOf<T>>(path: P, value: ElementInput<At<T, P>>): void;
   /** Inserts into an array before an index. */
-  insert(path: Path, index: number, value: JsonInput): void;
+  insert<P extends PathOf<T>>(path: P, index: number, value: ElementInput<At<T, P>>): void;
   /** Moves an element of an array. Concurrent edits of it follow. */
-  move(path: Path, from: number, to: number): void;
+  move<P extends PathOf<T>>(path: PathTo<T, P, readonly unknown[]>, from: number, to: number): void;
   /** Replaces a value with a text, which devices can then edit together. It reads as a string. Of texts that are created concurrently, one shows. */
-  setText(path: Path, text: string): void;
+  setText<P extends PathOf<T>>(path: PathTo<T, P, string>, text: string): void;
   /** Replaces a range of a text, in UTF-16 code units. */
-  splice(path: Path, index: number, removed: number, inserted: string): void;
+  splice<P extends PathOf<T>>(path: PathTo<T, P, string>, index: number, removed: number, inserted: string): void;
 }
 
-const ARGUMENTS: Record<keyof Draft, number> = { set: 2, remove: 1, add: 2, push: 2, insert: 3, move: 3, setText: 2, splice: 4 };
+/** Like `stringify`, and faster for the usual path. */
+export function stringifyPath(path: unknown): string {
+  if (!Array.isArray(path)) return stringify(path);
+  let json = "";
+  for (const segment of path) json += json ? `,${stringify(segment)}` : stringify(segment);
+  return `[${json}]`;
+}
 
-/** Returns the steps that `change` makes, each as its name and arguments. */
-export function record(change: (draft: Draft) => unknown): unknown[][] {
-  const steps: unknown[][] = [];
+/** Returns the JSON of the steps that `change` makes, each as its name and arguments. */
+export function record<T>(change: (draft: Draft<T>) => unknown): string {
+  let steps = "";
   let isOver = false;
-  const step = (name: keyof Draft) => (...given: unknown[]) => {
+  const step = (name: keyof Draft, count: number) => (...given: unknown[]) => {
     if (isOver) throw new TypeError("a draft can be used only until the function of its edit returns");
-    if (given.length < ARGUMENTS[name]) throw new TypeError(`${name} takes ${ARGUMENTS[name]} arguments`);
-    steps.push(JSON.parse(stringify([name, ...given])) as unknown[]);
+    if (given.length < count) throw new TypeError(`${name} takes ${count} arguments`);
+    let json = `["${name}",${stringifyPath(given[0])}`;
+    for (let at = 1; at < count; at += 1) json += `,${stringify(given[at])}`;
+    steps += steps ? `,${json}]` : `${json}]`;
   };
-  const result = change(Object.fromEntries((Object.keys(ARGUMENTS) as (keyof Draft)[]).map((name) => [name, step(name)])) as unknown as Draft);
+  const result = change({
+    set: step("set", 2),
+    remove: step("remove", 1),
+    add: step("add", 2),
+    push: step("push", 2),
+    insert: step("insert", 3),
+    move: step("move", 3),
+    setText: step("setText", 2),
+    splice: step("splice", 4),
+  });
   isOver = true;
   if (result instanceof Promise) throw new TypeError("the function of an edit must not be async");
-  return steps;
+  return `[${steps}]`;
 }

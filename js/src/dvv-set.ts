@@ -13,9 +13,10 @@ export class DvvSet<T extends Json = Json> {
   /** The causal context of a client that has read all the values. */
   readonly context: Uint8Array;
 
-  private constructor(request: object, own: Uint8Array, other: Uint8Array = new Uint8Array()) {
-    const [values, bytes, context] = call<string[]>({ ...request, split: own.length }, concat([own, other]));
-    this.values = values.map((text) => JSON.parse(text) as T);
+  private constructor({ operation, ...rest }: { operation: string; actor?: string; value?: string }, own: Uint8Array, other: Uint8Array = new Uint8Array()) {
+    const { result, blobs } = call<string[]>(0, operation, stringify({ ...rest, split: own.length }), concat([own, other]));
+    const [bytes, context] = blobs;
+    this.values = result.map((text) => JSON.parse(text) as T);
     this.bytes = bytes!;
     this.context = context!;
   }

@@ -1,6 +1,8 @@
-/** Typed events. A listener that throws does not keep the others from running. */
+/** Typed events. A listener that throws does not keep the others from running, and all get the events in their order. */
 export class Emitter<Events> {
   #listeners: { [Name in keyof Events]?: Set<(event: Events[Name]) => void> } = {};
+  /** The calls of listeners that are under way. A listener that causes an event adds to them. */
+  #calls: (() => void)[] = [];
 
   /** Adds a listener, and returns the function that removes it. */
   on<Name extends keyof Events>(name: Name, listener: (event: Events[Name]) => void): () => void {
@@ -10,14 +12,20 @@ export class Emitter<Events> {
   }
 
   protected emit<Name extends keyof Events>(name: Name, event: Events[Name]): void {
-    for (const listener of [...(this.#listeners[name] ?? [])]) {
+    const all = this.#listeners[name];
+    if (!all?.size) return;
+    const isNested = this.#calls.length > 0;
+    all.forEach((listener) => this.#calls.push(() => all.has(listener) && listener(event)));
+    if (isNested) return;
+    for (const call of this.#calls) {
       try {
-        listener(event);
+        call();
       } catch (error) {
         queueMicrotask(() => {
           throw error;
         });
       }
     }
+    this.#calls = [];
   }
 }

@@ -9,14 +9,20 @@ export type JsonInput = Json | object;
 interface Exports {
   memory: WebAssembly.Memory;
   reserve(length: number): number;
-  call(jsonLength: number): number;
+  call(id: number, now: number, jsonLength: number, bytesLength: number): number;
 }
 
 let engine: Exports | undefined;
 let loading: Promise<void> | undefined;
 const LONE_SURROGATE = /\p{Surrogate}/u;
 const encoder = new TextEncoder();
-const decoder = new TextDecoder();
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+/** Text that is the same in JSON: printable ASCII without quotes and backslashes. */
+const PLAIN = /^[ !#-[\]-~]*$/;
+/** Shorter ASCII is faster to copy by hand. */
+const SHORT_BYTES = 64;
+const NO_BYTES = new Uint8Array();
+let heap = NO_BYTES;
 
 async function download(): Promise<ArrayBuffer> {
   const response = await fetch(new URL("./dotted.wasm", import.meta.url));
@@ -49,6 +55,8 @@ function hidesContents(value: object): boolean {
 
 /** Like `JSON.stringify`, but fails on what that would silently change. A member that is `undefined` is left out. */
 export function stringify(value: unknown): string {
+  if (typeof value === "string" && PLAIN.test(value)) return `"${value}"`;
+  if (Number.isSafeInteger(value)) return String(value);
   return JSON.stringify([value], function (this: Record<string, unknown>, key: string, converted: unknown) {
     const isBoxed = converted instanceof Number || converted instanceof String || converted instanceof Boolean;
     const inner = isBoxed ? converted.valueOf() : converted;
@@ -71,20 +79,56 @@ export function concat(parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
   return all;
 }
 
-/** Executes a request, and returns its result and the byte strings that follow that. */
-export function call<T>(request: object, bytes: Uint8Array = new Uint8Array()): [T, ...Uint8Array[]] {
-  if (!engine) throw new Error("await init() first");
-  const json = encoder.encode(stringify(request));
-  const input = engine.reserve(json.length + bytes.length) >>> 0;
-  new Uint8Array(engine.memory.buffer).set(json, input);
-  new Uint8Array(engine.memory.buffer).set(bytes, input + json.length);
-  const output = engine.call(json.length) >>> 0;
-  const view = new DataView(engine.memory.buffer, output);
-  const parts: Uint8Array[] = [];
-  for (let at = 4; at < 4 + view.getUint32(0, true); at += 4 + view.getUint32(at, true)) {
-    parts.push(new Uint8Array(view.buffer, output + at + 4, view.getUint32(at, true)).slice());
+export interface Response<T> {
+  result: T;
+  /** The JSON of the changes that it has made to a document with listeners. */
+  changes?: string;
+  blobs: Uint8Array[];
+}
+
+/** Returns the module's memory. Its view is empty once the memory has grown. */
+function memoryOf({ memory }: Exports): Uint8Array {
+  return heap.length > 0 ? heap : (heap = new Uint8Array(memory.buffer));
+}
+
+function lengthAt(bytes: Uint8Array, at: number): number {
+  return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0;
+}
+
+/** Writes text as UTF-8, and returns its length. */
+function write(text: string, bytes: Uint8Array, start: number): number {
+  let all = text.length > SHORT_BYTES ? 0x80 : 0;
+  for (let at = 0; at < text.length && all < 0x80; at += 1) all |= bytes[start + at] = Math.min(text.charCodeAt(at), 0x80);
+  return all < 0x80 ? text.length : encoder.encodeInto(text, bytes.subarray(start)).written;
+}
+
+function read(bytes: Uint8Array, start: number, end: number): string {
+  let text = "";
+  for (let at = start; at < end; at += 1) {
+    if (end - start > SHORT_BYTES / 4 || bytes[at]! >= 0x80) return decoder.decode(bytes.subarray(start, end));
+    text += String.fromCharCode(bytes[at]!);
   }
-  const { result, error } = JSON.parse(decoder.decode(parts.shift())) as { result: T; error?: string };
-  if (error !== undefined) throw new Error(error);
-  return [result, ...parts];
+  return text;
+}
+
+/** Executes an operation on the document with this id, or on a DVV set for 0. The argument is JSON. */
+export function call<T>(id: number, operation: string, argument: string, bytes: Uint8Array = NO_BYTES): Response<T> {
+  if (!engine) throw new Error("await init() first");
+  const json = `["${operation}",${argument}]`;
+  const input = engine.reserve(3 * json.length + bytes.length) >>> 0;
+  const jsonLength = write(json, memoryOf(engine), input);
+  if (bytes.length > 0) memoryOf(engine).set(bytes, input + jsonLength);
+  const output = engine.call(id, Date.now(), jsonLength, bytes.length) >>> 0;
+  const memory = memoryOf(engine);
+  const response: Response<T> = { result: null as T, changes: undefined, blobs: [] };
+  for (let part = 0, end = output + 4; part < lengthAt(memory, output); part += 1) {
+    const start = end + 4;
+    end = start + lengthAt(memory, end);
+    if (part > 1) response.blobs.push(memory.slice(start, end));
+    else if (start === end) continue;
+    else if (part === 1) response.changes = read(memory, start, end);
+    else if (memory[start] === 2) throw new Error(read(memory, start + 1, end));
+    else response.result = (memory[start] === 1 ? read(memory, start + 1, end) : JSON.parse(read(memory, start + 1, end))) as T;
+  }
+  return response;
 }

@@ -1,28 +1,34 @@
 //! The operations on a document. Its storage is a queue of writes, which the caller stores before it sends any message.
 
+use std::cell::RefCell;
 use std::error::Error;
 use std::io;
+use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::Receiver;
 
 use crdt::hub::{Device, Secret, Status};
-use crdt::prelude::EditError;
-use crdt::{ChangeEvent, ChangeKind, Edit, Json, Loaded, MAX_DEPTH, PathSegment, Storage, Unit};
+use crdt::{Bias, ChangeEvent, ChangeKind, Json, Loaded, Storage, Text, TextCursor, Unit};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
+use crate::steps::{edit, index, path, path_value};
 use crate::{Outcome, text};
 
 /// The time of the current request, in milliseconds since 1970.
 static NOW_MS: AtomicU64 = AtomicU64::new(0);
 
-/// A write: whether it replaces the storage, and its bytes.
-type Write = (bool, Vec<u8>);
+pub(crate) fn set_time(now_ms: u64) {
+    NOW_MS.store(now_ms, Ordering::Relaxed);
+}
+
+/// The next write: whether it replaces the storage, and its bytes.
+type Write = Rc<RefCell<(bool, Vec<u8>)>>;
 
 struct Queued {
     loaded: Option<Loaded>,
     name: String,
-    writes: Sender<Write>,
+    write: Write,
 }
 
 impl Storage for Queued {
@@ -31,11 +37,13 @@ impl Storage for Queued {
     }
 
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.writes.send((false, bytes.to_vec())).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        self.write.borrow_mut().1.extend_from_slice(bytes);
+        Ok(())
     }
 
     fn replace(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.writes.send((true, bytes.to_vec())).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        self.write.replace((true, bytes.to_vec()));
+        Ok(())
     }
 
     fn name(&self) -> String {
@@ -45,94 +53,30 @@ impl Storage for Queued {
 
 pub(crate) struct Document {
     device: Device<Queued>,
-    writes: Receiver<Write>,
-    changes: Receiver<ChangeEvent>,
+    write: Write,
+    /// Events cost time, so they begin with the first listener.
+    changes: Option<Receiver<ChangeEvent>>,
+    /// The status and the peers of the last poll.
+    polled: Option<(Status, Value)>,
 }
 
-fn index(value: &Value) -> Result<usize, &'static str> {
-    value.as_u64().and_then(|index| usize::try_from(index).ok()).ok_or("an index must be a natural number")
-}
-
-fn path(value: &Value) -> Result<Vec<PathSegment>, &'static str> {
-    let segment = |it: &Value| {
-        it.as_str().map_or_else(|| index(it).map(PathSegment::Index), |name| Ok(PathSegment::Name(name.to_owned())))
-    };
-    value.as_array().ok_or("a path must be an array of keys and indexes")?.iter().map(segment).collect()
-}
-
-fn path_value(path: &[PathSegment]) -> Value {
-    path.iter()
-        .map(|it| if let PathSegment::Index(index) = it { (*index).into() } else { Value::from(it.to_string()) })
-        .collect()
-}
-
-/// Refuses to replace a value of another type than the wanted one. `null` may become anything.
-fn require(place: &mut Edit<'_, Json>, wanted: &str) -> Result<(), String> {
-    match place.type_name() {
-        found if found == wanted || found == "null" => Ok(()),
-        "string" if wanted == "text" => Err("found a plain string; make it a text with setText or JSON.TOTEXT".into()),
-        "array" if wanted == "object" => Err("found an array, whose index must be a number".into()),
-        found => Err(format!("expected {wanted}, found {found}")),
-    }
-}
-
-/// Executes `[name, path, argument ..]`, of whose path `rest` is left.
-fn execute(step: &Value, rest: &[PathSegment], it: &mut Edit<'_, Json>) -> Result<(), Box<dyn Error>> {
-    let (first, second) = (&step[2], &step[3]);
-    Ok(match (text(&step[0])?, rest) {
-        _ if rest.len() > MAX_DEPTH.into() => Err(EditError::TooDeep),
-        ("remove", _) => it.remove_at(rest),
-        (_, [PathSegment::Index(index), rest @ ..]) => return execute(step, rest, &mut it.index(*index)?),
-        (_, [name, rest @ ..]) => {
-            require(it, "object")?;
-            return execute(step, rest, &mut it.key(name.to_string()));
-        }
-        ("set", []) => it.set(first.clone()),
-        ("setText", []) => it.set_text(text(first)?),
-        ("add", []) => {
-            require(it, "number")?;
-            let amount = first.as_f64().ok_or("an amount must be a number")?;
-            if let Some(whole) = first.as_i64() { it.add(whole) } else { it.add_float(amount) }
-        }
-        ("splice", []) => {
-            require(it, "text")?;
-            let at = index(first)?;
-            it.text().splice(Unit::Utf16, at..at.saturating_add(index(second)?), text(&step[4])?)
-        }
-        (name, []) => {
-            require(it, "array")?;
-            match name {
-                "push" => it.array().push()?.set(first.clone()),
-                "insert" => it.array().insert(index(first)?)?.set(second.clone()),
-                _ => it.array().move_to(index(first)?, index(second)?),
-            }
-        }
-    }?)
-}
-
-fn edit(steps: &Value, root: &mut Edit<'_, Json>) -> Result<(), Box<dyn Error>> {
-    steps.as_array().into_iter().flatten().try_for_each(|step| {
-        let name = text(&step[0])?;
-        Ok(execute(step, &path(&step[1])?, root).map_err(|why| format!("{name} at {}: {why}", step[1]))?)
-    })
-}
-
-fn event(change: ChangeEvent) -> Value {
-    let mut event = match change.kind {
-        ChangeKind::Removed => json!({"kind": "removed"}),
+fn event(change: &ChangeEvent) -> String {
+    let values = || change.json().map(Value::to_string).collect::<Vec<_>>().join(",");
+    let fields = match &change.kind {
+        ChangeKind::Removed => r#""removed""#.to_owned(),
         ChangeKind::Splice { index, removed, inserted } => {
-            json!({"kind": "splice", "index": index, "removed": removed, "inserted": inserted})
+            format!(r#""splice","index":{index},"removed":{removed},"inserted":{inserted},"values":[{}]"#, values())
         }
         ChangeKind::Text { at, removed, inserted } => {
-            json!({"kind": "text", "index": at.utf16, "removed": removed, "inserted": inserted})
+            let [removed, inserted] = [removed, inserted].map(|text| Value::from(text.as_str()));
+            format!(r#""text","index":{},"removed":{removed},"inserted":{inserted}"#, at.utf16)
         }
-        _ => json!({"kind": "value"}),
+        _ => format!(r#""value","value":{}"#, values()),
     };
-    (event["path"], event["isLocal"]) = (path_value(&change.path), change.is_local.into());
-    event
+    format!(r#"{{"kind":{fields},"path":{},"isLocal":{}}}"#, path_value(&change.path), change.is_local)
 }
 
-fn status(status: Status) -> Value {
+fn status(status: &Status) -> Value {
     match status {
         Status::Syncing => json!({"state": "syncing"}),
         Status::Synced => json!({"state": "synced"}),
@@ -144,41 +88,61 @@ fn status(status: Status) -> Value {
     }
 }
 
+/// Opens the stored bytes. The argument has a random seed for the secrets of its actors.
+fn open(argument: &Value, bytes: &[u8], write: Write) -> Result<Device<Queued>, Box<dyn Error>> {
+    let is_original = argument["isOriginal"] == true;
+    let loaded = (!bytes.is_empty()).then(|| Loaded { bytes: bytes.to_vec(), is_original });
+    let mut seed = Sha256::digest(text(&argument["seed"])?);
+    let random = move || {
+        seed = Sha256::digest(seed);
+        Secret::try_from(&Sha256::digest(&seed[..16])[..16]).map_err(io::Error::other)
+    };
+    let storage = Queued { loaded, name: text(&argument["name"])?.to_owned(), write };
+    Ok(Device::open(storage, || NOW_MS.load(Ordering::Relaxed), random)?)
+}
+
 impl Document {
-    /// Opens the stored bytes. The request has a random seed for the secrets of its actors.
-    pub(crate) fn open(request: &Value, bytes: &[u8]) -> Result<Self, Box<dyn Error>> {
-        let loaded =
-            (!bytes.is_empty()).then(|| Loaded { bytes: bytes.to_vec(), is_original: request["isOriginal"] == true });
-        let ((sender, writes), mut seed) = (channel(), Sha256::digest(text(&request["seed"])?));
-        let random = move || {
-            seed = Sha256::digest(seed);
-            Secret::try_from(&Sha256::digest(&seed[..16])[..16]).map_err(io::Error::other)
-        };
-        let storage = Queued { loaded, name: text(&request["name"])?.to_owned(), writes: sender };
-        let mut device = Device::open(storage, || NOW_MS.load(Ordering::Relaxed), random)?;
-        Ok(Self { changes: device.subscribe(), device, writes })
+    pub(crate) fn open(argument: &Value, bytes: &[u8]) -> Result<Self, Box<dyn Error>> {
+        let write = Write::default();
+        let mut device = open(argument, bytes, Rc::clone(&write))?;
+        device.defer_edits();
+        Ok(Self { device, write, changes: None, polled: None })
+    }
+
+    /// Returns the JSON of the changes since the last call, or nothing if there are none.
+    pub(crate) fn changes(&self) -> String {
+        let events: Vec<String> = self.changes.iter().flat_map(Receiver::try_iter).map(|it| event(&it)).collect();
+        if events.is_empty() { String::new() } else { format!("[{}]", events.join(",")) }
     }
 
     pub(crate) fn execute(
         &mut self,
         operation: &str,
-        request: &Value,
+        argument: &Value,
         bytes: &[u8],
         blobs: &mut Vec<Vec<u8>>,
     ) -> Outcome {
-        NOW_MS.store(request["now"].as_u64().unwrap_or(0), Ordering::Relaxed);
-        let (device, argument) = (&mut self.device, &request["argument"]);
+        let device = &mut self.device;
         match operation {
-            "get" => return Ok(device.at(&path(argument)?).map(Json::to_value).into_iter().collect()),
+            "edit" => {
+                argument[1].as_str().into_iter().for_each(|group| _ = device.in_group(group));
+                device.try_edit(|root| edit(&argument[0], root))?;
+            }
+            "poll" => return self.poll(blobs),
+            "get" => match device.at(&path(argument)?).map(Json::to_value) {
+                Some(text @ Value::String(_)) => return Ok(text),
+                other => return Ok(other.into_iter().collect()),
+            },
             "siblings" => return Ok(device.at(&path(argument)?).map(Json::conflicts).unwrap_or_default().into()),
             "conflicts" => return Ok(device.paths_with_conflicts().iter().map(|path| path_value(path)).collect()),
+            "cursor" | "indexOf" => return self.locate(argument, bytes, blobs),
             "undo" => return Ok(device.undo()?.into()),
             "redo" => return Ok(device.redo()?.into()),
             "follow" => return Ok(device.follow(bytes).into()),
-            "poll" => return Ok(self.poll(blobs)),
-            "edit" => device.try_edit(|root| edit(argument, root))?,
+            "takeOver" => return Ok(device.take_over(open(argument, bytes, Rc::clone(&self.write))?)?.into()),
             "initialize" => return Ok(device.initialize(|root| edit(argument, root))?.into()),
             "unsent" => return Ok(device.unsent().into()),
+            "subscribe" => self.changes = Some(device.subscribe()),
             "save" => device.save()?,
             "reset" => device.reset()?,
             "presence" => device.set_presence(argument)?,
@@ -189,25 +153,37 @@ impl Document {
         Ok(Value::Null)
     }
 
-    /// Returns all that has happened. The first blob is to be written, and the others are then to be sent.
-    fn poll(&mut self, blobs: &mut Vec<Vec<u8>>) -> Value {
-        let (messages, mut replaces, mut written) = (self.device.poll(), false, Vec::new());
-        for (is_replacement, bytes) in self.writes.try_iter() {
-            if is_replacement {
-                (replaces, written) = (true, Vec::new());
-            }
-            written.extend(bytes);
+    /// For `[path]`, returns the index of the cursor in the bytes. For `[path, index, bias]`, adds a cursor to the blobs.
+    fn locate(&self, argument: &Value, bytes: &[u8], blobs: &mut Vec<Vec<u8>>) -> Outcome {
+        let (place, empty) = (self.device.at(&path(&argument[0])?), Text::default());
+        let Some(note) = place.filter(|it| it.is_text()).map(|it| it.text().unwrap_or(&empty)) else {
+            return Ok(Value::Null);
+        };
+        if argument[1].is_null() {
+            let cursor = TextCursor::from_bytes(bytes).map_err(|_| "that is not a cursor")?;
+            return Ok(note.index_of(&cursor).and_then(|index| note.convert(index, Unit::Char, Unit::Utf16)).into());
         }
+        let bias = if argument[2] == "left" { Bias::Left } else { Bias::Right };
+        let index = note.convert(index(&argument[1])?, Unit::Utf16, Unit::Char);
+        blobs.extend(index.and_then(|index| note.cursor(index, bias)).map(|cursor| cursor.to_bytes()));
+        Ok(Value::Null)
+    }
+
+    /// Returns whether the write replaces the storage, the number of unsent edits, and the status and peers if either has
+    /// changed. The first blob is to be written, and the others are then to be sent.
+    fn poll(&mut self, blobs: &mut Vec<Vec<u8>>) -> Outcome {
+        self.device.store()?;
+        let messages = self.device.poll();
+        let (replaces, written) = self.write.take();
         blobs.extend([written].into_iter().chain(messages));
-        let peers = self
-            .device
-            .peers()
-            .map(|(id, peer)| json!({"id": format!("{id:016x}"), "user": peer.user, "state": peer.state}));
-        json!({
-            "replaces": replaces,
-            "changes": self.changes.try_iter().map(event).collect::<Value>(),
-            "status": status(self.device.status()),
-            "peers": peers.collect::<Value>(),
-        })
+        let peers = self.device.peers();
+        let peers = peers.map(|(id, peer)| json!({"id": format!("{id:016x}"), "user": peer.user, "state": peer.state}));
+        let now = (self.device.status(), peers.collect::<Value>());
+        let mut news = vec![replaces.into(), self.device.unsent().into()];
+        if self.polled.as_ref() != Some(&now) {
+            news.extend([status(&now.0), now.1.clone()]);
+            self.polled = Some(now);
+        }
+        Ok(news.into())
     }
 }

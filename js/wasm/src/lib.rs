@@ -1,54 +1,82 @@
 //! The WebAssembly module of the npm package. It imports nothing, and has one entry point, which `js/src/engine.ts` calls.
 //!
 //! ```text
-//! request  = JSON, then bytes
-//! response = (length:4 bytes) .., of which the first is JSON, after the length of it all
+//! request  = the JSON [operation, argument], then bytes
+//! response = parts:4, (length:4 bytes) * parts           the result, the JSON of any changes, and byte strings
+//! result   = nothing for null, or a kind and its text    kinds: 0 JSON, 1 a string, 2 an error
 //! ```
 
 mod document;
 mod dvv_set;
+mod steps;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::error::Error;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::document::Document;
 
-/// The JSON of a response, or its error.
+/// The result of a request, or its error.
 type Outcome = Result<Value, Box<dyn Error>>;
 
-thread_local! {
-    /// The request, and then its response.
-    static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-    static DOCUMENTS: RefCell<BTreeMap<u64, Document>> = const { RefCell::new(BTreeMap::new()) };
+/// The size of the buffers that is kept between requests.
+const KEPT_BYTES: usize = 64 * 1024;
+
+#[derive(Default)]
+struct Engine {
+    request: Vec<u8>,
+    response: Vec<u8>,
+    /// By id. The caller reuses the ids of closed ones.
+    documents: Vec<Option<Document>>,
 }
 
-/// Returns the place to which to write a request of this length.
+/// It is smaller and faster than the default allocator.
+#[cfg(target_family = "wasm")]
+#[global_allocator]
+static ALLOCATOR: talc::wasm::WasmDynamicTalc = talc::wasm::new_wasm_dynamic_allocator();
+
+thread_local! {
+    static ENGINE: RefCell<Engine> = RefCell::default();
+}
+
+/// Returns the place to which to write a request of up to this length.
 #[unsafe(no_mangle)]
 pub extern "C" fn reserve(len: usize) -> *mut u8 {
-    BUFFER.with_borrow_mut(|buffer| {
-        *buffer = vec![0; len];
-        buffer.as_mut_ptr()
+    ENGINE.with_borrow_mut(|engine| {
+        if len > engine.request.len() || engine.request.len() > KEPT_BYTES {
+            engine.request = vec![0; len.max(KEPT_BYTES)];
+        }
+        engine.request.as_mut_ptr()
     })
 }
 
-/// Executes the request, whose JSON has this length, and returns the place of the response.
+/// Executes the request on the document with this id, or on a DVV set for 0. Returns the place of the response.
 #[unsafe(no_mangle)]
-pub extern "C" fn call(json_len: usize) -> *const u8 {
-    BUFFER.with_borrow_mut(|buffer| {
-        let (mut blobs, (text, bytes)) = (Vec::new(), buffer.split_at(json_len));
-        let outcome = serde_json::from_slice(text).map_err(Into::into).and_then(|it| execute(&it, bytes, &mut blobs));
-        let head = outcome.map_or_else(|why| json!({"error": why.to_string()}), |result| json!({"result": result}));
-        *buffer = vec![0; 4];
-        for part in [head.to_string().into_bytes()].into_iter().chain(blobs) {
-            buffer.extend((part.len() as u32).to_le_bytes());
-            buffer.extend(part);
-        }
-        let len = buffer.len() as u32 - 4;
-        buffer[..4].copy_from_slice(&len.to_le_bytes());
-        buffer.as_ptr()
+pub extern "C" fn call(id: usize, now_ms: f64, json_len: usize, bytes_len: usize) -> *const u8 {
+    document::set_time(now_ms as u64);
+    ENGINE.with_borrow_mut(|Engine { request, response, documents }| {
+        let (mut blobs, (json, bytes)) = (Vec::new(), request[..json_len + bytes_len].split_at(json_len));
+        let request = serde_json::from_slice(json).map_err(Into::into);
+        let (kind, result) = match request.and_then(|request| execute(documents, id, &request, bytes, &mut blobs)) {
+            Ok(Value::Null) => (None, String::new()),
+            Ok(Value::String(text)) => (Some(1), text),
+            Ok(result) => (Some(0), result.to_string()),
+            Err(why) => (Some(2), why.to_string()),
+        };
+        let changes = documents.get(id).and_then(Option::as_ref).map(Document::changes).unwrap_or_default();
+        response.clear();
+        response.shrink_to(KEPT_BYTES);
+        response.extend_from_slice(&(2 + blobs.len() as u32).to_le_bytes());
+        let mut add = |kind: Option<u8>, part: &[u8]| {
+            response.extend_from_slice(&((kind.as_slice().len() + part.len()) as u32).to_le_bytes());
+            response.extend_from_slice(kind.as_slice());
+            response.extend_from_slice(part);
+        };
+        add(kind, result.as_bytes());
+        add(None, changes.as_bytes());
+        blobs.iter().for_each(|blob| add(None, blob));
+        response.as_ptr()
     })
 }
 
@@ -56,20 +84,22 @@ fn text(value: &Value) -> Result<&str, &'static str> {
     value.as_str().ok_or("expected a string")
 }
 
-fn execute(request: &Value, bytes: &[u8], blobs: &mut Vec<Vec<u8>>) -> Outcome {
-    let operation = text(&request["operation"])?;
-    let Some(id) = request["id"].as_u64() else { return dvv_set::execute(operation, request, bytes, blobs) };
-    DOCUMENTS.with_borrow_mut(|documents| {
-        match operation {
-            "open" => drop(documents.insert(id, Document::open(request, bytes)?)),
-            "close" => drop(documents.remove(&id)),
-            _ => {
-                return documents
-                    .get_mut(&id)
-                    .ok_or("the document is closed")?
-                    .execute(operation, request, bytes, blobs);
-            }
+fn execute(
+    documents: &mut Vec<Option<Document>>,
+    id: usize,
+    request: &Value,
+    bytes: &[u8],
+    blobs: &mut Vec<Vec<u8>>,
+) -> Outcome {
+    let (operation, argument) = (text(&request[0])?, &request[1]);
+    documents.resize_with(documents.len().max(id + 1), || None);
+    match (operation, &mut documents[id]) {
+        _ if id == 0 => return dvv_set::execute(operation, argument, bytes, blobs),
+        ("open", place) => *place = Some(Document::open(argument, bytes)?),
+        ("close", place) => *place = None,
+        (_, place) => {
+            return place.as_mut().ok_or("the document is closed")?.execute(operation, argument, bytes, blobs);
         }
-        Ok(Value::Null)
-    })
+    }
+    Ok(Value::Null)
 }

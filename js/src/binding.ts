@@ -1,0 +1,206 @@
+/** The part of an editor binding that is the same for every editor. */
+
+import { type Change, valueAt } from "./changes.js";
+import type { Document, Peer } from "./document.js";
+import type { Json } from "./engine.js";
+import type { Path } from "./paths.js";
+
+export interface BindingOptions {
+  /** The label of this user's caret for the others. The default is the subject of the token. */
+  name?: string;
+  /** Called when an edit fails, after which the editor shows the document again. The default is `console.error`. */
+  onError?: (error: unknown) => void;
+}
+
+/** The replacement of a range, in UTF-16 code units. */
+export interface Splice {
+  index: number;
+  removed: number;
+  inserted: string;
+}
+
+/** Another user's selection. */
+export interface Caret {
+  anchor: number;
+  head: number;
+  name: string;
+  color: string;
+}
+
+export interface Editor {
+  text(): string;
+  /** Applies a change of the document. The caret goes to its end if it `isUndo`. */
+  splice(splice: Splice, isUndo: boolean): void;
+  selection(): { anchor: number; head: number };
+  showCarets(carets: Caret[]): void;
+}
+
+/** The least time between two updates of this user's caret, and of the others'. */
+const PRESENCE_MS = 80;
+const CARETS_MS = 16;
+const LOW_SURROGATE = /[\udc00-\udfff]/;
+
+/** Returns the one splice that turns a text into another. If several do, it ends at `caret` in the new text. */
+export function difference(before: string, after: string, caret = 0): Splice {
+  let [start, end] = [0, 0];
+  const shorter = Math.min(before.length, after.length);
+  while (end < Math.min(shorter, after.length - caret) && before[before.length - 1 - end] === after[after.length - 1 - end]) end += 1;
+  if (end > 0 && LOW_SURROGATE.test(after[after.length - end]!)) end -= 1;
+  while (start < shorter - end && before[start] === after[start]) start += 1;
+  if (start > 0 && LOW_SURROGATE.test(before[start] ?? "")) start -= 1;
+  return { index: start, removed: before.length - start - end, inserted: after.slice(start, after.length - end) };
+}
+
+/** Sets some members of a document's presence, and keeps the others. A member that is `undefined` is removed. */
+export function mergePresence(document: Document, members: object): Promise<void> {
+  const { presence } = document;
+  const merged = { ...(typeof presence === "object" ? presence : {}), ...members };
+  return document.setPresence(Object.values(merged).some((member) => member !== undefined) ? merged : null);
+}
+
+/** Returns the element that shows a caret with its label. It takes no room in the text. */
+export function caretElement({ name, color }: Caret): HTMLElement {
+  const [caret, label] = [document.createElement("span"), document.createElement("span")];
+  caret.className = "dotted-caret";
+  caret.ariaHidden = "true";
+  caret.style.cssText = `position:relative;margin:0 -1px;border-left:2px solid ${color};pointer-events:none`;
+  label.style.cssText = `position:absolute;left:-2px;bottom:100%;padding:0 3px;border-radius:3px 3px 3px 0;font:10px/1.2 sans-serif;
+    white-space:nowrap;user-select:none;color:white;background:${color}`;
+  label.textContent = name;
+  caret.append(label);
+  return caret;
+}
+
+/** Returns the background of a selection. */
+export function tint({ color }: Caret): string {
+  return `color-mix(in srgb, ${color} 25%, transparent)`;
+}
+
+let lastGroup = 0;
+
+/** Keeps an editor and a text equal, and exchanges carets through the member `caret` of the presence. */
+export class Binding {
+  readonly #stops: (() => void)[];
+  readonly #timers = new Map<string, ReturnType<typeof setTimeout>>();
+  /** What this binding is doing while it gets a change. */
+  #doing?: "edit" | "undo";
+  /** Whether the editor waits to be compared with the whole text. */
+  #isStale = false;
+  #isClosed = false;
+  /** The undo group, whether it inserts, and the index at which a keystroke continues it. */
+  #group = { name: "", inserts: true, index: -1 };
+
+  constructor(
+    private readonly document: Document,
+    private readonly path: Path,
+    private readonly editor: Editor,
+    private readonly options: BindingOptions,
+  ) {
+    this.#stops = [
+      document.on("change", (changes) => changes.forEach((change) => this.#follow(change))),
+      document.on("peers", () => this.#showCarets()),
+    ];
+    this.refresh();
+  }
+
+  /** Makes the edit that the editor already shows. The splices apply in order. */
+  edit(splices: Splice[]): void {
+    const [first] = splices;
+    if (!first) return;
+    const inserts = first.inserted !== "";
+    const ends = inserts ? [first.index] : [first.index, first.index + first.removed];
+    const isKeystroke = splices.length === 1 && [...first.inserted.slice(0, 3)].length <= 1;
+    const continues = isKeystroke && inserts === this.#group.inserts && ends.includes(this.#group.index);
+    const name = continues ? this.#group.name : `binding ${++lastGroup}`;
+    this.#group = { name, inserts, index: isKeystroke ? first.index + first.inserted.length : -1 };
+    this.#as("edit", () =>
+      this.document.edit((draft) => splices.forEach((it) => draft.splice(this.path, it.index, it.removed, it.inserted)), { group: name, origin: this }),
+    );
+    this.#showCarets();
+  }
+
+  revert(operation: "undo" | "redo"): void {
+    this.#as("undo", () => this.document[operation]());
+  }
+
+  /** Shows the editor's selection to the others. */
+  select(): void {
+    this.#soon("presence", PRESENCE_MS, () => {
+      const { anchor, head } = this.editor.selection();
+      const cursors = { anchor: this.document.cursor(this.path, anchor), head: this.document.cursor(this.path, head) };
+      // A presence that does not fit is no reason to stop typing.
+      mergePresence(this.document, { caret: { path: this.path, name: this.options.name, ...cursors } }).catch(() => {});
+    });
+  }
+
+  /** Makes the editor show the text, once all changes that are under way have been announced. */
+  refresh(): void {
+    if (this.#isStale) return;
+    this.#isStale = true;
+    queueMicrotask(() => {
+      this.#isStale = false;
+      this.#whileOpen(() => {
+        const text = this.document.get(this.path);
+        const splice = difference(this.editor.text(), typeof text === "string" ? text : "");
+        if (splice.removed > 0 || splice.inserted) this.editor.splice(splice, false);
+        this.#showCarets();
+      });
+    });
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#stops.forEach((stop) => stop());
+    this.#timers.forEach((timer) => clearTimeout(timer));
+    if (this.#isHere(this.document.presence)) mergePresence(this.document, { caret: undefined }).catch(() => {});
+  }
+
+  #as(doing: "edit" | "undo", change: () => Promise<unknown>): void {
+    this.#doing = doing;
+    change().catch((error: unknown) => (this.refresh(), (this.options.onError ?? console.error)(error)));
+    this.#doing = undefined;
+  }
+
+  #follow(change: Change): void {
+    if (!change.path.every((key, depth) => key === this.path[depth])) return;
+    const isOwn = change.origin === this;
+    if (change.kind !== "text" || change.path.length < this.path.length || (isOwn && this.#doing !== "edit")) return this.refresh();
+    if (isOwn || this.#isStale) return;
+    const splice = { index: change.index, removed: change.removed.length, inserted: change.inserted };
+    if (splice.index < this.#group.index) this.#group.index += splice.inserted.length - splice.removed;
+    this.editor.splice(splice, this.#doing === "undo");
+    this.#showCarets();
+  }
+
+  #whileOpen(work: () => void): void {
+    if (!this.#isClosed && !this.document.isClosed) work();
+  }
+
+  #soon(name: string, delayMs: number, work: () => void): void {
+    if (!this.#timers.has(name)) this.#timers.set(name, setTimeout(() => (this.#timers.delete(name), this.#whileOpen(work)), delayMs));
+  }
+
+  #isHere(presence: Json): boolean {
+    return JSON.stringify(valueAt(presence, ["caret", "path"])) === JSON.stringify(this.path);
+  }
+
+  #showCarets(): void {
+    this.#soon("carets", CARETS_MS, () => this.editor.showCarets(this.document.peers.flatMap((peer) => this.#caretOf(peer) ?? [])));
+  }
+
+  /** A peer's presence can be anything. */
+  #caretOf({ id, user, state }: Peer): Caret | undefined {
+    const [anchor, head] = ["anchor", "head"].map((end) => {
+      try {
+        return this.#isHere(state) ? this.document.indexOf(this.path, valueAt(state, ["caret", end]) as string) : undefined;
+      } catch {
+        return undefined;
+      }
+    });
+    if (head === undefined) return undefined;
+    const label = valueAt(state, ["caret", "name"]);
+    const name = (typeof label === "string" ? label : user).slice(0, 40);
+    const hue = [...(name || id)].reduce((hash, character) => (hash * 31 + character.charCodeAt(0)) % 360, 0);
+    return { anchor: anchor ?? head, head, name, color: `hsl(${hue} 70% 38%)` };
+  }
+}

@@ -1,0 +1,147 @@
+/** The binding for a textarea. */
+
+import { Binding, type BindingOptions, type Caret, type Editor, type Splice, caretElement, difference, tint } from "./binding.js";
+import type { Document } from "./document.js";
+import type { Path, PathOf, PathTo } from "./paths.js";
+
+export type { BindingOptions } from "./binding.js";
+
+/** The properties that decide where a character appears. */
+const LAYOUT = /^(font|padding|letter-spacing|word-|line-height|text-(align|indent|transform|wrap)|tab-size|white-space|overflow-wrap|direction)/;
+
+/** A textarea would drop a carriage return, so it shows a symbol of the same length. */
+function shown(text: string): string {
+  return text.replaceAll("\r", "␍");
+}
+
+function applied(text: string, { index, removed, inserted }: Splice): string {
+  return text.slice(0, index) + inserted + text.slice(index + removed);
+}
+
+/** Returns an index after a splice. Text that is inserted at the index comes after it. */
+function moved(at: number, { index, removed, inserted }: Splice): number {
+  return at <= index ? at : Math.max(at - removed, index) + inserted.length;
+}
+
+/** Draws carets on a transparent copy of the text that lies over the textarea. */
+class Overlay {
+  readonly #element = document.createElement("div");
+  #carets: Caret[] = [];
+
+  constructor(private readonly area: HTMLTextAreaElement) {
+    this.#element.ariaHidden = "true";
+  }
+
+  show(carets: Caret[] = this.#carets): void {
+    const [{ area }, element] = [this, this.#element];
+    this.#carets = carets;
+    if (carets.length === 0) return element.remove();
+    const style = getComputedStyle(area);
+    element.style.cssText = `position:absolute;box-sizing:border-box;overflow:hidden;pointer-events:none;color:transparent;
+      left:${area.offsetLeft + area.clientLeft}px;top:${area.offsetTop + area.clientTop}px;width:${area.clientWidth}px;height:${area.clientHeight}px`;
+    for (const name of Array.from(style)) if (LAYOUT.test(name)) element.style.setProperty(name, style.getPropertyValue(name));
+    const ends = [...new Set([0, ...carets.flatMap(({ anchor, head }) => [anchor, head])])].sort((one, other) => one - other);
+    const parts = ends.flatMap((start, at) => {
+      const part = document.createElement("span");
+      const selecting = carets.find(({ anchor, head }) => anchor <= start !== head <= start);
+      part.textContent = at + 1 < ends.length ? area.value.slice(start, ends[at + 1]) : `${area.value.slice(start)}\u200b`;
+      if (selecting) part.style.background = tint(selecting);
+      return [...carets.filter(({ head }) => head === start).map(caretElement), part];
+    });
+    element.replaceChildren(...parts);
+    area.after(element);
+    this.scroll();
+  }
+
+  scroll(): void {
+    this.#element.scrollTo(this.area.scrollLeft, this.area.scrollTop);
+  }
+}
+
+class Textarea implements Editor {
+  /** The document's text, as far as its changes have been announced. */
+  #text: string;
+  /** While an input method composes: the text when it began, and the changes since. Applying them would end it. */
+  #held?: { text: string; splices: Splice[] };
+  readonly overlay: Overlay;
+
+  constructor(private readonly area: HTMLTextAreaElement) {
+    this.#text = area.value;
+    this.overlay = new Overlay(area);
+  }
+
+  text(): string {
+    return this.#text;
+  }
+
+  selection(): { anchor: number; head: number } {
+    const { selectionStart: start, selectionEnd: end, selectionDirection } = this.area;
+    return selectionDirection === "backward" ? { anchor: end, head: start } : { anchor: start, head: end };
+  }
+
+  splice(splice: Splice, isUndo: boolean): void {
+    this.#text = applied(this.#text, splice);
+    if (this.#held) return void this.#held.splices.push(splice);
+    const { area } = this;
+    const { selectionStart, selectionEnd, selectionDirection, scrollTop } = area;
+    area.setRangeText(shown(splice.inserted), splice.index, splice.index + splice.removed, "end");
+    if (!isUndo) area.setSelectionRange(moved(selectionStart, splice), moved(selectionEnd, splice), selectionDirection);
+    area.scrollTop = scrollTop;
+  }
+
+  showCarets(carets: Caret[]): void {
+    if (!this.#held) this.overlay.show(carets);
+  }
+
+  beginComposition(): void {
+    this.#held = { text: this.#text, splices: [] };
+  }
+
+  /** Returns what the user has changed. */
+  takeInput(isComposed: boolean): Splice[] {
+    const { area } = this;
+    if (this.#held && !isComposed) return [];
+    const { text, splices } = this.#held ?? { text: this.#text, splices: [] };
+    const typed = difference(shown(text), area.value, area.selectionEnd);
+    const [start, end] = [typed.index, typed.index + typed.removed].map((index) => splices.reduce(moved, index)) as [number, number];
+    const splice = { index: start, removed: end - start, inserted: typed.inserted };
+    [this.#text, this.#held] = [applied(this.#text, splice), undefined];
+    if (splices.length > 0) {
+      area.value = shown(this.#text);
+      area.setSelectionRange(start + splice.inserted.length, start + splice.inserted.length);
+    }
+    return splice.removed > 0 || splice.inserted ? [splice] : [];
+  }
+}
+
+/** Makes a textarea show and edit a text, with the carets of other users. Returns the function that ends this. */
+export function bindTextarea<T, const P extends PathOf<T>>(
+  document: Document<T>,
+  path: PathTo<T, P, string>,
+  area: HTMLTextAreaElement,
+  options: BindingOptions = {},
+): () => void {
+  const editor = new Textarea(area);
+  const binding = new Binding(document as unknown as Document, path as Path, editor, options);
+  const [ended, resizes] = [new AbortController(), new ResizeObserver(() => editor.overlay.show())];
+  const on = <Name extends keyof HTMLElementEventMap>(name: Name, listener: (event: HTMLElementEventMap[Name]) => unknown): void =>
+    area.addEventListener(name, listener, { signal: ended.signal });
+  const revert = (event: Event, isUndo: boolean): void => {
+    event.preventDefault();
+    if (!area.readOnly) binding.revert(isUndo ? "undo" : "redo");
+  };
+  on("input", () => binding.edit(editor.takeInput(false)));
+  on("compositionstart", () => editor.beginComposition());
+  on("compositionend", () => binding.edit(editor.takeInput(true)));
+  on("beforeinput", (event) => event.inputType.startsWith("history") && revert(event, event.inputType === "historyUndo"));
+  on("keydown", (event) => {
+    const key = (event.ctrlKey || event.metaKey) && !event.altKey && !event.isComposing && event.key.toLowerCase();
+    if (key === "z" || key === "y") revert(event, key === "z" && !event.shiftKey);
+  });
+  for (const name of ["focus", "input", "keyup", "pointerup", "select", "selectionchange"] as const) {
+    on(name, () => area.matches(":focus") && binding.select());
+  }
+  on("scroll", () => editor.overlay.scroll());
+  resizes.observe(area);
+  return () => (ended.abort(), resizes.disconnect(), binding.close(), editor.overlay.show([]));
+}

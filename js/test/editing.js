@@ -1,0 +1,157 @@
+// What an editor needs of the package, against the node at DOTTED_SYNC.
+
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
+
+import { Client, applyChanges, inMemory } from "dotted-client";
+
+import { difference } from "../dist/binding.js";
+
+const clients = [];
+after(() => Promise.all(clients.map((client) => client.close())));
+
+async function open(key, options = {}) {
+  const client = await Client.open({ nodes: [process.env.DOTTED_SYNC], storage: inMemory(), ...options });
+  clients.push(client);
+  return [await client.document(`editing:${key}`), client];
+}
+
+async function until(holds) {
+  for (let tries = 0; !holds(); tries += 1) {
+    assert.ok(tries < 3000, String(holds));
+    await setTimeout(10);
+  }
+}
+
+/** Storage whose reads and writes first call a function, which may wait or fail. */
+function guarded(guards) {
+  const storage = inMemory();
+  const guard = (log, name) => async (...given) => (await guards[name]?.(), log[name](...given));
+  return { ...storage, open: (key) => storage.open(key).then((log) => ({ ...log, read: guard(log, "read"), write: guard(log, "write") })) };
+}
+
+function seeded(seed) {
+  return (below) => (seed = (seed * 48_271) % 2_147_483_647) % below;
+}
+
+test("an edit applies and is announced before it is stored, and is uploaded only then", async () => {
+  const guards = {};
+  const [[ann], [bob]] = [await open("once", { storage: guarded(guards) }), await open("once")];
+  await ann.edit((draft) => draft.setText([], "")).then(() => ann.synced());
+  let release;
+  const gate = new Promise((resolve) => (release = resolve));
+  guards.write = () => gate;
+  const origins = [];
+  ann.on("change", (changes) => origins.push(changes[0].origin));
+  const stored = [..."hi"].map((key, at) => ann.edit((draft) => draft.splice([], at, 0, key), { origin: at }));
+  assert.deepEqual([ann.value, origins], ["hi", [0, 1]]);
+  await bob.synced();
+  assert.deepEqual([await Promise.race([stored[0], setTimeout(100, "waits")]), bob.value], ["waits", ""]);
+  release();
+  await Promise.all(stored);
+  await until(() => bob.value === "hi");
+});
+
+for (const operation of ["read", "write"]) {
+  test(`a failed ${operation} reverts and rejects every edit that is not stored`, async () => {
+    const guards = {};
+    const [[ann], [bob]] = [await open(operation, { storage: guarded(guards) }), await open(operation)];
+    await ann.edit((draft) => draft.set([], [0])).then(() => ann.synced());
+    await setTimeout(0);
+    assert.deepEqual(ann.snapshot, [0]);
+    const [edits, states] = [[], []];
+    ann.on("status", (status) => states.push(status.problem));
+    const push = (value) => edits.push(assert.rejects(ann.edit((draft) => draft.push([], value)), /disk/));
+    guards[operation] = () => ((guards[operation] = undefined), push(2), Promise.reject(new Error("the disk fails")));
+    push(1);
+    await edits[0].then(() => edits[1]);
+    await ann.edit((draft) => draft.push([], 3));
+    await until(() => bob.value?.length > 1);
+    assert.deepEqual([ann.snapshot, bob.value, states.includes("storage")], [[0, 3], [0, 3], true]);
+  });
+}
+
+test("an edit waits behind a reset and behind initial values", async () => {
+  const [document] = await open("order", { online: false });
+  await Promise.all([document.initialize([1]), document.edit((draft) => draft.push([], 2))]);
+  assert.deepEqual(document.value, [1, 2]);
+  await Promise.all([document.reset(), document.edit((draft) => draft.push([], 3))]);
+  assert.deepEqual(document.value, [3]);
+});
+
+test("views that follow only events equal their documents, also when listeners edit", async () => {
+  const random = seeded(7);
+  const pick = (all) => all[random(all.length)];
+  const edit = (document) => (draft) => {
+    const path = [pick(["x", "y", "__proto__"])];
+    const value = document.get(path);
+    if (Array.isArray(value) && value.length > 0 && random(8) > 0) {
+      const [one, other] = [random(value.length), random(value.length)];
+      const steps = [["insert", path, one, { n: other }], ["push", path, 1], ["move", path, one, other], ["remove", [...path, one]], ["set", [...path, one], [other]]];
+      const [name, ...given] = pick(steps);
+      draft[name](...given);
+    } else if (typeof value === "string" && random(8) > 0) {
+      const characters = [...value];
+      const at = random(characters.length + 1);
+      draft.splice(path, characters.slice(0, at).join("").length, random(3) ? 0 : (characters[at]?.length ?? 0), pick(["a", "\ufeff", "🦀", '"\\']));
+    } else pick([() => draft.setText(path, "é"), () => draft.set(path, [1, 2]), () => draft.set(path, { a: null }), () => draft.remove(path)])();
+  };
+  const devices = [await open("views"), await open("views"), await open("views")];
+  const views = devices.map(([document], at) => {
+    document.on("change", () => random(10) === 0 && void document.edit(edit(document)));
+    document.on("change", (changes) => (views[at] = applyChanges(views[at], changes)));
+    return document.snapshot;
+  });
+  for (let step = 0; step < 1_500; step += 1) {
+    const [document, client] = pick(devices);
+    const action = random(40);
+    if (action === 0) client.setOnline(random(3) > 0);
+    else if (action < 8) await setTimeout(2);
+    else if (action < 12) void document[pick(["undo", "redo"])]();
+    else void document.edit(edit(document), { group: pick(["a", "b"]) });
+    devices.forEach(([document], at) => assert.deepEqual([views[at], document.snapshot], [document.value, document.value]));
+  }
+  devices.forEach(([, client]) => client.setOnline(true));
+  await until(() => new Set(devices.map(([document]) => JSON.stringify(document.value))).size === 1);
+});
+
+test("a snapshot keeps the parts that have not changed", async () => {
+  const [document] = await open("snapshot", { online: false });
+  await document.edit((draft) => draft.set([], { a: [{}], b: [{}] }));
+  const before = document.snapshot;
+  await document.edit((draft) => draft.set(["a", 0, "n"], 1));
+  assert.deepEqual([before, document.snapshot.b === before.b], [{ a: [{}], b: [{}] }, true]);
+});
+
+test("a group is undone together, and a cursor keeps its place on another device", async () => {
+  const [[ann], [bob]] = [await open("cursors"), await open("cursors")];
+  await ann.edit((draft) => draft.setText(["t"], "🦀 walks"));
+  const cursor = ann.cursor(["t"], 3);
+  assert.deepEqual([ann.cursor(["t"], 1), ann.cursor(["t"], 9), ann.cursor(["none"], 0)], [undefined, undefined, undefined]);
+  assert.throws(() => ann.indexOf(["t"], "?"), /not a cursor/);
+  for (const at of [7, 6, 5, 4, 3, 2]) void ann.edit((draft) => draft.splice(["t"], at, 1, ""), { group: "delete" });
+  await until(() => bob.get(["t"]) === "🦀");
+  await bob.edit((draft) => draft.splice(["t"], 0, 0, "a "));
+  assert.ok(await ann.undo());
+  await until(() => bob.get(["t"]) === "a 🦀 walks");
+  assert.equal(bob.indexOf(["t"], cursor), 5);
+});
+
+test("a document closes when its last user releases it, unless the app has opened it", async () => {
+  const [own, client] = await open("own", { online: false });
+  const [first, second, third] = ["shared", "shared", own.key].map((key) => client.acquire(key));
+  const shared = await first.document;
+  [first, first, third].forEach((user) => user.release());
+  await setTimeout(5);
+  assert.deepEqual([shared.isClosed, own.isClosed], [false, false]);
+  second.release();
+  await until(() => shared.isClosed);
+});
+
+test("the difference of two texts ends at the caret and splits no character", () => {
+  assert.deepEqual(difference("aa", "aaa", 2), { index: 1, removed: 0, inserted: "a" });
+  assert.deepEqual(difference("aaa", "aa", 1), { index: 1, removed: 1, inserted: "" });
+  assert.deepEqual(difference("😀", "😁"), { index: 0, removed: 2, inserted: "😁" });
+  assert.deepEqual(difference("\u{1f600}", "\u{1fa00}"), { index: 0, removed: 2, inserted: "\u{1fa00}" });
+});

@@ -1,0 +1,77 @@
+//! Paths, and the steps of an edit as `js/src/draft.ts` records them.
+
+use std::error::Error;
+
+use crdt::prelude::EditError;
+use crdt::{Edit, Json, MAX_DEPTH, PathSegment, Unit};
+use serde_json::Value;
+
+use crate::text;
+
+pub(crate) fn index(value: &Value) -> Result<usize, &'static str> {
+    value.as_u64().and_then(|index| usize::try_from(index).ok()).ok_or("an index must be a natural number")
+}
+
+pub(crate) fn path(value: &Value) -> Result<Vec<PathSegment>, &'static str> {
+    let segment = |it: &Value| {
+        it.as_str().map_or_else(|| index(it).map(PathSegment::Index), |name| Ok(PathSegment::Name(name.to_owned())))
+    };
+    value.as_array().ok_or("a path must be an array of keys and indexes")?.iter().map(segment).collect()
+}
+
+pub(crate) fn path_value(path: &[PathSegment]) -> Value {
+    path.iter()
+        .map(|it| if let PathSegment::Index(index) = it { (*index).into() } else { Value::from(it.to_string()) })
+        .collect()
+}
+
+/// Refuses to replace a value of another type than the wanted one. `null` may become anything.
+fn require(place: &mut Edit<'_, Json>, wanted: &str) -> Result<(), String> {
+    match place.type_name() {
+        found if found == wanted || found == "null" => Ok(()),
+        "string" if wanted == "text" => Err("found a plain string; make it a text with setText or JSON.TOTEXT".into()),
+        "array" if wanted == "object" => Err("found an array, whose index must be a number".into()),
+        found => Err(format!("expected {wanted}, found {found}")),
+    }
+}
+
+/// Executes `[name, path, argument ..]`, of whose path `rest` is left.
+fn execute(step: &Value, rest: &[PathSegment], it: &mut Edit<'_, Json>) -> Result<(), Box<dyn Error>> {
+    let (first, second) = (&step[2], &step[3]);
+    Ok(match (text(&step[0])?, rest) {
+        _ if rest.len() > MAX_DEPTH.into() => Err(EditError::TooDeep),
+        ("remove", _) => it.remove_at(rest),
+        (_, [PathSegment::Index(index), rest @ ..]) => return execute(step, rest, &mut it.index(*index)?),
+        (_, [PathSegment::Name(name), rest @ ..]) => {
+            require(it, "object")?;
+            return execute(step, rest, &mut it.key(name));
+        }
+        ("set", []) => it.set(first.clone()),
+        ("setText", []) => it.set_text(text(first)?),
+        ("add", []) => {
+            require(it, "number")?;
+            let amount = first.as_f64().ok_or("an amount must be a number")?;
+            if let Some(whole) = first.as_i64() { it.add(whole) } else { it.add_float(amount) }
+        }
+        ("splice", []) => {
+            require(it, "text")?;
+            let at = index(first)?;
+            it.text().splice(Unit::Utf16, at..at.saturating_add(index(second)?), text(&step[4])?)
+        }
+        (name, _) => {
+            require(it, "array")?;
+            match name {
+                "push" => it.array().push()?.set(first.clone()),
+                "insert" => it.array().insert(index(first)?)?.set(second.clone()),
+                _ => it.array().move_to(index(first)?, index(second)?),
+            }
+        }
+    }?)
+}
+
+pub(crate) fn edit(steps: &Value, root: &mut Edit<'_, Json>) -> Result<(), Box<dyn Error>> {
+    steps.as_array().into_iter().flatten().try_for_each(|step| {
+        let name = text(&step[0])?;
+        Ok(execute(step, &path(&step[1])?, root).map_err(|why| format!("{name} at {}: {why}", step[1]))?)
+    })
+}
