@@ -304,7 +304,7 @@ fn the_npm_package_works_in_node() {
     std::fs::write(&keys, &secret).unwrap();
     let guarded = in_memory(&[&HTTP[..], &["--sync-keys", keys.to_str().unwrap()]].concat());
     let settings = [("DOTTED_SYNC", url(&node)), ("DOTTED_GUARDED_SYNC", url(&guarded)), ("DOTTED_SECRET", secret)];
-    stdout_of(&in_package("node").args(["--test", "test/node.js"]).envs(settings).output().unwrap());
+    stdout_of(&in_package("node").args(["--test", "test/node.js", "test/editing.js"]).envs(settings).output().unwrap());
 }
 
 #[test]
@@ -312,6 +312,13 @@ fn the_npm_package_works_in_node() {
 fn the_shopping_list_converges_in_two_browsers_and_two_tabs() {
     let port = three_free_ports().to_string();
     stdout_of(&in_package("python3").args(["test/shopping.py", env!("CARGO_BIN_EXE_dotted"), &port]).output().unwrap());
+}
+
+#[test]
+#[ignore = "needs `cargo xtask js`, Chromium and playwright"]
+fn three_browsers_type_into_one_note_while_one_is_offline_and_a_node_is_killed() {
+    let port = three_free_ports().to_string();
+    stdout_of(&in_package("python3").args(["test/notes.py", env!("CARGO_BIN_EXE_dotted"), &port]).output().unwrap());
 }
 
 #[test]

@@ -1,0 +1,192 @@
+"""The shared note in three browsers, against the demo: all type at once, one goes offline, and a node is killed.
+
+python3 test/notes.py DOTTED PORT [screenshot]
+"""
+
+import asyncio
+import base64
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+
+from playwright.async_api import async_playwright, expect
+
+dotted, port = sys.argv[1], int(sys.argv[2])
+expect.set_options(timeout=60_000)
+LINES = {
+    "ann": "The quick brown fox jumps over the lazy dog, and then it runs home.",
+    "bob": "PACK MY BOX WITH FIVE DOZEN LIQUOR JUGS, <b>PLEASE</b>.",
+    "cleo": "Sphinx of black quartz, judge my vow: ça va très bien 🦀",
+}
+
+
+def redis(node, *words):
+    done = subprocess.run(["redis-cli", "-p", str(port + node), *words], capture_output=True, text=True, check=False)
+    return done.stdout.strip()
+
+
+def kill(node):
+    os.kill(int(re.search(r"process_id:(\d+)", redis(node, "INFO", "server")).group(1)), signal.SIGKILL)
+
+
+async def until(pages, lines=None, title=None):
+    """Waits until every window and the cluster have these values."""
+    without_labels = """line => {
+        const copy = line.cloneNode(true);
+        copy.querySelectorAll(".dotted-caret").forEach((caret) => caret.remove());
+        return copy.textContent;
+    }"""
+    for page in pages:
+        if lines:
+            shown = f"[...document.querySelectorAll('.cm-line')].map({without_labels}).join('\\n')"
+            try:
+                await page.wait_for_function(f"text => {shown} === text", arg="\n".join(lines))
+            finally:
+                assert (await page.evaluate(shown)).split("\n") == lines, await page.evaluate(shown)
+        if title:
+            await expect(page.get_by_label("title")).to_have_value(title)
+        await expect(page.get_by_role("status")).to_have_text("synced")
+    stored = json.loads(redis(2, "JSON.GET", "note:shared"))
+    assert lines in (None, stored["body"].split("\n")), stored
+    assert title in (None, stored["title"].replace("\r", "␍")), stored
+
+
+async def side_by_side(browser, pages, path):
+    shots = [base64.b64encode(await page.screenshot()).decode() for page in pages]
+    sheet = await browser.new_page(viewport={"width": 1128, "height": 356})
+    frame = "border:1px solid #c5ccd6;border-radius:8px;margin:7px"
+    images = "".join(f'<img style="{frame}" src="data:image/png;base64,{shot}">' for shot in shots)
+    await sheet.set_content(f'<body style="margin:0;display:flex">{images}')
+    await sheet.screenshot(path=path)
+
+
+async def press(page, *keys):
+    for key in keys:
+        await page.keyboard.press(key)
+
+
+async def type_together(pages):
+    ann, bob, cleo = pages
+    await ann.get_by_label("body").click()
+    await ann.keyboard.insert_text("1 \n2 \n3 ")
+    await until(pages, ["1 ", "2 ", "3 "])
+    for number, page in enumerate(pages):
+        await page.get_by_label("body").click()
+        await press(page, "Control+Home", *["ArrowDown"] * number, "End")
+
+    async def write(page, line, halfway):
+        await page.keyboard.type(line[:20])
+        await halfway()
+        await page.keyboard.type(line[20:])
+
+    def toggle():
+        return cleo.get_by_role("switch").evaluate("box => box.click()")
+
+    disturbances = (lambda: asyncio.to_thread(kill, 0), lambda: asyncio.sleep(0), toggle)
+    await asyncio.gather(*(write(*each) for each in zip(pages, LINES.values(), disturbances, strict=True)))
+    await expect(cleo.get_by_role("status")).to_have_text("offline")
+    await toggle()
+    lines = [f"{number} {line}" for number, line in enumerate(LINES.values(), 1)]
+    await until(pages, lines)
+    await expect(ann.locator(".cm-line .dotted-caret")).to_have_text(["bob", "cleo"])
+    await expect(bob.locator("#peers")).to_have_text("with ann, cleo")
+    return lines
+
+
+async def edit_the_title(pages):
+    ann, bob, _ = pages
+    await ann.get_by_label("title").fill("+")
+    await until(pages, title="+")
+    for page, key in [(ann, "Home"), (bob, "End")]:
+        await page.get_by_label("title").press(key)
+    await asyncio.gather(ann.keyboard.type("Pangrams "), bob.keyboard.type(" typing tests"))
+    await until(pages, title="Pangrams + typing tests")
+    await expect(ann.locator("textarea + div .dotted-caret")).to_have_text(["bob"])
+
+
+async def undo_and_compose(pages, lines):
+    ann, bob, cleo = pages
+    await bob.get_by_label("body").click()
+    await press(bob, "Control+End")
+    await bob.keyboard.type(" ok")
+    await until(pages, [*lines[:2], lines[2] + " ok"])
+    await cleo.get_by_label("body").click()
+    await press(cleo, "Control+End", "ArrowLeft", "!")
+    await until(pages, [*lines[:2], lines[2] + " o!k"])
+    # A busy machine may pause between keystrokes, which begins another group.
+    for _ in " ok":
+        if (await bob.locator(".cm-line").last.evaluate("line => line.textContent")).count("🦀 ") > 0:
+            await press(bob, "Control+z")
+    await until(pages, [*lines[:2], lines[2] + "!"])
+
+    # A remote change arrives while an input method composes.
+    await ann.get_by_label("title").press("End")
+    method = await ann.context.new_cdp_session(ann)
+    await method.send("Input.imeSetComposition", {"text": "か", "selectionStart": 1, "selectionEnd": 1})
+    await bob.get_by_label("title").press("Home")
+    await bob.keyboard.type("> ")
+    await expect(cleo.get_by_label("title")).to_have_value("> Pangrams + typing tests")
+    await method.send("Input.insertText", {"text": "蚊"})
+    await until(pages, title="> Pangrams + typing tests蚊")
+    await press(ann, "Control+z")
+    await until(pages, title="> Pangrams + typing tests")
+
+    # A Redis client writes line ends that editors would normalize.
+    assert redis(2, "JSON.SET", "note:shared", "$", json.dumps({"title": "a\r\nb", "body": "c\r\nd"})) == "OK"
+    await until(pages, ["c\r", "d"], "a␍\nb")
+    for page, label in [(ann, "title"), (bob, "body")]:
+        await page.get_by_label(label).press("Control+End")
+        await page.keyboard.type("!")
+    await until(pages, ["c\r", "d!"], "a␍\nb!")
+
+
+async def type_in_two_tabs(pages):
+    await pages[0].get_by_label("body").press("Control+End")
+    await pages[1].get_by_label("body").press("Control+Home")
+    await asyncio.gather(pages[0].keyboard.type("0123456789" * 30), pages[1].keyboard.type("abcdefghij" * 30))
+    await until(pages, ["abcdefghij" * 30 + "c\r", "d!" + "0123456789" * 30])
+
+
+async def play(address):
+    errors = []
+    async with async_playwright() as playwright:
+        browser = await playwright.chromium.launch(executable_path=shutil.which("chromium"))
+
+        async def window(user, context=None):
+            page = await (context or await browser.new_context(viewport={"width": 360, "height": 340})).new_page()
+            page.on("pageerror", lambda error: errors.append(str(error)))
+            page.on("console", lambda it: it.type == "error" and "WebSocket" not in it.text and errors.append(it.text))
+            await page.goto(f"{address}?user={user}&port={port + 1000}")
+            await expect(page.get_by_role("status")).to_have_text("synced")
+            return page
+
+        pages = [await window(user) for user in LINES]
+        lines = await type_together(pages)
+        await edit_the_title(pages)
+        if len(sys.argv) > 3:
+            await pages[1].get_by_label("body").press("Control+Shift+ArrowLeft")
+            await asyncio.sleep(1)
+            await side_by_side(browser, pages, sys.argv[3])
+        await undo_and_compose(pages, lines)
+        await type_in_two_tabs([pages[0], await window("ann", pages[0].context)])
+    assert not errors, errors
+
+
+with tempfile.TemporaryDirectory() as data:
+    demo = subprocess.Popen([dotted, "demo", "--port", str(port), "--data", data], stdout=subprocess.DEVNULL)
+    site = subprocess.Popen(["node", "examples/notes/serve.js", "0"], stdout=subprocess.PIPE, text=True)
+    try:
+        while redis(2, "DOT.LAYOUT", "SHOW").count("serving\n1024") < 3:
+            assert demo.poll() is None
+            time.sleep(0.1)
+        asyncio.run(play(re.search(r"http://\S+/", site.stdout.readline()).group()))
+    finally:
+        for process in (demo, site):
+            process.terminate()
+            process.wait()
