@@ -268,7 +268,7 @@ fn is_wanted(names: &str) -> bool {
 }
 
 fn main() {
-    let groups: [(&str, fn()); 13] = [
+    let groups: [(&str, fn()); 16] = [
         ("awset-add/1", || set_adds(1)),
         ("awset-add/100", || set_adds(100)),
         ("awset-heap-per-element", set_heap),
@@ -282,6 +282,9 @@ fn main() {
         ("set-bytes-per-element", stored::set_bytes),
         ("seq-insert", texts::seq_insert),
         ("text-edit", texts::text_edit),
+        ("text-updates", texts::text_updates),
+        ("text-subscribed", texts::subscribed_text),
+        ("durable-edit durable-file", texts::durable_text),
     ];
     groups.iter().filter(|(names, _)| is_wanted(names)).for_each(|(_, run)| run());
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use causal::Minter;
-use crdt::{Replica, Seq, State, Text};
+use crdt::{ActorId, Durable, Memory, Options, Replica, Seq, State, Storage as _, Text};
 
 use crate::{median, print};
 
@@ -88,18 +88,19 @@ fn our_seq_insert(positions: &[usize]) -> Duration {
     time
 }
 
-/// Applies each edit separately, building its delta.
-fn our_text_edit(edits: &[Edit]) -> TextRun {
+impl Edit {
+    fn make<A: causal::Actor>(&self, text: &mut crdt::Edit<'_, Text<A>>) -> Result<(), crdt::Error<A>> {
+        text.splice(crdt::Unit::Char, self.at..self.at + self.deleted, &self.inserted)
+    }
+}
+
+/// Applies each edit separately, building its delta, and encoding that as an update if `makes_updates`.
+fn our_text_edit(edits: &[Edit], makes_updates: bool) -> TextRun {
     let mut text = Replica::<Text<u64>>::new(Minter::once(1));
     let (edit, ()) = timed(|| {
-        for Edit { at, deleted, inserted } in edits {
-            let delta = text.edit(|text| {
-                if *deleted > 0 {
-                    text.remove(*at..at + deleted)?;
-                }
-                if inserted.is_empty() { Ok(()) } else { text.insert(*at, inserted) }
-            });
-            drop(std::hint::black_box(delta));
+        for edit in edits {
+            let delta = text.edit(|text| edit.make(text)).expect("a range within the text");
+            drop(std::hint::black_box((makes_updates.then(|| delta.to_bytes()), delta)));
         }
     });
     let file = text.state().save();
@@ -124,7 +125,7 @@ pub(crate) fn seq_insert() {
 pub(crate) fn text_edit() {
     let edits = trace();
     assert_eq!(edits.len(), 259_778, "unexpected trace length");
-    let runs: Vec<TextRun> = (0..ROUNDS).map(|_| our_text_edit(&edits)).collect();
+    let runs: Vec<TextRun> = (0..ROUNDS).map(|_| our_text_edit(&edits, false)).collect();
     assert!(runs.iter().all(|run| run.text.len() == 104_852), "unexpected final text");
     let each = median(runs.iter().map(|run| run.edit.as_nanos() as f64 / edits.len() as f64).collect());
     let load = median(runs.iter().map(|run| run.load.as_nanos() as f64 / 1_000.0).collect());
@@ -136,4 +137,52 @@ pub(crate) fn text_edit() {
         print(&format!("text-file{suffix}"), (runs[0].bytes as f64, peer_bytes));
         print(&format!("text-load-us{suffix}"), (load, peer_load));
     }
+}
+
+fn nanoseconds_each(count: usize, mut round: impl FnMut() -> Duration) -> f64 {
+    median((0..ROUNDS).map(|_| round().as_nanos() as f64 / count as f64).collect())
+}
+
+/// The trace with an encoded update for each edit.
+pub(crate) fn text_updates() {
+    let edits = trace();
+    let [peer] = medians("text-edit", "loro-updates", ROUNDS);
+    print("text-updates/loro", (nanoseconds_each(edits.len(), || our_text_edit(&edits, true).edit), peer));
+}
+
+/// The trace in a `Durable` in memory, against a `Replica`. The time is that of a burst. The file is the largest in the last
+/// thousand edits, which a user types at five a second.
+pub(crate) fn durable_text() {
+    let edits = trace();
+    let burst = || {
+        let mut text = Durable::<Text, _>::in_memory();
+        timed(|| edits.iter().for_each(|edit| text.edit(|text| edit.make(text)).expect("a range within the text"))).0
+    };
+    let plain = nanoseconds_each(edits.len(), || our_text_edit(&edits, false).edit);
+    print("durable-edit", (nanoseconds_each(edits.len(), burst), plain));
+
+    let (mut storage, mut times_ms) = (Memory::default(), (1_800_000_000_000..).step_by(200));
+    let options = Options::new(move || times_ms.next().unwrap_or_default(), ActorId::random);
+    let mut text = Durable::<Text, _>::open_with(storage.clone(), options).expect("an empty storage");
+    let sizes = edits.iter().enumerate().filter_map(|(at, edit)| {
+        text.edit(|text| edit.make(text)).expect("a range within the text");
+        (at + 1_000 >= edits.len()).then(|| storage.load().ok().flatten().map(|file| file.bytes.len()))?
+    });
+    print("durable-file", (sizes.max().unwrap_or_default() as f64, our_text_edit(&edits, false).bytes as f64));
+}
+
+/// A keystroke near the end of 300,000 characters with a subscriber, against none.
+pub(crate) fn subscribed_text() {
+    const KEYS: usize = 10_000;
+    let round = |subscribes: bool| {
+        let mut text = Durable::<Text, _>::in_memory();
+        text.edit(|text| text.push(&"wörd ".repeat(60_000))).and(text.compact(&[])).expect("memory does not fail");
+        let events = subscribes.then(|| text.subscribe());
+        let press = |at| {
+            text.edit(|text| text.insert(290_000 + at, "x")).expect("an index within the text");
+            events.iter().for_each(|events| drop(std::hint::black_box(events.try_recv())));
+        };
+        timed(|| (0..KEYS).for_each(press)).0
+    };
+    print("text-subscribed", (nanoseconds_each(KEYS, || round(true)), nanoseconds_each(KEYS, || round(false))));
 }

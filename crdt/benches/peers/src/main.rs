@@ -123,8 +123,10 @@ fn yrs_seq_insert(positions: &[usize]) -> Duration {
     time
 }
 
-fn loro_text_edit(edits: &[Edit]) -> TextRun {
+/// Commits once at the end, or makes an update for each edit as an editor does.
+fn loro_text_edit<const MAKES_UPDATES: bool>(edits: &[Edit]) -> TextRun {
     let doc = LoroDoc::new();
+    let _updates = MAKES_UPDATES.then(|| doc.subscribe_local_update(Box::new(|update| !update.is_empty())));
     let text = doc.get_text("text");
     let (edit, ()) = timed(|| {
         for Edit { at, deleted, inserted } in edits {
@@ -133,6 +135,9 @@ fn loro_text_edit(edits: &[Edit]) -> TextRun {
             }
             if !inserted.is_empty() {
                 text.insert(*at, inserted).expect("an index within the text");
+            }
+            if MAKES_UPDATES {
+                doc.commit();
             }
         }
         doc.commit();
@@ -234,7 +239,8 @@ fn main() {
         ["text-edit", name, _] => {
             let edit = match name {
                 "diamond-types" => diamond_text_edit,
-                "loro" => loro_text_edit,
+                "loro" => loro_text_edit::<false>,
+                "loro-updates" => loro_text_edit::<true>,
                 "automerge" => automerge_text_edit,
                 _ => yrs_text_edit,
             };
