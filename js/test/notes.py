@@ -22,7 +22,7 @@ expect.set_options(timeout=60_000)
 LINES = {
     "ann": "The quick brown fox jumps over the lazy dog, and then it runs home.",
     "bob": "PACK MY BOX WITH FIVE DOZEN LIQUOR JUGS, <b>PLEASE</b>.",
-    "cleo": "Sphinx of black quartz, judge my vow: ça va très bien 🦀",
+    "cleo": "Sphinx of black quartz, judge my vow: ça va très bien 😀",
 }
 
 
@@ -121,7 +121,7 @@ async def undo_and_compose(pages, lines):
     await until(pages, [*lines[:2], lines[2] + " o!k"])
     # A busy machine may pause between keystrokes, which begins another group.
     for _ in " ok":
-        if (await bob.locator(".cm-line").last.evaluate("line => line.textContent")).count("🦀 ") > 0:
+        if (await bob.locator(".cm-line").last.evaluate("line => line.textContent")).count("😀 ") > 0:
             await press(bob, "Control+z")
     await until(pages, [*lines[:2], lines[2] + "!"])
 
