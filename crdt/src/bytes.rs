@@ -169,6 +169,8 @@ pub struct StoreWriter<A> {
     stamp: u64,
     fields: FieldWriter,
     pub(crate) is_snapshot: bool,
+    /// For a checksum: whether sequences write only the dots and values of their elements.
+    pub(crate) omits_anchors: bool,
 }
 
 impl<A: ActorBytes> StoreWriter<A> {
@@ -176,7 +178,16 @@ impl<A: ActorBytes> StoreWriter<A> {
         let mut numbers = SmallMap::None;
         context.iter().zip(0..).for_each(|((actor, _), number)| numbers.insert(actor.clone(), number));
         let (out, last) = (Vec::with_capacity(SHORT_BYTES), SmallVec::from_elem(0, numbers.len()));
-        Self { out, last, numbers, others: Vec::new(), stamp: 0, fields: FieldWriter::default(), is_snapshot: false }
+        Self {
+            out,
+            last,
+            numbers,
+            others: Vec::new(),
+            stamp: 0,
+            fields: FieldWriter::default(),
+            is_snapshot: false,
+            omits_anchors: false,
+        }
     }
 
     /// Writes a byte.

@@ -13,6 +13,9 @@ use crate::kernel::twins::held;
 use crate::{Delta, Digest, Replica, State, SyncError};
 
 const MAGIC: &[u8; 3] = b"dcp";
+/// Added to the number of shared dots if the checksum leaves out the anchors of elements, which one side may have compacted.
+/// An earlier release then finds another number than its own, and skips the comparison.
+const WITHOUT_ANCHORS: u64 = 1 << 62;
 
 /// The changes that the sender of a [`Digest`] lacks. Unlike a plain [diff](State::diff), it reveals an actor that was
 /// used twice, carries [compactions](Replica::compact), and has a checksum.
@@ -47,11 +50,17 @@ impl<S: StoreBytes> State<S> {
         context.union(diff.context());
         let shared = live.intersection(self.context()).minus(&context);
         let delta = Delta::from_parts(diff.into_store(), context, is_named);
-        Patch { delta, context: self.context().clone(), shared: shared.len(), checksum: self.checksum(&shared) }
+        let whole = self.checksum(&shared, false);
+        let checksum = if self.dots() == *self.context() { whole } else { self.checksum(&shared, true) };
+        let shared = shared.len() | if checksum == whole { 0 } else { WITHOUT_ANCHORS };
+        Patch { delta, context: self.context().clone(), shared, checksum }
     }
 
-    fn checksum(&self, dots: &CausalContext<S::Actor>) -> u64 {
-        xxh3_64(&StoreWriter::record(|to| self.part(dots).write(to)))
+    fn checksum(&self, dots: &CausalContext<S::Actor>, omits_anchors: bool) -> u64 {
+        xxh3_64(&StoreWriter::record(|to| {
+            to.omits_anchors = omits_anchors;
+            self.part(dots).write(to);
+        }))
     }
 }
 
@@ -59,7 +68,8 @@ impl<S: StoreBytes> Patch<S> {
     /// Compares the shared dots with a state's. If that has removed some since its digest, they cannot be compared.
     pub(crate) fn verify(&self, state: &State<S>) -> Result<(), SyncError<S::Actor>> {
         let shared = state.dots().intersection(&self.context).minus(self.delta.context());
-        if shared.len() == self.shared && state.checksum(&shared) != self.checksum {
+        let (count, omits_anchors) = (self.shared & !WITHOUT_ANCHORS, self.shared & WITHOUT_ANCHORS > 0);
+        if shared.len() == count && state.checksum(&shared, omits_anchors) != self.checksum {
             Err(SyncError::ActorReused)
         } else {
             Ok(())

@@ -117,7 +117,7 @@ impl Ours<'_> {
             news.union(&dots_from(context, actor, *first));
             removed = removed.minus(&dots_from(context, actor, 1));
         }
-        let mut rebase = Rebase::new(actor, &news);
+        let mut rebase = Rebase::new(actor, &news, context.minus(&news));
         let mut note_totals = |earlier: &Json| {
             earlier.each_counter(&mut |counter| {
                 for seen in counter.totals().filter(|it| forks.get(&it.run.actor).is_some_and(|at| it.mark.upto < *at))
@@ -131,8 +131,7 @@ impl Ours<'_> {
         changes.for_each(|change| note_totals(delta_of(change).touched()));
         self.replaced.iter().for_each(note_totals);
         let added = Delta::from_parts(self.state.rebased(&theirs, &rebase), rebase.context(), true);
-        let gone =
-            theirs.dots().intersection(&context.minus(&news)).minus(&self.state.dots()).minus(&rebase.kept.take());
+        let gone = theirs.dots().intersection(&rebase.shared).minus(&self.state.dots()).minus(&rebase.kept.take());
         removed.union(&gone);
         theirs.take(&Delta::from_parts(self.state.part(&gone), removed, false));
         theirs.take(&added);

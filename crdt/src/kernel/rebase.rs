@@ -13,6 +13,8 @@ pub(crate) struct Rebase<A> {
     /// For the first dot of each run: its length, and its first new counter.
     runs: BTreeMap<Dot<A>, (u64, u64)>,
     len: u64,
+    /// The dots that mean the same in both states.
+    pub(crate) shared: CausalContext<A>,
     /// For the first dot of a run of increments: the last of its totals that the other state includes, if that is known.
     pub(crate) totals: BTreeMap<Dot<A>, Mark>,
     /// The dots that the replica has replaced, and that must stay in the other state.
@@ -20,9 +22,9 @@ pub(crate) struct Rebase<A> {
 }
 
 impl<A: Actor> Rebase<A> {
-    pub(crate) fn new(actor: A, news: &CausalContext<A>) -> Self {
+    pub(crate) fn new(actor: A, news: &CausalContext<A>, shared: CausalContext<A>) -> Self {
         let mut rebase =
-            Self { actor, runs: BTreeMap::new(), len: 0, totals: BTreeMap::new(), kept: RefCell::default() };
+            Self { actor, runs: BTreeMap::new(), len: 0, shared, totals: BTreeMap::new(), kept: RefCell::default() };
         for (actor, run) in news.runs() {
             let len = run.last - run.first + 1;
             rebase.runs.insert(Dot::new(actor.clone(), run.first), (len, rebase.len + 1));

@@ -1,4 +1,5 @@
 //! `Json` against the specification of documents, and the cost of a document's past.
+#![expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -167,5 +168,29 @@ fn set_reads_back_and_replicas_converge_whatever_the_order_and_the_compactions()
             deltas.iter().for_each(|delta| it.apply(delta).unwrap());
         }
         assert!(all.iter().all(|it| it.to_value() == all[0].to_value()), "seed {seed}");
+    }
+}
+
+#[test]
+fn an_edit_follows_its_record_when_a_backend_sorts_and_changes_all() {
+    let [mut backend, mut phone] = [(); 2].map(|()| Durable::<Json, _>::in_memory());
+    let records =
+        |names: [&str; 3], rank: u8| json!(names.map(|name| json!({"name": name, "list": "home", "rank": rank})));
+    backend.edit(|it| it.set(records(["c", "a", "b"], 0))).unwrap();
+    crdt::sync(&mut backend, &mut phone).unwrap();
+    phone
+        .edit(|it| it.index(0)?.key("done").set(true))
+        .and(backend.edit(|it| it.set(records(["a", "b", "c"], 1))))
+        .unwrap();
+    crdt::sync(&mut backend, &mut phone).unwrap();
+    assert_eq!(phone.to_value()[2], json!({"name": "c", "list": "home", "rank": 1, "done": true}));
+}
+
+#[test]
+fn increments_that_cancel_a_number_leave_no_rounding_error() {
+    for (start, rest) in [(1e17, 1.0), (100.1, 0.1), (1_000_000_000.1, 0.1)] {
+        let mut own = Durable::<Json, _>::in_memory();
+        own.edit(|it| it.set(start).and(it.add_float(-start)).and(it.add_float(rest))).unwrap();
+        assert_eq!(own.to_value().as_f64(), Some(rest));
     }
 }

@@ -154,3 +154,15 @@ fn compaction_waits_for_all_replicas_propagates_and_keeps_later_writes() {
     assert_eq!([read("1"), read("2")], [("!".into(), 0), ("new".into(), 1)]);
     assert!(a.shows() && a.len() == 3);
 }
+
+#[test]
+fn an_insertion_beside_a_concurrent_compaction_is_not_taken_for_a_reused_actor() {
+    let [mut a, mut b] =
+        ["a", "b"].map(|name| crdt::Replica::<Text<String>>::new(causal::Minter::once(name.to_owned())));
+    b.apply(&a.edit(|note| note.push("old").and(note.remove(0..3))).unwrap()).unwrap();
+    let _ = a.compact(&[b.state().digest()]).unwrap();
+    a.apply(&b.edit(|note| note.push("new")).unwrap()).unwrap();
+    let [to_a, to_b] = [(&b, &a), (&a, &b)].map(|(from, to)| from.state().patch(&to.state().digest()));
+    assert_eq!((a.apply_patch(&to_a), b.apply_patch(&to_b)), (Ok(()), Ok(())));
+    assert_eq!(a.state(), b.state());
+}

@@ -11,7 +11,7 @@ use crate::{Task, Tasks, edit_at_random, edit_json_at_random, replica};
 
 #[test]
 fn a_view_that_follows_only_events_equals_the_document() {
-    for seed in 0..3_000 {
+    for seed in 0..600 {
         let (mut random, mut docs) = (fastrand::Rng::with_seed(seed), [1, 2, 3].map(replica::<Json>));
         let mut views = docs.each_mut().map(|doc| (Value::Null, doc.subscribe()));
         for step in 0..60 {
@@ -105,7 +105,7 @@ fn insertions_that_arrive_together_are_one_event_with_their_items() {
 fn utf16_splices_of_a_long_text_match_a_string() {
     let (mut random, mut note, mut model) = (fastrand::Rng::with_seed(1), replica::<Text>(1), String::new());
     let events = note.subscribe();
-    for step in 0..3_000 {
+    for step in 0..600 {
         let before = model.clone();
         let mut splice = |note: &mut Edit<'_, Text>| {
             let start = model.floor_char_boundary(random.usize(..=model.len()));

@@ -230,7 +230,7 @@ impl Document {
         };
         let room = limit.bytes.max(self.bytes() as u64);
         if let Some((_, snapshot)) = written.as_mut().filter(|(_, part)| part.len() as u64 > room) {
-            self.compact_all(author, keys)?;
+            self.compact_all(author, room, keys)?;
             *snapshot = self.hub.snapshot();
             if snapshot.len() as u64 > room {
                 return Ok(Err(too_large(snapshot.len(), limit.bytes)));

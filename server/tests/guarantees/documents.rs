@@ -141,6 +141,32 @@ impl Phone {
     }
 }
 
+#[test]
+fn offline_edit_of_a_text_keeps_its_place_through_a_compaction() {
+    let (mut cluster, mut phone) = (Cluster::new(&[0; 3], 1), Phone::open(Memory::default(), 1));
+    phone.device.edit(|doc| doc.set_text("Hello world.")).unwrap();
+    for _ in 0..40 {
+        phone
+            .device
+            .edit(|doc| doc.text().insert(5, "x"))
+            .and(phone.device.edit(|doc| doc.text().remove(5..6)))
+            .unwrap();
+    }
+    phone.sync(&mut cluster, 0);
+    phone.device.edit(|doc| doc.text().splice(crdt::Unit::Char, 6..11, "Earth")).unwrap();
+    cluster.run(0, "JSON.COMPACT k");
+    phone.sync(&mut cluster, 0);
+    assert_eq!(value(&mut cluster, 0), "Hello Earth.");
+}
+
+#[test]
+fn sum_is_set_if_the_increments_together_exceed_64_bits() {
+    let mut cluster = Cluster::new(&[0; 3], 1);
+    cluster.run(0, &format!("JSON.SET k $ {}", i64::MIN));
+    let sums = [i64::MAX, 1].map(|by| cluster.run(0, &format!("JSON.NUMINCRBY k . {by}")).reply.concat());
+    assert_eq!(sums, ["-1", "0"]);
+}
+
 /// Returns the numbers in the log, once each if no edit was applied twice.
 fn logged(value: &Value) -> Vec<u64> {
     let mut all: Vec<u64> = value["log"].as_array().into_iter().flatten().filter_map(Value::as_u64).collect();

@@ -88,6 +88,13 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> Seq<A, T> {
         let names = &self.order.names;
         let mut spans: Vec<&Span<T>> = self.order.spans().collect();
         spans.sort_by(|x, y| (names.name(x.id.actor), x.id.counter).cmp(&(names.name(y.id.actor), y.id.counter)));
+        if to.omits_anchors {
+            for (span, at) in spans.iter().flat_map(|span| (0..span.values.len()).map(move |at| (span, at))) {
+                to.dot(&names.dot(span.id.plus(at)));
+                write(&span.values[at], to);
+            }
+            return;
+        }
         let actors = spans.chunk_by(|x, y| x.id.actor == y.id.actor);
         to.varint(actors.clone().count() as u64);
         for spans in actors {

@@ -96,7 +96,9 @@ impl<A: Actor> Counter<A> {
             };
             let in_theirs: Vec<_> = theirs.totals().filter(|seen| seen.run == run).collect();
             let resets = self.totals().filter(|seen| seen.run == run && seen.mark.upto < dot.counter);
-            let known = in_theirs.iter().filter(|seen| is_shared(seen)).cloned().chain(resets).map(|seen| seen.mark);
+            // The other state may have continued the run beyond all dots of this one.
+            let is_common = |seen: &&Seen<A>| rebase.shared.contains(&Dot::new(run.actor.clone(), seen.mark.upto));
+            let known = in_theirs.iter().filter(is_common).cloned().chain(resets).map(|seen| seen.mark);
             let base = known.chain(rebase.totals.get(&run).copied()).max_by_key(|mark| mark.upto);
             let continued = theirs.live.iter().filter(|(dot, entry)| run_of(dot, entry).as_ref() == Some(&run));
             rebase.kept.borrow_mut().extend(continued.map(|(dot, _)| dot.clone()));

@@ -97,6 +97,27 @@ impl Matches {
         }
     }
 
+    /// Matches the remaining records that have a string member which no other of them has, such as a name.
+    fn add_by_name(&mut self, old: &[Value], new: &[Value]) {
+        let names = |value: &Value| -> Vec<u64> {
+            let strings = value.as_object().into_iter().flatten().filter(|(_, member)| member.is_string());
+            strings.map(|(key, member)| xxh3_64_with_seed(key.as_bytes(), hash(member))).collect()
+        };
+        let mut holders = BTreeMap::<u64, VecDeque<usize>>::new();
+        let olds = old.iter().enumerate().filter(|(at, _)| !self.is_taken[*at]);
+        for (at, value) in olds.chain((old.len()..).zip(new).filter(|(at, _)| self.sources[at - old.len()].is_none())) {
+            names(value).into_iter().for_each(|name| holders.entry(name).or_default().push_back(at));
+        }
+        for (at, value) in new.iter().enumerate() {
+            let pairs = names(value).into_iter().filter_map(|name| holders.get(&name)).filter(|it| it.len() == 2);
+            let sources = pairs.map(|pair| pair[0]).filter(|it| *it < old.len() && !self.is_taken[*it]);
+            let best = sources.filter_map(|source| Some((likeness(&old[source], value)?, source))).max();
+            if let Some((_, source)) = best.filter(|_| self.sources[at].is_none()) {
+                self.add(source, at);
+            }
+        }
+    }
+
     fn in_order(&self) -> Vec<(usize, usize)> {
         let pairs: Vec<_> = self.sources.iter().enumerate().filter_map(|(new, old)| Some(((*old)?, new))).collect();
         longest_in_order(&pairs)
@@ -120,7 +141,7 @@ impl Matches {
     }
 }
 
-/// Returns the origin of each new element: an equal one, one with its id, or the one in its place. O(n log n).
+/// Returns the origin of each new element: an equal one, one with its id or name, or the one in its place. O(n log n).
 pub(super) fn elements(old: &[Value], new: &[Value]) -> Vec<Origin> {
     let mut matches = Matches { sources: vec![None; new.len()], is_taken: vec![false; old.len()] };
     let [prefix, suffix] = common_ends(old, new);
@@ -129,6 +150,7 @@ pub(super) fn elements(old: &[Value], new: &[Value]) -> Vec<Origin> {
     (0..in_place).filter(|at| old[*at] == new[*at]).for_each(|at| matches.add(at, at));
     matches.add_by_key(old, new, |value| id_of(value).map(hash));
     matches.add_by_key(old, new, |value| Some(hash(value)));
+    matches.add_by_name(old, new);
     gaps(&matches.in_order(), (old.len(), new.len())).for_each(|gap| matches.add_alike(old, new, gap));
     let mut origins: Vec<Origin> = matches.sources.iter().map(|old| old.map_or(Origin::New, Origin::Moves)).collect();
     matches.in_order().into_iter().for_each(|(old, new)| origins[new] = Origin::Stays(old));

@@ -39,7 +39,8 @@ impl<'e, A: Actor> Edit<'e, Json<A>> {
     /// Sets the value. If it is a container or text that stays one, only the differences are written.
     ///
     /// Equal parts keep their identity and any concurrent edits, and stay texts or counters. A string that is set over a text
-    /// edits the text. Elements are matched by equality, then by a member `id`, `_id`, `uuid` or `key`, and then by position.
+    /// edits the text. Elements are matched by equality, then by a member `id`, `_id`, `uuid` or `key`, then by a
+    /// string member that only one has, and then by position.
     /// An array of scalars is replaced whole if it differs: of concurrent ones, one shows and the others are
     /// [conflicts](Json::conflicts).
     ///

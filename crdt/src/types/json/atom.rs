@@ -20,6 +20,18 @@ pub(super) enum Atom {
     Object,
 }
 
+/// Returns the decimal with the fewest digits that converts to this float, if it fits.
+pub(super) fn shortest_decimal(number: f64) -> Option<Decimal> {
+    serde_json::Number::from_f64(number)?.to_string().parse().ok()
+}
+
+/// Adds increments to a number as floats do. If the two nearly cancel, that would leave only rounding errors, so the exact sum counts.
+fn sum_of(number: f64, exact: Option<Decimal>, added: Decimal) -> f64 {
+    let sum = number + added.to_float();
+    let exact = exact.filter(|_| 16.0 * sum.abs() < number.abs()).and_then(|exact| exact.checked_add(added));
+    exact.map_or(sum, Decimal::to_float)
+}
+
 impl Atom {
     /// Returns a primitive value, or the marker of a container.
     pub(super) fn of(value: &Value) -> Self {
@@ -42,10 +54,9 @@ impl Atom {
 
     /// Returns a primitive value. A number gets `added`, and becomes a float with a fraction or beyond 64 bits.
     pub(super) fn to_value(&self, added: Decimal) -> Value {
-        let float = || added.to_float();
         let integer = |number: i128| {
             if !added.is_whole() {
-                return (number as f64 + float()).into();
+                return sum_of(number as f64, i64::try_from(number).ok().map(Decimal::from), added).into();
             }
             let sum = number + i128::from(added.whole());
             let exact = i64::try_from(sum).map(Value::from).or(u64::try_from(sum).map(Value::from));
@@ -55,7 +66,8 @@ impl Atom {
             Atom::Bool(value) => (*value).into(),
             Atom::Integer(number) => integer((*number).into()),
             Atom::Large(number) => integer((*number).into()),
-            Atom::Float(number) => if added == Decimal::default() { *number } else { number + float() }.into(),
+            Atom::Float(number) if added == Decimal::default() => (*number).into(),
+            Atom::Float(number) => sum_of(*number, shortest_decimal(*number), added).into(),
             Atom::String(string) => string.clone().into(),
             Atom::Null | Atom::Text | Atom::Array | Atom::Object => Value::Null,
         }

@@ -61,7 +61,7 @@ impl<A: Actor> Json<A> {
 #[cfg(any(unix, windows))]
 impl<A: Actor> crate::Edit<'_, Json<A>> {
     /// Writes each array and text again that is mostly tombstones, so that all of those follow its last element and can be
-    /// compacted. It must be the only step of its edit. A concurrent insertion then ends up at the end.
+    /// compacted. It must be the only step of its edit. Concurrent edits of them lose their places.
     pub(crate) fn rewrite_sequences(&mut self) -> Result<(), crate::Error<A>> {
         use crate::types::list::documents::Origin;
         let Some(old) = self.base else { return Ok(()) };

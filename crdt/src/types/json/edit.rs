@@ -2,7 +2,7 @@
 
 use causal::Actor;
 
-use crate::types::json::atom::Atom;
+use crate::types::json::atom::{Atom, shortest_decimal};
 use crate::types::json::store::Fields;
 use crate::types::json::{Atoms, INITIAL, Json};
 use crate::{AwMap, Counter, Decimal, DotStore as _, Edit, Error, List, PathSegment, Stamped, Text};
@@ -34,9 +34,8 @@ impl<A: Actor> Edit<'_, Json<A>> {
     }
 
     fn add_fraction(&mut self, amount: f64, stays_float: bool) -> Result<(), Error<A>> {
-        let shortest = serde_json::Number::from_f64(amount).and_then(|number| number.to_string().parse().ok());
         let rounded = || Decimal::from_parts(0, (amount * 1e17).round() as i64).filter(|_| amount.abs() < 1.0);
-        let parts = shortest.or_else(rounded).map(|exact: Decimal| (exact, amount - exact.to_float()));
+        let parts = shortest_decimal(amount).or_else(rounded).map(|exact: Decimal| (exact, amount - exact.to_float()));
         let add = |(exact, remainder)| self.add_exactly(exact, Some(remainder).filter(|it| stays_float || *it != 0.0));
         match parts.map_or(Err(Error::Overflow), add) {
             Err(Error::Overflow) => {

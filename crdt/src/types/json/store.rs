@@ -199,7 +199,9 @@ impl<A: ActorBytes> StoreBytes for Json<A> {
         let parts = effect.map(|it| &it.fields);
         // A container without an atom of an edit may change its kind with its contents.
         let atoms = &self.fields.atoms;
-        let is_sure = atoms.iter().any(|(_, it)| it.at != INITIAL) || (!atoms.is_empty() && self.kinds().len() == 1);
+        let is_only =
+            |kind: &Atom| atoms.iter().all(|(_, it)| it.value == *kind) && self.contents().all(|it| it == kind);
+        let is_sure = atoms.iter().any(|(_, it)| it.at != INITIAL || is_only(&it.value));
         let has_jumped = self.views.as_ref().is_some_and(|views| views.has_jumped);
         let is_inside = |it: &&Fields<A>| it.atoms.is_empty() && it.increments.is_bottom();
         let are_bottom = [

@@ -32,7 +32,8 @@ const RESP3: &str = "RESP3";
 enum Change {
     Set(Value),
     Remove,
-    Add(i64),
+    /// An amount, and the sum. That is set instead if all increments together would overflow.
+    Add(i64, Value),
     /// Adds to a number that is a float afterwards, also if the sum is whole.
     AddFloat {
         amount: f64,
@@ -50,7 +51,7 @@ impl Change {
             Self::Set(value) => document::measure(value).0,
             Self::Insert(_, all) => all.iter().map(|value| document::measure(value).0).sum(),
             Self::Append(text) => text.len(),
-            Self::Remove | Self::Add(_) | Self::AddFloat { .. } => 0,
+            Self::Remove | Self::Add(..) | Self::AddFloat { .. } => 0,
         }
     }
 
@@ -58,7 +59,10 @@ impl Change {
         match self {
             Self::Set(value) => root.at(place, |it| it.set(value)),
             Self::Remove => root.remove_at(place),
-            Self::Add(amount) => root.at(place, |it| it.add(amount)),
+            Self::Add(amount, sum) => root.at(place, |it| match it.add(amount) {
+                Err(crdt::Error::Overflow) => it.set(sum),
+                done => done,
+            }),
             Self::AddFloat { amount, is_whole: true } => root.at(place, |it| it.add_as_float(amount)),
             Self::AddFloat { amount, is_whole: false } => root.at(place, |it| it.add_float(amount)),
             Self::Append(text) => root.at(place, |it| it.text().push(&text)),

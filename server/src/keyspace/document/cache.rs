@@ -133,7 +133,7 @@ impl OpenDocument<'_> {
 
     /// Forgets all removals.
     pub(crate) fn compact(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
-        self.write(false, keys, |it, author, keys| it.compact_all(author, keys).map(|()| Part::Snapshot))?
+        self.write(false, keys, |it, author, keys| it.compact_all(author, u64::MAX, keys).map(|()| Part::Snapshot))?
             .map_err(failure)
     }
 

@@ -38,14 +38,14 @@ impl Document {
         keys: &Keys<'_, '_>,
     ) -> Result<bool, Failure> {
         let Some(mark) = &self.mark else { return Ok(self.bytes() > MIN_BYTES) };
-        let is_private = self.records_devices && !self.has_devices;
+        let is_private = self.is_private();
         let has_grown = self.snapshot_sizes().sum::<usize>() > mark.bytes + mark.bytes / 2 + MIN_BYTES;
         let is_due = (is_private && has_grown) || keys.now_ms().saturating_sub(mark.at_ms) >= horizon_ms;
         if !is_due || !mark.dots.iter().all(|dot| keys.is_settled(dot)) {
             return Ok(false);
         }
         if is_private && keys.is_alone() {
-            self.compact_all(author, keys)?;
+            self.compact_all(author, u64::MAX, keys)?;
         } else {
             self.hub.compact(author, keys.now_ms(), Horizon::Mark(&mark.removed.0)).map_err(failure)?;
             if is_private {
@@ -56,10 +56,21 @@ impl Document {
         Ok(true)
     }
 
-    /// Forgets all removals, whoever has yet to see them.
-    pub(super) fn compact_all(&mut self, author: &mut Author, keys: &Keys<'_, '_>) -> Result<(), Failure> {
+    fn is_private(&self) -> bool {
+        self.records_devices && !self.has_devices
+    }
+
+    /// Forgets all removals, whoever has yet to see them. Rewriting a text or array would take the places of a device's
+    /// offline edits, so with devices that is done only if the document still exceeds `limit_bytes`.
+    pub(super) fn compact_all(
+        &mut self,
+        author: &mut Author,
+        limit_bytes: u64,
+        keys: &Keys<'_, '_>,
+    ) -> Result<(), Failure> {
         self.hub.compact(author, keys.now_ms(), Horizon::Now).map_err(failure)?;
-        if self.hub.rewrite_sequences(author, keys.now_ms()).map_err(failure)? != Part::None {
+        let rewrites = self.is_private() || self.hub.snapshot().len() as u64 > limit_bytes;
+        if rewrites && self.hub.rewrite_sequences(author, keys.now_ms()).map_err(failure)? != Part::None {
             self.hub.compact(author, keys.now_ms(), Horizon::Now).map_err(failure)?;
         }
         Ok(())

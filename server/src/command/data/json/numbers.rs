@@ -54,7 +54,7 @@ fn change(arguments: &Arguments<'_>, number: &Number, by: &Number) -> Result<Cha
             let sum = result((i64::checked_add, |one, other| one + other), number, by)?;
             let is_whole = sum.as_f64().is_some_and(|sum| sum.fract() == 0.0);
             Ok(match by.as_i64().filter(|_| !number.is_f64() || !is_whole) {
-                Some(whole) => Change::Add(whole),
+                Some(whole) => Change::Add(whole, sum.into()),
                 None if by.is_i64() && by.as_f64().is_some_and(|by| by.abs() > 2_f64.powi(53)) => {
                     Change::Set(sum.into())
                 }
