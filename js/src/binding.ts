@@ -8,7 +8,7 @@ import type { Path } from "./paths.js";
 export interface BindingOptions {
   /** The label of this user's caret for the others. The default is the subject of the token. */
   name?: string;
-  /** Called when an edit fails, after which the editor shows the document again. The default is `console.error`. */
+  /** Called when an edit fails, after which the editor shows an open document again. The default is `console.error`. */
   onError?: (error: unknown) => void;
 }
 
@@ -103,15 +103,15 @@ export class Binding {
     this.refresh();
   }
 
-  /** Makes the edit that the editor already shows. The splices apply in order. */
-  edit(splices: Splice[]): void {
+  /** Makes the edit that the editor already shows. The splices apply in order. An input method's later steps `join` its first. */
+  edit(splices: Splice[], joins = false): void {
     const [first] = splices;
     if (!first) return;
     const inserts = first.inserted !== "";
     const ends = inserts ? [first.index] : [first.index, first.index + first.removed];
     const isKeystroke = splices.length === 1 && [...first.inserted.slice(0, 3)].length <= 1;
     const continues = isKeystroke && inserts === this.#group.inserts && ends.includes(this.#group.index);
-    const name = continues ? this.#group.name : `binding ${++lastGroup}`;
+    const name = continues || joins ? this.#group.name : `binding ${++lastGroup}`;
     this.#group = { name, inserts, index: isKeystroke ? first.index + first.inserted.length : -1 };
     this.#as("edit", () =>
       this.document.edit((draft) => splices.forEach((it) => draft.splice(this.path, it.index, it.removed, it.inserted)), { group: name, origin: this }),

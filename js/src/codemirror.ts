@@ -68,7 +68,7 @@ function send(binding: Binding, update: ViewUpdate): void {
   for (const { changes } of own) {
     changes.iterChanges((from, to, index, _, inserted) => splices.push({ index, removed: to - from, inserted: inserted.toString() }));
   }
-  binding.edit(splices);
+  binding.edit(splices, own.every((it) => it.isUserEvent("input.type.compose") && !it.isUserEvent("input.type.compose.start")));
   if (update.view.hasFocus && (update.focusChanged || update.selectionSet || splices.length > 0)) binding.select();
 }
 

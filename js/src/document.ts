@@ -120,7 +120,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
 
   /** The number of this device's edits that no node has confirmed. After a crash it may be too high until a node answers. */
   get unsent(): number {
-    return this.#unsent;
+    return this.#isStale || this.#closed ? this.#unsent : this.#call<number>("unsent").result;
   }
 
   /** The other devices that show a presence. */
@@ -177,8 +177,11 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
    * as it was before the edit. If storing fails, all edits that are not stored are reverted and rejected, and none is uploaded.
    */
   edit(change: (draft: Draft<T>) => void, options?: EditOptions): Promise<void> {
-    const group = options?.group;
-    const edit = () => this.#call("edit", group === undefined ? `[${record(change)}]` : `[${record(change)},${stringify(group)}]`);
+    const [group, isReverted] = [options?.group, this.#isStale];
+    const edit = (): Response<unknown> => {
+      const steps = record(change, isReverted);
+      return this.#call("edit", group === undefined ? `[${steps}]` : `[${steps},${stringify(group)}]`);
+    };
     return this.#atOnce(edit, options?.origin);
   }
 
@@ -187,6 +190,8 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
    * They lose against every edit, and count once however many devices supply them.
    */
   initialize(initial: Initial<T>): Promise<boolean> {
+    // Waiting for a turn would hold back later edits, whose indexes would become stale.
+    if (this.#isCurrent && !this.#call<boolean>("isEmpty").result) return Promise.resolve(false);
     const change = (typeof initial === "function" ? initial : (draft: Draft) => draft.set([], initial as JsonInput)) as (draft: Draft) => void;
     return this.#inOrder(() => this.#announce(this.#call<boolean>("initialize", record(change))));
   }
@@ -287,17 +292,27 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     this.emit("change", changes);
   }
 
+  /** Whether a change can apply now. */
+  get #isCurrent(): boolean {
+    return this.#queued === 0 && !this.#isStale && !this.#closed;
+  }
+
   /** Makes an edit now, and stores it in the next turn. */
   #atOnce(edit: () => Response<unknown>, origin?: unknown): Promise<void> {
-    if (this.#queued > 0 || this.#isStale || this.#closed) return this.#inOrder(() => void this.#announce(edit(), origin));
+    if (!this.#isCurrent) return this.#inOrder(() => void this.#announce(edit(), origin));
     let response: Response<unknown>;
+    // An edit that is begun within this one follows it.
+    this.#queued += 1;
     try {
       response = edit();
     } catch (error) {
       return Promise.reject(error);
+    } finally {
+      this.#queued -= 1;
     }
     const { stored } = (this.#batch ??= this.#newBatch());
     this.#announce(response, origin);
+    if (this.#status.state === "synced") this.#show({ state: "syncing" });
     return stored;
   }
 
@@ -316,7 +331,7 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     // A log may grant a turn within the call, before the batch is the current one.
     void Promise.resolve()
       .then(() => this.#log.exclusive(store))
-      .catch((error: unknown) => this.#batch === batch && (this.#discard(error), this.#showFailure(error)));
+      .catch((error: unknown) => this.#batch === batch && (this.#discard(error), this.#showFailure(error), this.#inBackground(() => {})));
     return batch;
   }
 
@@ -412,7 +427,8 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     this.#count(unsent);
     if (peers && JSON.stringify(peers) !== JSON.stringify(this.#peers)) this.emit("peers", (this.#peers = peers));
     this.#polled = status ?? this.#polled;
-    if (this.#polled !== this.#status) this.#show(this.#polled);
+    const hasEditedSince = this.#batch !== undefined && this.#polled.state === "synced";
+    if (this.#polled !== this.#status && !hasEditedSince) this.#show(this.#polled);
     else if (this.#status.state === "failed") this.#scheduleRetry();
     batch?.resolve();
   }

@@ -34,13 +34,16 @@ export function stringifyPath(path: unknown): string {
   return `[${json}]`;
 }
 
-/** Returns the JSON of the steps that `change` makes, each as its name and arguments. */
-export function record<T>(change: (draft: Draft<T>) => unknown): string {
+/** Returns the JSON of the steps that `change` makes, each as its name and arguments. `isReverted` refuses steps with an index. */
+export function record<T>(change: (draft: Draft<T>) => unknown, isReverted = false): string {
   let steps = "";
   let isOver = false;
   const step = (name: keyof Draft, count: number) => (...given: unknown[]) => {
     if (isOver) throw new TypeError("a draft can be used only until the function of its edit returns");
     if (given.length < count) throw new TypeError(`${name} takes ${count} arguments`);
+    if (isReverted && (count > 2 || [given[0]].flat().some((key) => typeof key === "number"))) {
+      throw new Error("earlier edits could not be stored and were reverted, so the indexes of this one are stale");
+    }
     let json = `["${name}",${stringifyPath(given[0])}`;
     for (let at = 1; at < count; at += 1) json += `,${stringify(given[at])}`;
     steps += steps ? `,${json}]` : `${json}]`;

@@ -24,7 +24,7 @@ type Member<T, Key> = T extends readonly (infer Element)[] ? Element : Key exten
 export type At<T, P> = Json extends T ? Json : P extends readonly [infer Key, ...infer Rest] ? At<Member<NonNullable<T>, Key>, Rest> : T;
 
 /** The values that can be stored in the place of a `V`. */
-export type Input<V> = Json extends V ? JsonInput : V;
+export type Input<V> = Json extends V ? JsonInput : Exclude<V, undefined>;
 
 /** The values that can be stored in an array of type `V`. */
 export type ElementInput<V> = Json extends V ? JsonInput : Input<Member<NonNullable<V>, number>>;

@@ -69,7 +69,7 @@ export function usePresence<T>(document: Document<T> | undefined, own: Record<st
   return useDocumentState(document, "peers", () => document?.peers ?? NOBODY);
 }
 
-/** Returns the `ref` that binds a textarea to a text. The textarea needs no `value` and no `onChange`. */
+/** Returns the `ref` that binds a textarea to a text. The textarea needs no `value` and no `onChange`, and is read-only until the document is open. */
 export function useTextarea<T, const P extends PathOf<T>>(
   document: Document<T> | undefined,
   path: PathTo<T, P, string>,
@@ -78,6 +78,11 @@ export function useTextarea<T, const P extends PathOf<T>>(
   const [area, setArea] = useState<HTMLTextAreaElement | null>(null);
   const [json, { name }, latest] = [JSON.stringify(path), options, useLatest(options)];
   useEffect(() => {
+    if (area && !document) {
+      const { readOnly } = area;
+      Object.assign(area, { value: "", readOnly: true });
+      return () => void (area.readOnly = readOnly);
+    }
     const onError = (error: unknown): void => (latest.current.onError ?? console.error)(error);
     return document && area ? bindTextarea(document as unknown as Document, JSON.parse(json) as Path, area, { name, onError }) : undefined;
   }, [document, area, json, name, latest]);

@@ -9,6 +9,8 @@ export type { BindingOptions } from "./binding.js";
 /** The properties that decide where a character appears. */
 const LAYOUT = /^(font|padding|letter-spacing|word-|line-height|text-(align|indent|transform|wrap)|tab-size|white-space|overflow-wrap|direction)/;
 
+type Range = [start: number, end: number];
+
 /** A textarea would drop a carriage return, so it shows a symbol of the same length. */
 function shown(text: string): string {
   return text.replaceAll("\r", "␍");
@@ -21,6 +23,13 @@ function applied(text: string, { index, removed, inserted }: Splice): string {
 /** Returns an index after a splice. Text that is inserted at the index comes after it. */
 function moved(at: number, { index, removed, inserted }: Splice): number {
   return at <= index ? at : Math.max(at - removed, index) + inserted.length;
+}
+
+/** Returns what a splice leaves of a range. */
+function remains([start, end]: Range, { index, removed, inserted }: Splice): Range[] {
+  const shift = inserted.length - removed;
+  const parts: Range[] = [[start, Math.min(end, index)], [Math.max(start, index + removed) + shift, end + shift]];
+  return parts.filter(([from, to]) => from < to);
 }
 
 /** Draws carets on a transparent copy of the text that lies over the textarea. */
@@ -85,7 +94,8 @@ class Textarea implements Editor {
     const { area } = this;
     const { selectionStart, selectionEnd, selectionDirection, scrollTop } = area;
     area.setRangeText(shown(splice.inserted), splice.index, splice.index + splice.removed, "end");
-    if (!isUndo) area.setSelectionRange(moved(selectionStart, splice), moved(selectionEnd, splice), selectionDirection);
+    const [left, caret] = [remains([selectionStart, selectionEnd], splice), moved(selectionStart, splice)];
+    if (!isUndo) area.setSelectionRange(left[0]?.[0] ?? caret, left.at(-1)?.[1] ?? caret, selectionDirection);
     area.scrollTop = scrollTop;
   }
 
@@ -93,7 +103,13 @@ class Textarea implements Editor {
     if (!this.#held) this.overlay.show(carets);
   }
 
+  /** Shows the text again after a script or a form's reset has changed the value, which is no edit. */
+  restore(): void {
+    if (!this.#held && this.area.value !== shown(this.#text)) this.area.value = shown(this.#text);
+  }
+
   beginComposition(): void {
+    this.restore();
     this.#held = { text: this.#text, splices: [] };
   }
 
@@ -103,14 +119,17 @@ class Textarea implements Editor {
     if (this.#held && !isComposed) return [];
     const { text, splices } = this.#held ?? { text: this.#text, splices: [] };
     const typed = difference(shown(text), area.value, area.selectionEnd);
-    const [start, end] = [typed.index, typed.index + typed.removed].map((index) => splices.reduce(moved, index)) as [number, number];
-    const splice = { index: start, removed: end - start, inserted: typed.inserted };
-    [this.#text, this.#held] = [applied(this.#text, splice), undefined];
+    const replaced: Range[] = typed.removed > 0 ? [[typed.index, typed.index + typed.removed]] : [];
+    const ranges = splices.reduce((all, splice) => all.flatMap((range) => remains(range, splice)), replaced);
+    const caret = ranges[0]?.[0] ?? splices.reduce(moved, typed.index);
+    const edits = ranges.reverse().map(([start, end]) => ({ index: start, removed: end - start, inserted: "" }));
+    if (typed.inserted) edits.push({ index: caret, removed: edits.pop()?.removed ?? 0, inserted: typed.inserted.replaceAll("␍", "\r") });
+    [this.#text, this.#held] = [edits.reduce(applied, this.#text), undefined];
     if (splices.length > 0) {
-      area.value = shown(this.#text);
-      area.setSelectionRange(start + splice.inserted.length, start + splice.inserted.length);
+      this.restore();
+      area.setSelectionRange(caret + typed.inserted.length, caret + typed.inserted.length);
     }
-    return splice.removed > 0 || splice.inserted ? [splice] : [];
+    return edits;
   }
 }
 
@@ -133,7 +152,8 @@ export function bindTextarea<T, const P extends PathOf<T>>(
   on("input", () => binding.edit(editor.takeInput(false)));
   on("compositionstart", () => editor.beginComposition());
   on("compositionend", () => binding.edit(editor.takeInput(true)));
-  on("beforeinput", (event) => event.inputType.startsWith("history") && revert(event, event.inputType === "historyUndo"));
+  on("beforeinput", (event) => (event.inputType.startsWith("history") ? revert(event, event.inputType === "historyUndo") : editor.restore()));
+  area.form?.addEventListener("reset", () => setTimeout(() => ended.signal.aborted || editor.restore()), { signal: ended.signal });
   on("keydown", (event) => {
     const key = (event.ctrlKey || event.metaKey) && !event.altKey && !event.isComposing && event.key.toLowerCase();
     if (key === "z" || key === "y") revert(event, key === "z" && !event.shiftKey);

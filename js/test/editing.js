@@ -80,6 +80,41 @@ test("an edit waits behind a reset and behind initial values", async () => {
   assert.deepEqual(document.value, [3]);
 });
 
+test("initial values do not hold back the edits of a document that has contents", async () => {
+  const [document, client] = await open("initial");
+  await document.edit((draft) => draft.setText([], "a")).then(() => document.synced());
+  const again = [document.initialize("b"), client.document(document.key, { initial: "b" })];
+  void document.edit((draft) => draft.splice([], 1, 0, "!"));
+  assert.deepEqual([document.value, document.status.state, document.unsent], ["a!", "syncing", 1]);
+  await Promise.all(again);
+});
+
+test("an edit with an index is refused while edits that were not stored still show", async () => {
+  const guards = {};
+  const [document] = await open("reverted", { storage: guarded(guards), online: false });
+  await document.edit((draft) => draft.setText(["t"], "keep"));
+  let late;
+  guards.write = () => {
+    guards.write = undefined;
+    guards.read = () => {
+      guards.read = undefined;
+      const edits = [(draft) => draft.splice(["t"], 0, 2, ""), (draft) => draft.set(["n"], 1)];
+      late = Promise.allSettled(edits.map((edit) => document.edit(edit)));
+    };
+    throw new Error("the disk fails");
+  };
+  await assert.rejects(document.edit((draft) => draft.splice(["t"], 0, 0, "XX")), /disk/);
+  assert.deepEqual([(await late).map((it) => it.status), document.value], [["rejected", "fulfilled"], { t: "keep", n: 1 }]);
+});
+
+test("an edit that is begun within another follows it", async () => {
+  const [document] = await open("nested", { online: false });
+  let inner;
+  await document.edit((draft) => ((inner = document.edit((draft) => draft.push([], 2))), draft.push([], 1)));
+  await inner;
+  assert.deepEqual(document.value, [1, 2]);
+});
+
 test("views that follow only events equal their documents, also when listeners edit", async () => {
   const random = seeded(7);
   const pick = (all) => all[random(all.length)];

@@ -137,6 +137,16 @@ async def undo_and_compose(pages, lines):
     await press(ann, "Control+z")
     await until(pages, title="> Pangrams + typing tests")
 
+    # A selection leaves out what another inserts at its start, and a value that a script has set is no edit.
+    await press(ann, "Home", "Shift+ArrowRight")
+    await bob.get_by_label("title").press("Home")
+    await bob.keyboard.type("<")
+    await until(pages, title="<> Pangrams + typing tests")
+    await press(ann, "-")
+    await ann.get_by_label("title").evaluate("area => area.value = ''")
+    await press(ann, ".")
+    await until(pages, title="<- Pangrams + typing tests.")
+
     # A Redis client writes line ends that editors would normalize.
     assert redis(2, "JSON.SET", "note:shared", "$", json.dumps({"title": "a\r\nb", "body": "c\r\nd"})) == "OK"
     await until(pages, ["c\r", "d"], "a␍\nb")

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 
 use crdt::hub::{Device, Secret, Status};
-use crdt::{Bias, ChangeEvent, ChangeKind, Json, Loaded, Storage, Text, TextCursor, Unit};
+use crdt::{Bias, ChangeEvent, ChangeKind, DotStore as _, Json, Loaded, Storage, Text, TextCursor, Unit};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -141,6 +141,7 @@ impl Document {
             "follow" => return Ok(device.follow(bytes).into()),
             "takeOver" => return Ok(device.take_over(open(argument, bytes, Rc::clone(&self.write))?)?.into()),
             "initialize" => return Ok(device.initialize(|root| edit(argument, root))?.into()),
+            "isEmpty" => return Ok(device.is_bottom().into()),
             "unsent" => return Ok(device.unsent().into()),
             "subscribe" => self.changes = Some(device.subscribe()),
             "save" => device.save()?,
