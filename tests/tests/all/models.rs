@@ -6,6 +6,7 @@
 //! header. (Lamport, *Specifying Systems*, 2002; `stateright` explores.)
 
 mod causal_order;
+mod change_feed;
 mod moves;
 mod removals;
 mod retired_incarnations;
