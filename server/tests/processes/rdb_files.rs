@@ -7,12 +7,12 @@ use crate::migration::{SERVERS, assert_same, write};
 use crate::support::{Process, Redis, dotted, error_of, in_memory, stdout_of, three_nodes};
 
 fn text(path: &Path) -> &str {
-    path.to_str().unwrap()
+    path.to_str().expect("a UTF-8 path")
 }
 
 /// Saves a node's keys in a new directory, and returns that.
 fn saved(node: &Process) -> tempfile::TempDir {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().expect("a temporary directory");
     stdout_of(&dotted(&[
         "backup",
         text(&directory.path().join("dump.rdb")),

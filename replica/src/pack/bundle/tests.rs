@@ -39,7 +39,7 @@ fn changes(first_counter: u64) -> Vec<Change> {
         (Place::Key(b"cart".to_vec()), None, vec![dot(1, 1), dot(1, 2), dot(2, 5)]),
         (Place::Partition, None, vec![dot(2, 1)]),
     ];
-    let change = |((place, content, seen), counter): ((Place, Option<Content<Actor>>, Vec<Dot>), u64)| Change {
+    let change = |((place, content, seen), counter): ((_, Option<_>, Vec<Dot>), u64)| Change {
         place,
         dot: dot(1, counter),
         entry: content.map(|content| Entry { at: Hlc(1_790_000_000_000 << 16), content }),

@@ -57,7 +57,8 @@ fn record(nodes: &mut Nodes) -> Rc<RefCell<Vec<(usize, bool)>>> {
     let sent = Rc::<RefCell<Vec<_>>>::default();
     let log = Rc::clone(&sent);
     nodes.lose(move |_, _, message| {
-        log.borrow_mut().push((postcard::to_allocvec(message).unwrap().len(), matches!(message, Message::Bundle(_))));
+        log.borrow_mut()
+            .push((postcard::to_allocvec(message).expect("it encodes").len(), matches!(message, Message::Bundle(_))));
         false
     });
     sent

@@ -32,12 +32,15 @@ struct Waiting {
     partition: PartitionId,
 }
 
+/// The requests for a worker, and the results of its own.
+type Unsent = (Vec<(RequestId, Box<Request>)>, Vec<(RequestId, Brief)>);
+
 #[derive(Default)]
 pub(super) struct Shorts {
     slab: Vec<Option<Waiting>>,
     free_indexes: Vec<u32>,
-    /// By worker: the requests for it, and the results of its own.
-    unsent: Vec<(Vec<(RequestId, Box<Request>)>, Vec<(RequestId, Brief)>)>,
+    /// By worker.
+    unsent: Vec<Unsent>,
     has_unsent: bool,
     /// The results that the core has just given.
     pub(super) briefs: Vec<(RequestId, Brief)>,

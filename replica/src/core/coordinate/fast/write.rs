@@ -24,6 +24,7 @@ pub(super) fn is_eligible(key: &[u8], write: &Write) -> bool {
 
 impl Core {
     /// Executes a write, and packs its delta for the other owners.
+    #[expect(clippy::boxed_local, reason = "the request arrives boxed, and unboxing would copy it")]
     pub(super) fn write_fast(&mut self, step: &mut Step<'_>, caller: Caller, plan: Plan, request: Box<Request>) {
         let Operation::Write(write) = &request.operation else { return };
         let partition = request.partition;
