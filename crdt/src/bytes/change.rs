@@ -6,7 +6,7 @@ use causal::{DoubleSpentDot, Reader};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::bytes::{StoreBytes, StoreReader, StoreWriter, name_of};
-use crate::{Delta, ItemBytes, State, Unit};
+use crate::{Delta, ItemBytes, State};
 
 /// A change to one place of an object. Events carry the new values and apply in order, so they are enough to keep a view.
 ///
@@ -186,24 +186,6 @@ pub struct TextOffset {
     pub utf16: usize,
     /// The UTF-8 bytes before it.
     pub utf8: usize,
-}
-
-impl TextOffset {
-    pub(crate) fn of(self, unit: Unit) -> usize {
-        match unit {
-            Unit::Char => self.chars,
-            Unit::Utf16 => self.utf16,
-            Unit::Utf8 => self.utf8,
-        }
-    }
-
-    pub(crate) fn plus(self, other: Self) -> Self {
-        Self { chars: self.chars + other.chars, utf16: self.utf16 + other.utf16, utf8: self.utf8 + other.utf8 }
-    }
-
-    pub(crate) fn minus(self, other: Self) -> Self {
-        Self { chars: self.chars - other.chars, utf16: self.utf16 - other.utf16, utf8: self.utf8 - other.utf8 }
-    }
 }
 
 impl fmt::Display for PathSegment {

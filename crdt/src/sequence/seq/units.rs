@@ -7,6 +7,24 @@ use crate::sequence::seq::draft::Piece;
 use crate::sequence::seq::span::Span;
 use crate::{Edit, TextOffset, Unit};
 
+impl TextOffset {
+    pub(crate) fn of(self, unit: Unit) -> usize {
+        match unit {
+            Unit::Char => self.chars,
+            Unit::Utf16 => self.utf16,
+            Unit::Utf8 => self.utf8,
+        }
+    }
+
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self { chars: self.chars + other.chars, utf16: self.utf16 + other.utf16, utf8: self.utf8 + other.utf8 }
+    }
+
+    fn minus(self, other: Self) -> Self {
+        Self { chars: self.chars - other.chars, utf16: self.utf16 - other.utf16, utf8: self.utf8 - other.utf8 }
+    }
+}
+
 /// Advances over characters for as long as they end at or before an index.
 fn advance(from: TextOffset, unit: Unit, index: usize, characters: impl Iterator<Item = char>) -> TextOffset {
     let ends = characters.scan(from, |end, character| {
