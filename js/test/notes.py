@@ -188,7 +188,7 @@ async def play(address):
     assert not errors, errors
 
 
-with tempfile.TemporaryDirectory() as data:
+with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as data:
     demo = subprocess.Popen([dotted, "demo", "--port", str(port), "--data", data], stdout=subprocess.DEVNULL)
     site = subprocess.Popen(["node", "examples/notes/serve.js", "0"], stdout=subprocess.PIPE, text=True)
     try:

@@ -118,7 +118,7 @@ def play(browser, address):
     assert not errors, errors
 
 
-with tempfile.TemporaryDirectory() as data, sync_playwright() as playwright:
+with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as data, sync_playwright() as playwright:
     demo = subprocess.Popen([dotted, "demo", "--port", str(port), "--data", data], stdout=subprocess.DEVNULL)
     site = subprocess.Popen(["node", "examples/shopping/serve.js", "0"], stdout=subprocess.PIPE, text=True)
     try:

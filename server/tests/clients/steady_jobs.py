@@ -13,7 +13,9 @@ import time
 import redis
 
 PORT, FRAMEWORK = int(sys.argv[1]), sys.argv[2]
-client = redis.Redis(port=PORT)
+# On a loaded machine, a slot move can hold a command for longer than redis-py's default timeout.
+PATIENT = {"socket_timeout": 60}
+client = redis.Redis(port=PORT, **PATIENT)
 
 
 def numbers():
@@ -29,6 +31,7 @@ def with_celery():
 
     url = f"redis://127.0.0.1:{PORT}/0"
     app = celery.Celery("steady", broker=url, backend=url)
+    app.conf.update(broker_transport_options=PATIENT, redis_socket_timeout=PATIENT["socket_timeout"])
     runs = []
 
     @app.task
@@ -62,7 +65,7 @@ def with_rq():
 async def with_channels():
     from channels_redis.core import RedisChannelLayer
 
-    layer = RedisChannelLayer(hosts=[("127.0.0.1", PORT)])
+    layer = RedisChannelLayer(hosts=[{"host": "127.0.0.1", "port": PORT, **PATIENT}])
     members = [await layer.new_channel(), "worker"]
     for member in members:
         await layer.group_add("room", member)

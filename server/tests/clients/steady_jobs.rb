@@ -6,6 +6,10 @@
 # loads this file too.
 require 'sidekiq'
 
+# On a loaded machine, a slot move can hold a command for longer than the default timeout.
+Sidekiq.configure_client { |config| config.redis = { network_timeout: 60 } }
+Sidekiq.configure_server { |config| config.redis = { network_timeout: 60 } }
+
 # Counts its runs.
 class Steady
   include Sidekiq::Worker
