@@ -57,11 +57,11 @@ pub struct Durable<S: StoreBytes, T = Directory> {
     deferral: Option<Deferral<S>>,
 }
 
-/// What a rebase of the deferred edits needs to know of the state before them.
+/// The parts of the state before the deferred edits that a rebase of them needs.
 pub(crate) struct Deferral<S> {
     /// The last counter of this actor.
     pub(crate) last_dot: u64,
-    /// What the edits have replaced, as far as `is_needed` selects it.
+    /// The replaced values that `is_needed` selects.
     pub(crate) replaced: Vec<S>,
     is_needed: fn(&S) -> bool,
 }

@@ -78,7 +78,7 @@ pub(crate) enum Direction {
     Redo,
 }
 
-/// What an edit added, and what it removed.
+/// The additions and the removals of an edit.
 type Effect<S> = [S; 2];
 
 /// The edits that can be undone and redone.

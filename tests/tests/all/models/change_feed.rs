@@ -43,7 +43,7 @@ struct Replica {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct World {
     replicas: [Replica; NODES],
-    /// What each event had seen.
+    /// The causal past of each event.
     pasts: [Set; EVENTS],
     minted: usize,
     deletions: Set,
