@@ -132,7 +132,7 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
         self.join_and_index(own, delta, theirs);
     }
 
-    /// What a concurrent edit has left of a removed item is garbage too.
+    /// The concurrent edits of a removed item are garbage too.
     fn each_garbage(&self, cut: &Cut<A>, visit: &mut VisitRun<'_, A>) {
         self.slots.each_garbage(cut, visit);
         self.items.each_garbage(cut, visit);

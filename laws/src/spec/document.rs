@@ -20,7 +20,7 @@ pub enum DocumentCommand {
     Initialize,
     /// Sets the member `x` or `y` to a number, which is also the time in seconds. The clock of the first replica may be ahead.
     Write(String, u32),
-    /// The same, by reading the whole document, changing the member and setting the whole document.
+    /// Like `Write`, as a read-modify-write of the whole document.
     Rewrite(String, u32),
     /// Adds so many sixtieths to the member `total`.
     Add(i64),
@@ -57,7 +57,7 @@ pub struct DocumentValue {
     pub is_remnant: bool,
 }
 
-/// A JSON document whose merges show what somebody wrote.
+/// The merge rules of a JSON document.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Document;
 

@@ -60,8 +60,8 @@ impl Document {
         self.records_devices && !self.has_devices
     }
 
-    /// Forgets all removals, whoever has yet to see them. Rewriting a text or array would take the places of a device's
-    /// offline edits, so with devices that is done only if the document still exceeds `limit_bytes`.
+    /// Compacts all removals, including those that a replica has not seen. Rewriting a text or array misplaces the offline
+    /// edits of devices, so a synced document is rewritten only if it still exceeds `limit_bytes`.
     pub(super) fn compact_all(
         &mut self,
         author: &mut Author,
