@@ -87,8 +87,10 @@ impl Capabilities {
     /// Its application moves existing keys between slots, shares the classes of keyspace events that clients want, and
     /// compacts documents.
     pub const SLOT_MOVES: Self = Self(536_870_912);
+    /// Writes and indexes the entries of [change feeds](crate::Core::set_feeds).
+    pub const FEEDS: Self = Self(1_073_741_824);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::SLOT_MOVES.with_earlier();
+    pub const OURS: Self = Self::FEEDS.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 

@@ -53,6 +53,7 @@ use crate::error::StoreError;
 use crate::id::{Actor, NodeId, PARTITIONS, PartitionId};
 use crate::layout::View;
 use crate::message::{Message, Ticket};
+use crate::model::feed;
 use crate::operation::{Answer, Failure};
 use crate::partition::procedure::{NoProcedures, Procedures};
 use crate::partition::{IndexBudget, Limits, Partition, Partitions};
@@ -273,6 +274,15 @@ impl Core {
             self.partitions_without_hint_room.clear();
         }
         self.settings = settings;
+    }
+
+    /// Sets the prefixes of the keys that have a change feed, which [`Keys::read_feed`](crate::Keys::read_feed) reads.
+    ///
+    /// A write to such a key has one more event for each of its feeds. A feed is complete once every node has it, and the
+    /// keys that were written before have been [added](crate::Keys::add_to_feeds).
+    pub fn set_feeds(&mut self, prefixes: &[Vec<u8>]) {
+        let hidden_keys = prefixes.iter().map(|prefix| feed::key_of(prefix)).collect();
+        self.partitions.iter_mut().for_each(|partition| partition.set_feeds(&hidden_keys));
     }
 
     /// Handles one event and appends the resulting actions to `out`. It is a [turn](Core::turn) of that one event.

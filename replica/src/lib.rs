@@ -121,8 +121,8 @@ pub use operation::{
 pub use pack::bundle::Items;
 pub use partition::procedure::{Mapped, NoProcedures, Procedures};
 pub use partition::{
-    Applied, Evictable, Evicted, EvictionCandidate, Keys, Locate, MergeNote, Noted, Replay, Start, VisitCell,
-    VisitValues, WriteNote, introduce_anew,
+    Applied, Evictable, Evicted, EvictionCandidate, FeedChange, FeedGap, FeedPage, FeedPosition, Keys, Locate,
+    MergeNote, Noted, Replay, Start, VisitCell, VisitValues, WriteNote, introduce_anew,
 };
 pub use placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Move, Owners, Plan, Role, plan};
 pub use quorum::{AckLevel, Holder, Locality, Part, Quorum, QuorumKind, Receipt};

@@ -20,6 +20,8 @@ mod eviction;
 mod execute;
 mod expiry;
 mod expiry_index;
+mod feed;
+mod feed_index;
 mod field_expiry;
 mod field_index;
 mod held;
@@ -66,6 +68,7 @@ pub use eviction::{Evictable, Evicted, EvictionCandidate};
 pub(crate) use execute::{SpanOutcome, WriteOp};
 pub(crate) use inspect::KeyView;
 pub use keys::Keys;
+pub use keys::feed::{FeedChange, FeedGap, FeedPage, FeedPosition};
 pub use merge::MergeNote;
 pub(crate) use merge::Merged;
 pub use noted::{Noted, WriteNote};
@@ -92,6 +95,7 @@ use crate::id::{Actor, Dot, NodeId, PartitionId};
 use crate::message::{ClockNote, LastEvent};
 use crate::model::place::PlaceRef;
 use crate::pack::{ActorTable, key};
+use crate::partition::feed::Feeds;
 use crate::partition::lag::LagSamples;
 use crate::partition::log::DotLog;
 use crate::partition::lost::LostDots;
@@ -121,6 +125,8 @@ pub(crate) struct Partition {
     /// Whether the current transaction has changed `waiting`.
     is_waiting_dirty: bool,
     me: Actor,
+    /// The change feeds that its writes go to, if there are any.
+    feeds: Option<Box<Feeds>>,
     /// The last storage batch that changed this partition. An answer to a read may have to wait for its flush.
     pub(crate) last_batch: BatchSeq,
     /// The highest counter among this actor's dots that a peer or a client may have seen.
@@ -202,6 +208,7 @@ impl Partition {
             is_meta_unstored: false,
             is_waiting_dirty: false,
             me,
+            feeds: None,
             last_batch: BatchSeq::default(),
             max_observed_counter: ObservedCounter::default(),
             cluster: PartitionView { is_replica: true, ..PartitionView::default() },
@@ -265,6 +272,7 @@ impl Partition {
     pub(crate) fn replace_with(&mut self, mut copy: Self) {
         assert!(copy.id == self.id && copy.minted() >= self.minted(), "a job's copy must not let a dot be reused");
         copy.limits = self.limits;
+        copy.feeds = self.feeds.take();
         copy.peers = std::mem::take(&mut self.peers);
         copy.catch_up.may_be_stale = self.catch_up.may_be_stale;
         copy.catch_up.resumed_at_ms = self.catch_up.resumed_at_ms;
@@ -461,9 +469,14 @@ impl Partition {
         self.actors.number(&dot.actor);
         if dot.actor != self.me {
             self.announced.is_current = false;
-        } else if !self.announced.is_current && self.is_eager() {
-            // This node may have handed off its previous event.
-            self.add_needs(&needs::with_previous_dot(&Context::new(), &dot));
+        } else {
+            if !self.announced.is_current && self.is_eager() {
+                // This node may have handed off its previous event.
+                self.add_needs(&needs::with_previous_dot(&Context::new(), &dot));
+            }
+            if let Some(feeds) = &mut self.feeds {
+                feeds.note(place);
+            }
         }
         self.is_dirty = true;
         if self.is_alone() { txn.log_dot(self.id, &wal::dot_event(&dot)) } else { self.log(txn, &dot, place) }
@@ -515,7 +528,7 @@ impl Partition {
         assert!(!self.cluster.is_replica, "a replica never drops its copy");
         assert!(!self.has_waiting(), "a held delta is applied and handed off first");
         let tables = [record::keys, record::all_cells, record::residuals, record::actor_table];
-        let indexes = [record::expiry_index, record::field_index, record::pages];
+        let indexes = [record::expiry_index, record::field_index, record::feed_index, record::pages];
         let id = self.id;
         let prefixes = tables.into_iter().chain(indexes).map(|prefix_of| prefix_of(id));
         for prefix in prefixes.chain([DotTable::Log.prefix(self.id), DotTable::Resets.prefix(self.id)]) {

@@ -10,6 +10,7 @@
 //! 'X' p:2 h:6 len:4 key [kind:1 name]             -> Place      where a residual waits for the clock
 //! 'E' p:2 at:8 key                                -> nothing    the expiry index
 //! 'T' p:2 at:8 len:4 key field                    -> nothing    the expiry index of hash fields
+//! 'D' p:2 h:6 len:4 key node:16 incarnation:4 counter:8 -> name   the entries of a change feed by their dots
 //! 'F' p:2                                         -> [NodeId]   previous owners that may still serve, and the placement
 //! 'N' p:2                                         -> Waiting    unmet needs, and the transfers that wait; usually absent
 //! 'H' p:2 node:16 incarnation:4 counter:8         -> a held delta by its first dot: its last counter, needs and changes
@@ -27,6 +28,7 @@ use crate::context::Context;
 use crate::digest::hash_of;
 use crate::error::{DAMAGED, StoreError};
 use crate::id::{Actor, Cell, Dot, Entry, Incarnation, NodeId, PartitionId};
+use crate::model::feed;
 use crate::model::namespace::KeysByNamespace;
 use crate::model::place::{CellId, CellKind, Counts, PlaceRef};
 use crate::residual::Residual;
@@ -282,6 +284,11 @@ pub(crate) fn changed_key(record: &[u8]) -> Option<&[u8]> {
     if record.first() == Some(&b'K') { key_in(record).ok() } else { None }
 }
 
+/// As [`changed_key`], unless that is the hidden key of a feed.
+pub(crate) fn client_key(record: &[u8]) -> Option<&[u8]> {
+    changed_key(record).filter(|key| !feed::is_hidden(key))
+}
+
 /// The cell inside the key of a cell record.
 pub(crate) fn cell_in(record: &[u8]) -> Result<CellId, StoreError> {
     let damaged = || StoreError("a cell record has a damaged key".to_owned());
@@ -344,6 +351,29 @@ pub(crate) fn field_entry_in(record: &[u8]) -> Result<(u64, &[u8], &[u8]), Store
     Ok((at_ms, key, field))
 }
 
+/// The prefix of the indexes of a partition's change feeds.
+pub(crate) fn feed_index(partition: PartitionId) -> Vec<u8> {
+    table_prefix(b'D', partition)
+}
+
+/// The prefix of the index of the feed with this hidden key. A [dot](dot_bytes) follows it.
+pub(crate) fn feed_entries(partition: PartitionId, key: &[u8]) -> Vec<u8> {
+    key_path(b'D', partition, (key, hash_of(key)), DOT_BYTES)
+}
+
+/// The length of a dot in a path.
+pub(crate) const DOT_BYTES: usize = 28;
+
+/// Returns a dot as it stands in a path, where dots sort in their own order.
+#[inline]
+pub(crate) fn dot_bytes(dot: &Dot) -> [u8; DOT_BYTES] {
+    let mut bytes = [0; DOT_BYTES];
+    bytes[..16].copy_from_slice(dot.actor.node.0.as_bytes());
+    bytes[16..20].copy_from_slice(&dot.actor.incarnation.0.to_be_bytes());
+    bytes[20..].copy_from_slice(&dot.counter.to_be_bytes());
+    bytes
+}
+
 /// Returns the partition that the key of a record, a prefix of a partition's records, or the key of an edit belongs to.
 #[must_use]
 pub fn partition_of_record(key: &[u8]) -> Option<PartitionId> {
@@ -379,17 +409,16 @@ impl DotTable {
     }
 
     pub(crate) fn record(self, partition: PartitionId, dot: &Dot) -> Vec<u8> {
-        let node = dot.actor.node.0.as_bytes().as_slice();
-        let incarnation = dot.actor.incarnation.0.to_be_bytes();
-        let path = extended(self.prefix(partition), [node, &incarnation, &dot.counter.to_be_bytes()]);
+        let path = extended(self.prefix(partition), [&dot_bytes(dot)]);
         debug_assert_eq!(path.len(), LOG_KEY_BYTES, "a store knows log records by their length");
         path
     }
 
-    /// The dot inside a key of this table.
+    /// The dot with which a path ends.
     pub(crate) fn dot_in(record: &[u8]) -> Result<Dot, StoreError> {
         let damaged = || StoreError("a log record has a damaged key".to_owned());
-        let (node, rest) = record.get(3..).and_then(<[u8]>::split_first_chunk).ok_or_else(damaged)?;
+        let dot = record.last_chunk::<DOT_BYTES>().ok_or_else(damaged)?;
+        let (node, rest) = dot.split_first_chunk().ok_or_else(damaged)?;
         let (incarnation, counter) = rest.split_first_chunk().ok_or_else(damaged)?;
         let counter = u64::from_be_bytes(counter.try_into().map_err(|_| damaged())?);
         let incarnation = Incarnation(u32::from_be_bytes(*incarnation));

@@ -304,6 +304,11 @@ pub trait Clients {
     fn procedures(&self) -> Arc<dyn Procedures> {
         Arc::new(NoProcedures)
     }
+
+    /// Returns the prefixes of the keys that have a [change feed](Core::set_feeds).
+    fn feeds(&self) -> Vec<Vec<u8>> {
+        Vec::new()
+    }
 }
 
 struct World<'c> {

@@ -106,7 +106,7 @@ impl Batch {
     /// Iterates over the user keys that the batch changes, except those that it [clears](Batch::clears).
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
         let key_records = self.edits.range::<[u8], _>((Bound::Included(&b"K"[..]), Bound::Excluded(&b"L"[..])));
-        key_records.filter_map(|(path, _)| record::changed_key(path))
+        key_records.filter_map(|(path, _)| record::client_key(path))
     }
 
     /// Returns whether the batch removes all keys of a partition with a [prefix removal](removed_prefix).

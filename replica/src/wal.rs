@@ -12,7 +12,8 @@
 //! A change is one record: the new bytes of a cell or key, with its dot and the partition's counts. A partition's clock
 //! and its log of dots reach the store at checkpoints, and [`Replay`](crate::Replay) rebuilds them in between.
 
-use crate::id::{Actor, Dot, Incarnation, NodeId};
+use crate::id::{Actor, Dot, Incarnation, NodeId, PartitionId};
+use crate::model::feed;
 use crate::model::place::PlaceRef;
 use crate::record;
 
@@ -164,14 +165,20 @@ impl<'a> Changes<'a> {
 
     /// Iterates over the user keys that change, some repeatedly, except those that are [cleared](Changes::clears).
     pub fn keys(self) -> impl Iterator<Item = &'a [u8]> + Clone {
-        self.iter().filter_map(|change| record::changed_key(change.key))
+        self.iter().filter_map(|change| record::client_key(change.key))
     }
 
     /// Iterates over the user keys whose records are written, if any change is a write rather than upkeep.
     pub fn written_keys(self) -> impl Iterator<Item = &'a [u8]> {
         let has_events = self.iter().any(|change| change.events.first() == Some(&DOT));
         let puts = self.iter().filter(move |change| has_events && change.value.is_some());
-        puts.filter_map(|change| record::changed_key(change.key))
+        puts.filter_map(|change| record::client_key(change.key))
+    }
+
+    /// Iterates over the [feeds](crate::Core::set_feeds) that change, by prefix and partition, some repeatedly.
+    pub fn feeds(self) -> impl Iterator<Item = (&'a [u8], PartitionId)> {
+        let prefix = |path| record::changed_key(path).and_then(feed::prefix_in);
+        self.iter().filter_map(move |change| prefix(change.key).zip(record::partition_of_record(change.key)))
     }
 
     /// Returns whether all keys of a partition are removed by prefix.

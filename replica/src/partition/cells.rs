@@ -3,6 +3,7 @@
 use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::Dot;
+use crate::model::feed;
 use crate::model::namespace::Namespace;
 use crate::model::place::{self, CellId, CellKind};
 use crate::pack::key;
@@ -247,6 +248,9 @@ impl Partition {
         }
         open.record.cell_count = (open.record.cell_count + u64::from(keep)).saturating_sub(u64::from(cell.is_stored));
         let path = record::hashed_cell(self.id, open.hashed(), &cell.id);
+        if cell.id.kind == CellKind::Note && feed::is_hidden(&open.key) {
+            self.reindex_feed_entry(txn, (&open.key, &cell.id.name), &path, &cell.state);
+        }
         open.size_delta_bytes -= cell.old_bytes;
         match (keep, cell.is_stored) {
             (true, _) => {

@@ -1,7 +1,7 @@
 //! Removes all keys of a partition, or of one of its namespaces.
 
-use crate::error::StoreError;
 use crate::message::Change;
+use crate::model::feed;
 use crate::model::namespace::Namespace;
 use crate::model::place::Place;
 use crate::operation::{Failure, Write};
@@ -20,15 +20,15 @@ impl Partition {
         pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
         let Some(namespace) = namespace.filter(|_| !self.meta.clock.is_empty() || self.meta.live_keys > 0) else {
-            return Ok(self.clear_all(txn, pending)?);
+            return self.clear_all(txn, pending);
         };
         // The counts of keys cannot tell: they omit a stream that has only consumer groups.
         let (keys, others): (Vec<_>, Vec<_>) =
             self.keys(txn)?.into_iter().partition(|key| Namespace::split(key).0 == namespace);
         if others.is_empty() && !keys.is_empty() {
-            return Ok(self.clear_all(txn, pending)?);
+            return self.clear_all(txn, pending);
         }
-        for key in keys {
+        for key in keys.into_iter().filter(|key| !feed::is_hidden(key)) {
             let mut own = pending.nested();
             self.write_key(txn, &key, &Write::RemoveKey, &mut own)?;
             pending.add(own);
@@ -36,8 +36,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Removes everything in the partition in one event.
-    fn clear_all(&mut self, txn: &mut Txn<'_>, pending: &mut PendingWrite) -> Result<(), StoreError> {
+    /// Removes everything in the partition in one event. That becomes the floor of its feeds, so that their readers start again.
+    fn clear_all(&mut self, txn: &mut Txn<'_>, pending: &mut PendingWrite) -> Result<(), Failure> {
         // Skip the scan of a partition that was never written. As with a page of keys, it can be expensive.
         if self.meta.live_keys == 0 && (self.meta.clock.is_empty() || self.keys(txn)?.is_empty()) {
             return Ok(());
@@ -54,6 +54,7 @@ impl Partition {
             resets.extend((!of_key.is_empty()).then_some((open.key, of_key)));
         }
         let change = Change { place: Place::Partition, dot: self.mint(), entry: None, seen };
+        let (feeds, floor) = (self.stored_feeds(txn)?, [change.dot].into_iter().collect());
         self.remove_all_seen(txn, &change.seen)?;
         self.add_to_clock(txn, change.dot, change.place.borrowed());
         pending.push_change(change);
@@ -62,6 +63,6 @@ impl Partition {
             self.put_resets(txn, &mut open, resets, pending)?;
             self.close(txn, open);
         }
-        Ok(())
+        feeds.iter().try_for_each(|hidden_key| self.put_floor(txn, hidden_key, &floor, pending))
     }
 }

@@ -13,6 +13,7 @@ use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Dot, Entry};
 use crate::message::Change;
+use crate::model::feed;
 use crate::model::place::{CellId, CellKind};
 use crate::operation::{Failure, Read, Write};
 use crate::partition::Partition;
@@ -90,6 +91,7 @@ impl Partition {
         let until_ms = if which == Evictable::KeysWithTtl { u64::MAX } else { now_ms };
         keys.extend(self.due_between(txn, (0, until_ms), count)?.0.into_iter().map(|(_, key)| key));
         keys.extend(self.keys_with_due_fields(txn, now_ms)?.into_iter().take(count).map(|(_, key)| key));
+        keys.retain(|key| !feed::is_hidden(key));
         keys.into_iter().filter_map(|key| self.candidate(txn, key, which, now_ms).transpose()).collect()
     }
 
@@ -165,6 +167,7 @@ impl Partition {
         if is_removable && outcome.is_ok() && !pending.changes.is_empty() {
             self.close(txn, open);
         }
+        let outcome = outcome.and_then(|()| self.write_feed_entries(txn, &mut pending));
         self.end_write(txn, outcome.as_ref().err());
         let evicted = match () {
             () if pending.changes.is_empty() => Evicted::Nothing,

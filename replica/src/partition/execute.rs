@@ -41,7 +41,7 @@ impl Partition {
         pending: &mut PendingWrite,
     ) -> Result<(), Failure> {
         self.checksums.begin();
-        let outcome = match write {
+        let mut outcome = match write {
             Write::Clear => self.clear(txn, None, pending),
             Write::ClearNamespace(namespace) => self.clear(txn, Some(*namespace), pending),
             Write::Call(call) => {
@@ -57,11 +57,14 @@ impl Partition {
             }
             write => self.write_key(txn, key, write, pending),
         };
-        self.end_write(txn, outcome.as_ref().err());
         if pending.is_direct && !pending.changes.is_empty() {
             let changes = std::mem::take(&mut pending.changes);
             pending.push_unlisted(&changes);
         }
+        if self.feeds.is_some() && outcome.is_ok() {
+            outcome = self.write_feed_entries(txn, pending);
+        }
+        self.end_write(txn, outcome.as_ref().err());
         outcome
     }
 
@@ -76,8 +79,14 @@ impl Partition {
         self.checksums.begin();
         let mut keys = Keys::new(self, txn, pending);
         let result = work(&mut keys);
-        let result = keys.finish(result);
+        let mut result = keys.finish(result);
         drop(keys);
+        if self.feeds.is_some()
+            && result.is_ok()
+            && let Err(failure) = self.write_feed_entries(txn, pending)
+        {
+            result = Err(failure);
+        }
         self.end_write(txn, result.as_ref().err());
         result
     }
@@ -112,13 +121,19 @@ impl<'s> CallSpan<'s> {
             let unchecked = work(&mut keys);
             result = keys.finish(unchecked);
         }
+        let touched_partitions = self.touched_partitions.take();
+        for (id, _) in &touched_partitions {
+            if let Some(partition) = self.get_mut(*id).filter(|it| it.feeds.is_some() && result.is_ok()) {
+                partition.checksums.begin_once();
+                result = partition.write_feed_entries(txn, pending).and(result);
+            }
+        }
         let unavailable_partition = self.unavailable_partition.get();
         let mut result = match unavailable_partition {
             Some(_) => Err(Failure::NotOfOneKey),
             None => result.and_then(|result| Ok(txn.check_budget(0).map(|()| result)?)),
         };
         let is_over_budget = txn.is_over_budget();
-        let touched_partitions = self.touched_partitions.take();
         for (id, _) in &touched_partitions {
             self.get_mut(*id).into_iter().for_each(|it| it.end_write(txn, result.as_ref().err()));
         }

@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::Cell;
 use crate::message::KeyState;
+use crate::model::feed;
 use crate::model::place::{self, CellId, CellKind, Counts};
 use crate::operation::{ByteString, CELL_BYTES, Failure, Found, OwnerReport, Read, index_range};
 use crate::pack::key;
@@ -457,7 +458,7 @@ impl Partition {
         }
         self.page_of(txn, (from, count), now_ms, &|key, record| {
             let mut kind = record.kind();
-            if kind.is_none() && record.cell_count > 0 {
+            if kind.is_none() && record.cell_count > 0 && !feed::is_hidden(key) {
                 self.walk(txn, key, CellKind::Note, Start::First, &mut |_, _| {
                     kind = Some(CellKind::Note);
                     ControlFlow::Break(())

@@ -1,6 +1,7 @@
 //! The interface through which a procedure reads and writes the keys of a partition.
 
 mod bulk;
+pub(super) mod feed;
 mod plain;
 
 use std::borrow::Cow;

@@ -6,6 +6,7 @@ use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Cell, Dot, Entry};
 use crate::message::{Change, KeyState};
+use crate::model::feed;
 use crate::model::place::{CellId, CellKind, Place};
 use crate::pack::delta::DeltaReader;
 use crate::partition::Partition;
@@ -317,7 +318,7 @@ impl Merged {
             |from: &Cell, of: &Cell| of.dots().filter(|dot| from.get(dot).is_none()).copied().collect::<Vec<_>>();
         let dots_in = missing(before, after);
         let dots_out = missing(after, before);
-        if !dots_in.is_empty() || !dots_out.is_empty() {
+        if (!dots_in.is_empty() || !dots_out.is_empty()) && !feed::is_hidden(key) {
             self.merge_notes.push(MergeNote {
                 key: key.to_vec(),
                 cell: cell.clone(),

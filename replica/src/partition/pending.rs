@@ -153,6 +153,11 @@ impl PendingWrite {
         self.notes.append(other.notes);
     }
 
+    /// Adds the events of a write that the client has not asked for, and is not told of.
+    pub(super) fn add_hidden(&mut self, other: PendingWrite) {
+        if self.is_direct { self.push_unlisted(&other.changes) } else { self.changes.extend(other.changes) }
+    }
+
     pub(super) fn note_siblings(&mut self, open: &OpenKey, cell: &OpenCell, before: usize, after: usize) {
         if before.max(after) > 1 {
             self.notes.add(&open.key, Noted::Siblings { cell: cell.id.clone(), before, after });

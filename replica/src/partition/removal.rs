@@ -241,6 +241,9 @@ impl Partition {
         if self.has_field_ttls(txn)? {
             txn.remove_prefix(&record::field_index(self.id));
         }
+        if !self.stored_feeds(txn)?.is_empty() {
+            txn.remove_prefix(&record::feed_index(self.id));
+        }
         self.meta_mut().keys_by_namespace.0.clear();
         self.meta_mut().live_keys = 0;
         self.checksums.clear();

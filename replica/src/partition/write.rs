@@ -27,10 +27,12 @@ impl Partition {
     pub(super) fn end_write(&mut self, txn: &Txn<'_>, failure: Option<&Failure>) {
         match failure {
             _ if txn.is_over_budget() => self.checksums.roll_back(),
+            None => return self.checksums.commit(),
             // After a failure of the store, the checksums are recomputed.
-            None | Some(Failure::Store(_)) => self.checksums.commit(),
+            Some(Failure::Store(_)) => self.checksums.commit(),
             Some(_) => self.checksums.roll_back(),
         }
+        self.feeds.iter_mut().for_each(|feeds| feeds.roll_back());
     }
 
     /// Executes a write to one key.

@@ -33,7 +33,7 @@ type Rest = (Vec<u8>, Option<Vec<u8>>);
 impl Scanner<'_> {
     /// Returns whether the records are worth keeping: the cells of one key, or an index that is read from its start.
     fn is_cached(&self) -> bool {
-        matches!(self.prefix, [b'C', _, _, _, ..] | [b'E' | b'T' | b'X' | b'R', ..])
+        matches!(self.prefix, [b'C' | b'D', _, _, _, ..] | [b'E' | b'T' | b'X' | b'R', ..])
     }
 
     /// Returns a snapshot, so that the visitor may load records meanwhile.

@@ -20,9 +20,9 @@ pub(super) use edit::{Logging, Mark};
 pub(super) use removals::Removals;
 
 /// The first byte of the paths of each stored table, the busiest first.
-const TABLES: [u8; 13] = *b"KCELXRTHPAFMN";
+const TABLES: [u8; 14] = *b"KCELXRTHPDAFMN";
 /// The tables that only partitions use, and that are read after the start.
-pub(crate) const DATA_TABLES: &[u8] = TABLES.split_at(9).0;
+pub(crate) const DATA_TABLES: &[u8] = TABLES.split_at(10).0;
 
 /// Reads may take the table this far beyond its limit, until the next eviction.
 const SLACK_DIVISOR: usize = 8;

@@ -165,6 +165,11 @@ impl<'s> Txn<'s> {
         self.edit_at(path, Some(value), Hint::default());
     }
 
+    /// Puts a record that has never been stored. If it is removed before the next checkpoint, the store gets neither.
+    pub(crate) fn put_new(&mut self, path: &[u8], value: &[u8]) {
+        self.edit((path, Hint::default()), Some(value), Logging::Created);
+    }
+
     pub(crate) fn remove(&mut self, path: &[u8]) {
         self.edit_at(path, None, Hint::default());
     }

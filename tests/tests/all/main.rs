@@ -4,5 +4,6 @@ mod models;
 mod released_bytes;
 #[cfg(feature = "released")]
 mod released_paths;
+mod simulated_feed;
 mod simulation;
 mod source_rules;

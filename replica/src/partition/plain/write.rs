@@ -1,5 +1,6 @@
 //! Writes to plain keys.
 
+mod feed;
 mod remote;
 
 use std::borrow::Cow;
@@ -331,13 +332,18 @@ impl<'w, 's> PlainWrite<'w, 's> {
         self.holds_cells_of(kind) && self.keeps_ttl()
     }
 
+    #[inline]
+    fn assume_no_cells_if_absent(&mut self) {
+        if self.open.record.bytes == 0 {
+            let path_len = self.open.path_len;
+            self.txn.assume_empty(&self.open.cell_path(CellKind::Note, b"")[..path_len]);
+        }
+    }
+
     /// Returns whether the key is absent or a collection of this kind.
     #[inline]
     fn holds_cells_of(&mut self, kind: CellKind) -> bool {
-        if self.open.record.bytes == 0 {
-            let path_len = self.open.path_len;
-            self.txn.assume_empty(&self.open.cell_path(kind, b"")[..path_len]);
-        }
+        self.assume_no_cells_if_absent();
         self.open
             .kind()
             .map_or_else(|| CellKind::COLLECTIONS.contains(&kind), |own| own == kind && kind != CellKind::Value)

@@ -17,6 +17,8 @@ const KEPT_BYTES: usize = 64 * 1024;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::store) enum Logging {
     Logged,
+    /// It is logged, and the store does not have the record.
+    Created,
     /// A replay derives the record, which the store does not have. It may also bring a removed one back.
     Derived,
 }
@@ -118,7 +120,7 @@ impl Table {
                 let replaced = shared.map_or((Replaced::Copied, old_value), |it| (Replaced::Shared(it), &[]));
                 self.undo.push(path, replaced, old_flags);
             }
-            let is_new = old_flags & (ABSENT | CREATED) != 0 || (old_flags == UNKNOWN && logging == Logging::Derived);
+            let is_new = old_flags & (ABSENT | CREATED) != 0 || (old_flags == UNKNOWN && logging != Logging::Logged);
             match value {
                 Some(value) => put(leaf, found, path, value, if is_new { DIRTY | CREATED } else { DIRTY }),
                 None => remove(leaf, found, path),
@@ -141,7 +143,7 @@ impl Table {
         if is_deferred {
             return put_len.saturating_sub(old_len);
         }
-        if logging == Logging::Logged {
+        if logging != Logging::Derived {
             if old_len > 0 && value.is_some() && self.wal.len() - self.committed_wal_bytes > DEFER_FROM_BYTES {
                 self.deferred_paths.insert(path.to_vec());
             } else {

@@ -1,6 +1,7 @@
 //! Applies the events of other nodes to plain keys.
 
 use crate::error::StoreError;
+use crate::model::feed;
 use crate::model::place::CellKind;
 use crate::pack::delta::PlainChange;
 use crate::pack::plain::{Payload, Single};
@@ -39,6 +40,8 @@ impl PlainWrite<'_, '_> {
             }
             self.partition.add_to_clock(self.txn, dot, change.place());
             self.save(replaced, entry);
+        } else if kind == CellKind::Note && feed::is_hidden(change.key) {
+            return self.apply_feed_entry(change);
         } else {
             let old =
                 if self.holds_cells_of(kind) { self.find_cell(cell, |_, old| is_present(kind, old))? } else { None };

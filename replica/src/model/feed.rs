@@ -1,0 +1,34 @@
+//! The hidden key in which a partition keeps a change feed.
+//!
+//! It has one *entry* for each key with the feed's prefix: an empty [note](crate::CellKind::Note) with the key's stored name.
+//! Every write to the key replaces its entry in the same batch, so the entry's dots are new to any reader that has not seen
+//! the write. The note with the hidden key's own name is the *floor*: the last dots of the entries that have been removed.
+
+/// The start of a hidden key. No [namespace](crate::Namespace::stored) stores a key under such a name.
+const MARKER: &[u8] = b"\xff\x00dotns\xfe\xff";
+
+pub(crate) fn key_of(prefix: &[u8]) -> Vec<u8> {
+    [MARKER, prefix].concat()
+}
+
+/// Returns the feed's prefix, if this is the hidden key of a feed.
+#[inline]
+pub(crate) fn prefix_in(key: &[u8]) -> Option<&[u8]> {
+    key.strip_prefix(MARKER)
+}
+
+#[inline]
+pub(crate) fn is_hidden(key: &[u8]) -> bool {
+    key.starts_with(MARKER)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::model::namespace::Namespace;
+
+    #[test]
+    fn no_client_key_is_stored_under_the_name_of_a_feed() {
+        let name = super::key_of(b"notes:");
+        assert!(Namespace::all().all(|namespace| !super::is_hidden(&namespace.stored(&name))));
+    }
+}
