@@ -144,7 +144,7 @@ impl<T: Storage> Device<T> {
     }
 
     fn editable(&mut self) -> Result<&mut Durable<Json, T>, DeviceError> {
-        if self.note.is_deleted { Err(DeviceError::Deleted) } else { Ok(&mut self.durable) }
+        if self.note.is_deleted || self.note.is_deleting { Err(DeviceError::Deleted) } else { Ok(&mut self.durable) }
     }
 
     /// Edits the document and stores the edit, as [`Durable::edit`] does.
@@ -188,6 +188,9 @@ impl<T: Storage> Device<T> {
         change: impl Fn(&mut Edit<'_, Json>) -> Result<(), E>,
     ) -> Result<bool, E> {
         let note = &mut self.note;
+        if note.is_deleting || note.is_deleted {
+            return Ok(false);
+        }
         // Every device with these values has the secret of their actor.
         self.durable.initialize_as(change, |durable, delta| {
             let secret = Sha256::digest(delta).first_chunk().copied().unwrap_or_default();
@@ -223,8 +226,24 @@ impl<T: Storage> Device<T> {
     /// # Errors
     /// [`DeviceError`] if the storage fails.
     pub fn reset(&mut self) -> Result<(), DeviceError> {
+        self.clear(Note::default())
+    }
+
+    /// Deletes the document, and disconnects. The copy is empty and refuses edits at once. The deletion counts as one
+    /// [unsent](Self::unsent) edit until a node confirms it, and then the status is [`Status::Deleted`].
+    ///
+    /// It removes the document that this device has synced with, and not one that was created under the key since.
+    ///
+    /// # Errors
+    /// [`DeviceError`] if the storage fails.
+    pub fn delete(&mut self) -> Result<(), DeviceError> {
+        let Note { is_deleted, lives, .. } = self.note.clone();
+        self.clear(Note { is_deleted, is_deleting: !is_deleted, lives, ..Note::default() })
+    }
+
+    fn clear(&mut self, note: Note) -> Result<(), DeviceError> {
         let actor = self.durable.new_actor()?;
-        self.replace((State::new(), Version::default()), (actor, Note::default()), true)?;
+        self.replace((State::new(), Version::default()), (actor, note), true)?;
         self.link = None;
         Ok(())
     }
@@ -262,7 +281,7 @@ impl<T: Storage> Device<T> {
     /// confirmed since the last [`Self::save`].
     #[must_use]
     pub fn unsent(&self) -> u64 {
-        self.count_own(self.version()).saturating_sub(self.confirmed)
+        self.count_own(self.version()).saturating_sub(self.confirmed) + u64::from(self.note.is_deleting)
     }
 
     /// Stores which edits are confirmed. Call it when the document is idle, and before it is closed.

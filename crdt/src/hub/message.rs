@@ -66,6 +66,7 @@ pub(super) enum Up<'m> {
     Restart,
     /// Like `Patch`, with edits of any actors, which the cluster has lost.
     Refill([Version; 2], &'m [u8]),
+    Delete,
 }
 
 impl<'m> Up<'m> {
@@ -94,6 +95,7 @@ impl<'m> Up<'m> {
             Self::AskDigest => out.push(7),
             Self::Presence(state) => out.extend([&[8], *state].concat()),
             Self::Restart => out.push(9),
+            Self::Delete => out.push(12),
         }
         out
     }
@@ -112,6 +114,7 @@ impl<'m> Up<'m> {
             [8] => Self::Presence(rest(from)?),
             [9] => Self::Restart,
             [10] => Self::Refill([Version::read(from)?, Version::read(from)?], rest(from)?),
+            [12] => Self::Delete,
             _ => return Err(from.refuse(Reason::NotCanonical)),
         };
         whole(message, from)

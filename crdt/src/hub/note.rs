@@ -9,6 +9,8 @@ use crate::hub::message::{Lives, Secret, actor_of, read_lives, write_lives};
 #[derive(Clone, Default)]
 pub(super) struct Note {
     pub(super) is_deleted: bool,
+    /// Whether the device has deleted the document, and no node has confirmed that.
+    pub(super) is_deleting: bool,
     pub(super) lives: Lives,
     pub(super) secrets: BTreeMap<ActorId, Secret>,
     /// The number of its own changes that a node had confirmed when this was stored.
@@ -21,7 +23,7 @@ impl Note {
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        let mut out = vec![self.is_deleted.into()];
+        let mut out = vec![if self.is_deleting { 2 } else { self.is_deleted.into() }];
         write_lives(&self.lives, &mut out);
         out.extend(self.secrets.values().flatten());
         // It is shorter than a secret, so an earlier release ignores it.
@@ -30,12 +32,12 @@ impl Note {
     }
 
     pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let Some((is_deleted, rest)) = bytes.split_first() else { return Ok(Self::default()) };
+        let Some((state, rest)) = bytes.split_first() else { return Ok(Self::default()) };
         let from = &mut Reader::new(rest);
         let lives = read_lives(from)?;
         let (secrets, rest) = from.rest().as_chunks();
         let confirmed = rest.try_into().map_or(0, u64::from_le_bytes);
-        let mut note = Self { is_deleted: *is_deleted == 1, lives, confirmed, ..Self::default() };
+        let mut note = Self { is_deleted: *state == 1, is_deleting: *state == 2, lives, confirmed, ..Self::default() };
         note.add_secrets(secrets.iter().copied());
         Ok(note)
     }

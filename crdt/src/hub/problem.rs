@@ -58,6 +58,12 @@ impl ProblemKind {
         Self::ALL[self as usize].1
     }
 
+    /// Returns the kind with this [name](Self::name). One of a later release counts as `Invalid`.
+    #[must_use]
+    pub fn named(name: &str) -> Self {
+        Self::ALL.iter().find(|(_, known)| *known == name).map_or(Self::Invalid, |(kind, _)| *kind)
+    }
+
     /// Returns the kind with this code. One of a later release counts as `Invalid`.
     pub(super) fn of_code(code: u8) -> Self {
         Self::ALL.get(usize::from(code)).map_or(Self::Invalid, |(kind, _)| *kind)

@@ -68,6 +68,12 @@ impl<'r> Request<'r> {
         self.body == Up::Create.to_bytes()
     }
 
+    /// Returns whether it is a push that deletes the document, if that has one of its lives.
+    #[must_use]
+    pub fn deletes(&self) -> bool {
+        self.body == Up::Delete.to_bytes()
+    }
+
     /// Returns whether it is a push that only records that a device syncs the document.
     #[must_use]
     pub fn claims(&self) -> bool {
@@ -168,7 +174,7 @@ impl Subscription {
                 self.actors.insert(actor_of(&secret));
                 Task::None
             }
-            Up::Create | Up::Changes(_) | Up::Patch(..) | Up::Refill(..) => {
+            Up::Create | Up::Changes(_) | Up::Patch(..) | Up::Refill(..) | Up::Delete => {
                 let (lives, actors) = (self.lives.clone(), self.actors.clone());
                 Task::Push(Request { lives, actors, body: message, ..Request::default() }.to_bytes())
             }

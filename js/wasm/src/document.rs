@@ -146,6 +146,7 @@ impl Document {
             "subscribe" => self.changes = Some(device.subscribe()),
             "save" => device.save()?,
             "reset" => device.reset()?,
+            "delete" => device.delete()?,
             "presence" => device.set_presence(argument)?,
             "connect" => device.connect(text(argument)?.as_bytes()),
             "disconnect" => blobs.push(device.disconnect()),

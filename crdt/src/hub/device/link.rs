@@ -57,6 +57,7 @@ impl<T: Storage> Device<T> {
             _ if self.note.is_deleted => Status::Deleted,
             Some(Link { problem: Some(problem), .. }) => Status::Failed(problem.clone()),
             Some(Link { rebase: Rebasing::Waiting, .. }) => Status::Syncing,
+            Some(Link { is_waiting: true, .. }) if self.note.is_deleting => Status::Syncing,
             Some(link @ Link { stored: Some(stored), .. }) => {
                 match stored.beyond(self.version()).is_empty() && self.unconfirmed(stored, link).is_empty() {
                     true => Status::Synced,
@@ -160,6 +161,15 @@ impl<T: Storage> Device<T> {
 
     fn handle(&mut self, message: &[u8], link: &mut Link) -> Result<(), Problem> {
         match Down::from_bytes(message)? {
+            Down::Opened(_, lives) if self.note.is_deleting && lives.is_empty() => self.end_deleted(link),
+            Down::Opened(_, lives) if self.note.is_deleting => {
+                // The lives are stored before the deletion leaves, so that a repetition cannot remove a later document.
+                self.note.lives = lives;
+                if !std::mem::replace(&mut link.is_waiting, true) {
+                    link.outbox.push(Up::Delete.to_bytes());
+                }
+            }
+            Down::Changes(_) | Down::Patch(..) | Down::Have(_) | Down::AskDigest if self.note.is_deleting => {}
             Down::Opened(limit_bytes, lives) => {
                 link.limit_bytes = usize::try_from(limit_bytes).unwrap_or(usize::MAX);
                 if !lives.is_empty() {
@@ -186,10 +196,7 @@ impl<T: Storage> Device<T> {
             }
             Down::AskDigest => link.outbox.push(Up::Digest(&self.durable.state().digest().to_bytes()).to_bytes()),
             Down::Digest(digest) => (link.digest, link.is_waiting) = (Some(Digest::from_bytes(digest)?), false),
-            Down::Deleted => {
-                (self.note.is_deleted, link.stored, link.is_waiting) = (true, None, false);
-                link.expected = self.version().clone();
-            }
+            Down::Deleted => self.end_deleted(link),
             Down::Presence(id, user, state) => match serde_json::from_slice(state) {
                 Ok(state) => drop(link.peers.insert(id, Peer { user: String::from_utf8_lossy(user).into(), state })),
                 Err(_) => drop(link.peers.remove(&id)),
@@ -197,6 +204,11 @@ impl<T: Storage> Device<T> {
             Down::Unclaimed => {}
         }
         Ok(())
+    }
+
+    fn end_deleted(&mut self, link: &mut Link) {
+        (self.note.is_deleted, self.note.is_deleting) = (true, false);
+        (link.stored, link.is_waiting, link.expected) = (None, false, self.version().clone());
     }
 
     fn confirm(&mut self, version: &Version, link: &mut Link) -> Result<(), Problem> {
