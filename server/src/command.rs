@@ -32,6 +32,8 @@ pub(crate) mod dispatch;
 pub(crate) mod dot;
 mod events;
 pub(crate) mod eviction;
+pub(crate) mod feed_calls;
+pub(crate) mod feed_reader;
 pub(crate) mod holding;
 pub(crate) mod limits;
 pub mod map_reduce;

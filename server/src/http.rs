@@ -2,6 +2,7 @@
 //!
 //! Each request is translated to commands that execute like a Redis client's, so both protocols behave the same.
 
+mod changes;
 mod commands;
 mod concurrency_limit;
 mod guard;
@@ -78,6 +79,7 @@ fn routes() -> Vec<(&'static str, MethodRouter<App>)> {
         ("/types/{*key}", get(types::read).post(types::change).layer(DefaultBodyLimit::max(MAX_JSON_BYTES))),
         ("/command", post(types::command).layer(DefaultBodyLimit::max(MAX_JSON_BYTES))),
         (sync::PATH, get(sync::upgrade)),
+        ("/changes", get(changes::stream)),
         ("/status", get(operations::status)),
         ("/merges", get(operations::merges)),
         ("/metrics", get(operations::metrics)),

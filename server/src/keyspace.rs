@@ -5,6 +5,7 @@ pub(crate) mod collection;
 pub mod cursors;
 pub(crate) mod document;
 pub mod dump;
+pub(crate) mod feeds;
 pub mod functions;
 pub mod geo;
 pub mod merge_report;

@@ -5,6 +5,7 @@ pub(crate) mod cross_slot;
 pub mod drain;
 pub(crate) mod failover;
 pub mod faults;
+pub(crate) mod feeds;
 pub(crate) mod holdings;
 pub mod mailbox;
 pub(crate) mod membership;
@@ -114,6 +115,7 @@ pub struct Node {
     pub slots: Slots,
     /// Default request options by key prefix.
     pub buckets: Buckets,
+    pub(crate) feeds: feeds::NodeFeeds,
     /// The keys that seal context tokens.
     pub seals: Seals,
     /// Function libraries.

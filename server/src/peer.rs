@@ -232,6 +232,7 @@ impl Peers {
                 None => return,
             },
             PeerFrame::Room(_) if !link.requests.capabilities().has(Capabilities::DOCUMENTS) => return,
+            PeerFrame::Feed(_) if !link.requests.capabilities().has(Capabilities::FEEDS) => return,
             _ => encode(frame),
         };
         let is_gossip = matches!(frame, PeerFrame::Gossip(_));

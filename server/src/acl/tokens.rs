@@ -55,6 +55,15 @@ impl Grant {
         self.prefixes.write.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
     }
 
+    /// Returns the prefixes of the keys that it may read among those with a prefix, sorted.
+    pub(crate) fn readable_within(&self, prefix: &str) -> Vec<String> {
+        if self.may_read(prefix.as_bytes()) {
+            return vec![prefix.to_owned()];
+        }
+        let within = self.prefixes.read.iter().chain(&self.prefixes.write).filter(|own| own.starts_with(prefix));
+        within.cloned().collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+    }
+
     pub(crate) fn may_read(&self, key: &[u8]) -> bool {
         self.may_write(key) || self.prefixes.read.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
     }

@@ -18,7 +18,7 @@ use crate::clients::notifications::Notifications;
 use crate::command::data::{key_pages, sorted};
 use crate::command::map_reduce::{self, Job};
 use crate::command::spec::registry::reentry;
-use crate::command::{events, eviction, one_state, slot_calls};
+use crate::command::{events, eviction, feed_calls, one_state, slot_calls};
 use crate::keyspace::dump::Dump;
 use crate::keyspace::slots::Footprint;
 use crate::node::Node;
@@ -172,13 +172,8 @@ fn execute(
             Ok(Reply::Integer(digest.unwrap_or_else(|| node.absent_watches.watch(&key.0, node.now_ms())) as i64))
         }
         // An error rolls the call back, so that no key is left with a part of a page.
-        Call::Slots(call) => {
-            within(None, keys, |keys| slot_calls::execute(&call.0, keys, node)).map_err(|it| match it {
-                Refused::Reply(Reply::Error(why)) => Failure::Application(why.into()),
-                Refused::Reply(_) => Failure::NotUnderstood,
-                Refused::Failure(failure) | Refused::Abort(failure) => failure,
-            })
-        }
+        Call::Slots(call) => within(None, keys, |keys| slot_calls::execute(&call.0, keys, node)).map_err(as_failure),
+        Call::Feed(call) => within(None, keys, |keys| feed_calls::execute(&call.0, keys, node)).map_err(as_failure),
         Call::Store(key, dump, conditions) => store(&key.0, dump, *conditions, keys, node),
         Call::Forget(key, cells) => remove(&key.0, cells, keys),
         Call::StoreAs(event, key, dump, conditions) => {
@@ -192,6 +187,14 @@ fn execute(
         Call::Flush(database) => flush(*database, keys),
         Call::ConfirmBucket(prefix, bits) => confirm_bucket(&prefix.0, *bits, keys, node),
         Call::Requests(..) => Err(Failure::NotUnderstood),
+    }
+}
+
+fn as_failure(refused: Refused) -> Failure {
+    match refused {
+        Refused::Reply(Reply::Error(why)) => Failure::Application(why.into()),
+        Refused::Reply(_) => Failure::NotUnderstood,
+        Refused::Failure(failure) | Refused::Abort(failure) => failure,
     }
 }
 

@@ -9,7 +9,7 @@ use crate::command::data::{
     streams, strings,
 };
 use crate::command::dot::{
-    anti_entropy, buckets, causal, coverage, devices, export, faults, layout, loss, slots, status, with,
+    anti_entropy, buckets, causal, changes, coverage, devices, export, faults, layout, loss, slots, status, with,
 };
 use crate::command::spec::Command;
 use crate::command::spec::categories::{categories, categories_of_sub};
@@ -63,6 +63,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
         coverage::COMMANDS,
         status::COMMANDS,
         buckets::COMMANDS,
+        changes::COMMANDS,
         slots::COMMANDS,
         wait::COMMANDS,
         monitor::COMMANDS,

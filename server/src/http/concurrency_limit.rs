@@ -2,7 +2,7 @@
 //!
 //! Requests over the limit wait, as do all requests until the node accepts clients. Health checks and
 //! devices are exempt.
-//! Long-lived `/merges` streams have a separate limit, and large bodies share a memory budget.
+//! Long-lived `/merges` and `/changes` streams have a separate limit, and large bodies share a memory budget.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::http::{App, sync};
 
 /// The maximum number of concurrent requests. Each may hold a value of the maximum size.
 const MAX_REQUESTS: usize = 256;
-/// The maximum number of `/merges` streams. Further ones are rejected.
+/// The maximum number of `/merges` and `/changes` streams. Further ones are rejected.
 const MAX_STREAMS: usize = 256;
 /// The memory budget of request bodies, in chunks. The first chunk of each body is free.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -85,9 +85,9 @@ pub(super) async fn wait(State(app): State<App>, request: Request, next: Next) -
     let permit = Arc::clone(&app.limit.requests).acquire_owned().await;
     let permit = permit.map_err(|_| refused("TRYAGAIN", "the node is shutting down"))?;
     let permit = match head.uri.path() {
-        "/merges" => Arc::clone(&app.limit.streams)
-            .try_acquire_owned()
-            .map_err(|_| refused("BUSY", "too many /merges streams are open (limit 256): try another node"))?,
+        "/merges" | "/changes" => Arc::clone(&app.limit.streams).try_acquire_owned().map_err(|_| {
+            refused("BUSY", "too many /merges and /changes streams are open (limit 256): try another node")
+        })?,
         _ => permit,
     };
     let response = next.run(Request::from_parts(head, body)).await;

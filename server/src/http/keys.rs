@@ -256,7 +256,7 @@ pub(super) fn key_in(uri: &Uri, prefix: &str) -> Vec<u8> {
     percent_decode_str(uri.path().strip_prefix(prefix).unwrap_or_default()).collect()
 }
 
-fn parse_query<T: DeserializeOwned>(uri: &Uri) -> Result<T, Problem> {
+pub(super) fn parse_query<T: DeserializeOwned>(uri: &Uri) -> Result<T, Problem> {
     Query::<T>::try_from_uri(uri).map(|Query(parsed)| parsed).map_err(|why| bad_request(&why.body_text()))
 }
 

@@ -120,6 +120,7 @@ pub(super) async fn status(State(app): State<App>) -> Result<Response, Problem> 
         "layout": layout,
         "locality": summary["locality"],
         "zones": summary["zones"],
+        "feeds": node.feeds.known.borrow().all.iter().map(|feed| json::text(&feed.prefix)).collect::<Value>(),
         "faults": {
             "allowed": node.options.faults,
             "cut": node.peers.faults().cut.iter().map(|other| view.name(*other)).collect::<Vec<_>>(),

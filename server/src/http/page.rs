@@ -16,6 +16,7 @@ pub(super) fn router() -> Router<App> {
         .route("/", get(|| file("text/html; charset=utf-8", include_str!("page/index.html"))))
         .route("/page.css", get(|| file("text/css; charset=utf-8", include_str!("page/page.css"))))
         .route("/page.js", get(|| file("text/javascript; charset=utf-8", include_str!("page/page.js"))))
+        .route("/changes.js", get(|| file("text/javascript; charset=utf-8", include_str!("page/changes.js"))))
 }
 
 async fn file(kind: &'static str, text: &'static str) -> Response {

@@ -44,6 +44,8 @@ pub(super) fn refused(text: &str) -> Problem {
     let (code, message) = text.split_once(' ').unwrap_or((text, ""));
     let status = match code {
         "NOPERM" => StatusCode::FORBIDDEN,
+        "NOFEED" => StatusCode::NOT_FOUND,
+        "RESET" => StatusCode::GONE,
         "WRONGTYPE" => StatusCode::CONFLICT,
         "NOQUORUM" | "TRYAGAIN" | "BUSY" => StatusCode::SERVICE_UNAVAILABLE,
         "ERR" if message.contains(" bytes is over the limit of ") => StatusCode::PAYLOAD_TOO_LARGE,

@@ -3,6 +3,7 @@
 //! A browser cannot set headers, so a token travels as a second subprotocol, `bearer.<token>`. Nor can it read the status of
 //! a failed handshake, so a token is refused with a close frame.
 
+mod collection;
 mod connection;
 mod document;
 

@@ -16,7 +16,8 @@ pub const MAX_BUCKETS: usize = 256;
 const NAME_PREFIX: &[u8] = b"bucket:";
 /// The encoding version.
 const VERSION: u8 = 1;
-/// The bits of the last byte, if there is one. Without any, the locality is the cluster.
+/// The bits of the byte after the quorums, if there is one. Without any, the locality is the cluster. The retention of a
+/// feed follows it, in seconds.
 const ZONE: u8 = 1;
 const NO_LOCALITY: u8 = 2;
 const EVICTABLE: u8 = 4;
@@ -74,7 +75,7 @@ impl Buckets {
     /// Replaces the buckets with those in the cluster metadata.
     pub(crate) fn apply(&self, decisions: &Decisions) {
         let all: Vec<_> = decisions.iter().filter_map(|(name, values)| decode_bucket(name, values)).collect();
-        let evictable = all.iter().filter(|(_, is_evictable)| *is_evictable).map(|(bucket, _)| bucket.prefix.clone());
+        let evictable = all.iter().filter(|(_, extras)| extras.is_evictable).map(|(bucket, _)| bucket.prefix.clone());
         *self.evictable.write().unwrap_or_else(PoisonError::into_inner) = evictable.collect();
         let mut all: Vec<Bucket> = all.into_iter().map(|(bucket, _)| bucket).collect();
         all.sort_by_key(|bucket| std::cmp::Reverse(bucket.prefix.len()));
@@ -99,32 +100,53 @@ pub fn encode(quorums: &Quorums) -> Vec<u8> {
     bytes
 }
 
-/// Like [`encode`], for a bucket that may be evictable. An earlier release cannot read such a one.
-pub(crate) fn encode_with(quorums: &Quorums, is_evictable: bool) -> Vec<u8> {
+/// The settings of a bucket other than its quorums.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Extras {
+    pub(crate) is_evictable: bool,
+    /// The retention of its feed, if it has one.
+    pub(crate) feed_s: Option<u64>,
+}
+
+/// Like [`encode`], with extras. An earlier release cannot read a bucket that has any.
+pub(crate) fn encode_with(quorums: &Quorums, extras: Extras) -> Vec<u8> {
     let mut bytes = encode(quorums);
-    if is_evictable {
+    if extras != Extras::default() {
         let locality = bytes.pop_if(|_| quorums.locality.is_some());
-        bytes.push(locality.unwrap_or(NO_LOCALITY) | EVICTABLE);
+        bytes.push(locality.unwrap_or(NO_LOCALITY) | if extras.is_evictable { EVICTABLE } else { 0 });
+        bytes.extend(extras.feed_s.into_iter().flat_map(u64::to_le_bytes));
     }
     bytes
 }
 
-/// Returns a bucket, and whether all its concurrent settings are evictable.
-fn decode_bucket<'v>(name: &[u8], values: impl Iterator<Item = &'v [u8]>) -> Option<(Bucket, bool)> {
+/// Iterates over the prefixes of the buckets that have a feed, with its retention.
+pub(crate) fn feed_retentions(decisions: &Decisions) -> impl Iterator<Item = (Vec<u8>, u64)> {
+    let buckets = decisions.iter().filter_map(|(name, values)| decode_bucket(name, values));
+    buckets.filter_map(|(bucket, extras)| Some((bucket.prefix, extras.feed_s?)))
+}
+
+/// Returns a bucket. It is evictable if all its concurrent settings are, and has the longest feed of any.
+fn decode_bucket<'v>(name: &[u8], values: impl Iterator<Item = &'v [u8]>) -> Option<(Bucket, Extras)> {
     let prefix = name.strip_prefix(NAME_PREFIX)?.to_vec();
     let read = |value: &[u8]| match value.split_first() {
         Some((&VERSION, rest)) => {
             let (quorums, rest) = postcard::take_from_bytes(rest).ok()?;
-            let bits = rest.first().copied().unwrap_or(NO_LOCALITY);
+            let (&bits, rest) = rest.split_first().unwrap_or((&NO_LOCALITY, &[]));
             let locality = if bits & ZONE > 0 { Locality::Zone } else { Locality::Cluster };
-            Some((Quorums { locality: (bits & NO_LOCALITY == 0).then_some(locality), ..quorums }, bits & EVICTABLE > 0))
+            let feed_s = rest.first_chunk().copied().map(u64::from_le_bytes);
+            let extras = Extras { is_evictable: bits & EVICTABLE > 0, feed_s };
+            Some((Quorums { locality: (bits & NO_LOCALITY == 0).then_some(locality), ..quorums }, extras))
         }
         // Written by a later release.
         _ => None,
     };
-    let settings: Vec<(Quorums, bool)> = values.filter_map(read).collect();
+    let settings: Vec<(Quorums, Extras)> = values.filter_map(read).collect();
     let quorums = settings.iter().map(|(quorums, _)| *quorums).reduce(strictest)?;
-    Some((Bucket { prefix, quorums, siblings: settings.len() }, settings.iter().all(|(_, is_evictable)| *is_evictable)))
+    let extras = Extras {
+        is_evictable: settings.iter().all(|(_, extras)| extras.is_evictable),
+        feed_s: settings.iter().filter_map(|(_, extras)| extras.feed_s).max(),
+    };
+    Some((Bucket { prefix, quorums, siblings: settings.len() }, extras))
 }
 
 /// Merges concurrent settings: the larger of each number, and a strict quorum or one coordinator if either asks for it.

@@ -93,6 +93,8 @@ pub enum ToWorker {
     /// Wait until the commands in flight have ended and their writes are queued for the disk. Then report the clocks of
     /// the partitions that have events here although this node does not serve them.
     Drain(oneshot::Sender<Vec<(PartitionId, Context)>>),
+    /// Write the entries of the feeds with these prefixes from now on.
+    Feeds(Vec<Vec<u8>>),
 }
 
 /// The messages of one frame from another node.

@@ -131,6 +131,7 @@ impl Node {
             self.disk.put(DECISIONS, identity::encode(decisions));
         }
         self.buckets.apply(decisions);
+        self.apply_feeds(decisions);
         self.functions.apply(decisions);
         self.seals.apply(decisions);
         self.cross_slot.apply(decisions);
@@ -213,6 +214,7 @@ impl Node {
         self.sync.rooms.note_new_view();
         self.tracking.handle_view_change(self.id, &before, &view);
         self.send_to_workers(&Event::View(view));
+        self.wake_feed_readers();
     }
 
     fn report_reachability(&self, before: &View, now: &View) {

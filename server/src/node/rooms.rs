@@ -33,6 +33,9 @@ impl Node {
         if self.sync.rooms.has_any() {
             self.wake_rooms(changes);
         }
+        if self.feeds.watches.has_any() {
+            self.wake_feeds(changes);
+        }
     }
 
     fn wake_rooms(&self, changes: Changes<'_>) {

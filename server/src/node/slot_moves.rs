@@ -88,6 +88,7 @@ impl Node {
         }
         if committed.is_some() {
             self.sync.rooms.note_new_view();
+            self.wake_feed_readers();
         }
         self.slot_moves.changes.send_replace(());
     }

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::timeout;
 
+use crate::clients::feed_watches::FeedNews;
 use crate::clients::pubsub::Topic;
 use crate::clients::rooms::News;
 use crate::peer::SILENCE_TIMEOUT;
@@ -59,6 +60,8 @@ pub enum PeerFrame {
     Quiet,
     /// News of a document that devices have open. It needs `Capabilities::DOCUMENTS`.
     Room(News),
+    /// News of a change feed that has readers. It needs `Capabilities::FEEDS`.
+    Feed(FeedNews),
 }
 
 /// The most messages in one frame.

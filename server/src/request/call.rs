@@ -61,6 +61,8 @@ pub enum Call {
     Slots(ByteString),
     /// Returns a page of the partition's keys that have conflicts, also inside documents.
     Conflicts(KeyHash, u32),
+    /// An encoded call on a change feed.
+    Feed(ByteString),
 }
 
 /// The first byte of a [`Call::Requests`].

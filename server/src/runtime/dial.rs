@@ -216,7 +216,7 @@ pub(super) async fn dial(address: SocketAddr, node: &Node, lane: Lane) -> Result
         }
         Reply::InUse(why) => return Err(Error::IdInUse(address, why)),
     };
-    if let Some(why) = incompatibility(versions, theirs, cluster).or_else(|| node.slots.refusal_of_peer(capabilities)) {
+    if let Some(why) = incompatibility(versions, theirs, cluster).or_else(|| node.refusal_of_peer(capabilities)) {
         return Err(Error::Join(address, invalid(format!("the node there is incompatible: {why}"))));
     }
     // A node that does not number frames sends no salt.

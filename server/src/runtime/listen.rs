@@ -121,7 +121,7 @@ async fn handshake(stream: TcpStream, node: &Node) -> std::io::Result<Option<Acc
     let refused = cert_refusal
         .or(remote_refusal)
         .or_else(|| incompatibility(hello.versions, hello.cluster, cluster))
-        .or_else(|| node.slots.refusal_of_peer(hello.capabilities))
+        .or_else(|| node.refusal_of_peer(hello.capabilities))
         .or_else(|| wildcard_refusal(node.peer_address(), hello.peer_address));
     let is_itself = (hello.node, hello.incarnation) == (node.id, node.incarnation());
     if is_itself && node.peer_address() == hello.peer_address {
@@ -309,6 +309,7 @@ fn handle_frame(node: &Arc<Node>, from: NodeId, frame: PeerFrame) -> std::io::Re
         PeerFrame::Publish(topic, channel, payload) => {
             node.pubsub.publish(topic, &channel, &payload);
         }
+        PeerFrame::Feed(news) => node.handle_feed_news(from, news),
         PeerFrame::Room(update) => node.handle_room_update(from, update),
         PeerFrame::Faults(..) | PeerFrame::Core(_) | PeerFrame::Turn | PeerFrame::Compressed | PeerFrame::Quiet => {}
     }

@@ -145,6 +145,7 @@ impl Node {
             read_budget,
             slots,
             buckets: Default::default(),
+            feeds: Default::default(),
             seals: Default::default(),
             functions: Default::default(),
             scripts: Default::default(),

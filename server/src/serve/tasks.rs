@@ -3,6 +3,7 @@
 
 mod cluster;
 mod credentials;
+mod feeds;
 mod slots;
 mod snapshots;
 mod storage;
@@ -72,6 +73,7 @@ pub(super) fn start_threads(node: &Arc<Node>, needs_bootstrap: bool) -> Result<(
         Task::new("node-file", node).spawn_thread(move |task| storage::save_node_file(task, needs_bootstrap))?;
     }
     Task::new("slot-moves", node).spawn_thread(slots::run)?;
+    Task::new("feeds", node).spawn_thread(feeds::run)?;
     Task::new("file-scrub", node).spawn_thread(storage::scrub_files)?;
     if node.options.sync.sync_keys.is_some() {
         Task::new("sync-keys", node).spawn_thread(credentials::fetch_keys)?;

@@ -69,6 +69,12 @@ with sync_playwright() as playwright:
     page.get_by_label("only with siblings").check()
     expect(page.locator("#keys")).to_contain_text("No keys.")
 
+    page.request.post(address + "command", data=["DOT.BUCKET", "SET", "live:", "FEED", "1h"])
+    expect(page.locator("#changes")).to_contain_text("No changes")
+    for command, state in [(["SET", "live:<b>1", "v"], "changed"), (["DEL", "live:<b>1"], "deleted")]:
+        page.request.post(address + "command", data=command)
+        expect(page.locator("#changes li").first).to_contain_text(f"live:<b>1 {state}")
+
     phone = chromium.new_page(viewport={"width": 390, "height": 844}, color_scheme="dark")
     phone.goto(address + "#profile")
     expect(phone.locator("#key")).to_contain_text("Jack")

@@ -1,15 +1,19 @@
-//! `DOT.BUCKET`: default quorums and the slot of the keys with a common prefix.
+//! `DOT.BUCKET`: default quorums, the slot and the change feed of the keys with a common prefix.
 
 use std::sync::Arc;
 
-use replica::{ByteString, Capabilities, QuorumKind, Undecided};
+use futures_util::FutureExt as _;
+use replica::{ByteString, Capabilities, MAX_DECISION_NAME_BYTES, QuorumKind, Undecided};
 
 use crate::command::dot::{named, slot_buckets};
+use crate::command::feed_reader::started_feed;
 use crate::command::slot_moves::{self, Edit, Unmoved};
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
+use crate::config::units::SECONDS;
 use crate::config::zones;
-use crate::keyspace::buckets::{Bucket, MAX_BUCKETS, encode_with, name_of};
+use crate::keyspace::buckets::{Bucket, Extras, MAX_BUCKETS, encode_with, name_of};
+use crate::keyspace::feeds::MAX_FEEDS;
 use crate::keyspace::quorums::Quorums;
 use crate::keyspace::slots::legacy::BucketSlot;
 use crate::keyspace::slots::rules::{KeySet, Rules};
@@ -26,13 +30,15 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin", IN_TURN],
     NO_KEYS,
     "dot",
-    "SET prefix [ONESLOT] [EVICTABLE] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms]; GET key; LIST; DEL prefix: manages the default quorums of keys with a prefix, and whether they share a slot.",
+    "SET prefix [ONESLOT] [EVICTABLE] [FEED duration] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms]; GET key; LIST; DEL prefix: manages the default quorums of keys with a prefix, whether they share a slot, and their change feed.",
     run,
 ).subcommands(subcommands::DOT_BUCKET)];
 
 pub(super) const MAX_PREFIX_BYTES: usize = 249;
+/// The longest retention of a feed: ten years.
+const MAX_RETENTION_S: u64 = 3_650 * 86_400;
 
-const USAGE: &str = "ERR DOT.BUCKET SET prefix [ONESLOT] [EVICTABLE] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms] | \
+const USAGE: &str = "ERR DOT.BUCKET SET prefix [ONESLOT] [EVICTABLE] [FEED duration] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms] | \
                      GET key | LIST | DEL prefix";
 
 fn run(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
@@ -61,9 +67,12 @@ fn run(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
 fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Step, Reply> {
     // Parse as the options of `DOT.WITH`, with the prefix in place of the command name.
     const SWITCHES: [&str; 2] = ["ONESLOT", "EVICTABLE"];
-    let is_option = |at: &usize| *at == 2 || !SWITCHES.iter().any(|switch| arguments.is(*at, switch));
+    let feed_at = (3..arguments.len()).find(|at| arguments.is(*at, "FEED"));
+    let is_of_feed = |at: usize| feed_at.is_some_and(|feed_at| at == feed_at || at == feed_at + 1);
+    let is_option = |at: &usize| *at == 2 || !(is_of_feed(*at) || SWITCHES.iter().any(|it| arguments.is(*at, it)));
     let options: Vec<ByteString> = (2..arguments.len()).filter(is_option).map(|at| arguments.get(at).into()).collect();
     let [is_one_slot, is_evictable] = SWITCHES.map(|switch| (3..arguments.len()).any(|at| arguments.is(at, switch)));
+    let feed_s = feed_at.map(|at| parse_retention(arguments.skip(at + 1).next().unwrap_or_default())).transpose()?;
     let options = Arguments::kept(&options);
     let WithOptions { quorums, wants_receipt: receipt, inner_index: inner } = with_options(&options)?;
     if receipt || inner < options.len() {
@@ -92,17 +101,48 @@ fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Step, Reply> {
             "ERR the limit of {MAX_BUCKETS} buckets is reached: DOT.BUCKET DEL removes one"
         )));
     }
-    let settings = Some(encode_with(&quorums, is_evictable));
-    Ok(if is_one_slot { with_slot(prefix, settings, node) } else { store(prefix, settings.as_deref(), node)?.into() })
+    if feed_s.is_some() {
+        node.require(Capabilities::FEEDS, "has no FEED")?;
+        let feeds = node.feeds.known.borrow();
+        if feeds.all.len() >= MAX_FEEDS && feeds.get(prefix).is_none() {
+            return Err(Reply::error(format!("ERR the limit of {MAX_FEEDS} feeds is reached")));
+        }
+    }
+    let settings = (quorums, Extras { is_evictable, feed_s });
+    if is_one_slot {
+        return Ok(with_slot(prefix, Some(settings), node));
+    }
+    let reply = store(prefix, Some(settings), node)?;
+    let (prefix, node) = (prefix.to_vec(), Arc::clone(node));
+    Ok(match feed_s {
+        Some(_) => Step::Wait(Box::pin(async move { await_feed(&prefix, &node).map(|()| reply).await })),
+        None => reply.into(),
+    })
+}
+
+fn parse_retention(text: &[u8]) -> Result<u64, Reply> {
+    let seconds = SECONDS.parse(&String::from_utf8_lossy(text), &(1..=MAX_RETENTION_S));
+    seconds.map_err(|why| Reply::error(format!("ERR FEED {why}")))
+}
+
+/// Gives a bucket's new feed some time to start, so that the client's next command can read it.
+async fn await_feed(prefix: &[u8], node: &Node) {
+    let id = node.feeds.known.borrow().get(prefix).and_then(|feed| feed.id);
+    if id.is_some() {
+        // A reader gets the reason if it has not.
+        let _ = started_feed(prefix, id, node).await;
+    }
 }
 
 /// Sets a one-slot bucket, or removes one. It is completed even if the client disconnects.
-fn with_slot(prefix: &[u8], settings: Option<Vec<u8>>, node: &Arc<Node>) -> Step {
+fn with_slot(prefix: &[u8], settings: Option<(Quorums, Extras)>, node: &Arc<Node>) -> Step {
     let prefix = prefix.to_vec();
     let node = Arc::clone(node);
     let change = async move {
         set_slot(&prefix, settings.is_some(), &node).await?;
-        store(&prefix, settings.as_deref(), &node)
+        let reply = store(&prefix, settings, &node)?;
+        await_feed(&prefix, &node).await;
+        Ok(reply)
     };
     Step::Wait(Box::pin(async {
         let changed = tokio::task::spawn_local(change).await;
@@ -125,8 +165,25 @@ async fn set_slot(prefix: &[u8], is_one: bool, node: &Arc<Node>) -> Result<(), R
 }
 
 /// Sets or removes a bucket. On return the change is on this node's disk, and on its way to every reachable node.
-fn store(prefix: &[u8], settings: Option<&[u8]>, node: &Arc<Node>) -> Result<Reply, Reply> {
-    store_metadata((&name_of(prefix), prefix), settings, node).map(|()| Reply::ok())
+fn store(prefix: &[u8], settings: Option<(Quorums, Extras)>, node: &Arc<Node>) -> Result<Reply, Reply> {
+    let has_feed = settings.is_some_and(|(_, extras)| extras.feed_s.is_some());
+    let old_feed = node.feeds.known.borrow().get(prefix).cloned();
+    if name_of(prefix).len() > MAX_DECISION_NAME_BYTES {
+        return Err(long_prefix(prefix));
+    }
+    let refused = |why: Undecided| Reply::error(format!("ERR {why}"));
+    if has_feed && old_feed.is_none() {
+        node.set_feed_id(prefix, true).map_err(refused)?;
+    }
+    let value = settings.map(|(quorums, extras)| encode_with(&quorums, extras));
+    store_metadata((&name_of(prefix), prefix), value.as_deref(), node)?;
+    if let Some(feed) = old_feed.filter(|_| !has_feed) {
+        node.set_feed_id(prefix, false).map_err(refused)?;
+        // The entries of a feed that has never started must be removed too.
+        node.edit_started_feeds(|started| started.extend(feed.id)).map_err(refused)?;
+        node.save_decisions();
+    }
+    Ok(Reply::ok())
 }
 
 /// Sets or removes the entry of a prefix in the cluster metadata.
@@ -166,6 +223,8 @@ fn describe(bucket: &Bucket, node: &Node) -> Reply {
     settings.extend(locality.map(|it| (text("LOCALITY"), text(zones::name_of(it)))));
     settings.extend(node.slots.bucket(&bucket.prefix).is_one_slot.then(|| (text("ONESLOT"), Reply::Integer(1))));
     settings.extend(node.buckets.is_evictable(&bucket.prefix).then(|| (text("EVICTABLE"), Reply::Integer(1))));
+    let retention_s = node.feeds.known.borrow().get(&bucket.prefix).map(|feed| feed.retention_s);
+    settings.extend(retention_s.map(|seconds| (text("FEED"), Reply::Integer(seconds as i64))));
     named([
         ("prefix", Reply::copied(&bucket.prefix)),
         ("settings", Reply::Map(settings)),

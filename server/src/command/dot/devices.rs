@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crdt::hub::{Problem, ProblemKind, Request};
-use replica::{Keys, QuorumKind};
+use replica::{Keys, QuorumKind, Write};
 
 use crate::acl::Access;
 use crate::command::limits::require_documents;
@@ -96,7 +96,19 @@ fn run(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
             let claim = if document.is_unclaimed() { request.unclaimed() } else { Vec::new() };
             answer.map_or_else(|problem| problem.to_answer(), |answer| [answer, claim].concat())
         }
-        None if request.claims() => document.claim(keys).map(|()| Vec::new())?,
+        None if request.claims() => {
+            document.claim(keys)?;
+            // No reader can see a claim, and every device of a collection would download the document again.
+            keys.leave_out_of_feeds(arguments.get(1));
+            Vec::new()
+        }
+        None if request.deletes() && document.lives.is_disjoint(request.lives()) => Request::deleted(),
+        // The pull that follows confirms it.
+        None if request.deletes() => {
+            keys.write(arguments.get(1), &Write::RemoveKey)?;
+            keys.note(arguments.get(1), "del");
+            Vec::new()
+        }
         None => {
             require_documents(node)?;
             let (existed, events) = (document.exists(), keys.events());

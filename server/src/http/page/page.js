@@ -234,6 +234,7 @@ async function refresh() {
     ring(status);
     members(status);
     zones(status);
+    document.dispatchEvent(new CustomEvent("feeds", { detail: status.feeds }));
     const [verdict, why] = (status.health || "good").split(/: (.*)/s);
     trouble(why ? `Health, as seen by this node: ${why}` : "", true, verdict === "fair");
     if (wasStale) {

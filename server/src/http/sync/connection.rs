@@ -1,5 +1,5 @@
-//! The WebSocket of one device. Each binary message is a document's handle, two bytes, and a message for that document.
-//! An empty one is a heartbeat.
+//! The WebSocket of one device. Each binary message is the handle of a document or collection, two bytes, and a message
+//! for that. An empty one is a heartbeat.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -23,12 +23,14 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 
 use crate::acl::tokens::Grant;
 use crate::command::limits::check_name;
+use crate::http::sync::collection::{self, OpenCollection};
 use crate::http::sync::document::{Device, Handle, OpenDocument};
 use crate::node::drain::Stage;
 use crate::node::{Node, wall_ms};
 
-/// The most documents that one connection may have open.
+/// The most documents and collections that one connection may have open.
 const MAX_DOCUMENTS: usize = 1_000;
+const MAX_COLLECTIONS: usize = 64;
 /// The most requests that one connection has in flight.
 const MAX_REQUESTS: usize = 8;
 const HEARTBEAT_TIME: Duration = Duration::from_secs(10);
@@ -106,6 +108,7 @@ async fn write(sink: &mut SplitSink<Socket, Message>, mut outgoing: Receiver<Byt
 
 async fn read(source: &mut SplitStream<Socket>, device: &Rc<Device>, limit_bytes: usize) -> CloseReason {
     let mut documents = HashMap::<Handle, OpenDocument>::new();
+    let mut collections = HashMap::<Handle, OpenCollection>::new();
     let memory = Arc::new(Semaphore::new(limit_bytes));
     // The time at which the device will have paid for its messages. It may be one second in debt.
     let mut paid_at = Instant::now();
@@ -127,7 +130,22 @@ async fn read(source: &mut SplitStream<Socket>, device: &Rc<Device>, limit_bytes
         };
         if !message.is_empty() {
             let handle = Handle::try_from(&message.split_to(size_of::<Handle>())[..]).ok()?;
-            match Opening::of(&message).and_then(|opening| open(opening, handle, &mut documents, device)) {
+            collections.remove(&handle);
+            // A collection opens and closes many documents, and each counts once against the rate.
+            if documents.contains_key(&handle) && matches!(Opening::of(&message), Ok(Some(Opening::Close))) {
+                paid_at -= Duration::from_secs_f64(cost);
+            }
+            let opened =
+                match message.split_first() {
+                    Some((&collection::TAG, _)) if collections.len() >= MAX_COLLECTIONS => Err(ProblemKind::TooLarge
+                        .because(format!("a connection can have {MAX_COLLECTIONS} collections open"))),
+                    Some((&collection::TAG, json)) => {
+                        collections.insert(handle, OpenCollection::start(Rc::clone(device), handle, json));
+                        Ok(None)
+                    }
+                    _ => Opening::of(&message).and_then(|opening| open(opening, handle, &mut documents, device)),
+                };
+            match opened {
                 Ok(None) => {}
                 Ok(Some(served)) => {
                     let permit = Arc::clone(&memory).acquire_many_owned(message.len() as u32).await.ok()?;

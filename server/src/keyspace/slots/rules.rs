@@ -139,6 +139,16 @@ impl Rules {
         PartitionId::of_slot(self.slot(database, key))
     }
 
+    /// Returns the partitions that can have keys with a prefix.
+    pub(crate) fn partitions_of_prefix(&self, database: Namespace, prefix: &[u8]) -> BTreeSet<PartitionId> {
+        let has_one_slot = self.bucket_of(prefix).is_some() || tag_or_key(prefix).len() < prefix.len();
+        if !has_one_slot && self.gathering(&KeySet::Database(database)).is_none() {
+            return PartitionId::all().collect();
+        }
+        let longer = self.buckets.iter().map(Vec::as_slice).filter(|bucket| bucket.starts_with(prefix));
+        longer.chain([prefix]).map(|key| PartitionId::of_slot(self.slot(database, key))).collect()
+    }
+
     /// Returns the rule that gathers all keys of a set.
     pub(crate) fn gathering(&self, set: &KeySet) -> Option<&KeySet> {
         self.gathered.keys().find(|gathered| gathered.includes(set))

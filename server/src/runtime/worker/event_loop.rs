@@ -148,6 +148,7 @@ impl WorkerRef {
                 tokio::task::spawn_local(self.clone().hand_over(done));
             }
             ToWorker::Drain(done) => drop(tokio::task::spawn_local(self.clone().drain(done))),
+            ToWorker::Feeds(prefixes) => worker.shards.lock(worker.index).core.set_feeds(&prefixes),
             ToWorker::Reincarnate(incarnation) => worker.handle(Event::Reincarnate(incarnation)),
         }
     }

@@ -29,13 +29,14 @@ pub(super) async fn send_heartbeats(task: Task) {
     }
 }
 
-/// Renews and expires the watches and presences of open documents.
+/// Renews and expires the watches and presences of open documents, and the watches of feeds.
 pub(super) async fn renew_rooms(task: Task) {
     let mut ticks = every(Duration::from_secs(1));
     loop {
         ticks.tick().await;
         task.start_round();
         task.node.renew_rooms();
+        task.node.renew_feed_watches();
         task.finish_round(None);
     }
 }

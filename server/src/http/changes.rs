@@ -1,0 +1,108 @@
+//! `GET /changes`: a change feed as server-sent events.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::http::{HeaderMap, Uri};
+use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::response::{IntoResponse as _, Response};
+use futures_util::stream::unfold;
+use replica::Namespace;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::command::authorize::check_for_http;
+use crate::command::feed_reader::{Change, DEFAULT_COUNT, FeedReader, is_transient, may_read, state_of};
+use crate::http::commands::{Argv, argv};
+use crate::http::keys::parse_query;
+use crate::http::problem::{Problem, bad_request, unless_error};
+use crate::http::{App, json};
+use crate::node::Node;
+use crate::node::drain::Stage;
+use crate::resp::Reply;
+
+/// The query parameters.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Query {
+    prefix: String,
+    cursor: Option<String>,
+    count: Option<usize>,
+}
+
+/// The command that a user must be allowed to run.
+fn command() -> Argv {
+    argv(["DOT.CHANGES", "", "-"])
+}
+
+struct ChangeStream {
+    node: Arc<Node>,
+    user: String,
+    reader: FeedReader,
+    count: usize,
+    /// The result of a read that has not been sent yet.
+    unsent: Option<Result<Vec<Change>, Reply>>,
+    /// Whether the last event has said that nothing is left to read.
+    has_caught_up: bool,
+}
+
+impl ChangeStream {
+    async fn read(&mut self) -> Result<Vec<Change>, Reply> {
+        let user = self.node.acl.user(&self.user).ok_or_else(|| Reply::error("NOPERM the user has been deleted"))?;
+        check_for_http(&user, &command())?;
+        self.reader.read(self.count, |key| may_read(&user, key)).await
+    }
+
+    /// Returns the next event, and whether the stream goes on after it.
+    async fn next_event(&mut self) -> (Event, bool) {
+        loop {
+            let result = match self.unsent.take() {
+                Some(result) => result,
+                None => {
+                    self.reader.changed().await;
+                    self.read().await
+                }
+            };
+            match result {
+                Ok(changes) if changes.is_empty() && self.has_caught_up => {}
+                Ok(changes) => {
+                    self.has_caught_up = self.reader.has_caught_up();
+                    let listed = changes.iter().map(|(key, kind)| json!([json::text(key), state_of(*kind)]));
+                    let data = json!({ "changes": listed.collect::<Value>(), "more": !self.has_caught_up });
+                    return (Event::default().id(self.reader.cursor()).data(data.to_string()), true);
+                }
+                Err(why) if is_transient(&why) && !self.has_caught_up => {}
+                Err(why) => {
+                    self.has_caught_up = false;
+                    return (Event::default().event("problem").data(json::of(&why).to_string()), is_transient(&why));
+                }
+            }
+        }
+    }
+}
+
+/// Streams the changes after a cursor. The header `Last-Event-ID` of a client that reconnects replaces the cursor.
+pub(super) async fn stream(State(app): State<App>, uri: Uri, headers: HeaderMap) -> Result<Response, Problem> {
+    let (query, user): (Query, _) = (parse_query(&uri)?, app.commands.check(&command())?.name().to_owned());
+    let count = query.count.unwrap_or(DEFAULT_COUNT).min(10 * DEFAULT_COUNT);
+    (count > 0).then_some(()).ok_or_else(|| bad_request("count must be positive"))?;
+    let resumed = headers.get("last-event-id").map(|id| id.as_bytes()).filter(|id| !id.is_empty());
+    let from = resumed.unwrap_or(query.cursor.as_deref().unwrap_or("-").as_bytes());
+    let reader = FeedReader::open((Namespace::default(), query.prefix.as_bytes()), from, true, &app.node).await;
+    let refused = |why| unless_error(why).err().unwrap_or_else(|| bad_request("the feed cannot be read"));
+    let reader = reader.map_err(refused)?;
+    let mut stream = ChangeStream { node: app.node, user, reader, count, unsent: None, has_caught_up: false };
+    stream.unsent = Some(Ok(stream.read().await.map_err(refused)?));
+    let events = unfold(Some(stream), async |stream| {
+        let mut stream = stream?;
+        let draining = stream.node.drain.reached(Stage::Draining);
+        let (event, goes_on) = tokio::select! {
+            next = stream.next_event() => next,
+            () = draining => return None,
+        };
+        Some((Ok::<_, Infallible>(event), goes_on.then_some(stream)))
+    });
+    Ok(Sse::new(events).keep_alive(KeepAlive::new().interval(Duration::from_secs(15))).into_response())
+}
