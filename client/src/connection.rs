@@ -16,6 +16,7 @@ use tokio_tungstenite::tungstenite::{ClientRequestBuilder, Error, Message};
 use tokio_tungstenite::{Connector, MaybeTlsStream, WebSocketStream, connect_async_tls_with_config};
 
 use crate::document::{Replica, State};
+use crate::listing::Listing;
 use crate::{Options, Shared, lock, token};
 
 const CONNECT_TIME: Duration = Duration::from_secs(5);
@@ -25,6 +26,9 @@ const SILENT_TIME: Duration = Duration::from_secs(25);
 /// The first and the longest pause before another try.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
+/// The message that ends a subscription.
+const CLOSE: &[u8] = &[1];
 
 type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -118,8 +122,15 @@ async fn carry(
     patience: &mut Duration,
 ) -> Result<Infallible, Failure> {
     let ((mut sink, mut source), (outbox, mut outgoing)) = (socket.split(), unbounded_channel());
-    let mut subscriptions =
-        Subscriptions { shared, outbox, by_handle: HashMap::new(), next: 0, retry_at: None, retries: 0 };
+    let mut subscriptions = Subscriptions {
+        shared,
+        outbox,
+        by_handle: HashMap::new(),
+        listings: HashMap::new(),
+        next: 0,
+        retry_at: None,
+        retries: 0,
+    };
     let write = async {
         while let Some(message) = outgoing.recv().await {
             // The reader reports the end, with the node's reason if there is one.
@@ -151,11 +162,12 @@ async fn carry(
     }
 }
 
-/// The documents that are open on one connection. They go offline when it is dropped.
+/// The documents and collections that are open on one connection. They go offline when it is dropped.
 struct Subscriptions<'s> {
     shared: &'s Shared,
     outbox: UnboundedSender<Vec<u8>>,
     by_handle: HashMap<u16, Arc<Replica>>,
+    listings: HashMap<u16, Arc<Listing>>,
     next: u16,
     /// The time at which failed documents are opened again, and how often they have been.
     retry_at: Option<Instant>,
@@ -191,15 +203,50 @@ impl Subscriptions<'_> {
         }
     }
 
+    /// Ends the subscriptions of the collections that `is_over` selects.
+    fn end_listings(&mut self, is_over: impl Fn(&Arc<Listing>) -> bool) {
+        for (handle, listing) in self.listings.extract_if(|_, listing| is_over(listing)).collect::<Vec<_>>() {
+            listing.with(|state| (state.handle, state.feed) = (None, Status::Offline));
+            self.send(handle, CLOSE);
+        }
+    }
+
+    fn new_handle(&mut self) -> Result<u16, Failure> {
+        self.next = self.next.checked_add(1).ok_or("the connection has used all its handles")?;
+        Ok(self.next)
+    }
+
+    /// Follows the open collections, and stores their lists.
+    fn update_listings(&mut self) -> Result<(), Failure> {
+        let open = lock(&self.shared.wake.listings).clone();
+        self.end_listings(|listing| !open.iter().any(|it| Arc::ptr_eq(it, listing)));
+        open.iter().try_for_each(|listing| {
+            listing.with(|state| {
+                if state.handle.is_none() {
+                    let handle = self.new_handle()?;
+                    self.listings.insert(handle, Arc::clone(listing));
+                    self.send(handle, &listing.connect(state, handle));
+                    state.stale.keys().for_each(|key| self.shared.wake.edited(key.clone()));
+                }
+                state.store();
+                if matches!(state.feed, Status::Failed(_)) {
+                    self.retry_at.get_or_insert_with(|| Instant::now() + pause(self.retries + 2));
+                }
+                Ok(())
+            })
+        })
+    }
+
     /// Follows the documents that must sync, and sends their edits.
     fn update(&mut self) -> Result<(), Failure> {
         let open = lock(&self.shared.copies).syncing();
+        self.update_listings()?;
         self.end(|replica, _| !open.contains_key(&replica.key));
         open.values().try_for_each(|replica| {
             replica.with(|state| {
                 if state.handle.is_none() {
-                    self.next = self.next.checked_add(1).ok_or("the connection has used all its handles")?;
-                    self.by_handle.insert(*state.handle.insert(self.next), Arc::clone(replica));
+                    let handle = self.new_handle()?;
+                    self.by_handle.insert(*state.handle.insert(handle), Arc::clone(replica));
                     state.device.connect(replica.key.as_bytes());
                 }
                 self.poll(state);
@@ -224,6 +271,9 @@ impl Subscriptions<'_> {
                     .or_insert_with(|| (Arc::clone(replica), Vec::new()))
                     .1
                     .push(bytes.slice_ref(message));
+            } else if let Some(listing) = self.listings.get(&u16::from_le_bytes(*handle)) {
+                listing.with(|state| state.receive(message)).into_iter().for_each(|key| self.shared.wake.edited(key));
+                self.shared.wake.signal.notify_one();
             }
         }
         for (replica, messages) in touched.into_values() {
@@ -232,15 +282,17 @@ impl Subscriptions<'_> {
                 self.poll(state);
             });
         }
-        if lock(&self.shared.copies).is_uploading() { self.update() } else { Ok(()) }
+        if lock(&self.shared.copies).has_transfers() { self.update() } else { Ok(()) }
     }
 
-    /// Opens the failed documents again, at another node if this one cannot serve them.
+    /// Opens the failed documents and collections again, at another node if this one cannot serve them.
     fn retry(&mut self, has_other_nodes: bool, refused: &Notify) -> Result<(), Failure> {
         self.retry_at = None;
         self.retries += 1;
-        for replica in self.by_handle.values() {
-            let Status::Failed(problem) = replica.with(|state| state.device.status()) else { continue };
+        let feed_of = |listing: &Arc<Listing>| listing.with(|state| state.feed.clone());
+        let documents = self.by_handle.values().map(|replica| replica.with(|state| state.device.status()));
+        for status in documents.chain(self.listings.values().map(feed_of)) {
+            let Status::Failed(problem) = status else { continue };
             match problem.kind {
                 ProblemKind::Unavailable if has_other_nodes => return Err(problem.into()),
                 ProblemKind::Forbidden => refused.notify_one(),
@@ -248,6 +300,7 @@ impl Subscriptions<'_> {
             }
         }
         self.end(|_, state| matches!(state.device.status(), Status::Failed(_)));
+        self.end_listings(|listing| matches!(feed_of(listing), Status::Failed(_)));
         self.update()
     }
 }
@@ -255,5 +308,6 @@ impl Subscriptions<'_> {
 impl Drop for Subscriptions<'_> {
     fn drop(&mut self) {
         self.end(|_, _| true);
+        self.end_listings(|_| true);
     }
 }

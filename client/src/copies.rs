@@ -1,4 +1,5 @@
-//! The local copies of a client, and which of them sync: the open ones, and closed ones until their edits are uploaded.
+//! The local copies of a client, and which of them sync: the open ones, and closed ones until their edits are uploaded
+//! and they have what a collection has reported.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -6,25 +7,28 @@ use std::sync::{Arc, Mutex, Weak};
 use std::{fs, io};
 
 use crdt::OpenError;
-use crdt::hub::Status;
+use crdt::hub::{ProblemKind, Status};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 
 use crate::document::Replica;
-use crate::lock;
+use crate::listing::Listing;
+use crate::{hex, lock};
 
 /// The file in a document's directory that holds its key.
 const KEY_FILE: &str = "key";
 
-/// The number of closed documents that upload at once, besides those that have failed.
+/// The number of closed documents that sync at once, besides those that have failed.
 const UPLOADS: usize = 8;
 
 /// The work for the client's thread.
 #[derive(Default)]
 pub(crate) struct Wake {
     pub(crate) signal: Notify,
-    /// The keys whose copies may have unsent edits.
+    /// The keys whose copies may have unsent edits, or be stale.
     edited: Mutex<BTreeSet<String>>,
+    /// The open collections.
+    pub(crate) listings: Mutex<Vec<Arc<Listing>>>,
 }
 
 impl Wake {
@@ -32,20 +36,74 @@ impl Wake {
         lock(&self.edited).insert(key);
         self.signal.notify_one();
     }
+
+    /// Iterates over the open collections that a key belongs to.
+    pub(crate) fn listings_of(&self, key: &str) -> impl Iterator<Item = Arc<Listing>> {
+        let all: Vec<_> = lock(&self.listings).iter().filter(|it| key.starts_with(&it.prefix)).cloned().collect();
+        all.into_iter()
+    }
+}
+
+/// A closed document that syncs.
+struct Transfer {
+    replica: Arc<Replica>,
+    /// The collections that wait for it, each with the number of its report.
+    reports: Vec<(Arc<Listing>, u64)>,
+}
+
+impl Transfer {
+    /// Tells the collections the outcome, once there is one. Returns whether the copy must go on syncing.
+    fn proceed(&mut self, wake: &Wake) -> bool {
+        let (key, (unsent, status)) = (&self.replica.key, self.replica.progress());
+        let is_refused = matches!(&status, Status::Failed(it) if [ProblemKind::Forbidden, ProblemKind::WrongType].contains(&it.kind));
+        match &status {
+            _ if self.reports.is_empty() => {}
+            Status::Failed(problem) if problem.kind == ProblemKind::Unavailable => return true,
+            Status::Failed(_) if !is_refused && unsent == 0 => self.fail(&status),
+            // The key may hold a new document by now, which an empty copy gets.
+            Status::Deleted if unsent == 0 => {
+                match self.replica.with(|state| state.device.reset().map(|()| state.handle = None)) {
+                    Ok(()) => wake.edited(key.clone()),
+                    Err(why) => self.fail(&Status::Failed(ProblemKind::Storage.because(why.to_string()))),
+                }
+                return false;
+            }
+            Status::Synced | Status::Deleted | Status::Failed(_) => {
+                let is_there = if is_refused { unsent > 0 } else { self.replica.with(|state| state.is_there()) };
+                for (listing, report) in self.reports.drain(..) {
+                    listing.with(|state| {
+                        state.observe(key, is_there, false);
+                        state.mark_fresh(key, report);
+                    });
+                }
+            }
+            _ => return true,
+        }
+        unsent > 0 && status != Status::Deleted
+    }
+
+    fn fail(&mut self, status: &Status) {
+        self.reports.drain(..).for_each(|(listing, _)| listing.with(|state| state.feed = status.clone()));
+    }
 }
 
 pub(crate) struct Copies {
     directory: PathBuf,
     wake: Arc<Wake>,
     open: HashMap<String, Arc<Replica>>,
-    uploading: HashMap<String, Arc<Replica>>,
+    transfers: HashMap<String, Transfer>,
     /// Every copy in memory, with a token that lives until the copy has released its directory.
     loaded: HashMap<String, (Weak<Replica>, Weak<()>)>,
 }
 
+/// Returns the name of the directory for a key or prefix.
+fn name_of(key: &str) -> String {
+    hex(&Sha256::digest(key)[..16])
+}
+
 impl Copies {
     pub(crate) fn new(directory: PathBuf, wake: Arc<Wake>) -> Self {
-        Self { directory, wake, open: HashMap::new(), uploading: HashMap::new(), loaded: HashMap::new() }
+        Self { directory, wake, open: HashMap::new(), transfers: HashMap::new(), loaded: HashMap::new() }
     }
 
     pub(crate) fn keys(&self) -> io::Result<Vec<String>> {
@@ -66,8 +124,7 @@ impl Copies {
                 std::thread::yield_now();
             }
         }
-        let name: String = Sha256::digest(key)[..16].iter().map(|byte| format!("{byte:02x}")).collect();
-        let (directory, token) = (self.directory.join(name), Arc::new(()));
+        let (directory, token) = (self.directory.join(name_of(key)), Arc::new(()));
         let replica = Arc::new(Replica::open(key, &directory, Arc::clone(&self.wake), Arc::clone(&token))?);
         if fs::read(directory.join(KEY_FILE)).ok().is_none_or(|stored| stored != key.as_bytes()) {
             fs::write(directory.join(KEY_FILE), key)?;
@@ -78,40 +135,89 @@ impl Copies {
 
     pub(crate) fn open(&mut self, key: &str) -> Result<Arc<Replica>, OpenError> {
         let replica = self.load(key)?;
-        self.uploading.remove(key);
+        self.transfers.remove(key);
         self.open.insert(key.to_owned(), Arc::clone(&replica));
+        self.wake.listings_of(key).for_each(|listing| listing.with(|state| _ = state.open.insert(key.to_owned())));
         self.wake.signal.notify_one();
         Ok(replica)
     }
 
     pub(crate) fn close(&mut self, key: &str) {
-        if self.open.remove(key).is_some_and(|replica| replica.progress().0 > 0) {
+        let mut must_sync = self.open.remove(key).is_some_and(|replica| replica.progress().0 > 0);
+        for listing in self.wake.listings_of(key) {
+            must_sync |= listing.with(|state| state.open.remove(key) && state.stale.contains_key(key));
+        }
+        if must_sync {
             self.wake.edited(key.to_owned());
         }
         self.loaded.retain(|_, (_, token)| token.strong_count() > 0);
         self.wake.signal.notify_one();
     }
 
-    pub(crate) fn is_uploading(&self) -> bool {
-        !self.uploading.is_empty()
+    pub(crate) fn open_listing(copies: &Mutex<Self>, prefix: &str) -> Result<Arc<Listing>, OpenError> {
+        let this = lock(copies);
+        if let Some(known) = this.wake.listings_of(prefix).find(|listing| listing.prefix == prefix) {
+            return Ok(known);
+        }
+        let listing = Arc::new(Listing::open(prefix, &this.directory.join(format!("list-{}", name_of(prefix))))?);
+        let open: Vec<_> = this.open.values().filter(|replica| replica.key.starts_with(prefix)).cloned().collect();
+        listing.with(|state| state.open = open.iter().map(|replica| replica.key.clone()).collect());
+        lock(&this.wake.listings).push(Arc::clone(&listing));
+        this.wake.signal.notify_one();
+        // An edit's closure holds its document, and may call the client.
+        drop(this);
+        for replica in open {
+            replica.with(|copy| listing.with(|state| state.observe(&replica.key, copy.is_there(), false)));
+        }
+        Ok(listing)
     }
 
-    /// Ends the uploads that are done, starts others, and returns the copies that must sync now.
+    pub(crate) fn has_transfers(&self) -> bool {
+        !self.transfers.is_empty()
+    }
+
+    /// Ends the transfers that are done, starts others, and returns the copies that must sync now.
     pub(crate) fn syncing(&mut self) -> HashMap<String, Arc<Replica>> {
-        let can_upload = |replica: &Replica| matches!(replica.progress(), (1.., status) if status != Status::Deleted);
-        self.uploading.retain(|_, replica| can_upload(replica));
-        let running = self.uploading.values().filter(|it| !matches!(it.progress().1, Status::Failed(_))).count();
-        for _ in running..UPLOADS {
-            let Some(key) = lock(&self.wake.edited).pop_first() else { break };
-            // A copy that cannot be opened is another client's, or reports its damage when the app opens it.
-            if !self.open.contains_key(&key)
-                && let Ok(replica) = self.load(&key)
-                && can_upload(&replica)
-            {
-                self.uploading.insert(key, replica);
+        let wake = Arc::clone(&self.wake);
+        self.transfers.retain(|_, transfer| transfer.proceed(&wake));
+        let is_running =
+            |it: &&Transfer| !it.reports.is_empty() || !matches!(it.replica.progress().1, Status::Failed(_));
+        for _ in self.transfers.values().filter(is_running).count()..UPLOADS {
+            // A copy that is syncing may have read the key before its last report, so it waits for its next turn.
+            let is_free = |key: &String| self.transfers.get(key).as_ref().is_none_or(|it| !is_running(it));
+            let Some(key) = lock(&wake.edited).extract_if(.., is_free).next() else { break };
+            if !self.open.contains_key(&key) {
+                self.start_transfer(key);
             }
-            self.wake.signal.notify_one();
+            wake.signal.notify_one();
         }
-        self.open.iter().chain(&self.uploading).map(|(key, replica)| (key.clone(), Arc::clone(replica))).collect()
+        if self.loaded.len() > 2 * (self.open.len() + self.transfers.len()) + UPLOADS {
+            self.loaded.retain(|_, (_, token)| token.strong_count() > 0);
+        }
+        let transfers = self.transfers.iter().map(|(key, transfer)| (key, &transfer.replica));
+        self.open.iter().chain(transfers).map(|(key, replica)| (key.clone(), Arc::clone(replica))).collect()
+    }
+
+    fn start_transfer(&mut self, key: String) {
+        let report_of =
+            |listing: Arc<Listing>| listing.with(|state| state.stale.get(&key).copied()).map(|it| (listing, it));
+        let reports: Vec<_> = self.wake.listings_of(&key).filter_map(report_of).collect();
+        match self.load(&key) {
+            Ok(replica) => {
+                if !reports.is_empty() {
+                    // Only a new subscription shows that the copy has the reported change.
+                    replica.with(|state| (state.handle, _) = (None, state.device.disconnect()));
+                }
+                let mut transfer = Transfer { replica, reports };
+                if transfer.proceed(&self.wake) {
+                    self.transfers.insert(key, transfer);
+                }
+            }
+            // A copy that cannot be opened is another client's, or reports its damage when the app opens it.
+            Err(why) => {
+                let failed = Status::Failed(ProblemKind::Storage.because(why.to_string()));
+                reports.iter().for_each(|(listing, _)| listing.with(|state| state.feed = failed.clone()));
+            }
+        }
     }
 }

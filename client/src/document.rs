@@ -9,7 +9,7 @@ use std::{fmt, io};
 
 use crdt::hub::{Device, DeviceError, Peer, Secret, Status};
 use crdt::prelude::EditError;
-use crdt::{ChangeEvent, Directory, Edit, Json, OpenError};
+use crdt::{ChangeEvent, Directory, DotStore as _, Edit, Json, OpenError};
 use serde_json::Value;
 
 use crate::copies::Wake;
@@ -35,6 +35,13 @@ pub(crate) struct State {
     subscribers: Vec<Sender<Event>>,
     status: Status,
     peers: BTreeMap<u64, Peer>,
+}
+
+impl State {
+    /// Returns whether the copy holds a document.
+    pub(crate) fn is_there(&self) -> bool {
+        !self.device.is_bottom() && self.device.status() != Status::Deleted
+    }
 }
 
 /// The local copy of a document.
@@ -96,6 +103,11 @@ impl Replica {
         if !state.device.peers().eq(state.peers.iter().map(|(id, peer)| (*id, peer))) {
             state.peers = state.device.peers().map(|(id, peer)| (id, peer.clone())).collect();
             events.push(Event::Peers(state.peers.clone()));
+        }
+        let has_changed = events.iter().any(|event| matches!(event, Event::Changed(_)));
+        if has_changed || events.contains(&Event::Status(Status::Deleted)) {
+            let is_there = state.is_there();
+            self.wake.listings_of(&self.key).for_each(|it| it.with(|it| it.observe(&self.key, is_there, has_changed)));
         }
         state.subscribers.retain(|subscriber| events.iter().all(|event| subscriber.send(event.clone()).is_ok()));
         result
@@ -191,6 +203,15 @@ impl Document {
     /// If the disk fails.
     pub fn reset(&self) -> Result<(), DeviceError> {
         self.change(|state| state.device.reset().map(|()| state.handle = None))
+    }
+
+    /// Deletes the document, also offline. The copy is empty and refuses edits at once, and its status is
+    /// [`Status::Deleted`] once a node has confirmed the deletion. A document that was created under the key meanwhile stays.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn delete(&self) -> Result<(), DeviceError> {
+        self.change(|state| state.device.delete().map(|()| state.handle = None))
     }
 
     /// Shows the other devices a value for as long as this one is connected. It is not stored. `null` shows none.

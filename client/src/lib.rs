@@ -1,9 +1,11 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+mod collection;
 mod connection;
 mod copies;
 mod document;
+mod listing;
 mod options;
 mod token;
 
@@ -13,10 +15,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::{fmt, fs, io};
 
+pub use collection::{Collection, CollectionError};
 pub use crdt;
 pub use crdt::hub::{DeviceError, Peer, Problem, ProblemKind, Status};
 pub use crdt::{ChangeEvent, ChangeKind, Json, OpenError, PathSegment, Unit};
 pub use document::{Document, Event};
+pub use listing::CollectionEvent;
 pub use options::Options;
 pub use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -25,6 +29,10 @@ use crate::copies::{Copies, Wake};
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// The state that a client shares with its thread.
@@ -77,6 +85,15 @@ impl Client {
     /// If the copy is damaged or cannot be read, or another client has it open.
     pub fn document(&self, key: &str) -> Result<Document, OpenError> {
         lock(&self.shared.copies).open(key).map(Document)
+    }
+
+    /// Opens the collection of the documents with a prefix, and keeps all of them on this device until
+    /// [`Collection::close`]. It does not wait for a node. The prefix must be in a bucket that has a feed.
+    ///
+    /// # Errors
+    /// If its list cannot be read, or another client has it open.
+    pub fn collection(&self, prefix: &str) -> Result<Collection, OpenError> {
+        Ok(Collection { listing: Copies::open_listing(&self.shared.copies, prefix)?, shared: Arc::clone(&self.shared) })
     }
 
     /// Stops following a document. Its copy stays on disk, and its edits are still uploaded.

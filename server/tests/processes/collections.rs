@@ -1,0 +1,127 @@
+//! The collections of the Rust client.
+#![expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
+
+use std::path::Path;
+
+use client::{Client, Collection, CollectionEvent, DeviceError, Options, ProblemKind, Status, json};
+
+use crate::device_sync::{HTTP, TIMEOUT, until, url};
+use crate::support::{Process, dotted, in_memory, stdout_of};
+
+fn with_feed(retention: &str, flags: &[&str]) -> Process {
+    let node = in_memory(&[&HTTP[..], flags].concat());
+    assert_eq!(node.client().run(&format!("DOT.BUCKET SET n: FEED {retention}")), "OK");
+    node
+}
+
+fn open(directory: &Path, options: Options, prefix: &str) -> (Client, Collection) {
+    let client = Client::open(directory, options).unwrap();
+    let collection = client.collection(prefix).unwrap();
+    (client, collection)
+}
+
+fn pulls(node: &Process) -> u64 {
+    let stats = node.client().run("INFO commandstats");
+    stats.split("dot.pull:calls=").nth(1).map_or(0, |rest| rest.split(',').next().unwrap().parse().unwrap())
+}
+
+#[test]
+fn new_device_gets_every_document_and_a_reconnection_only_those_that_changed() {
+    let (data, node) = (tempfile::tempdir().unwrap(), with_feed("1h", &[]));
+    let mut redis = node.client();
+    (0..30).for_each(|n| _ = redis.run(&format!("JSON.SET n:{{a}}{n} $ {n}")));
+    redis.run_all("SET n:{a}text 1; JSON.SET n:{b}0 $ 0");
+    let (client, notes) = open(data.path(), Options::new([url(&node)]), "n:{a}");
+    notes.wait_synced(TIMEOUT).unwrap();
+    assert_eq!((notes.keys().len(), notes.get("n:{a}7").unwrap(), pulls(&node) <= 60), (30, Some(json!(7)), true));
+    let events = notes.subscribe();
+    redis.run_all("JSON.SET n:{a}live $ 1; DEL n:{a}0");
+    until(|| notes.keys().contains(&"n:{a}live".to_owned()) && notes.keys().len() == 30);
+    notes.wait_synced(TIMEOUT).unwrap();
+    let events: Vec<_> = events.try_iter().collect();
+    assert!(events.contains(&CollectionEvent::Removed("n:{a}0".into())), "{events:?}");
+    assert!(events.contains(&CollectionEvent::Changed("n:{a}live".into())), "{events:?}");
+    drop((client, notes));
+
+    redis.run_all("JSON.SET n:{a}1 $ 100; DEL n:{a}2; JSON.SET n:{a}2 $ 200; SET n:{a}3 text");
+    let (client, notes) = open(data.path(), Options::new([url(&node)]).offline(), "n:{a}");
+    assert_eq!(
+        (notes.keys().len(), notes.get("n:{a}1").unwrap(), notes.status()),
+        (30, Some(json!(1)), Status::Offline)
+    );
+    let before = pulls(&node);
+    client.set_online(true);
+    notes.wait_synced(TIMEOUT).unwrap();
+    let values = ["1", "2", "3"].map(|name| notes.get(&format!("n:{{a}}{name}")).unwrap());
+    assert_eq!(values, [Some(json!(100)), Some(json!(200)), None]);
+    assert!(pulls(&node) - before < 15);
+}
+
+#[test]
+fn documents_are_created_and_deleted_offline_and_a_deletion_spares_a_later_document() {
+    let (data, node) = (tempfile::tempdir().unwrap(), with_feed("1h", &[]));
+    let mut redis = node.client();
+    redis.run_all("JSON.SET n:old $ 1; JSON.SET n:again $ 1");
+    let (client, notes) = open(data.path(), Options::new([url(&node)]), "n:");
+    notes.wait_synced(TIMEOUT).unwrap();
+    drop((client, notes));
+    let (client, notes) = open(data.path(), Options::new([url(&node)]).offline(), "n:");
+    let [kept, brief] = [1, 2].map(|n| notes.create(|note| note.key("n").set(n)).unwrap());
+    [&brief, "n:old", "n:again"].iter().for_each(|key| notes.delete(key).unwrap());
+    assert_eq!((notes.keys(), notes.delete("other").is_err()), (vec![kept.clone()], true));
+    assert_eq!(client.document("n:old").unwrap().edit(|note| note.set(2)), Err(DeviceError::Deleted));
+    assert_eq!(client.unsent().unwrap().len(), 4);
+    drop((client, notes));
+    redis.run_all("DEL n:again; JSON.SET n:again $ 2");
+    let (client, notes) = open(data.path(), Options::new([url(&node)]), "n:");
+    notes.wait_synced(TIMEOUT).unwrap();
+    assert_eq!(redis.run_all(&format!("DBSIZE; JSON.GET {kept}; JSON.GET n:again")), r#"2; {"n":1}; 2"#);
+    assert_eq!((notes.keys().len(), notes.get("n:again").unwrap()), (2, Some(json!(2))));
+    assert!(client.unsent().unwrap().is_empty());
+}
+
+#[test]
+fn device_that_was_away_for_longer_than_the_retention_finds_what_was_deleted() {
+    let (data, node) = (tempfile::tempdir().unwrap(), with_feed("1s", &[]));
+    let mut redis = node.client();
+    redis.run_all("JSON.SET n:{a}1 $ 1; JSON.SET n:{a}2 $ 2");
+    open(data.path(), Options::new([url(&node)]), "n:{a}").1.wait_synced(TIMEOUT).unwrap();
+    let cursor = redis.call_frame(&["DOT.CHANGES", "n:{a}", "$"]).items()[0].text();
+    redis.run("DEL n:{a}1");
+    redis.until(&format!("DOT.CHANGES n:{{a}} {cursor}"), |reply| reply.contains("RESET"));
+    let (_client, notes) = open(data.path(), Options::new([url(&node)]), "n:{a}");
+    notes.wait_synced(TIMEOUT).unwrap();
+    assert_eq!(notes.keys(), ["n:{a}2"]);
+}
+
+#[test]
+fn token_limits_a_collection_and_a_wider_one_gets_the_rest() {
+    let data = tempfile::tempdir().unwrap();
+    let keys = data.path().join("keys").to_str().unwrap().to_owned();
+    std::fs::write(&keys, "s".repeat(32)).unwrap();
+    let node = with_feed("1h", &["--sync-keys", &keys]);
+    node.client().run_all("JSON.SET n:a1 $ 1; JSON.SET n:b1 $ 1; JSON.SET n:c1 $ 1");
+    let open_with = |flags: &[&str], prefix| {
+        let token = stdout_of(&dotted(&[&["token", "--sync-keys", &keys], flags].concat())).trim().to_owned();
+        open(&data.path().join("device"), Options::new([url(&node)]).token(move || Ok(token.clone())), prefix)
+    };
+    for (flags, expected) in [
+        (&["--read", "n:a", "--write", "n:b"][..], &["n:a1", "n:b1"][..]),
+        (&["--read", "n:"], &["n:a1", "n:b1", "n:c1"]),
+        (&["--read", "n:c"], &["n:c1"]),
+    ] {
+        let (_client, notes) = open_with(flags, "n:");
+        notes.wait_synced(TIMEOUT).unwrap();
+        assert_eq!(notes.keys(), expected);
+    }
+    let fails = |notes: &Collection, kind| matches!(notes.status(), Status::Failed(problem) if problem.kind == kind);
+    let (client, notes) = open_with(&["--read", "n:c", "--read", "x:"], "n:");
+    let (forbidden, without_feed) = (client.collection("n:a").unwrap(), client.collection("x:").unwrap());
+    until(|| fails(&forbidden, ProblemKind::Forbidden) && fails(&without_feed, ProblemKind::Invalid));
+    notes.delete("n:c1").unwrap();
+    let document = client.document("n:c1").unwrap();
+    crate::device_sync::until_failed(&document, ProblemKind::Forbidden);
+    assert_eq!(node.client().run("DBSIZE"), "3");
+    document.reset().unwrap();
+    until(|| notes.keys() == ["n:c1"]);
+}
