@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use crate::shell::{Outcome, command, in_root, run};
-use crate::tools;
+use crate::{tools, wasm_order};
 
 const TARGET: &str = "wasm32-unknown-unknown";
 /// The gzipped package must not grow past this.
@@ -13,8 +13,8 @@ const SMALL_STD: [&str; 2] = ["-Zbuild-std=std,panic_abort", "-Zbuild-std-featur
 /// These leave out the texts of panics, the code for stored objects, and unrolled loops.
 const SMALL_CODE: &str =
     r#"-Zunstable-options -Cpanic=immediate-abort --cfg=crdt_small_code --cfg=sha2_backend_soft="compact""#;
-/// Sorted by name, the instances of a generic function are neighbours, and the module compresses a tenth better.
 const OPTIMIZE: &str = "-Oz -ocimfs 0 --reorder-functions-by-name --strip-debug --strip-producers";
+const REORDER: &str = "--reorder-functions-by-name --strip-debug";
 
 /// Installs the package's dependencies.
 pub(crate) fn install() -> Outcome {
@@ -51,8 +51,11 @@ pub(crate) fn build() -> Outcome {
     cargo.args(SMALL_STD).env("RUSTC_BOOTSTRAP", "1").env("RUSTFLAGS", SMALL_CODE);
     run(cargo.env("RUSTC", bin.join("rustc")).current_dir(in_root("")))?;
     let module = in_root(&format!("target/js/{TARGET}/wasm/dotted_wasm.wasm"));
-    let mut optimize = Command::new(bin.join("wasm-opt"));
-    run(optimize.args(OPTIMIZE.split(' ')).arg(module).arg("-o").arg(in_root("js/dist/dotted.wasm")))?;
+    let optimized = in_root("js/dist/dotted.wasm");
+    run(Command::new(bin.join("wasm-opt")).args(OPTIMIZE.split(' ')).arg(module).arg("-o").arg(&optimized))?;
+    let named = wasm_order::with_ordered_names(&std::fs::read(&optimized)?).ok_or("cannot read the module")?;
+    std::fs::write(&optimized, named)?;
+    run(Command::new(bin.join("wasm-opt")).args(REORDER.split(' ')).arg(&optimized).arg("-o").arg(&optimized))?;
     let mut minify = Command::new(in_root("js/node_modules/.bin/esbuild"));
     minify.args(["dist/*.js", "--minify", "--allow-overwrite", "--outdir=dist", "--log-level=warning"]);
     run(minify.current_dir(in_root("js")))?;

@@ -5,6 +5,7 @@ mod package;
 mod releases;
 mod shell;
 mod tools;
+mod wasm_order;
 
 use std::process::{Command, ExitCode, Stdio};
 
