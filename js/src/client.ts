@@ -1,3 +1,4 @@
+import { Collection } from "./collection.js";
 import { Connection, type ConnectionOptions } from "./connection.js";
 import { Document, type Initial } from "./document.js";
 import { Emitter } from "./emitter.js";
@@ -22,6 +23,9 @@ export interface ClientEvents {
   connection: { node?: string; error?: Error };
 }
 
+/** The start of the storage key of a collection's list. */
+const LIST = "\0collection:";
+
 /** The documents in one storage, and their connection to a cluster. It reconnects with backoff, and fails over between nodes. */
 export class Client extends Emitter<ClientEvents> {
   /** @internal The WebSocket class of a platform that has no global one. */
@@ -42,7 +46,13 @@ export class Client extends Emitter<ClientEvents> {
   readonly #loaded = new Map<string, Document>();
   /** The end of the last task that opens, borrows or closes each copy. */
   readonly #turns = new Map<string, Promise<void>>();
-  readonly #uploads = new Uploads((key, work) => this.#borrow(key, true, work));
+  /** The collections by their prefixes, and those of them that have finished opening. */
+  readonly #opening = new Map<string, Promise<Collection>>();
+  readonly #collections = new Set<Collection>();
+  readonly #uploads = new Uploads(
+    (key, connects, work) => this.#borrow(key, connects, work),
+    (key) => [...this.#collections].flatMap((collection) => collection.downloadOf(key) ?? []),
+  );
 
   private constructor(options: Options) {
     super();
@@ -51,6 +61,7 @@ export class Client extends Emitter<ClientEvents> {
     this.#connection = new Connection({ WebSocket: Client.fallback, ...options }, (error) => {
       this.#documents.forEach((opening) => void opening.then((document) => document.reconnect(), () => {}));
       this.#uploads.setConnected(this.#connection.node !== undefined);
+      this.#collections.forEach((collection) => collection.reconnect());
       this.emit("connection", { node: this.#connection.node, error });
     });
     this.persistent = Promise.resolve(options.storage.persist?.() ?? false).catch(() => false);
@@ -90,6 +101,32 @@ export class Client extends Emitter<ClientEvents> {
     return { document, release };
   }
 
+  /**
+   * Opens the collection of the documents with a prefix, and keeps all of them on this device until it is closed. It does not
+   * wait for a node. The prefix must be in a bucket that has a feed.
+   */
+  async collection<T = Json>(prefix: string): Promise<Collection<T>> {
+    if (typeof prefix !== "string") throw new TypeError("a prefix must be a string");
+    const open = async (): Promise<Collection> => {
+      const log = await this.#storage.open(LIST + prefix, () => void this.#opening.get(prefix)?.then((it) => it.load()).catch(() => {}));
+      const onClose = (): void => {
+        this.#opening.delete(prefix);
+        this.#collections.delete(collection);
+        void this.#inTurn(LIST + prefix, () => collection.close()).catch(() => {});
+      };
+      const peek = this.#peek.bind(this);
+      const collection = new Collection(prefix, log, { client: this, connection: this.#connection, uploads: this.#uploads, peek, onClose });
+      await collection.load().catch((error: unknown) => log.close().then(() => Promise.reject(error)));
+      this.#collections.add(collection);
+      this.#loaded.forEach((document, key) => this.#documents.has(key) && collection.watch(document));
+      collection.reconnect();
+      return collection;
+    };
+    const forget = (error: unknown): Promise<never> => (this.#opening.delete(prefix), Promise.reject(error));
+    if (!this.#opening.has(prefix)) this.#opening.set(prefix, this.#inTurn(LIST + prefix, open).catch(forget));
+    return (await this.#opening.get(prefix)) as unknown as Collection<T>;
+  }
+
   async #document<T>(key: string, { initial }: DocumentOptions<T>): Promise<Document<T>> {
     if (typeof key !== "string") throw new TypeError("a key must be a string");
     if (!this.#documents.has(key)) this.#documents.set(key, this.#open(key));
@@ -115,6 +152,7 @@ export class Client extends Emitter<ClientEvents> {
         throw error;
       });
       this.#loaded.set(key, document);
+      this.#collections.forEach((collection) => collection.watch(document));
       return document;
     });
   }
@@ -127,25 +165,31 @@ export class Client extends Emitter<ClientEvents> {
     return done;
   }
 
-  /** Opens a copy for the time of `work`, unless the app has it open. Resolves to the number of its unsent edits. */
-  #borrow(key: string, uploads: boolean, work?: (document: Document) => Promise<void>): Promise<number> {
+  /** Opens a copy for the time of `work`, unless the app has it open. It syncs if it `connects` with so many unsent edits. */
+  #borrow(key: string, connects: ((unsent: number) => boolean) | undefined, work: (document: Document) => Promise<void>): Promise<void> {
     return this.#inTurn(key, async () => {
-      if (this.#loaded.has(key) || (uploads && this.#documents.has(key))) return this.#loaded.get(key)?.unsent ?? 0;
-      const document = await Document.open(key, this.#storage, (unsent) => (uploads && unsent() > 0 ? this.#connection : undefined), () => {});
+      if (this.#loaded.has(key) || (connects && this.#documents.has(key))) return;
+      const document = await Document.open(key, this.#storage, (unsent) => (connects?.(unsent()) ? this.#connection : undefined), () => {});
       this.#loaded.set(key, document);
-      await work?.(document);
-      await document.close().finally(() => this.#loaded.delete(key));
-      return document.unsent;
+      await work(document).finally(() => document.close().finally(() => this.#loaded.delete(key)));
     });
+  }
+
+  /** Reads a copy, open or not, without syncing it. */
+  async #peek<R>(key: string, read: (document: Document) => R): Promise<R> {
+    // An upload keeps its turn until it is done, so wait only until it has loaded the copy.
+    while (this.#turns.has(key) && this.#loaded.get(key)?.isClosed !== false) await new Promise((resolve) => setTimeout(resolve));
+    if (this.#loaded.has(key)) return read(this.#loaded.get(key)!);
+    let result!: R;
+    await this.#borrow(key, undefined, async (document) => void (result = read(document)));
+    return result;
   }
 
   /** Returns the keys of the documents, open or not, that have unsent edits, with their numbers. It reads every copy. */
   async unsent(): Promise<Map<string, number>> {
     const unsent = new Map<string, number>();
     for (const key of await this.keys()) {
-      // An upload keeps its turn until it is done, so wait only until it has loaded the copy.
-      while (!this.#loaded.has(key) && this.#turns.has(key)) await new Promise((resolve) => setTimeout(resolve));
-      const edits = this.#loaded.get(key)?.unsent ?? (await this.#borrow(key, false));
+      const edits = await this.#peek(key, (document) => document.unsent);
       if (edits > 0) unsent.set(key, edits);
     }
     return unsent;
@@ -153,7 +197,7 @@ export class Client extends Emitter<ClientEvents> {
 
   /** Returns the keys of the stored documents. */
   async keys(): Promise<string[]> {
-    return this.#storage.keys();
+    return (await this.#storage.keys()).filter((key) => !key.startsWith(LIST));
   }
 
   /** Goes offline, or starts to connect again. */
@@ -161,9 +205,10 @@ export class Client extends Emitter<ClientEvents> {
     this.#connection.setOnline(isOnline);
   }
 
-  /** Closes all documents and the connection. The next client on this storage uploads what is unsent. */
+  /** Closes all documents, collections and the connection. The next client on this storage uploads what is unsent. */
   async close(): Promise<void> {
-    await Promise.all([...this.#documents.values()].map((opening) => opening.then((document) => document.close(), () => {})));
+    const all = [...this.#documents.values(), ...this.#opening.values()];
+    await Promise.all(all.map((opening) => opening.then((opened) => opened.close(), () => {})));
     this.setOnline(false);
     await Promise.all(this.#turns.values());
   }

@@ -132,6 +132,11 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
     return this.#closed !== undefined;
   }
 
+  /** @internal Whether the copy holds a document. */
+  get isThere(): boolean {
+    return this.#status.state !== "deleted" && !this.#call<boolean>("isEmpty").result;
+  }
+
   /** The presence that this device shows. */
   get presence(): Json {
     return JSON.parse(this.#presence) as Json;
@@ -208,6 +213,14 @@ export class Document<T = Json> extends Emitter<DocumentEvents> {
   /** Discards the local copy with its unsynced edits, and gets whatever the key holds now. Call it after a deletion. */
   reset(): Promise<void> {
     return this.#inOrder(() => (this.#unsubscribe(), void this.#announce(this.#call("reset"))));
+  }
+
+  /**
+   * Deletes the document, also offline. The copy is empty and refuses edits at once, and its status is `deleted` once a node has
+   * confirmed the deletion. A document that was created under the key meanwhile stays.
+   */
+  delete(): Promise<void> {
+    return this.#inOrder(() => (this.#unsubscribe(), void this.#announce(this.#call("delete"))));
   }
 
   /** Shows the other devices a value for as long as this one is connected. It is not stored. `null` shows none. */

@@ -1,5 +1,6 @@
 export { type Change, applyChanges } from "./changes.js";
 export { Client, type ClientEvents, type DocumentOptions, type Options } from "./client.js";
+export type { Collection, CollectionEvents } from "./collection.js";
 export type { Document, DocumentEvents, EditOptions, Initial, Peer, Problem, Status } from "./document.js";
 export type { Draft } from "./draft.js";
 export { DvvSet } from "./dvv-set.js";

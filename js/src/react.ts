@@ -5,13 +5,14 @@ import { useCallback, useEffect, useRef, useState, useSyncExternalStore } from "
 import { type BindingOptions, mergePresence } from "./binding.js";
 import { valueAt } from "./changes.js";
 import type { Client, DocumentOptions } from "./client.js";
+import type { Collection } from "./collection.js";
 import type { Document, DocumentEvents, Peer, Status } from "./document.js";
 import type { Json } from "./engine.js";
 import type { At, Path, PathOf, PathTo } from "./paths.js";
 import { bindTextarea } from "./textarea.js";
 
 const OFFLINE: Status = { state: "offline" };
-const NOBODY: readonly Peer[] = [];
+const NONE: readonly never[] = [];
 
 function useLatest<V>(value: V): { readonly current: V } {
   const latest = useRef(value);
@@ -52,8 +53,45 @@ export function useValue<T>(document: Document<T> | undefined, path: Path = []):
   return useDocumentState(document, "change", () => valueAt(document?.snapshot, path));
 }
 
-export function useStatus<T>(document: Document<T> | undefined): Status {
-  return useDocumentState(document, "status", () => document?.status ?? OFFLINE);
+export function useStatus<T>(source: Document<T> | Collection<T> | undefined): Status {
+  return useDocumentState(source as Document<T> | undefined, "status", () => source?.status ?? OFFLINE);
+}
+
+/**
+ * Returns the collection with a prefix and its keys, which are empty while it opens. It stays open after the component has
+ * unmounted. If it cannot be opened, the error goes to the nearest error boundary.
+ */
+export function useCollection<T = Json>(client: Client, prefix: string): { collection?: Collection<T>; keys: readonly string[] } {
+  const [opened, setOpened] = useState<{ client: Client; prefix: string; collection?: Collection<T>; error?: unknown }>();
+  useEffect(() => {
+    let isMounted = true;
+    client.collection<T>(prefix).then(
+      (collection) => isMounted && setOpened({ client, prefix, collection }),
+      (error: unknown) => isMounted && setOpened({ client, prefix, error }),
+    );
+    return () => void (isMounted = false);
+  }, [client, prefix]);
+  const current = opened?.client === client && opened.prefix === prefix ? opened : undefined;
+  const collection = current?.collection;
+  const keys = useDocumentState(collection as Document<T> | undefined, "change", () => collection?.keys ?? NONE);
+  if (current && !collection) throw current.error;
+  return { collection, keys };
+}
+
+/** Returns the value of one document of a collection, or `undefined` while it loads. The document is not opened. */
+export function useItem<T>(collection: Collection<T> | undefined, key: string): T | undefined {
+  const [loaded, setLoaded] = useState<{ key: string; value?: T }>();
+  useEffect(() => {
+    let loads = 0;
+    const load = (): void => {
+      const own = ++loads;
+      collection?.get(key).then((value) => own === loads && setLoaded({ key, value }), console.error);
+    };
+    const stop = collection?.on("change", (keys) => keys.includes(key) && load());
+    load();
+    return () => ((loads += 1), stop?.());
+  }, [collection, key]);
+  return loaded?.key === key ? loaded.value : undefined;
 }
 
 /** Returns the other devices. While the component is mounted, they see the members of `own` in this device's presence. */
@@ -66,7 +104,7 @@ export function usePresence<T>(document: Document<T> | undefined, own: Record<st
     merge(members);
     return () => merge(Object.fromEntries(Object.keys(members).map((name) => [name, undefined])));
   }, [document, json]);
-  return useDocumentState(document, "peers", () => document?.peers ?? NOBODY);
+  return useDocumentState(document, "peers", () => document?.peers ?? NONE);
 }
 
 /** Returns the `ref` that binds a textarea to a text. The textarea needs no `value` and no `onChange`, and is read-only until the document is open. */

@@ -1,12 +1,15 @@
-/** Uploads the edits of the documents that are not open. */
+/** Syncs the documents that are not open: those with unsent edits, and those that a collection has reported. */
 
 import type { Document } from "./document.js";
 
-/** The number of documents that upload at once, besides those that have failed. */
+/** The number of documents that sync at once, besides those that have failed. */
 const AT_ONCE = 8;
 
+/** Gets a copy once it has synced or failed, or the reason that it cannot be opened. */
+export type Download = (document: Document | Error) => Promise<void>;
+
 /** Opens a key's copy for the time of `work`, unless the app has it open. */
-type Borrow = (key: string, work: (document: Document) => Promise<void>) => Promise<unknown>;
+type Borrow = (key: string, connects: (unsent: number) => boolean, work: (document: Document) => Promise<void>) => Promise<unknown>;
 
 export class Uploads {
   readonly #waiting = new Set<string>();
@@ -15,10 +18,14 @@ export class Uploads {
   readonly #failed = new Set<string>();
   #isConnected = false;
 
-  constructor(private readonly borrow: Borrow) {}
+  constructor(
+    private readonly borrow: Borrow,
+    private readonly downloadsOf: (key: string) => Download[],
+  ) {}
 
-  /** Takes a key whose copy may have unsent edits. */
+  /** Takes a key whose copy may have unsent edits, or be stale. */
   add(key: string): void {
+    if (this.#failed.has(key)) this.stop(key);
     this.#waiting.add(key);
     this.#next();
   }
@@ -47,16 +54,24 @@ export class Uploads {
     const ended = new Promise<void>((resolve) => (stop = resolve));
     this.#waiting.delete(key);
     this.#running.set(key, stop);
-    const upload = (document: Document): Promise<void> => {
+    const downloads = this.downloadsOf(key);
+    const settled: Promise<void>[] = [];
+    const settle = (outcome: Document | Error): unknown => settled.push(...downloads.splice(0).map((download) => download(outcome)));
+    const upload = async (document: Document): Promise<void> => {
       const check = (): void => {
-        if (document.unsent === 0 || document.status.state === "deleted") stop();
-        if (document.status.state === "failed") this.#failed.add(key);
+        const { status } = document;
+        if (document.isClosed) return;
+        if (status.state === "failed" ? status.problem !== "unavailable" : ["synced", "deleted"].includes(status.state)) settle(document);
+        if (downloads.length > 0) return;
+        if (document.unsent === 0 || status.state === "deleted") stop();
+        if (status.state === "failed") this.#failed.add(key);
         this.#next();
       };
       document.on("status", check);
       document.on("unsent", check);
       check();
-      return ended;
+      await ended;
+      await Promise.all(settled);
     };
     const end = (): void => {
       this.#running.delete(key);
@@ -64,6 +79,8 @@ export class Uploads {
       this.#next();
     };
     // A copy that cannot be opened is another process's, or reports its damage when the app opens it.
-    this.borrow(key, upload).then(end, end);
+    this.borrow(key, (unsent) => unsent > 0 || downloads.length > 0, upload)
+      .catch((error: unknown) => settle(new Error(String(error))))
+      .then(end, end);
   }
 }

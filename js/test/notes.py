@@ -52,7 +52,7 @@ async def until(pages, lines=None, title=None):
         if title:
             await expect(page.get_by_label("title")).to_have_value(title)
         await expect(page.get_by_role("status")).to_have_text("synced")
-    stored = json.loads(redis(2, "JSON.GET", "note:shared"))
+    stored = json.loads(redis(2, "JSON.GET", "note:{team}:shared"))
     assert lines in (None, stored["body"].split("\n")), stored
     assert title in (None, stored["title"].replace("\r", "␍")), stored
 
@@ -148,7 +148,7 @@ async def undo_and_compose(pages, lines):
     await until(pages, title="<- Pangrams + typing tests.")
 
     # A Redis client writes line ends that editors would normalize.
-    assert redis(2, "JSON.SET", "note:shared", "$", json.dumps({"title": "a\r\nb", "body": "c\r\nd"})) == "OK"
+    assert redis(2, "JSON.SET", "note:{team}:shared", "$", json.dumps({"title": "a\r\nb", "body": "c\r\nd"})) == "OK"
     await until(pages, ["c\r", "d"], "a␍\nb")
     for page, label in [(ann, "title"), (bob, "body")]:
         await page.get_by_label(label).press("Control+End")
@@ -161,6 +161,24 @@ async def type_in_two_tabs(pages):
     await pages[1].get_by_label("body").press("Control+Home")
     await asyncio.gather(pages[0].keyboard.type("0123456789" * 30), pages[1].keyboard.type("abcdefghij" * 30))
     await until(pages, ["abcdefghij" * 30 + "c\r", "d!" + "0123456789" * 30])
+
+
+async def list_notes(tabs, window):
+    """Notes that are made offline show in the other tab, and a fresh browser finds them. One of them is deleted there."""
+    ann = tabs[0]
+    await ann.get_by_role("switch").click()
+    for title in ("<b>Shopping</b>", "Travel"):
+        await ann.get_by_role("button", name="New").click()
+        await expect(ann.get_by_label("title")).to_have_value("")
+        await ann.get_by_label("title").fill(title)
+        await expect(tabs[1].locator("nav button", has_text=title)).to_have_count(1)
+    await ann.get_by_role("switch").click()
+    fresh = await window("dan")
+    await fresh.locator("nav button", has_text="Travel").click()
+    await expect(fresh.get_by_label("title")).to_have_value("Travel")
+    await fresh.get_by_role("button", name="Delete").click()
+    for page in (*tabs, fresh):
+        await expect(page.locator("nav button")).to_have_text(["<b>Shopping</b>", "a b!"])
 
 
 async def play(address):
@@ -184,19 +202,24 @@ async def play(address):
             await asyncio.sleep(1)
             await side_by_side(browser, pages, sys.argv[3])
         await undo_and_compose(pages, lines)
-        await type_in_two_tabs([pages[0], await window("ann", pages[0].context)])
+        tabs = [pages[0], await window("ann", pages[0].context)]
+        await type_in_two_tabs(tabs)
+        await list_notes(tabs, window)
     assert not errors, errors
 
 
 with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as data:
     demo = subprocess.Popen([dotted, "demo", "--port", str(port), "--data", data], stdout=subprocess.DEVNULL)
-    site = subprocess.Popen(["node", "examples/notes/serve.js", "0"], stdout=subprocess.PIPE, text=True)
+    processes = [demo]
     try:
         while redis(2, "DOT.LAYOUT", "SHOW").count("serving\n1024") < 3:
             assert demo.poll() is None
             time.sleep(0.1)
+        command = ["node", "examples/notes/serve.js", "0", str(port + 1000)]
+        site = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+        processes.append(site)
         asyncio.run(play(re.search(r"http://\S+/", site.stdout.readline()).group()))
     finally:
-        for process in (demo, site):
+        for process in processes:
             process.terminate()
             process.wait()

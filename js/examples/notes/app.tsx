@@ -1,10 +1,10 @@
-/** A note that several people edit at once. Start `dotted demo`, and then `npm run example`. */
+/** Notes that several people edit at once. Start `dotted demo`, and then `npm run example`. */
 
 import { defaultKeymap } from "@codemirror/commands";
 import { EditorView, keymap } from "@codemirror/view";
-import { Client, type Document, type Draft, inIndexedDb } from "dotted-client";
+import { Client, type Collection, type Document, type Draft, inIndexedDb } from "dotted-client";
 import { sharedText } from "dotted-client/codemirror";
-import { useDocument, usePresence, useStatus, useTextarea, useValue } from "dotted-client/react";
+import { useCollection, useDocument, useItem, usePresence, useStatus, useTextarea, useValue } from "dotted-client/react";
 import { type ReactElement, StrictMode, useEffect, useRef, useState } from "react";
 import { createRoot } from "react-dom/client";
 
@@ -12,6 +12,10 @@ interface Note {
   title: string;
   body: string;
 }
+
+/** The hash tag keeps the notes in one partition, so that their cursor is small. */
+const PREFIX = "note:{team}:";
+const FIRST = `${PREFIX}shared`;
 
 const query = new URLSearchParams(location.search);
 const name = query.get("user") ?? "guest";
@@ -48,13 +52,20 @@ function Footer({ note }: { note: Document<Note> }): ReactElement {
   );
 }
 
-function App(): ReactElement | null {
-  const note = useDocument<Note>(client, "note:shared", { initial });
-  const status = useStatus(note);
-  const title = useTextarea(note, ["title"], { name });
+function Title({ notes, noteKey }: { notes?: Collection<Note>; noteKey: string }): string {
+  return String(useItem(notes, noteKey)?.title || "Untitled");
+}
+
+function App(): ReactElement {
+  const { collection, keys } = useCollection<Note>(client, PREFIX);
+  const [chosen, choose] = useState(FIRST);
   const [isOnline, setOnline] = useState(true);
   useEffect(() => client.setOnline(isOnline), [isOnline]);
-  if (!note) return null;
+  const note = useDocument<Note>(client, chosen, { initial });
+  const statuses = [useStatus(note), useStatus(collection)];
+  const status = statuses.find(({ state }) => state !== "synced") ?? statuses[0]!;
+  const title = useTextarea(note, ["title"], { name });
+  const remove = (): void => void collection?.delete(chosen).then(() => choose(FIRST));
   return (
     <main>
       <header>
@@ -62,13 +73,22 @@ function App(): ReactElement | null {
         <span role="status" className={status.state}>
           {status.state === "failed" ? status.message : status.state}
         </span>
+        <button onClick={() => void collection?.create(initial).then(choose)}>New</button>
+        {chosen !== FIRST && <button onClick={remove}>Delete</button>}
         <label>
           <input type="checkbox" role="switch" checked={isOnline} onChange={({ target }) => setOnline(target.checked)} /> online
         </label>
       </header>
+      <nav>
+        {keys.map((key) => (
+          <button key={key} aria-current={key === chosen} onClick={() => choose(key)}>
+            <Title notes={collection} noteKey={key} />
+          </button>
+        ))}
+      </nav>
       <textarea ref={title} aria-label="title" placeholder="Title" rows={1} spellCheck={false} />
-      <Body note={note} />
-      <Footer note={note} />
+      {note && <Body note={note} />}
+      {note && <Footer note={note} />}
     </main>
   );
 }

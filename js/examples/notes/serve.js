@@ -1,8 +1,13 @@
-// Bundles the example and serves it: node serve.js [PORT]
+// Gives the notes a feed, bundles the example and serves it: node serve.js [PORT [HTTP PORT OF A NODE]]
 
 import { fileURLToPath } from "node:url";
 
 import { context } from "esbuild";
+
+const node = `http://127.0.0.1:${process.argv[3] ?? 8001}/`;
+const body = JSON.stringify(["DOT.BUCKET", "SET", "note:", "FEED", "7d"]);
+const answer = await fetch(`${node}command`, { method: "POST", headers: { "content-type": "application/json" }, body }).catch(() => undefined);
+if (!answer?.ok) console.error(`The notes have no feed, and cannot be listed: ${(await answer?.text()) ?? `start \`dotted demo\`, which answers at ${node}`}`);
 
 const here = (path) => fileURLToPath(new URL(path, import.meta.url));
 const bundler = await context({

@@ -291,7 +291,7 @@ fn invalid_sync_messages_get_errors_and_size_and_rate_limits_hold() {
 
 fn in_package(program: &str) -> Command {
     let mut command = Command::new("timeout");
-    command.args(["180", program]).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../js"));
+    command.args(["300", program]).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../js"));
     command
 }
 
@@ -304,7 +304,13 @@ fn the_npm_package_works_in_node() {
     std::fs::write(&keys, &secret).unwrap();
     let guarded = in_memory(&[&HTTP[..], &["--sync-keys", keys.to_str().unwrap()]].concat());
     let settings = [("DOTTED_SYNC", url(&node)), ("DOTTED_GUARDED_SYNC", url(&guarded)), ("DOTTED_SECRET", secret)];
-    stdout_of(&in_package("node").args(["--test", "test/node.js", "test/editing.js"]).envs(settings).output().unwrap());
+    stdout_of(
+        &in_package("node")
+            .args(["--test", "test/node.js", "test/editing.js", "test/collections.js"])
+            .envs(settings)
+            .output()
+            .unwrap(),
+    );
 }
 
 #[test]

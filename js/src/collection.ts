@@ -1,0 +1,230 @@
+import type { Change } from "./changes.js";
+import type { Client } from "./client.js";
+import { type Channel, type Connection, pauseMs } from "./connection.js";
+import type { Document, Initial, Problem, Status } from "./document.js";
+import { Emitter } from "./emitter.js";
+import { type Json, concat } from "./engine.js";
+import { Listing, type Stale } from "./listing.js";
+import type { Log } from "./storage.js";
+import type { Download, Uploads } from "./uploads.js";
+
+export interface CollectionEvents {
+  /** These keys have been added or removed, or their documents may have changed. */
+  change: string[];
+  status: Status;
+}
+
+/** @internal The parts of a client that its collections use. */
+export interface Host {
+  client: Client;
+  connection: Connection;
+  uploads: Uploads;
+  peek<R>(key: string, read: (document: Document) => R): Promise<R>;
+  onClose(): void;
+}
+
+/** A message from a node. */
+type Page = { cursor: string; changed: string[]; deleted: string[]; reset: boolean; more: boolean } | { problem: Problem; message: string };
+
+/** The first byte of a collection's messages, and the message that ends a subscription. */
+const TAG = 11;
+const CLOSE = Uint8Array.of(1);
+/** The time within which other tabs learn of an edit, also offline. */
+const TABS_MS = 500;
+
+/** The documents with a key prefix, all of which are kept on this device. Get one from `Client.collection`. */
+export class Collection<T = Json> extends Emitter<CollectionEvents> {
+  readonly #listing: Listing;
+  /** The documents that the app has open, with the functions that stop watching them. They sync by themselves. */
+  readonly #open = new Map<string, () => void>();
+  #channel?: Channel;
+  #sorted?: readonly string[];
+  /** The state of the subscription. With `synced`, the node has named every change. */
+  #feed: Status = { state: "offline" };
+  #status = this.#feed;
+  #retry?: ReturnType<typeof setTimeout>;
+  #retries = 0;
+  #closed?: Promise<void>;
+
+  /** @internal */
+  constructor(
+    readonly prefix: string,
+    log: Log,
+    private readonly host: Host,
+  ) {
+    super();
+    this.#listing = new Listing(log, (keys) => {
+      const { keys: all } = this.#listing;
+      if (keys.length > 0 && (this.#sorted?.length !== all.size || !this.#sorted.every((key) => all.has(key)))) this.#sorted = undefined;
+      if (keys.length > 0) this.emit("change", keys);
+      this.#show();
+    });
+  }
+
+  /** The sorted keys of the documents on this device. The array is replaced when a key is added or removed. */
+  get keys(): readonly string[] {
+    return (this.#sorted ??= [...this.#listing.keys].sort());
+  }
+
+  /** With `synced`, this device has every change that the node has told it of. */
+  get status(): Status {
+    return this.#status;
+  }
+
+  /** Returns a copy of a document's value, without opening the document or asking a node. */
+  async get(key: string): Promise<T | undefined> {
+    return this.#listing.keys.has(key) ? this.host.peek(key, (document) => (document.isThere ? (document.value as T) : undefined)) : undefined;
+  }
+
+  /** Creates a document under a random key, and resolves to that once it is stored on this device. */
+  async create(initial: Initial<T>): Promise<string> {
+    const key = this.prefix + [...crypto.getRandomValues(new Uint8Array(12))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
+    await this.#with(key, (document) => document.initialize(initial as Initial));
+    return key;
+  }
+
+  /** Deletes a document, as `Document.delete` does. */
+  async delete(key: string): Promise<void> {
+    if (!key.startsWith(this.prefix)) throw new TypeError(`the key must start with ${JSON.stringify(this.prefix)}`);
+    await this.#with(key, (document) => document.delete());
+  }
+
+  /** Resolves once the status is `synced`. Rejects if the collection is closed, or the signal aborts. */
+  async synced(signal?: AbortSignal): Promise<void> {
+    let check = (): void => {};
+    const stop = this.on("status", () => check());
+    await new Promise<void>((resolve, reject) => {
+      check = () => {
+        if (this.#status.state === "synced") resolve();
+        else if (this.#closed) reject(new Error("the collection is closed"));
+        else if (signal?.aborted) reject(new Error(`the collection is not synced: ${JSON.stringify(this.#status)}`, { cause: signal.reason }));
+      };
+      signal?.addEventListener("abort", check, { once: true });
+      check();
+    }).finally(() => (stop(), signal?.removeEventListener("abort", check)));
+  }
+
+  /** Stops following the collection. Its documents stay in storage. */
+  close(): Promise<void> {
+    if (this.#closed) return this.#closed;
+    this.#closed = this.#listing.close();
+    this.host.onClose();
+    this.#open.forEach((stop) => stop());
+    this.reconnect();
+    this.emit("status", (this.#status = this.#feed));
+    return this.#closed;
+  }
+
+  /** @internal Takes in what is stored. */
+  async load(): Promise<void> {
+    if (!this.#closed) await this.#listing.commit();
+  }
+
+  /** @internal Subscribes again, if there is a connection. */
+  reconnect(): void {
+    let { cursor } = this.#listing;
+    const receive = (message: Uint8Array): void => {
+      const page = (message[0] === TAG ? JSON.parse(new TextDecoder().decode(message.subarray(1))) : undefined) as Page | undefined;
+      if (!page) return this.#fail("invalid", "the node is of a release without collections");
+      if ("problem" in page) return this.#fail(page.problem, page.message);
+      this.#commit(() => {
+        if (channel !== this.#channel) return;
+        // Another tab has stored a page first. Pages must form one history, so this tab continues from that.
+        if (cursor !== this.#listing.cursor) return this.reconnect();
+        const { keys, stale } = this.#listing;
+        const known = page.reset ? [...keys] : page.deleted.filter((key) => keys.has(key) || stale.has(key));
+        const report = Math.floor(Math.random() * 2 ** 32);
+        const reported = [...known, ...page.changed].map((key): Stale => [key, report]);
+        if (this.#feed.state !== "failed") this.#feed = { state: page.more ? "syncing" : "synced" };
+        queueMicrotask(() => reported.forEach(([key]) => this.#sync(key)));
+        return { cursor: (cursor = page.cursor), stale: reported };
+      });
+    };
+    clearTimeout(this.#retry);
+    this.#channel?.close(CLOSE);
+    const channel = (this.#channel = this.#closed ? undefined : this.host.connection.open(receive));
+    channel?.send(concat([Uint8Array.of(TAG), new TextEncoder().encode(JSON.stringify({ prefix: this.prefix, cursor }))]));
+    [this.#feed, this.#retry] = [{ state: channel ? "syncing" : "offline" }, undefined];
+    this.#listing.stale.forEach((_, key) => this.#sync(key));
+    this.#show();
+  }
+
+  /** @internal Follows a document that the app has opened. */
+  watch(document: Document): void {
+    const { key } = document;
+    if (!key.startsWith(this.prefix) || document.isClosed || this.#closed) return;
+    const update = (): void => {
+      if (document.isClosed) return void (this.#open.get(key)?.(), this.#sync(key), this.#show());
+      const { isThere } = document;
+      if (isThere !== this.#listing.keys.has(key)) this.#commit(() => ({ [isThere ? "add" : "remove"]: [key] }));
+    };
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    const tellTabs = (): void => ((timer = undefined), this.#commit(() => (this.#listing.keys.has(key) ? { add: [key] } : undefined)));
+    const onChange = (changes: Change[]): void => {
+      update();
+      this.emit("change", [key]);
+      if (changes.some((change) => change.isLocal)) timer ??= setTimeout(tellTabs, TABS_MS);
+    };
+    const stops = [document.on("status", update), document.on("change", onChange)];
+    this.#open.set(key, () => (stops.forEach((stop) => stop()), this.#open.delete(key)));
+    update();
+  }
+
+  /** @internal Returns the function that ends the download of a key, if it needs one. */
+  downloadOf(key: string): Download | undefined {
+    const report = this.#listing.stale.get(key);
+    if (report === undefined || this.#closed) return undefined;
+    return async (document) => {
+      if (document instanceof Error) return this.#fail("storage", document.message);
+      const { status, unsent } = document;
+      const isRefused = status.state === "failed" && ["forbidden", "wrong-type"].includes(status.problem);
+      if (status.state === "failed" && !isRefused && unsent === 0) return this.#fail(status.problem, `${key}: ${status.message}`);
+      // The key may hold a new document by now, which an empty copy gets.
+      const isOver = status.state === "deleted" && unsent === 0;
+      const isThere = isRefused ? unsent > 0 : document.isThere;
+      this.#commit(() => ({ [isThere ? "add" : "remove"]: [key], fresh: isOver ? [] : [[key, report]] }));
+      if (isOver) await document.reset().then(() => this.#sync(key));
+    };
+  }
+
+  #sync(key: string): void {
+    if (this.#listing.stale.has(key) && !this.#open.has(key) && !this.#closed) this.host.uploads.add(key);
+  }
+
+  /** Changes a document, and waits until the list shows that. */
+  async #with(key: string, change: (document: Document) => Promise<unknown>): Promise<void> {
+    if (this.#closed) throw new Error("the collection is closed");
+    const { document, release } = this.host.client.acquire(key);
+    try {
+      await change(await document);
+      const { isThere } = await document;
+      await this.#listing.commit(() => ({ [isThere ? "add" : "remove"]: [key], stale: [[key, -1]] }));
+    } finally {
+      release();
+    }
+  }
+
+  #commit(make: Parameters<Listing["commit"]>[0]): void {
+    if (!this.#closed) this.#listing.commit(make).catch((error: unknown) => this.#fail("storage", String(error)));
+  }
+
+  #fail(problem: Problem, message: string): void {
+    if (this.#closed) return;
+    const { connection } = this.host;
+    const tryAgain = (): void => {
+      if (problem === "forbidden") void connection.renewToken();
+      if (problem !== "unavailable" || !connection.failOver(message)) this.reconnect();
+    };
+    this.#feed = { state: "failed", problem, message };
+    this.#retry ??= setTimeout(tryAgain, pauseMs(2 + this.#retries++));
+    this.#show();
+  }
+
+  #show(): void {
+    const { stale } = this.#listing;
+    const waits = stale.size > [...this.#open.keys()].filter((key) => stale.has(key)).length;
+    const status: Status = this.#feed.state === "synced" && waits ? { state: "syncing" } : this.#feed;
+    if (status.state === "synced") this.#retries = 0;
+    if (JSON.stringify(status) !== JSON.stringify(this.#status)) this.emit("status", (this.#status = status));
+  }
+}

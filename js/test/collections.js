@@ -1,0 +1,126 @@
+// Collections in Node, against the node at DOTTED_SYNC.
+
+import assert from "node:assert/strict";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after, before, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
+
+import { Client, inDirectory, inMemory } from "dotted-client";
+
+const url = process.env.DOTTED_SYNC;
+const root = mkdtempSync(join(tmpdir(), "dotted-"));
+const clients = [];
+before(() => command("DOT.BUCKET", "SET", "c:", "FEED", "1h"));
+after(async () => {
+  await Promise.all(clients.map((client) => client.close()));
+  rmSync(root, { recursive: true });
+});
+
+async function open(prefix, options = {}) {
+  const client = await Client.open({ nodes: [url], storage: inMemory(), ...options });
+  clients.push(client);
+  return [await client.collection(prefix), client];
+}
+
+async function command(...words) {
+  const request = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(words) };
+  return (await (await fetch(url.replace("ws", "http").replace("sync", "command"), request)).json()).reply;
+}
+
+async function until(holds) {
+  for (let tries = 0; !(await holds()); tries += 1) {
+    assert.ok(tries < 3000, String(holds));
+    await setTimeout(10);
+  }
+}
+
+/** Returns a WebSocket class that records the keys of the documents that it opens. */
+async function recording(opened) {
+  return class extends (globalThis.WebSocket ?? (await import("ws")).WebSocket) {
+    send(bytes) {
+      if (bytes[2] === 0) opened.push(new TextDecoder().decode(bytes.subarray(4, 4 + bytes[3])));
+      super.send(bytes);
+    }
+  };
+}
+
+test("a new device gets all documents, keeps them offline, and later transfers only what changed", async () => {
+  for (let n = 0; n < 40; n += 1) await command("JSON.SET", `c:{a}${n}`, "$", `{"n":${n}}`);
+  await command("SET", "c:{a}string", "no document");
+  const [storage, opened] = [inDirectory(join(root, "a")), []];
+  const [first, firstClient] = await open("c:{a}", { storage });
+  await first.synced();
+  assert.equal(first.keys.length, 40);
+  await firstClient.close();
+
+  await command("JSON.SET", "c:{a}1", "$.n", "100");
+  await command("DEL", "c:{a}2", "c:{a}3");
+  await command("JSON.SET", "c:{a}3", "$", "300");
+  const [notes, client] = await open("c:{a}", { storage, online: false, WebSocket: await recording(opened) });
+  assert.deepEqual([notes.keys.length, await notes.get("c:{a}1"), notes.status.state], [40, { n: 1 }, "offline"]);
+  assert.deepEqual(await client.keys(), notes.keys);
+  client.setOnline(true);
+  await notes.synced();
+  assert.deepEqual(await Promise.all([1, 2, 3].map((n) => notes.get(`c:{a}${n}`))), [{ n: 100 }, undefined, 300]);
+  assert.deepEqual([...new Set(opened)].sort(), ["c:{a}1", "c:{a}2", "c:{a}3"]);
+});
+
+test("creations, edits and deletions reach another device live, also from offline", async () => {
+  const [[hers, ann], [his, bob]] = [await open("c:{b}", { online: false }), await open("c:{b}")];
+  const changed = new Set();
+  his.on("change", (keys) => keys.forEach((key) => changed.add(key)));
+  const [kept, brief] = [await hers.create({ title: "kept" }), await hers.create({ title: "brief" })];
+  await hers.delete(brief);
+  await assert.rejects(hers.delete("other"), /must start with/);
+  assert.deepEqual(hers.keys, [kept]);
+  ann.setOnline(true);
+  await until(() => his.keys.length === 1 && changed.has(kept));
+  assert.deepEqual([await his.get(kept), await command("EXISTS", brief)], [{ title: "kept" }, 0]);
+
+  const { keys } = his;
+  const note = await ann.document(kept);
+  await note.edit((draft) => draft.set(["title"], "edited"));
+  await until(async () => (await his.get(kept)).title === "edited");
+  assert.equal(his.keys, keys);
+  await his.delete(kept);
+  await until(() => note.status.state === "deleted" && hers.keys.length === 0);
+  await Promise.all([hers.synced(), his.synced()]);
+  assert.deepEqual([his.keys, await bob.unsent()], [[], new Map()]);
+});
+
+test("a change that was reported while its document was open is fetched after that is closed", async () => {
+  await command("JSON.SET", "c:{c}1", "$", "1");
+  let isDeaf = false;
+  class Deaf extends (await recording([])) {
+    set onmessage(receive) {
+      super.onmessage = (event) => (isDeaf && new Uint8Array(event.data)[2] !== 11) || receive(event);
+    }
+  }
+  const [notes, client] = await open("c:{c}", { WebSocket: Deaf });
+  const document = await client.document("c:{c}1");
+  await Promise.all([document.synced(), notes.synced()]);
+  isDeaf = true;
+  await command("JSON.SET", "c:{c}1", "$", "2");
+  await setTimeout(300);
+  await document.close();
+  isDeaf = false;
+  await until(async () => (await notes.get("c:{c}1")) === 2);
+});
+
+test("a damaged list is rebuilt from the feed, and a prefix without a feed says so", async () => {
+  await command("JSON.SET", "c:{d}1", "$", "1");
+  const storage = inMemory();
+  const [first, client] = await open("c:{d}", { storage });
+  await first.synced();
+  await client.close();
+  const log = await storage.open("\0collection:c:{d}");
+  const text = new TextDecoder().decode((await log.read(true)).bytes);
+  await log.write(new TextEncoder().encode(text.replaceAll('"add"', "add")), true);
+  const [notes, again] = await open("c:{d}", { storage });
+  await notes.synced();
+  assert.deepEqual(notes.keys, ["c:{d}1"]);
+  const other = await again.collection("none:");
+  await until(() => other.status.message?.includes("DOT.BUCKET SET"));
+});
