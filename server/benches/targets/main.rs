@@ -1,8 +1,8 @@
 //! Measures the server against redis-server and against fixed targets: throughput and p99 under redis-benchmark,
-//! CPU per command, three nodes, memory, overload, latency while a node stalls, zones, documents, job queues,
+//! CPU per command, three nodes, memory, overload, latency while a node stalls, zones, documents, feeds, job queues,
 //! and large keys. It is one run on one machine.
 //!
-//! `cargo bench -p server --bench targets [-- part of a name ..]` needs Debian's packages redis-server and redis-tools,
+//! `cargo bench -p server --bench targets [-- part of a name ..]` needs Debian's packages redis-server, redis-tools and valgrind,
 //! and takes about half an hour in full. Both servers run with the same durability: `appendfsync everysec` against
 //! `--durability interval`, and `appendfsync always` against `--durability always`.
 //!
@@ -13,6 +13,7 @@
 mod cluster;
 mod costs;
 mod documents;
+mod feeds;
 mod jobs;
 mod load;
 mod memory;
@@ -64,6 +65,7 @@ fn main() {
     cluster::run(&chosen, &scratch.path().join("three"));
     zones::run(&chosen, &scratch.path().join("zones"));
     documents::run(&chosen, &scratch.path().join("documents"));
+    feeds::run(&chosen, &scratch.path().join("feeds"));
     costs::run(&chosen, &scratch.path().join("costs"));
 }
 

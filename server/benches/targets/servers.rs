@@ -25,8 +25,12 @@ pub(crate) fn redis(directory: &Path, promise: &str, port: u16) -> Server {
     Server(server)
 }
 
+pub(crate) fn program() -> std::ffi::OsString {
+    std::env::var_os("BARS_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_dotted").into())
+}
+
 pub(crate) fn dotted(data: &Path, more: &[&str]) -> (Server, u16, String) {
-    let mut command = Command::new(std::env::var_os("BARS_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_dotted").into()));
+    let mut command = Command::new(program());
     command.args(["serve", "--listen", "127.0.0.1:0", "--data"]).arg(data).args(more).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the binary runs");
     let mut lines = BufReader::new(child.stderr.take().expect("piped")).lines();

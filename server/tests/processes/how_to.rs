@@ -138,3 +138,12 @@ fn sizing_script_on_the_sample_prints_the_figures_of_the_page_within_five_percen
         assert!(measured.abs_diff(documented) <= documented / 20, "{printed}");
     }
 }
+#[test]
+#[ignore = "needs redis-cli and redis-py"]
+fn search_index_follows_a_bucket_through_a_deletion_and_a_flush() {
+    let data = tempfile::tempdir().expect("a directory");
+    let [a, b, c] = three_nodes(data.path());
+    let shell = Shell { folder: data.path(), ports: vec![("7001", &a), ("7002", &b), ("7003", &c)] };
+    shell.save("Keep a search index in step", "python", "search.py");
+    shell.check_transcript("Keep a search index in step");
+}
