@@ -69,7 +69,7 @@ impl Transfer {
                 return false;
             }
             Status::Synced | Status::Deleted | Status::Failed(_) => {
-                let is_there = if is_refused { unsent > 0 } else { self.replica.with(|state| state.is_there()) };
+                let is_there = (!is_refused || unsent > 0) && self.replica.with(|state| state.is_there());
                 for (listing, report) in self.reports.drain(..) {
                     listing.with(|state| {
                         state.observe(key, is_there, false);
@@ -167,7 +167,7 @@ impl Copies {
         // An edit's closure holds its document, and may call the client.
         drop(this);
         for replica in open {
-            replica.with(|copy| listing.with(|state| state.observe(&replica.key, copy.is_there(), false)));
+            replica.with(|copy| listing.with(|state| _ = state.observe(&replica.key, copy.is_there(), false)));
         }
         Ok(listing)
     }

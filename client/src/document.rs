@@ -107,7 +107,11 @@ impl Replica {
         let has_changed = events.iter().any(|event| matches!(event, Event::Changed(_)));
         if has_changed || events.contains(&Event::Status(Status::Deleted)) {
             let is_there = state.is_there();
-            self.wake.listings_of(&self.key).for_each(|it| it.with(|it| it.observe(&self.key, is_there, has_changed)));
+            for listing in self.wake.listings_of(&self.key) {
+                if listing.with(|it| it.observe(&self.key, is_there, has_changed)) {
+                    self.wake.edited(self.key.clone());
+                }
+            }
         }
         state.subscribers.retain(|subscriber| events.iter().all(|event| subscriber.send(event.clone()).is_ok()));
         result

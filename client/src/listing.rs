@@ -164,9 +164,14 @@ impl State {
         }
     }
 
-    /// Lists a key or takes it off the list, as its copy is now.
-    pub(crate) fn observe(&mut self, key: &str, is_there: bool, has_changed: bool) {
+    /// Lists a key or takes it off the list, as its copy is now. Returns whether the copy has become stale by that.
+    pub(crate) fn observe(&mut self, key: &str, is_there: bool, has_changed: bool) -> bool {
         let was_there = self.keys.contains(key);
+        let is_unchecked = is_there != was_there && !self.stale.contains_key(key);
+        if is_unchecked {
+            // The copy may be older than a change that the cursor has passed.
+            self.mark_stale(key);
+        }
         if is_there && !was_there {
             self.commit(Line { add: vec![key.to_owned()], ..Line::default() });
         } else if was_there && !is_there {
@@ -176,6 +181,7 @@ impl State {
         if is_there && (has_changed || !was_there) {
             self.announce(&CollectionEvent::Changed(key.to_owned()));
         }
+        is_unchecked
     }
 
     pub(crate) fn mark_stale(&mut self, key: &str) {

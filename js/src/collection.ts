@@ -31,12 +31,15 @@ const TAG = 11;
 const CLOSE = Uint8Array.of(1);
 /** The time within which other tabs learn of an edit, also offline. */
 const TABS_MS = 500;
+/** The report of a key that this device has created or deleted, and of one that an open document has added or removed. */
+const CHANGED_HERE = -1;
+const UNCHECKED = -2;
 
 /** The documents with a key prefix, all of which are kept on this device. Get one from `Client.collection`. */
 export class Collection<T = Json> extends Emitter<CollectionEvents> {
   readonly #listing: Listing;
   /** The documents that the app has open, with the functions that stop watching them. They sync by themselves. */
-  readonly #open = new Map<string, () => void>();
+  readonly #open = new Map<string, { document: Document; stop: () => void }>();
   #channel?: Channel;
   #sorted?: readonly string[];
   /** The state of the subscription. With `synced`, the node has named every change. */
@@ -66,7 +69,7 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
     return (this.#sorted ??= [...this.#listing.keys].sort());
   }
 
-  /** With `synced`, this device has every change that the node has told it of. */
+  /** With `synced`, this device has every change that the node has told it of, and has uploaded what `create` and `delete` did. */
   get status(): Status {
     return this.#status;
   }
@@ -109,7 +112,7 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
     if (this.#closed) return this.#closed;
     this.#closed = this.#listing.close();
     this.host.onClose();
-    this.#open.forEach((stop) => stop());
+    this.#open.forEach(({ stop }) => stop());
     this.reconnect();
     this.emit("status", (this.#status = this.#feed));
     return this.#closed;
@@ -154,9 +157,12 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
     const { key } = document;
     if (!key.startsWith(this.prefix) || document.isClosed || this.#closed) return;
     const update = (): void => {
-      if (document.isClosed) return void (this.#open.get(key)?.(), this.#sync(key), this.#show());
+      if (document.isClosed) return void (this.#open.get(key)?.stop(), this.#sync(key), this.#show());
       const { isThere } = document;
-      if (isThere !== this.#listing.keys.has(key)) this.#commit(() => ({ [isThere ? "add" : "remove"]: [key] }));
+      // The copy may be older than a change that the cursor has passed.
+      const stale = (): Stale[] => (this.#listing.stale.has(key) ? [] : [[key, UNCHECKED]]);
+      if (isThere !== this.#listing.keys.has(key)) this.#commit(() => ({ [isThere ? "add" : "remove"]: [key], stale: stale() }));
+      this.#show();
     };
     let timer: ReturnType<typeof setTimeout> | undefined;
     const tellTabs = (): void => ((timer = undefined), this.#commit(() => (this.#listing.keys.has(key) ? { add: [key] } : undefined)));
@@ -166,7 +172,7 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
       if (changes.some((change) => change.isLocal)) timer ??= setTimeout(tellTabs, TABS_MS);
     };
     const stops = [document.on("status", update), document.on("change", onChange)];
-    this.#open.set(key, () => (stops.forEach((stop) => stop()), this.#open.delete(key)));
+    this.#open.set(key, { document, stop: () => (stops.forEach((stop) => stop()), this.#open.delete(key)) });
     update();
   }
 
@@ -181,7 +187,7 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
       if (status.state === "failed" && !isRefused && unsent === 0) return this.#fail(status.problem, `${key}: ${status.message}`);
       // The key may hold a new document by now, which an empty copy gets.
       const isOver = status.state === "deleted" && unsent === 0;
-      const isThere = isRefused ? unsent > 0 : document.isThere;
+      const isThere = document.isThere && (!isRefused || unsent > 0);
       this.#commit(() => ({ [isThere ? "add" : "remove"]: [key], fresh: isOver ? [] : [[key, report]] }));
       if (isOver) await document.reset().then(() => this.#sync(key));
     };
@@ -198,7 +204,7 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
     try {
       await change(await document);
       const { isThere } = await document;
-      await this.#listing.commit(() => ({ [isThere ? "add" : "remove"]: [key], stale: [[key, -1]] }));
+      await this.#listing.commit(() => ({ [isThere ? "add" : "remove"]: [key], stale: [[key, CHANGED_HERE]] }));
     } finally {
       release();
     }
@@ -222,7 +228,8 @@ export class Collection<T = Json> extends Emitter<CollectionEvents> {
 
   #show(): void {
     const { stale } = this.#listing;
-    const waits = stale.size > [...this.#open.keys()].filter((key) => stale.has(key)).length;
+    const isUploading = ({ key, status }: Document): boolean => stale.get(key) === CHANGED_HERE && ["offline", "syncing"].includes(status.state);
+    const waits = stale.size > [...this.#open.values()].filter(({ document }) => stale.has(document.key) && !isUploading(document)).length;
     const status: Status = this.#feed.state === "synced" && waits ? { state: "syncing" } : this.#feed;
     if (status.state === "synced") this.#retries = 0;
     if (JSON.stringify(status) !== JSON.stringify(this.#status)) this.emit("status", (this.#status = status));

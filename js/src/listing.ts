@@ -35,7 +35,13 @@ export class Listing {
 
   /** Takes in what other tabs have stored, and then applies and stores the line that `make` returns. */
   commit(make: () => Line | void = () => {}): Promise<void> {
-    this.#batch ??= { makers: [], stored: Promise.resolve().then(() => this.log.exclusive(() => this.#store())) };
+    if (!this.#batch) {
+      const stored: Promise<void> = Promise.resolve()
+        .then(() => this.log.exclusive(() => this.#store()))
+        // Without the lock, nothing has taken the batch.
+        .finally(() => this.#batch?.stored === stored && (this.#batch = undefined));
+      this.#batch = { makers: [], stored };
+    }
     this.#batch.makers.push(make);
     return this.#batch.stored;
   }

@@ -124,3 +124,32 @@ test("a damaged list is rebuilt from the feed, and a prefix without a feed says 
   const other = await again.collection("none:");
   await until(() => other.status.message?.includes("DOT.BUCKET SET"));
 });
+
+test("a stale copy that is opened offline does not stay listed", async () => {
+  await command("JSON.SET", "c:{g}x", "$", '{"a":1}');
+  const [, client] = await open("c:{other}");
+  const first = await client.document("c:{g}x");
+  await first.synced();
+  await first.close();
+  await command("DEL", "c:{g}x");
+  const notes = await client.collection("c:{g}");
+  await notes.synced();
+  client.setOnline(false);
+  const stale = await client.document("c:{g}x");
+  await until(() => notes.keys.length === 1);
+  await stale.close();
+  client.setOnline(true);
+  await until(() => notes.keys.length === 0);
+});
+
+test("a collection is synced only once its creations and deletions are uploaded", async () => {
+  const [notes] = await open("c:{h}");
+  for (let round = 0; round < 5; round += 1) {
+    const key = await notes.create({ round });
+    await notes.synced();
+    assert.equal(await command("EXISTS", key), 1);
+    await notes.delete(key);
+    await notes.synced();
+    assert.equal(await command("EXISTS", key), 0);
+  }
+});

@@ -30,6 +30,7 @@ const LARGEST_WAVE: usize = 256;
 const MIN_PAGE: usize = 16;
 /// The pause before a partition that has failed is read again.
 const RETRY_TIME: Duration = Duration::from_millis(500);
+const LONGEST_CURSOR_TIME: Duration = Duration::from_secs(600);
 
 /// A key that has changed, with its type unless it does not exist.
 pub(crate) type Change = (Vec<u8>, Option<CellKind>);
@@ -142,6 +143,12 @@ impl FeedReader {
         self.cursor.encode()
     }
 
+    /// Returns the time after which a consumer is sent a cursor that has moved without a change of its keys. The one that it
+    /// has could become too old otherwise.
+    pub(crate) fn cursor_time(&self) -> Duration {
+        (Duration::from_secs(self.feed.retention_s) / 4).min(LONGEST_CURSOR_TIME)
+    }
+
     /// Returns whether it has read all changes that it knows of.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.pending.is_empty()
@@ -246,7 +253,7 @@ impl FeedReader {
         }
         let mut page = page.map_err(|gap| match gap {
             FeedGap::Ahead => reset("the cluster has lost writes that this cursor has seen"),
-            _ => reset("the cursor is older than the feed's retention, or than a flush"),
+            _ => reset("the cursor has missed a flush, or a deletion that is past the feed's retention"),
         })?;
         // A key that has changed its slot leaves entries behind, and only its own partition knows whether it exists.
         for change in &mut page.changes {

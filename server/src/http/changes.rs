@@ -12,6 +12,7 @@ use futures_util::stream::unfold;
 use replica::Namespace;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::{Instant, sleep_until};
 
 use crate::command::authorize::check_for_http;
 use crate::command::feed_reader::{Change, DEFAULT_COUNT, FeedReader, is_transient, may_read, state_of};
@@ -46,6 +47,8 @@ struct ChangeStream {
     unsent: Option<Result<Vec<Change>, Reply>>,
     /// Whether the last event has said that nothing is left to read.
     has_caught_up: bool,
+    /// The last cursor that was sent, and when.
+    sent: (String, Instant),
 }
 
 impl ChangeStream {
@@ -55,14 +58,25 @@ impl ChangeStream {
         self.reader.read(self.count, |key| may_read(&user, key)).await
     }
 
+    fn event_with_cursor(&mut self) -> Event {
+        self.sent = (self.reader.cursor(), Instant::now());
+        Event::default().id(&self.sent.0)
+    }
+
     /// Returns the next event, and whether the stream goes on after it.
     async fn next_event(&mut self) -> (Event, bool) {
         loop {
             let result = match self.unsent.take() {
                 Some(result) => result,
                 None => {
-                    self.reader.changed().await;
-                    self.read().await
+                    let has_moved = self.has_caught_up && self.reader.cursor() != self.sent.0;
+                    tokio::select! {
+                        biased;
+                        () = sleep_until(self.sent.1 + self.reader.cursor_time()), if has_moved => {
+                            return (self.event_with_cursor(), true);
+                        }
+                        () = self.reader.changed() => self.read().await,
+                    }
                 }
             };
             match result {
@@ -71,7 +85,7 @@ impl ChangeStream {
                     self.has_caught_up = self.reader.has_caught_up();
                     let listed = changes.iter().map(|(key, kind)| json!([json::text(key), state_of(*kind)]));
                     let data = json!({ "changes": listed.collect::<Value>(), "more": !self.has_caught_up });
-                    return (Event::default().id(self.reader.cursor()).data(data.to_string()), true);
+                    return (self.event_with_cursor().data(data.to_string()), true);
                 }
                 Err(why) if is_transient(&why) && !self.has_caught_up => {}
                 Err(why) => {
@@ -93,7 +107,8 @@ pub(super) async fn stream(State(app): State<App>, uri: Uri, headers: HeaderMap)
     let reader = FeedReader::open((Namespace::default(), query.prefix.as_bytes()), from, true, &app.node).await;
     let refused = |why| unless_error(why).err().unwrap_or_else(|| bad_request("the feed cannot be read"));
     let reader = reader.map_err(refused)?;
-    let mut stream = ChangeStream { node: app.node, user, reader, count, unsent: None, has_caught_up: false };
+    let sent = (String::new(), Instant::now());
+    let mut stream = ChangeStream { node: app.node, user, reader, count, unsent: None, has_caught_up: false, sent };
     stream.unsent = Some(Ok(stream.read().await.map_err(refused)?));
     let events = unfold(Some(stream), async |stream| {
         let mut stream = stream?;

@@ -3,7 +3,6 @@
 //! Its messages are a tag and JSON, as `crdt/FORMAT.md` specifies.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use crdt::hub::{Problem, ProblemKind};
 use replica::{CellKind, Namespace};
@@ -20,8 +19,6 @@ use crate::resp::Reply;
 pub(super) const TAG: u8 = 11;
 /// The most keys in one message.
 const PAGE_KEYS: usize = 500;
-/// A cursor that has moved without a change of the collection is sent after this time, before it can become too old.
-const CURSOR_TIME: Duration = Duration::from_secs(600);
 
 /// The message that opens a collection.
 #[derive(Deserialize)]
@@ -95,7 +92,7 @@ async fn follow(
         let (permit, grant_of_device) = (device.request_permits.acquire().await, &device.grant);
         let changes = reader.read(PAGE_KEYS, |key| grant_of_device.may_read(key)).await?;
         drop(permit);
-        let is_overdue = sent.1.elapsed() >= CURSOR_TIME;
+        let is_overdue = sent.1.elapsed() >= reader.cursor_time();
         if !changes.is_empty() || !has_caught_up || (is_overdue && reader.cursor() != sent.0) {
             let keys = |are_documents: bool| -> Vec<&str> {
                 let matching = changes.iter().filter(|(_, kind)| (*kind == Some(CellKind::Document)) == are_documents);
@@ -110,9 +107,10 @@ async fn follow(
                 "more": !has_caught_up,
             });
             send(device, handle, &page).await;
-        } else if is_overdue {
-            sent.1 = Instant::now();
         }
-        let _ = timeout_at(sent.1 + CURSOR_TIME, reader.changed()).await;
+        match reader.cursor() == sent.0 {
+            true => reader.changed().await,
+            false => _ = timeout_at(sent.1 + reader.cursor_time(), reader.changed()).await,
+        }
     }
 }
