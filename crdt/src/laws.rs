@@ -68,7 +68,6 @@ mod run;
 mod schedule;
 mod sent;
 mod sequence;
-mod shrink;
 mod typed;
 pub mod types;
 
@@ -267,7 +266,7 @@ pub fn find<T: Subject>(mode: Mode, runs: u64) -> Option<Failure<T>> {
 /// # Panics
 /// If a law is still violated, with the diagram as the message.
 pub fn replay<T: Subject>(mode: Mode, steps: impl Into<Vec<Step<T::Command>>>) {
-    if let Some(failure) = run::run::<T>(mode, steps.into()) {
+    if let Some(failure) = run::diagnose::<T>(mode, steps.into()) {
         panic!("{failure}");
     }
 }
@@ -278,9 +277,5 @@ fn number(name: &str) -> Option<u64> {
 }
 
 fn try_seed<T: Subject>(mode: Mode, seed: u64) -> Option<Failure<T>> {
-    // Small schedules first, so that what is found is small already.
-    let size = 4 + (seed % 17) as usize;
-    let steps = schedule::arbitrary::<T::Command>(&mut Gen::from_size_and_seed(size, seed), mode, size);
-    let failure = run::run::<T>(mode, steps)?;
-    Some(shrink::shrink(failure).of_seed(seed))
+    run::find(mode, &schedule::draw(mode, seed)).map(|failure| Failure { seed: Some(seed), ..failure })
 }

@@ -1,9 +1,6 @@
 //! [`Check`], which tests a Rust type.
 
-use std::cell::Cell;
-use std::panic::{self, AssertUnwindSafe};
-use std::sync::Once;
-
+use crate::engine::guarded;
 use crate::search::{Bound, Error, Search, Settings};
 use crate::spec::Spec;
 use crate::subject::{Abilities, Delivery, Fault, Subject};
@@ -175,28 +172,6 @@ fn report(outcome: Result<(), Error>) {
     panic!("{failure}\n\n{page} As a regression test:\n.replay(r##\"{}\"##)", failure.saved);
 }
 
-thread_local! {
-    /// Set while a type under test runs. Its panics are then kept here with their places, and not printed.
-    static CAUGHT: Cell<Option<String>> = const { Cell::new(None) };
-}
-
-fn guarded<T>(work: impl FnOnce() -> T) -> Result<T, Fault> {
-    static HOOK: Once = Once::new();
-    HOOK.call_once(|| {
-        let print = panic::take_hook();
-        panic::set_hook(Box::new(move |panic| match CAUGHT.try_with(Cell::take) {
-            Ok(Some(_)) => {
-                let place = panic.location().map(|place| format!(" at {place}")).unwrap_or_default();
-                CAUGHT.set(Some(format!("{place}: {}", panic.payload_as_str().unwrap_or_default())));
-            }
-            _ => print(panic),
-        }));
-    });
-    CAUGHT.set(Some(String::new()));
-    let (outcome, caught) = (panic::catch_unwind(AssertUnwindSafe(work)), CAUGHT.take());
-    outcome.map_err(|_| Fault::Violation(format!("the type panics{}", caught.unwrap_or_default())))
-}
-
 impl<R: Replica> Subject<R::Spec> for Check<R> {
     type Update = R::Update;
     type State = Option<State<R>>;
@@ -209,6 +184,7 @@ impl<R: Replica> Subject<R::Spec> for Check<R> {
             compacts: self.compact.is_some(),
             undoes: self.undo.is_some(),
             measures: self.size.is_some(),
+            crashes: false,
         }
     }
 

@@ -57,18 +57,20 @@ impl Diagram {
     }
 
     /// Formats the steps, with a column for each replica. `>` marks the one that took a step, `~` the source of what it
-    /// received, and `*` the step that fails.
+    /// received, and `*` the step that fails. Of more than 150 steps it has the first and the last ten.
     #[must_use]
     pub fn table(&self) -> String {
+        let is_shown = |number: usize| self.rows.len() <= 150 || number <= 10 || number + 10 > self.rows.len();
+        let shown = || self.rows.iter().zip(1..).filter(|(_, number)| is_shown(*number));
         let width =
-            |column: &dyn Fn(&Row) -> &str| self.rows.iter().map(|row| column(row).chars().count()).fold(4, usize::max);
+            |column: &dyn Fn(&Row) -> &str| shown().map(|(row, _)| column(row).chars().count()).fold(4, usize::max);
         let step_width = width(&|row| &row.step);
         let widths: Vec<usize> = (0..self.replicas()).map(|replica| width(&|row| &row.values[replica])).collect();
         let line = |mark: &str, step: &str, cell: &dyn Fn(usize) -> String| {
             let cells = widths.iter().enumerate().map(|(replica, width)| format!("  |{:1$}", cell(replica), width + 1));
             format!("{mark:>5} {step:step_width$}{}", cells.collect::<String>()).trim_end().to_owned() + "\n"
         };
-        let rows = self.rows.iter().zip(1..).map(|(row, number)| {
+        let rows = shown().map(|(row, number)| {
             let arrow = |replica| {
                 if row.at == Some(replica) {
                     '>'
@@ -79,7 +81,8 @@ impl Diagram {
                 }
             };
             let mark = format!("{}{number:>4}", if number == self.rows.len() { '*' } else { ' ' });
-            line(&mark, &row.step, &|replica| format!("{}{}", arrow(replica), row.values[replica]))
+            let gap = if is_shown(number + 1) { "" } else { "  ...\n" };
+            line(&mark, &row.step, &|replica| format!("{}{}", arrow(replica), row.values[replica])) + gap
         });
         if self.rows.is_empty() {
             "(before the first step)\n".to_owned()

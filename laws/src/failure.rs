@@ -5,8 +5,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::diagram::{Diagram, Row};
+use crate::engine::{Action, REPLICAS, Step};
 use crate::history::EDITS;
-use crate::schedule::{Action, REPLICAS, Step};
 use crate::search::Bound;
 use crate::spec::Spec;
 use crate::subject::Fault;

@@ -2,11 +2,39 @@
 
 use crate::spec::Spec;
 
-/// A set of edits, by their numbers.
-pub(crate) type View = u128;
-
 /// The most edits in one run.
-pub(crate) const EDITS: usize = View::BITS as usize;
+pub(crate) const EDITS: usize = 384;
+
+/// A set of edits, by their numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct View([u128; EDITS / 128]);
+
+impl View {
+    pub(crate) fn has(&self, number: usize) -> bool {
+        self.0[number / 128] >> (number % 128) & 1 == 1
+    }
+
+    pub(crate) fn with(mut self, number: usize) -> Self {
+        self.0[number / 128] |= 1 << (number % 128);
+        self
+    }
+
+    pub(crate) fn union(self, other: Self) -> Self {
+        Self([self.0[0] | other.0[0], self.0[1] | other.0[1], self.0[2] | other.0[2]])
+    }
+
+    pub(crate) fn covers(self, other: Self) -> bool {
+        self.union(other) == self
+    }
+
+    pub(crate) fn meets(self, other: Self) -> bool {
+        self.0.iter().zip(other.0).any(|(ours, theirs)| ours & theirs != 0)
+    }
+
+    pub(crate) fn len(self) -> usize {
+        self.0.iter().map(|bits| bits.count_ones() as usize).sum()
+    }
+}
 
 /// An executed command.
 #[derive(Debug)]
@@ -25,13 +53,13 @@ impl<S: Spec> Edit<S> {
     /// Returns whether its replica had received the other edit. If neither saw the other, they are concurrent.
     #[must_use]
     pub fn saw(&self, other: &Self) -> bool {
-        self.past >> other.number & 1 == 1
+        self.past.has(other.number)
     }
 
     /// Returns whether its replica made it right after the other edit, and received nothing in between.
     #[must_use]
     pub fn continues(&self, other: &Self) -> bool {
-        self.replica == other.replica && self.past == other.past | 1 << other.number
+        self.replica == other.replica && self.past == other.past.with(other.number)
     }
 }
 
@@ -48,6 +76,12 @@ impl<'h, S: Spec> History<'h, S> {
     /// Returns those of the selected edits that no other selected one saw: the last, or several concurrent ones.
     pub fn latest(&self, is_selected: impl Fn(&S::Command) -> bool) -> Vec<&'h Edit<S>> {
         let selected = self.iter().filter(|edit| is_selected(&edit.command));
-        selected.clone().filter(|edit| !selected.clone().any(|later| later.saw(edit))).collect()
+        let seen = self.seen_by(&is_selected);
+        selected.filter(|edit| !seen.has(edit.number)).collect()
+    }
+
+    /// Returns the edits that any of the selected ones saw.
+    pub(crate) fn seen_by(&self, is_selected: impl Fn(&S::Command) -> bool) -> View {
+        self.iter().filter(|edit| is_selected(&edit.command)).fold(View::default(), |seen, edit| seen.union(edit.past))
     }
 }

@@ -3,10 +3,11 @@
 
 mod check;
 mod diagram;
+#[doc(hidden)]
+pub mod engine;
 mod failure;
 mod history;
 mod program;
-mod schedule;
 mod search;
 pub mod spec;
 mod subject;

@@ -51,6 +51,7 @@ impl Hello {
             compacts: has("compact"),
             undoes: has("undo"),
             measures: has("size"),
+            crashes: false,
         })
     }
 }

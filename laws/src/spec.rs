@@ -37,6 +37,12 @@ pub trait Spec: Sized {
     /// Draws a command. Few keys and elements find more bugs, because their commands conflict.
     fn generate(&self, random: &mut Rng) -> Self::Command;
 
+    /// Draws a command with an edge value, such as a number that overflows a byte or a character outside of ASCII. One run in
+    /// ten has them.
+    fn generate_edge(&self, random: &mut Rng) -> Self::Command {
+        self.generate(random)
+    }
+
     /// Adapts a command to the value of the replica that is about to execute it, or skips it. `number` counts the edits of
     /// the run from 0, and so gives unique values.
     fn fit(&self, command: &Self::Command, before: &Self::Value, number: usize) -> Option<Self::Command> {

@@ -19,18 +19,20 @@ pub enum Delivery {
 
 /// The steps that a type supports, besides edits.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Abilities {
-    pub(crate) delivery: Option<Delivery>,
-    pub(crate) merges: bool,
-    pub(crate) saves: bool,
-    pub(crate) compacts: bool,
-    pub(crate) undoes: bool,
-    pub(crate) measures: bool,
+#[expect(missing_docs, reason = "each field is named after its step")]
+pub struct Abilities {
+    pub delivery: Option<Delivery>,
+    pub merges: bool,
+    pub saves: bool,
+    pub compacts: bool,
+    pub undoes: bool,
+    pub measures: bool,
+    pub crashes: bool,
 }
 
 /// The reason that a run has ended.
 #[derive(Clone, Debug)]
-pub(crate) enum Fault {
+pub enum Fault {
     /// The type has broken a law, panicked or reported an error.
     Violation(String),
     /// Its program has ended, or has not kept to the protocol.
@@ -40,7 +42,9 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    pub(crate) fn message(&self) -> &str {
+    /// Returns the description.
+    #[must_use]
+    pub fn message(&self) -> &str {
         let (Self::Violation(message) | Self::Broken(message) | Self::Hung(message)) = self;
         message
     }

@@ -1,13 +1,21 @@
 //! Runs a schedule, and checks after each step the replica that it has changed.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use crate::diagram::{Row, name};
+use crate::engine::{self, Action, REPLICAS, Step};
 use crate::history::{EDITS, Edit, History, View};
-use crate::schedule::{Action, REPLICAS, Step};
 use crate::search::Bound;
 use crate::spec::{Spec, shown};
 use crate::subject::{Abilities, Delivery, Fault, Subject};
+
+/// The specification costs more with each edit. So a replica with more edits than this is held to it only now and then, and
+/// at the end.
+const ALWAYS_CHECKED_EDITS: usize = 48;
+const CHECK_EVERY: usize = 32;
+
+/// A failure, with its rows and the log of its program.
+pub(crate) type Found<C> = engine::Found<C, (Vec<Row>, String)>;
 
 /// An edit or an undo.
 struct Event<U> {
@@ -23,15 +31,6 @@ struct Site<V> {
     value: V,
     /// The value that an undo must restore, while the last step was an edit that changed it.
     undone: Option<V>,
-}
-
-/// The outcome of a run.
-pub(crate) struct Trace {
-    /// A row for each step that applied, and the indexes of those steps.
-    pub(crate) rows: Vec<Row>,
-    pub(crate) taken: Vec<usize>,
-    pub(crate) edits: usize,
-    pub(crate) fault: Option<Fault>,
 }
 
 struct World<'w, S: Spec, T: Subject<S>> {
@@ -51,16 +50,19 @@ struct World<'w, S: Spec, T: Subject<S>> {
     stable: View,
     /// The first value that was read with each set of events, and by whom.
     values: HashMap<View, (S::Value, usize)>,
+    /// The sets of events whose values have been held to the specification.
+    specified: HashSet<View>,
     rows: Vec<Row>,
 }
 
+/// Runs a schedule. Returns its number of edits, or the failure with its rows and the log of its program.
 pub(crate) fn run<S: Spec, T: Subject<S>>(
     spec: &S,
     subject: &mut T,
     bound: Option<Bound>,
     steps: &[Step<S::Command>],
-) -> Trace {
-    let (sites, events, edits, labels, states, values, rows) = Default::default();
+) -> Result<usize, Box<Found<S::Command>>> {
+    let (sites, events, edits, labels, states, unspecified, stable, values, specified, rows) = Default::default();
     let abilities = subject.abilities();
     let mut world = World {
         spec,
@@ -72,20 +74,29 @@ pub(crate) fn run<S: Spec, T: Subject<S>>(
         edits,
         labels,
         states,
-        unspecified: 0,
-        stable: 0,
+        unspecified,
+        stable,
         values,
+        specified,
         rows,
     };
-    let mut taken = Vec::new();
-    let outcome = world.start().and_then(|()| {
-        steps.iter().enumerate().try_for_each(|(index, Step(at, action))| {
-            let outcome = world.step(*at, action);
-            taken.resize(world.rows.len(), index);
-            outcome
-        })
-    });
-    Trace { rows: world.rows, taken, edits: world.edits.len(), fault: outcome.err() }
+    let report = |world: &mut World<'_, S, T>| (std::mem::take(&mut world.rows), world.subject.log());
+    let found = match world.start() {
+        Ok(()) => engine::run(&mut world, steps, report),
+        Err(fault) => Some(Found { steps: Vec::new(), fault, report: report(&mut world) }),
+    };
+    found.map_or(Ok(world.edits.len()), |found| Err(Box::new(found)))
+}
+
+impl<S: Spec, T: Subject<S>> engine::World<S::Command> for World<'_, S, T> {
+    fn step(&mut self, at: usize, action: &Action<S::Command>) -> Result<bool, Fault> {
+        let rows = self.rows.len();
+        self.take(at, action).map(|()| self.rows.len() > rows)
+    }
+
+    fn finish(&mut self) -> Result<(), Fault> {
+        (0..REPLICAS).try_for_each(|at| if self.is_closed(self.sites[at].view) { self.specify(at) } else { Ok(()) })
+    }
 }
 
 /// Returns the number of values in a value that are neither arrays nor objects.
@@ -101,7 +112,7 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
     fn start(&mut self) -> Result<(), Fault> {
         self.subject.reset(REPLICAS)?;
         for at in 0..REPLICAS {
-            self.sites.push(Site { view: 0, value: self.subject.read(at)?, undone: None });
+            self.sites.push(Site { view: View::default(), value: self.subject.read(at)?, undone: None });
             self.check(at)?;
         }
         Ok(())
@@ -109,17 +120,18 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
 
     /// Returns whether a set of events has the past of each. With gaps, a type may hold updates back, or show a part.
     fn is_closed(&self, view: View) -> bool {
-        self.events.iter().enumerate().all(|(number, event)| view >> number & 1 == 0 || event.past & !view == 0)
+        self.events.iter().enumerate().all(|(number, event)| !view.has(number) || view.covers(event.past))
     }
 
     /// Adds the row of a step that is about to be taken.
     fn begin(&mut self, at: usize, from: Option<usize>, text: String) {
-        let mut values: Vec<String> = self.sites.iter().map(|site| shown(&site.value)).collect();
+        let first = || self.sites.iter().map(|site| shown(&site.value)).collect();
+        let mut values: Vec<String> = self.rows.last().map_or_else(first, |row| row.values.clone());
         "?".clone_into(&mut values[at]);
         self.rows.push(Row::new(text, Some(at), from, values));
     }
 
-    fn step(&mut self, at: usize, action: &Action<S::Command>) -> Result<(), Fault> {
+    fn take(&mut self, at: usize, action: &Action<S::Command>) -> Result<(), Fault> {
         let (view, who) = (self.sites[at].view, name(at));
         match action {
             Action::Edit(..) | Action::Undo(_) if self.events.len() == EDITS => Ok(()),
@@ -130,7 +142,7 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
                 self.begin(at, Some(*from), format!("{who} <- state of {}", name(*from)));
                 let state = self.subject.state(*from)?;
                 self.subject.merge(at, &state)?;
-                self.settle(at, view | self.sites[*from].view, "merging a state that has nothing new")
+                self.settle(at, view.union(self.sites[*from].view), "merging a state that has nothing new")
             }
             Action::Send(label) if self.is_closed(view) => {
                 self.begin(at, None, format!("{who} sends its state"));
@@ -141,7 +153,7 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
                 let Some(&(_, sent, from, row)) = self.states.get(label) else { return Ok(()) };
                 self.begin(at, Some(from), format!("{who} <- state of step {row}"));
                 self.subject.merge(at, &self.states[label].0)?;
-                self.settle(at, view | sent, "merging a state that has nothing new")
+                self.settle(at, view.union(sent), "merging a state that has nothing new")
             }
             Action::Reload => {
                 self.begin(at, None, format!("{who} saves and loads"));
@@ -154,7 +166,7 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
                 self.subject.compact(at)?;
                 self.settle(at, view, "compaction").and_then(|()| self.measure(at))
             }
-            Action::Merge(_) | Action::Send(_) | Action::Compact => Ok(()),
+            Action::Merge(_) | Action::Send(_) | Action::Compact | Action::Crash(_) => Ok(()),
         }
     }
 
@@ -166,7 +178,9 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
             self.rows.last_mut().into_iter().for_each(|row| row.step += ", rejected");
             return self.settle(at, past, "a rejected command");
         };
-        self.unspecified |= View::from(!self.is_closed(past)) << number;
+        if !self.is_closed(past) {
+            self.unspecified = self.unspecified.with(number);
+        }
         self.edits.push(Edit { command, replica: at, before: before.clone(), number, past });
         self.record(at, label, update)?;
         self.sites[at].undone = Some(before).filter(|before| *before != self.sites[at].value);
@@ -178,7 +192,7 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
         let expected = self.sites[at].undone.take();
         match self.subject.undo(at)? {
             Some(update) => {
-                self.unspecified |= 1 << self.events.len();
+                self.unspecified = self.unspecified.with(self.events.len());
                 self.record(at, label, update)?;
             }
             None => self.settle(at, self.sites[at].view, "an undo that has nothing to undo")?,
@@ -194,16 +208,16 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
         let (number, past) = (self.events.len(), self.sites[at].view);
         self.labels.insert(label, number);
         self.events.push(Event { update, replica: at, past, row: self.rows.len() });
-        self.settle(at, past | 1 << number, "")
+        self.settle(at, past.with(number), "")
     }
 
     fn apply(&mut self, at: usize, number: usize) -> Result<(), Fault> {
         let (Event { replica, past, row, .. }, view) = (&self.events[number], self.sites[at].view);
-        let is_repeated = view >> number & 1 == 1;
+        let is_repeated = view.has(number);
         let is_allowed = match self.abilities.delivery {
-            Some(Delivery::Causal) => !is_repeated && past & !view == 0,
+            Some(Delivery::Causal) => !is_repeated && view.covers(*past),
             Some(Delivery::ExactlyOnce) => !is_repeated,
-            _ => self.stable >> number & 1 == 0,
+            _ => !self.stable.has(number),
         };
         if !is_allowed {
             return Ok(());
@@ -214,7 +228,7 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
             format!("{} <- update of step {row}{}", name(at), if is_repeated { ", again" } else { "" }),
         );
         self.subject.apply(at, &self.events[number].update)?;
-        self.settle(at, view | 1 << number, "applying an update a second time")
+        self.settle(at, view.with(number), "applying an update a second time")
     }
 
     /// Reads and checks a replica after a step that leaves it with these events. `doing` names the step if it adds none.
@@ -252,10 +266,17 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
             return if first == value { Ok(()) } else { Err(Fault::Violation(diverged())) };
         }
         self.values.insert(*view, (value.clone(), at));
-        if view & self.unspecified != 0 {
+        let is_due = view.len() <= ALWAYS_CHECKED_EDITS || self.values.len().is_multiple_of(CHECK_EVERY);
+        if is_due { self.specify(at) } else { Ok(()) }
+    }
+
+    /// Holds a replica to the specification, unless one with its events has been.
+    fn specify(&mut self, at: usize) -> Result<(), Fault> {
+        let Site { view, value, .. } = &self.sites[at];
+        if view.meets(self.unspecified) || !self.specified.insert(*view) {
             return Ok(());
         }
-        let history = History(self.edits.iter().filter(|edit| view >> edit.number & 1 == 1).collect());
+        let history = History(self.edits.iter().filter(|edit| view.has(edit.number)).collect());
         self.spec.check(&history, value).map_err(|why| self.wrong(at, &why))
     }
 
@@ -268,7 +289,7 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
         let why = || {
             format!(
                 "metadata grows: after {} edits {} has size {size}, and the bound for {} is {limit}",
-                view.count_ones(),
+                view.len(),
                 name(at),
                 shown(value)
             )

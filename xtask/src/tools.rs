@@ -22,7 +22,7 @@ pub(crate) fn install_for_tests() -> Outcome {
         ("npm --version", "npm"),
     ])?;
     npm(&["ioredis", "redis", "bull", "bullmq"])?;
-    pip("redis celery rq dramatiq huey limits django channels-redis schemathesis playwright pyyaml")?;
+    pip("redis celery rq dramatiq huey limits django channels-redis schemathesis playwright pyyaml pycrdt==0.14.13")?;
     if !succeeds("valkey-server --version") {
         run(command("micromamba create --quiet --yes --channel conda-forge valkey-server>=9 --prefix")
             .arg(in_root("target/tools/valkey")))

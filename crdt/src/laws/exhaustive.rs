@@ -1,12 +1,12 @@
 //! Explores all schedules of four steps (or `CRDT_LAWS_STEPS`) on two replicas, for several pairs of commands. The
 //! first command of each pair changes an empty replica.
 
+use ::laws::engine::{Action, Step, World as _};
 use quickcheck::{Arbitrary, Gen};
 
 use super::Subject;
-use super::run::{Failure, World, run};
-use super::schedule::{Mode, Step};
-use super::shrink::shrink;
+use super::run::{self, Failure, World};
+use super::schedule::{Mode, Timed};
 
 /// The default schedule length. Each extra step takes about ten times as long.
 const STEPS: usize = 4;
@@ -17,10 +17,7 @@ const PAIRS: usize = 3;
 
 pub(crate) fn find<T: Subject>(mode: Mode) -> Option<Failure<T>> {
     let length = super::number("CRDT_LAWS_STEPS").map_or(STEPS, |steps| steps as usize);
-    let pairs = pairs::<T>();
-    let found =
-        pairs.iter().find_map(|pair| deeper::<T>(mode, pair, length, &World::new(mode, REPLICAS), &mut Vec::new()));
-    found.map(shrink)
+    pairs::<T>().iter().find_map(|pair| deeper::<T>(mode, pair, length, World::new(mode, REPLICAS), &mut Vec::new()))
 }
 
 /// Generates up to 24 distinct commands.
@@ -63,22 +60,22 @@ fn deeper<T: Subject>(
     mode: Mode,
     commands: &[T::Command],
     length: usize,
-    world: &World<T>,
-    steps: &mut Vec<Step<T::Command>>,
+    mut world: World<T>,
+    steps: &mut Vec<Step<Timed<T::Command>>>,
 ) -> Option<Failure<T>> {
     if steps.len() == length {
-        return if world.quiesce().is_err() { run::<T>(mode, steps.clone()) } else { None };
+        return world.finish().err().and_then(|_| run::find(mode, steps));
     }
     // Before the first event, the replicas are interchangeable.
     let replicas = if world.events() == 0 { 1 } else { REPLICAS };
     for step in next(mode, commands, world.events(), replicas) {
-        let mut after = world.clone();
+        let (mut after, at) = (world.clone(), step.0);
+        let outcome = after.step(at, &step.1);
         steps.push(step);
-        let failure = match after.step(&steps[steps.len() - 1]) {
-            Ok(None) => None,
-            Ok(Some((at, _))) if after.is_as_in(world, at) => None,
-            Ok(Some(_)) => deeper(mode, commands, length, &after, steps),
-            Err(_) => run::<T>(mode, steps.clone()),
+        let failure = match outcome {
+            Ok(_) if after.is_as_in(&world, at) => None,
+            Ok(_) => deeper(mode, commands, length, after, steps),
+            Err(_) => run::find(mode, steps),
         };
         if failure.is_some() {
             return failure;
@@ -88,17 +85,13 @@ fn deeper<T: Subject>(
     None
 }
 
-fn next<C: Clone>(mode: Mode, commands: &[C], events: usize, replicas: usize) -> Vec<Step<C>> {
-    let mut steps = Vec::new();
-    for at in 0..replicas {
-        steps.extend(commands.iter().map(|command| Step::Do { at, wall_ms: 0, command: command.clone() }));
-        steps.push(Step::Merge { to: at, from: 1 - at, ago: 0 });
-        if mode != Mode::States {
-            steps.extend((0..events).map(|event| Step::Deliver { to: at, event }));
-        }
-        if mode == Mode::Crashes {
-            steps.push(Step::Crash { at, ago: 1 });
-        }
-    }
-    steps
+/// Returns the possible next steps. The label of an edit is the number of its event.
+fn next<C: Clone>(mode: Mode, commands: &[C], events: usize, replicas: usize) -> Vec<Step<Timed<C>>> {
+    let of_replica = |at: usize| {
+        let edits = commands.iter().map(|command| Action::Edit(events, (0, command.clone())));
+        let updates = (0..events).filter(|_| mode != Mode::States).map(Action::Apply);
+        let crash = (mode == Mode::Crashes).then_some(Action::Crash(1));
+        Vec::from_iter(edits.chain([Action::Merge(1 - at)]).chain(updates).chain(crash).map(|it| Step(at, it)))
+    };
+    (0..replicas).flat_map(of_replica).collect()
 }

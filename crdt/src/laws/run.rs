@@ -1,10 +1,11 @@
-//! Runs a schedule and checks every replica against the laws.
+//! The replicas of a run, and the laws that they are held to. The engine of the crate `laws` drives them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ::laws::Row;
+use ::laws::engine::{self, Action, Fault, REPLICAS};
 
-use super::schedule::{Mode, REPLICAS, Step};
+use super::schedule::{Mode, Step, Timed, simpler};
 use super::{Event, Site, Subject, Visible};
 
 /// What went wrong, and the deliveries that show it.
@@ -33,13 +34,6 @@ pub(crate) struct Trace {
     pub(crate) live: Vec<BTreeSet<String>>,
 }
 
-impl<T: Subject> Failure<T> {
-    pub(crate) fn of_seed(mut self, seed: u64) -> Self {
-        self.seed = Some(seed);
-        self
-    }
-}
-
 #[derive(Clone)]
 struct Replica<T> {
     state: T,
@@ -63,31 +57,77 @@ impl<T: Clone> Replica<T> {
     }
 }
 
+#[derive(Clone)]
 pub(crate) struct World<T: Subject> {
     mode: Mode,
     replicas: Vec<Replica<T>>,
     events: Vec<Event<T::Command>>,
     deltas: Vec<T::Delta>,
-}
-
-impl<T: Subject> Clone for World<T> {
-    fn clone(&self) -> Self {
-        Self {
-            mode: self.mode,
-            replicas: self.replicas.clone(),
-            events: self.events.clone(),
-            deltas: self.deltas.clone(),
-        }
-    }
+    /// The steps so far.
+    steps: Vec<Step<T::Command>>,
+    /// The event that each of the engine's labels stands for, or the state: its replica, its life and its number of changes.
+    event_labels: BTreeMap<usize, usize>,
+    state_labels: BTreeMap<usize, (usize, u8, usize)>,
 }
 
 /// Runs `work`, turning a panic into a violation.
 fn without_panic<R>(work: impl FnOnce() -> Result<R, String>) -> Result<R, String> {
-    std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).unwrap_or_else(|panic| {
-        let said = panic.downcast_ref::<String>().cloned();
-        let said = said.or_else(|| panic.downcast_ref::<&str>().map(|said| (*said).to_owned()));
-        Err(format!("the type panics: {}", said.unwrap_or_default()))
-    })
+    engine::guarded(work).map_err(|fault| fault.message().to_owned())?
+}
+
+impl<T: Subject> engine::World<Timed<T::Command>> for World<T> {
+    fn step(&mut self, at: usize, action: &Action<Timed<T::Command>>) -> Result<bool, Fault> {
+        let events = self.events.len();
+        let step = match action {
+            Action::Edit(_, (wall_ms, command)) => Some(Step::Do { at, wall_ms: *wall_ms, command: command.clone() }),
+            Action::Apply(label) => self.event_labels.get(label).map(|event| Step::Deliver { to: at, event: *event }),
+            Action::Merge(from) => Some(Step::Merge { to: at, from: *from, ago: 0 }),
+            Action::Send(label) => {
+                self.state_labels.insert(*label, (at, self.replicas[at].life, self.replicas[at].past.len()));
+                return Ok(true);
+            }
+            Action::Receive(label) => {
+                let sent = self.state_labels.get(label).filter(|(from, life, _)| self.replicas[*from].life == *life);
+                sent.map(|&(from, _, changes)| Step::Merge {
+                    to: at,
+                    from,
+                    ago: self.replicas[from].past.len() - changes,
+                })
+            }
+            Action::Crash(ago) => Some(Step::Crash { at, ago: *ago }),
+            Action::Undo(_) | Action::Reload | Action::Compact => None,
+        };
+        let Some(step) = step else { return Ok(false) };
+        let outcome = self.take(&step);
+        if let Action::Edit(label, _) = action {
+            self.event_labels.extend((self.events.len() > events).then_some((*label, events)));
+        } else if outcome == Ok(None) {
+            return Ok(false);
+        }
+        self.steps.push(step);
+        outcome.map(|_| true).map_err(Fault::Violation)
+    }
+
+    fn finish(&mut self) -> Result<(), Fault> {
+        self.quiesce().map_err(|(law, _)| Fault::Violation(law))
+    }
+}
+
+/// Runs a schedule of the engine, and returns its shrunk failure if it has one.
+pub(crate) fn find<T: Subject>(mode: Mode, steps: &[engine::Step<Timed<T::Command>>]) -> Option<Failure<T>> {
+    let run =
+        |steps: &[_]| engine::run(&mut World::<T>::new(mode, REPLICAS), steps, |it| std::mem::take(&mut it.steps));
+    let found = engine::shrink(run(steps)?, simpler, run);
+    // A type that is not deterministic may not fail again.
+    let without_diagram = |steps: Vec<_>| Failure {
+        mode,
+        after: steps.len(),
+        steps,
+        law: found.fault.message().to_owned(),
+        seed: None,
+        trace: Vec::new(),
+    };
+    Some(diagnose(mode, found.report.clone()).unwrap_or_else(|| without_diagram(found.report.clone())))
 }
 
 /// The replica that a step changed, and the source of the update.
@@ -101,7 +141,8 @@ impl<T: Subject> World<T> {
             past: Vec::new(),
             life: 0,
         };
-        Self { mode, replicas: (0..replicas).map(replica).collect(), events: Vec::new(), deltas: Vec::new() }
+        let (events, deltas, steps, event_labels, state_labels) = Default::default();
+        Self { mode, replicas: (0..replicas).map(replica).collect(), events, deltas, steps, event_labels, state_labels }
     }
 
     /// Returns whether replica `at` is the same in both worlds, in which case exploring further would repeat work.
@@ -114,9 +155,8 @@ impl<T: Subject> World<T> {
         self.events.len()
     }
 
-    /// # Errors
-    /// The law that does not hold.
-    pub(crate) fn step(&mut self, step: &Step<T::Command>) -> Result<Changed, String> {
+    /// Takes a step, and returns the law that does not hold if there is one.
+    fn take(&mut self, step: &Step<T::Command>) -> Result<Changed, String> {
         without_panic(|| self.try_step(step))
     }
 
@@ -211,7 +251,7 @@ impl<T: Subject> World<T> {
 
     /// Delivers every event to every replica, as states, deltas and groups, and checks convergence. A violation comes with
     /// the deliveries that show it.
-    pub(crate) fn quiesce(&self) -> Result<(), Divergence<T::Command>> {
+    fn quiesce(&self) -> Result<(), Divergence<T::Command>> {
         let mut deliveries = Vec::new();
         without_panic(|| self.try_quiesce(&mut deliveries)).map_err(|law| (law, deliveries))
     }
@@ -293,7 +333,7 @@ impl<T: Subject> World<T> {
             }
             Step::Do { .. } | Step::Crash { .. } => None,
         };
-        let outcome = self.step(step);
+        let outcome = self.take(step);
         let changed = outcome.clone().unwrap_or(Some((step.replica(), source)));
         rows.push(self.trace(told(step, |replica| char::from(b'a' + replica as u8)), changed));
         outcome.map(drop)
@@ -321,8 +361,8 @@ fn told<C: std::fmt::Debug>(step: &Step<C>, name: impl Fn(usize) -> char) -> Str
     }
 }
 
-/// Runs a schedule and returns the failure, if any, truncated after the failing step.
-pub(crate) fn run<T: Subject>(mode: Mode, mut steps: Vec<Step<T::Command>>) -> Option<Failure<T>> {
+/// Takes the steps of a failure, and returns it with its diagram if it still fails.
+pub(crate) fn diagnose<T: Subject>(mode: Mode, mut steps: Vec<Step<T::Command>>) -> Option<Failure<T>> {
     let mut world: World<T> = World::new(mode, REPLICAS);
     let mut trace = Vec::new();
     let fail =

@@ -1,5 +1,7 @@
-//! Schedules: the steps of a test run, and their random generation.
+//! The steps of a test run, and the schedules that the engine draws for a mode.
 
+use ::laws::Delivery;
+use ::laws::engine::{self, Abilities};
 use quickcheck::{Arbitrary, Gen};
 
 /// The delivery model for updates between replicas.
@@ -70,30 +72,27 @@ impl<C> Step<C> {
     }
 }
 
-/// The number of replicas.
-pub(crate) const REPLICAS: usize = 3;
+/// A command with the wall time at which it is executed.
+pub(crate) type Timed<C> = (u64, C);
+
 /// Schedules with at least this many steps draw from more commands.
 const LONG: usize = 18;
 
-pub(crate) fn arbitrary<C: Arbitrary>(g: &mut Gen, mode: Mode, size: usize) -> Vec<Step<C>> {
-    let below = |g: &mut Gen, bound: usize| usize::arbitrary(g) % bound;
+pub(crate) fn draw<C: Arbitrary>(mode: Mode, seed: u64) -> Vec<engine::Step<Timed<C>>> {
+    // Small schedules first, so that what is found is small already.
+    let size = 4 + (seed % 17) as usize;
     // Draw from a few commands so that they conflict; two of 256 elements rarely do. Long schedules use more, to
     // exceed the capacity of bounded structures.
-    let kinds = if size >= LONG { 12 } else { 3 };
+    let (g, kinds) = (&mut Gen::from_size_and_seed(size, seed), if size >= LONG { 12 } else { 3 });
     let commands: Vec<C> = (0..kinds).map(|_| C::arbitrary(g)).collect();
-    let step = |g: &mut Gen| match (below(g, 12), mode) {
-        (0..5, _) => {
-            let command = commands[below(g, commands.len())].clone();
-            Step::Do { at: below(g, REPLICAS), wall_ms: below(g, 4) as u64, command }
-        }
-        (5..8, Mode::Causal | Mode::Unordered | Mode::Crashes) => {
-            Step::Deliver { to: below(g, REPLICAS), event: below(g, size) }
-        }
-        (11, Mode::Crashes) => Step::Crash { at: below(g, REPLICAS), ago: below(g, 3) },
-        _ => {
-            let ago = if below(g, 3) == 0 { below(g, size) } else { 0 };
-            Step::Merge { to: below(g, REPLICAS), from: below(g, REPLICAS), ago }
-        }
-    };
-    (0..size).map(|_| step(g)).collect()
+    let delivery = (mode != Mode::States).then_some(Delivery::AnyOrder);
+    let abilities = Abilities { delivery, merges: true, crashes: mode == Mode::Crashes, ..Abilities::default() };
+    engine::draw(abilities, seed, size, &mut |random| (random.u64(..4), commands[random.usize(..kinds)].clone()))
+}
+
+/// Returns the commands that are tried in place of one in a failure.
+pub(crate) fn simpler<C: Arbitrary>((wall_ms, command): &Timed<C>) -> Vec<Timed<C>> {
+    const MOST: usize = 100;
+    let earlier = wall_ms.shrink().map(|wall_ms| (wall_ms, command.clone()));
+    earlier.chain(command.shrink().take(MOST).map(|command| (*wall_ms, command))).collect()
 }

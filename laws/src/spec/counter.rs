@@ -10,7 +10,7 @@ use crate::spec::{Spec, expect};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct CounterCommand {
-    /// The amount, from -3 to 3 but not 0.
+    /// The amount, never 0. It is mostly from -3 to 3, and at most 65,536 either way.
     pub add: i64,
 }
 
@@ -21,6 +21,9 @@ pub struct Counter;
 /// A counter whose amounts are positive.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct GrowOnlyCounter;
+
+/// The amounts at which 8 or 16 bits overflow, and those that reach such totals in a few steps.
+const EDGES: [i64; 7] = [100, 127, 128, 255, 256, 32_768, 65_536];
 
 macro_rules! counter {
     ($spec:ident, $name:literal, $amounts:expr) => {
@@ -34,8 +37,18 @@ macro_rules! counter {
                 CounterCommand { add: random.choice($amounts).unwrap_or(1) }
             }
 
+            fn generate_edge(&self, random: &mut Rng) -> CounterCommand {
+                CounterCommand { add: self.generate(random).add.signum() * random.choice(EDGES).unwrap_or(1) }
+            }
+
             fn shrink(&self, command: &CounterCommand) -> Vec<CounterCommand> {
-                $amounts.into_iter().take_while(|add| *add != command.add).map(|add| CounterCommand { add }).collect()
+                let edges = EDGES.map(|edge| edge * command.add.signum());
+                $amounts
+                    .into_iter()
+                    .chain(edges)
+                    .take_while(|add| *add != command.add)
+                    .map(|add| CounterCommand { add })
+                    .collect()
             }
 
             fn check(&self, history: &History<'_, Self>, value: &i64) -> Result<(), String> {

@@ -1,6 +1,6 @@
 //! Lists of characters. Each is inserted once, so a text can stand for the list.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
@@ -31,9 +31,18 @@ pub struct List;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ListWithoutInterleaving;
 
-/// Returns the element that an edit inserts: letters, each of which is one UTF-16 code unit.
-fn element(number: usize) -> char {
-    ('a'..='z').chain('A'..='Z').chain('\u{100}'..).nth(number).unwrap_or('?')
+/// The drawn characters that stand for elements of two and of three bytes in UTF-8.
+const CYRILLIC: char = '\u{400}';
+const CHINESE: char = '\u{4e00}';
+
+/// Returns the element that an edit inserts. Each is one UTF-16 code unit.
+fn element(drawn: char, number: usize) -> char {
+    match drawn {
+        CYRILLIC if number < 128 => (CYRILLIC..).nth(number),
+        CYRILLIC | CHINESE => (CHINESE..).nth(number),
+        _ => ('a'..='z').chain('A'..='Z').chain('\u{100}'..).nth(number),
+    }
+    .unwrap_or('?')
 }
 
 fn inserted<S: Spec<Command = ListCommand>>(edit: &Edit<S>) -> Option<(usize, char)> {
@@ -53,10 +62,11 @@ fn check_order<S: Spec<Command = ListCommand, Value = Vec<char>>>(
     if value.len() != expected.len() || !expected.iter().all(|element| value.contains(element)) {
         return Err(format!("should have exactly the elements {}", shown(&expected)));
     }
+    let place_of: BTreeMap<char, usize> = value.iter().copied().zip(0..).collect();
     for edit in history.iter() {
         let mut seen = edit.before.clone();
         inserted(edit).into_iter().for_each(|(index, element)| seen.insert(index, element));
-        let places: Vec<usize> = seen.iter().filter_map(|element| value.iter().position(|it| it == element)).collect();
+        let places: Vec<usize> = seen.iter().filter_map(|element| place_of.get(element).copied()).collect();
         if let Some(pair) = places.windows(2).find(|pair| pair[0] > pair[1]) {
             return Err(format!(
                 "{:?} should come before {:?}, as it did for the author of an edit",
@@ -106,16 +116,29 @@ macro_rules! list {
                 if random.u8(..4) == 0 { ListCommand::Remove(index) } else { ListCommand::Insert(index, '?') }
             }
 
+            fn generate_edge(&self, random: &mut Rng) -> ListCommand {
+                ListCommand::Insert(
+                    [0, END, random.usize(..8)][random.usize(..3)],
+                    [CYRILLIC, CHINESE][random.usize(..2)],
+                )
+            }
+
             fn fit(&self, command: &ListCommand, before: &Vec<char>, number: usize) -> Option<ListCommand> {
                 let within = |index: usize, last: usize| if index >= END { last } else { index % (last + 1) };
                 Some(match *command {
-                    ListCommand::Insert(index, _) => ListCommand::Insert(within(index, before.len()), element(number)),
+                    ListCommand::Insert(index, drawn) => {
+                        ListCommand::Insert(within(index, before.len()), element(drawn, number))
+                    }
                     ListCommand::Remove(index) => ListCommand::Remove(within(index, before.len().checked_sub(1)?)),
                 })
             }
 
             fn shrink(&self, command: &ListCommand) -> Vec<ListCommand> {
                 match *command {
+                    ListCommand::Insert(index, drawn @ (CYRILLIC | CHINESE)) => {
+                        let first = (index > 0).then_some(ListCommand::Insert(0, drawn));
+                        [ListCommand::Insert(index, '?')].into_iter().chain(first).collect()
+                    }
                     ListCommand::Insert(1.., element) => vec![ListCommand::Insert(0, element)],
                     ListCommand::Remove(1..) => vec![ListCommand::Remove(0)],
                     _ => Vec::new(),

@@ -6,7 +6,7 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::history::History;
-use crate::spec::register::{drawn, expect_one_of, fitted};
+use crate::spec::register::{drawn, drawn_edge, expect_one_of, fitted};
 use crate::spec::{Spec, expect};
 
 const KEYS: [&str; 2] = ["x", "y"];
@@ -76,6 +76,10 @@ macro_rules! map {
                 }
             }
 
+            fn generate_edge(&self, random: &mut Rng) -> MapCommand {
+                MapCommand::Set(key(random), drawn_edge(random))
+            }
+
             fn fit(&self, command: &MapCommand, before: &Self::Value, number: usize) -> Option<MapCommand> {
                 match command {
                     MapCommand::Set(key, value) => Some(MapCommand::Set(key.clone(), fitted(*value, number))),
@@ -84,7 +88,11 @@ macro_rules! map {
             }
 
             fn shrink(&self, command: &MapCommand) -> Vec<MapCommand> {
-                if let MapCommand::Set(key, 0) = command { vec![MapCommand::Set(key.clone(), 1)] } else { Vec::new() }
+                if let MapCommand::Set(key, 0 | 2..) = command {
+                    vec![MapCommand::Set(key.clone(), 1)]
+                } else {
+                    Vec::new()
+                }
             }
 
             fn check(&self, history: &History<'_, Self>, value: &Self::Value) -> Result<(), String> {
@@ -130,11 +138,11 @@ impl Spec for MapOfSets {
 
     fn check(&self, history: &History<'_, Self>, value: &Self::Value) -> Result<(), String> {
         let mut expected = Self::Value::new();
+        let removed =
+            KEYS.map(|key| history.seen_by(|it| matches!(it, MapOfSetsCommand::Remove(other) if other == key)));
         for edit in history.iter() {
             if let MapOfSetsCommand::Add(key, element) = &edit.command
-                && !history
-                    .iter()
-                    .any(|other| other.saw(edit) && other.command == MapOfSetsCommand::Remove(key.clone()))
+                && !KEYS.iter().zip(&removed).any(|(other, removed)| other == key && removed.has(edit.number))
             {
                 expected.entry(key.clone()).or_default().insert(*element);
             }

@@ -50,12 +50,16 @@ macro_rules! register {
                 RegisterCommand { write: drawn(random) }
             }
 
+            fn generate_edge(&self, random: &mut Rng) -> RegisterCommand {
+                RegisterCommand { write: drawn_edge(random) }
+            }
+
             fn fit(&self, command: &RegisterCommand, _: &$value, number: usize) -> Option<RegisterCommand> {
                 Some(RegisterCommand { write: fitted(command.write, number) })
             }
 
             fn shrink(&self, command: &RegisterCommand) -> Vec<RegisterCommand> {
-                Vec::from_iter((command.write == 0).then_some(RegisterCommand { write: 1 }))
+                Vec::from_iter((command.write != 1).then_some(RegisterCommand { write: 1 }))
             }
 
             fn check(&self, history: &History<'_, Self>, value: &$value) -> Result<(), String> {
@@ -70,9 +74,14 @@ pub(super) fn drawn(random: &mut Rng) -> u32 {
     random.u32(..4).min(1)
 }
 
+/// Draws the start of a range of new values that need more than 8 or 16 bits.
+pub(super) fn drawn_edge(random: &mut Rng) -> u32 {
+    [1_000, 65_535, 2_000_000_000][random.usize(..3)]
+}
+
 /// Returns the value that an edit writes. New ones are 2, 1, 4, 3 and so on, so that the greatest is not always the latest.
 pub(super) fn fitted(drawn: u32, number: usize) -> u32 {
-    if drawn == 0 { 0 } else { (number as u32 ^ 1) + 1 }
+    if drawn == 0 { 0 } else { (number as u32 ^ 1).saturating_add(drawn) }
 }
 
 register!(MultiValueRegister, "multi-value-register", BTreeSet<u32>, |value, latest| expect(value, &latest));

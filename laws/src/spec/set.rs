@@ -40,8 +40,8 @@ pub struct RemoveWinsSet;
 /// Returns the elements with an addition that no removal saw.
 fn add_wins<S: Spec<Command = SetCommand>>(history: &History<'_, S>, _: &BTreeSet<u32>) -> BTreeSet<u32> {
     let is_there = |element: &u32| {
-        let of = |command: SetCommand| history.iter().filter(move |edit| edit.command == command);
-        of(SetCommand::Add(*element)).any(|add| !of(SetCommand::Remove(*element)).any(|removal| removal.saw(add)))
+        let removed = history.seen_by(|command| *command == SetCommand::Remove(*element));
+        history.iter().any(|edit| edit.command == SetCommand::Add(*element) && !removed.has(edit.number))
     };
     (0..ELEMENTS).filter(is_there).collect()
 }

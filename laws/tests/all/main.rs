@@ -4,4 +4,5 @@
 
 mod capabilities;
 mod crdts_crate;
+mod deep_bugs;
 mod programs;

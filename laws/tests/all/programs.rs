@@ -201,6 +201,14 @@ fn html_diagram_steps_through_a_failure_in_a_browser() {
     assert!(Command::new("python3").arg(format!("{ROOT}/tests/page.py")).arg(page).status().unwrap().success());
 }
 
+#[test]
+#[ignore = "needs pycrdt"]
+fn pycrdt_diverges_as_documented() {
+    let foreign = format!("{ROOT}/foreign");
+    assert!(Command::new("python3").args(["pycrdt_map.py", "finding"]).current_dir(&foreign).status().unwrap().success());
+    assert_says(laws(&foreign, "check --spec lww-map", &["python3", "pycrdt_map.py"]), 1, &["replicas diverge"]);
+}
+
 /// Runs each row of the table in FINDINGS.md that names a program, and the findings without the harness.
 #[test]
 #[ignore = "needs npm"]
