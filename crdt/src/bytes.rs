@@ -48,6 +48,8 @@ const DIGEST: u8 = 6;
 /// The kind of stored records. Only the context record has a header.
 const RECORD: u8 = 7;
 const SNAPSHOT: u8 = 8;
+/// The kind of a delta's store without its context. It is never stored or sent.
+const FRAGMENT: u8 = 9;
 /// The first capacity of a buffer, which most deltas and type names fit.
 const SHORT_BYTES: usize = 64;
 
@@ -110,15 +112,21 @@ pub trait StoreBytes: DotStore<Actor: ActorBytes> {
     /// [`DecodeError`] if the path or the record is invalid.
     fn load(&mut self, path: &mut Reader<'_>, record: &[u8]) -> Result<(), DecodeError>;
 
-    /// Encodes the store as a field of a derived struct, so that an app that does not know its type can merge it. The
-    /// default is the plain encoding, which such an app refuses.
-    #[doc(hidden)]
+    /// Encodes the store so that a replica can merge it without knowing its type: a node, or an app that lacks a field. The
+    /// default is the plain encoding, which such a replica refuses.
+    ///
+    /// The macros implement it. In an implementation by hand, call it on the [`DotFun`](causal::DotFun) or
+    /// [`DotMap`](crate::DotMap) that holds the dots. The store must merge exactly as that does.
     fn write_tagged(&self, to: &mut StoreWriter<Self::Actor>) {
+        to.fields.opaque = Some(Self::name);
         to.byte(OPAQUE);
         self.write(to);
     }
 
-    #[doc(hidden)]
+    /// Decodes what [`Self::write_tagged`] has written.
+    ///
+    /// # Errors
+    /// [`DecodeError`] if the bytes do not encode a store of this type.
     fn read_tagged(from: &mut StoreReader<'_, Self::Actor>) -> Result<Self, DecodeError> {
         from.tagged(OPAQUE, Self::read)
     }
@@ -400,7 +408,7 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
 
     /// Returns whether the input is a delta.
     pub(crate) fn is_delta(&self) -> bool {
-        self.kind == DELTA
+        matches!(self.kind, DELTA | FRAGMENT)
     }
 
     pub(crate) fn is_snapshot(&self) -> bool {
@@ -409,13 +417,17 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
 
     /// Returns whether the context holds all these counters of an actor.
     pub(crate) fn has_seen(&self, actor: &A, first: u64, last: u64) -> bool {
-        self.kind == RECORD || overlap(&self.context, actor, causal::Run { first, last }).0
+        matches!(self.kind, RECORD | FRAGMENT) || overlap(&self.context, actor, causal::Run { first, last }).0
     }
 
     /// Reads a live dot, which must be in the context.
     fn live_dot(&mut self, number: usize) -> Result<Dot<A>, DecodeError> {
         let dot = Dot { counter: self.counter(number)?, actor: self.actors[number].clone() };
-        if self.kind == RECORD || self.context.contains(&dot) { Ok(dot) } else { Err(self.refuse(Reason::NotSeen)) }
+        if matches!(self.kind, RECORD | FRAGMENT) || self.context.contains(&dot) {
+            Ok(dot)
+        } else {
+            Err(self.refuse(Reason::NotSeen))
+        }
     }
 
     /// Runs `read` one nesting level deeper.
@@ -586,7 +598,11 @@ pub(crate) fn put_counted(bytes: &[u8], out: &mut Vec<u8>) {
 
 /// Returns the hash of a type's name, as headers have it.
 pub(crate) fn type_hash<S: StoreBytes>() -> [u8; 3] {
-    let [.., x, y, z] = xxh3_64(name_of::<S>().as_bytes()).to_be_bytes();
+    name_hash(&name_of::<S>())
+}
+
+pub(crate) fn name_hash(name: &str) -> [u8; 3] {
+    let [.., x, y, z] = xxh3_64(name.as_bytes()).to_be_bytes();
     [x, y, z]
 }
 

@@ -1,14 +1,16 @@
 //! Delta-state CRDTs: registers, flags, counters, sets, maps, documents, logs, sequences and text.
 //!
-//! Every type except the plain lattices is a *dot store*, a structure of live dots with payloads, under one causal
-//! context that holds every dot seen. All share one merge rule: a dot survives if both sides have it, or if the side
-//! that lacks it has never seen it ([`causal::DotFun::join`]). Types differ in which dots their operations add and
-//! replace, and in how they read live dots as a value. A *place* is one position in an object, such as the value under
-//! a key or a field of a struct.
+//! | To | Use |
+//! |---|---|
+//! | write an app | [`prelude`], which has the usual items of the next three |
+//! | choose how concurrent edits merge | [`data`], and [`Crdt`] for a struct of them |
+//! | store, edit and sync an object | [`app`] |
+//! | follow changes, and keep cursors | [`events`] |
+//! | bring your own transport or storage | [`deltas`] |
+//! | write a merge rule of your own | [`custom`], and `laws` (feature `laws`) to test it |
+//! | sync through a cluster | the crate `client`, or `hub` (feature `hub`) for another transport |
 //!
-//! An app opens a [`Durable`] replica of its type, and connects replicas with a [`SyncSession`]. Below that, a [`Replica`]
-//! edits an object in memory, and [`Stored`] and [`StoredLattice`] run the same code on an object in ordered storage. The
-//! nodes of a cluster store every type as cells of one payload, [`Entry`], which [`reading`] interprets.
+//! Every item of the first six is also exported at the root.
 //!
 //! ```
 //! use crdt::prelude::*;
@@ -41,32 +43,29 @@
 //! | [`Hll`] | union |
 //! | [`ZSet`] | each score is a [`Num`]; rank in O(log n) |
 //! | [`Num`] | the last value set, plus the increments it has not seen |
-//! | [`AwMap`], nested to any depth | removal resets what it has seen; concurrent updates keep only their own effect |
-//! | [`Document`] | dynamically typed; concurrent writes of different types are all kept |
+//! | [`Map`], nested to any depth | removal resets what it has seen; concurrent updates keep only their own effect |
+//! | [`AwMap`] | likewise, but a key exists only while its value has contents |
 //! | `Json` (feature `json`) | objects and arrays merge; of other writes the latest wins, and all are kept |
 //! | [`List`] | elements are any type; the latest move wins; a removal wins over moves and edits |
 //! | [`Log`] | ordered by clock, then actor; a cursor misses no entry |
 //! | [`Seq`], [`Text`] | an element stays between its neighbours; concurrent runs do not interleave |
 //! | [`Expiring`] | latest expiry time wins; no expiry wins over all |
-//!
-//! # Layers
-//!
-//! The source has these layers, from the bottom up. Their public items are exported at the crate root, except those of
-//! `hub`, `laws` and [`rules`].
-//!
-//! | Layer | Contents |
-//! |---|---|
-//! | `cell` | the entries that a cluster node stores under dots, and the rules for reading them |
-//! | `kernel` | dot stores, states, deltas, edits and replicas |
-//! | `bytes` | the canonical binary encoding |
-//! | `sync` | the sync protocol |
-//! | `sequence` | sequences and text, and the rope that indexes them |
-//! | `stored` | objects in ordered storage, one record per place |
-//! | `types` | registers, flags, counters, sets, maps, logs and documents |
-//! | `durable` | the replica with its own identity and storage |
-//! | `hub` | JSON documents that devices sync through a cluster (feature `hub`) |
-//! | `laws` | a property-testing harness for these types and your own (feature `laws`) |
 #![forbid(unsafe_code)]
+
+// The layers of the source, from the bottom up:
+//
+// | Layer | Contents |
+// |---|---|
+// | `cell` | the entries that a cluster node stores under dots, and the rules for reading them |
+// | `kernel` | dot stores, states, deltas, edits and replicas |
+// | `bytes` | the canonical binary encoding |
+// | `sync` | the sync protocol |
+// | `sequence` | sequences and text, and the rope that indexes them |
+// | `stored` | objects in ordered storage, one record per place |
+// | `types` | registers, flags, counters, sets, maps, logs and documents |
+// | `durable` | the replica with its own identity and storage |
+// | `hub` | documents that devices sync through a cluster (feature `hub`) |
+// | `laws` | a property-testing harness for these types and your own (feature `laws`) |
 
 #[cfg(all(doctest, feature = "derive", feature = "json", feature = "laws", feature = "token"))]
 #[doc = include_str!("../README.md")]
@@ -85,6 +84,8 @@ pub mod prelude;
 mod sequence;
 #[cfg(feature = "serde")]
 mod serde_form;
+#[cfg(feature = "serde")]
+mod serde_view;
 mod small_map;
 mod stored;
 mod sync;
@@ -92,54 +93,180 @@ mod sync;
 mod token;
 mod types;
 
+#[doc(hidden)]
 pub use bytes::change::{ChangeEvent, ChangeKind, PathSegment, TextOffset};
+#[doc(hidden)]
 pub use bytes::patch::Patch;
 #[cfg(feature = "serde-values")]
+#[doc(hidden)]
 pub use bytes::values::serde_value::{Serde, Unserializable};
+#[doc(hidden)]
 pub use bytes::{
     ItemBytes, KeyBytes, LatticeBytes, PayloadBytes, Place, StoreBytes, StoreReader, StoreWriter, Visit, Wanted,
 };
 pub use causal;
+#[doc(hidden)]
 pub use causal::{ActorId, Hlc, Loaded};
+#[doc(hidden)]
 pub use cell::decimal::{Decimal, NotADecimal};
+#[doc(hidden)]
 pub use cell::entry::{Content, Entry};
+#[doc(hidden)]
 pub use cell::rules::{self, reading};
+#[doc(hidden)]
 pub use cell::tally::{Mark, Seen, Tallies, Tally};
+#[doc(hidden)]
 pub use durable::Durable;
+#[doc(hidden)]
 pub use durable::options::{OpenError, Options};
+#[doc(hidden)]
 pub use durable::storage::{Directory, Memory, Storage};
+#[doc(hidden)]
 pub use error::MAX_DEPTH;
+#[doc(hidden)]
 pub use error::{Error, Shortage, SyncError};
+#[doc(hidden)]
 pub use kernel::dot_map::DotMap;
+#[doc(hidden)]
 pub use kernel::edit::Edit;
+#[doc(hidden)]
 pub use kernel::lattice::Entries;
+#[doc(hidden)]
 pub use kernel::lattice::Lattice;
+#[doc(hidden)]
 pub use kernel::replica::Replica;
+#[doc(hidden)]
 pub use kernel::state::{Delta, Digest, State};
+#[doc(hidden)]
 pub use kernel::store::{DotSet, DotStore, Payload};
+#[doc(hidden)]
 pub use sequence::seq::Seq;
+#[doc(hidden)]
 pub use sequence::seq::cursor::{Bias, TextCursor};
+#[doc(hidden)]
 pub use sequence::text::{Text, Unit};
+#[doc(hidden)]
 pub use stored::lattice::StoredLattice;
+#[doc(hidden)]
 pub use stored::{Batch, Records, Stored};
+#[doc(hidden)]
 pub use sync::session::SyncSession;
+#[doc(hidden)]
 pub use sync::{Syncable, sync};
+#[doc(hidden)]
 pub use types::boxed::Boxed;
+#[doc(hidden)]
 pub use types::counter::{Contribution, Counter, Num};
+#[doc(hidden)]
 pub use types::document::{Document, Scalar};
+#[doc(hidden)]
 pub use types::expiry::{Deadline, Expiring};
+#[doc(hidden)]
 pub use types::flag::{DwFlag, EwFlag};
+#[doc(hidden)]
 pub use types::hll::Hll;
 #[cfg(feature = "json")]
+#[doc(hidden)]
 pub use types::json::Json;
+#[doc(hidden)]
 pub use types::lattice::{BoundedCounter, GCounter, GSet, Owner, PnCounter};
+#[doc(hidden)]
 pub use types::list::List;
+#[doc(hidden)]
 pub use types::log::{Cursor, Log};
+#[doc(hidden)]
 pub use types::map::AwMap;
+#[doc(hidden)]
+pub use types::map::keyed::Map;
+#[doc(hidden)]
 pub use types::register::{Held, LwwRegister, MaxRegister, MinRegister, MvRegister, Stamped};
+#[doc(hidden)]
 pub use types::set::{AwSet, LwwSet, RwSet};
+#[doc(hidden)]
 pub use types::unknown::Unknown;
+#[doc(hidden)]
 pub use types::zset::ZSet;
+
+/// The data types. The [crate's page](crate#types) has the merge rule of each.
+pub mod data {
+    #[cfg(feature = "serde-values")]
+    #[doc(inline)]
+    pub use crate::bytes::values::serde_value::Serde;
+    #[doc(inline)]
+    pub use crate::sequence::{seq::Seq, text::Text};
+    #[cfg(feature = "json")]
+    #[doc(inline)]
+    pub use crate::types::json::Json;
+    #[doc(inline)]
+    pub use crate::types::{
+        boxed::Boxed,
+        counter::{Counter, Num},
+        expiry::{Deadline, Expiring},
+        flag::{DwFlag, EwFlag},
+        hll::Hll,
+        lattice::{BoundedCounter, GCounter, GSet, Owner, PnCounter},
+        list::List,
+        log::{Cursor, Log},
+        map::{AwMap, keyed::Map},
+        register::{LwwRegister, MaxRegister, MinRegister, MvRegister},
+        set::{AwSet, LwwSet, RwSet},
+        unknown::Unknown,
+        zset::ZSet,
+    };
+}
+
+/// A replica with its own identity and storage, its edits, and the sync between replicas.
+pub mod app {
+    #[doc(inline)]
+    pub use crate::{
+        durable::Durable,
+        durable::options::{OpenError, Options},
+        durable::storage::{Directory, Memory, Storage},
+        error::{Error, SyncError},
+        kernel::edit::Edit,
+        sync::session::SyncSession,
+        sync::sync,
+    };
+}
+
+/// Change events, and positions in a text.
+pub mod events {
+    #[doc(inline)]
+    pub use crate::{
+        bytes::change::{ChangeEvent, ChangeKind, PathSegment, TextOffset},
+        sequence::seq::cursor::{Bias, TextCursor},
+        sequence::text::Unit,
+    };
+}
+
+/// Replicas that leave the transport to you: states, deltas, and objects in ordered storage.
+pub mod deltas {
+    #[doc(inline)]
+    pub use crate::{
+        bytes::patch::Patch,
+        kernel::lattice::Lattice,
+        kernel::replica::Replica,
+        kernel::state::{Delta, Digest, State},
+        stored::lattice::StoredLattice,
+        stored::{Batch, Records, Stored},
+    };
+}
+
+/// The parts of a type with a merge rule of its own.
+///
+/// Every type except the plain lattices is a *dot store*, a structure of live dots with payloads, under one causal
+/// context that holds every dot seen. All share one merge rule: a dot survives if both sides have it, or if the side
+/// that lacks it has never seen it ([`causal::DotFun::join`]). Types differ in which dots their operations add and
+/// replace, and in how they read live dots as a value. A *place* is one position in an object, such as the value under
+/// a key or a field of a struct. [`dot_store!`] and [`store_bytes!`] implement the traits for a struct.
+pub mod custom {
+    #[doc(inline)]
+    pub use crate::{
+        bytes::{ItemBytes, KeyBytes, PayloadBytes, StoreBytes, StoreReader, StoreWriter},
+        kernel::dot_map::DotMap,
+        kernel::store::{DotSet, DotStore, Payload},
+    };
+}
 
 /// Makes a struct of replicated types a replicated type.
 ///
@@ -149,7 +276,11 @@ pub use types::zset::ZSet;
 ///
 /// A field is identified by its name, so fields can be added, removed and reordered. Old files stay readable, and an app
 /// keeps and passes on the fields that it does not know. To rename a field, give it `#[crdt(name = "old")]`, or number
-/// fields from the start with `#[crdt(tag = 1)]`. A field whose type changes needs a new name.
+/// fields from the start with `#[crdt(tag = 1)]`. A field whose type changes starts empty: each version sees
+/// only the writes of its own type, and [`Unknown::retyped`] names the field. The type inside a [`Boxed`] must not change.
+///
+/// With the feature `serde`, the struct can derive `Serialize`, which writes the values that its fields read as. To store
+/// or send it, serialize its [`State`].
 ///
 /// ```
 /// use crdt::prelude::*;

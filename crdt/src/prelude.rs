@@ -1,13 +1,19 @@
 //! The items that an app needs, with [`ActorId`] filled in as the actor of every type.
 
 #[cfg(feature = "derive")]
+#[doc(no_inline)]
 pub use crate::Crdt;
+#[doc(hidden)]
+pub use crate::Document;
 #[cfg(feature = "json")]
+#[doc(no_inline)]
 pub use crate::Json;
 #[cfg(feature = "serde-values")]
+#[doc(no_inline)]
 pub use crate::Serde;
+#[doc(no_inline)]
 pub use crate::{
-    ActorId, AwMap, Bias, Boxed, ChangeEvent, ChangeKind, Counter, Document, Durable, DwFlag, Edit, EwFlag, List, Num,
+    ActorId, AwMap, Bias, Boxed, ChangeEvent, ChangeKind, Counter, Durable, DwFlag, Edit, EwFlag, List, Map, Num,
     PathSegment, SyncSession, Text, Unit, Unknown, sync,
 };
 

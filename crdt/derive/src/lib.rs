@@ -10,6 +10,19 @@ use syn::{
 
 /// The methods that every `Edit` has. They would hide an accessor with the same name.
 const TAKEN: [&str; 6] = ["actor", "clear", "current", "field", "into", "now"];
+/// The plain types that people put into structs, each with the replicated type to use instead.
+const PLAIN: [(&[&str], &str); 7] = [
+    (&["String", "str"], "`LwwRegister<String>`, or `Text` if people edit it together"),
+    (&["bool"], "`EwFlag` or `LwwRegister<bool>`"),
+    (
+        &["u8", "u16", "u32", "u64", "usize", "i8", "i16", "i32", "i64", "isize"],
+        "`LwwRegister<..>`, or `Counter` to count",
+    ),
+    (&["f32", "f64", "char", "Option", "Uuid", "Serde"], "`LwwRegister<..>`"),
+    (&["Vec", "VecDeque"], "`Seq<..>`, or `List<..>` for replicated elements"),
+    (&["HashSet", "BTreeSet"], "`AwSet<..>`"),
+    (&["HashMap", "BTreeMap"], "`Map<..>`"),
+];
 /// The longest name that the encoding takes.
 const NAME_BYTES: usize = 128;
 
@@ -54,6 +67,20 @@ impl<'f> Known<'f> {
     }
 }
 
+/// Returns the error for a field of a plain type.
+fn refusal_of_plain(field: &Known<'_>) -> Option<Error> {
+    let instead = match field.ty {
+        Type::Path(path) => {
+            let name = path.path.segments.last()?.ident.to_string();
+            PLAIN.iter().find(|(names, _)| names.contains(&name.as_str()))?.1
+        }
+        Type::Tuple(_) | Type::Array(_) | Type::Reference(_) => "`LwwRegister<..>`",
+        _ => return None,
+    };
+    let why = format!("the field `{}` needs a replicated type, which says how it merges: use {instead}", field.ident);
+    Some(Error::new_spanned(field.ty, why))
+}
+
 /// Returns the actor type, if this is the type `Unknown`.
 fn actor_of_unknown(ty: &Type) -> Option<TokenStream> {
     let Type::Path(path) = ty else { return None };
@@ -92,6 +119,10 @@ fn fields_of(input: &DeriveInput) -> syn::Result<(Vec<Known<'_>>, &Ident, TokenS
 
 fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
     let (known, unknown, actor) = fields_of(input)?;
+    // Without the plain fields the rest compiles, so the uses of the struct add no errors to theirs.
+    let (plain, known): (Vec<_>, Vec<_>) = known.into_iter().partition(|field| refusal_of_plain(field).is_some());
+    let errors = plain.iter().filter_map(refusal_of_plain).map(Error::into_compile_error);
+    let (plain_idents, plain_types): (Vec<_>, Vec<_>) = plain.iter().map(|field| (field.ident, field.ty)).unzip();
     let (name, visibility, accessors) = (&input.ident, &input.vis, format_ident!("{}Fields", input.ident));
     let (parameters, arguments, clause) = input.generics.split_for_impl();
     let own_bounds = clause.iter().flat_map(|clause| &clause.predicates);
@@ -103,14 +134,25 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
     let shown = idents.iter().map(|ident| ident.unraw().to_string());
     let docs = idents.iter().map(|ident| format!("Descends into the field `{ident}`."));
     let doc = format!("The accessors of a [`{name}`] during an edit.");
+    let copies = match plain.is_empty() {
+        true => quote!(::crdt::__by_field!({ #(#idents)* #unknown } copies);),
+        false => quote!(
+            fn part(&self, _: &::crdt::causal::CausalContext<#actor>) -> Self {
+                ::std::unreachable!()
+            }
+        ),
+    };
     Ok(quote! {
+        #(#errors)*
+
         #[automatically_derived]
         impl #parameters ::crdt::DotStore for #name #arguments where #bounds {
             type Actor = #actor;
 
             const HAS_PAYLOADS: bool = true;
 
-            ::crdt::__by_field!({ #(#idents)* #unknown } agrees join join_delta group visitors shows clear copies removed_by revert);
+            ::crdt::__by_field!({ #(#idents)* #unknown } agrees join join_delta group visitors shows clear removed_by revert);
+            #copies
         }
 
         #[automatically_derived]
@@ -129,14 +171,15 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
             ) -> ::std::result::Result<Self, ::crdt::causal::DecodeError> {
                 let mut all = <Self as ::std::default::Default>::default();
                 all.#unknown = ::crdt::Unknown::read_with(from, |from, name, id| match name {
-                    #(#patterns => ::std::option::Option::Some(from.field(id).map(|it| all.#idents = it)),)*
-                    _ => ::std::option::Option::None,
+                    #(#patterns => from.field(id, &mut all.#idents),)*
+                    _ => from.unknown_field(),
                 })?;
                 ::std::result::Result::Ok(all)
             }
 
             fn each_change(&self, effect: [&Self; 2], to: &mut ::crdt::internal::Changes) {
                 #(to.field(#shown, &self.#idents, effect.map(|it| &it.#idents));)*
+                effect[0].#unknown.report_retyped(to);
             }
         }
 
@@ -146,6 +189,11 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
             #(
                 #[doc = #docs]
                 fn #idents(&mut self) -> ::crdt::Edit<'_, #types>;
+            )*
+            #(
+                fn #plain_idents(&mut self) -> ::crdt::Edit<'_, ::crdt::LwwRegister<#actor, #plain_types>> {
+                    ::std::unreachable!()
+                }
             )*
         }
 
@@ -162,6 +210,16 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn each_plain_field_gets_one_error_that_names_a_replicated_type() {
+        let source = "struct T { title: String, tags: std::vec::Vec<u8>, done: EwFlag, u: Unknown }";
+        let expanded = super::expand(&syn::parse_str(source).unwrap()).unwrap().to_string();
+        assert_eq!(expanded.matches("compile_error").count(), 2);
+        assert!(
+            expanded.contains("`title` needs a replicated type, which says how it merges: use `LwwRegister<String>`")
+        );
+    }
+
     #[test]
     fn derive_rejects_types_that_would_lose_data_and_gives_the_cause() {
         for (source, cause) in [

@@ -175,6 +175,9 @@ pub enum ChangeKind {
         /// The text inserted there.
         inserted: String,
     },
+    /// Another version of the app has written the field with another type. The field is unchanged here: see
+    /// [`Unknown::retyped`](crate::Unknown::retyped).
+    Retyped,
 }
 
 /// A position in a text, in each unit.
@@ -253,6 +256,13 @@ impl Changes {
     }
 
     /// Adds a value to the last event.
+    /// Adds an event for a field.
+    pub(crate) fn push_under(&mut self, name: String, kind: ChangeKind) {
+        self.path.push(PathSegment::Name(name));
+        self.push(kind);
+        self.path.pop();
+    }
+
     fn carry(&mut self, value: Carried) {
         self.events.last_mut().expect("an event precedes its values").carried.push(value);
     }

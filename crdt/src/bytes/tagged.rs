@@ -28,20 +28,59 @@ const MAX_NESTING: u16 = 300;
 pub struct FieldId {
     pub(crate) name: Box<[u8]>,
     pub(crate) kind: [u8; 3],
+    /// Whether the reader's struct has a field of this name, with another type.
+    pub(crate) is_retyped: bool,
 }
 
-/// The hashes of types, by the address of the function that names them.
+/// What a struct has done with a field that it was offered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FieldUse {
+    /// It has read it.
+    Read,
+    /// It has no field of that name.
+    Unknown,
+    /// Its field of that name has another type.
+    Retyped,
+}
+
+type Namer = fn(&mut String);
+
+/// The hashes of types, by the function that names them.
 #[derive(Debug, Default)]
-struct Kinds(Vec<(usize, [u8; 3])>);
+struct Kinds(Vec<(Namer, [u8; 3])>);
 
 impl Kinds {
     fn of<S: StoreBytes>(&mut self) -> [u8; 3] {
-        let address = S::name as fn(&mut String) as usize;
-        self.0.iter().find(|(known, _)| *known == address).map(|(_, kind)| *kind).unwrap_or_else(|| {
-            self.0.push((address, type_hash::<S>()));
-            self.0[self.0.len() - 1].1
-        })
+        let namer: Namer = S::name;
+        self.0.iter().find(|(known, _)| std::ptr::fn_addr_eq(*known, namer)).map(|(_, kind)| *kind).unwrap_or_else(
+            || {
+                self.0.push((namer, type_hash::<S>()));
+                self.0[self.0.len() - 1].1
+            },
+        )
     }
+}
+
+/// Decodes the tagged encoding of one type as another.
+#[cfg(feature = "hub")]
+pub(crate) fn convert<S: StoreBytes, T: StoreBytes<Actor = S::Actor>>(store: &S, is_delta: bool) -> Option<T> {
+    let record = StoreWriter::record(|to| store.write_tagged(to));
+    let from = StoreReader::record(&record).ok()?;
+    T::read_tagged(&mut StoreReader { kind: if is_delta { super::FRAGMENT } else { from.kind }, ..from }).ok()
+}
+
+/// Returns the names of the types of the fields of every struct in a store, or that of a type without a tagged encoding.
+#[cfg(feature = "hub")]
+pub(crate) fn types_in<S: StoreBytes>(store: &S) -> Result<Vec<String>, String> {
+    let name_by = |namer: Namer| {
+        let mut name = String::new();
+        namer(&mut name);
+        name
+    };
+    let mut to = StoreWriter::new(&causal::CausalContext::new());
+    store.write_tagged(&mut to);
+    let names: std::collections::BTreeSet<String> = to.fields.kinds.0.iter().map(|(it, _)| name_by(*it)).collect();
+    to.fields.opaque.map_or(Ok(names.into_iter().collect()), |namer| Err(name_by(namer)))
 }
 
 /// The fields that a writer has named so far.
@@ -49,6 +88,8 @@ impl Kinds {
 pub(super) struct FieldWriter {
     named: Vec<FieldId>,
     kinds: Kinds,
+    /// A type that was written without a tagged encoding.
+    pub(super) opaque: Option<Namer>,
 }
 
 /// The fields that a reader has met so far.
@@ -124,7 +165,7 @@ impl<A: ActorBytes> StoreWriter<A> {
         let number = self.fields.named.iter().position(|id| id.kind == kind && *id.name == *name);
         self.varint(number.unwrap_or(known) as u64 + 1);
         if number.is_none() {
-            self.fields.named.push(FieldId { name: name.into(), kind });
+            self.fields.named.push(FieldId { name: name.into(), kind, is_retyped: false });
             self.counted(name);
             self.out.extend(kind);
         }
@@ -211,7 +252,8 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
                 if name.len() > NAME_BYTES || self.fields.named.len() == MAX_FIELDS {
                     return Err(self.refuse(Reason::Overflow));
                 }
-                self.fields.named.push(Arc::new(FieldId { name: name.into(), kind: self.from.array()? }));
+                let id = FieldId { name: name.into(), kind: self.from.array()?, is_retyped: false };
+                self.fields.named.push(Arc::new(id));
             }
             let id = usize::try_from(number).ok().and_then(|number| self.fields.named.get(number));
             let id = Arc::clone(id.ok_or(self.refuse(Reason::NotCanonical))?);
@@ -220,14 +262,20 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
         Ok(())
     }
 
-    /// Reads a field, which must have the type `S`.
+    /// Reads a field if it has the type `S`.
     #[doc(hidden)]
-    pub fn field<S: StoreBytes<Actor = A>>(&mut self, id: &FieldId) -> Result<S, DecodeError> {
-        if id.kind == self.fields.kinds.of::<S>() {
-            S::read_tagged(self)
-        } else {
-            Err(self.refuse(Reason::OtherKind(FIELDS)))
+    pub fn field<S: StoreBytes<Actor = A>>(&mut self, id: &FieldId, field: &mut S) -> Result<FieldUse, DecodeError> {
+        if id.kind != self.fields.kinds.of::<S>() {
+            return Ok(FieldUse::Retyped);
         }
+        *field = S::read_tagged(self)?;
+        Ok(FieldUse::Read)
+    }
+
+    /// Leaves a field to [`Unknown`](crate::Unknown).
+    #[doc(hidden)]
+    pub fn unknown_field(&self) -> Result<FieldUse, DecodeError> {
+        Ok(FieldUse::Unknown)
     }
 
     /// Reads fields that are named by their position.

@@ -12,6 +12,7 @@ use causal::ActorId;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
+use crate::hub::content::Content;
 use crate::hub::device::link::Link;
 use crate::hub::message::{MAX_PRESENCE_BYTES, Secret, Up, Version, actor_of};
 use crate::hub::note::Note;
@@ -74,12 +75,12 @@ impl From<Error<ActorId>> for DeviceError {
     }
 }
 
-/// A durable replica of one document of a cluster. Reads go to the [`Json`].
+/// A durable replica of one document of a cluster. Reads go to its [`Content::Value`].
 ///
 /// Call [`Self::connect`] for each connection. Then send what [`Self::poll`] returns, and poll again after each edit and each
 /// [`Self::receive`]. While the status is [`Status::Failed`], connect again from time to time.
-pub struct Device<T> {
-    durable: Durable<Json, T>,
+pub struct Device<T, C: Content = Json> {
+    durable: Durable<C, T>,
     note: Note,
     /// The secrets of the actors that the replica draws.
     drawn: Arc<Mutex<Vec<Secret>>>,
@@ -88,24 +89,24 @@ pub struct Device<T> {
     prefers_patch: bool,
     /// The number of its own changes that a node has confirmed.
     confirmed: u64,
-    link: Option<Link>,
+    link: Option<Link<C>>,
 }
 
 fn lock(secrets: &Mutex<Vec<Secret>>) -> MutexGuard<'_, Vec<Secret>> {
     secrets.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl<T> fmt::Debug for Device<T> {
+impl<T, C: Content + fmt::Debug> fmt::Debug for Device<T, C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Device").field("replica", &self.durable).finish_non_exhaustive()
     }
 }
 
-impl<T> Deref for Device<T> {
-    type Target = Json;
+impl<T, C: Content> Deref for Device<T, C> {
+    type Target = C::Value;
 
-    fn deref(&self) -> &Json {
-        &self.durable
+    fn deref(&self) -> &C::Value {
+        self.durable.value()
     }
 }
 
@@ -118,12 +119,26 @@ impl<T: Storage> Device<T> {
     pub fn open(
         storage: T,
         clock: impl FnMut() -> u64 + Send + 'static,
+        random: impl FnMut() -> io::Result<Secret> + Send + 'static,
+    ) -> Result<Self, OpenError> {
+        Self::open_as(storage, clock, random)
+    }
+}
+
+impl<T: Storage, C: Content> Device<T, C> {
+    /// Like [`Device::open`], for a document with any contents.
+    ///
+    /// # Errors
+    /// [`OpenError`]. No data is changed then.
+    pub fn open_as(
+        storage: T,
+        clock: impl FnMut() -> u64 + Send + 'static,
         mut random: impl FnMut() -> io::Result<Secret> + Send + 'static,
     ) -> Result<Self, OpenError> {
         let (drawn, name) = (Arc::default(), storage.name());
         let draws = Arc::clone(&drawn);
         let new_actor = move || random().inspect(|secret| lock(&draws).push(*secret)).map(|secret| actor_of(&secret));
-        let durable = Durable::<Json, T>::open_with(storage, Options::new(clock, new_actor))?;
+        let durable = Durable::<C, T>::open_with(storage, Options::new(clock, new_actor))?;
         let note =
             Note::from_bytes(durable.note()).map_err(|_| OpenError::Damaged { storage: name.clone(), offset: 0 })?;
         if durable.note().is_empty() && !durable.unflushed_history().version.is_empty() {
@@ -135,6 +150,18 @@ impl<T: Storage> Device<T> {
         Ok(device)
     }
 
+    /// Returns the value as a node shows it.
+    #[must_use]
+    pub fn to_json(&self) -> Value {
+        self.durable.to_json()
+    }
+
+    /// Returns whether the device holds any edit, of its own or of others.
+    #[must_use]
+    pub fn has_edits(&self) -> bool {
+        !self.version().is_empty()
+    }
+
     /// Queues the note for the next write, with the secrets of the current actor and of all that have edited.
     fn save_note(&mut self) {
         self.note.add_secrets(lock(&self.drawn).drain(..));
@@ -143,7 +170,7 @@ impl<T: Storage> Device<T> {
         self.durable.set_note(self.note.to_bytes());
     }
 
-    fn editable(&mut self) -> Result<&mut Durable<Json, T>, DeviceError> {
+    fn editable(&mut self) -> Result<&mut Durable<C, T>, DeviceError> {
         if self.note.is_deleted || self.note.is_deleting { Err(DeviceError::Deleted) } else { Ok(&mut self.durable) }
     }
 
@@ -153,9 +180,9 @@ impl<T: Storage> Device<T> {
     /// [`DeviceError`].
     pub fn edit<R>(
         &mut self,
-        change: impl FnOnce(&mut Edit<'_, Json>) -> Result<R, Error<ActorId>>,
+        change: impl FnOnce(&mut Edit<'_, C::Value>) -> Result<R, Error<ActorId>>,
     ) -> Result<R, DeviceError> {
-        Ok(self.editable()?.edit(change)?)
+        Ok(self.editable()?.edit(|place| C::edit(place, change))?)
     }
 
     /// Puts the next edit into a group, as [`Durable::in_group`] does.
@@ -173,9 +200,9 @@ impl<T: Storage> Device<T> {
     /// Those of [`Self::edit`].
     pub fn try_edit<R, E: From<Error<ActorId>> + From<DeviceError>>(
         &mut self,
-        change: impl FnOnce(&mut Edit<'_, Json>) -> Result<R, E>,
+        change: impl FnOnce(&mut Edit<'_, C::Value>) -> Result<R, E>,
     ) -> Result<R, E> {
-        self.editable()?.try_edit(change)
+        self.editable()?.try_edit(|place| C::edit(place, change))
     }
 
     /// Gives a device that has never held anything its initial values, as [`Durable::initialize`] does. If the document turns
@@ -185,19 +212,22 @@ impl<T: Storage> Device<T> {
     /// Those of [`Self::try_edit`].
     pub fn initialize<E: From<Error<ActorId>>>(
         &mut self,
-        change: impl Fn(&mut Edit<'_, Json>) -> Result<(), E>,
+        change: impl Fn(&mut Edit<'_, C::Value>) -> Result<(), E>,
     ) -> Result<bool, E> {
         let note = &mut self.note;
         if note.is_deleting || note.is_deleted {
             return Ok(false);
         }
         // Every device with these values has the secret of their actor.
-        self.durable.initialize_as(change, |durable, delta| {
-            let secret = Sha256::digest(delta).first_chunk().copied().unwrap_or_default();
-            note.add_secrets([secret]);
-            durable.set_note(note.to_bytes());
-            actor_of(&secret)
-        })
+        self.durable.initialize_as(
+            |place| C::edit(place, &change),
+            |durable, delta| {
+                let secret = Sha256::digest(delta).first_chunk().copied().unwrap_or_default();
+                note.add_secrets([secret]);
+                durable.set_note(note.to_bytes());
+                actor_of(&secret)
+            },
+        )
     }
 
     /// Reverts the latest edit, as [`Durable::undo`] does.
@@ -251,7 +281,7 @@ impl<T: Storage> Device<T> {
     /// Replaces the replica, and goes on as an actor that was just drawn.
     fn replace(
         &mut self,
-        replica: (State<Json>, Version),
+        replica: (State<C>, Version),
         (actor, mut note): (ActorId, Note),
         is_local: bool,
     ) -> Result<(), Error<ActorId>> {

@@ -1,85 +1,108 @@
 //! [`Hub`], a node's replica of a document, and the parts in which it is stored.
 //!
 //! ```text
-//! part = 00 change ..  |  01 version snapshot
+//! part = 00 change ..  |  01 version snapshot  |  02 counted (version snapshot) version snapshot
 //! ```
+//! A key can be created as JSON and as a typed document at once. Neither is lost: each has its own state, and goes on
+//! syncing with its devices. The last form of a part has both, the JSON first.
 
-use std::collections::BTreeSet;
+use std::sync::OnceLock;
 
-use causal::{ActorId, CausalContext, DecodeError, Reader, Reason};
+use causal::{ActorId, DecodeError, Reader, Reason};
+use serde_json::Value;
 
+use crate::bytes::{put_counted, type_hash};
 use crate::durable::minter;
-use crate::hub::message::{Change, Down, Lives, Up, Version, read_changes, read_lives, write_lives};
+use crate::hub::merged::{Author, CHANGES, Horizon, Merged, Part, Parts};
+use crate::hub::message::{Lives, Version, read_changes, read_lives, write_lives};
 use crate::hub::problem::{Problem, ProblemKind};
 use crate::hub::subscription::Request;
-use crate::kernel::twins::{Retired, held};
-use crate::sync::history::{Head, History, Step};
-use crate::{Delta, Digest, DotStore as _, Edit, Error, Json, Patch, Replica, State, SyncError};
+use crate::hub::typed::Untyped;
+use crate::types::unknown::view::Siblings;
+use crate::{Edit, Error, Json, PathSegment, Replica, State};
 
-const CHANGES: u8 = 0;
 const SNAPSHOT: u8 = 1;
+const SNAPSHOTS: u8 = 2;
+/// In an export, the byte that stands in place of a state's header if two states follow.
+const TWO_STATES: u8 = 0;
 
-/// The data that a write has added to a [`Hub`].
-#[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Part {
-    /// Nothing is new.
-    None,
-    /// Store these bytes beside the other parts.
-    Changes(Vec<u8>),
-    /// Store a [snapshot](Hub::snapshot).
-    Snapshot,
-}
-
-/// The actor as which a node edits one document, and its latest change. It must not be copied or stored.
-///
-/// A hub goes on as that actor only if it ends in exactly that change. So no dot repeats, whatever was lost or rolled back.
+/// A node's replica of a document: the join of its stored parts, and their latest changes.
 #[derive(Debug, Default)]
-pub struct Author(Option<(ActorId, Head)>);
+pub struct Hub {
+    json: Merged<Json>,
+    typed: Merged<Untyped>,
+    /// The typed document as JSON, with its siblings, from the first read until the next change.
+    view: OnceLock<(Json, Vec<Siblings>)>,
+}
 
 impl Author {
     /// Continues as an actor that only this process has used on the document, after its author was dropped.
     #[must_use]
     pub fn resume(actor: ActorId, hub: &Hub) -> Self {
-        Self(Some((actor, hub.history.version.of(&actor))))
+        Self(Some((actor, if hub.is_typed() { hub.typed.version() } else { hub.json.version() }.of(&actor))))
     }
 }
 
-/// The removals that a [compaction](Hub::compact) may forget.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub enum Horizon<'m> {
-    /// All of them. A device whose unsent edits depend on one rebases.
-    Now,
-    /// Those that had been made at a [mark](Hub::mark).
-    Mark(&'m [u8]),
-}
-
-/// A node's replica of a document: the join of its stored parts, and their latest changes.
-#[derive(Debug)]
-pub struct Hub {
-    replica: Replica<Json>,
-    history: History<ActorId>,
-}
-
-impl Default for Hub {
-    fn default() -> Self {
-        let replica = Replica::new(minter::<Json>(ActorId(0), &State::new()));
-        Self { replica, history: History::new(Version::default(), Vec::new()) }
-    }
+/// Returns a value as a [`Json`], or as its text if it nests too deeply for one.
+fn json_of(value: Value) -> Json {
+    let (mut replica, text) = (Replica::<Json>::new(minter::<Json>(ActorId(0), &State::new())), value.to_string());
+    let _ = replica.edit(|root| root.set(value)).or_else(|_| replica.edit(|root| root.set(text)));
+    Json::clone(&replica)
 }
 
 impl Hub {
-    /// Returns the value.
+    /// Returns whether the document holds a type of an app, and no JSON. Only devices can edit it then.
+    #[must_use]
+    pub fn is_typed(&self) -> bool {
+        self.has_typed() && self.json.version().is_empty()
+    }
+
+    /// Returns whether the document holds a type of an app.
+    #[must_use]
+    pub fn has_typed(&self) -> bool {
+        !self.typed.version().is_empty()
+    }
+
+    fn view(&self) -> &(Json, Vec<Siblings>) {
+        self.view.get_or_init(|| {
+            let (value, siblings) = self.typed.state().view();
+            (json_of(value), siblings)
+        })
+    }
+
+    /// Returns the value. For a [typed](Self::is_typed) document it is a view without siblings and empty fields.
     #[must_use]
     pub fn json(&self) -> &Json {
-        &self.replica
+        if self.is_typed() { &self.view().0 } else { self.json.state() }
+    }
+
+    /// Returns the paths of the places that have several values.
+    #[must_use]
+    pub fn paths_with_conflicts(&self) -> Vec<Vec<PathSegment>> {
+        let mut paths = match (self.has_typed(), self.is_typed()) {
+            (false, _) => return self.json().paths_with_conflicts(),
+            (true, true) => self.view().1.iter().map(|(path, _)| path.clone()).collect(),
+            (true, false) => [vec![Vec::new()], self.json().paths_with_conflicts()].concat(),
+        };
+        paths.sort();
+        paths.dedup();
+        paths
+    }
+
+    /// Returns the concurrent values at a path, the one that shows first.
+    #[must_use]
+    pub fn conflicts(&self, path: &[PathSegment]) -> Vec<Value> {
+        let typed = self.is_typed().then(|| self.view().1.iter().rfind(|(other, _)| other == path)).flatten();
+        let shown = || self.json().at(path).map(Json::conflicts).unwrap_or_default();
+        let mut all = typed.map_or_else(shown, |(_, all)| all.clone());
+        all.extend((path.is_empty() && self.has_typed() && !self.is_typed()).then(|| self.view().0.to_value()));
+        all
     }
 
     /// Returns the memory that the latest changes take.
     #[must_use]
     pub fn history_bytes(&self) -> usize {
-        self.history.bytes
+        self.json.history_bytes() + self.typed.history_bytes()
     }
 
     /// Makes the hub the join of these parts, and merges only what it lacks. Returns for each part whether the hub now
@@ -88,81 +111,40 @@ impl Hub {
     /// # Errors
     /// [`DecodeError`] if a part is damaged.
     pub fn load(&mut self, parts: &[&[u8]]) -> Result<Vec<bool>, DecodeError> {
-        let (mut changes, mut snapshots, mut stored) = (Vec::new(), Vec::new(), Version::default());
+        let (mut json, mut typed, typed_hash) = (Parts::default(), Parts::default(), type_hash::<Untyped>());
         for (at, part) in parts.iter().enumerate() {
             let from = &mut Reader::new(part);
             match from.array()? {
-                [CHANGES] => changes.extend(read_changes(from)?.into_iter().map(|change| (change, at))),
-                [SNAPSHOT] => snapshots.push((Version::read(from)?, from.rest())),
+                [CHANGES] => {
+                    for change in read_changes(from)? {
+                        let kind = if change.delta.get(1..4) == Some(&typed_hash) { &mut typed } else { &mut json };
+                        kind.changes.push((change, at));
+                    }
+                }
+                [SNAPSHOT] => json.snapshots.push((Version::read(from)?, from.rest())),
+                [SNAPSHOTS] => {
+                    let first = &mut Reader::new(from.counted()?);
+                    json.snapshots.push((Version::read(first)?, first.rest()));
+                    typed.snapshots.push((Version::read(from)?, from.rest()));
+                }
                 [other] => return Err(from.refuse(Reason::UnknownVersion(other))),
             }
         }
-        // An actor's changes keep their order, and every node picks the same side of a fork.
-        changes.sort_by_cached_key(|(change, _)| {
-            let head = change.head();
-            (head.at_ms, change.actor, head.count, head.hash)
-        });
-        snapshots.iter().for_each(|(version, _)| stored.join(version));
-        for (change, _) in &changes {
-            if stored.of(&change.actor) == change.after {
-                stored.raise(&change.actor, change.head());
-            }
-        }
-        if !self.history.version.beyond(&stored).is_empty() || stored.agrees(&self.history.version).is_err() {
-            *self = Self::default();
-        }
-        for (version, snapshot) in snapshots {
-            if !version.beyond(&self.history.version).is_empty() {
-                self.join(version, State::from_snapshot(snapshot)?);
-            }
-        }
         let mut includes = vec![true; parts.len()];
-        for (change, at) in changes {
-            let head = self.history.version.of(&change.actor);
-            includes[at] &= change.after.count <= head.count;
-            if change.after == head {
-                let delta = Delta::from_own_bytes(&change.delta)?;
-                // A device that has sent two nodes different edits under one dot loses one of them.
-                if self.replica.state_mut().check(&delta).is_ok() {
-                    self.take(Step::Change(change), &delta);
-                }
-            }
-        }
-        Ok(includes)
-    }
-
-    /// Merges a snapshot, without the actors of which the two sides hold different edits.
-    fn join(&mut self, mut version: Version, mut state: State<Json>) {
-        if self.replica.state().context().is_empty() {
-            let minter = minter(ActorId(0), &state);
-            self.replica =
-                Replica::recover(state, minter).unwrap_or_else(|_| unreachable!("the lease covers the state"));
-            self.history.record(Step::Jump(version));
-            return;
-        }
-        while let Err(twice) = self.replica.state_mut().check(&state.to_delta()) {
-            let others = without(state.context(), &[twice.0.actor].into());
-            if others == *state.context() {
-                return;
-            }
-            (version, state) =
-                (version.only(|it| *it != twice.0.actor), State::from_parts(state.part(&others), others));
-        }
-        self.take(Step::Jump(version), &state.to_delta());
-    }
-
-    fn take(&mut self, step: Step<ActorId>, delta: &Delta<Json>) {
-        self.replica.take_checked(delta);
-        self.history.record(step);
+        self.view.take();
+        self.json.load(json, &mut includes)?;
+        self.typed.load(typed, &mut includes).map(|()| includes)
     }
 
     /// Encodes everything as one part, which replaces those that the hub includes.
     #[must_use]
     pub fn snapshot(&self) -> Vec<u8> {
-        let mut part = vec![SNAPSHOT];
-        self.history.version.write(&mut part);
-        part.extend(self.replica.state().to_snapshot());
-        part
+        if !self.has_typed() {
+            return [vec![SNAPSHOT], self.json.snapshot()].concat();
+        }
+        let mut part = vec![SNAPSHOTS];
+        put_counted(&self.json.snapshot(), &mut part);
+        [part, self.typed.snapshot()].concat()
     }
 
     /// Joins parts that are [`Part::Changes`] into one.
@@ -173,11 +155,16 @@ impl Hub {
     /// Encodes the document with its lives, for a backup.
     #[must_use]
     pub fn export(&self, lives: &Lives) -> Vec<u8> {
-        let mut out = Vec::new();
+        let (mut out, json) = (Vec::new(), self.json.state().to_bytes());
         write_lives(lives, &mut out);
-        self.history.version.write(&mut out);
-        out.extend(self.replica.state().to_bytes());
-        out
+        self.json.version().write(&mut out);
+        if !self.has_typed() {
+            return [out, json].concat();
+        }
+        out.push(TWO_STATES);
+        put_counted(&json, &mut out);
+        self.typed.version().write(&mut out);
+        [out, self.typed.state().to_bytes()].concat()
     }
 
     /// Merges what [`Self::export`] has made, and returns its lives.
@@ -186,12 +173,20 @@ impl Hub {
     /// [`DecodeError`]. Nothing is changed then.
     pub fn import(&mut self, bytes: &[u8]) -> Result<Lives, DecodeError> {
         let from = &mut Reader::new(bytes);
-        let lives = read_lives(from)?;
-        self.join(Version::read(from)?, State::from_bytes(from.rest())?);
+        let (lives, version) = (read_lives(from)?, Version::read(from)?);
+        if let [TWO_STATES, rest @ ..] = from.rest() {
+            let from = &mut Reader::new(rest);
+            let json = State::from_bytes(from.counted()?)?;
+            self.typed.join(Version::read(from)?, State::from_bytes(from.rest())?);
+            self.json.join(version, json);
+            self.view.take();
+        } else {
+            self.json.join(version, State::from_bytes(from.rest())?);
+        }
         Ok(lives)
     }
 
-    /// Edits the document as the node.
+    /// Edits the JSON of the document as the node.
     ///
     /// # Errors
     /// The error of `change`, or [`Error::Lease`] if there are no random numbers. Nothing is changed then.
@@ -201,31 +196,13 @@ impl Hub {
         wall_ms: u64,
         change: impl FnOnce(&mut Edit<'_, Json>) -> Result<(), Error<ActorId>>,
     ) -> Result<Part, Error<ActorId>> {
-        let actor = self.actor_of(author)?;
-        self.replica.set_minter(minter(actor, self.replica.state()));
-        self.replica.limit_clock(wall_ms);
-        let (delta, ()) = self.replica.try_edit(wall_ms, change)?;
-        if delta.is_empty() {
-            return Ok(Part::None);
-        }
-        let (change, mut part) = (self.history.next(&actor, wall_ms, delta.to_bytes()), vec![CHANGES]);
-        change.write(&mut part);
-        author.0 = Some((actor, change.head()));
-        self.history.record(Step::Change(change));
-        Ok(Part::Changes(part))
-    }
-
-    fn actor_of(&self, author: &Author) -> Result<ActorId, Error<ActorId>> {
-        match author.0 {
-            Some((actor, head)) if self.history.version.of(&actor) == head => Ok(actor),
-            _ => ActorId::random().map_err(|why| Error::Lease(why.to_string())),
-        }
+        self.json.edit(author, wall_ms, change)
     }
 
     /// Returns a summary of what has been removed so far, for a later [`Horizon::Mark`].
     #[must_use]
     pub fn mark(&self) -> Vec<u8> {
-        self.replica.state().digest().to_bytes()
+        if self.is_typed() { self.typed.state().digest().to_bytes() } else { self.json.state().digest().to_bytes() }
     }
 
     /// Drops the bookkeeping of removals and the history of changes. Store a [snapshot](Self::snapshot) afterwards. A mark
@@ -234,24 +211,14 @@ impl Hub {
     /// # Errors
     /// [`Error::Lease`] if there are no random numbers.
     pub fn compact(&mut self, author: &mut Author, wall_ms: u64, horizon: Horizon<'_>) -> Result<(), Error<ActorId>> {
-        let actor = self.actor_of(author)?;
-        let others = match horizon {
-            Horizon::Now => Some(Vec::new()),
-            Horizon::Mark(mark) => Digest::from_bytes(mark).ok().map(|digest| vec![digest]),
-        };
-        let delta = others.and_then(|others| self.replica.state().compaction(&others).ok()).unwrap_or_default();
-        // No history has the change, so other nodes and devices catch up by a patch, and drop theirs.
-        let (head, mut version) =
-            (self.history.next(&actor, wall_ms, delta.to_bytes()).head(), self.history.version.clone());
-        version.raise(&actor, head);
-        author.0 = Some((actor, head));
-        self.history.forget(&version);
-        self.take(Step::Jump(version), &delta);
-        Ok(())
+        match self.is_typed() {
+            true => self.typed.compact(author, wall_ms, horizon),
+            false => self.json.compact(author, wall_ms, horizon),
+        }
     }
 
-    /// Writes the arrays and texts again whose tombstones outweigh their contents, so that a later compaction can drop all of
-    /// those. An insertion that is concurrent with this loses its place. O(n).
+    /// Writes the JSON arrays and texts again whose tombstones outweigh their contents, so that a later compaction can drop
+    /// all of those. An insertion that is concurrent with this loses its place. O(n).
     ///
     /// # Errors
     /// Those of [`Self::edit`].
@@ -259,24 +226,27 @@ impl Hub {
         self.edit(author, wall_ms, |root| root.rewrite_sequences())
     }
 
+    /// Refuses a device of one kind if the document is only of the other.
+    fn check_kind(&self, request: &Request<'_>) -> Result<(), Problem> {
+        let why = match request.is_typed {
+            true if !self.has_typed() && !self.json.version().is_empty() => "the key holds JSON, and no typed document",
+            false if self.is_typed() => "the key holds a typed document, and no JSON",
+            _ => return Ok(()),
+        };
+        Err(ProblemKind::WrongType.because(why))
+    }
+
     /// Answers a pull. `limit_bytes` is the longest upload that the node accepts.
     ///
     /// # Errors
-    /// If the device holds other edits of some actor than the hub, or its digest is damaged.
+    /// If the document is of the other kind, the device holds other edits of some actor than the hub, or its digest is
+    /// damaged.
     pub fn pull(&self, request: &Request<'_>, lives: &Lives, limit_bytes: u64) -> Result<Vec<u8>, Problem> {
-        let (state, version) = (self.replica.state(), &self.history.version);
-        version.agrees(&request.version)?;
-        let theirs = Some(request.body).filter(|body| !body.is_empty()).map(Digest::from_bytes).transpose()?;
-        let patch = theirs.map(|digest| state.patch(&digest).to_bytes());
-        let news = match (&patch, self.history.missing(&request.version)) {
-            (Some(patch), _) => Some(Down::Patch(version.clone(), patch)),
-            (None, Some(all)) => (!all.is_empty()).then(|| Down::Changes(all.into_iter().cloned().collect())),
-            (None, None) => Some(Down::AskDigest),
-        };
-        let ours = request.wants_digest.then(|| state.digest().to_bytes());
-        let (opened, have) = (Down::Opened(limit_bytes, lives.clone()), Down::Have(version.clone()));
-        let all = [Some(opened), news, Some(have), ours.as_deref().map(Down::Digest)];
-        Ok(Down::answer(&all.into_iter().flatten().collect::<Vec<_>>()))
+        self.check_kind(request)?;
+        match request.is_typed {
+            true => self.typed.pull(request, lives, limit_bytes),
+            false => self.json.pull(request, lives, limit_bytes),
+        }
     }
 
     /// Merges the upload of a push. Returns what to store, and the answer once that is done. A repeated upload adds nothing.
@@ -285,118 +255,8 @@ impl Hub {
     /// If the upload is damaged, writes as another actor, or builds on what the hub lacks. The hub may then hold a first
     /// part of it: [load](Self::load) the stored parts again.
     pub fn push(&mut self, request: &Request<'_>) -> Result<(Part, Vec<u8>), Problem> {
-        let (mut uploaded, mut part) = (Version::default(), vec![CHANGES]);
-        let mut is_jump = false;
-        match Up::from_bytes(request.body)? {
-            Up::Create => {}
-            Up::Changes(changes) => {
-                for change in changes {
-                    uploaded.raise(&change.actor, change.head());
-                    self.accept(change, &request.actors, &mut part)?;
-                }
-            }
-            Up::Patch([base, _], _) | Up::Refill([base, _], _) if !base.beyond(&self.history.version).is_empty() => {
-                return Err(
-                    ProblemKind::Missing.because("the node lacks edits that the device has left out of its patch")
-                );
-            }
-            Up::Patch([_, version], patch) => {
-                uploaded = version.only(|actor| request.actors.contains(actor));
-                is_jump = self.accept_patch(&uploaded, patch, &request.actors)?;
-            }
-            Up::Refill([_, version], patch) => {
-                let actors = version.beyond(&self.history.version).actors().copied().collect();
-                is_jump = self.accept_patch(&version, patch, &actors)?;
-                uploaded = version;
-            }
-            _ => return Err(ProblemKind::Invalid.because("a push must hold an upload")),
-        }
-        let part = match part.len() {
-            _ if is_jump => Part::Snapshot,
-            1 => Part::None,
-            _ => Part::Changes(part),
-        };
-        Ok((part, Down::answer(&[Down::Done(uploaded)])))
+        self.check_kind(request)?;
+        self.view.take();
+        if request.is_typed { self.typed.push(request) } else { self.json.push(request) }
     }
-
-    /// Merges a patch that writes as these actors, and returns whether the hub lacked it.
-    fn accept_patch(&mut self, version: &Version, patch: &[u8], actors: &BTreeSet<ActorId>) -> Result<bool, Problem> {
-        self.history.version.agrees(version)?;
-        let is_new = !version.beyond(&self.history.version).is_empty();
-        if is_new {
-            let patch = Patch::read(patch)?;
-            patch.verify(self.replica.state())?;
-            self.check(&patch.delta, actors)?;
-            self.take(Step::Jump(version.clone()), &patch.delta);
-        }
-        Ok(is_new)
-    }
-
-    /// Merges a device's change and appends it to `part`, unless the hub has it.
-    fn accept(&mut self, change: Change, actors: &BTreeSet<ActorId>, part: &mut Vec<u8>) -> Result<(), Problem> {
-        let (ours, head) = (self.history.version.of(&change.actor), change.head());
-        if !actors.contains(&change.actor) {
-            Err(ProblemKind::Forbidden.because("a device can upload only its own edits"))
-        } else if ours == change.after && head.count <= causal::MAX_COUNTER {
-            let delta = Some(Delta::from_bytes(&change.delta)?).filter(Delta::is_named);
-            let delta =
-                delta.ok_or_else(|| ProblemKind::Invalid.because("a change must name the places that it edits"))?;
-            self.check(&delta, actors)?;
-            // A merge would take such a dot for one that was removed.
-            if !delta.touched().dots().intersection(self.replica.state().context()).is_empty() {
-                return Err(SyncError::ActorReused.into());
-            }
-            change.write(part);
-            self.take(Step::Change(change), &delta);
-            Ok(())
-        } else if ours.count < change.after.count {
-            Err(ProblemKind::Missing.because("the node lacks an earlier edit of this device"))
-        } else if ours == head || ours.count > head.count {
-            Ok(())
-        } else {
-            Err(SyncError::ActorReused.into())
-        }
-    }
-
-    /// Checks that a delta writes only as these actors, builds only on what exists, and could come from an edit. Replicas
-    /// might merge any other differently.
-    fn check(&mut self, delta: &Delta<Json>, actors: &BTreeSet<ActorId>) -> Result<(), Problem> {
-        let state = self.replica.state();
-        if !without(&delta.context().minus(state.context()), actors).is_empty() {
-            return Err(
-                ProblemKind::Missing.because("the edit builds on edits of others that the cluster does not have")
-            );
-        }
-        if !state.has_anchors_of(delta.touched(), state.context()) {
-            let why = "the edit builds on elements that the cluster lacks or has compacted; if this lasts, upgrade the client";
-            return Err(ProblemKind::Missing.because(why));
-        }
-        if !without(&delta.touched().dots(), actors).is_empty() {
-            return Err(ProblemKind::Forbidden.because("a device cannot write as another actor"));
-        }
-        if !is_sound(self.replica.state_mut(), delta) {
-            return Err(
-                ProblemKind::Invalid.because("the delta has a dot at two places, or removes one that it does not name")
-            );
-        }
-        self.replica.state_mut().check(delta).map_err(|_| SyncError::ActorReused.into())
-    }
-}
-
-/// Returns whether a delta holds each dot once, and the state will hold none of the others in its context.
-fn is_sound(state: &mut State<Json>, delta: &Delta<Json>) -> bool {
-    let (inside, mut count) = (held(delta.touched()), 0_u64);
-    delta.touched().each_stray(&Json::default(), &mut |_, run| count = count.saturating_add(run.last - run.first + 1));
-    let removed = state.removed_by(delta, true).dots();
-    let others = delta.context().intersection(state.context()).minus(&inside).minus(&removed);
-    if state.retired.first_unknown(&others).is_some() {
-        state.retired = Retired::of(&**state, state.context());
-    }
-    count == inside.len() && state.retired.first_unknown(&others).is_none()
-}
-
-fn without(context: &CausalContext<ActorId>, actors: &BTreeSet<ActorId>) -> CausalContext<ActorId> {
-    let mut others = CausalContext::new();
-    context.runs().filter(|(actor, _)| !actors.contains(actor)).for_each(|(actor, run)| others.insert_run(*actor, run));
-    others
 }

@@ -17,6 +17,9 @@ pub const SUBPROTOCOL: &str = "dotted.v1";
 /// The limit on a device's presence, as JSON.
 pub const MAX_PRESENCE_BYTES: usize = 2_048;
 
+/// The first byte of the message that opens a typed document.
+pub(super) const OPEN_TYPED: u8 = 13;
+
 /// The names of the creations that a document stems from. There are several if nodes created it concurrently.
 pub type Lives = BTreeSet<Vec<u8>>;
 
@@ -52,7 +55,8 @@ fn whole<T>(message: T, from: &Reader<'_>) -> Result<T, DecodeError> {
 
 /// A message from a device. It waits for the answer to an upload (`Create`, `Changes`, `Patch`, `Refill`) before the next.
 pub(super) enum Up<'m> {
-    Open(&'m [u8], Lives, Version),
+    /// The key, what the device has, and whether the document is typed.
+    Open(&'m [u8], Lives, Version, bool),
     Close,
     Prove(Secret),
     Create,
@@ -73,8 +77,8 @@ impl<'m> Up<'m> {
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::new();
         match self {
-            Self::Open(key, lives, version) => {
-                out.push(0);
+            Self::Open(key, lives, version, is_typed) => {
+                out.push(if *is_typed { OPEN_TYPED } else { 0 });
                 put_counted(key, &mut out);
                 write_lives(lives, &mut out);
                 version.write(&mut out);
@@ -103,7 +107,7 @@ impl<'m> Up<'m> {
     pub(super) fn from_bytes(bytes: &'m [u8]) -> Result<Self, DecodeError> {
         let from = &mut Reader::new(bytes);
         let message = match from.array()? {
-            [0] => Self::Open(from.counted()?, read_lives(from)?, Version::read(from)?),
+            [tag @ (0 | OPEN_TYPED)] => Self::Open(from.counted()?, read_lives(from)?, Version::read(from)?, tag > 0),
             [1] => Self::Close,
             [2] => Self::Prove(from.array()?),
             [3] => Self::Create,

@@ -6,23 +6,24 @@ use std::collections::BTreeMap;
 
 use causal::{ActorId, CausalContext, Run};
 
+use crate::hub::content::Synced;
 use crate::hub::message::{Change, Version};
 use crate::kernel::rebase::Rebase;
 use crate::kernel::runs::collect;
 use crate::kernel::twins::held;
 use crate::sync::history::History;
-use crate::{Delta, DotStore as _, Json, State};
+use crate::{Delta, State};
 
 type Dots = CausalContext<ActorId>;
 
 /// The device's side of a rebase.
-pub(super) struct Ours<'o> {
-    pub(super) state: &'o State<Json>,
+pub(super) struct Ours<'o, C: Synced> {
+    pub(super) state: &'o State<C>,
     pub(super) history: &'o History<ActorId>,
     /// Its latest changes, which no node has confirmed.
     pub(super) unsent: Vec<&'o Change>,
     /// Values that its edits have replaced, which the history may no longer hold.
-    pub(super) replaced: &'o [Json],
+    pub(super) replaced: &'o [C],
 }
 
 /// Returns the dots of an actor from a counter on.
@@ -32,7 +33,7 @@ fn dots_from(context: &Dots, actor: &ActorId, first: u64) -> Dots {
 }
 
 /// Returns for each actor the first dot that is at different places, or has different payloads.
-fn first_clashes(ours: &Json, theirs: &Json) -> BTreeMap<ActorId, u64> {
+fn first_clashes<C: Synced>(ours: &C, theirs: &C) -> BTreeMap<ActorId, u64> {
     let mut common = held(ours).intersection(&held(theirs));
     let strays = collect(|visit| ours.part(&common).each_stray(theirs, visit));
     let (mut firsts, mut clashes) = (BTreeMap::new(), Vec::from_iter(strays.runs().map(|(it, run)| (*it, run.first))));
@@ -48,20 +49,20 @@ fn first_clashes(ours: &Json, theirs: &Json) -> BTreeMap<ActorId, u64> {
     }
 }
 
-fn delta_of(change: &Change) -> Delta<Json> {
+fn delta_of<C: Synced>(change: &Change) -> Delta<C> {
     Delta::from_own_bytes(&change.delta).unwrap_or_default()
 }
 
-impl Ours<'_> {
+impl<C: Synced> Ours<'_, C> {
     /// Returns the actors whose edits differ from those of the node, each with its first dot that does.
-    fn forks(&self, theirs: &State<Json>, version: &Version) -> BTreeMap<ActorId, u64> {
-        let clashes = first_clashes(self.state, theirs);
+    fn forks(&self, theirs: &State<C>, version: &Version) -> BTreeMap<ActorId, u64> {
+        let clashes = first_clashes::<C>(self.state, theirs);
         let mut forks = BTreeMap::new();
         for (actor, _) in self.state.context().iter() {
             let (own, other) = (self.history.version.of(actor), version.of(actor));
             let mut chain = self.history.recent.iter().filter(|it| it.actor == *actor).map(|it| it.after).chain([own]);
             let is_ancestor = chain.find(|head| head.count == other.count).map(|head| head == other);
-            let unsent: Vec<Delta<Json>> =
+            let unsent: Vec<Delta<C>> =
                 self.unsent.iter().filter(|it| it.actor == *actor).map(|it| delta_of(it)).collect();
             let is_forked = match is_ancestor {
                 Some(is_ancestor) => !is_ancestor,
@@ -77,13 +78,7 @@ impl Ours<'_> {
     }
 
     /// A fork begins after the last unsent change of which the node holds anything, and before the first clash.
-    fn first_dot_of_fork(
-        &self,
-        actor: &ActorId,
-        unsent: &[Delta<Json>],
-        clash: Option<u64>,
-        theirs: &State<Json>,
-    ) -> u64 {
+    fn first_dot_of_fork(&self, actor: &ActorId, unsent: &[Delta<C>], clash: Option<u64>, theirs: &State<C>) -> u64 {
         let (mut first, mut has_clashed) = (None, false);
         for delta in unsent {
             let added = dots_from(&delta.touched().dots(), actor, 1);
@@ -98,7 +93,7 @@ impl Ours<'_> {
     }
 
     /// Returns the node's state and version with all edits that only the device has, as those of a new actor.
-    pub(super) fn onto(&self, theirs: State<Json>, version: Version, actor: ActorId) -> (State<Json>, Version) {
+    pub(super) fn onto(&self, theirs: State<C>, version: Version, actor: ActorId) -> (State<C>, Version) {
         self.onto_from(&self.forks(&theirs, &version), theirs, version, actor)
     }
 
@@ -106,10 +101,10 @@ impl Ours<'_> {
     pub(super) fn onto_from(
         &self,
         forks: &BTreeMap<ActorId, u64>,
-        mut theirs: State<Json>,
+        mut theirs: State<C>,
         mut version: Version,
         actor: ActorId,
-    ) -> (State<Json>, Version) {
+    ) -> (State<C>, Version) {
         let context = self.state.context();
         // The old dots count as removed, in case an upload of them is still under way.
         let (mut news, mut removed) = (context.minus(theirs.context()), context.minus(theirs.context()));
@@ -118,7 +113,7 @@ impl Ours<'_> {
             removed = removed.minus(&dots_from(context, actor, 1));
         }
         let mut rebase = Rebase::new(actor, &news, context.minus(&news));
-        let mut note_totals = |earlier: &Json| {
+        let mut note_totals = |earlier: &C| {
             earlier.each_counter(&mut |counter| {
                 for seen in counter.totals().filter(|it| forks.get(&it.run.actor).is_some_and(|at| it.mark.upto < *at))
                 {
@@ -128,7 +123,7 @@ impl Ours<'_> {
             });
         };
         let changes = self.history.recent.iter().filter(|change| forks.contains_key(&change.actor));
-        changes.for_each(|change| note_totals(delta_of(change).touched()));
+        changes.for_each(|change| note_totals(delta_of::<C>(change).touched()));
         self.replaced.iter().for_each(note_totals);
         let added = Delta::from_parts(self.state.rebased(&theirs, &rebase), rebase.context(), true);
         let gone = theirs.dots().intersection(&rebase.shared).minus(&self.state.dots()).minus(&rebase.kept.take());

@@ -5,8 +5,11 @@ use std::collections::BTreeSet;
 use causal::{ActorBytes as _, ActorId, DecodeError, Reader};
 
 use crate::bytes::{put_counted, put_varint};
-use crate::hub::message::{Down, Lives, MAX_PRESENCE_BYTES, Up, Version, actor_of, read_lives, write_lives};
+use crate::hub::message::{
+    Down, Lives, MAX_PRESENCE_BYTES, OPEN_TYPED, Up, Version, actor_of, read_lives, write_lives,
+};
 use crate::hub::problem::{Problem, ProblemKind};
+use crate::hub::typed::Untyped;
 use crate::{Json, State};
 
 /// The longest message that opens a subscription, and the most actors that one may prove: as many as that message can name.
@@ -26,6 +29,7 @@ pub struct Request<'r> {
     pub(super) body: &'r [u8],
     /// Whether its node is of a release that does not know [`Down::Unclaimed`].
     is_of_old_node: bool,
+    pub(super) is_typed: bool,
 }
 
 impl<'r> Request<'r> {
@@ -37,6 +41,7 @@ impl<'r> Request<'r> {
         self.actors.iter().for_each(|actor| actor.write(&mut out));
         put_counted(self.body, &mut out);
         out.push(1);
+        out.extend(self.is_typed.then_some(1));
         out
     }
 
@@ -53,6 +58,7 @@ impl<'r> Request<'r> {
             actors: (0..from.varint()?).map(|_| ActorId::read(from)).collect::<Result<_, _>>()?,
             body: from.counted()?,
             is_of_old_node: from.rest().is_empty(),
+            is_typed: from.rest().get(1) == Some(&1),
         })
     }
 
@@ -109,15 +115,15 @@ impl Opening {
     /// # Errors
     /// If it is one, and damaged or too long.
     pub fn of(message: &[u8]) -> Result<Option<Self>, Problem> {
-        if message.first().is_some_and(|tag| *tag > 1) {
+        if message.first().is_some_and(|tag| *tag > 1 && *tag != OPEN_TYPED) {
             return Ok(None);
         }
         if message.len() > MAX_OPEN_BYTES {
             return Err(ProblemKind::TooLarge.because("a message that opens a document is limited to 1 MiB"));
         }
         Ok(Some(match Up::from_bytes(message)? {
-            Up::Open(key, lives, sent) => {
-                Self::Open(key.to_vec(), Subscription { lives, sent, ..Subscription::default() })
+            Up::Open(key, lives, sent, is_typed) => {
+                Self::Open(key.to_vec(), Subscription { lives, sent, is_typed, ..Subscription::default() })
             }
             _ => Self::Close,
         }))
@@ -155,9 +161,21 @@ pub struct Subscription {
     owes_digest: bool,
     owes_done: bool,
     owes_claim: bool,
+    is_typed: bool,
 }
 
 impl Subscription {
+    /// Returns whether the device has opened a [`Typed`](super::Typed) document.
+    #[must_use]
+    pub fn is_typed(&self) -> bool {
+        self.is_typed
+    }
+
+    /// Returns a request without a body.
+    fn request<'r>(&self) -> Request<'r> {
+        Request { lives: self.lives.clone(), is_typed: self.is_typed, ..Request::default() }
+    }
+
     /// Takes a message that is no [`Opening`].
     ///
     /// # Errors
@@ -175,8 +193,7 @@ impl Subscription {
                 Task::None
             }
             Up::Create | Up::Changes(_) | Up::Patch(..) | Up::Refill(..) | Up::Delete => {
-                let (lives, actors) = (self.lives.clone(), self.actors.clone());
-                Task::Push(Request { lives, actors, body: message, ..Request::default() }.to_bytes())
+                Task::Push(Request { actors: self.actors.clone(), body: message, ..self.request() }.to_bytes())
             }
             Up::Digest(digest) => {
                 self.digest = digest.to_vec();
@@ -184,7 +201,11 @@ impl Subscription {
             }
             Up::Restart => {
                 let (lives, actors) = (std::mem::take(&mut self.lives), std::mem::take(&mut self.actors));
-                *self = Self { lives, actors, digest: State::<Json>::new().digest().to_bytes(), ..Self::default() };
+                let digest = match self.is_typed {
+                    true => State::<Untyped>::new().digest().to_bytes(),
+                    false => State::<Json>::new().digest().to_bytes(),
+                };
+                *self = Self { lives, actors, digest, is_typed: self.is_typed, ..Self::default() };
                 Task::Pull
             }
             Up::AskDigest => {
@@ -203,15 +224,14 @@ impl Subscription {
 
     /// Returns the request for all that the device lacks. Send it whenever the key may have changed.
     pub fn pull(&mut self) -> Vec<u8> {
-        let (lives, version, digest) = (self.lives.clone(), self.sent.clone(), std::mem::take(&mut self.digest));
+        let (version, digest) = (self.sent.clone(), std::mem::take(&mut self.digest));
         self.has_asked_digest &= digest.is_empty();
-        Request { lives, version, wants_digest: self.owes_digest, body: &digest, ..Request::default() }.to_bytes()
+        Request { version, wants_digest: self.owes_digest, body: &digest, ..self.request() }.to_bytes()
     }
 
     /// Returns the push that records that a device syncs the document, if the last pull has asked for one. Ignore its answer.
     pub fn claim(&mut self) -> Option<Vec<u8>> {
-        std::mem::take(&mut self.owes_claim)
-            .then(|| Request { lives: self.lives.clone(), ..Request::default() }.to_bytes())
+        std::mem::take(&mut self.owes_claim).then(|| self.request().to_bytes())
     }
 
     /// Takes the answer to a pull or a push, and returns the messages for the device.

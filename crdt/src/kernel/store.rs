@@ -66,6 +66,10 @@ pub trait Payload<A>: Clone + PartialEq {
 }
 
 /// A structure of live dots.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a replicated type",
+    note = "a plain value goes into a register, such as `LwwRegister<{Self}>`; a struct needs `#[derive(Crdt)]`"
+)]
 pub trait DotStore: Clone + Default + PartialEq {
     /// The type that identifies writers.
     type Actor: Actor;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quickcheck::{Arbitrary, Gen};
 
 use super::{Event, Site, Specified, Visible};
-use crate::{AwMap, Edit, Error};
+use crate::{AwMap, Edit, Error, Map};
 
 /// A map whose values are the type under test.
 pub type Nested<S> = AwMap<u8, S>;
@@ -76,6 +76,48 @@ impl<S: Specified> Specified for Nested<S> {
             if value != nothing {
                 values.insert(key, value);
             }
+        }
+        Some(values)
+    }
+}
+
+/// Returns whether a key is created, among the events that `is_visible` selects. An edit creates a key that it finds missing.
+fn is_created<C>(key: u8, all: &Visible<'_, In<C>>, is_visible: impl Fn(usize) -> bool) -> bool {
+    let is_removal = |event: &&Event<In<C>>| matches!(event.command, In::Remove(removed) if removed == key);
+    let survives = |creation: &usize, is_visible: &dyn Fn(usize) -> bool| {
+        let mut removals = all.iter().filter(is_removal).filter(|it| is_visible(it.id));
+        is_visible(*creation) && !removals.any(|it| it.past.contains(creation))
+    };
+    let mut creations = Vec::new();
+    for event in all.iter().filter(|event| matches!(event.command, In::At(at, _) if at == key)) {
+        if !creations.iter().any(|creation| survives(creation, &|id| event.past.contains(&id))) {
+            creations.push(event.id);
+        }
+    }
+    creations.iter().any(|creation| survives(creation, &is_visible))
+}
+
+/// A [`Nested`] map that also has the keys that were created and not removed.
+impl<S: Specified> Specified for Map<u8, S> {
+    type Command = In<S::Command>;
+    type Value = BTreeMap<u8, S::Value>;
+
+    fn run(edit: &mut Edit<'_, Self>, command: &Self::Command) -> Result<(), Error<Site>> {
+        match command {
+            In::At(key, command) => S::run(&mut edit.at(*key), command),
+            In::Remove(key) => edit.remove(*key),
+        }
+    }
+
+    fn read(&self) -> Self::Value {
+        let (nothing, values) = (S::default().read(), self.iter().map(|(key, value)| (*key, value.read())));
+        values.filter(|(key, value)| self.is_created(key) || *value != nothing).collect()
+    }
+
+    fn spec(visible: &Visible<'_, Self::Command>) -> Option<Self::Value> {
+        let mut values = Nested::<S>::spec(visible)?;
+        for key in (0..2).filter(|key| is_created(*key, visible, |_| true)) {
+            values.entry(key).or_insert_with(|| S::default().read());
         }
         Some(values)
     }

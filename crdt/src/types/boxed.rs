@@ -95,6 +95,13 @@ impl<S: DotStore> Boxed<S> {
         Self { store: Some(Box::new(store)), is_listed: false }
     }
 
+    /// Returns the delta that `rebased` makes of the contents of our box and theirs.
+    #[cfg(feature = "hub")]
+    pub(crate) fn rebased([ours, theirs]: [&Self; 2], rebased: impl FnOnce(&S, &S) -> S) -> Self {
+        let delta = ours.store().map(|ours| rebased(ours, &theirs.or_empty()));
+        delta.filter(|delta| !delta.is_bottom()).map(Self::of).unwrap_or_default()
+    }
+
     pub(crate) fn joined(&mut self, join: impl FnOnce(&mut S)) {
         join(self.store.get_or_insert_default());
         if self.is_bottom() {

@@ -154,7 +154,7 @@ fn increment<A: Actor>(mut place: Edit<'_, Live<A>>, amount: Decimal) -> Result<
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counter<A = ActorId> {
-    live: Live<A>,
+    pub(super) live: Live<A>,
 }
 
 impl<A> Default for Counter<A> {

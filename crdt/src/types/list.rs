@@ -48,12 +48,12 @@ pub struct List<S: DotStore> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct ItemId<A>(Dot<A>);
+pub(super) struct ItemId<A>(pub(super) Dot<A>);
 
 #[derive(Clone, Debug, PartialEq)]
-struct Slot<A> {
-    item: ItemId<A>,
-    at: Hlc,
+pub(super) struct Slot<A> {
+    pub(super) item: ItemId<A>,
+    pub(super) at: Hlc,
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -1,5 +1,6 @@
 //! Maps whose values are replicated types, nested to any depth.
 
+pub(crate) mod keyed;
 mod packed;
 mod store;
 
@@ -9,8 +10,10 @@ use std::ops::Deref;
 use crate::types::map::packed::Packed;
 use crate::{DotMap, DotStore, Edit, Error};
 
-/// An add-wins map whose values are any dot store. Removing a key resets what the removal has seen. Concurrent updates
-/// survive, with only their own effect.
+/// An add-wins map in which a key exists only while its value has contents: an emptied text or a disabled flag is gone.
+/// Most apps want [`Map`](crate::Map), which keeps a key until it is removed.
+///
+/// Removing a key resets what the removal has seen. Concurrent updates survive, with only their own effect.
 ///
 /// A removed counter, sequence or text leaves its key and a few bytes, which concurrent updates need, until it is
 /// [compacted](crate::Replica::compact).

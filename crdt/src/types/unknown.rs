@@ -3,9 +3,15 @@
 //! Their [tagged encoding](crate::bytes::tagged) gives their structure, and that is all that merging, removing and
 //! compacting need. They are held as such structures, with keys and payloads as bytes.
 
+#[cfg(feature = "hub")]
+mod rebase;
+#[cfg(feature = "hub")]
+pub(crate) mod view;
+
 use causal::{Actor, ActorBytes, ActorId, CausalContext, DecodeError, DotFun, Reader, Reason};
 
-use crate::bytes::tagged::{BOX, EMPTY, FIELDS, FieldId, ITEMS, MAP, NUMBER, OPAQUE, VALUES, VARINTS};
+use crate::bytes::change::{ChangeKind, Changes};
+use crate::bytes::tagged::{BOX, EMPTY, FIELDS, FieldId, FieldUse, ITEMS, MAP, NUMBER, OPAQUE, VALUES, VARINTS};
 use crate::kernel::store::Removal;
 use crate::kernel::undo::Renames;
 use crate::types::bytes::read_box;
@@ -15,6 +21,8 @@ use crate::{
 
 /// The fields of a [derived](crate::Crdt) struct that other versions of the app have. Every such struct has one field of
 /// this type. They are saved, merged and synced, and removed with their struct.
+///
+/// A field to which another version gives another type is kept here too, and [reported](Self::retyped).
 #[derive(Clone, Debug, PartialEq)]
 pub struct Unknown<A: Actor = ActorId> {
     fields: Boxed<DotMap<FieldId, Any<A>>>,
@@ -60,6 +68,19 @@ impl<A: Actor> Unknown<A> {
     /// Returns the names of the unknown fields that have contents.
     pub fn names(&self) -> impl Iterator<Item = String> + '_ {
         self.iter().filter(|(_, any)| any.shows()).map(|(id, _)| String::from_utf8_lossy(&id.name).into_owned())
+    }
+
+    /// Returns the names of the struct's own fields that have contents of another type, from another version of the app.
+    /// Each version sees only the writes of its own type. A write of the other is announced as [`ChangeKind::Retyped`].
+    pub fn retyped(&self) -> impl Iterator<Item = String> + '_ {
+        let retyped = self.iter().filter(|(id, any)| id.is_retyped && any.shows());
+        retyped.map(|(id, _)| String::from_utf8_lossy(&id.name).into_owned())
+    }
+
+    /// Reports the writes to retyped fields among what a delta has added.
+    #[doc(hidden)]
+    pub fn report_retyped(&self, to: &mut Changes) {
+        self.retyped().for_each(|name| to.push_under(name, ChangeKind::Retyped));
     }
 
     fn iter(&self) -> impl Iterator<Item = (&FieldId, &Any<A>)> {
@@ -130,7 +151,7 @@ impl<A: ActorBytes> Unknown<A> {
     fn write_list(&self, known: &[Known<'_, A>], to: &mut StoreWriter<A>) {
         let mut unknown = self.iter().peekable();
         for (name, kind, write) in known {
-            while let Some((id, any)) = unknown.next_if(|(id, _)| *id.name < *name.as_bytes()) {
+            while let Some((id, any)) = unknown.next_if(|(id, _)| (&*id.name, id.kind) < (name.as_bytes(), *kind)) {
                 to.field(&id.name, id.kind, |to| any.write(to));
             }
             to.field(name.as_bytes(), *kind, write);
@@ -138,29 +159,49 @@ impl<A: ActorBytes> Unknown<A> {
         unknown.for_each(|(id, any)| to.field(&id.name, id.kind, |to| any.write(to)));
     }
 
-    /// Reads a struct. `known` gets each field's name, and returns `None` unless it reads the field.
+    /// Reads a struct. `known` is offered each field, with its name.
     pub fn read_with<'a>(
         from: &mut StoreReader<'a, A>,
-        known: impl FnMut(&mut StoreReader<'a, A>, &[u8], &FieldId) -> Option<Result<(), DecodeError>>,
+        known: impl FnMut(&mut StoreReader<'a, A>, &[u8], &FieldId) -> Result<FieldUse, DecodeError>,
     ) -> Result<Self, DecodeError> {
         from.tagged(FIELDS, |from| Self::read_list(from, known))
     }
 
     fn read_list<'a>(
         from: &mut StoreReader<'a, A>,
-        mut known: impl FnMut(&mut StoreReader<'a, A>, &[u8], &FieldId) -> Option<Result<(), DecodeError>>,
+        mut known: impl FnMut(&mut StoreReader<'a, A>, &[u8], &FieldId) -> Result<FieldUse, DecodeError>,
     ) -> Result<Self, DecodeError> {
         let mut unknown = Self::default();
         from.field_list(|from, id| {
-            known(from, &id.name, id)
-                .unwrap_or_else(|| Any::read(from).map(|any| *unknown.fields.store_mut().touch(id.clone()) = any))
+            let is_retyped = match known(from, &id.name, id)? {
+                FieldUse::Read => return Ok(()),
+                other => other == FieldUse::Retyped,
+            };
+            Any::read_tagged(from)
+                .map(|any| *unknown.fields.store_mut().touch(FieldId { is_retyped, ..id.clone() }) = any)
         })?;
         Ok(unknown)
     }
 }
 
-impl<A: ActorBytes> Any<A> {
-    fn write(&self, to: &mut StoreWriter<A>) {
+#[cfg(feature = "hub")]
+impl<A: ActorBytes> Unknown<A> {
+    /// Returns the hash of the type of a field that has contents.
+    pub(crate) fn kind_of_field(&self, name: &str) -> Option<[u8; 3]> {
+        self.iter().find(|(id, any)| *id.name == *name.as_bytes() && any.shows()).map(|(id, _)| id.kind)
+    }
+
+    /// Decodes a field that has the type `S`.
+    pub(crate) fn field_as<S: StoreBytes<Actor = A>>(&self, name: &str) -> Option<S> {
+        let id = FieldId { name: name.as_bytes().into(), kind: crate::bytes::type_hash::<S>(), is_retyped: false };
+        crate::bytes::tagged::convert(self.get(&id)?, false)
+    }
+}
+
+impl<A: ActorBytes> StoreBytes for Any<A> {
+    crate::__bytes_by_field!(derived);
+
+    fn write_tagged(&self, to: &mut StoreWriter<A>) {
         let map = self.map.store().filter(|map| !map.is_empty());
         let varints = self.varints.store().filter(|it| !it.is_bottom());
         let items = self.items.store().filter(|it| !it.is_bottom());
@@ -185,7 +226,7 @@ impl<A: ActorBytes> Any<A> {
         to.end_fields(start, |to| self.fields.write_list(&[], to));
     }
 
-    fn read(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError> {
+    fn read_tagged(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError> {
         let (tag, mut any) = (from.byte()?, Self::default());
         if tag & OPAQUE > 0 {
             return Err(from.refuse(Reason::OtherKind(tag)));
@@ -193,16 +234,23 @@ impl<A: ActorBytes> Any<A> {
         any.read_leaves(tag & (VALUES | NUMBER), from)?;
         if tag & MAP > 0 {
             let key_of = |key: &mut Reader<'_>| Ok(key.rest().to_vec());
-            any.map = Boxed::of(from.nested(|from| from.map_entries(key_of, Self::read))?.into_iter().collect());
+            any.map = Boxed::of(from.nested(|from| from.map_entries(key_of, Self::read_tagged))?.into_iter().collect());
         }
         if tag & BOX > 0 {
-            any.inner = from.nested(|from| read_box(from, Self::read))?;
+            any.inner = from.nested(|from| read_box(from, Self::read_tagged))?;
         }
         any.read_leaves(tag & (VARINTS | ITEMS), from)?;
         if tag & FIELDS > 0 {
-            any.fields = from.nested(|from| Unknown::read_list(from, |_, _, _| None))?;
+            any.fields = from.nested(|from| Unknown::read_list(from, |from, _, _| from.unknown_field()))?;
         }
         Ok(any)
+    }
+}
+
+impl<A: ActorBytes> Any<A> {
+    #[cfg(feature = "hub")]
+    fn entries(&self) -> impl Iterator<Item = (&Vec<u8>, &Self)> {
+        self.map.store().into_iter().flat_map(DotMap::iter)
     }
 
     /// Reads parts that hold no other stores. It is apart from the recursion, whose stack frames it would enlarge.

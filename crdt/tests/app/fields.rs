@@ -1,7 +1,7 @@
 //! Versions of an app with different fields read each other's files, and pass on what they do not know.
 
 use crdt::prelude::*;
-use crdt::{Deadline, DotStore as _, Expiring, OpenError, State};
+use crdt::{Deadline, DotStore as _, Expiring, State};
 
 use crate::{Disk, TaskFields as _, Tasks, edit_at_random, replica};
 
@@ -125,15 +125,43 @@ fn every_type_passes_through_an_app_that_knows_no_field() {
 }
 
 #[test]
-fn a_field_that_has_changed_its_type_is_an_error() {
+fn field_that_has_changed_its_type_is_kept_and_reported_and_the_others_sync() {
     #[derive(Clone, Debug, Default, PartialEq, Crdt)]
     struct Changed {
         title: MvRegister<u64>,
+        likes: Counter,
         unknown: Unknown,
     }
     let disk = Disk::default();
-    disk.open::<Old>(1).unwrap().edit(|task| task.name().set("")).unwrap();
-    assert!(matches!(disk.open::<Changed>(2), Err(OpenError::OtherType { .. })));
+    let (mut old, mut new) = (disk.open::<crate::Task>(1).unwrap(), replica::<Changed>(2));
+    let events = new.subscribe();
+    old.edit(|task| task.title().set("x").and(task.likes().add(1))).unwrap();
+    new.edit(|task| task.title().set(7_u64).and(task.likes().add(2))).unwrap();
+    sync_versions(&mut old, &mut new);
+    assert_eq!((old.likes.value(), old.state().to_bytes()), (3, new.state().to_bytes()));
+    assert!(old.title.values().eq(["x"]) && new.title.values().eq([&7]));
+    assert!(old.unknown.retyped().eq(["title"]) && new.unknown.retyped().eq(["title"]));
+    let retyped = events.try_iter().filter(|event| event.kind == ChangeKind::Retyped);
+    assert!(retyped.map(|event| event.path).eq([[PathSegment::Name("title".to_owned())]]));
+    assert_eq!(disk.open::<Changed>(3).unwrap().state(), new.state());
+}
+
+#[test]
+fn map_keeps_an_emptied_value_until_its_key_is_removed() {
+    let [mut a, mut b] = [1, 2].map(replica::<Map<String, EwFlag>>);
+    let events = b.subscribe();
+    a.edit(|todos| todos.at("milk").enable()).unwrap();
+    a.edit(|todos| todos.at("milk").disable().and(todos.at("eggs").disable())).unwrap();
+    sync(&mut a, &mut b).unwrap();
+    assert!(b.iter().map(|(key, done)| (key.as_str(), done.is_enabled())).eq([("eggs", false), ("milk", false)]));
+    assert!(events.try_iter().all(|event| event.kind == ChangeKind::Value && event.values::<EwFlag>().is_some()));
+    a.edit(|todos| todos.remove("milk").and(todos.remove("eggs"))).unwrap();
+    b.edit(|todos| todos.at("milk").enable()).unwrap();
+    sync(&mut a, &mut b).unwrap();
+    b.edit(|todos| todos.at("milk").disable()).unwrap();
+    assert!(b.iter().map(|(key, _)| key).eq(["milk"]));
+    a.undo().unwrap();
+    assert_eq!(a.len(), 2);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Lists, JSON, undo, events, cursors and compaction against their specifications in `laws`.
 
 use crdt::laws::{Compacting, Cursors, Mirrored, Mode, Nested, Sent, Site, Subject, WithUndo, check};
-use crdt::{AwSet, Counter, Json, List, Log, LwwRegister, MvRegister, Num, RwSet, Seq, ZSet};
+use crdt::{AwSet, Counter, EwFlag, Json, List, Log, LwwRegister, Map, MvRegister, Num, RwSet, Seq, ZSet};
 
 type Names = List<MvRegister<Site, (u64, u8, u8)>>;
 
@@ -25,6 +25,7 @@ macro_rules! each {
 
 each! {
     a_list_has_each_element_once: Sent<Names>;
+    a_map_keeps_its_keys: Sent<Map<u8, EwFlag<Site>>>, Sent<Map<u8, Counter<Site>>>, WithUndo<Map<u8, Seq<Site, u8>>>;
     json_edits_match_a_plain_json_value: Sent<Json<Site>>;
     undo_in_registers_and_sets: WithUndo<Nested<MvRegister<Site, u8>>>, WithUndo<LwwRegister<Site, u8>>, WithUndo<RwSet<Site, u8>>;
     undo_in_numbers: WithUndo<Nested<Counter<Site>>>, WithUndo<Num<Site>>, WithUndo<ZSet<Site, u8>>;

@@ -1,11 +1,12 @@
 //! Storage that is asynchronous, or shared by several holders such as browser tabs.
 
+use crate::hub::content::Content;
 use crate::hub::device::{Device, DeviceError};
 use crate::hub::note::Note;
 use crate::hub::rebase::Ours;
 use crate::{Storage, Syncable as _};
 
-impl<T: Storage> Device<T> {
+impl<T: Storage, C: Content> Device<T, C> {
     /// Makes later edits return before they are stored. [`Self::store`] stores them, and [`Self::poll`] does before it
     /// uploads any. A holder can then edit outside its turn.
     pub fn defer_edits(&mut self) {

@@ -4,17 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use causal::{ActorId, CausalContext};
 
+use crate::hub::content::{Content, Synced};
 use crate::hub::device::{Device, Peer, Status};
 use crate::hub::message::{Change, Down, Up, Version};
 use crate::hub::note::Note;
 use crate::hub::problem::{Problem, ProblemKind};
 use crate::hub::rebase::Ours;
 use crate::sync::history::Update;
-use crate::{Delta, Digest, DotStore as _, Json, Patch, State, Storage, SyncError, Syncable as _};
+use crate::{Delta, Digest, DotStore as _, Patch, State, Storage, SyncError, Syncable as _};
 
 /// The state of a connection.
 #[derive(Default)]
-pub(super) struct Link {
+pub(super) struct Link<C: Synced> {
     pub(super) outbox: Vec<Vec<u8>>,
     limit_bytes: usize,
     /// The changes that a quorum holds. `None` until the node has said.
@@ -26,7 +27,7 @@ pub(super) struct Link {
     proved: BTreeSet<ActorId>,
     /// Whether an upload, or the request for a digest, awaits its answer.
     is_waiting: bool,
-    digest: Option<Digest<Json>>,
+    digest: Option<Digest<C>>,
     rebase: Rebasing,
     problem: Option<Problem>,
     pub(super) peers: BTreeMap<u64, Peer>,
@@ -42,14 +43,14 @@ enum Rebasing {
     Done,
 }
 
-impl Link {
+impl<C: Synced> Link<C> {
     fn begin_rebase(&mut self) {
         (self.rebase, self.problem, self.digest) = (Rebasing::Waiting, None, None);
         self.outbox.push(Up::Restart.to_bytes());
     }
 }
 
-impl<T: Storage> Device<T> {
+impl<T: Storage, C: Content> Device<T, C> {
     /// Returns the sync state.
     #[must_use]
     pub fn status(&self) -> Status {
@@ -69,7 +70,7 @@ impl<T: Storage> Device<T> {
     }
 
     /// Returns the heads that the device must upload: its own that are ahead of the node, and all if the node has lost any.
-    fn unconfirmed(&self, stored: &Version, link: &Link) -> Version {
+    fn unconfirmed(&self, stored: &Version, link: &Link<C>) -> Version {
         let is_own = |actor: &ActorId| self.note.secrets.contains_key(actor);
         let has_lost = !link.expected.beyond(stored).actors().all(is_own);
         self.version().beyond(stored).only(|actor| has_lost || is_own(actor))
@@ -78,7 +79,7 @@ impl<T: Storage> Device<T> {
     /// Starts a subscription to the key. No message of an earlier one may be received after this.
     pub fn connect(&mut self, key: &[u8]) {
         let expected = self.version().clone();
-        let open = Up::Open(key, self.note.lives.clone(), expected.clone());
+        let open = Up::Open(key, self.note.lives.clone(), expected.clone(), C::IS_TYPED);
         let presence = Some(Up::Presence(&self.presence)).filter(|_| !self.presence.is_empty());
         let outbox = [open].iter().chain(&presence).map(Up::to_bytes).collect();
         let is_initial = self.note.lives.is_empty() && self.unsent() == 1 && self.durable.latest().0 == 0;
@@ -103,12 +104,16 @@ impl<T: Storage> Device<T> {
         std::mem::take(&mut self.link.insert(link).outbox)
     }
 
-    fn upload(&mut self, link: &mut Link) -> Result<(), Problem> {
+    fn upload(&mut self, link: &mut Link<C>) -> Result<(), Problem> {
         let is_free = !link.is_waiting && link.problem.is_none() && link.rebase != Rebasing::Waiting;
         let Some(stored) = link.stored.as_ref().filter(|_| is_free && !self.note.is_deleted) else { return Ok(()) };
         let (history, own) = (self.durable.unflushed_history(), self.unconfirmed(stored, link));
         if own.is_empty() {
             (self.prefers_patch, link.digest, link.rebase) = (false, None, Rebasing::No);
+            return Ok(());
+        }
+        // The first upload waits for the document, which may turn out to hold another type.
+        if C::IS_TYPED && self.confirmed == 0 && !stored.beyond(&history.version).is_empty() {
             return Ok(());
         }
         link.is_waiting = true;
@@ -155,11 +160,19 @@ impl<T: Storage> Device<T> {
         if let Some(stored) = link.stored.as_ref().filter(|_| link.rebase != Rebasing::Waiting) {
             self.confirmed = self.count_own(stored);
         }
+        if let Some(name) = self.durable.other_type().filter(|_| !self.shares_value()) {
+            link.problem = Some(ProblemKind::WrongType.because(format!("the document holds another type: {name}")));
+        }
         self.save_note();
         self.link = Some(link);
     }
 
-    fn handle(&mut self, message: &[u8], link: &mut Link) -> Result<(), Problem> {
+    /// Returns whether a node has confirmed edits of this device, or its value has edits of others.
+    fn shares_value(&self) -> bool {
+        self.confirmed > 0 || self.dots().iter().any(|(actor, _)| !self.note.secrets.contains_key(actor))
+    }
+
+    fn handle(&mut self, message: &[u8], link: &mut Link<C>) -> Result<(), Problem> {
         match Down::from_bytes(message)? {
             Down::Opened(_, lives) if self.note.is_deleting && lives.is_empty() => self.end_deleted(link),
             Down::Opened(_, lives) if self.note.is_deleting => {
@@ -206,12 +219,12 @@ impl<T: Storage> Device<T> {
         Ok(())
     }
 
-    fn end_deleted(&mut self, link: &mut Link) {
+    fn end_deleted(&mut self, link: &mut Link<C>) {
         (self.note.is_deleted, self.note.is_deleting) = (true, false);
         (link.stored, link.is_waiting, link.expected) = (None, false, self.version().clone());
     }
 
-    fn confirm(&mut self, version: &Version, link: &mut Link) -> Result<(), Problem> {
+    fn confirm(&mut self, version: &Version, link: &mut Link<C>) -> Result<(), Problem> {
         self.version().agrees(version)?;
         link.stored.get_or_insert_default().join(version);
         // A deleted document comes back with a backup.
@@ -225,7 +238,7 @@ impl<T: Storage> Device<T> {
     }
 
     /// Returns whether the device has only initial values of its own, and the document began without them.
-    fn has_unwanted_initial(&self, theirs: &Version, link: &Link) -> bool {
+    fn has_unwanted_initial(&self, theirs: &Version, link: &Link<C>) -> bool {
         let lacks_it = |initial: &Version| !theirs.is_empty() && !initial.beyond(theirs).is_empty();
         link.initial.as_ref().is_some_and(lacks_it) && self.count_own(self.version()) == 1
     }
@@ -244,7 +257,7 @@ impl<T: Storage> Device<T> {
         }
     }
 
-    fn merge_patch(&mut self, version: Version, patch: Patch<Json>, link: &mut Link) -> Result<(), Problem> {
+    fn merge_patch(&mut self, version: Version, patch: Patch<C>, link: &mut Link<C>) -> Result<(), Problem> {
         if link.rebase == Rebasing::Waiting {
             return patch.into_state().map_or(Ok(()), |theirs| self.rebase(theirs, version, link));
         }
@@ -261,7 +274,7 @@ impl<T: Storage> Device<T> {
         Ok(self.durable.merge_update(Update::Patch(version, patch))?)
     }
 
-    fn rebase(&mut self, theirs: State<Json>, version: Version, link: &mut Link) -> Result<(), Problem> {
+    fn rebase(&mut self, theirs: State<C>, version: Version, link: &mut Link<C>) -> Result<(), Problem> {
         let failed = |why| Problem::from(SyncError::from(why));
         let actor = self.durable.new_actor().map_err(failed)?;
         let (state, history) = (self.durable.state(), self.durable.unflushed_history());

@@ -77,6 +77,18 @@ impl<A: Actor> Counter<A> {
         })
     }
 
+    /// Like [`Self::rebased`], for a counter that can have no sibling. If the amount of some increments is not known, the sum
+    /// becomes what this replica has shown.
+    pub(crate) fn rebased_whole(&self, theirs: &Self, rebase: &Rebase<A>) -> Self {
+        let (mut delta, uncounted) = self.rebased(theirs, rebase);
+        let missing = self.exact().checked_sub(theirs.exact()).and_then(|rest| rest.checked_sub(delta.exact()));
+        if let Some((dot, total)) = uncounted.zip(missing) {
+            let tally = Tally { run: dot.counter, total, reset: Mark::default() };
+            delta.live.insert(dot, Contribution::Tally(tally));
+        }
+        delta
+    }
+
     /// Returns a delta for `theirs` with all that gets a new name, and an unused new dot if some increments are left out
     /// because their amount is not known.
     pub(crate) fn rebased(&self, theirs: &Self, rebase: &Rebase<A>) -> (Self, Option<Dot<A>>) {
@@ -88,7 +100,9 @@ impl<A: Actor> Counter<A> {
                 if !entry.seen().is_empty() {
                     let marks: Vec<_> = entry.seen().iter().filter(|seen| is_shared(seen)).cloned().collect();
                     delta.live.retain(|other, _| *other != new);
-                    if !marks.is_empty() {
+                    if let Contribution::Set { at, value, .. } = *entry {
+                        delta.live.insert(new, Contribution::Set { at, value, seen: marks });
+                    } else if !marks.is_empty() {
                         delta.live.insert(new, Contribution::Reset(marks));
                     }
                 }

@@ -7,7 +7,7 @@ use crate::kernel::rebase::Rebase;
 use crate::types::json::atom::Atom;
 use crate::types::json::store::Fields;
 use crate::types::json::{INITIAL, Json};
-use crate::{Boxed, Counter, DotStore, Stamped, Text};
+use crate::{Boxed, Counter, Stamped, Text};
 
 impl<A: Actor> Json<A> {
     /// Returns whether all that a delta inserts into arrays and texts is anchored in the same one. Elements that are `seen`
@@ -28,13 +28,9 @@ impl<A: Actor> Json<A> {
 
     /// Returns a delta for `theirs` with all that gets a new name.
     pub(crate) fn rebased(&self, theirs: &Self, rebase: &Rebase<A>) -> Self {
-        fn boxed<S: DotStore>([ours, theirs]: [&Boxed<S>; 2], rebased: impl FnOnce(&S, &S) -> S) -> Boxed<S> {
-            let delta = ours.store().map(|ours| rebased(ours, &theirs.or_empty()));
-            delta.filter(|delta| !delta.is_bottom()).map(Boxed::of).unwrap_or_default()
-        }
         let (both, inner) = ([&self.fields, &theirs.fields], |ours: &Self, theirs: &Self| ours.rebased(theirs, rebase));
         let mut atoms = rebase.place(&self.fields.atoms);
-        let increments = boxed(both.map(|it| &it.increments), |ours, theirs| {
+        let increments = Boxed::rebased(both.map(|it| &it.increments), |ours, theirs| {
             let (delta, uncounted) = ours.rebased(theirs, rebase);
             // The number as it is here becomes a sibling, if the increments that only it has cannot be told.
             if let Some(dot) = uncounted {
@@ -47,13 +43,15 @@ impl<A: Actor> Json<A> {
         Self::of(Fields {
             atoms,
             increments,
-            text: boxed(both.map(|it| &it.text), |ours, theirs| {
+            text: Boxed::rebased(both.map(|it| &it.text), |ours, theirs| {
                 let mut text = Text::default();
                 *text.characters_mut() = ours.characters().rebased(theirs.characters(), rebase, |_| None, |it| *it);
                 text
             }),
-            array: boxed(both.map(|it| &it.array), |ours, theirs| ours.rebased(theirs, rebase, inner)),
-            object: boxed(both.map(|it| &it.object), |ours, theirs| ours.rebased(theirs, String::clone, inner)),
+            array: Boxed::rebased(both.map(|it| &it.array), |ours, theirs| ours.rebased(theirs, rebase, inner)),
+            object: Boxed::rebased(both.map(|it| &it.object), |ours, theirs| {
+                ours.rebased(theirs, String::clone, inner)
+            }),
         })
     }
 }

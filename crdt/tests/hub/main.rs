@@ -2,8 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
 
+mod typed;
+
 use causal::{ActorBytes as _, Minter};
-use crdt::hub::{Author, Device, Hub, Lives, Opening, Part, ProblemKind, Request, Status, Subscription, Task};
+use crdt::hub::{Author, Content, Device, Hub, Lives, Opening, Part, ProblemKind, Request, Status, Subscription, Task};
 use crdt::prelude::*;
 use crdt::{Memory, Replica};
 use serde_json::json;
@@ -54,14 +56,18 @@ impl Node {
     }
 
     /// Connects a device, and returns all messages up and down until both are silent.
-    fn sync(&mut self, device: &mut Device<impl crdt::Storage>) -> (Subscription, [Vec<Vec<u8>>; 2]) {
+    fn sync(&mut self, device: &mut Device<impl crdt::Storage, impl Content>) -> (Subscription, [Vec<Vec<u8>>; 2]) {
         device.connect(b"k");
         let mut subscription = Subscription::default();
         let messages = self.carry(device, &mut subscription);
         (subscription, messages)
     }
 
-    fn carry(&mut self, device: &mut Device<impl crdt::Storage>, subscription: &mut Subscription) -> [Vec<Vec<u8>>; 2] {
+    fn carry(
+        &mut self,
+        device: &mut Device<impl crdt::Storage, impl Content>,
+        subscription: &mut Subscription,
+    ) -> [Vec<Vec<u8>>; 2] {
         let [mut up, mut down] = [Vec::new(), Vec::new()];
         loop {
             let sent = device.poll();
@@ -77,8 +83,12 @@ impl Node {
 }
 
 fn device_in(storage: Memory, number: u8) -> Device<Memory> {
+    device_as(storage, number)
+}
+
+fn device_as<T: crdt::Storage, C: Content>(storage: T, number: u8) -> Device<T, C> {
     let mut secrets = (0..).map(move |drawn| u128::from_le_bytes([number; 16]) ^ drawn);
-    Device::open(storage, || 1_800_000_000_000, move || Ok(secrets.next().unwrap().to_le_bytes())).unwrap()
+    Device::open_as(storage, || 1_800_000_000_000, move || Ok(secrets.next().unwrap().to_le_bytes())).unwrap()
 }
 
 fn device(number: u8) -> Device<Memory> {

@@ -1,0 +1,79 @@
+//! [`Content`], the kinds of document.
+
+use causal::{ActorId, CausalContext};
+
+use crate::kernel::rebase::Rebase;
+use crate::{Counter, DotStore, Edit, Error, Json, StoreBytes};
+
+/// The contents of a document: [`Json`], or a type of the app as [`Typed`](super::Typed).
+#[expect(private_bounds, reason = "only this crate implements it")]
+pub trait Content: Synced {
+    /// The store that the app reads and edits.
+    type Value: DotStore<Actor = ActorId>;
+
+    /// Returns that store.
+    fn value(&self) -> &Self::Value;
+
+    /// Runs an edit of that store.
+    #[doc(hidden)]
+    fn edit<R, E: From<Error<ActorId>>>(
+        place: &mut Edit<'_, Self>,
+        change: impl FnOnce(&mut Edit<'_, Self::Value>) -> Result<R, E>,
+    ) -> Result<R, E>;
+
+    /// Returns the value as a node shows it.
+    fn to_json(&self) -> serde_json::Value;
+}
+
+/// The operations that the protocol needs of a document.
+pub(super) trait Synced: StoreBytes<Actor = ActorId> {
+    const IS_TYPED: bool;
+
+    /// Returns whether all that a delta inserts into a sequence is anchored in it. Elements that are `seen` need no anchors.
+    fn has_anchors_of(&self, delta: &Self, seen: &CausalContext<ActorId>) -> bool;
+
+    fn each_counter(&self, visit: &mut dyn FnMut(&Counter));
+
+    /// Returns a delta for `theirs` with all that gets a new name.
+    fn rebased(&self, theirs: &Self, rebase: &Rebase<ActorId>) -> Self;
+
+    /// Returns the name of the type that the document holds, if that is another.
+    fn other_type(&self) -> Option<String> {
+        None
+    }
+}
+
+impl Content for Json {
+    type Value = Self;
+
+    fn value(&self) -> &Self {
+        self
+    }
+
+    fn edit<R, E>(
+        place: &mut Edit<'_, Self>,
+        change: impl FnOnce(&mut Edit<'_, Self>) -> Result<R, E>,
+    ) -> Result<R, E> {
+        change(place)
+    }
+
+    fn to_json(&self) -> serde_json::Value {
+        self.to_value()
+    }
+}
+
+impl Synced for Json {
+    const IS_TYPED: bool = false;
+
+    fn has_anchors_of(&self, delta: &Self, seen: &CausalContext<ActorId>) -> bool {
+        self.has_anchors_of(delta, seen)
+    }
+
+    fn each_counter(&self, visit: &mut dyn FnMut(&Counter)) {
+        self.each_counter(visit);
+    }
+
+    fn rebased(&self, theirs: &Self, rebase: &Rebase<ActorId>) -> Self {
+        self.rebased(theirs, rebase)
+    }
+}

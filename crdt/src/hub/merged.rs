@@ -1,0 +1,327 @@
+//! [`Merged`], the state and history that a node has of one kind of document. It checks each upload.
+
+use std::collections::BTreeSet;
+
+use causal::{ActorId, CausalContext, DecodeError};
+
+use crate::durable::minter;
+use crate::hub::content::Synced;
+use crate::hub::message::{Change, Down, Lives, Up, Version};
+use crate::hub::problem::{Problem, ProblemKind};
+use crate::hub::subscription::Request;
+use crate::kernel::twins::{Retired, held};
+use crate::sync::history::{Head, History, Step};
+use crate::{Delta, Digest, Edit, Error, Patch, Replica, State, SyncError};
+
+/// The first byte of a part that has changes.
+pub(super) const CHANGES: u8 = 0;
+
+/// The data that a write has added to a [`Hub`](super::Hub).
+#[derive(Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Part {
+    /// Nothing is new.
+    None,
+    /// Store these bytes beside the other parts.
+    Changes(Vec<u8>),
+    /// Store a [snapshot](super::Hub::snapshot).
+    Snapshot,
+}
+
+/// The actor as which a node edits one document, and its latest change. It must not be copied or stored.
+///
+/// A hub goes on as that actor only if it ends in exactly that change. So no dot repeats, whatever was lost or rolled back.
+#[derive(Debug, Default)]
+pub struct Author(pub(super) Option<(ActorId, Head)>);
+
+/// The removals that a [compaction](super::Hub::compact) may forget.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Horizon<'m> {
+    /// All of them. A device whose unsent edits depend on one rebases.
+    Now,
+    /// Those that had been made at a [mark](super::Hub::mark).
+    Mark(&'m [u8]),
+}
+
+/// The contents of stored parts. Each change has the index of its part.
+#[derive(Default)]
+pub(super) struct Parts<'p> {
+    pub(super) changes: Vec<(Change, usize)>,
+    pub(super) snapshots: Vec<(Version, &'p [u8])>,
+}
+
+#[derive(Debug)]
+pub(super) struct Merged<C: Synced> {
+    replica: Replica<C>,
+    history: History<ActorId>,
+}
+
+impl<C: Synced> Default for Merged<C> {
+    fn default() -> Self {
+        let replica = Replica::new(minter::<C>(ActorId(0), &State::new()));
+        Self { replica, history: History::new(Version::default(), Vec::new()) }
+    }
+}
+
+impl<C: Synced> Merged<C> {
+    pub(super) fn state(&self) -> &State<C> {
+        self.replica.state()
+    }
+
+    pub(super) fn version(&self) -> &Version {
+        &self.history.version
+    }
+
+    pub(super) fn history_bytes(&self) -> usize {
+        self.history.bytes
+    }
+
+    /// Becomes the join of parts, and notes in `includes` those with a change that waits for its predecessor.
+    pub(super) fn load(&mut self, parts: Parts<'_>, includes: &mut [bool]) -> Result<(), DecodeError> {
+        let (Parts { mut changes, snapshots }, mut stored) = (parts, Version::default());
+        // An actor's changes keep their order, and every node picks the same side of a fork.
+        changes.sort_by_cached_key(|(change, _)| {
+            let head = change.head();
+            (head.at_ms, change.actor, head.count, head.hash)
+        });
+        snapshots.iter().for_each(|(version, _)| stored.join(version));
+        for (change, _) in &changes {
+            if stored.of(&change.actor) == change.after {
+                stored.raise(&change.actor, change.head());
+            }
+        }
+        if !self.history.version.beyond(&stored).is_empty() || stored.agrees(&self.history.version).is_err() {
+            *self = Self::default();
+        }
+        for (version, snapshot) in snapshots {
+            if !version.beyond(&self.history.version).is_empty() {
+                self.join(version, State::from_snapshot(snapshot)?);
+            }
+        }
+        for (change, at) in changes {
+            let head = self.history.version.of(&change.actor);
+            includes[at] &= change.after.count <= head.count;
+            if change.after == head {
+                let delta = Delta::from_own_bytes(&change.delta)?;
+                // A device that has sent two nodes different edits under one dot loses one of them.
+                if self.replica.state_mut().check(&delta).is_ok() {
+                    self.take(Step::Change(change), &delta);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Merges a snapshot, without the actors of which the two sides hold different edits.
+    pub(super) fn join(&mut self, mut version: Version, mut state: State<C>) {
+        if self.replica.state().context().is_empty() {
+            let minter = minter(ActorId(0), &state);
+            self.replica =
+                Replica::recover(state, minter).unwrap_or_else(|_| unreachable!("the lease covers the state"));
+            self.history.record(Step::Jump(version));
+            return;
+        }
+        while let Err(twice) = self.replica.state_mut().check(&state.to_delta()) {
+            let others = without(state.context(), &[twice.0.actor].into());
+            if others == *state.context() {
+                return;
+            }
+            (version, state) =
+                (version.only(|it| *it != twice.0.actor), State::from_parts(state.part(&others), others));
+        }
+        self.take(Step::Jump(version), &state.to_delta());
+    }
+
+    fn take(&mut self, step: Step<ActorId>, delta: &Delta<C>) {
+        self.replica.take_checked(delta);
+        self.history.record(step);
+    }
+
+    pub(super) fn snapshot(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.history.version.write(&mut out);
+        [out, self.state().to_snapshot()].concat()
+    }
+
+    pub(super) fn edit(
+        &mut self,
+        author: &mut Author,
+        wall_ms: u64,
+        change: impl FnOnce(&mut Edit<'_, C>) -> Result<(), Error<ActorId>>,
+    ) -> Result<Part, Error<ActorId>> {
+        let actor = self.actor_of(author)?;
+        self.replica.set_minter(minter(actor, self.replica.state()));
+        self.replica.limit_clock(wall_ms);
+        let (delta, ()) = self.replica.try_edit(wall_ms, change)?;
+        if delta.is_empty() {
+            return Ok(Part::None);
+        }
+        let (change, mut part) = (self.history.next(&actor, wall_ms, delta.to_bytes()), vec![CHANGES]);
+        change.write(&mut part);
+        author.0 = Some((actor, change.head()));
+        self.history.record(Step::Change(change));
+        Ok(Part::Changes(part))
+    }
+
+    fn actor_of(&self, author: &Author) -> Result<ActorId, Error<ActorId>> {
+        match author.0 {
+            Some((actor, head)) if self.history.version.of(&actor) == head => Ok(actor),
+            _ => ActorId::random().map_err(|why| Error::Lease(why.to_string())),
+        }
+    }
+
+    pub(super) fn compact(
+        &mut self,
+        author: &mut Author,
+        wall_ms: u64,
+        horizon: Horizon<'_>,
+    ) -> Result<(), Error<ActorId>> {
+        let actor = self.actor_of(author)?;
+        let others = match horizon {
+            Horizon::Now => Some(Vec::new()),
+            Horizon::Mark(mark) => Digest::from_bytes(mark).ok().map(|digest| vec![digest]),
+        };
+        let delta = others.and_then(|others| self.replica.state().compaction(&others).ok()).unwrap_or_default();
+        // No history has the change, so other nodes and devices catch up by a patch, and drop theirs.
+        let (head, mut version) =
+            (self.history.next(&actor, wall_ms, delta.to_bytes()).head(), self.history.version.clone());
+        version.raise(&actor, head);
+        author.0 = Some((actor, head));
+        self.history.forget(&version);
+        self.take(Step::Jump(version), &delta);
+        Ok(())
+    }
+
+    pub(super) fn pull(&self, request: &Request<'_>, lives: &Lives, limit_bytes: u64) -> Result<Vec<u8>, Problem> {
+        let (state, version) = (self.replica.state(), &self.history.version);
+        version.agrees(&request.version)?;
+        let theirs = Some(request.body).filter(|body| !body.is_empty()).map(Digest::from_bytes).transpose()?;
+        let patch = theirs.map(|digest| state.patch(&digest).to_bytes());
+        let news = match (&patch, self.history.missing(&request.version)) {
+            (Some(patch), _) => Some(Down::Patch(version.clone(), patch)),
+            (None, Some(all)) => (!all.is_empty()).then(|| Down::Changes(all.into_iter().cloned().collect())),
+            (None, None) => Some(Down::AskDigest),
+        };
+        let ours = request.wants_digest.then(|| state.digest().to_bytes());
+        let (opened, have) = (Down::Opened(limit_bytes, lives.clone()), Down::Have(version.clone()));
+        let all = [Some(opened), news, Some(have), ours.as_deref().map(Down::Digest)];
+        Ok(Down::answer(&all.into_iter().flatten().collect::<Vec<_>>()))
+    }
+
+    pub(super) fn push(&mut self, request: &Request<'_>) -> Result<(Part, Vec<u8>), Problem> {
+        let (mut uploaded, mut part) = (Version::default(), vec![CHANGES]);
+        let mut is_jump = false;
+        match Up::from_bytes(request.body)? {
+            Up::Create => {}
+            Up::Changes(changes) => {
+                for change in changes {
+                    uploaded.raise(&change.actor, change.head());
+                    self.accept(change, &request.actors, &mut part)?;
+                }
+            }
+            Up::Patch([base, _], _) | Up::Refill([base, _], _) if !base.beyond(&self.history.version).is_empty() => {
+                return Err(
+                    ProblemKind::Missing.because("the node lacks edits that the device has left out of its patch")
+                );
+            }
+            Up::Patch([_, version], patch) => {
+                uploaded = version.only(|actor| request.actors.contains(actor));
+                is_jump = self.accept_patch(&uploaded, patch, &request.actors)?;
+            }
+            Up::Refill([_, version], patch) => {
+                let actors = version.beyond(&self.history.version).actors().copied().collect();
+                is_jump = self.accept_patch(&version, patch, &actors)?;
+                uploaded = version;
+            }
+            _ => return Err(ProblemKind::Invalid.because("a push must hold an upload")),
+        }
+        let part = match part.len() {
+            _ if is_jump => Part::Snapshot,
+            1 => Part::None,
+            _ => Part::Changes(part),
+        };
+        Ok((part, Down::answer(&[Down::Done(uploaded)])))
+    }
+
+    /// Merges a patch that writes as these actors, and returns whether the hub lacked it.
+    fn accept_patch(&mut self, version: &Version, patch: &[u8], actors: &BTreeSet<ActorId>) -> Result<bool, Problem> {
+        self.history.version.agrees(version)?;
+        let is_new = !version.beyond(&self.history.version).is_empty();
+        if is_new {
+            let patch = Patch::read(patch)?;
+            patch.verify(self.replica.state())?;
+            self.check(&patch.delta, actors)?;
+            self.take(Step::Jump(version.clone()), &patch.delta);
+        }
+        Ok(is_new)
+    }
+
+    /// Merges a device's change and appends it to `part`, unless the hub has it.
+    fn accept(&mut self, change: Change, actors: &BTreeSet<ActorId>, part: &mut Vec<u8>) -> Result<(), Problem> {
+        let (ours, head) = (self.history.version.of(&change.actor), change.head());
+        if !actors.contains(&change.actor) {
+            Err(ProblemKind::Forbidden.because("a device can upload only its own edits"))
+        } else if ours == change.after && head.count <= causal::MAX_COUNTER {
+            let delta = Some(Delta::from_bytes(&change.delta)?).filter(Delta::is_named);
+            let delta =
+                delta.ok_or_else(|| ProblemKind::Invalid.because("a change must name the places that it edits"))?;
+            self.check(&delta, actors)?;
+            // A merge would take such a dot for one that was removed.
+            if !delta.touched().dots().intersection(self.replica.state().context()).is_empty() {
+                return Err(SyncError::ActorReused.into());
+            }
+            change.write(part);
+            self.take(Step::Change(change), &delta);
+            Ok(())
+        } else if ours.count < change.after.count {
+            Err(ProblemKind::Missing.because("the node lacks an earlier edit of this device"))
+        } else if ours == head || ours.count > head.count {
+            Ok(())
+        } else {
+            Err(SyncError::ActorReused.into())
+        }
+    }
+
+    /// Checks that a delta writes only as these actors, builds only on what exists, and could come from an edit. Replicas
+    /// might merge any other differently.
+    fn check(&mut self, delta: &Delta<C>, actors: &BTreeSet<ActorId>) -> Result<(), Problem> {
+        let state = self.replica.state();
+        if !without(&delta.context().minus(state.context()), actors).is_empty() {
+            return Err(
+                ProblemKind::Missing.because("the edit builds on edits of others that the cluster does not have")
+            );
+        }
+        if !state.has_anchors_of(delta.touched(), state.context()) {
+            let why = "the edit builds on elements that the cluster lacks or has compacted; if this lasts, upgrade the client";
+            return Err(ProblemKind::Missing.because(why));
+        }
+        if !without(&delta.touched().dots(), actors).is_empty() {
+            return Err(ProblemKind::Forbidden.because("a device cannot write as another actor"));
+        }
+        if !is_sound(self.replica.state_mut(), delta) {
+            return Err(
+                ProblemKind::Invalid.because("the delta has a dot at two places, or removes one that it does not name")
+            );
+        }
+        self.replica.state_mut().check(delta).map_err(|_| SyncError::ActorReused.into())
+    }
+}
+
+/// Returns whether a delta holds each dot once, and the state will hold none of the others in its context.
+fn is_sound<C: Synced>(state: &mut State<C>, delta: &Delta<C>) -> bool {
+    let (inside, mut count) = (held(delta.touched()), 0_u64);
+    delta.touched().each_stray(&C::default(), &mut |_, run| count = count.saturating_add(run.last - run.first + 1));
+    let removed = state.removed_by(delta, true).dots();
+    let others = delta.context().intersection(state.context()).minus(&inside).minus(&removed);
+    if state.retired.first_unknown(&others).is_some() {
+        state.retired = Retired::of(&**state, state.context());
+    }
+    count == inside.len() && state.retired.first_unknown(&others).is_none()
+}
+
+fn without(context: &CausalContext<ActorId>, actors: &BTreeSet<ActorId>) -> CausalContext<ActorId> {
+    let mut others = CausalContext::new();
+    context.runs().filter(|(actor, _)| !actors.contains(actor)).for_each(|(actor, run)| others.insert_run(*actor, run));
+    others
+}

@@ -1,0 +1,195 @@
+//! Documents that hold a type of the app.
+//!
+//! Such a document is a struct with the fields `value` and `types`. Its [tagged encoding](crate::bytes::tagged) gives its
+//! structure, so a node merges it as [`Unknown`] fields. `types` has the names of the fields' types, which a node needs only
+//! to show the values.
+
+use causal::{ActorId, CausalContext, DecodeError};
+use serde_json::Value;
+
+use crate::bytes::change::Changes;
+use crate::bytes::tagged::{convert, types_in};
+use crate::bytes::{name_hash, type_hash};
+use crate::hub::content::{Content, Synced};
+use crate::kernel::rebase::Rebase;
+use crate::kernel::undo::Renames;
+use crate::types::unknown::view::{Siblings, Viewer};
+use crate::{AwSet, Counter, DotStore, Edit, Error, StoreBytes, StoreReader, StoreWriter, Unknown, dot_store};
+
+const VALUE: &str = "value";
+const TYPES: &str = "types";
+
+type Types = AwSet<ActorId, String>;
+
+/// A document that holds an `S`: a derived struct, or any other type of this crate.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Typed<S> {
+    value: S,
+    types: Types,
+    unknown: Unknown,
+}
+
+/// A [`Typed`] document at a replica that does not have its type. It can be synced and shown, but its fields not edited.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Untyped {
+    fields: Unknown,
+}
+
+impl<S: DotStore<Actor = ActorId>> DotStore for Typed<S> {
+    type Actor = ActorId;
+
+    const HAS_PAYLOADS: bool = true;
+
+    crate::__by_field!({ value types unknown } agrees join join_delta group visitors shows clear copies removed_by);
+
+    /// The names stay, because the edits of others may need them.
+    fn revert(
+        place: &mut Edit<'_, Self>,
+        step: [&Self; 2],
+        renames: &mut Renames<ActorId>,
+    ) -> Result<(), Error<ActorId>> {
+        S::revert(&mut place.field(|it| &it.value, |it| &mut it.value), step.map(|it| &it.value), renames)
+    }
+}
+
+impl<S: StoreBytes<Actor = ActorId>> StoreBytes for Typed<S> {
+    crate::__bytes_by_field!(derived);
+
+    fn write_tagged(&self, to: &mut StoreWriter<ActorId>) {
+        let (types, value) = (type_hash::<Types>(), to.kind_of::<S>());
+        self.unknown.write_with(
+            &[(TYPES, types, &|to| self.types.write_tagged(to)), (VALUE, value, &|to| self.value.write_tagged(to))],
+            to,
+        );
+    }
+
+    fn read_tagged(from: &mut StoreReader<'_, ActorId>) -> Result<Self, DecodeError> {
+        let (mut value, mut types) = Default::default();
+        let unknown = Unknown::read_with(from, |from, name, id| match name {
+            b"value" => from.field(id, &mut value),
+            b"types" => from.field(id, &mut types),
+            _ => from.unknown_field(),
+        })?;
+        Ok(Self { value, types, unknown })
+    }
+
+    fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {
+        self.value.each_change(effect.map(|it| &it.value), to);
+    }
+
+    fn carry(&self, to: &mut Changes) {
+        self.value.carry(to);
+    }
+}
+
+impl<S: StoreBytes<Actor = ActorId>> Content for Typed<S> {
+    type Value = S;
+
+    fn value(&self) -> &S {
+        &self.value
+    }
+
+    fn edit<R, E: From<Error<ActorId>>>(
+        place: &mut Edit<'_, Self>,
+        change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, E>,
+    ) -> Result<R, E> {
+        let result = change(&mut place.field(|it| &it.value, |it| &mut it.value))?;
+        let refusal = |name| format!("a node cannot merge `{name}`: implement its `write_tagged` and `read_tagged`");
+        let names = types_in(&*place.delta).map_err(|name| Error::Records(refusal(name)))?;
+        let (known, has_added) = (place.base.map(|it| &it.types), !place.delta.value.is_bottom());
+        for name in names.into_iter().filter(|name| has_added && known.is_none_or(|known| !known.contains(name))) {
+            place.field(|it| &it.types, |it| &mut it.types).add(name)?;
+        }
+        Ok(result)
+    }
+
+    fn to_json(&self) -> Value {
+        self.untyped(false).to_json()
+    }
+}
+
+impl<S: StoreBytes<Actor = ActorId>> Typed<S> {
+    fn untyped(&self, is_delta: bool) -> Untyped {
+        convert(self, is_delta).expect("an edit refuses a type without a tagged encoding")
+    }
+}
+
+impl<S: StoreBytes<Actor = ActorId>> Synced for Typed<S> {
+    const IS_TYPED: bool = true;
+
+    fn has_anchors_of(&self, delta: &Self, seen: &CausalContext<ActorId>) -> bool {
+        self.untyped(false).has_anchors_of(&delta.untyped(true), seen)
+    }
+
+    fn each_counter(&self, visit: &mut dyn FnMut(&Counter)) {
+        self.untyped(true).each_counter(visit);
+    }
+
+    fn rebased(&self, theirs: &Self, rebase: &Rebase<ActorId>) -> Self {
+        let delta = self.untyped(false).rebased(&theirs.untyped(false), rebase);
+        convert(&delta, true).expect("a rebase changes only dots")
+    }
+
+    fn other_type(&self) -> Option<String> {
+        let kind = self.unknown.kind_of_field(VALUE)?;
+        Some(self.types.iter().find(|name| name_hash(name) == kind).cloned().unwrap_or_default())
+    }
+}
+
+dot_store!(Untyped<> by ActorId { fields: Unknown });
+
+impl StoreBytes for Untyped {
+    crate::__bytes_by_field!(derived);
+
+    fn write_tagged(&self, to: &mut StoreWriter<ActorId>) {
+        self.fields.write_with(&[], to);
+    }
+
+    fn read_tagged(from: &mut StoreReader<'_, ActorId>) -> Result<Self, DecodeError> {
+        Unknown::read_with(from, |from, _, _| from.unknown_field()).map(|fields| Self { fields })
+    }
+}
+
+impl Untyped {
+    /// Returns the value as JSON, and the places that have several values. O(n).
+    pub(super) fn view(&self) -> (Value, Vec<Siblings>) {
+        let types: Types = self.fields.field_as(TYPES).unwrap_or_default();
+        let mut viewer = Viewer::new(types.iter().map(String::as_str));
+        (viewer.field(&self.fields, VALUE.as_bytes()), viewer.siblings)
+    }
+}
+
+impl Content for Untyped {
+    type Value = Self;
+
+    fn value(&self) -> &Self {
+        self
+    }
+
+    fn edit<R, E>(
+        place: &mut Edit<'_, Self>,
+        change: impl FnOnce(&mut Edit<'_, Self>) -> Result<R, E>,
+    ) -> Result<R, E> {
+        change(place)
+    }
+
+    fn to_json(&self) -> Value {
+        self.view().0
+    }
+}
+
+impl Synced for Untyped {
+    const IS_TYPED: bool = true;
+
+    fn has_anchors_of(&self, delta: &Self, seen: &CausalContext<ActorId>) -> bool {
+        self.fields.has_anchors_of(&delta.fields, seen)
+    }
+
+    fn each_counter(&self, visit: &mut dyn FnMut(&Counter)) {
+        self.fields.each_counter(visit);
+    }
+
+    fn rebased(&self, theirs: &Self, rebase: &Rebase<ActorId>) -> Self {
+        Self { fields: self.fields.rebased(&theirs.fields, rebase) }
+    }
+}

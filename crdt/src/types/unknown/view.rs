@@ -1,0 +1,249 @@
+//! Shows unknown fields as JSON, given the [names](crate::StoreBytes::name) of their types.
+//!
+//! A name is `key:store` for a map, `title(store,..)` for a type that is built on others, or that of a payload. Values of a
+//! type that this crate does not have are shown in hexadecimal.
+
+use std::collections::BTreeMap;
+
+use causal::{ActorBytes as _, ActorId, Reader};
+use serde_json::{Value, json};
+
+use crate::bytes::item::unzigzag;
+use crate::bytes::tagged::convert;
+use crate::bytes::{name_hash, put_varint};
+use crate::types::unknown::{Any, Unknown};
+use crate::{DotStore as _, DwFlag, ItemBytes, Json, KeyBytes, List, Num, PathSegment, Text};
+
+/// The longest name that is interpreted. It bounds the recursion.
+const MAX_NAME_BYTES: usize = 1_024;
+
+/// A place with its concurrent values.
+pub(crate) type Siblings = (Vec<PathSegment>, Vec<Value>);
+
+/// Splits a name at each separator that is outside of parentheses.
+fn split(name: &str, separator: char) -> Vec<&str> {
+    let mut depth = 0;
+    let is_separator = |character| {
+        depth += i32::from(character == '(') - i32::from(character == ')');
+        depth == 0 && character == separator
+    };
+    name.split(is_separator).collect()
+}
+
+/// Returns the title of a name, and the text in its parentheses.
+fn title_of(name: &str) -> Option<(&str, &str)> {
+    name.strip_suffix(')')?.split_once('(')
+}
+
+fn hexadecimal(bytes: &[u8]) -> Value {
+    PathSegment::Bytes(bytes.to_vec()).to_string().into()
+}
+
+fn read_item(name: &str, is_key: bool, from: &mut Reader<'_>) -> Option<Value> {
+    fn read<T: KeyBytes>(is_key: bool, from: &mut Reader<'_>) -> Option<T> {
+        if is_key { T::read_key(from) } else { T::read_item(None, from) }.ok()
+    }
+    Some(match (name, title_of(name)) {
+        ("u8", _) => read::<u8>(is_key, from)?.into(),
+        ("u16", _) => read::<u16>(is_key, from)?.into(),
+        ("u32", _) => read::<u32>(is_key, from)?.into(),
+        ("u64", _) => read::<u64>(is_key, from)?.into(),
+        ("i8", _) => read::<i8>(is_key, from)?.into(),
+        ("i16", _) => read::<i16>(is_key, from)?.into(),
+        ("i32", _) => read::<i32>(is_key, from)?.into(),
+        ("i64", _) => read::<i64>(is_key, from)?.into(),
+        ("f32", _) => f32::read_item(None, from).ok()?.into(),
+        ("f64", _) => f64::read_item(None, from).ok()?.into(),
+        ("bool", _) => read::<bool>(is_key, from)?.into(),
+        ("char", _) => read::<char>(is_key, from)?.to_string().into(),
+        ("text", _) => read::<String>(is_key, from)?.into(),
+        ("bytes", _) => hexadecimal(&read::<Vec<u8>>(is_key, from)?),
+        #[cfg(feature = "uuid")]
+        ("uuid", _) => read::<uuid::Uuid>(is_key, from)?.to_string().into(),
+        #[cfg(feature = "serde-values")]
+        ("cbor", _) => read::<crate::Serde<Value>>(is_key, from)?.get()?.clone(),
+        (_, Some(("option", inner))) if read::<bool>(is_key, from)? => read_item(inner, is_key, from)?,
+        (_, Some(("option", _))) => Value::Null,
+        (_, Some(("", parts))) => split(parts.strip_suffix(',')?, ',')
+            .into_iter()
+            .map(|it| read_item(it, is_key, from))
+            .collect::<Option<_>>()?,
+        _ => return None,
+    })
+}
+
+fn item(name: &str, is_key: bool, bytes: &[u8]) -> Value {
+    let from = &mut Reader::new(bytes);
+    // A box does not name its contents, and most keys are strings.
+    let name = if name.is_empty() && is_key { "text" } else { name };
+    read_item(name, is_key, from).filter(|_| from.rest().is_empty()).unwrap_or_else(|| hexadecimal(bytes))
+}
+
+/// Returns the timestamp and the value in the record of a payload.
+fn payload(name: &str, record: &[u8]) -> Option<(u64, Value)> {
+    let from = &mut Reader::new(record);
+    (0..from.varint().ok()?).try_for_each(|_| ActorId::read(from).map(drop)).ok()?;
+    let stamp = if name.starts_with('@') { unzigzag(from.varint().ok()?).cast_unsigned() } else { 0 };
+    Some((
+        stamp,
+        if from.rest().is_empty() { true.into() } else { item(name.trim_start_matches('@'), false, from.rest()) },
+    ))
+}
+
+/// Returns the values of a place, the latest first.
+fn values(any: &Any<ActorId>, name: &str) -> Vec<Value> {
+    let mut all: Vec<_> = any.values.iter().filter_map(|(_, record)| payload(name, &record.0)).collect();
+    all.sort_by_key(|(stamp, _)| *stamp);
+    all.into_iter().rev().map(|(_, value)| value).collect()
+}
+
+fn compare(one: &Value, other: &Value) -> std::cmp::Ordering {
+    let integer = |it: &Value| it.as_i64().map(i128::from).or(it.as_u64().map(i128::from));
+    match (one, other) {
+        (Value::Array(one), Value::Array(other)) => {
+            one.iter().zip(other).fold(std::cmp::Ordering::Equal, |order, (one, other)| order.then(compare(one, other)))
+        }
+        _ => (one.as_bool(), integer(one), one.as_str()).cmp(&(other.as_bool(), integer(other), other.as_str())),
+    }
+}
+
+fn set(any: &Any<ActorId>, title: &str, [key, said]: [&str; 2]) -> Value {
+    let stays = |any| match title {
+        "lww-set" => values(any, said).first() == Some(&json!(true)),
+        _ => values(any, said).iter().all(|it| *it == json!(true)),
+    };
+    any.entries().filter(|(_, any)| stays(any)).map(|(bytes, _)| item(key, true, bytes)).collect()
+}
+
+fn sequence(any: &Any<ActorId>, name: &str) -> Value {
+    let varints = any.varints.store().into_iter().flat_map(|all| all.iter()).map(|number| {
+        let mut bytes = Vec::new();
+        put_varint(*number, &mut bytes);
+        item(name, false, &bytes)
+    });
+    let items = any.items.store().into_iter().flat_map(|all| all.iter());
+    varints.chain(items.map(|bytes| item(name, false, bytes))).collect()
+}
+
+/// Builds the JSON of unknown fields.
+pub(crate) struct Viewer<'n> {
+    names: BTreeMap<[u8; 3], &'n str>,
+    path: Vec<PathSegment>,
+    /// The places that have several values.
+    pub(crate) siblings: Vec<Siblings>,
+}
+
+impl<'n> Viewer<'n> {
+    pub(crate) fn new(names: impl Iterator<Item = &'n str>) -> Self {
+        let names = names.filter(|name| name.len() <= MAX_NAME_BYTES).map(|name| (name_hash(name), name));
+        Self { names: names.collect(), path: Vec::new(), siblings: Vec::new() }
+    }
+
+    /// Shows the field with a name. If it has had several types, their values are siblings.
+    pub(crate) fn field(&mut self, fields: &Unknown, name: &[u8]) -> Value {
+        let versions = fields.iter().filter(|(id, any)| *id.name == *name && any.shows());
+        let all = versions.map(|(id, any)| self.store(any, self.names.get(&id.kind).copied().unwrap_or_default()));
+        let all = all.collect();
+        self.first_of(all)
+    }
+
+    fn first_of(&mut self, all: Vec<Value>) -> Value {
+        let mut seen = std::collections::BTreeSet::new();
+        let distinct: Vec<Value> = all.into_iter().filter(|value| seen.insert(value.to_string())).collect();
+        let first = distinct.first().cloned().unwrap_or_default();
+        if distinct.len() > 1 {
+            self.siblings.push((self.path.clone(), distinct));
+        }
+        first
+    }
+
+    fn under(&mut self, segment: PathSegment, show: impl FnOnce(&mut Self) -> Value) -> Value {
+        self.path.push(segment);
+        let value = show(self);
+        self.path.pop();
+        value
+    }
+
+    fn store(&mut self, any: &Any<ActorId>, name: &str) -> Value {
+        if let [key, inner] = split(name, ':')[..] {
+            return self.map(any, key, inner);
+        }
+        let Some((title, inner)) = title_of(name) else { return self.by_structure(any, name) };
+        let shown = match (title, &split(inner, ',')[..]) {
+            ("json", _) => convert(any, false).map(|json| self.json(&json)),
+            ("counter", _) => Some(any.counter().value().into()),
+            ("ew-flag", _) => Some(any.shows().into()),
+            ("dw-flag", _) => convert(any, false).map(|flag: DwFlag| flag.is_enabled().into()),
+            ("text", _) => convert(any, false).map(|text: Text| text.to_string().into()),
+            ("lww-register", _) => Some(values(any, inner).into_iter().next().into()),
+            ("max-register", _) => Some(values(any, inner).into_iter().max_by(compare).into()),
+            ("min-register", _) => Some(values(any, inner).into_iter().min_by(compare).into()),
+            ("aw-set" | "rw-set" | "lww-set", _) => split(inner, ':').try_into().ok().map(|it| set(any, title, it)),
+            ("seq", _) => Some(sequence(any, inner)),
+            ("log", _) => {
+                let places = any.entries().flat_map(|(_, actors)| actors.entries());
+                Some(places.flat_map(|(_, place)| values(place, &format!("@{inner}"))).collect())
+            }
+            ("list", _) => convert(any, false).map(|list: List<Any<ActorId>>| {
+                let element = |(index, any)| self.under(PathSegment::Index(index), |it| it.store(any, inner));
+                list.iter().enumerate().map(element).collect()
+            }),
+            ("member", [_, value]) => Some(self.part(any, 1, value)),
+            ("expiring", [value, _]) => Some(self.part(any, 0, value)),
+            ("option" | "", _) => None,
+            (_, [only]) => Some(self.store(any, only)),
+            (_, parts) => {
+                let part =
+                    |(at, name): (u8, &&str)| self.under(PathSegment::Index(at.into()), |it| it.part(any, at, name));
+                Some((0..u8::MAX).zip(parts).map(part).collect())
+            }
+        };
+        shown.unwrap_or_else(|| self.by_structure(any, name))
+    }
+
+    /// Shows a field that is named by its position.
+    fn part(&mut self, any: &Any<ActorId>, at: u8, name: &str) -> Value {
+        let nothing = Any::default();
+        self.store(any.fields.iter().find(|(id, _)| *id.name == [at]).map_or(&nothing, |(_, part)| part), name)
+    }
+
+    fn json(&mut self, json: &Json) -> Value {
+        for path in json.paths_with_conflicts() {
+            let all = json.at(&path).map(Json::conflicts).unwrap_or_default();
+            self.siblings.push(([&self.path[..], &path].concat(), all));
+        }
+        json.to_value()
+    }
+
+    fn map(&mut self, any: &Any<ActorId>, key: &str, inner: &str) -> Value {
+        let entries = any.entries().filter(|(_, any)| any.shows()).map(|(bytes, any)| {
+            let key = item(key, true, bytes);
+            let key = key.as_str().map_or_else(|| key.to_string(), str::to_owned);
+            (key.clone(), self.under(PathSegment::Name(key), |it| it.store(any, inner)))
+        });
+        Value::Object(entries.collect())
+    }
+
+    /// Shows a struct, a box, or a place whose payloads have this name.
+    fn by_structure(&mut self, any: &Any<ActorId>, name: &str) -> Value {
+        if let Some(inner) = any.inner.store() {
+            self.store(inner, "")
+        } else if name == "struct" || any.fields.shows() {
+            let names: std::collections::BTreeSet<&[u8]> =
+                any.fields.iter().filter(|(_, any)| any.shows()).map(|(id, _)| &*id.name).collect();
+            let field = |name: &[u8]| {
+                let key = if let [at @ ..32] = name { at.to_string() } else { String::from_utf8_lossy(name).into() };
+                (key.clone(), self.under(PathSegment::Name(key), |it| it.field(&any.fields, name)))
+            };
+            Value::Object(names.into_iter().map(field).collect())
+        } else if any.map.shows() {
+            self.map(any, "", "")
+        } else if any.varints.shows() || any.items.shows() {
+            sequence(any, "")
+        } else if any.number.shows() {
+            convert(any, false).and_then(|number: Num| number.value()).into()
+        } else {
+            self.first_of(values(any, name))
+        }
+    }
+}
