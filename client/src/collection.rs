@@ -10,7 +10,7 @@ use crdt::prelude::EditError;
 use crdt::{Edit, Json, OpenError};
 use serde_json::Value;
 
-use crate::document::Document;
+use crate::document::{self, Replica};
 use crate::listing::{CollectionEvent, Listing, State};
 use crate::{Shared, lock};
 
@@ -60,8 +60,8 @@ impl Collection {
         lock(&self.listing.state).keys.iter().cloned().collect()
     }
 
-    fn load(&self, key: &str) -> Result<Document, CollectionError> {
-        lock(&self.shared.copies).load(key).map(Document).map_err(CollectionError::Open)
+    fn load(&self, key: &str) -> Result<Arc<Replica>, CollectionError> {
+        lock(&self.shared.copies).load(key).map_err(CollectionError::Open)
     }
 
     /// Returns a copy of a document's value, without following the document or asking a node.
@@ -70,7 +70,7 @@ impl Collection {
     /// If its copy cannot be opened.
     pub fn get(&self, key: &str) -> Result<Option<Value>, CollectionError> {
         let is_listed = lock(&self.listing.state).keys.contains(key);
-        is_listed.then(|| Ok(self.load(key)?.value())).transpose()
+        is_listed.then(|| Ok(self.load(key)?.with(|copy| copy.device.to_json()))).transpose()
     }
 
     /// Creates a document under a random key, and returns that once it is on this device's disk. `change` may run twice.
@@ -84,30 +84,30 @@ impl Collection {
         let mut random = [0; 12];
         getrandom::fill(&mut random).map_err(|why| CollectionError::Open(io::Error::from(why).into()))?;
         let key = self.listing.prefix.clone() + &crate::hex(&random);
-        self.change(&key, |document| document.initialize(change).map(drop)).map(|()| key)
+        let document = self.load(&key)?.handle::<Json>().map_err(CollectionError::Open)?;
+        document.initialize(change).map_err(CollectionError::Edit)?;
+        self.upload(&key);
+        Ok(key)
     }
 
-    /// Deletes a document, as [`Document::delete`] does.
+    /// Deletes a document, as [`Document::delete`](crate::Document::delete) does.
     ///
     /// # Errors
     /// If the key has another prefix, or the disk fails.
     pub fn delete(&self, key: &str) -> Result<(), CollectionError> {
         key.starts_with(&self.listing.prefix).then_some(()).ok_or(CollectionError::OtherPrefix)?;
-        self.change(key, Document::delete)
+        self.load(key)?.change(document::State::delete).map_err(CollectionError::Edit)?;
+        self.upload(key);
+        Ok(())
     }
 
-    fn change(
-        &self,
-        key: &str,
-        change: impl FnOnce(&Document) -> Result<(), DeviceError>,
-    ) -> Result<(), CollectionError> {
-        change(&self.load(key)?).map_err(CollectionError::Edit)?;
+    /// Makes the collection wait for the sync of a document that it has changed.
+    fn upload(&self, key: &str) {
         self.listing.with(|state| {
             state.mark_stale(key);
             state.store();
         });
         self.shared.wake.edited(key.to_owned());
-        Ok(())
     }
 
     /// Returns the sync state. With [`Status::Synced`], this device has every change that the node has told it of.

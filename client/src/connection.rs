@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use crdt::hub::{ProblemKind, SUBPROTOCOL, Status};
 use futures_util::{FutureExt as _, SinkExt as _, StreamExt as _};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{ClientRequestBuilder, Error, Message};
 use tokio_tungstenite::{Connector, MaybeTlsStream, WebSocketStream, connect_async_tls_with_config};
 
@@ -66,6 +67,10 @@ async fn use_node(
     options: &Options,
     patience: &mut Duration,
 ) -> Result<Infallible, Failure> {
+    if let Some(connect) = &options.in_process {
+        let socket = WebSocketStream::from_raw_socket(connect(), Role::Client, None).await;
+        return carry(socket, shared, (false, &Notify::new()), patience).await;
+    }
     let mut token = token::fetch(options).await?;
     let mut renewals = 0;
     loop {
@@ -116,7 +121,7 @@ async fn connect(node: &str, token: Option<&str>, options: &Options) -> Result<S
 
 /// Carries messages until the connection fails. `refused` is notified whenever a forbidden document is tried again.
 async fn carry(
-    socket: Socket,
+    socket: WebSocketStream<impl AsyncRead + AsyncWrite + Unpin>,
     shared: &Shared,
     (has_other_nodes, refused): (bool, &Notify),
     patience: &mut Duration,

@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex, Weak};
 use std::{fs, io};
 
 use crdt::OpenError;
-use crdt::hub::{ProblemKind, Status};
+use crdt::hub::{Content, ProblemKind, Status};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 
-use crate::document::Replica;
+use crate::document::{Document, Replica, State};
 use crate::listing::Listing;
 use crate::{hex, lock};
 
@@ -49,6 +49,8 @@ struct Transfer {
     replica: Arc<Replica>,
     /// The collections that wait for it, each with the number of its report.
     reports: Vec<(Arc<Listing>, u64)>,
+    /// Whether it has tried the other kind of document, JSON or typed.
+    has_switched: bool,
 }
 
 impl Transfer {
@@ -56,20 +58,24 @@ impl Transfer {
     fn proceed(&mut self, wake: &Wake) -> bool {
         let (key, (unsent, status)) = (&self.replica.key, self.replica.progress());
         let is_refused = matches!(&status, Status::Failed(it) if [ProblemKind::Forbidden, ProblemKind::WrongType].contains(&it.kind));
+        let is_other_kind = matches!(&status, Status::Failed(it) if it.kind == ProblemKind::WrongType);
+        if is_other_kind && !std::mem::replace(&mut self.has_switched, true) && self.replica.switch_kind() {
+            return true;
+        }
         match &status {
             _ if self.reports.is_empty() => {}
             Status::Failed(problem) if problem.kind == ProblemKind::Unavailable => return true,
             Status::Failed(_) if !is_refused && unsent == 0 => self.fail(&status),
             // The key may hold a new document by now, which an empty copy gets.
             Status::Deleted if unsent == 0 => {
-                match self.replica.with(|state| state.device.reset().map(|()| state.handle = None)) {
+                match self.replica.with(State::reset) {
                     Ok(()) => wake.edited(key.clone()),
                     Err(why) => self.fail(&Status::Failed(ProblemKind::Storage.because(why.to_string()))),
                 }
                 return false;
             }
             Status::Synced | Status::Deleted | Status::Failed(_) => {
-                let is_there = (!is_refused || unsent > 0) && self.replica.with(|state| state.is_there());
+                let is_there = (!is_refused || unsent > 0) && self.replica.with(|state| state.device.is_there());
                 for (listing, report) in self.reports.drain(..) {
                     listing.with(|state| {
                         state.observe(key, is_there, false);
@@ -133,13 +139,19 @@ impl Copies {
         Ok(replica)
     }
 
-    pub(crate) fn open(&mut self, key: &str) -> Result<Arc<Replica>, OpenError> {
-        let replica = self.load(key)?;
+    /// Opens a document, and syncs it until it is closed.
+    pub(crate) fn open<C: Content + Send + 'static>(copies: &Mutex<Self>, key: &str) -> Result<Document<C>, OpenError> {
+        let replica = lock(copies).load(key)?;
+        let document = replica.handle()?;
+        lock(copies).follow(key, replica);
+        Ok(document)
+    }
+
+    fn follow(&mut self, key: &str, replica: Arc<Replica>) {
         self.transfers.remove(key);
-        self.open.insert(key.to_owned(), Arc::clone(&replica));
+        self.open.insert(key.to_owned(), replica);
         self.wake.listings_of(key).for_each(|listing| listing.with(|state| _ = state.open.insert(key.to_owned())));
         self.wake.signal.notify_one();
-        Ok(replica)
     }
 
     pub(crate) fn close(&mut self, key: &str) {
@@ -167,7 +179,7 @@ impl Copies {
         // An edit's closure holds its document, and may call the client.
         drop(this);
         for replica in open {
-            replica.with(|copy| listing.with(|state| _ = state.observe(&replica.key, copy.is_there(), false)));
+            replica.with(|copy| listing.with(|state| _ = state.observe(&replica.key, copy.device.is_there(), false)));
         }
         Ok(listing)
     }
@@ -208,7 +220,7 @@ impl Copies {
                     // Only a new subscription shows that the copy has the reported change.
                     replica.with(|state| (state.handle, _) = (None, state.device.disconnect()));
                 }
-                let mut transfer = Transfer { replica, reports };
+                let mut transfer = Transfer { replica, reports, has_switched: false };
                 if transfer.proceed(&self.wake) {
                     self.transfers.insert(key, transfer);
                 }

@@ -1,18 +1,21 @@
 //! [`Document`], the handle to the local copy of one key.
 
+use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
+use std::fmt;
+use std::marker::PhantomData;
 use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::time::{Duration, UNIX_EPOCH};
-use std::{fmt, io};
+use std::time::Duration;
 
-use crdt::hub::{Device, DeviceError, Peer, Secret, Status};
+use crdt::hub::{Content, Device, DeviceError, Peer, Status, Typed, Untyped};
 use crdt::prelude::EditError;
-use crdt::{ChangeEvent, Directory, DotStore as _, Edit, Json, OpenError};
+use crdt::{ChangeEvent, Directory, Edit, Json, OpenError, Storage as _};
 use serde_json::Value;
 
 use crate::copies::Wake;
+use crate::device::{AnyDevice, Files};
 use crate::lock;
 
 /// Something that has happened to a document.
@@ -28,7 +31,7 @@ pub enum Event {
 }
 
 pub(crate) struct State {
-    pub(crate) device: Device<Directory>,
+    pub(crate) device: Box<dyn AnyDevice>,
     /// The name of its subscription on the current connection.
     pub(crate) handle: Option<u16>,
     changes: Receiver<ChangeEvent>,
@@ -38,15 +41,27 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// Returns whether the copy holds a document.
-    pub(crate) fn is_there(&self) -> bool {
-        !self.device.is_bottom() && self.device.status() != Status::Deleted
+    fn device_of<C: Content + 'static>(&mut self) -> &mut Device<Files, C> {
+        (&mut *self.device as &mut dyn Any).downcast_mut().expect("a copy keeps its type while it has a handle")
+    }
+
+    /// Empties the copy, and ends its subscription.
+    pub(crate) fn reset(&mut self) -> Result<(), DeviceError> {
+        self.device.reset().map(|()| self.handle = None)
+    }
+
+    /// Deletes the document, and ends its subscription.
+    pub(crate) fn delete(&mut self) -> Result<(), DeviceError> {
+        self.device.delete().map(|()| self.handle = None)
     }
 }
 
 /// The local copy of a document.
 pub(crate) struct Replica {
     pub(crate) key: String,
+    files: Files,
+    /// The type of its device, and a token of which each [`Document`] has a clone.
+    opened_as: Mutex<(TypeId, Arc<()>)>,
     state: Mutex<State>,
     status_changed: Condvar,
     /// The number of unsent edits and the status. They have their own lock, because an edit's closure may call the client.
@@ -63,26 +78,63 @@ impl Drop for Replica {
     }
 }
 
-fn random_secret() -> io::Result<Secret> {
-    let mut secret = Secret::default();
-    Ok(getrandom::fill(&mut secret).map(|()| secret)?)
-}
-
 impl Replica {
+    /// Opens a copy as JSON, or without its type if it is typed.
     pub(crate) fn open(key: &str, directory: &Path, wake: Arc<Wake>, token: Arc<()>) -> Result<Self, OpenError> {
-        let clock = || UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
-        let mut device = Device::open(Directory::open(directory)?, clock, random_secret)?;
+        let files = Files::new(Directory::open(directory)?);
+        let (mut device, opened_as) = match files.open::<Json>(false) {
+            Err(OpenError::OtherType { .. }) => (files.open::<Untyped>(false)?, TypeId::of::<Untyped>()),
+            json => (json?, TypeId::of::<Json>()),
+        };
         let (changes, status) = (device.subscribe(), device.status());
         let progress = Mutex::new((device.unsent(), status.clone()));
         let state = State { device, handle: None, changes, subscribers: Vec::new(), status, peers: BTreeMap::new() };
         Ok(Self {
             key: key.to_owned(),
+            files,
+            opened_as: Mutex::new((opened_as, Arc::default())),
             state: Mutex::new(state),
             status_changed: Condvar::new(),
             progress,
             wake,
             _token: token,
         })
+    }
+
+    /// Returns a handle to the copy as one type. The type can change while there is no handle, and the kind while the copy
+    /// holds nothing.
+    pub(crate) fn handle<C: Content + Send + 'static>(self: &Arc<Self>) -> Result<Document<C>, OpenError> {
+        let (opened_as, token) = &mut *lock(&self.opened_as);
+        if *opened_as != TypeId::of::<C>() {
+            if Arc::strong_count(token) > 1 {
+                return Err(OpenError::OtherType { storage: self.files.name() });
+            }
+            self.with(|state| {
+                let is_blank = !state.device.has_edits() && state.device.unsent() == 0;
+                if !is_blank {
+                    state.device.save().and(state.device.store()).map_err(std::io::Error::other)?;
+                }
+                state.device = self.files.open::<C>(is_blank)?;
+                (state.changes, state.handle) = (state.device.subscribe(), None);
+                Ok::<_, OpenError>(())
+            })?;
+            *opened_as = TypeId::of::<C>();
+            self.wake.signal.notify_one();
+        }
+        Ok(Document { replica: Arc::clone(self), token: Arc::clone(token), content: PhantomData })
+    }
+
+    /// Turns a JSON copy into a typed one or the other way, and returns whether it could.
+    pub(crate) fn switch_kind(self: &Arc<Self>) -> bool {
+        let is_json = lock(&self.opened_as).0 == TypeId::of::<Json>();
+        if is_json { self.handle::<Untyped>().is_ok() } else { self.handle::<Json>().is_ok() }
+    }
+
+    /// Runs `work`, and uploads what it has changed.
+    pub(crate) fn change<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+        let result = self.with(work);
+        self.wake.edited(self.key.clone());
+        result
     }
 
     pub(crate) fn progress(&self) -> (u64, Status) {
@@ -100,13 +152,13 @@ impl Replica {
             events.push(Event::Status(state.status.clone()));
             self.status_changed.notify_all();
         }
-        if !state.device.peers().eq(state.peers.iter().map(|(id, peer)| (*id, peer))) {
-            state.peers = state.device.peers().map(|(id, peer)| (id, peer.clone())).collect();
+        if !state.device.peers().into_iter().eq(state.peers.iter().map(|(id, peer)| (*id, peer))) {
+            state.peers = state.device.peers().into_iter().map(|(id, peer)| (id, peer.clone())).collect();
             events.push(Event::Peers(state.peers.clone()));
         }
         let has_changed = events.iter().any(|event| matches!(event, Event::Changed(_)));
         if has_changed || events.contains(&Event::Status(Status::Deleted)) {
-            let is_there = state.is_there();
+            let is_there = state.device.is_there();
             for listing in self.wake.listings_of(&self.key) {
                 if listing.with(|it| it.observe(&self.key, is_there, has_changed)) {
                     self.wake.edited(self.key.clone());
@@ -118,40 +170,54 @@ impl Replica {
     }
 }
 
-/// A JSON document on this device. Clones refer to the same one. A closure that is given to it must not call it.
-#[derive(Clone)]
-pub struct Document(pub(crate) Arc<Replica>);
+/// A document on this device, with JSON or a [type of the app](TypedDocument). Clones refer to the same one. A closure that
+/// is given to it must not call it.
+pub struct Document<C = Json> {
+    replica: Arc<Replica>,
+    token: Arc<()>,
+    content: PhantomData<fn() -> C>,
+}
 
-impl fmt::Debug for Document {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Document").field(&self.0.key).finish()
+/// A document that holds an `S`.
+pub type TypedDocument<S> = Document<Typed<S>>;
+
+impl<C> Clone for Document<C> {
+    fn clone(&self) -> Self {
+        Self { replica: Arc::clone(&self.replica), token: Arc::clone(&self.token), content: PhantomData }
     }
 }
 
-impl Document {
-    fn change<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
-        let result = self.0.with(work);
-        self.0.wake.edited(self.0.key.clone());
-        result
+impl<C> fmt::Debug for Document<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Document").field(&self.replica.key).finish()
+    }
+}
+
+impl<C: Content + 'static> Document<C> {
+    fn change<T>(&self, work: impl FnOnce(&mut Device<Files, C>) -> T) -> T {
+        self.replica.change(|state| work(state.device_of()))
     }
 
-    /// Returns a copy of the whole value.
+    /// Returns a copy of the whole value, as `JSON.GET` shows it.
     #[must_use]
     pub fn value(&self) -> Value {
-        self.read(Json::to_value)
+        lock(&self.replica.state).device.to_json()
     }
 
     /// Reads a part of the document, or its [conflicts](Json::conflicts), without a copy.
-    pub fn read<T>(&self, look: impl FnOnce(&Json) -> T) -> T {
-        look(&lock(&self.0.state).device)
+    pub fn read<T>(&self, look: impl FnOnce(&C::Value) -> T) -> T {
+        look(lock(&self.replica.state).device_of::<C>())
     }
 
     /// Edits the document atomically, and returns once the edit is on this device's disk.
     ///
     /// # Errors
     /// If `change` or the disk fails, or the document was deleted. Nothing is changed then.
-    pub fn edit<T>(&self, change: impl FnOnce(&mut Edit<'_, Json>) -> Result<T, EditError>) -> Result<T, DeviceError> {
-        self.change(|state| state.device.edit(change))
+    pub fn edit<T>(
+        &self,
+        change: impl FnOnce(&mut Edit<'_, C::Value>) -> Result<T, EditError>,
+    ) -> Result<T, DeviceError> {
+        self.change(|device| device.edit(change))
     }
 
     /// Like [`Self::edit`]. Consecutive edits of one group, at most a second apart, are undone together.
@@ -161,9 +227,9 @@ impl Document {
     pub fn edit_in_group<T>(
         &self,
         group: &str,
-        change: impl FnOnce(&mut Edit<'_, Json>) -> Result<T, EditError>,
+        change: impl FnOnce(&mut Edit<'_, C::Value>) -> Result<T, EditError>,
     ) -> Result<T, DeviceError> {
-        self.change(|state| state.device.in_group(group).edit(change))
+        self.change(|device| device.in_group(group).edit(change))
     }
 
     /// Gives a document that is still empty on this device its initial values, and returns whether it was. They lose against
@@ -173,16 +239,16 @@ impl Document {
     /// Those of [`Self::edit`].
     pub fn initialize(
         &self,
-        change: impl Fn(&mut Edit<'_, Json>) -> Result<(), EditError>,
+        change: impl Fn(&mut Edit<'_, C::Value>) -> Result<(), EditError>,
     ) -> Result<bool, DeviceError> {
-        Ok(self.change(|state| state.device.initialize(change))?)
+        Ok(self.change(|device| device.initialize(change))?)
     }
 
     /// Returns the number of this device's edits that no node has confirmed. After a crash it may be too high until a node
     /// answers.
     #[must_use]
     pub fn unsent(&self) -> u64 {
-        self.0.progress().0
+        self.replica.progress().0
     }
 
     /// Reverts this device's latest edit, and returns whether there was one. Others' edits stay.
@@ -190,7 +256,7 @@ impl Document {
     /// # Errors
     /// Those of [`Self::edit`].
     pub fn undo(&self) -> Result<bool, DeviceError> {
-        self.change(|state| state.device.undo())
+        self.change(|device| device.undo())
     }
 
     /// Reverts the latest undo, and returns whether there was one.
@@ -198,7 +264,7 @@ impl Document {
     /// # Errors
     /// Those of [`Self::edit`].
     pub fn redo(&self) -> Result<bool, DeviceError> {
-        self.change(|state| state.device.redo())
+        self.change(|device| device.redo())
     }
 
     /// Discards the local copy with its unsynced edits, and gets whatever the key holds now. Call it after a deletion.
@@ -206,7 +272,7 @@ impl Document {
     /// # Errors
     /// If the disk fails.
     pub fn reset(&self) -> Result<(), DeviceError> {
-        self.change(|state| state.device.reset().map(|()| state.handle = None))
+        self.replica.change(State::reset)
     }
 
     /// Deletes the document, also offline. The copy is empty and refuses edits at once, and its status is
@@ -215,7 +281,7 @@ impl Document {
     /// # Errors
     /// If the disk fails.
     pub fn delete(&self) -> Result<(), DeviceError> {
-        self.change(|state| state.device.delete().map(|()| state.handle = None))
+        self.replica.change(State::delete)
     }
 
     /// Shows the other devices a value for as long as this one is connected. It is not stored. `null` shows none.
@@ -223,19 +289,19 @@ impl Document {
     /// # Errors
     /// If it is too large.
     pub fn set_presence(&self, presence: &Value) -> Result<(), DeviceError> {
-        self.change(|state| state.device.set_presence(presence))
+        self.change(|device| device.set_presence(presence))
     }
 
     /// Returns the other devices that show a presence.
     #[must_use]
     pub fn peers(&self) -> BTreeMap<u64, Peer> {
-        lock(&self.0.state).peers.clone()
+        lock(&self.replica.state).peers.clone()
     }
 
     /// Returns the sync state.
     #[must_use]
     pub fn status(&self) -> Status {
-        lock(&self.0.state).status.clone()
+        lock(&self.replica.state).status.clone()
     }
 
     /// Waits until the status is [`Status::Synced`].
@@ -244,7 +310,7 @@ impl Document {
     /// The status after the timeout, or at once [`Status::Deleted`].
     pub fn wait_synced(&self, timeout: Duration) -> Result<(), Status> {
         let is_pending = |state: &mut State| !matches!(state.status, Status::Synced | Status::Deleted);
-        let waited = self.0.status_changed.wait_timeout_while(lock(&self.0.state), timeout, is_pending);
+        let waited = self.replica.status_changed.wait_timeout_while(lock(&self.replica.state), timeout, is_pending);
         match &waited.unwrap_or_else(PoisonError::into_inner).0.status {
             Status::Synced => Ok(()),
             other => Err(other.clone()),
@@ -255,7 +321,7 @@ impl Document {
     #[must_use]
     pub fn subscribe(&self) -> Receiver<Event> {
         let (sender, receiver) = channel();
-        lock(&self.0.state).subscribers.push(sender);
+        lock(&self.replica.state).subscribers.push(sender);
         receiver
     }
 }

@@ -4,6 +4,7 @@
 mod collection;
 mod connection;
 mod copies;
+mod device;
 mod document;
 mod listing;
 mod options;
@@ -19,7 +20,7 @@ pub use collection::{Collection, CollectionError};
 pub use crdt;
 pub use crdt::hub::{DeviceError, Peer, Problem, ProblemKind, Status};
 pub use crdt::{ChangeEvent, ChangeKind, Json, OpenError, PathSegment, Unit};
-pub use document::{Document, Event};
+pub use document::{Document, Event, TypedDocument};
 pub use listing::CollectionEvent;
 pub use options::Options;
 pub use serde_json::{Value, json};
@@ -42,10 +43,44 @@ struct Shared {
     error: Mutex<Option<String>>,
 }
 
+/// The typed documents of a [`Client`], which dereferences to this so that `client.open` differs from `Client::open`.
+pub struct TypedDocuments {
+    shared: Arc<Shared>,
+}
+
+impl fmt::Debug for TypedDocuments {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TypedDocuments").finish_non_exhaustive()
+    }
+}
+
+impl TypedDocuments {
+    /// Opens the local copy of a key's document as an `S`, which starts empty, and syncs it until [`Client::close`]. `S` is a
+    /// [derived struct](crdt::Crdt) or any other type of `crdt`. The nodes need no code for it.
+    ///
+    /// # Errors
+    /// If the copy is damaged, holds JSON or cannot be read, if a handle with another type exists, or if another client has
+    /// it open.
+    pub fn open<S>(&self, key: &str) -> Result<TypedDocument<S>, OpenError>
+    where
+        S: crdt::StoreBytes<Actor = crdt::ActorId> + Send + 'static,
+    {
+        Copies::open(&self.shared.copies, key)
+    }
+}
+
+impl std::ops::Deref for Client {
+    type Target = TypedDocuments;
+
+    fn deref(&self) -> &TypedDocuments {
+        &self.typed
+    }
+}
+
 /// The documents in one directory, and their connection to a cluster. Dropping it ends the connection.
 pub struct Client {
     directory: PathBuf,
-    shared: Arc<Shared>,
+    typed: TypedDocuments,
     is_online: Option<watch::Sender<bool>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -76,15 +111,15 @@ impl Client {
             runtime.block_on(connect);
             runtime.shutdown_background();
         })?;
-        Ok(Self { directory, shared, is_online: Some(is_online), thread: Some(thread) })
+        Ok(Self { directory, typed: TypedDocuments { shared }, is_online: Some(is_online), thread: Some(thread) })
     }
 
     /// Opens the local copy of a key's document, which starts as `null`, and syncs it until [`Self::close`].
     ///
     /// # Errors
-    /// If the copy is damaged or cannot be read, or another client has it open.
+    /// If the copy is damaged, typed or cannot be read, or another client has it open.
     pub fn document(&self, key: &str) -> Result<Document, OpenError> {
-        lock(&self.shared.copies).open(key).map(Document)
+        Copies::open(&self.shared.copies, key)
     }
 
     /// Opens the collection of the documents with a prefix, and keeps all of them on this device until

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
+use tokio::io::DuplexStream;
 use tokio_tungstenite::tungstenite::http::Uri;
 
 type Tokens = dyn Fn() -> Result<String, Box<dyn std::error::Error + Send + Sync>> + Send + Sync;
+
+type Connect = dyn Fn() -> DuplexStream + Send + Sync;
 
 /// The settings of a [`Client`](crate::Client).
 #[derive(Clone)]
@@ -14,6 +17,7 @@ pub struct Options {
     pub(crate) token: Option<Arc<Tokens>>,
     pub(crate) tls: Option<Arc<rustls::ClientConfig>>,
     pub(crate) is_online: bool,
+    pub(crate) in_process: Option<Arc<Connect>>,
 }
 
 impl fmt::Debug for Options {
@@ -25,7 +29,14 @@ impl fmt::Debug for Options {
 impl Options {
     /// Creates the options for these nodes, such as `ws://127.0.0.1:8001/sync`. They are tried in order.
     pub fn new(nodes: impl IntoIterator<Item: Into<String>>) -> Self {
-        Self { nodes: nodes.into_iter().map(Into::into).collect(), token: None, tls: None, is_online: true }
+        let nodes = nodes.into_iter().map(Into::into).collect();
+        Self { nodes, token: None, tls: None, is_online: true, in_process: None }
+    }
+
+    /// Creates the options for a node in this process. `connect` returns a stream whose other end it serves.
+    #[doc(hidden)]
+    pub fn in_process(connect: impl Fn() -> DuplexStream + Send + Sync + 'static) -> Self {
+        Self { in_process: Some(Arc::new(connect)), ..Self::new(["ws://embedded"]) }
     }
 
     /// Sets the source of tokens. It is called before each connection, and again while a document is forbidden. It may block.

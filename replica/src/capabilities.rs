@@ -89,8 +89,10 @@ impl Capabilities {
     pub const SLOT_MOVES: Self = Self(536_870_912);
     /// Writes and indexes the entries of [change feeds](crate::Core::set_feeds).
     pub const FEEDS: Self = Self(1_073_741_824);
+    /// Its application merges documents that hold a type of an app.
+    pub const TYPED_DOCUMENTS: Self = Self(2_147_483_648);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::FEEDS.with_earlier();
+    pub const OURS: Self = Self::TYPED_DOCUMENTS.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 

@@ -5,6 +5,14 @@
 //! driver, also called the shell, runs both: the server with sockets and disks, or the simulator (`replica::sim`,
 //! feature `world`) from one seed. To build a service on them, implement [`Application`] and [`Procedures`].
 //!
+//! | To | Use |
+//! |---|---|
+//! | write a service: commands, and procedures that run at a key's coordinator | [`service`] |
+//! | run nodes on your own sockets and storage | [`driver`] |
+//! | test either on a simulated cluster | `sim`, with the feature `world` |
+//!
+//! Every item of these is also exported at the root.
+//!
 //! # Data model
 //!
 //! The key space is divided into [`PARTITIONS`] partitions, each with its own owners and one causal clock. A key is a
@@ -77,57 +85,86 @@ mod residual;
 #[cfg(feature = "world")]
 pub mod sim;
 mod store;
+#[doc(hidden)]
 pub mod wal;
 
 #[cfg(feature = "world")]
 #[doc(hidden)]
 pub use sim as world;
 
+#[doc(hidden)]
 pub use application::{Application, Ask, Next, Service, Step};
+#[doc(hidden)]
 pub use capabilities::Capabilities;
+#[doc(hidden)]
 pub use cluster::interface::{ClusterAction, Gossip};
+#[doc(hidden)]
 pub use cluster::{Cluster, FULL_MESH_NODES, SILENCE_MS};
+#[doc(hidden)]
 pub use cluster_metadata::{
     Decisions, MAX_DECISION_BYTES, MAX_DECISION_NAME_BYTES, MAX_DECISIONS, MAX_DECISIONS_BYTES, Undecided,
 };
+#[doc(hidden)]
 pub use context::{Context, MAX_RUN_EVENTS};
+#[doc(hidden)]
 pub use core::{
     Action, Brief, Contents, Core, CrossCall, CrossJob, CrossJobResult, Crossed, Declined, Durability, Event, Executed,
     HedgeCount, HintStats, Job, JobOutcome, JobResult, LAST_WORDS_MS, MergeReport, Now, ReadBudget, RequestId,
     Reservation, RetryPolicy, Settings, SoleWrites, TICK_MS, TableUsage, Turn, Usage, ZoneLag,
 };
+#[doc(hidden)]
 pub use coverage::Sweep;
+#[doc(hidden)]
 pub use detector::HEARTBEAT_MS;
+#[doc(hidden)]
 pub use detector::{Detector, MAX_STRETCH_PERCENT, Opinion, Swim, Word};
+#[doc(hidden)]
 pub use duplicate_id::{Callers, Objection, REFUSED_MS};
+#[doc(hidden)]
 pub use error::{DAMAGED, StoreError};
+#[doc(hidden)]
 pub use hash_tree::{FANOUT, HashTree, LEAVES};
+#[doc(hidden)]
 pub use id::{Actor, Cell, ClusterId, Dot, Entry, Incarnation, NodeId, PARTITIONS, PartitionId, SLOTS, Seen};
+#[doc(hidden)]
 pub use layout::{
     DEFAULT_REPLICAS, Layout, LayoutChange, Layouts, MAX_REPLICAS, Member, Members, PartitionSet, Presence, Proposal,
     Refused, Replicas, View,
 };
+#[doc(hidden)]
 pub use message::{
     Bundle, Change, ClockNote, Compared, Comparison, Cursor, Delivery, KeyState, Message, MissingKeys, Page,
     StatedCell, StreamedRange, Ticket,
 };
+#[doc(hidden)]
 pub use model::namespace::Namespace;
+#[doc(hidden)]
 pub use model::place::{CellId, CellKind, Counts, Place};
+#[doc(hidden)]
 pub use model::position::Position;
+#[doc(hidden)]
 pub use operation::{
     Answer, ByteString, Exposure, Failure, Found, KeyCount, Observed, Operation, OwnerReport, PeerEntropy, Read,
     Request, Write, Written,
 };
+#[doc(hidden)]
 pub use pack::bundle::Items;
+#[doc(hidden)]
 pub use partition::procedure::{Mapped, NoProcedures, Procedures};
+#[doc(hidden)]
 pub use partition::{
     Applied, Evictable, Evicted, EvictionCandidate, FeedChange, FeedGap, FeedPage, FeedPosition, Keys, Locate,
     MergeNote, Noted, Replay, Start, VisitCell, VisitValues, WriteNote, introduce_anew,
 };
+#[doc(hidden)]
 pub use placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Move, Owners, Plan, Role, plan};
+#[doc(hidden)]
 pub use quorum::{AckLevel, Holder, Locality, Part, Quorum, QuorumKind, Receipt};
+#[doc(hidden)]
 pub use record::{CellState, KeyHash, LOG_KEY_BYTES, NEVER, partition_of_record};
+#[doc(hidden)]
 pub use residual::Residual;
+#[doc(hidden)]
 pub use store::{Batch, BatchSeq, MemoryStore, Store, Visit, merge_scan, prefix_end, removed_prefix};
 
 // Aliases for renamed items.
@@ -136,3 +173,33 @@ pub use crate::{
     AckLevel as Medium, Exposure as Tells, HEARTBEAT_MS as BEAT_MS, HintStats as Standing, ReadBudget as Scales,
     Reservation as Weight, RetryPolicy as Repeats,
 };
+
+/// The items that a service is written with: requests, answers and procedures.
+pub mod service {
+    #[doc(inline)]
+    pub use crate::{
+        application::{Application, Ask, Next, Service, Step},
+        coverage::Sweep,
+        model::place::{CellId, CellKind},
+        operation::{Answer, ByteString, Failure, Found, Operation, Read, Request, Write, Written},
+        partition::Keys,
+        partition::procedure::{Mapped, Procedures},
+        quorum::{Quorum, QuorumKind},
+        record::CellState,
+    };
+}
+
+/// The items that a driver runs nodes with: the two state machines, their identities, and storage.
+pub mod driver {
+    #[doc(inline)]
+    pub use crate::{
+        cluster::Cluster,
+        cluster::interface::{ClusterAction, Gossip},
+        core::{Action, Core, Event, Now, RequestId, Settings, TICK_MS},
+        error::StoreError,
+        id::{Actor, Incarnation, NodeId, PARTITIONS, PartitionId},
+        layout::{DEFAULT_REPLICAS, Member, PartitionSet, View},
+        message::Message,
+        store::{Batch, MemoryStore, Store},
+    };
+}

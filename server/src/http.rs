@@ -41,6 +41,7 @@ use crate::config::MAX_VALUE_BYTES;
 use crate::error::Error;
 use crate::http::commands::Commands;
 use crate::http::concurrency_limit::ConcurrencyLimit;
+pub(crate) use crate::http::sync::serve_local_devices;
 use crate::net::tls::{Duplex, TLS_TIMEOUT};
 use crate::node::Node;
 use crate::node::drain::{Drain, Stage};

@@ -73,18 +73,24 @@ pub use crate::os::clock::{wall, wall_ms};
 pub struct Node {
     // The process
     /// Its id.
+    #[doc(hidden)]
     pub id: NodeId,
     /// The flags it was started with.
+    #[doc(hidden)]
     pub options: ServeOptions,
     /// The settings that can change at run time.
+    #[doc(hidden)]
     pub config: Config,
     /// The embedding application's procedures, which run at a key's coordinator.
+    #[doc(hidden)]
     pub application: Arc<dyn Procedures>,
     /// The start time.
+    #[doc(hidden)]
     pub started: Instant,
     /// Notified to shut the node down.
     pub stop: tokio::sync::Notify,
     /// The progress of the shutdown.
+    #[doc(hidden)]
     pub drain: Drain,
     pub(crate) workers: Vec<WorkerHandle>,
     pub(crate) tasks: tasks::Tasks,
@@ -92,12 +98,15 @@ pub struct Node {
     // The cluster
     pub(crate) membership: Membership,
     /// The links to other nodes.
+    #[doc(hidden)]
     pub peers: Peers,
     /// The TLS certificates for clients and peers.
+    #[doc(hidden)]
     pub certificates: Certificates,
 
     // Stored data
     /// Its disk.
+    #[doc(hidden)]
     pub disk: Disk,
     pub(crate) storage: Storage,
     pub(crate) snapshots: tokio::sync::watch::Sender<snapshots::Snapshots>,
@@ -105,26 +114,35 @@ pub struct Node {
     pub(crate) is_loading: AtomicBool,
     pub(crate) memory: Memory,
     /// The memory held by reads that wait for other nodes.
+    #[doc(hidden)]
     pub read_budget: ReadBudget,
     /// A second handle to `read_budget`, under its released name.
+    #[doc(hidden)]
     #[doc(hidden)]
     pub scales: ReadBudget,
 
     // The keyspace
     /// The mapping of keys to slots.
+    #[doc(hidden)]
     pub slots: Slots,
     /// Default request options by key prefix.
+    #[doc(hidden)]
     pub buckets: Buckets,
     pub(crate) feeds: feeds::NodeFeeds,
     /// The keys that seal context tokens.
+    #[doc(hidden)]
     pub seals: Seals,
     /// Function libraries.
+    #[doc(hidden)]
     pub functions: Functions,
     /// The script cache.
+    #[doc(hidden)]
     pub scripts: Scripts,
     /// Scan cursors.
+    #[doc(hidden)]
     pub cursors: Cursors,
     /// The last stream entry id that it issued.
+    #[doc(hidden)]
     pub last_given: LastGiven,
     /// Consumer groups that are known to have no late entries.
     pub(crate) searches: SearchCache,
@@ -133,41 +151,57 @@ pub struct Node {
 
     // Clients
     /// Users and permissions.
+    #[doc(hidden)]
     pub acl: Acl,
     /// Connected clients.
+    #[doc(hidden)]
     pub clients: Clients,
     /// The next client id.
+    #[doc(hidden)]
     pub next_client: AtomicU64,
     /// The state of `CLIENT PAUSE`.
+    #[doc(hidden)]
     pub pause: Pause,
     /// Blocked clients.
+    #[doc(hidden)]
     pub waiting_clients: WaitingClients,
     pub(crate) absent_watches: AbsentWatches,
     pub(crate) master_names: failover::MasterNames,
     /// Pub/sub subscriptions.
+    #[doc(hidden)]
     pub pubsub: PubSub,
     /// The enabled keyspace notifications.
+    #[doc(hidden)]
     pub notifications: Arc<Notifications>,
     /// The table for client-side caching.
+    #[doc(hidden)]
     pub tracking: Tracking,
     /// Clients that run `MONITOR`.
+    #[doc(hidden)]
     pub monitors: Monitors,
     pub(crate) sync: DeviceSync,
     /// The HTTP address, if any.
+    #[doc(hidden)]
     pub http_address: Option<SocketAddr>,
     /// The address for TLS clients, if any.
+    #[doc(hidden)]
     pub tls_address: Option<SocketAddr>,
     /// The HTTPS address, if any.
+    #[doc(hidden)]
     pub https_address: Option<SocketAddr>,
 
     // Statistics
     /// The counters of `INFO`.
+    #[doc(hidden)]
     pub stats: Stats,
     /// Command latencies.
+    #[doc(hidden)]
     pub latencies: Latencies,
     /// The slow log.
+    #[doc(hidden)]
     pub slow_log: SlowLog,
     /// The number of merges at this node that changed something.
+    #[doc(hidden)]
     pub merges: AtomicU64,
 }
 
@@ -205,6 +239,7 @@ pub struct Running {
     pub client_address: SocketAddr,
 }
 
+#[doc(hidden)]
 impl Node {
     /// Returns the number of workers.
     #[must_use]

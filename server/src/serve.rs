@@ -1,6 +1,7 @@
 //! The life cycle of a node: start-up, recovery, background tasks and shutdown.
 
 mod embed;
+pub(crate) mod embedded;
 mod eviction;
 mod membership;
 pub(crate) mod network;

@@ -45,5 +45,6 @@ struct Readme;
 
 // The page embeds the server, which only this feature links.
 #[cfg(all(doctest, feature = "released"))]
+#[doc = include_str!("../../docs/tutorial.md")]
 #[doc = include_str!("../../docs/how-to.md")]
 struct HowTo;

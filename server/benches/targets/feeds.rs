@@ -131,11 +131,9 @@ fn collection(directory: &Path) {
         assert_eq!(notes.keys().len(), DOCUMENTS);
         let took = began.elapsed();
         std::thread::sleep(Duration::from_secs(5));
-        let pulls = client.info("cmdstat_dot.pull");
-        println!(
-            "feed-collection-{name}\t{took:.1?}, {}\t\t",
-            pulls.split(',').next().unwrap_or_default().replace("calls=", "pulls: ")
-        );
+        let stats = client.run("INFO commandstats");
+        let pulls = stats.split("cmdstat_dot.pull:calls=").nth(1).and_then(|rest| rest.split(',').next());
+        println!("feed-collection-{name}\t{took:.1?}, pulls: {}\t\t", pulls.unwrap_or("0"));
         drop((device, notes));
         repeat(&mut client, 0..10, |n| format!("JSON.SET notes:{{ann}}:{n} $.title 1"));
     }

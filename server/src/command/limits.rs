@@ -131,7 +131,14 @@ impl Dump {
             }
             Contents::Json(text) => {
                 require_documents(node)?;
-                parse_json(&text.0, node)?;
+                match document::split_state(&text.0) {
+                    (_, Some(state)) => {
+                        node.require(Capabilities::TYPED_DOCUMENTS, "has no typed documents")?;
+                        // Base64 adds a third, and the stored form may be smaller.
+                        check_document(state.len() / 2, node)?;
+                    }
+                    (json, None) => drop(parse_json(json, node)?),
+                }
             }
             Contents::Stream(entries) => {
                 cells = entries.len();

@@ -16,15 +16,47 @@ use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use crdt::hub::SUBPROTOCOL;
+use hyper_util::rt::TokioIo;
+use tokio::io::DuplexStream;
+use tokio::sync::mpsc::unbounded_channel;
+use tokio::task::LocalSet;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
 use crate::acl::tokens::Grant;
+use crate::error::Error;
 use crate::http::App;
 use crate::http::headers::header_items;
 use crate::http::problem::{Problem, problem};
 use crate::node::Node;
 
 pub(super) const PATH: &str = "/sync";
+/// The buffer between the node and a device in its own process.
+const LOCAL_BUFFER_BYTES: usize = 64 * 1024;
+
+/// Starts a thread that serves devices in this process, which may do anything, and returns the function that connects one.
+/// The thread ends when that is dropped.
+pub(crate) fn serve_local_devices(node: Arc<Node>) -> Result<impl Fn() -> DuplexStream + Send + Sync, Error> {
+    let (sender, mut streams) = unbounded_channel::<DuplexStream>();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::Thread)?;
+    let serve = move || {
+        LocalSet::new().block_on(&runtime, async {
+            while let Some(stream) = streams.recv().await {
+                tokio::task::spawn_local(connection::serve(
+                    Box::new(stream),
+                    Ok(Grant::unrestricted()),
+                    Arc::clone(&node),
+                ));
+            }
+        });
+    };
+    std::thread::Builder::new().name("local-devices".to_owned()).spawn(serve).map_err(Error::Thread)?;
+    Ok(move || {
+        let (ours, theirs) = tokio::io::duplex(LOCAL_BUFFER_BYTES);
+        // If the thread has ended, the device finds its stream closed.
+        let _ = sender.send(ours);
+        theirs
+    })
+}
 
 fn is_local(origin: &str) -> bool {
     let host = origin.parse::<Uri>().ok().and_then(|uri| uri.host().map(str::to_owned)).unwrap_or_default();
@@ -92,7 +124,7 @@ pub(super) async fn upgrade(
             let is_authorized = u64::from(grant.is_ok());
             node.sync.devices.refused.fetch_add(1 - is_authorized, Relaxed);
             node.sync.devices.connected.fetch_add(is_authorized, Relaxed);
-            connection::serve(stream, grant, Arc::clone(&node)).await;
+            connection::serve(Box::new(TokioIo::new(stream)), grant, Arc::clone(&node)).await;
             node.sync.devices.connected.fetch_sub(is_authorized, Relaxed);
         }
         drop(permit);

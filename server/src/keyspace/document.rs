@@ -25,7 +25,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::keyspace::document::compaction::Mark;
 
 pub(crate) use cache::{Documents, Extent, OpenDocument};
-pub(crate) use value::{create, text_in};
+pub(crate) use value::{create, split_state, text_in};
 
 const PART: u8 = b'j';
 /// The names of the other notes.

@@ -16,6 +16,7 @@ use crate::peer::CreditGuard;
 use crate::peer::transit::TransitDelay;
 use crate::storage::disk::Progress;
 
+#[doc(hidden)]
 impl Node {
     /// Sends a request to the replicas, as a client's command does. Works from any thread and runtime.
     pub fn ask(&self, request: Request) -> impl Future<Output = Answer> + Send + use<> {

@@ -64,6 +64,7 @@ impl Membership {
     }
 }
 
+#[doc(hidden)]
 impl Node {
     /// The incarnation it mints under.
     #[must_use]

@@ -283,11 +283,12 @@ fn idle_stream_is_sent_a_cursor_that_has_passed_deletions_outside_its_prefix() {
     let (mut client, http) = (node.client(), Http::of(&node));
     client.run("DOT.BUCKET SET n: FEED 1s");
     let stream = http.begin(b"GET /changes?prefix=n:%7Bt%7Da HTTP/1.0\r\n\r\n");
-    let mut ids = BufReader::new(stream).lines().filter_map(|line| line.unwrap().strip_prefix("id: ").map(str::to_owned));
+    let mut ids =
+        BufReader::new(stream).lines().filter_map(|line| line.unwrap().strip_prefix("id: ").map(str::to_owned));
     let first = ids.next().unwrap();
     client.run_all("MULTI; SET n:{t}b 1; DEL n:{t}b; EXEC");
     let second = ids.next().unwrap();
-    until(|| client.call(&["DOT.CHANGES", "n:{t}a", &first]).contains("RESET"));
+    until(|| node.client().call(&["DOT.CHANGES", "n:{t}a", &first]).contains("RESET"));
     assert!(!client.call(&["DOT.CHANGES", "n:{t}a", &second]).contains("RESET"));
 }
 

@@ -34,7 +34,7 @@ pub(crate) fn open(directory: &Path, options: Options, key: &str) -> (Client, Do
 }
 
 #[track_caller]
-pub(crate) fn until_failed(document: &Document, kind: ProblemKind) {
+pub(crate) fn until_failed(document: &Document<impl crdt::hub::Content + 'static>, kind: ProblemKind) {
     until(|| matches!(document.status(), Status::Failed(problem) if problem.kind == kind));
 }
 

@@ -67,5 +67,6 @@ mod sync_tokens;
 mod test_ca;
 mod tls_tools;
 mod tracking;
+mod typed_documents;
 mod web_page_and_openapi;
 mod zones;

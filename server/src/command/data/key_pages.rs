@@ -35,7 +35,7 @@ pub(crate) fn page_of_conflicts(from: KeyHash, count: u32, keys: &Keys<'_, '_>, 
     for (key, kind) in all {
         let has_conflict = match kind {
             CellKind::Document if keys.read(&key.0, &Read::Summary)?.kinds_present == 1 => {
-                !node.document(&key.0, keys)?.json().paths_with_conflicts().is_empty()
+                !node.document(&key.0, keys)?.hub.paths_with_conflicts().is_empty()
             }
             _ => with_siblings.contains(&key),
         };

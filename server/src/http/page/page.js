@@ -472,15 +472,16 @@ async function contents(key, known) {
 
 /** A document's value, and the places that have siblings, each with a button that keeps it. */
 async function jsonDocument(key) {
-  const { siblings } = await command("DOT.GET", key);
+  const { siblings, fields } = await command("DOT.GET", key);
   const places = [...new Set(siblings.map((sibling) => sibling.path))].slice(0, ROWS_SHOWN);
   const choice = (path) => [element("p", { class: "warn" }, `${path} has siblings from concurrent writes.`),
     ...siblings.filter((sibling) => sibling.path === path).slice(0, SIBLINGS_SHOWN).map(({ value }) =>
-      element("div", { class: "sibling" }, element("pre", {}, shown(value)), element("button", {
+      element("div", { class: "sibling" }, element("pre", {}, shown(value)), fields ? "" : element("button", {
         type: "button", onclick: () => change(key, () => command("DOT.RESOLVE", key, "VALUE", value, "PATH", path)),
       }, "keep this one")))];
   const text = await command("JSON.GET", key, "INDENT", "  ", "NEWLINE", "\n", "SPACE", " ");
-  return [...places.flatMap(choice), element("div", { class: "scrolls" }, element("pre", {}, shown(text)))];
+  const typed = fields ? [element("p", { class: "quiet" }, "This document holds a type of an app. Only its devices can edit it.")] : [];
+  return [...typed, ...places.flatMap(choice), element("div", { class: "scrolls" }, element("pre", {}, shown(text)))];
 }
 
 /** Hashes, sets, sorted sets, lists and streams (the latest first) as tables. */

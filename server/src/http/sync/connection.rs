@@ -10,8 +10,8 @@ use bytes::Bytes;
 use crdt::hub::{Opening, Problem, ProblemKind};
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt as _, StreamExt as _};
-use hyper::upgrade::Upgraded;
-use hyper_util::rt::TokioIo;
+use replica::Capabilities;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::{Instant, interval_at, sleep, sleep_until, timeout};
@@ -51,16 +51,19 @@ const INVALID: u16 = 1002;
 const TOO_LARGE: u16 = 1009;
 const UNAUTHORIZED: u16 = 4001;
 
-type Socket = WebSocketStream<TokioIo<Upgraded>>;
+pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
+
+type Socket = WebSocketStream<Box<dyn Stream>>;
 /// The code and reason with which to close, unless the connection is gone.
 type CloseReason = Option<(u16, String)>;
 
-pub(super) async fn serve(stream: Upgraded, grant: Result<Grant, String>, node: Arc<Node>) {
+pub(super) async fn serve(stream: Box<dyn Stream>, grant: Result<Grant, String>, node: Arc<Node>) {
     let limit_bytes = (node.config.max_document_bytes.get() as usize + size_of::<Handle>()).max(MIN_MESSAGE_LIMIT);
     let config = WebSocketConfig::default().read_buffer_size(2_048).write_buffer_size(0);
     let config = config.max_message_size(Some(limit_bytes)).max_frame_size(Some(limit_bytes));
-    let (mut sink, mut source) =
-        Socket::from_raw_socket(TokioIo::new(stream), Role::Server, Some(config)).await.split();
+    let (mut sink, mut source) = Socket::from_raw_socket(stream, Role::Server, Some(config)).await.split();
     let end = match grant {
         Err(why) => Some((UNAUTHORIZED, why)),
         Ok(grant) => {
@@ -178,6 +181,10 @@ fn open<'d>(
         }
         if check_name(&device.node, &key).is_err() {
             return Err(ProblemKind::TooLarge.because("the key is longer than max-key-bytes"));
+        }
+        if subscription.is_typed() && !device.node.peers.all_have(Capabilities::TYPED_DOCUMENTS) {
+            let why = "a node of this cluster runs an earlier release that has no typed documents: upgrade it first";
+            return Err(ProblemKind::Unavailable.because(why));
         }
         if documents.len() >= MAX_DOCUMENTS {
             return Err(ProblemKind::TooLarge.because(format!("a connection can have {MAX_DOCUMENTS} documents open")));

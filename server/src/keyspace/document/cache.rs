@@ -117,6 +117,10 @@ impl OpenDocument<'_> {
         keys: &mut Keys<'_, '_>,
         change: impl FnOnce(&mut Edit<'_, Json>) -> Result<(), EditError>,
     ) -> Result<(), Failure> {
+        if self.hub.is_typed() {
+            let why = "WRONGTYPE the document holds a type of an app, and only its devices can edit it";
+            return Err(Failure::Application(why.into()));
+        }
         let is_creation = extent == Extent::Whole && self.exists();
         let stored = self.write(extent != Extent::Removals, keys, |document, author, keys| {
             let part = document.hub.edit(author, keys.now_ms(), change).map_err(failure)?;

@@ -54,7 +54,8 @@ impl Output {
     /// Writes a value, and returns its type.
     fn contents(&mut self, contents: &Contents, version: u16) -> u8 {
         match contents {
-            Contents::String(value) | Contents::Json(value) => self.string(&value.0),
+            Contents::String(value) => self.string(&value.0),
+            Contents::Json(text) => self.string(crate::keyspace::document::split_state(&text.0).0),
             Contents::List(all) | Contents::Set(all) => self.repeated(all.iter(), |out, item| out.string(&item.0)),
             Contents::Hash(all) => self.repeated(all.iter(), |out, (field, value)| {
                 out.string(&field.0);

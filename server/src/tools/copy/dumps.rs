@@ -76,7 +76,9 @@ pub(in crate::tools) fn put_dump(key: &[u8], dump: &Dump, to: &mut dyn Sink) -> 
             commands
         }
         Contents::Stream(cells) => stream(key, cells),
-        Contents::Json(text) => vec![argv([&b"JSON.SET"[..], key, b"$", &text.0])],
+        Contents::Json(text) => {
+            vec![argv([&b"JSON.SET"[..], key, b"$", crate::keyspace::document::split_state(&text.0).0])]
+        }
     };
     let is_in_parts = commands.len() > 1 || commands.iter().flatten().map(Vec::len).sum::<usize>() > PART_BYTES;
     if is_in_parts {

@@ -1,6 +1,7 @@
 //! The commands that read documents.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crdt::{AwMap, Json};
@@ -281,15 +282,19 @@ pub(in crate::command) fn read_siblings(key: &[u8], path: Option<&[u8]>, scope: 
     read_then(read_request(&words, scope, node), node, |found, _| decode_reply(&found.said.0).into())
 }
 
-/// Replies in the shape of `DOT.GET`. A document has no context, because `DOT.RESOLVE` replaces its siblings.
+/// Replies in the shape of `DOT.GET`. A document has no context, because `DOT.RESOLVE` replaces its siblings. A typed one
+/// also has its fields.
 fn siblings(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let path = Path::optional(arguments, 0)?;
     let document = open(arguments.get(1), keys, node)?;
     let root = document.json();
-    let is_shown = |json: &Json| path.is_singular() || json.has_conflict();
+    let is_typed = document.hub.has_typed();
+    let typed_conflicts = BTreeSet::from_iter(if is_typed { document.hub.paths_with_conflicts() } else { Vec::new() });
+    let is_shown =
+        |(place, json): &(Vec<_>, &Json)| path.is_singular() || json.has_conflict() || typed_conflicts.contains(place);
     let places = match arguments.len() {
-        2 => root.paths_with_conflicts(),
-        _ => path.find(root).into_iter().filter(|(_, json)| is_shown(json)).map(|(place, _)| place).collect(),
+        2 => document.hub.paths_with_conflicts(),
+        _ => path.find(root).into_iter().filter(is_shown).map(|(place, _)| place).collect(),
     };
     let describe = |place: &[_], value: Value| {
         Reply::map([
@@ -297,8 +302,9 @@ fn siblings(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
             (Reply::bulk("path"), Reply::bulk(text_of(place))),
         ])
     };
-    let values = places
-        .iter()
-        .flat_map(|place| root.at(place).into_iter().flat_map(Json::conflicts).map(|it| describe(place, it)));
-    Ok(Reply::map([(Reply::bulk("context"), Reply::Null), (Reply::bulk("siblings"), Reply::Array(values.collect()))]))
+    let values =
+        places.iter().flat_map(|place| document.hub.conflicts(place).into_iter().map(|it| describe(place, it)));
+    let fields = document.hub.is_typed().then(|| (Reply::bulk("fields"), Reply::bulk(root.to_value().to_string())));
+    let reply = [(Reply::bulk("context"), Reply::Null), (Reply::bulk("siblings"), Reply::Array(values.collect()))];
+    Ok(Reply::Map(reply.into_iter().chain(fields).collect()))
 }
