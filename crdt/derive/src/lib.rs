@@ -135,7 +135,7 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
     let docs = idents.iter().map(|ident| format!("Descends into the field `{ident}`."));
     let doc = format!("The accessors of a [`{name}`] during an edit.");
     let copies = match plain.is_empty() {
-        true => quote!(::crdt::__by_field!({ #(#idents)* #unknown } copies);),
+        true => quote!(::crdt::__by_field!({ #(#idents)* #unknown } copies removed_by);),
         false => quote!(
             fn part(&self, _: &::crdt::causal::CausalContext<#actor>) -> Self {
                 ::std::unreachable!()
@@ -151,7 +151,7 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
 
             const HAS_PAYLOADS: bool = true;
 
-            ::crdt::__by_field!({ #(#idents)* #unknown } agrees join join_delta group visitors shows clear removed_by revert);
+            ::crdt::__by_field!({ #(#idents)* #unknown } agrees join join_delta group visitors shows clear revert);
             #copies
         }
 

@@ -187,14 +187,13 @@ fn device_that_was_rolled_back_keeps_both_sides_of_its_fork() {
     node.sync(&mut device);
     storage.replace(&earlier).unwrap();
     let mut device = device_as(Unnoticed(storage), 2);
+    // The clock stands still, so only a later edit wins by its timestamp. It also records the increment that it replaces.
+    device.edit(|board| board.budget().add(5)).unwrap();
     add(&mut device, "new", 3);
     node.sync(&mut device);
     let mut titles: Vec<&str> = device.order.iter().map(|task| task.title.value().unwrap().as_str()).collect();
     titles.sort_unstable();
-    assert_eq!(
-        (device.status(), titles, device.budget.value()),
-        (Status::Synced, vec!["common", "lost", "new"], Some(3))
-    );
+    assert_eq!((device.status(), titles, device.budget.value()), (Status::Synced, vec!["common", "lost", "new"], Some(3)));
     assert_eq!(node.hub.json().to_value()["order"].as_array().unwrap().len(), 3);
 }
 

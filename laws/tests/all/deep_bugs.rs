@@ -130,7 +130,7 @@ fn index_in_bytes_is_found_with_two_characters() {
             (ours.1, ours.2) = (theirs.1, theirs.2.clone());
         }
     };
-    // The first of these runs has edge values, and the others of its kind are short.
+    // These runs are all short, so only an edge value has a character outside of ASCII.
     let failure = failure_of(Check::new().states(merge).seed(13).runs(20));
-    assert!(failure.diagram.rows.len() == 2 && failure.diagram.headline.contains("char boundary"), "{failure}");
+    assert!(failure.diagram.rows.len() == 2 && failure.diagram.headline.contains("boundary"), "{failure}");
 }

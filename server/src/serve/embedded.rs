@@ -4,10 +4,12 @@ use std::net::SocketAddr;
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use clap::{Args as _, FromArgMatches as _};
 use client::{Client, Options};
+use replica::View;
 use tempfile::TempDir;
 
 use crate::config::ServeOptions;
@@ -19,6 +21,16 @@ use crate::peer::fault::Faults;
 
 /// The directory, inside the data directory, with the application's copies of documents.
 const COPIES: &str = "documents";
+/// The longest waits for the other members: at the start, and before a netsplit is injected.
+const START_WAIT: Duration = Duration::from_secs(3);
+const ISOLATION_WAIT: Duration = Duration::from_secs(30);
+
+fn wait_for_members(node: &Node, limit: Duration) {
+    let (began, is_whole) = (Instant::now(), |view: &View| view.members.current().all(|(it, _)| view.alive.contains(it)));
+    while !is_whole(&node.view()) && began.elapsed() < limit {
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
 
 /// The settings of an [`Embedded`] node. It starts in memory, on free ports of 127.0.0.1, and as a cluster of its own.
 #[derive(Debug)]
@@ -93,12 +105,14 @@ impl Builder {
         }
     }
 
-    /// Starts the node, and returns once it has joined and accepts connections.
+    /// Starts the node. It returns once the node accepts connections and reaches the other members, for which it waits up to
+    /// three seconds.
     ///
     /// # Errors
     /// An [`Error`] that says why the node cannot start.
     pub fn start(self) -> Result<Embedded, Error> {
         let running = Node::start(self.0?)?;
+        wait_for_members(&running.node, START_WAIT);
         let options = &running.node.options;
         let failed = |why: io::Error| Error::Directory(options.data.join(COPIES), why);
         let temporary = options.is_in_memory().then(tempfile::tempdir).transpose().map_err(failed)?;
@@ -169,6 +183,10 @@ impl Embedded {
     pub fn set_isolated(&self, is_isolated: bool) {
         let node = self.node();
         assert!(node.options.faults, "a node can be isolated only if it was built with `faults()`");
+        if is_isolated {
+            // A member that has not heard of this node would take neither the fault nor its end.
+            wait_for_members(node, ISOLATION_WAIT);
+        }
         let cut = is_isolated.then_some(node.id).into_iter().collect();
         let change = faults::set_faults(Arc::clone(node), Faults { cut, ..Faults::default() });
         if let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() {

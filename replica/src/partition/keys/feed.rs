@@ -16,6 +16,9 @@ use crate::partition::meter::MemoryMeter;
 use crate::partition::walk::Start;
 use crate::record::{self, DotTable};
 
+/// Gets the dot and the key of an entry, and returns whether to go on.
+type VisitEntry<'v> = dyn FnMut(Dot, &[u8]) -> Result<bool, StoreError> + 'v;
+
 /// One call looks at no more entries than this, and at no more bytes of their names.
 const MAX_ENTRIES: usize = 2_048;
 const MAX_NAME_BYTES: usize = 512 * 1024;
@@ -240,7 +243,7 @@ impl Keys<'_, '_> {
         hidden_key: &[u8],
         (first, last): (Dot, Dot),
         room: &mut Room,
-        visit: &mut dyn FnMut(Dot, &[u8]) -> Result<bool, StoreError>,
+        visit: &mut VisitEntry<'_>,
     ) -> Result<Option<Dot>, StoreError> {
         let prefix = record::feed_entries(self.partition(), hidden_key);
         let mut step = |path: &[u8], record: &[u8]| -> Result<ControlFlow<Option<Dot>>, StoreError> {
