@@ -49,7 +49,7 @@ struct Transfer {
     replica: Arc<Replica>,
     /// The collections that wait for it, each with the number of its report.
     reports: Vec<(Arc<Listing>, u64)>,
-    /// Whether it has tried the other kind of document, JSON or typed.
+    /// Whether it has switched between JSON and a typed document.
     has_switched: bool,
 }
 

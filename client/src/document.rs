@@ -101,20 +101,32 @@ impl Replica {
         })
     }
 
-    /// Returns a handle to the copy as one type. The type can change while there is no handle, and the kind while the copy
-    /// holds nothing.
+    /// Returns a handle to the copy with these contents. Another type is refused while a handle exists. A JSON copy becomes
+    /// a typed one, or the other way, only if it holds no edit.
     pub(crate) fn handle<C: Content + Send + 'static>(self: &Arc<Self>) -> Result<Document<C>, OpenError> {
+        self.reopen(false)
+    }
+
+    /// Like [`Self::handle`]. With `moves_deletion`, an unsent deletion does not prevent the change, and is made again.
+    fn reopen<C: Content + Send + 'static>(self: &Arc<Self>, moves_deletion: bool) -> Result<Document<C>, OpenError> {
         let (opened_as, token) = &mut *lock(&self.opened_as);
         if *opened_as != TypeId::of::<C>() {
             if Arc::strong_count(token) > 1 {
                 return Err(OpenError::OtherType { storage: self.files.name() });
             }
             self.with(|state| {
-                let is_blank = !state.device.has_edits() && state.device.unsent() == 0;
-                if !is_blank {
+                let (is_empty, is_deleting) = (!state.device.has_edits(), state.device.unsent() > 0);
+                if !is_empty || state.device.status() == Status::Deleted {
                     state.device.save().and(state.device.store()).map_err(std::io::Error::other)?;
                 }
-                state.device = self.files.open::<C>(is_blank)?;
+                state.device = match self.files.open::<C>(false) {
+                    Err(OpenError::OtherType { .. }) if is_empty && (moves_deletion || !is_deleting) => {
+                        let mut device = self.files.open::<C>(true)?;
+                        if is_deleting { device.delete() } else { device.store() }.map_err(std::io::Error::other)?;
+                        device
+                    }
+                    opened => opened?,
+                };
                 (state.changes, state.handle) = (state.device.subscribe(), None);
                 Ok::<_, OpenError>(())
             })?;
@@ -127,7 +139,7 @@ impl Replica {
     /// Turns a JSON copy into a typed one or the other way, and returns whether it could.
     pub(crate) fn switch_kind(self: &Arc<Self>) -> bool {
         let is_json = lock(&self.opened_as).0 == TypeId::of::<Json>();
-        if is_json { self.handle::<Untyped>().is_ok() } else { self.handle::<Json>().is_ok() }
+        if is_json { self.reopen::<Untyped>(true).is_ok() } else { self.reopen::<Json>(true).is_ok() }
     }
 
     /// Runs `work`, and uploads what it has changed.

@@ -9,7 +9,7 @@ use crate::shell::{Outcome, command, in_root, run, succeeds};
 pub(crate) fn install_linters() -> Outcome {
     apt(&[("python3 --version", "python3"), ("npm --version", "npm"), ("rubocop --version", "rubocop")])?;
     npm(&["eslint", "@eslint/js", "globals", "typescript-eslint", "typescript@5.9"])?;
-    pip("ruff mypy")
+    pip("ruff mypy pycrdt==0.14.13")
 }
 
 /// Installs what the `#[ignore]` tests need.

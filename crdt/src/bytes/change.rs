@@ -255,7 +255,6 @@ impl Changes {
         self.under(PathSegment::Name(name.to_owned()), Some(field), effect);
     }
 
-    /// Adds a value to the last event.
     /// Adds an event for a field.
     pub(crate) fn push_under(&mut self, name: String, kind: ChangeKind) {
         self.path.push(PathSegment::Name(name));
@@ -263,6 +262,7 @@ impl Changes {
         self.path.pop();
     }
 
+    /// Adds a value to the last event.
     fn carry(&mut self, value: Carried) {
         self.events.last_mut().expect("an event precedes its values").carried.push(value);
     }

@@ -18,6 +18,12 @@ pub(crate) const ITEMS: u8 = 32;
 pub(crate) const FIELDS: u8 = 64;
 pub(crate) const OPAQUE: u8 = 128;
 
+/// The hash of the type of a field that is named by its position.
+const POSITIONAL: [u8; 3] = [0; 3];
+/// Separates the name of a field from that of the type in its box.
+#[cfg(feature = "hub")]
+pub(crate) const IN_BOX: char = '\t';
+
 /// The longest name of a field.
 const NAME_BYTES: usize = 128;
 /// The deepest nesting of unknown stores.
@@ -70,6 +76,7 @@ pub(crate) fn convert<S: StoreBytes, T: StoreBytes<Actor = S::Actor>>(store: &S,
 }
 
 /// Returns the names of the types of the fields of every struct in a store, or that of a type without a tagged encoding.
+/// The name of a box omits its contents, so each is listed too, after the name of its field.
 #[cfg(feature = "hub")]
 pub(crate) fn types_in<S: StoreBytes>(store: &S) -> Result<Vec<String>, String> {
     let name_by = |namer: Namer| {
@@ -79,7 +86,13 @@ pub(crate) fn types_in<S: StoreBytes>(store: &S) -> Result<Vec<String>, String> 
     };
     let mut to = StoreWriter::new(&causal::CausalContext::new());
     store.write_tagged(&mut to);
-    let names: std::collections::BTreeSet<String> = to.fields.kinds.0.iter().map(|(it, _)| name_by(*it)).collect();
+    let mut names: std::collections::BTreeSet<String> = to.fields.kinds.0.iter().map(|(it, _)| name_by(*it)).collect();
+    let has_json =
+        |id: &FieldId| to.fields.kinds.0.iter().any(|(it, kind)| *kind == id.kind && name_by(*it).contains("json("));
+    for (field, namer) in &to.fields.boxes {
+        let id = to.fields.named.get(*field).filter(|id| !has_json(id));
+        names.extend(id.map(|id| format!("{}{IN_BOX}{}", String::from_utf8_lossy(&id.name), name_by(*namer))));
+    }
     to.fields.opaque.map_or(Ok(names.into_iter().collect()), |namer| Err(name_by(namer)))
 }
 
@@ -90,6 +103,10 @@ pub(super) struct FieldWriter {
     kinds: Kinds,
     /// A type that was written without a tagged encoding.
     pub(super) opaque: Option<Namer>,
+    /// The number of the innermost field of a derived struct that is being written.
+    current: Option<usize>,
+    /// The types inside the boxes that were written, each with the number of its field.
+    boxes: Vec<(usize, Namer)>,
 }
 
 /// The fields that a reader has met so far.
@@ -169,11 +186,22 @@ impl<A: ActorBytes> StoreWriter<A> {
             self.counted(name);
             self.out.extend(kind);
         }
-        let value = self.out.len();
+        let (value, outer) = (self.out.len(), self.fields.current);
+        self.fields.current = if kind == POSITIONAL { outer } else { Some(number.unwrap_or(known)) };
         write(self);
+        self.fields.current = outer;
         if self.out[value..] == [EMPTY] {
             self.out.truncate(start);
             self.fields.named.truncate(known);
+        }
+    }
+
+    /// Notes that a box with an `S` is written.
+    pub(crate) fn note_box<S: StoreBytes>(&mut self) {
+        let (FieldWriter { current, boxes, .. }, namer) = (&mut self.fields, S::name as Namer);
+        let is_new = |field: &usize| !boxes.iter().any(|it| it.0 == *field && std::ptr::fn_addr_eq(it.1, namer));
+        if let Some(field) = current.filter(is_new) {
+            boxes.push((field, namer));
         }
     }
 
@@ -186,7 +214,7 @@ impl<A: ActorBytes> StoreWriter<A> {
     /// Writes fields that are named by their position.
     #[doc(hidden)]
     pub fn tuple(&mut self, parts: &[WritePart<'_, A>]) {
-        self.fields(|to| (0..=u8::MAX).zip(parts).for_each(|(at, write)| to.field(&[at], [0; 3], write)));
+        self.fields(|to| (0..=u8::MAX).zip(parts).for_each(|(at, write)| to.field(&[at], POSITIONAL, write)));
     }
 }
 

@@ -37,9 +37,15 @@ pub(super) trait Synced: StoreBytes<Actor = ActorId> {
     /// Returns a delta for `theirs` with all that gets a new name.
     fn rebased(&self, theirs: &Self, rebase: &Rebase<ActorId>) -> Self;
 
-    /// Returns the name of the type that the document holds, if that is another.
-    fn other_type(&self) -> Option<String> {
+    /// Returns the name of another type that the document holds, unless an actor that is not the device's has written this one.
+    fn other_type(&self, _is_own: &dyn Fn(&ActorId) -> bool) -> Option<String> {
         None
+    }
+
+    /// Returns whether a delta writes only types that the document holds, if it holds any.
+    #[cfg(any(unix, windows))]
+    fn has_type_of(&self, _delta: &Self) -> bool {
+        true
     }
 }
 

@@ -63,6 +63,12 @@ impl Hub {
         !self.typed.version().is_empty()
     }
 
+    /// Returns the fields of the type that the document holds, as JSON.
+    #[must_use]
+    pub fn fields(&self) -> Option<Value> {
+        self.has_typed().then(|| self.view().0.to_value())
+    }
+
     fn view(&self) -> &(Json, Vec<Siblings>) {
         self.view.get_or_init(|| {
             let (value, siblings) = self.typed.state().view();
@@ -95,7 +101,7 @@ impl Hub {
         let typed = self.is_typed().then(|| self.view().1.iter().rfind(|(other, _)| other == path)).flatten();
         let shown = || self.json().at(path).map(Json::conflicts).unwrap_or_default();
         let mut all = typed.map_or_else(shown, |(_, all)| all.clone());
-        all.extend((path.is_empty() && self.has_typed() && !self.is_typed()).then(|| self.view().0.to_value()));
+        all.extend((path.is_empty() && !self.is_typed()).then(|| self.fields()).flatten());
         all
     }
 
@@ -213,6 +219,10 @@ impl Hub {
     pub fn compact(&mut self, author: &mut Author, wall_ms: u64, horizon: Horizon<'_>) -> Result<(), Error<ActorId>> {
         match self.is_typed() {
             true => self.typed.compact(author, wall_ms, horizon),
+            false if self.has_typed() && matches!(horizon, Horizon::Now) => {
+                self.typed.compact(&mut Author::default(), wall_ms, horizon)?;
+                self.json.compact(author, wall_ms, horizon)
+            }
             false => self.json.compact(author, wall_ms, horizon),
         }
     }

@@ -287,6 +287,10 @@ impl<C: Synced> Merged<C> {
     /// might merge any other differently.
     fn check(&mut self, delta: &Delta<C>, actors: &BTreeSet<ActorId>) -> Result<(), Problem> {
         let state = self.replica.state();
+        if !state.has_type_of(delta.touched()) {
+            let why = "the device has edits of another type than the document's: reset its copy to discard them";
+            return Err(ProblemKind::WrongType.because(why));
+        }
         if !without(&delta.context().minus(state.context()), actors).is_empty() {
             return Err(
                 ProblemKind::Missing.because("the edit builds on edits of others that the cluster does not have")

@@ -2,13 +2,13 @@
 //!
 //! Such a document is a struct with the fields `value` and `types`. Its [tagged encoding](crate::bytes::tagged) gives its
 //! structure, so a node merges it as [`Unknown`] fields. `types` has the names of the fields' types, which a node needs only
-//! to show the values.
+//! to show the values. Both fields carry the hash of the value's type, so `types` tells that type even if the value is empty.
 
 use causal::{ActorId, CausalContext, DecodeError};
 use serde_json::Value;
 
 use crate::bytes::change::Changes;
-use crate::bytes::tagged::{convert, types_in};
+use crate::bytes::tagged::{FieldUse, convert, types_in};
 use crate::bytes::{name_hash, type_hash};
 use crate::hub::content::{Content, Synced};
 use crate::kernel::rebase::Rebase;
@@ -56,9 +56,9 @@ impl<S: StoreBytes<Actor = ActorId>> StoreBytes for Typed<S> {
     crate::__bytes_by_field!(derived);
 
     fn write_tagged(&self, to: &mut StoreWriter<ActorId>) {
-        let (types, value) = (type_hash::<Types>(), to.kind_of::<S>());
+        let kind = to.kind_of::<S>();
         self.unknown.write_with(
-            &[(TYPES, types, &|to| self.types.write_tagged(to)), (VALUE, value, &|to| self.value.write_tagged(to))],
+            &[(TYPES, kind, &|to| self.types.write_tagged(to)), (VALUE, kind, &|to| self.value.write_tagged(to))],
             to,
         );
     }
@@ -67,7 +67,10 @@ impl<S: StoreBytes<Actor = ActorId>> StoreBytes for Typed<S> {
         let (mut value, mut types) = Default::default();
         let unknown = Unknown::read_with(from, |from, name, id| match name {
             b"value" => from.field(id, &mut value),
-            b"types" => from.field(id, &mut types),
+            b"types" if id.kind == type_hash::<S>() => {
+                types = Types::read_tagged(from)?;
+                Ok(FieldUse::Read)
+            }
             _ => from.unknown_field(),
         })?;
         Ok(Self { value, types, unknown })
@@ -96,6 +99,8 @@ impl<S: StoreBytes<Actor = ActorId>> Content for Typed<S> {
         let result = change(&mut place.field(|it| &it.value, |it| &mut it.value))?;
         let refusal = |name| format!("a node cannot merge `{name}`: implement its `write_tagged` and `read_tagged`");
         let names = types_in(&*place.delta).map_err(|name| Error::Records(refusal(name)))?;
+        // A replica without the type reads fewer levels than an edit can reach.
+        convert::<_, Untyped>(&*place.delta, true).ok_or(Error::TooDeep)?;
         let (known, has_added) = (place.base.map(|it| &it.types), !place.delta.value.is_bottom());
         for name in names.into_iter().filter(|name| has_added && known.is_none_or(|known| !known.contains(name))) {
             place.field(|it| &it.types, |it| &mut it.types).add(name)?;
@@ -110,7 +115,7 @@ impl<S: StoreBytes<Actor = ActorId>> Content for Typed<S> {
 
 impl<S: StoreBytes<Actor = ActorId>> Typed<S> {
     fn untyped(&self, is_delta: bool) -> Untyped {
-        convert(self, is_delta).expect("an edit refuses a type without a tagged encoding")
+        convert(self, is_delta).expect("an edit refuses what cannot be read without its type")
     }
 }
 
@@ -130,9 +135,10 @@ impl<S: StoreBytes<Actor = ActorId>> Synced for Typed<S> {
         convert(&delta, true).expect("a rebase changes only dots")
     }
 
-    fn other_type(&self) -> Option<String> {
-        let kind = self.unknown.kind_of_field(VALUE)?;
-        Some(self.types.iter().find(|name| name_hash(name) == kind).cloned().unwrap_or_default())
+    fn other_type(&self, is_own: &dyn Fn(&ActorId) -> bool) -> Option<String> {
+        let (kind, names) = self.unknown.fields_as::<Types>(TYPES).next()?;
+        let name = names.iter().find(|name| name_hash(name) == kind).cloned().unwrap_or_default();
+        self.types.dots().iter().all(|(actor, _)| is_own(actor)).then_some(name)
     }
 }
 
@@ -153,8 +159,8 @@ impl StoreBytes for Untyped {
 impl Untyped {
     /// Returns the value as JSON, and the places that have several values. O(n).
     pub(super) fn view(&self) -> (Value, Vec<Siblings>) {
-        let types: Types = self.fields.field_as(TYPES).unwrap_or_default();
-        let mut viewer = Viewer::new(types.iter().map(String::as_str));
+        let types: Vec<Types> = self.fields.fields_as(TYPES).map(|(_, names)| names).collect();
+        let mut viewer = Viewer::new(types.iter().flat_map(AwSet::iter).map(String::as_str));
         (viewer.field(&self.fields, VALUE.as_bytes()), viewer.siblings)
     }
 }
@@ -191,5 +197,11 @@ impl Synced for Untyped {
 
     fn rebased(&self, theirs: &Self, rebase: &Rebase<ActorId>) -> Self {
         Self { fields: self.fields.rebased(&theirs.fields, rebase) }
+    }
+
+    #[cfg(any(unix, windows))]
+    fn has_type_of(&self, delta: &Self) -> bool {
+        let known: Vec<[u8; 3]> = self.fields.kinds().collect();
+        known.is_empty() || delta.fields.kinds().all(|kind| known.contains(&kind))
     }
 }

@@ -345,7 +345,10 @@ impl<S: StoreBytes> StoreBytes for Boxed<S> {
     }
 
     fn write_tagged(&self, to: &mut StoreWriter<S::Actor>) {
-        to.tagged(BOX, self.store().is_none(), |to| self.store().into_iter().for_each(|it| it.write_tagged(to)));
+        to.tagged(BOX, self.store().is_none(), |to| {
+            to.note_box::<S>();
+            self.store().into_iter().for_each(|it| it.write_tagged(to));
+        });
     }
 
     fn read_tagged(from: &mut StoreReader<'_, S::Actor>) -> Result<Self, DecodeError> {

@@ -186,15 +186,16 @@ impl<A: ActorBytes> Unknown<A> {
 
 #[cfg(feature = "hub")]
 impl<A: ActorBytes> Unknown<A> {
-    /// Returns the hash of the type of a field that has contents.
-    pub(crate) fn kind_of_field(&self, name: &str) -> Option<[u8; 3]> {
-        self.iter().find(|(id, any)| *id.name == *name.as_bytes() && any.shows()).map(|(id, _)| id.kind)
+    /// Iterates over the hashes of the fields' types.
+    #[cfg(any(unix, windows))]
+    pub(crate) fn kinds(&self) -> impl Iterator<Item = [u8; 3]> {
+        self.iter().map(|(id, _)| id.kind)
     }
 
-    /// Decodes a field that has the type `S`.
-    pub(crate) fn field_as<S: StoreBytes<Actor = A>>(&self, name: &str) -> Option<S> {
-        let id = FieldId { name: name.as_bytes().into(), kind: crate::bytes::type_hash::<S>(), is_retyped: false };
-        crate::bytes::tagged::convert(self.get(&id)?, false)
+    /// Decodes the fields with a name as `S`, whatever their hashes say.
+    pub(crate) fn fields_as<S: StoreBytes<Actor = A>>(&self, name: &str) -> impl Iterator<Item = ([u8; 3], S)> {
+        let named = self.iter().filter(move |(id, _)| *id.name == *name.as_bytes());
+        named.filter_map(|(id, any)| Some((id.kind, crate::bytes::tagged::convert(any, false)?)))
     }
 }
 

@@ -35,6 +35,7 @@ struct Board {
     steps: Seq<i64>,
     log: Log<f64>,
     extra: Json,
+    archive: Boxed<Map<u8, List<Task>>>,
     #[serde(skip)]
     unknown: Unknown,
 }
@@ -76,8 +77,9 @@ fn edit_board(board: &mut Edit<'_, Board>, random: &mut Rng) -> Result<(), EditE
         15 if adds => board.words().push(key.to_string()),
         15 => board.words().clear(),
         16 => board.steps().push(-i64::from(key)),
-        17 => board.log().append(f64::from(key) / 2.0),
-        _ => board.extra().key(&key.to_string()).set(json!([random.u8(..)])),
+        17 => board.log().append(f64::from(key) / 2.0).and(board.log().append(9.5)),
+        18 => edit_task(&mut board.archive().inside().at(key).push()?, random),
+        _ => board.extra().key(key.to_string()).set(json!([random.u8(..)])),
     }
 }
 
@@ -186,14 +188,17 @@ fn device_that_was_rolled_back_keeps_both_sides_of_its_fork() {
     add(&mut device, "lost", 2);
     node.sync(&mut device);
     storage.replace(&earlier).unwrap();
-    let mut device = device_as(Unnoticed(storage), 2);
+    let mut device = device_as::<_, Typed<Board>>(Unnoticed(storage), 2);
     // The clock stands still, so only a later edit wins by its timestamp. It also records the increment that it replaces.
     device.edit(|board| board.budget().add(5)).unwrap();
     add(&mut device, "new", 3);
     node.sync(&mut device);
     let mut titles: Vec<&str> = device.order.iter().map(|task| task.title.value().unwrap().as_str()).collect();
     titles.sort_unstable();
-    assert_eq!((device.status(), titles, device.budget.value()), (Status::Synced, vec!["common", "lost", "new"], Some(3)));
+    assert_eq!(
+        (device.status(), titles, device.budget.value()),
+        (Status::Synced, vec!["common", "lost", "new"], Some(3))
+    );
     assert_eq!(node.hub.json().to_value()["order"].as_array().unwrap().len(), 3);
 }
 
@@ -212,6 +217,14 @@ fn device_of_another_kind_or_type_is_refused_and_concurrent_creations_are_all_ke
     node.sync(&mut json);
     assert!(is_refused(counter.status()) && is_refused(json.status()));
     assert_eq!(node.hub.conflicts(&[]), ["x"]);
+    // The hub refuses the edits of a device that does not know their type, and remembers the type of an emptied value.
+    let (mut emptied, mut flag, storage) = (Node::default(), typed::<EwFlag>(4), Memory::default());
+    flag.edit(|it| it.enable()).and(flag.edit(|it| it.disable())).unwrap();
+    emptied.sync(&mut flag);
+    device_as::<_, Typed<Counter>>(storage.clone(), 5).edit(|it| it.add(1)).unwrap();
+    let mut unaware = device_as::<_, Untyped>(storage, 6);
+    emptied.sync(&mut unaware);
+    assert!(is_refused(unaware.status()) && emptied.hub.fields() == Some(Value::Null));
 
     let mut other_side = Node::default();
     other_side.sync(&mut json);
@@ -226,6 +239,17 @@ fn device_of_another_kind_or_type_is_refused_and_concurrent_creations_are_all_ke
     restored.import(&node.hub.export(&Lives::new())).unwrap();
     assert_eq!([text.status(), json.status()], [Status::Synced, Status::Synced]);
     assert_eq!((restored.paths_with_conflicts(), restored.conflicts(&[])), (vec![vec![]], vec![json!(3), json!("xy")]));
+}
+
+#[test]
+fn edit_that_a_node_could_not_read_is_refused_and_the_deepest_other_one_syncs() {
+    let (mut node, mut device) = (Node::default(), typed::<Board>(1));
+    let nested = |levels| (0..levels).fold(json!(1), |inner, _| json!([inner]));
+    let refusal = device.edit(|board| board.extra().set(nested(70)));
+    assert_eq!(refusal, Err(crdt::hub::DeviceError::Edit(crdt::Error::TooDeep)));
+    device.edit(|board| board.extra().set(nested(55))).unwrap();
+    node.sync(&mut device);
+    assert_eq!((device.status(), node.hub.fields()), (Status::Synced, Some(json!({"extra": nested(55)}))));
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -205,7 +205,9 @@ fn html_diagram_steps_through_a_failure_in_a_browser() {
 #[ignore = "needs pycrdt"]
 fn pycrdt_diverges_as_documented() {
     let foreign = format!("{ROOT}/foreign");
-    assert!(Command::new("python3").args(["pycrdt_map.py", "finding"]).current_dir(&foreign).status().unwrap().success());
+    assert!(
+        Command::new("python3").args(["pycrdt_map.py", "finding"]).current_dir(&foreign).status().unwrap().success()
+    );
     assert_says(laws(&foreign, "check --spec lww-map", &["python3", "pycrdt_map.py"]), 1, &["replicas diverge"]);
 }
 

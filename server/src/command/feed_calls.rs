@@ -18,6 +18,7 @@ const PAGE_KEYS: u32 = 1_000;
 
 /// A call on the feed of one partition. `feed` is the prefix of its bucket.
 #[derive(Debug, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "a call is encoded at once")]
 pub(crate) enum FeedCall {
     /// Returns a page of the changes to the keys with a prefix, or the gap that prevents it.
     Read { feed: ByteString, keys: (Namespace, ByteString), from: (FeedPosition, u64), count: usize },

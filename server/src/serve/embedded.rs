@@ -26,7 +26,8 @@ const START_WAIT: Duration = Duration::from_secs(3);
 const ISOLATION_WAIT: Duration = Duration::from_secs(30);
 
 fn wait_for_members(node: &Node, limit: Duration) {
-    let (began, is_whole) = (Instant::now(), |view: &View| view.members.current().all(|(it, _)| view.alive.contains(it)));
+    let (began, is_whole) =
+        (Instant::now(), |view: &View| view.members.current().all(|(it, _)| view.alive.contains(it)));
     while !is_whole(&node.view()) && began.elapsed() < limit {
         std::thread::sleep(Duration::from_millis(5));
     }

@@ -16,7 +16,7 @@ struct Task {
 type Todos = Map<String, Task>;
 
 fn set_title(todos: &TypedDocument<Todos>, title: &str) {
-    todos.edit(|todos| todos.at("shop").title().set(title)).unwrap();
+    todos.edit(|todos| todos.at("shop").title().set(title)).expect("the edit is stored");
 }
 
 fn titles(todos: &TypedDocument<Todos>) -> Vec<String> {
@@ -107,6 +107,19 @@ fn collection_lists_typed_documents_and_a_token_limits_them() {
     until_failed(&copy, ProblemKind::Forbidden);
     until_failed(&writer.open::<Todos>("t:json").unwrap(), ProblemKind::WrongType);
     todos.delete().unwrap();
+    until(|| all.keys() == ["t:json"] && todos.status() == Status::Deleted);
+
+    // A deletion outlasts a restart, and needs no copy.
+    set_title(&writer.open("t:other").unwrap(), "tea");
+    until(|| all.keys().len() == 2);
+    drop((todos, writer));
+    let refusal = device("writer", "--write").open::<Todos>("t:typed").unwrap().edit(|it| it.remove("shop"));
+    assert_eq!(refusal, Err(DeviceError::Deleted));
+    let token = stdout_of(&dotted(&["token", "--sync-keys", &keys, "--write", "t:"])).trim().to_owned();
+    let options = Options::new([url(&node)]).token(move || Ok(token.clone())).offline();
+    let fresh = Client::open(data.path().join("fresh"), options).unwrap();
+    fresh.collection("t:").unwrap().delete("t:other").unwrap();
+    fresh.set_online(true);
     until(|| all.keys() == ["t:json"]);
 }
 

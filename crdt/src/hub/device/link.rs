@@ -11,7 +11,7 @@ use crate::hub::note::Note;
 use crate::hub::problem::{Problem, ProblemKind};
 use crate::hub::rebase::Ours;
 use crate::sync::history::Update;
-use crate::{Delta, Digest, DotStore as _, Patch, State, Storage, SyncError, Syncable as _};
+use crate::{Delta, Digest, Patch, State, Storage, SyncError, Syncable as _};
 
 /// The state of a connection.
 #[derive(Default)]
@@ -112,10 +112,6 @@ impl<T: Storage, C: Content> Device<T, C> {
             (self.prefers_patch, link.digest, link.rebase) = (false, None, Rebasing::No);
             return Ok(());
         }
-        // The first upload waits for the document, which may turn out to hold another type.
-        if C::IS_TYPED && self.confirmed == 0 && !stored.beyond(&history.version).is_empty() {
-            return Ok(());
-        }
         link.is_waiting = true;
         // The lives are stored before any edit leaves, so a device that misses an answer cannot undo a deletion.
         if self.note.lives.is_empty() {
@@ -160,16 +156,15 @@ impl<T: Storage, C: Content> Device<T, C> {
         if let Some(stored) = link.stored.as_ref().filter(|_| link.rebase != Rebasing::Waiting) {
             self.confirmed = self.count_own(stored);
         }
-        if let Some(name) = self.durable.other_type().filter(|_| !self.shares_value()) {
-            link.problem = Some(ProblemKind::WrongType.because(format!("the document holds another type: {name}")));
+        let is_own = |actor: &ActorId| self.note.secrets.contains_key(actor);
+        if let Some(name) = self.durable.other_type(&is_own).filter(|_| self.confirmed == 0) {
+            link.problem = Some(
+                ProblemKind::WrongType
+                    .because(format!("the document holds another type, which is encoded as `{name}`")),
+            );
         }
         self.save_note();
         self.link = Some(link);
-    }
-
-    /// Returns whether a node has confirmed edits of this device, or its value has edits of others.
-    fn shares_value(&self) -> bool {
-        self.confirmed > 0 || self.dots().iter().any(|(actor, _)| !self.note.secrets.contains_key(actor))
     }
 
     fn handle(&mut self, message: &[u8], link: &mut Link<C>) -> Result<(), Problem> {

@@ -9,13 +9,15 @@ use causal::{ActorBytes as _, ActorId, Reader};
 use serde_json::{Value, json};
 
 use crate::bytes::item::unzigzag;
-use crate::bytes::tagged::convert;
+use crate::bytes::tagged::{IN_BOX, convert};
 use crate::bytes::{name_hash, put_varint};
 use crate::types::unknown::{Any, Unknown};
 use crate::{DotStore as _, DwFlag, ItemBytes, Json, KeyBytes, List, Num, PathSegment, Text};
 
 /// The longest name that is interpreted. It bounds the recursion.
 const MAX_NAME_BYTES: usize = 1_024;
+/// The most stores inside each other. The types of this crate stay below it.
+const MAX_DEPTH: usize = 1_000;
 
 /// A place with its concurrent values.
 pub(crate) type Siblings = (Vec<PathSegment>, Vec<Value>);
@@ -52,7 +54,7 @@ fn read_item(name: &str, is_key: bool, from: &mut Reader<'_>) -> Option<Value> {
         ("i16", _) => read::<i16>(is_key, from)?.into(),
         ("i32", _) => read::<i32>(is_key, from)?.into(),
         ("i64", _) => read::<i64>(is_key, from)?.into(),
-        ("f32", _) => f32::read_item(None, from).ok()?.into(),
+        ("f32", _) => f32::read_item(None, from).ok()?.to_string().parse::<f64>().ok()?.into(),
         ("f64", _) => f64::read_item(None, from).ok()?.into(),
         ("bool", _) => read::<bool>(is_key, from)?.into(),
         ("char", _) => read::<char>(is_key, from)?.to_string().into(),
@@ -74,7 +76,7 @@ fn read_item(name: &str, is_key: bool, from: &mut Reader<'_>) -> Option<Value> {
 
 fn item(name: &str, is_key: bool, bytes: &[u8]) -> Value {
     let from = &mut Reader::new(bytes);
-    // A box does not name its contents, and most keys are strings.
+    // Most keys of an unknown type are strings.
     let name = if name.is_empty() && is_key { "text" } else { name };
     read_item(name, is_key, from).filter(|_| from.rest().is_empty()).unwrap_or_else(|| hexadecimal(bytes))
 }
@@ -128,6 +130,11 @@ fn sequence(any: &Any<ActorId>, name: &str) -> Value {
 /// Builds the JSON of unknown fields.
 pub(crate) struct Viewer<'n> {
     names: BTreeMap<[u8; 3], &'n str>,
+    /// The type in the boxes of each field, or nothing if fields of that name have several.
+    boxes: BTreeMap<&'n [u8], &'n str>,
+    /// That of the field that is being shown.
+    in_box: &'n str,
+    depth: usize,
     path: Vec<PathSegment>,
     /// The places that have several values.
     pub(crate) siblings: Vec<Siblings>,
@@ -135,15 +142,26 @@ pub(crate) struct Viewer<'n> {
 
 impl<'n> Viewer<'n> {
     pub(crate) fn new(names: impl Iterator<Item = &'n str>) -> Self {
-        let names = names.filter(|name| name.len() <= MAX_NAME_BYTES).map(|name| (name_hash(name), name));
-        Self { names: names.collect(), path: Vec::new(), siblings: Vec::new() }
+        let (mut by_hash, mut boxes) = (BTreeMap::new(), BTreeMap::new());
+        for name in names.filter(|name| name.len() <= MAX_NAME_BYTES) {
+            match name.split_once(IN_BOX) {
+                Some((field, inner)) if boxes.get(field.as_bytes()).is_some_and(|other| *other != inner) => {
+                    boxes.insert(field.as_bytes(), "")
+                }
+                Some((field, inner)) => boxes.insert(field.as_bytes(), inner),
+                None => by_hash.insert(name_hash(name), name),
+            };
+        }
+        Self { names: by_hash, boxes, in_box: "", depth: 0, path: Vec::new(), siblings: Vec::new() }
     }
 
     /// Shows the field with a name. If it has had several types, their values are siblings.
     pub(crate) fn field(&mut self, fields: &Unknown, name: &[u8]) -> Value {
+        let outer = std::mem::replace(&mut self.in_box, self.boxes.get(name).copied().unwrap_or_default());
         let versions = fields.iter().filter(|(id, any)| *id.name == *name && any.shows());
         let all = versions.map(|(id, any)| self.store(any, self.names.get(&id.kind).copied().unwrap_or_default()));
         let all = all.collect();
+        self.in_box = outer;
         self.first_of(all)
     }
 
@@ -165,6 +183,14 @@ impl<'n> Viewer<'n> {
     }
 
     fn store(&mut self, any: &Any<ActorId>, name: &str) -> Value {
+        // Names and stores both nest, and a faulty writer could multiply the two depths.
+        self.depth += 1;
+        let value = if self.depth > MAX_DEPTH { Value::Null } else { self.by_name(any, name) };
+        self.depth -= 1;
+        value
+    }
+
+    fn by_name(&mut self, any: &Any<ActorId>, name: &str) -> Value {
         if let [key, inner] = split(name, ':')[..] {
             return self.map(any, key, inner);
         }
@@ -182,7 +208,7 @@ impl<'n> Viewer<'n> {
             ("seq", _) => Some(sequence(any, inner)),
             ("log", _) => {
                 let places = any.entries().flat_map(|(_, actors)| actors.entries());
-                Some(places.flat_map(|(_, place)| values(place, &format!("@{inner}"))).collect())
+                Some(places.flat_map(|(_, place)| values(place, &format!("@{inner}")).into_iter().rev()).collect())
             }
             ("list", _) => convert(any, false).map(|list: List<Any<ActorId>>| {
                 let element = |(index, any)| self.under(PathSegment::Index(index), |it| it.store(any, inner));
@@ -227,7 +253,7 @@ impl<'n> Viewer<'n> {
     /// Shows a struct, a box, or a place whose payloads have this name.
     fn by_structure(&mut self, any: &Any<ActorId>, name: &str) -> Value {
         if let Some(inner) = any.inner.store() {
-            self.store(inner, "")
+            self.store(inner, self.in_box)
         } else if name == "struct" || any.fields.shows() {
             let names: std::collections::BTreeSet<&[u8]> =
                 any.fields.iter().filter(|(_, any)| any.shows()).map(|(id, _)| &*id.name).collect();

@@ -72,7 +72,9 @@ fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Step, Reply> {
     let is_option = |at: &usize| *at == 2 || !(is_of_feed(*at) || SWITCHES.iter().any(|it| arguments.is(*at, it)));
     let options: Vec<ByteString> = (2..arguments.len()).filter(is_option).map(|at| arguments.get(at).into()).collect();
     let [is_one_slot, is_evictable] = SWITCHES.map(|switch| (3..arguments.len()).any(|at| arguments.is(at, switch)));
-    let feed_s = feed_at.map(|at| parse_retention(arguments.skip(at + 1).next().unwrap_or_default())).transpose()?;
+    let feed_s = feed_at
+        .map(|at| parse_retention(if at + 1 < arguments.len() { arguments.get(at + 1) } else { &[] }))
+        .transpose()?;
     let options = Arguments::kept(&options);
     let WithOptions { quorums, wants_receipt: receipt, inner_index: inner } = with_options(&options)?;
     if receipt || inner < options.len() {

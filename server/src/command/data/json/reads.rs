@@ -304,7 +304,7 @@ fn siblings(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
     };
     let values =
         places.iter().flat_map(|place| document.hub.conflicts(place).into_iter().map(|it| describe(place, it)));
-    let fields = document.hub.is_typed().then(|| (Reply::bulk("fields"), Reply::bulk(root.to_value().to_string())));
+    let fields = document.hub.fields().map(|it| (Reply::bulk("fields"), Reply::bulk(it.to_string())));
     let reply = [(Reply::bulk("context"), Reply::Null), (Reply::bulk("siblings"), Reply::Array(values.collect()))];
     Ok(Reply::Map(reply.into_iter().chain(fields).collect()))
 }

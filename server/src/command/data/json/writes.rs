@@ -265,6 +265,11 @@ pub(in crate::command) fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_,
     let path = Path::parse(arguments.get(arguments.len() - 1))?;
     let mut document = existing(arguments.get(1), keys, node)?;
     let mut plan = Plan::new(node);
+    if document.hub.has_typed() {
+        return Err(
+            Reply::error("WRONGTYPE the document holds a type of an app, and only its devices can resolve it").into()
+        );
+    }
     let found = path.find(document.json());
     if found.is_empty() {
         return Err(path.missing().into());
