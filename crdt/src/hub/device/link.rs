@@ -221,6 +221,12 @@ impl<T: Storage, C: Content> Device<T, C> {
 
     fn confirm(&mut self, version: &Version, link: &mut Link<C>) -> Result<(), Problem> {
         self.version().agrees(version)?;
+        // After a rollback, edits with the numbers of the lost ones must not count as confirmed.
+        let is_forked =
+            |it: &Change| it.after.count == version.of(&it.actor).count && it.after != version.of(&it.actor);
+        if link.stored.is_none() && self.durable.unflushed_history().recent.iter().any(is_forked) {
+            return Err(SyncError::ActorReused.into());
+        }
         link.stored.get_or_insert_default().join(version);
         // A deleted document comes back with a backup.
         self.note.is_deleted &= version.is_empty();
