@@ -1,5 +1,5 @@
 // Shows the changes of a bucket that has a feed. It uses the functions of page.js, which announces the feeds.
-/* global by, changed, chosen, element, lookSoon, show, shown */
+/* global by, changed, chosen, document, element, EventSource, lookSoon, show, shown */
 "use strict";
 
 const CHANGES_SHOWN = 100;
