@@ -38,7 +38,7 @@ pub struct FieldId {
     pub(crate) is_retyped: bool,
 }
 
-/// What a struct has done with a field that it was offered.
+/// A struct's answer to a field that it is offered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldUse {
     /// It has read it.

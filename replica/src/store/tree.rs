@@ -96,6 +96,11 @@ impl Tree {
         self.bytes
     }
 
+    /// Returns whether it has neither records nor spare room.
+    pub(super) fn is_bare(&self) -> bool {
+        self.root.as_ref().is_none_or(|root| root.is_leaf() && root.len() == 0 && !root.has_much_spare_room())
+    }
+
     /// Looks a path up, and protects it from the next eviction.
     #[inline]
     pub(super) fn get(&self, path: &[u8]) -> Lookup<'_> {

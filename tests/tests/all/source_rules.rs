@@ -82,7 +82,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "crdt/src",
         &[
-            "hub laws prelude serde_form",
+            "hub laws prelude serde_form serde_view",
             "durable",
             "types",
             "sequence stored token",

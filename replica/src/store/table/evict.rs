@@ -19,6 +19,8 @@ pub(super) struct Hand {
     /// The partition number times the number of tables, plus the table's index.
     tree: usize,
     path: Option<Vec<u8>>,
+    /// The table's size and the store's checkpoint after two whole rounds, which leave nothing to evict.
+    exhausted_at: Option<(usize, u32)>,
 }
 
 impl Node {
@@ -43,12 +45,19 @@ impl Table {
             return;
         }
         let stored_checkpoint = self.stored_checkpoint;
+        let is_unchanged =
+            |(bytes, checkpoint)| checkpoint == stored_checkpoint && self.bytes.abs_diff(bytes) < STEP_BYTES;
+        if self.hand.exhausted_at.is_some_and(is_unchanged) {
+            return;
+        }
         let trees = self.partitions.len() * TABLES.len();
         let mut effort_bytes = ((self.bytes - self.limit_bytes) * EFFORT).max(STEP_BYTES).min(2 * self.bytes);
         let mut trees_left = 2 * trees;
         while self.bytes > self.limit_bytes && effort_bytes > 0 && trees_left > 0 {
             let (number, table) = (self.hand.tree / TABLES.len(), self.hand.tree % TABLES.len());
-            if let Some(partition) = &mut self.partitions[number] {
+            let partition = self.partitions[number].as_mut();
+            if let Some(partition) = partition.filter(|it| self.hand.path.is_some() || !it.tables[table].tree.is_bare())
+            {
                 let [high, low] = (number as u16).to_be_bytes();
                 let start = [TABLES[table], high, low];
                 let from = self.hand.path.as_deref().unwrap_or(&start);
@@ -69,5 +78,6 @@ impl Table {
                 trees_left -= 1;
             }
         }
+        self.hand.exhausted_at = (trees_left == 0).then_some((self.bytes, stored_checkpoint));
     }
 }
