@@ -26,8 +26,10 @@ const START_WAIT: Duration = Duration::from_secs(3);
 const ISOLATION_WAIT: Duration = Duration::from_secs(30);
 
 fn wait_for_members(node: &Node, limit: Duration) {
-    let (began, is_whole) =
-        (Instant::now(), |view: &View| view.members.current().all(|(it, _)| view.alive.contains(it)));
+    // A node that is still joining knows only itself.
+    let (began, least) = (Instant::now(), 1 + usize::from(node.options.join.is_some()));
+    let is_whole =
+        |view: &View| view.alive.len() >= least && view.members.current().all(|(it, _)| view.alive.contains(it));
     while !is_whole(&node.view()) && began.elapsed() < limit {
         std::thread::sleep(Duration::from_millis(5));
     }
