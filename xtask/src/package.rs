@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::shell::{Outcome, command, in_root, run};
+use crate::shell::{Outcome, command, in_root, run, succeeds};
 
 /// Each crate's folder, its name, and the name of its package.
 const CRATES: [(&str, &str, &str); 7] = [
@@ -62,7 +62,10 @@ pub(crate) fn package() -> Outcome {
         let path = format!("{name} = {{ path = \"{folder}\"");
         workspace = workspace.replace(&path, &format!("{path}, package = \"{package}\", version = \"{VERSION}\""));
     }
-    fs::write(stage.join("server/commit"), command("git rev-parse --short=7 HEAD").output()?.stdout)?;
+    // Sources with uncommitted changes are those of no commit.
+    if succeeds("git diff --quiet HEAD") {
+        fs::write(stage.join("server/commit"), command("git rev-parse --short=7 HEAD").output()?.stdout)?;
+    }
     fs::write(stage.join("Cargo.toml"), workspace.replace("publish = false", "publish = true"))?;
     fs::copy(in_root("Cargo.lock"), stage.join("Cargo.lock"))?;
     run(command("cargo package --quiet --workspace --no-verify --allow-dirty --target-dir target").current_dir(&stage))?;
