@@ -47,8 +47,9 @@ fn renamed(manifest: &str, name: &str, package: &str) -> String {
 pub(crate) fn package() -> Outcome {
     let packages = fresh(in_root("target/packages"))?;
     let stage = fresh(packages.join("source"))?;
-    let mut workspace =
-        fs::read_to_string(in_root("Cargo.toml"))?.replace(", \"tests\", \"xtask\"]", "]").replace(" \"js/wasm\",", "");
+    let mut workspace = fs::read_to_string(in_root("Cargo.toml"))?;
+    let members = workspace.lines().find(|line| line.starts_with("members = ")).ok_or("Cargo.toml has no members")?;
+    workspace = workspace.replace(members, &format!("members = {:?}", CRATES.map(|(folder, ..)| folder)));
     for (folder, name, package) in CRATES {
         let (from, to) = (in_root(folder), stage.join(folder));
         fs::create_dir_all(&to)?;

@@ -32,7 +32,7 @@ struct TextRun {
 
 /// Runs the `peers` program and returns its output.
 fn peers(arguments: &[&str]) -> String {
-    let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/peers/Cargo.toml");
+    let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/peers/Cargo.toml");
     let target = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/peers");
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["run", "--quiet", "--release", "--locked", "--manifest-path", manifest, "--target-dir", target, "--"]);

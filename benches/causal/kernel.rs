@@ -1,5 +1,5 @@
 //! Criterion benchmarks of every kernel operation at 3, 16, 64 and 1,024 actors, and of inserts after a gap. Run `cargo
-//! bench -p causal --bench kernel`.
+//! bench -p benches --bench causal-kernel`.
 
 use std::hint::black_box;
 

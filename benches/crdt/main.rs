@@ -1,4 +1,4 @@
-//! Benchmarks for the crate's performance targets: `cargo bench -p crdt --bench targets`.
+//! Benchmarks for the crate's performance targets: `cargo bench -p benches --bench crdt`.
 //!
 //! Prints one tab-separated line per target: name, ours, peer, peer / ours. Every peer value is measured in the same
 //! run; `docs/performance.md` lists the targets. A word after `--` selects the groups whose names contain it.

@@ -1,4 +1,4 @@
-//! Compares this crate with the `crdts` crate and with fixed targets. Run `cargo bench -p causal --bench targets`.
+//! Compares this crate with the `crdts` crate and with fixed targets. Run `cargo bench -p benches --bench causal`.
 //!
 //! It prints two tab-separated tables. The first has the operations that `crdts` also offers: both are measured in
 //! this run, in alternating rounds, and shown with their ratio. The second has results next to constant targets. A

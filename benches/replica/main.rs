@@ -1,4 +1,4 @@
-//! Checks placement and replication against their performance targets: `cargo bench -p replica --bench targets`.
+//! Checks placement and replication against their performance targets: `cargo bench -p benches --features server --bench replica`.
 //!
 //! Prints one tab-separated line per benchmark: name, measured value, target, and `met` or `missed`. Targets are
 //! constants; no other implementation is measured. Arguments after `--` select benchmarks by name prefix.
