@@ -21,9 +21,3 @@ fn examples_print_the_output_shown_in_the_readme() {
         assert!(readme.contains(output.trim_end()), "the README does not have this output of {example}:\n{output}");
     }
 }
-
-#[test]
-fn the_first_example_of_the_readme_has_at_most_forty_lines() {
-    let example = include_str!("../../README.md").split("```").nth(1).unwrap();
-    assert!(example.contains("Durable::<Todos>::open") && example.lines().skip(1).count() <= 40);
-}

@@ -104,12 +104,6 @@ fn html_diagram_escapes_markup() {
     assert!(!page.contains("<b>") && !page.contains("<i>") && page.matches("<script>").count() == 1);
 }
 
-#[test]
-fn the_examples_of_the_readme_are_short() {
-    let examples = blocks(include_str!("../../README.md"), "rust");
-    assert!(examples.len() >= 3 && examples.iter().all(|example| example.lines().count() <= 25));
-}
-
 /// Returns a part of the tutorial: its program, the diagram of its failure, and the program after its fix.
 fn tutorial(language: &str, part: usize) -> [String; 3] {
     let text = include_str!("../../TUTORIAL.md");

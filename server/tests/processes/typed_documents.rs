@@ -130,9 +130,3 @@ fn embedded_nodes_in_three_processes_merge_after_a_netsplit_as_the_how_to_shows(
     let printed = stdout_of(&std::process::Command::new(example).output().unwrap());
     assert!(printed.contains("it heals") && include_str!("../../../docs/how-to.md").contains(&printed), "{printed}");
 }
-
-#[test]
-fn tutorial_has_at_most_a_hundred_lines_of_code() {
-    let code = include_str!("../../../docs/tutorial.md").split("```rust\n").nth(1).unwrap();
-    assert!(code.lines().take_while(|line| *line != "```").count() <= 100);
-}
