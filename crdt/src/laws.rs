@@ -56,9 +56,10 @@
 //! ```
 
 mod composite;
-mod diagram;
 mod editor;
+mod erased;
 mod exhaustive;
+mod failure;
 #[cfg(feature = "json")]
 mod json;
 mod lattices;
@@ -73,18 +74,22 @@ pub mod types;
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Debug};
+use std::rc::Rc;
 
 use causal::Hlc;
 pub use quickcheck::{Arbitrary, Gen};
 
+use erased::{AnySubject, Command, Pool};
+use run::Violation;
+
 pub use composite::Writing as DocumentWriting;
 pub use editor::{Compacting, Cursors, Mirrored, Undoing, WithUndo};
+pub use failure::Failure;
 #[cfg(feature = "json")]
 pub use json::JsonEdit;
 pub use lattices::{Owned, SpecifiedLattice};
 pub use list::Arranging;
 pub use nested::{In, Nested};
-pub use run::Failure;
 pub use schedule::{Mode, Step};
 pub use sent::Sent;
 pub use sequence::{Change, Editing};
@@ -248,17 +253,15 @@ pub fn check<T: Subject>(mode: Mode, runs: u64) {
     if let Some(failure) = find::<T>(mode, runs) {
         panic!("{failure}");
     }
-    assert!(exhaustive::is_anything_accepted::<T>(), "a new replica rejects every command, so nothing was checked");
+    let is_anything_accepted = exhaustive::is_anything_accepted(&Pool::<T>::new());
+    assert!(is_anything_accepted, "a new replica rejects every command, so nothing was checked");
 }
 
 /// Returns a shrunk failing schedule, if one is found. Use it in tests that expect a failure.
 #[must_use]
 pub fn find<T: Subject>(mode: Mode, runs: u64) -> Option<Failure<T>> {
-    if let Some(seed) = number("CRDT_LAWS_SEED") {
-        return try_seed(mode, seed);
-    }
-    let runs = number("CRDT_LAWS_RUNS").unwrap_or(runs);
-    (0..runs).find_map(|seed| try_seed(mode, seed)).or_else(|| exhaustive::find(mode))
+    let violation = search(&Pool::<T>::new(), mode, runs)?;
+    Some(Failure::new(mode, violation))
 }
 
 /// Runs only these steps of a failure, as a regression test.
@@ -266,8 +269,9 @@ pub fn find<T: Subject>(mode: Mode, runs: u64) -> Option<Failure<T>> {
 /// # Panics
 /// If a law is still violated, with the diagram as the message.
 pub fn replay<T: Subject>(mode: Mode, steps: impl Into<Vec<Step<T::Command>>>) {
-    if let Some(failure) = run::diagnose::<T>(mode, steps.into()) {
-        panic!("{failure}");
+    let steps = steps.into().into_iter().map(|step| step.map(|command| Rc::new(command) as Command)).collect();
+    if let Some(violation) = run::diagnose(&Pool::<T>::new(), mode, steps) {
+        panic!("{}", Failure::<T>::new(mode, violation));
     }
 }
 
@@ -276,6 +280,20 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a CRDT_LAWS_* number"))
 }
 
-fn try_seed<T: Subject>(mode: Mode, seed: u64) -> Option<Failure<T>> {
-    run::find(mode, &schedule::draw(mode, seed)).map(|failure| Failure { seed: Some(seed), ..failure })
+/// Runs the random schedules, and then all short ones.
+fn search(subject: &dyn AnySubject, mode: Mode, runs: u64) -> Option<Violation> {
+    if let Some(seed) = number("CRDT_LAWS_SEED") {
+        return try_seed(subject, mode, seed);
+    }
+    for seed in 0..number("CRDT_LAWS_RUNS").unwrap_or(runs) {
+        if let Some(violation) = try_seed(subject, mode, seed) {
+            return Some(violation);
+        }
+    }
+    exhaustive::find(subject, mode)
+}
+
+fn try_seed(subject: &dyn AnySubject, mode: Mode, seed: u64) -> Option<Violation> {
+    let violation = run::find(subject, mode, &schedule::draw(subject, mode, seed))?;
+    Some(Violation { seed: Some(seed), ..violation })
 }

@@ -2,10 +2,10 @@
 //! first command of each pair changes an empty replica.
 
 use ::laws::engine::{Action, Step, World as _};
-use quickcheck::{Arbitrary, Gen};
+use quickcheck::Gen;
 
-use super::Subject;
-use super::run::{self, Failure, World};
+use super::erased::{AnySubject, Command, State};
+use super::run::{self, Violation, World};
 use super::schedule::{Mode, Timed};
 
 /// The default schedule length. Each extra step takes about ten times as long.
@@ -15,16 +15,18 @@ const REPLICAS: usize = 2;
 /// The number of command pairs to try.
 const PAIRS: usize = 3;
 
-pub(crate) fn find<T: Subject>(mode: Mode) -> Option<Failure<T>> {
+pub(super) fn find(subject: &dyn AnySubject, mode: Mode) -> Option<Violation> {
     let length = super::number("CRDT_LAWS_STEPS").map_or(STEPS, |steps| steps as usize);
-    pairs::<T>().iter().find_map(|pair| deeper::<T>(mode, pair, length, World::new(mode, REPLICAS), &mut Vec::new()))
+    pairs(subject)
+        .iter()
+        .find_map(|pair| deeper(subject, mode, pair, length, World::new(subject, mode, REPLICAS), &mut Vec::new()))
 }
 
 /// Generates up to 24 distinct commands.
-fn kinds<T: Subject>() -> Vec<T::Command> {
+fn kinds(subject: &dyn AnySubject) -> Vec<Command> {
     let mut g = Gen::from_size_and_seed(4, 1);
-    let mut kinds: Vec<T::Command> = Vec::new();
-    for command in (0..200).map(|_| T::Command::arbitrary(&mut g)) {
+    let mut kinds: Vec<Command> = Vec::new();
+    for command in (0..200).map(|_| subject.arbitrary(&mut g)) {
         if kinds.len() < 24 && kinds.iter().all(|kind| format!("{kind:?}") != format!("{command:?}")) {
             kinds.push(command);
         }
@@ -33,18 +35,18 @@ fn kinds<T: Subject>() -> Vec<T::Command> {
 }
 
 /// Returns whether a new replica accepts any command. If not, no schedule has an event.
-pub(crate) fn is_anything_accepted<T: Subject>() -> bool {
-    kinds::<T>().iter().any(|command| T::start(super::Site::default()).run(0, command).is_some())
+pub(super) fn is_anything_accepted(subject: &dyn AnySubject) -> bool {
+    kinds(subject).iter().any(|command| State::start(subject, super::Site::default()).run(0, command).is_some())
 }
 
 /// Picks pairs of distinct commands where the first changes an empty replica and the second changes the result.
-fn pairs<T: Subject>() -> Vec<[T::Command; 2]> {
-    let kinds = kinds::<T>();
-    let changes = |before: &T, command: &T::Command| {
+fn pairs(subject: &dyn AnySubject) -> Vec<[Command; 2]> {
+    let kinds = kinds(subject);
+    let changes = |before: &State<'_>, command: &Command| {
         let mut after = before.clone();
-        after.run(0, command).is_some() && after.value() != before.value()
+        after.run(0, command).is_some() && !after.same_value(before)
     };
-    let fresh = T::start(super::Site::default());
+    let fresh = State::start(subject, super::Site::default());
     let mut pairs = Vec::new();
     for first in kinds.iter().filter(|first| changes(&fresh, first)) {
         let mut written = fresh.clone();
@@ -56,15 +58,16 @@ fn pairs<T: Subject>() -> Vec<[T::Command; 2]> {
     pairs.into_iter().step_by(every).take(PAIRS).collect()
 }
 
-fn deeper<T: Subject>(
+fn deeper(
+    subject: &dyn AnySubject,
     mode: Mode,
-    commands: &[T::Command],
+    commands: &[Command],
     length: usize,
-    mut world: World<T>,
-    steps: &mut Vec<Step<Timed<T::Command>>>,
-) -> Option<Failure<T>> {
+    mut world: World<'_>,
+    steps: &mut Vec<Step<Timed>>,
+) -> Option<Violation> {
     if steps.len() == length {
-        return world.finish().err().and_then(|_| run::find(mode, steps));
+        return world.finish().err().and_then(|_| run::find(subject, mode, steps));
     }
     // Before the first event, the replicas are interchangeable.
     let replicas = if world.events() == 0 { 1 } else { REPLICAS };
@@ -74,8 +77,8 @@ fn deeper<T: Subject>(
         steps.push(step);
         let failure = match outcome {
             Ok(_) if after.is_as_in(&world, at) => None,
-            Ok(_) => deeper(mode, commands, length, after, steps),
-            Err(_) => run::find(mode, steps),
+            Ok(_) => deeper(subject, mode, commands, length, after, steps),
+            Err(_) => run::find(subject, mode, steps),
         };
         if failure.is_some() {
             return failure;
@@ -86,7 +89,7 @@ fn deeper<T: Subject>(
 }
 
 /// Returns the possible next steps. The label of an edit is the number of its event.
-fn next<C: Clone>(mode: Mode, commands: &[C], events: usize, replicas: usize) -> Vec<Step<Timed<C>>> {
+fn next(mode: Mode, commands: &[Command], events: usize, replicas: usize) -> Vec<Step<Timed>> {
     let of_replica = |at: usize| {
         let edits = commands.iter().map(|command| Action::Edit(events, (0, command.clone())));
         let updates = (0..events).filter(|_| mode != Mode::States).map(Action::Apply);

@@ -1,54 +1,49 @@
 //! The replicas of a run, and the laws that they are held to. The engine of the crate `laws` drives them.
 
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use ::laws::Row;
 use ::laws::engine::{self, Action, Fault, REPLICAS};
 
+use super::erased::{AnySubject, Command, Delta, State};
 use super::schedule::{Mode, Step, Timed, simpler};
-use super::{Event, Site, Subject, Visible};
+use super::{Event, Site};
 
 /// What went wrong, and the deliveries that show it.
-type Divergence<C> = (String, Vec<Step<C>>);
+type Divergence = (String, Vec<Step<Command>>);
 
-/// A schedule that violates a law.
-pub struct Failure<T: Subject> {
-    /// The delivery model.
-    pub mode: Mode,
-    /// The steps.
-    pub steps: Vec<Step<T::Command>>,
-    /// The number of steps executed before the violation. A violation in the final convergence check counts all steps.
-    pub after: usize,
-    /// A description of the violation.
-    pub law: String,
-    /// The seed, if the schedule was random.
-    pub seed: Option<u64>,
-    /// Each step's description, and the value of every replica after it.
-    pub(crate) trace: Vec<Trace>,
+/// A [`Failure`](super::Failure) without its type.
+pub(super) struct Violation {
+    pub(super) steps: Vec<Step<Command>>,
+    pub(super) law: String,
+    pub(super) seed: Option<u64>,
+    pub(super) trace: Vec<Trace>,
 }
 
 /// One row of the diagram.
 #[derive(Clone, Debug)]
-pub(crate) struct Trace {
-    pub(crate) row: Row,
-    pub(crate) live: Vec<BTreeSet<String>>,
+pub(super) struct Trace {
+    pub(super) row: Row,
+    pub(super) live: Vec<BTreeSet<String>>,
 }
 
 #[derive(Clone)]
-struct Replica<T> {
-    state: T,
+struct Replica<'s> {
+    state: State<'s>,
     visible: BTreeSet<usize>,
     /// Its earlier states, oldest first.
-    past: Vec<(T, BTreeSet<usize>)>,
+    past: Vec<(State<'s>, BTreeSet<usize>)>,
     life: u8,
 }
 
-impl<T: Clone> Replica<T> {
+impl<'s> Replica<'s> {
     fn remember(&mut self) {
         self.past.push((self.state.clone(), self.visible.clone()));
     }
 
-    fn ago(&self, ago: usize) -> (T, BTreeSet<usize>) {
+    fn ago(&self, ago: usize) -> (State<'s>, BTreeSet<usize>) {
         let ago = ago % (self.past.len() + 1);
         match self.past.len().checked_sub(ago).filter(|_| ago > 0) {
             Some(at) => self.past[at].clone(),
@@ -58,13 +53,15 @@ impl<T: Clone> Replica<T> {
 }
 
 #[derive(Clone)]
-pub(crate) struct World<T: Subject> {
+pub(super) struct World<'s> {
     mode: Mode,
-    replicas: Vec<Replica<T>>,
-    events: Vec<Event<T::Command>>,
-    deltas: Vec<T::Delta>,
+    replicas: Vec<Replica<'s>>,
+    events: Vec<Event<()>>,
+    /// The events with their commands, for the specification.
+    typed_events: Vec<Rc<dyn Any>>,
+    deltas: Vec<Rc<Delta<'s>>>,
     /// The steps so far.
-    steps: Vec<Step<T::Command>>,
+    steps: Vec<Step<Command>>,
     /// The event that each of the engine's labels stands for, or the state: its replica, its life and its number of changes.
     event_labels: BTreeMap<usize, usize>,
     state_labels: BTreeMap<usize, (usize, u8, usize)>,
@@ -75,8 +72,8 @@ fn without_panic<R>(work: impl FnOnce() -> Result<R, String>) -> Result<R, Strin
     engine::guarded(work).map_err(|fault| fault.message().to_owned())?
 }
 
-impl<T: Subject> engine::World<Timed<T::Command>> for World<T> {
-    fn step(&mut self, at: usize, action: &Action<Timed<T::Command>>) -> Result<bool, Fault> {
+impl engine::World<Timed> for World<'_> {
+    fn step(&mut self, at: usize, action: &Action<Timed>) -> Result<bool, Fault> {
         let events = self.events.len();
         let step = match action {
             Action::Edit(_, (wall_ms, command)) => Some(Step::Do { at, wall_ms: *wall_ms, command: command.clone() }),
@@ -113,54 +110,58 @@ impl<T: Subject> engine::World<Timed<T::Command>> for World<T> {
     }
 }
 
-/// Runs a schedule of the engine, and returns its shrunk failure if it has one.
-pub(crate) fn find<T: Subject>(mode: Mode, steps: &[engine::Step<Timed<T::Command>>]) -> Option<Failure<T>> {
-    let run =
-        |steps: &[_]| engine::run(&mut World::<T>::new(mode, REPLICAS), steps, |it| std::mem::take(&mut it.steps));
-    let found = engine::shrink(run(steps)?, simpler, run);
-    // A type that is not deterministic may not fail again.
-    let without_diagram = |steps: Vec<_>| Failure {
-        mode,
-        after: steps.len(),
-        steps,
-        law: found.fault.message().to_owned(),
-        seed: None,
-        trace: Vec::new(),
+/// Runs a schedule of the engine, and returns its shrunk violation if it has one.
+pub(super) fn find(subject: &dyn AnySubject, mode: Mode, steps: &[engine::Step<Timed>]) -> Option<Violation> {
+    let run = |steps: &[_]| {
+        engine::run(&mut World::new(subject, mode, REPLICAS), steps, |world| std::mem::take(&mut world.steps))
     };
-    Some(diagnose(mode, found.report.clone()).unwrap_or_else(|| without_diagram(found.report.clone())))
+    let found = engine::shrink(run(steps)?, simpler, run);
+    if let Some(violation) = diagnose(subject, mode, found.report.clone()) {
+        return Some(violation);
+    }
+    // A type that is not deterministic may not fail again.
+    Some(Violation { steps: found.report, law: found.fault.message().to_owned(), seed: None, trace: Vec::new() })
 }
 
 /// The replica that a step changed, and the source of the update.
 type Changed = Option<(usize, Option<usize>)>;
 
-impl<T: Subject> World<T> {
-    pub(crate) fn new(mode: Mode, replicas: usize) -> Self {
+impl<'s> World<'s> {
+    pub(super) fn new(subject: &'s dyn AnySubject, mode: Mode, replicas: usize) -> Self {
         let replica = |at: usize| Replica {
-            state: T::start(Site { replica: at as u8, life: 0 }),
+            state: State::start(subject, Site { replica: at as u8, life: 0 }),
             visible: BTreeSet::new(),
             past: Vec::new(),
             life: 0,
         };
-        let (events, deltas, steps, event_labels, state_labels) = Default::default();
-        Self { mode, replicas: (0..replicas).map(replica).collect(), events, deltas, steps, event_labels, state_labels }
+        Self {
+            mode,
+            replicas: (0..replicas).map(replica).collect(),
+            events: Vec::new(),
+            typed_events: Vec::new(),
+            deltas: Vec::new(),
+            steps: Vec::new(),
+            event_labels: BTreeMap::new(),
+            state_labels: BTreeMap::new(),
+        }
     }
 
     /// Returns whether replica `at` is the same in both worlds, in which case exploring further would repeat work.
-    pub(crate) fn is_as_in(&self, other: &Self, at: usize) -> bool {
+    pub(super) fn is_as_in(&self, other: &Self, at: usize) -> bool {
         let (here, there) = (&self.replicas[at], &other.replicas[at]);
         here.visible == there.visible && here.life == there.life && here.state.same(&there.state)
     }
 
-    pub(crate) fn events(&self) -> usize {
+    pub(super) fn events(&self) -> usize {
         self.events.len()
     }
 
     /// Takes a step, and returns the law that does not hold if there is one.
-    fn take(&mut self, step: &Step<T::Command>) -> Result<Changed, String> {
+    fn take(&mut self, step: &Step<Command>) -> Result<Changed, String> {
         without_panic(|| self.try_step(step))
     }
 
-    fn try_step(&mut self, step: &Step<T::Command>) -> Result<Changed, String> {
+    fn try_step(&mut self, step: &Step<Command>) -> Result<Changed, String> {
         let changed = match step {
             Step::Do { at, wall_ms, command } => self.act(*at, *wall_ms, command)?,
             Step::Deliver { to, event } => self.deliver(*to, *event),
@@ -173,7 +174,7 @@ impl<T: Subject> World<T> {
         Ok(changed)
     }
 
-    fn act(&mut self, at: usize, wall_ms: u64, command: &T::Command) -> Result<Changed, String> {
+    fn act(&mut self, at: usize, wall_ms: u64, command: &Command) -> Result<Changed, String> {
         let replica = &mut self.replicas[at];
         let before = replica.state.clone();
         replica.remember();
@@ -190,7 +191,9 @@ impl<T: Subject> World<T> {
         }
         let (id, past) = (self.events.len(), replica.visible.clone());
         let site = Site { replica: at as u8, life: replica.life };
-        self.events.push(Event { id, command: command.clone(), site, at: stamp, past });
+        let event = Event { id, command: (), site, at: stamp, past };
+        self.typed_events.push(command.typed_event(&event));
+        self.events.push(event);
         self.deltas.push(delta);
         replica.visible.insert(id);
         Ok(Some((at, None)))
@@ -227,10 +230,6 @@ impl<T: Subject> World<T> {
         Some((at, None))
     }
 
-    fn visible(&self, ids: &BTreeSet<usize>) -> Visible<'_, T::Command> {
-        Visible::new(ids.iter().map(|id| &self.events[*id]).collect())
-    }
-
     fn holds(&self, at: usize) -> Result<(), String> {
         let replica = &self.replicas[at];
         replica.state.check()?;
@@ -239,34 +238,32 @@ impl<T: Subject> World<T> {
 
     /// Compares a replica with the specification, except in `Unordered` mode. There a delta that overtakes others
     /// reveals part of their effect (it replaced them), so visibility is ill-defined and only convergence is checked.
-    fn reads_as_specified(&self, replica: &Replica<T>) -> Result<(), String> {
+    fn reads_as_specified(&self, replica: &Replica<'s>) -> Result<(), String> {
         if self.mode == Mode::Unordered {
             return Ok(());
         }
-        let (Some(expected), read) = (T::spec(&self.visible(&replica.visible)), replica.state.value()) else {
-            return Ok(());
-        };
-        if read == expected { Ok(()) } else { Err(format!("reads {read:?} but should read {expected:?}")) }
+        let visible: Vec<&dyn Any> = replica.visible.iter().map(|id| &*self.typed_events[*id]).collect();
+        replica.state.check_spec(&visible)
     }
 
     /// Delivers every event to every replica, as states, deltas and groups, and checks convergence. A violation comes with
     /// the deliveries that show it.
-    fn quiesce(&self) -> Result<(), Divergence<T::Command>> {
+    fn quiesce(&self) -> Result<(), Divergence> {
         let mut deliveries = Vec::new();
         without_panic(|| self.try_quiesce(&mut deliveries)).map_err(|law| (law, deliveries))
     }
 
-    fn try_quiesce(&self, deliveries: &mut Vec<Step<T::Command>>) -> Result<(), String> {
+    fn try_quiesce(&self, deliveries: &mut Vec<Step<Command>>) -> Result<(), String> {
         let mut merges = |all: &[(usize, usize, usize)]| {
             deliveries.clear();
             deliveries.extend(all.iter().map(|&(to, from, ago)| Step::Merge { to, from, ago }));
         };
-        let join = |x: &T, y: &T| {
+        let join = |x: &State<'s>, y: &State<'s>| {
             let mut joined = x.clone();
             joined.merge(y);
             joined
         };
-        let states: Vec<&T> = self.replicas.iter().map(|replica| &replica.state).collect();
+        let states: Vec<&State<'s>> = self.replicas.iter().map(|replica| &replica.state).collect();
         for (a, x) in states.iter().enumerate() {
             merges(&[(a, a, 0)]);
             if !join(x, x).same(x) {
@@ -301,10 +298,10 @@ impl<T: Subject> World<T> {
             let backwards = self.mode == Mode::Unordered && at % 2 == 1;
             let order: Vec<usize> = if backwards { missing.into_iter().rev().collect() } else { missing };
             *deliveries = order.iter().map(|event| Step::Deliver { to: at, event: *event }).collect();
-            let news: Vec<&T::Delta> = order.into_iter().map(|id| &self.deltas[id]).collect();
-            let grouped = news.split_first().and_then(|(first, rest)| {
-                rest.iter().try_fold((*first).clone(), |group, delta| T::group(&group, delta))
-            });
+            let news: Vec<&Rc<Delta<'s>>> = order.into_iter().map(|id| &self.deltas[id]).collect();
+            let grouped = news
+                .split_first()
+                .and_then(|(first, rest)| rest.iter().try_fold((*first).clone(), |group, delta| group.group(delta)));
             let mut by_group = replica.state.clone();
             news.into_iter().for_each(|delta| replica.state.apply(delta));
             if let Some(group) = grouped {
@@ -314,8 +311,9 @@ impl<T: Subject> World<T> {
                 }
             }
             if !replica.state.same(&all.state) {
-                let differ = (replica.state.value(), all.state.value());
-                return Err(format!("deltas and merges give different states: {:?}, {:?}", differ.0, differ.1));
+                let by_deltas = replica.state.value_text();
+                let by_merges = all.state.value_text();
+                return Err(format!("deltas and merges give different states: {by_deltas}, {by_merges}"));
             }
             replica.visible.clone_from(&all.visible);
             replica.state.check_complete()?;
@@ -325,7 +323,7 @@ impl<T: Subject> World<T> {
     }
 
     /// Takes a step, and adds its row.
-    fn traced(&mut self, step: &Step<T::Command>, rows: &mut Vec<Trace>) -> Result<(), String> {
+    fn traced(&mut self, step: &Step<Command>, rows: &mut Vec<Trace>) -> Result<(), String> {
         let source = match step {
             Step::Merge { from, .. } => Some(*from),
             Step::Deliver { event, .. } => {
@@ -341,17 +339,17 @@ impl<T: Subject> World<T> {
 
     fn trace(&self, step: String, changed: Changed) -> Trace {
         // A panic here has already been reported by the step; show it in the diagram.
-        let read = |replica: &Replica<T>| {
-            without_panic(|| Ok(format!("{:?}", replica.state.value()))).unwrap_or_else(|_| "panics".to_owned())
+        let read = |replica: &Replica<'s>| {
+            without_panic(|| Ok(replica.state.value_text())).unwrap_or_else(|_| "panics".to_owned())
         };
-        let live = |replica: &Replica<T>| without_panic(|| Ok(replica.state.live())).unwrap_or_default();
+        let live = |replica: &Replica<'s>| without_panic(|| Ok(replica.state.live())).unwrap_or_default();
         let (at, from) = (changed.map(|(at, _)| at), changed.and_then(|(_, from)| from));
         let row = Row::new(step, at, from, self.replicas.iter().map(read).collect());
         Trace { row, live: self.replicas.iter().map(live).collect() }
     }
 }
 
-fn told<C: std::fmt::Debug>(step: &Step<C>, name: impl Fn(usize) -> char) -> String {
+fn told(step: &Step<Command>, name: impl Fn(usize) -> char) -> String {
     match step {
         Step::Do { at, wall_ms, command } => format!("{}: {command:?} at {wall_ms} ms", name(*at)),
         Step::Deliver { to, event } => format!("{} <- delta of event {event}", name(*to)),
@@ -361,20 +359,20 @@ fn told<C: std::fmt::Debug>(step: &Step<C>, name: impl Fn(usize) -> char) -> Str
     }
 }
 
-/// Takes the steps of a failure, and returns it with its diagram if it still fails.
-pub(crate) fn diagnose<T: Subject>(mode: Mode, mut steps: Vec<Step<T::Command>>) -> Option<Failure<T>> {
-    let mut world: World<T> = World::new(mode, REPLICAS);
+/// Takes the steps of a violation, and returns it with its diagram if it still fails.
+pub(super) fn diagnose(subject: &dyn AnySubject, mode: Mode, mut steps: Vec<Step<Command>>) -> Option<Violation> {
+    let mut world = World::new(subject, mode, REPLICAS);
     let mut trace = Vec::new();
-    let fail =
-        |law, after, steps: Vec<Step<T::Command>>, trace| Some(Failure { mode, steps, after, law, seed: None, trace });
     for at in 0..steps.len() {
         if let Err(law) = world.traced(&steps[at], &mut trace) {
             steps.truncate(at + 1);
-            return fail(law, at + 1, steps, trace);
+            return Some(Violation { steps, law, seed: None, trace });
         }
     }
     let (law, deliveries) = world.quiesce().err()?;
-    deliveries.iter().for_each(|step| drop(world.traced(step, &mut trace)));
-    let after = steps.len();
-    fail(law, after, steps, trace)
+    for step in &deliveries {
+        // These steps only add rows. The violated law is known already.
+        let _ = world.traced(step, &mut trace);
+    }
+    Some(Violation { steps, law, seed: None, trace })
 }

@@ -4,6 +4,8 @@ use ::laws::Delivery;
 use ::laws::engine::{self, Abilities};
 use quickcheck::{Arbitrary, Gen};
 
+use super::erased::{AnySubject, Command};
+
 /// The delivery model for updates between replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
@@ -63,6 +65,15 @@ pub enum Step<C> {
 }
 
 impl<C> Step<C> {
+    pub(super) fn map<D>(self, convert: fn(C) -> D) -> Step<D> {
+        match self {
+            Step::Do { at, wall_ms, command } => Step::Do { at, wall_ms, command: convert(command) },
+            Step::Deliver { to, event } => Step::Deliver { to, event },
+            Step::Merge { to, from, ago } => Step::Merge { to, from, ago },
+            Step::Crash { at, ago } => Step::Crash { at, ago },
+        }
+    }
+
     /// The replica that changes.
     pub(crate) fn replica(&self) -> usize {
         match self {
@@ -73,26 +84,25 @@ impl<C> Step<C> {
 }
 
 /// A command with the wall time at which it is executed.
-pub(crate) type Timed<C> = (u64, C);
+pub(super) type Timed = (u64, Command);
 
 /// Schedules with at least this many steps draw from more commands.
 const LONG: usize = 18;
 
-pub(crate) fn draw<C: Arbitrary>(mode: Mode, seed: u64) -> Vec<engine::Step<Timed<C>>> {
+pub(super) fn draw(subject: &dyn AnySubject, mode: Mode, seed: u64) -> Vec<engine::Step<Timed>> {
     // Small schedules first, so that what is found is small already.
     let size = 4 + (seed % 17) as usize;
     // Draw from a few commands so that they conflict; two of 256 elements rarely do. Long schedules use more, to
     // exceed the capacity of bounded structures.
     let (g, kinds) = (&mut Gen::from_size_and_seed(size, seed), if size >= LONG { 12 } else { 3 });
-    let commands: Vec<C> = (0..kinds).map(|_| C::arbitrary(g)).collect();
+    let commands: Vec<Command> = (0..kinds).map(|_| subject.arbitrary(g)).collect();
     let delivery = (mode != Mode::States).then_some(Delivery::AnyOrder);
     let abilities = Abilities { delivery, merges: true, crashes: mode == Mode::Crashes, ..Abilities::default() };
     engine::draw(abilities, seed, size, &mut |random| (random.u64(..4), commands[random.usize(..kinds)].clone()))
 }
 
 /// Returns the commands that are tried in place of one in a failure.
-pub(crate) fn simpler<C: Arbitrary>((wall_ms, command): &Timed<C>) -> Vec<Timed<C>> {
-    const MOST: usize = 100;
+pub(super) fn simpler((wall_ms, command): &Timed) -> Vec<Timed> {
     let earlier = wall_ms.shrink().map(|wall_ms| (wall_ms, command.clone()));
-    earlier.chain(command.shrink().take(MOST).map(|command| (*wall_ms, command))).collect()
+    earlier.chain(command.simpler().into_iter().map(|command| (*wall_ms, command))).collect()
 }

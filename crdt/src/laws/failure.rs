@@ -1,4 +1,4 @@
-//! Renders a failure as a space-time diagram.
+//! A failure, and its space-time diagram.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,9 +6,35 @@ use std::fmt;
 use ::laws::Diagram;
 
 use super::Subject;
-use super::run::Failure;
+use super::erased::downcast;
+use super::run::{Trace, Violation};
+use super::schedule::{Mode, Step};
+
+/// A schedule that violates a law.
+pub struct Failure<T: Subject> {
+    /// The delivery model.
+    pub mode: Mode,
+    /// The steps.
+    pub steps: Vec<Step<T::Command>>,
+    /// The number of steps executed before the violation. A violation in the final convergence check counts all steps.
+    pub after: usize,
+    /// A description of the violation.
+    pub law: String,
+    /// The seed, if the schedule was random.
+    pub seed: Option<u64>,
+    /// Each step's description, and the value of every replica after it.
+    trace: Vec<Trace>,
+}
 
 impl<T: Subject> Failure<T> {
+    pub(super) fn new(mode: Mode, violation: Violation) -> Self {
+        let mut steps = Vec::new();
+        for step in violation.steps {
+            steps.push(step.map(|command| downcast::<T::Command>(&*command).clone()));
+        }
+        Self { mode, after: steps.len(), steps, law: violation.law, seed: violation.seed, trace: violation.trace }
+    }
+
     fn diagram(&self) -> Diagram {
         Diagram::new(self.law.clone(), self.trace.iter().map(|trace| trace.row.clone()).collect())
     }
