@@ -9,13 +9,14 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
+use crdt::hub::any_device::{AnyDevice, AnyStorage};
 use crdt::hub::{Content, Device, DeviceError, Peer, Status, Typed, Untyped};
 use crdt::prelude::EditError;
 use crdt::{ChangeEvent, Directory, Edit, Json, OpenError, Storage as _};
 use serde_json::Value;
 
 use crate::copies::Wake;
-use crate::device::{AnyDevice, Files};
+use crate::files::Files;
 use crate::lock;
 
 /// Something that has happened to a document.
@@ -41,7 +42,7 @@ pub(crate) struct State {
 }
 
 impl State {
-    fn device_of<C: Content + 'static>(&mut self) -> &mut Device<Files, C> {
+    fn device_of<C: Content + 'static>(&mut self) -> &mut Device<AnyStorage, C> {
         (&mut *self.device as &mut dyn Any).downcast_mut().expect("a copy keeps its type while it has a handle")
     }
 
@@ -206,7 +207,7 @@ impl<C> fmt::Debug for Document<C> {
 }
 
 impl<C: Content + 'static> Document<C> {
-    fn change<T>(&self, work: impl FnOnce(&mut Device<Files, C>) -> T) -> T {
+    fn change<T>(&self, work: impl FnOnce(&mut Device<AnyStorage, C>) -> T) -> T {
         self.replica.change(|state| work(state.device_of()))
     }
 

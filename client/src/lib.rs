@@ -4,8 +4,8 @@
 mod collection;
 mod connection;
 mod copies;
-mod device;
 mod document;
+mod files;
 mod listing;
 mod options;
 mod token;

@@ -8,10 +8,14 @@
 //! [`Request`]s which the key's coordinator answers from its [`Hub`]. A hub trusts no device: it accepts changes only from
 //! actors whose secrets the device has shown, and checks each. FORMAT.md specifies the messages.
 
+#[doc(hidden)]
+pub mod any_device;
 mod content;
 mod device;
 #[cfg(any(unix, windows))]
 mod document;
+#[doc(hidden)]
+pub mod json_change;
 #[cfg(any(unix, windows))]
 mod merged;
 mod message;

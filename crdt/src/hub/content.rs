@@ -2,8 +2,9 @@
 
 use causal::{ActorId, CausalContext};
 
+use crate::hub::any_device::{self, AnyDevice, AnyStorage, Random};
 use crate::kernel::rebase::Rebase;
-use crate::{Counter, DotStore, Edit, Error, Json, StoreBytes};
+use crate::{Counter, DotStore, Edit, Error, Json, OpenError, StoreBytes};
 
 /// The contents of a document: [`Json`], or a type of the app as [`Typed`](super::Typed).
 #[expect(private_bounds, reason = "only this crate implements it")]
@@ -23,6 +24,15 @@ pub trait Content: Synced {
 
     /// Returns the value as a node shows it.
     fn to_json(&self) -> serde_json::Value;
+
+    /// Opens a device with these contents. A type without parameters overrides this, so that its device is compiled here.
+    #[doc(hidden)]
+    fn open_device(storage: AnyStorage, random: Random) -> Result<Box<dyn AnyDevice>, OpenError>
+    where
+        Self: Send + 'static,
+    {
+        any_device::open::<Self>(storage, random)
+    }
 }
 
 /// The operations that the protocol needs of a document.
@@ -65,6 +75,10 @@ impl Content for Json {
 
     fn to_json(&self) -> serde_json::Value {
         self.to_value()
+    }
+
+    fn open_device(storage: AnyStorage, random: Random) -> Result<Box<dyn AnyDevice>, OpenError> {
+        any_device::open::<Self>(storage, random)
     }
 }
 

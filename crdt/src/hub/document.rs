@@ -26,6 +26,8 @@ const SNAPSHOTS: u8 = 2;
 /// In an export, the byte that stands in place of a state's header if two states follow.
 const TWO_STATES: u8 = 0;
 
+type BoxedEdit<'e> = Box<dyn FnOnce(&mut Edit<'_, Json>) -> Result<(), Error<ActorId>> + 'e>;
+
 /// A node's replica of a document: the join of its stored parts, and their latest changes.
 #[derive(Debug, Default)]
 pub struct Hub {
@@ -202,6 +204,11 @@ impl Hub {
         wall_ms: u64,
         change: impl FnOnce(&mut Edit<'_, Json>) -> Result<(), Error<ActorId>>,
     ) -> Result<Part, Error<ActorId>> {
+        self.edit_boxed(author, wall_ms, Box::new(change))
+    }
+
+    /// It is not generic, so that the merge is compiled here and not in each caller.
+    fn edit_boxed(&mut self, author: &mut Author, wall_ms: u64, change: BoxedEdit<'_>) -> Result<Part, Error<ActorId>> {
         self.json.edit(author, wall_ms, change)
     }
 

@@ -10,11 +10,14 @@ use serde_json::Value;
 use crate::bytes::change::Changes;
 use crate::bytes::tagged::{FieldUse, convert, types_in};
 use crate::bytes::{name_hash, type_hash};
+use crate::hub::any_device::{self, AnyDevice, AnyStorage, Random};
 use crate::hub::content::{Content, Synced};
 use crate::kernel::rebase::Rebase;
 use crate::kernel::undo::Renames;
 use crate::types::unknown::view::{Siblings, Viewer};
-use crate::{AwSet, Counter, DotStore, Edit, Error, StoreBytes, StoreReader, StoreWriter, Unknown, dot_store};
+use crate::{
+    AwSet, Counter, DotStore, Edit, Error, OpenError, StoreBytes, StoreReader, StoreWriter, Unknown, dot_store,
+};
 
 const VALUE: &str = "value";
 const TYPES: &str = "types";
@@ -181,6 +184,10 @@ impl Content for Untyped {
 
     fn to_json(&self) -> Value {
         self.view().0
+    }
+
+    fn open_device(storage: AnyStorage, random: Random) -> Result<Box<dyn AnyDevice>, OpenError> {
+        any_device::open::<Self>(storage, random)
     }
 }
 

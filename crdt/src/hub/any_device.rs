@@ -1,66 +1,54 @@
-//! The device of a local copy, whatever its document holds.
+//! A [`Device`] behind `dyn`, for the crate `client`. It is not part of the API.
+//!
+//! Generic code is compiled in each crate that uses it. Through these types the JSON and untyped devices are compiled here,
+//! where they share their code with the hub.
 
 use std::any::Any;
 use std::io;
 use std::sync::mpsc::Receiver;
-use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
-use crdt::hub::{Content, Device, DeviceError, Peer, Secret, Status};
-use crdt::{ChangeEvent, Directory, DotStore as _, Json, Loaded, OpenError, Storage};
 use serde_json::Value;
 
-use crate::lock;
+use crate::hub::{Content, Device, DeviceError, Peer, Secret, Status};
+use crate::{ChangeEvent, DotStore as _, Json, Loaded, OpenError, Storage};
 
-/// The locked directory of a copy. It stays locked while one device replaces another.
-#[derive(Clone)]
-pub(crate) struct Files {
-    directory: Arc<Mutex<Directory>>,
-    /// Whether a device starts empty, and replaces the contents with its first write.
-    is_discarded: bool,
-}
+/// A source of unpredictable secrets.
+pub type Random = fn() -> io::Result<Secret>;
 
-impl Files {
-    pub(crate) fn new(directory: Directory) -> Self {
-        Self { directory: Arc::new(Mutex::new(directory)), is_discarded: false }
-    }
+/// Any storage.
+pub struct AnyStorage(pub Box<dyn Storage + Send>);
 
-    pub(crate) fn open<C: Content + Send + 'static>(
-        &self,
-        is_discarded: bool,
-    ) -> Result<Box<dyn AnyDevice>, OpenError> {
-        let clock = || UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
-        Ok(Box::new(Device::<_, C>::open_as(Self { is_discarded, ..self.clone() }, clock, random_secret)?))
-    }
-}
-
-fn random_secret() -> io::Result<Secret> {
-    let mut secret = Secret::default();
-    Ok(getrandom::fill(&mut secret).map(|()| secret)?)
-}
-
-impl Storage for Files {
+impl Storage for AnyStorage {
     fn load(&mut self) -> io::Result<Option<Loaded>> {
-        if self.is_discarded { Ok(None) } else { lock(&self.directory).load() }
+        self.0.load()
     }
 
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        lock(&self.directory).append(bytes)
+        self.0.append(bytes)
     }
 
     fn replace(&mut self, bytes: &[u8]) -> io::Result<()> {
-        lock(&self.directory).replace(bytes)
+        self.0.replace(bytes)
     }
 
     fn name(&self) -> String {
-        lock(&self.directory).name()
+        self.0.name()
     }
+}
+
+pub(super) fn open<C: Content + Send + 'static>(
+    storage: AnyStorage,
+    random: Random,
+) -> Result<Box<dyn AnyDevice>, OpenError> {
+    let clock = || UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
+    Ok(Box::new(Device::<_, C>::open_as(storage, clock, random)?))
 }
 
 macro_rules! any_device {
     ($($method:ident($($self:tt)+) ($($argument:ident: $type:ty)?) -> $result:ty;)*) => {
         /// The methods of a [`Device`] that do not depend on its contents.
-        pub(crate) trait AnyDevice: Any + Send {
+        pub trait AnyDevice: Any + Send {
             $(fn $method(self: $($self)+, $($argument: $type)?) -> $result;)*
 
             fn peers(&self) -> Vec<(u64, &Peer)>;
@@ -69,7 +57,7 @@ macro_rules! any_device {
             fn is_there(&self) -> bool;
         }
 
-        impl<C: Content + Send + 'static> AnyDevice for Device<Files, C> {
+        impl<C: Content + Send + 'static> AnyDevice for Device<AnyStorage, C> {
             $(fn $method(self: $($self)+, $($argument: $type)?) -> $result {
                 Self::$method(self, $($argument)?)
             })*
@@ -79,7 +67,7 @@ macro_rules! any_device {
             }
 
             fn is_there(&self) -> bool {
-                let json = (self as &dyn Any).downcast_ref::<Device<Files, Json>>();
+                let json = (self as &dyn Any).downcast_ref::<Device<AnyStorage, Json>>();
                 let is_empty = json.map_or_else(|| !self.has_edits(), |json| json.is_bottom());
                 !is_empty && Self::status(self) != Status::Deleted
             }
