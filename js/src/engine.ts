@@ -8,11 +8,15 @@ export type JsonInput = Json | object;
 
 interface Exports {
   memory: WebAssembly.Memory;
+  start(): void;
+  panic_message(): number;
   reserve(length: number): number;
   call(id: number, now: number, jsonLength: number, bytesLength: number): number;
 }
 
 let engine: Exports | undefined;
+/** The error of the trap that has stopped the module. Its state is undefined from then on. */
+let crash: Error | undefined;
 let loading: Promise<void> | undefined;
 const LONE_SURROGATE = /\p{Surrogate}/u;
 const encoder = new TextEncoder();
@@ -38,6 +42,7 @@ export function init(bytes?: BufferSource): Promise<void> {
   const load = async (): Promise<void> => {
     const { instance } = await WebAssembly.instantiate(bytes ?? (await download()));
     engine = instance.exports as unknown as Exports;
+    engine.start();
   };
   return (loading ??= load().catch((error: unknown) => {
     loading = undefined;
@@ -111,14 +116,29 @@ function read(bytes: Uint8Array, start: number, end: number): string {
   return text;
 }
 
+/** Executes a request, and returns the place of its response. */
+function send(module: Exports, id: number, json: string, bytes: Uint8Array): number {
+  if (crash) throw crash;
+  try {
+    const input = module.reserve(3 * json.length + bytes.length) >>> 0;
+    const jsonLength = write(json, memoryOf(module), input);
+    if (bytes.length > 0) memoryOf(module).set(bytes, input + jsonLength);
+    return module.call(id, Date.now(), jsonLength, bytes.length) >>> 0;
+  } catch (error) {
+    if (!(error instanceof WebAssembly.RuntimeError)) throw error;
+    // The trap of a panic says only "unreachable".
+    const place = module.panic_message() >>> 0;
+    const memory = memoryOf(module);
+    const reason = place === 0 ? error.message : read(memory, place + 4, place + 4 + lengthAt(memory, place));
+    crash = new Error(`dotted.wasm has stopped, and the app must be reloaded: ${reason}`, { cause: error });
+    throw crash;
+  }
+}
+
 /** Executes an operation on the document with this id, or on a DVV set for 0. The argument is JSON. */
 export function call<T>(id: number, operation: string, argument: string, bytes: Uint8Array = NO_BYTES): Response<T> {
   if (!engine) throw new Error("await init() first");
-  const json = `["${operation}",${argument}]`;
-  const input = engine.reserve(3 * json.length + bytes.length) >>> 0;
-  const jsonLength = write(json, memoryOf(engine), input);
-  if (bytes.length > 0) memoryOf(engine).set(bytes, input + jsonLength);
-  const output = engine.call(id, Date.now(), jsonLength, bytes.length) >>> 0;
+  const output = send(engine, id, `["${operation}",${argument}]`, bytes);
   const memory = memoryOf(engine);
   const response: Response<T> = { result: null as T, changes: undefined, blobs: [] };
   for (let part = 0, end = output + 4; part < lengthAt(memory, output); part += 1) {

@@ -1,4 +1,4 @@
-//! The WebAssembly module of the npm package. It imports nothing, and has one entry point, which `js/src/engine.ts` calls.
+//! The WebAssembly module of the npm package. It imports nothing, and `js/src/engine.ts` sends it requests.
 //!
 //! ```text
 //! request  = the JSON [operation, argument], then bytes
@@ -10,7 +10,7 @@ mod document;
 mod dvv_set;
 mod steps;
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::error::Error;
 
 use serde_json::Value;
@@ -38,6 +38,25 @@ static ALLOCATOR: talc::wasm::WasmDynamicTalc = talc::wasm::new_wasm_dynamic_all
 
 thread_local! {
     static ENGINE: RefCell<Engine> = RefCell::default();
+    /// The length and the text of the first panic's message.
+    static PANIC: OnceCell<Vec<u8>> = const { OnceCell::new() };
+}
+
+/// Makes a panic keep its message. Call it once, before any request.
+#[unsafe(no_mangle)]
+pub extern "C" fn start() {
+    std::panic::set_hook(Box::new(|panic| {
+        let message = panic.to_string();
+        let counted = [&(message.len() as u32).to_le_bytes(), message.as_bytes()].concat();
+        // A panic leaves the engine borrowed, so later ones only follow from the first.
+        PANIC.with(|first| drop(first.set(counted)));
+    }));
+}
+
+/// Returns the place of the length and the text of the panic that has stopped the module, or null.
+#[unsafe(no_mangle)]
+pub extern "C" fn panic_message() -> *const u8 {
+    PANIC.with(|first| first.get().map_or(std::ptr::null(), Vec::as_ptr))
 }
 
 /// Returns the place to which to write a request of up to this length.
