@@ -1,73 +1,70 @@
-//! A trip planned on two offline devices: a document of maps, sets, counters and text, which each keeps in a directory.
+//! A trip planned on two offline devices: a struct of a register, a set, counters and a text, which each keeps in a directory.
 
 use std::collections::BTreeSet;
 
-use crdt::Scalar;
 use crdt::prelude::*;
 
-fn shown(scalar: &Scalar) -> String {
-    match scalar {
-        Scalar::Bool(value) => value.to_string(),
-        Scalar::Integer(value) => value.to_string(),
-        Scalar::Text(value) => value.clone(),
-        Scalar::Bytes(value) => format!("{} bytes", value.len()),
-    }
+#[derive(Clone, Debug, Default, PartialEq, Crdt)]
+struct Trip {
+    destination: MvRegister<String>,
+    bring: AwSet<String>,
+    costs: Map<String, Counter>,
+    notes: Text,
+    unknown: Unknown,
 }
 
-fn show(place: &Document, name: &str, depth: usize) {
-    let mut values: Vec<String> = Vec::new();
-    values.extend(
-        place
-            .register()
-            .map(|it| it.values().map(shown).collect::<BTreeSet<_>>())
-            .map(|all| Vec::from_iter(all).join(" or ")),
-    );
-    values.extend(place.counter().map(|it| it.value().to_string()));
-    values.extend(place.set().map(|it| format!("{{{}}}", it.iter().map(shown).collect::<Vec<_>>().join(", "))));
-    values.extend(place.text().map(|it| format!("\"{it}\"")));
-    println!("{}", format!("{:1$}{name}: {2}", "", 2 * depth, values.join(" / ")).trim_end());
-    for (key, inner) in place.map().into_iter().flat_map(|map| map.iter()) {
-        show(inner, key, depth + 1);
+fn show(trip: &Trip) {
+    println!("trip:");
+    if !trip.bring.is_empty() {
+        let things: Vec<&str> = trip.bring.iter().map(String::as_str).collect();
+        println!("  bring: {{{}}}", things.join(", "));
     }
+    println!("  costs:");
+    for (name, cost) in trip.costs.iter() {
+        println!("    {name}: {}", cost.value());
+    }
+    println!("  notes: \"{}\"", trip.notes);
+    let destinations: BTreeSet<&str> = trip.destination.values().map(String::as_str).collect();
+    println!("  where: {}", Vec::from_iter(destinations).join(" or "));
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let home = tempfile::tempdir()?;
-    let start = |device: &str| Durable::<Document>::open(home.path().join(device));
+    let start = |device: &str| Durable::<Trip>::open(home.path().join(device));
     let mut phone = start("phone")?;
     phone.edit(|trip| {
-        trip.map().at("where").register().write("Lisbon".into())?;
-        trip.map().at("bring").set().add("tent")?;
-        trip.map().at("notes").text().push("Trains leave at nine.")?;
-        trip.map().at("costs").map().at("food").counter().add(40)
+        trip.destination().set("Lisbon")?;
+        trip.bring().add("tent")?;
+        trip.notes().push("Trains leave at nine.")?;
+        trip.costs().at("food").add(40)
     })?;
     let mut laptop = start("laptop")?;
     sync(&mut phone, &mut laptop)?;
 
     // Both devices are offline from here on, and the phone restarts.
-    phone.edit(|trip| trip.map().at("where").register().write("Porto".into()))?;
+    phone.edit(|trip| trip.destination().set("Porto"))?;
     drop(phone);
     let mut phone = start("phone")?;
     phone.edit(|trip| {
-        trip.map().at("bring").set().add("stove")?;
-        trip.map().at("costs").map().at("food").counter().add(15)?;
-        trip.map().at("notes").text().insert(16, "half past ")
+        trip.bring().add("stove")?;
+        trip.costs().at("food").add(15)?;
+        trip.notes().insert(16, "half past ")
     })?;
     laptop.edit(|trip| {
-        trip.map().at("where").register().write("Braga".into())?;
-        trip.map().at("bring").set().remove("tent")?;
-        trip.remove("costs")?;
-        trip.map().at("costs").map().at("hut").counter().add(60)
+        trip.destination().set("Braga")?;
+        trip.bring().remove("tent")?;
+        trip.costs().remove("food")?;
+        trip.costs().at("hut").add(60)
     })?;
 
     println!("-- on the phone --");
-    show(&phone, "trip", 0);
+    show(&phone);
     println!("-- on the laptop --");
-    show(&laptop, "trip", 0);
+    show(&laptop);
 
     sync(&mut phone, &mut laptop)?;
     println!("-- they have met --");
-    show(&phone, "trip", 0);
+    show(&phone);
     assert_eq!(phone.state(), laptop.state());
     Ok(())
 }

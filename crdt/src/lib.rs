@@ -158,6 +158,7 @@ pub use types::boxed::Boxed;
 #[doc(hidden)]
 pub use types::counter::{Contribution, Counter, Num};
 #[doc(hidden)]
+#[expect(deprecated, reason = "`Document` stays supported")]
 pub use types::document::{Document, Scalar};
 #[doc(hidden)]
 pub use types::expiry::{Deadline, Expiring};

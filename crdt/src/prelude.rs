@@ -4,6 +4,7 @@
 #[doc(no_inline)]
 pub use crate::Crdt;
 #[doc(hidden)]
+#[expect(deprecated, reason = "`Document` stays supported")]
 pub use crate::Document;
 #[cfg(feature = "json")]
 #[doc(no_inline)]

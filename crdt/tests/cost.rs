@@ -1,5 +1,6 @@
 //! What an edit costs does not depend on the size of what is edited, but for a logarithm: counted in bytes allocated,
 //! in memory and for the replica that takes the edit in.
+#![expect(deprecated, reason = "`Document` stays supported")]
 #![expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
 
 use std::alloc::{GlobalAlloc, Layout, System};

@@ -2,6 +2,7 @@
 //!
 //! `CRDT_WRITE_VECTORS=1` writes vectors that are not there yet; those that are never change: what was written once can
 //! be read for ever.
+#![expect(deprecated, reason = "`Document` stays supported")]
 #![expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
 
 use std::alloc::{GlobalAlloc, Layout, System};

@@ -44,6 +44,7 @@ fn kept<K: Ord + Clone, S: DotStore<Actor = u64>>(key: fn(u64) -> K, fill: Fill<
 }
 
 #[test]
+#[ignore = "long: many steps"]
 fn removed_keys_retain_little_heap_and_none_after_compaction() -> Result<(), Error<u64>> {
     let (count, write): (Fill<Counter<u64>>, Fill<Text<u64>>) = (|it| it.add(1), |it| it.push("some text"));
     let name = |number| format!("key{number}");

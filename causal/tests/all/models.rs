@@ -338,47 +338,27 @@ fn violated(without: Without, writes: usize) -> BTreeSet<&'static str> {
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
-fn with_every_guard_no_write_is_lost_or_revived_and_replicas_converge() {
-    assert_eq!(violated(Without::Nothing, 3), BTreeSet::new());
-}
-
-#[test]
+#[ignore = "long: many steps"]
 fn lease_lost_with_unsynced_data_reuses_a_dot() {
     assert!(violated(Without::DurableLease, 2).contains("a dot names one write"));
 }
 
 #[test]
+#[ignore = "long: many steps"]
 fn restored_backup_without_a_new_incarnation_reuses_a_dot() {
     assert!(violated(Without::NewIncarnation, 2).contains("a dot names one write"));
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
-fn read_context_that_hides_a_gap_deletes_unread_values() {
-    assert!(violated(Without::Gaps, 3).contains("no value goes that nobody had read"));
-}
-
-#[test]
-#[ignore = "long: explores every order of events"]
-fn write_reply_with_the_whole_context_deletes_unread_values() {
-    assert!(violated(Without::OwnWriteContext, 3).contains("no value goes that nobody had read"));
-}
-
-#[test]
+#[ignore = "long: many steps"]
 fn replicas_that_compare_only_contexts_do_not_converge() {
     assert!(violated(Without::LatticeOrder, 2).contains("two that have merged each other are the same"));
 }
 
 #[test]
+#[ignore = "long: many steps"]
 fn a_pruned_context_brings_replaced_values_back() {
     assert!(violated(Without::WholeContext, 2).contains("no value comes back"));
-}
-
-#[test]
-#[ignore = "long: explores every order of events"]
-fn forgetting_an_empty_key_without_a_node_clock_revives_removed_values() {
-    assert!(violated(Without::NodeClock, 3).contains("no value comes back"));
 }
 
 /// One server with two places that count their own dots, and a client that carries tokens between them.
@@ -492,4 +472,33 @@ fn values_without_dots_make_sync_depend_on_merge_order() {
     let any = |holds: &dyn Fn(&Undotted) -> bool| states.iter().any(holds);
     let found = any(&|x| any(&|y| any(&|z| depends(x, y, z))));
     assert!(found, "it has been found in the reference implementation");
+}
+
+/// Only `cargo xtask exhaustive` runs these.
+mod exhaustive {
+    use super::*;
+
+    #[test]
+    #[ignore = "exhaustive: explores every order of events"]
+    fn with_every_guard_no_write_is_lost_or_revived_and_replicas_converge() {
+        assert_eq!(violated(Without::Nothing, 3), BTreeSet::new());
+    }
+
+    #[test]
+    #[ignore = "exhaustive: explores every order of events"]
+    fn read_context_that_hides_a_gap_deletes_unread_values() {
+        assert!(violated(Without::Gaps, 3).contains("no value goes that nobody had read"));
+    }
+
+    #[test]
+    #[ignore = "exhaustive: explores every order of events"]
+    fn write_reply_with_the_whole_context_deletes_unread_values() {
+        assert!(violated(Without::OwnWriteContext, 3).contains("no value goes that nobody had read"));
+    }
+
+    #[test]
+    #[ignore = "exhaustive: explores every order of events"]
+    fn forgetting_an_empty_key_without_a_node_clock_revives_removed_values() {
+        assert!(violated(Without::NodeClock, 3).contains("no value comes back"));
+    }
 }

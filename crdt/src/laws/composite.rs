@@ -1,4 +1,5 @@
 //! Specifications of composite types, derived from those of their parts.
+#![expect(deprecated, reason = "`Document` stays supported")]
 
 use quickcheck::{Arbitrary, Gen};
 

@@ -232,6 +232,7 @@ impl<'e, S: DotStore> Edit<'e, Boxed<S>> {
 }
 
 #[cfg(test)]
+#[expect(deprecated, reason = "`Document` stays supported")]
 mod tests {
     use causal::{Minter, Reason};
 

@@ -1,4 +1,5 @@
 //! Documents: dynamically typed values, nested to any depth.
+#![expect(deprecated, reason = "`Document` stays supported")]
 
 use causal::{Actor, ActorBytes, ActorId};
 
@@ -56,6 +57,7 @@ scalar_from! {
 /// # Ok::<(), crdt::Error<&str>>(())
 /// ```
 #[derive(Clone, Debug, PartialEq)]
+#[deprecated(since = "0.4.0", note = "use `Json` or a derived struct; `Edit::set_document` converts a value")]
 pub struct Document<A: Actor = ActorId> {
     register: Boxed<MvRegister<A, Scalar>>,
     counter: Boxed<Counter<A>>,

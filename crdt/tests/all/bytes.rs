@@ -1,5 +1,6 @@
 //! The bytes of every type: they arrive as they were sent, equal states have equal bytes, and what is not such bytes is
 //! refused.
+#![expect(deprecated, reason = "`Document` stays supported")]
 
 use crdt::laws::{Mode, Nested, Sent, Site, Specified, check};
 use crdt::{
@@ -8,16 +9,16 @@ use crdt::{
 };
 
 fn arrive<S: Specified + StoreBytes>() {
-    Mode::ALL.into_iter().for_each(|mode| check::<Sent<S>>(mode, crate::RUNS));
+    Mode::ALL.into_iter().for_each(|mode| check::<Sent<S>>(mode, seeds::count(crate::RUNS)));
     if crate::IS_DEEP {
-        check::<Sent<Nested<S>>>(Mode::States, crate::RUNS);
+        check::<Sent<Nested<S>>>(Mode::States, seeds::count(crate::RUNS));
     }
 }
 
 #[test]
 fn maps_of_sets_and_numbers_round_trip_through_bytes() {
-    check::<Sent<Nested<AwSet<Site, u8>>>>(Mode::States, crate::RUNS / 2);
-    check::<Sent<Nested<Num<Site>>>>(Mode::States, crate::RUNS / 2);
+    check::<Sent<Nested<AwSet<Site, u8>>>>(Mode::States, seeds::count(crate::RUNS / 2));
+    check::<Sent<Nested<Num<Site>>>>(Mode::States, seeds::count(crate::RUNS / 2));
 }
 
 macro_rules! each {

@@ -1,11 +1,12 @@
 //! Types made of others, and lattices without owners, against their rules.
+#![expect(deprecated, reason = "`Document` stays supported")]
 
 use causal::Minter;
 use crdt::laws::{Mode, Nested, Owned, Site, Subject, Typed, check};
 use crdt::{Document, GSet, Hll, Replica, ZSet};
 
 fn holds<T: Subject>() {
-    Mode::ALL.into_iter().for_each(|mode| check::<T>(mode, crate::RUNS));
+    Mode::ALL.into_iter().for_each(|mode| check::<T>(mode, seeds::count(crate::RUNS)));
 }
 
 #[test]

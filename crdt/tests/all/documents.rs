@@ -78,7 +78,7 @@ impl Replica for Own {
 #[test]
 fn json_meets_the_specification_of_documents() {
     let merge = |own: &mut Own, saved: &Vec<u8>| own.replica.merge(&State::load(saved).unwrap()).unwrap();
-    Check::<Own>::new().sent_states(|own| own.replica.state().save(), merge).run();
+    Check::<Own>::new().sent_states(|own| own.replica.state().save(), merge).runs(seeds::count(1_000)).run();
 }
 
 fn replica(actor: u64) -> crdt::Replica<Json> {
@@ -128,7 +128,7 @@ fn any_value(random: &mut fastrand::Rng, depth: u8) -> Value {
 /// The views of lists and of rival creations are updated by each delta, and built anew by a load.
 #[test]
 fn set_reads_back_and_replicas_converge_whatever_the_order_and_the_compactions() {
-    for seed in 0..1_500 {
+    for seed in seeds::range(1_500) {
         let mut random = fastrand::Rng::with_seed(seed);
         let (mut all, mut deltas) = ([1, 2, 3].map(replica), Vec::new());
         for step in 0..40 {

@@ -208,6 +208,7 @@ impl Specified for Folding {
 }
 
 #[test]
+#[ignore = "long: many steps"]
 fn harness_catches_a_counter_whose_folded_increments_undo_a_reset() {
     let failure = caught::<Typed<Folding>>();
     println!("{failure}");
@@ -445,8 +446,12 @@ impl<const N: u8> Specified for Tampered<N> {
 }
 
 #[test]
+#[ignore = "long: many steps"]
 fn harness_catches_a_bug_in_any_branch_of_join() {
-    assert!(Mode::ALL.into_iter().all(|mode| find::<Typed<Tampered<0>>>(mode, 300).is_none()), "the real one holds");
+    assert!(
+        Mode::ALL.into_iter().all(|mode| find::<Typed<Tampered<0>>>(mode, seeds::count(300)).is_none()),
+        "the real one holds"
+    );
     println!("{}\n{}", caught::<Typed<Tampered<1>>>(), caught::<Typed<Tampered<2>>>());
     println!("{}\n{}", caught::<Typed<Tampered<3>>>(), caught::<Typed<Tampered<4>>>());
 }
@@ -485,6 +490,7 @@ impl Specified for Four {
 
 /// With only three distinct commands per run, a type with room for three would never be full.
 #[test]
+#[ignore = "long: many steps"]
 fn harness_overfills_a_type_with_a_fixed_capacity() {
     for mode in [Mode::States, Mode::Causal, Mode::Crashes] {
         assert!(find::<Typed<Four>>(mode, 1_000).is_some(), "{mode:?}");

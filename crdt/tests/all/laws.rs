@@ -9,7 +9,7 @@ use crdt::{
 use crate::RUNS;
 
 fn holds<T: Subject>() {
-    Mode::ALL.into_iter().for_each(|mode| check::<T>(mode, RUNS));
+    Mode::ALL.into_iter().for_each(|mode| check::<T>(mode, seeds::count(RUNS)));
 }
 
 fn holds_nested<S: Specified>() {

@@ -1,10 +1,12 @@
 //! The integration tests of `crdt`, linked as one program. Tests that replace the allocator stand beside this folder.
 
+mod app;
 mod bytes;
 mod collections;
 mod documents;
 mod examples;
 mod harness;
+mod hub;
 mod laws;
 mod named_specs;
 mod rules;
@@ -13,8 +15,8 @@ mod stored;
 mod string_rules;
 mod tutorial;
 
-/// Whether the laws are checked on every type in every form, and on more schedules. Each of those compiles the harness
-/// again, so only `cargo xtask exhaustive fuzz` does that.
+/// Whether the laws are checked on every type in every form, and on more schedules. Each form of a type is compiled
+/// separately, so only `cargo xtask exhaustive fuzz` does that.
 const IS_DEEP: bool = option_env!("CRDT_TEST_DEEP").is_some();
 
 /// Random schedules for each type, mode and depth; all short ones come on top.

@@ -32,7 +32,7 @@ macro_rules! passes {
 
             let merge = |own: &mut Own, saved: &Vec<u8>| own.0.merge(&State::load(saved).unwrap()).unwrap();
             let check = Check::<Own>::new().sent_states(|own| own.0.state().save(), merge);
-            check.updates(Delivery::AnyOrder, |own, delta| own.0.apply(delta).unwrap()).run();
+            check.updates(Delivery::AnyOrder, |own, delta| own.0.apply(delta).unwrap()).runs(seeds::count(1_000)).run();
         }
     };
 }

@@ -125,7 +125,7 @@ impl Subject for Key {
 
 #[test]
 fn scores_and_ttls_follow_their_rules() {
-    [Mode::Causal, Mode::States].into_iter().for_each(|mode| check::<Key>(mode, 300));
+    [Mode::Causal, Mode::States].into_iter().for_each(|mode| check::<Key>(mode, seeds::count(300)));
 }
 
 #[test]

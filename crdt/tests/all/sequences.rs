@@ -5,7 +5,7 @@ use crdt::laws::{Mode, Nested, Site, Subject, Typed, check};
 use crdt::{Error, Replica, Seq, State, Text};
 
 fn holds<T: Subject>() {
-    Mode::ALL.into_iter().for_each(|mode| check::<T>(mode, crate::RUNS));
+    Mode::ALL.into_iter().for_each(|mode| check::<T>(mode, seeds::count(crate::RUNS)));
 }
 
 #[test]

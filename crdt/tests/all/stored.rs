@@ -1,5 +1,6 @@
 //! One semantics in two forms: what is done to a type in memory and to the same type kept place by place in records
 //! reads alike, for every type, whatever way the news goes.
+#![expect(deprecated, reason = "`Document` stays supported")]
 #![expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
 
 use std::collections::BTreeMap;
@@ -140,15 +141,15 @@ impl<S: Specified + StoreBytes> Subject for Both<S> {
 }
 
 fn alike<S: Specified + StoreBytes>() {
-    Mode::ALL.into_iter().for_each(|mode| check::<Both<S>>(mode, 60));
+    Mode::ALL.into_iter().for_each(|mode| check::<Both<S>>(mode, seeds::count(60)));
     if crate::IS_DEEP {
         alike_in_a_map::<S>();
     }
 }
 
 fn alike_in_a_map<S: Specified + StoreBytes>() {
-    check::<Both<Nested<S>>>(Mode::Unordered, 80);
-    check::<Both<Nested<S>>>(Mode::Causal, 80);
+    check::<Both<Nested<S>>>(Mode::Unordered, seeds::count(80));
+    check::<Both<Nested<S>>>(Mode::Causal, seeds::count(80));
 }
 
 #[test]
@@ -241,7 +242,7 @@ impl<L: SpecifiedLattice + LatticeBytes> Subject for BothGrow<L> {
 #[test]
 fn stored_lattices_match_in_memory_ones() {
     fn grows<L: SpecifiedLattice + LatticeBytes>() {
-        Mode::ALL.into_iter().for_each(|mode| check::<BothGrow<L>>(mode, 40));
+        Mode::ALL.into_iter().for_each(|mode| check::<BothGrow<L>>(mode, seeds::count(40)));
     }
     grows::<GCounter<Site>>();
     grows::<PnCounter<Site>>();
@@ -458,7 +459,7 @@ fn type_a_bit(note: &mut crdt::Edit<'_, Note>, seed: u64) -> Result<(), Error<u6
 /// Two people type, one in memory and one in records, and their news comes late and in any order.
 #[test]
 fn long_stored_text_matches_the_in_memory_one() {
-    for seed in 1..=6 {
+    for seed in 1..=seeds::count(6) {
         let mut dice = Dice(seed);
         let mut here = Replica::<Note>::new(Minter::once(1));
         let mut there = Stored::<Note, _>::open(Memory::new(), b"x", Minter::once(2)).unwrap();
@@ -559,6 +560,7 @@ fn cost_of_an_element(list: &mut Stored<Seq<u64, u64>, Counting>) -> [usize; 3] 
 }
 
 #[test]
+#[ignore = "long: many steps"]
 fn insert_into_a_long_list_touches_a_few_records_per_tree_level() {
     let mut list = Stored::<Seq<u64, u64>, _>::open(Counting::default(), b"", Minter::once(1)).unwrap();
     for round in 0..150u64 {
@@ -641,6 +643,7 @@ fn tree_without_its_head_record_is_refused() {
 
 /// What a change needs of a tree is missed a level at a time, and not a node at a time.
 #[test]
+#[ignore = "long: many steps"]
 fn bulk_read_or_remove_takes_one_load_round_per_tree_level() {
     let mut list = Replica::<Seq<u64, u64>>::new(Minter::once(1));
     let _ = list.edit(|list| (0..4_000u64).try_for_each(|n| list.insert(0, [n]))).unwrap();

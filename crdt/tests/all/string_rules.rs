@@ -153,5 +153,5 @@ fn specified(visible: &Visible<'_, Command>, now: u8) -> (Option<i64>, BTreeSet<
 
 #[test]
 fn siblings_expire_separately_and_increments_do_not_add_to_a_blind_write() {
-    [Mode::Causal, Mode::States].into_iter().for_each(|mode| check::<Key>(mode, 300));
+    [Mode::Causal, Mode::States].into_iter().for_each(|mode| check::<Key>(mode, seeds::count(300)));
 }

@@ -56,7 +56,7 @@ fn buggy_auction_fails_with_the_diagram_in_the_readme() {
 #[test]
 fn fixed_auction_passes_plain_and_nested() {
     for mode in Mode::ALL {
-        check::<Typed<Mended>>(mode, 300);
-        check::<Typed<Nested<Mended>>>(mode, 300);
+        check::<Typed<Mended>>(mode, seeds::count(300));
+        check::<Typed<Nested<Mended>>>(mode, seeds::count(300));
     }
 }

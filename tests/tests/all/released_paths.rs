@@ -1,5 +1,6 @@
 //! Every public path of the four crates at the released commit 617f1f0. This file must compile in every later release:
 //! paths may be added to it, and none removed. Methods, fields and variants are in `tests/src/released_members.md`.
+#![expect(deprecated, reason = "a deprecated path must keep working")]
 #![expect(unused_imports, reason = "naming them is the test")]
 
 mod release_0_2;

@@ -1,4 +1,5 @@
 //! Converts a [`Document`] to [`Json`].
+#![expect(deprecated, reason = "`Document` stays supported")]
 
 use causal::Actor;
 use serde_json::Value;

@@ -123,11 +123,13 @@ impl Clients for Mirroring {
 #[test]
 fn consumer_misses_no_change_under_faults_trims_and_moves() {
     let (mut checked, mut resets) = (0, 0);
-    for seed in 0..60 {
+    for seed in seeds::range(60) {
         let plan = Plan { nodes: 3 + seed as usize % 3, join: seed % 2 == 1, calm_ms: 30_000, ..Plan::default() };
         let mut clients = Mirroring::default();
         assert_eq!(run(seed, &plan, &mut clients).violation, None, "seed {seed}");
         (checked, resets) = (checked + clients.checked, resets + clients.resets);
     }
-    assert!(checked > 60 && resets > 0, "{checked} keys were checked, after {resets} resets");
+    if seeds::are_full() {
+        assert!(checked > 60 && resets > 0, "{checked} keys were checked, after {resets} resets");
+    }
 }

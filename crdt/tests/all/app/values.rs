@@ -1,4 +1,5 @@
 //! Ordinary values and JSON are stored, and read back as they were.
+#![expect(deprecated, reason = "`Document` stays supported")]
 
 use std::collections::HashMap;
 
@@ -6,7 +7,7 @@ use crdt::prelude::*;
 use crdt::{Error, State};
 use serde_json::{Value, json};
 
-use crate::replica;
+use crate::app::replica;
 
 #[test]
 fn floats_options_tuples_and_uuid_keys_round_trip_and_nan_merges_with_itself() {

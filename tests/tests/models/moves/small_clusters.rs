@@ -2,7 +2,7 @@
 //! is taken out where that shows first.
 
 use super::{Guard, KEEPS_COPIES, Moves, NO_DEAD_END, NO_STALE_READ, Set};
-use crate::models::{assert_fails, assert_holds, assert_holds_for};
+use crate::{assert_fails, assert_holds, assert_holds_for};
 
 /// One replica goes to another node, and back again.
 const BACK_AND_FORTH: Moves = Moves {
@@ -46,116 +46,97 @@ const MULTI_MOVE_GUARDS: &[Guard] = &[
 ];
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn moving_one_replica_away_and_back_is_safe() {
     assert!((40_000..200_000).contains(&assert_holds(BACK_AND_FORTH)));
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn moving_one_replica_twice_is_safe() {
     assert!((100_000..1_000_000).contains(&assert_holds(ONWARD)));
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn shrinking_from_two_replicas_to_one_and_back_is_safe() {
     assert!((400_000..1_500_000).contains(&assert_holds(FEWER)));
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn moving_one_of_three_replicas_is_safe() {
     assert!((1_000_000..5_000_000).contains(&assert_holds(ONE_OF_THREE)));
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn two_concurrent_layouts_are_safe() {
     assert!((1_000..10_000).contains(&assert_holds(SIDE_BY_SIDE)));
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn bootstrap_from_one_owner_instead_of_a_quorum_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::CaughtUpWithAQuorum], ..ONE_OF_THREE }, NO_STALE_READ);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn quorum_in_only_one_of_two_concurrent_layouts_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::QuorumOfEachLayout, Guard::MissingAtFew], ..SIDE_BY_SIDE }, NO_STALE_READ);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn dropping_a_copy_once_a_single_owner_has_it_leaves_too_few_copies() {
     assert_fails(Moves { without: &[Guard::AllServingHaveIt, Guard::MissingAtFew], ..ONE_OF_THREE }, KEEPS_COPIES);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn returning_owner_that_skips_bootstrap_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::ReturningOwnerBootstraps], ..BACK_AND_FORTH }, NO_STALE_READ);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn move_gets_stuck_if_owners_cannot_bootstrap_when_none_is_serving() {
     assert_fails(Moves { without: &[Guard::StartIfNoneServes], ..BACK_AND_FORTH }, NO_DEAD_END);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn starting_to_serve_before_catching_up_with_all_nodes_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::CaughtUpWithAll], ..FEWER }, NO_STALE_READ);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn trusting_clock_reports_from_an_earlier_layout_loses_copies() {
     assert_fails(Moves { without: &[Guard::ReportFromSameLayouts], ..BACK_AND_FORTH }, KEEPS_COPIES);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn trusting_clock_reports_from_non_serving_nodes_loses_copies() {
     assert_fails(Moves { without: &[Guard::ReportFromServing], ..ONWARD }, KEEPS_COPIES);
 }
 
 /// It has 16 million states, in which nothing fails either.
 #[test]
-#[ignore = "long: explores every order of events"]
 fn moving_one_of_three_replicas_away_and_back_is_safe_with_a_stale_owner() {
     assert_holds_for(12, ONE_AWAY);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn ignoring_the_owners_of_a_skipped_layout_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::SkippedLayoutSuspectsAll], ..ONWARD }, NO_STALE_READ);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn trusting_reports_from_nodes_that_still_saw_a_serving_owner_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::AllSeeNoneServing], ..FEWER }, NO_STALE_READ);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn previous_owner_serving_in_place_of_a_bootstrapping_one_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::PreviousOwnerBootstraps], ..ONWARD }, NO_STALE_READ);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn single_move_is_safe_without_the_multi_move_guards() {
     assert!(assert_holds(Moves { without: MULTI_MOVE_GUARDS, ..ONE_MOVE }) > 1_000);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn single_move_without_multi_move_guards_needs_reports_that_count_the_new_owner() {
     let [a, b, c, d] = MULTI_MOVE_GUARDS else { unreachable!() };
     let without = vec![*a, *b, *c, *d, Guard::ReportCountsMe].leak();
@@ -163,50 +144,42 @@ fn single_move_without_multi_move_guards_needs_reports_that_count_the_new_owner(
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn two_moves_without_the_multi_move_guards_lose_acknowledged_writes() {
     assert_fails(Moves { without: MULTI_MOVE_GUARDS, ..BACK_AND_FORTH }, KEEPS_COPIES);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn replacing_one_replica_with_two_is_safe() {
     assert!((10_000..5_000_000).contains(&assert_holds(MORE)));
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn acknowledging_a_write_missing_at_too_many_future_owners_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::MissingAtFew], ..ONE_OF_THREE }, NO_STALE_READ);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn acknowledging_without_waiting_for_previous_owners_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::WaitsForPrevious], ..ONE_OF_THREE }, NO_STALE_READ);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn counting_acks_from_other_layouts_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::AckUnderSameLayouts], ..ONE_OF_THREE }, NO_STALE_READ);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn previous_owner_answering_as_an_owner_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::AnswersOnlyIfServing], ..ONE_OF_THREE }, NO_STALE_READ);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn trusting_a_peers_list_of_previous_owners_is_safe() {
     assert!(assert_holds(Moves { vouches: true, ..BACK_AND_FORTH }) > 40_000);
     assert!(assert_holds(Moves { vouches: true, ..ONWARD }) > 100_000);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn trusting_a_list_of_previous_owners_from_other_layouts_allows_stale_reads() {
     assert_fails(Moves { vouches: true, without: &[Guard::VouchFromSameLayouts], ..ONWARD }, NO_STALE_READ);
 }
@@ -219,7 +192,6 @@ const TWO_AND_BACK: Moves =
     Moves { layouts: &[&[0, 1], &[0, 2], &[0, 1]], operators: 1, uses_live_holders: true, ..BACK_AND_FORTH };
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn bootstrap_from_live_holders_is_safe() {
     for moves in [TWO_AND_BACK, BACK_AND_FORTH, MORE, ONWARD] {
         assert!(assert_holds(Moves { uses_live_holders: true, ..moves }) > 10_000);
@@ -227,7 +199,6 @@ fn bootstrap_from_live_holders_is_safe() {
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn bootstrap_from_live_holders_is_safe_in_larger_clusters() {
     for moves in [FEWER, TWO_ONWARD, ONE_AWAY] {
         assert_holds_for(12, Moves { uses_live_holders: true, ..moves });
@@ -235,7 +206,6 @@ fn bootstrap_from_live_holders_is_safe_in_larger_clusters() {
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn bootstrap_with_as_many_silent_nodes_as_copies_allows_stale_reads() {
     assert_fails(
         Moves { uses_live_holders: true, without: &[Guard::FewerSilentThanCopies], ..BACK_AND_FORTH },

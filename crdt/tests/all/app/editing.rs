@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use crdt::prelude::*;
 use serde_json::json;
 
-use crate::{TaskFields as _, Tasks, edit_at_random, replica};
+use crate::app::{TaskFields as _, Tasks, edit_at_random, replica};
 
 #[test]
 fn events_keep_a_utf16_and_a_utf8_copy_of_every_text_current() {
-    for seed in 0..100 {
+    for seed in seeds::range(100) {
         let (mut random, [mut a, mut b]) = (fastrand::Rng::with_seed(seed), [1, 2].map(replica::<Tasks>));
         let (events, mut mirror) = (a.subscribe(), BTreeMap::<String, (Vec<u16>, String)>::new());
         for _ in 0..80 {
@@ -139,7 +139,7 @@ fn an_undo_does_not_go_back_past_a_compaction() {
 
 #[test]
 fn a_lists_length_matches_its_elements_through_concurrent_moves_undos_and_redos() {
-    for seed in 0..1_500 {
+    for seed in seeds::range(1_500) {
         let (mut random, [mut a, mut b]) = (fastrand::Rng::with_seed(seed), [1, 2].map(replica::<List<Text>>));
         a.edit(|list| ["x", "y", "z"].into_iter().try_for_each(|name| list.push()?.push(name))).unwrap();
         for step in 0..24 {

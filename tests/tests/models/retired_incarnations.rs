@@ -12,7 +12,7 @@
 
 use stateright::{Model, Property};
 
-use crate::models::{assert_fails, assert_holds};
+use crate::{assert_fails, assert_holds};
 
 const NODES: usize = 3;
 /// The two replicas; the third node stands in.
@@ -247,27 +247,23 @@ impl Model for Incarnations {
 const ONE_EVENT: Incarnations = Incarnations { events: 1, losses: 1, without: &[] };
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn sealing_a_retired_incarnation_misses_none_of_its_events() {
     assert!(assert_holds(ONE_EVENT) > 10_000);
 }
 
 /// The words of before a disk was lost would do no harm if nobody had taken anything since, and the other way round.
 #[test]
-#[ignore = "long: explores every order of events"]
 fn sealing_misses_events_if_nodes_report_before_fencing() {
     let without = &[Guard::FenceBeforeReport, Guard::RestartClearsReports];
     assert_fails(Incarnations { without, ..ONE_EVENT }, SEAL_IS_COMPLETE);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn sealing_misses_events_if_stand_ins_need_not_report() {
     assert_fails(Incarnations { without: &[Guard::AllNodesReport], ..ONE_EVENT }, SEAL_IS_COMPLETE);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn sealing_misses_events_if_reported_events_need_not_be_at_all_replicas() {
     assert_fails(Incarnations { without: &[Guard::ReportedIsStable], ..ONE_EVENT }, SEAL_IS_COMPLETE);
 }

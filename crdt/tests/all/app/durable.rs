@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use crdt::prelude::*;
 use crdt::{Memory, OpenError, Options, State};
 
-use crate::{Disk, TaskFields as _, Tasks, edit_at_random, options, replica};
+use crate::app::{Disk, TaskFields as _, Tasks, edit_at_random, options, replica};
 
 type Cart = Durable<AwSet<String>>;
 
@@ -82,6 +82,7 @@ fn history() -> (Vec<u8>, Vec<(usize, State<Tasks>)>) {
 }
 
 #[test]
+#[ignore = "long: many steps"]
 fn every_flipped_bit_is_an_error_and_salvage_keeps_the_earlier_edits() {
     let (log, states) = history();
     let saved = states[11].1.save();
@@ -165,6 +166,7 @@ fn the_later_write_by_the_hosts_clock_wins() {
 
 /// The test runs itself as the process to kill, which prints each count once it is stored.
 #[test]
+#[ignore = "long: many steps"]
 fn a_killed_process_loses_no_edit_that_returned() {
     if let Some(path) = std::env::var_os("COUNT_IN") {
         let mut counter = Durable::<Counter>::open(path).unwrap();
@@ -176,7 +178,7 @@ fn a_killed_process_loses_no_edit_that_returned() {
     let (folder, mut peer) = (tempfile::tempdir().unwrap(), replica::<Counter>(1));
     for lines in (0..10).map(|round| round * 37) {
         let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--nocapture", "a_killed_process"]).env("COUNT_IN", folder.path());
+        command.args(["--nocapture", "--ignored", "a_killed_process"]).env("COUNT_IN", folder.path());
         let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         let mut printed = std::io::BufReader::new(child.stderr.take().unwrap()).lines();
         let stored: i64 = printed.nth(lines).unwrap().unwrap().parse().unwrap();

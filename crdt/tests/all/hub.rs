@@ -140,6 +140,7 @@ fn device_cannot_upload_edits_as_an_actor_it_has_not_proved() {
 }
 
 #[test]
+#[ignore = "long: many steps"]
 fn keystroke_upload_is_small_and_catch_up_sends_only_missed_edits() {
     let (mut node, mut writer, mut reader) = (Node::default(), device(1), device(2));
     let words: String = (0..100_000_u32).map(|n| format!("{} ", n.wrapping_mul(2_654_435_761))).collect();
@@ -255,7 +256,7 @@ fn change(doc: &mut crdt::Edit<'_, Json>, depth: u8, random: &mut fastrand::Rng)
 /// The checks of uploads must never hold up an honest device, whether it sends its changes or a patch.
 #[test]
 fn random_edits_of_honest_devices_are_never_refused() {
-    for seed in 0..std::env::var("DOTTED_SEEDS").map_or(1_000, |seeds| seeds.parse().unwrap()) {
+    for seed in seeds::range(1_000) {
         let (mut random, mut node, mut devices) =
             (fastrand::Rng::with_seed(seed), Node::default(), [1, 2, 3].map(device));
         for _ in 0..random.usize(..60) {
@@ -296,9 +297,9 @@ fn random_edits_of_honest_devices_are_never_refused() {
 /// Whatever a hub accepts, it can store and load, and other devices can merge.
 #[test]
 fn mutated_uploads_are_refused_or_merge_on_all_devices() {
-    let seeds = std::env::var("DOTTED_SEEDS").map_or(1_000, |seeds| seeds.parse().unwrap());
+    let seeds = seeds::count(1_000);
     let mut accepted = 0;
-    for seed in 0..seeds {
+    for seed in seeds::range(1_000) {
         let (mut random, mut node, mut honest, mut hostile) =
             (fastrand::Rng::with_seed(seed), Node::default(), device(1), device(2));
         honest
@@ -338,7 +339,9 @@ fn mutated_uploads_are_refused_or_merge_on_all_devices() {
             assert_eq!((fresh.status(), &fresh.to_value()), (Status::Synced, &value), "seed {seed}");
         }
     }
-    assert!((seeds / 20..seeds / 2).contains(&accepted), "{accepted}");
+    if seeds::are_full() {
+        assert!((seeds / 20..seeds / 2).contains(&accepted), "{accepted}");
+    }
 }
 
 #[test]
@@ -361,6 +364,7 @@ fn device_reports_edits_that_the_node_has_lost_and_uploads_them_after_reconnecti
 }
 
 #[test]
+#[ignore = "long: many steps"]
 fn device_uploads_edits_made_under_a_thousand_actors() {
     let (mut node, mut bytes) = (Node::default(), Memory::default());
     for start in 0..1_100_u128 {
@@ -507,7 +511,7 @@ impl Tab {
 
 #[test]
 fn tabs_that_edit_outside_their_turns_lose_and_double_nothing() {
-    for seed in 0..150 {
+    for seed in seeds::range(150) {
         let (mut random, storage, mut node) = (fastrand::Rng::with_seed(seed), Shared::default(), Node::default());
         let mut tabs = [(); 3].map(|()| Tab::open(&storage, random.u64(..)));
         let (mut phone, mut edits) = (device(1), Vec::new());

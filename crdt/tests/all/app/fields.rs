@@ -1,11 +1,12 @@
 //! Versions of an app with different fields read each other's files, and pass on what they do not know.
+#![expect(deprecated, reason = "`Document` stays supported")]
 
 use crdt::prelude::*;
 use crdt::{Deadline, DotStore as _, Expiring, State};
 
-use crate::{Disk, TaskFields as _, Tasks, edit_at_random, replica};
+use crate::app::{Disk, TaskFields as _, Tasks, edit_at_random, replica};
 
-/// An earlier version of [`crate::Task`].
+/// An earlier version of [`crate::app::Task`].
 #[derive(Clone, Debug, Default, PartialEq, Crdt)]
 struct Old {
     rest: crdt::Unknown,
@@ -23,7 +24,7 @@ struct Everything {
     #[crdt(tag = 1)]
     log: Log<(u8, Option<f64>)>,
     scores: ZSet<String>,
-    list: List<crate::Task>,
+    list: List<crate::app::Task>,
     json: Json,
     document: Document,
     session: Expiring<RwSet<i32>>,
@@ -56,7 +57,7 @@ fn sync_versions(one: &mut impl crdt::Syncable, other: &mut impl crdt::Syncable)
 
 #[test]
 fn an_old_app_keeps_merges_removes_and_restores_the_fields_of_a_new_one() {
-    for seed in 0..100 {
+    for seed in seeds::range(100) {
         let mut random = fastrand::Rng::with_seed(seed);
         let disk = Disk::default();
         // The same steps run with an old app in the middle, and with a new one.
@@ -79,7 +80,7 @@ fn an_old_app_keeps_merges_removes_and_restores_the_fields_of_a_new_one() {
                     .for_each(|it| it[end].edit(|it| edit_at_random(it, &mut fastrand::Rng::with_seed(seed))).unwrap()),
             }
             let read = |tasks: &Tasks| {
-                let read = |task: &crate::Task| {
+                let read = |task: &crate::app::Task| {
                     (task.title.values().cloned().collect::<Vec<_>>(), task.notes.to_string(), task.likes.value())
                 };
                 tasks.iter().map(|(key, task)| (key.clone(), read(task))).collect::<Vec<_>>()
@@ -121,7 +122,7 @@ fn every_type_passes_through_an_app_that_knows_no_field() {
     assert_eq!(none.state().to_bytes(), full.state().to_bytes());
     let mut generic = replica::<Generic<ActorId>>(3);
     generic.edit(|it| it.likes().add(1)).unwrap();
-    assert_eq!(through::<_, crate::Task>(generic.state()).likes.value(), 1);
+    assert_eq!(through::<_, crate::app::Task>(generic.state()).likes.value(), 1);
 }
 
 #[test]
@@ -133,7 +134,7 @@ fn field_that_has_changed_its_type_is_kept_and_reported_and_the_others_sync() {
         unknown: Unknown,
     }
     let disk = Disk::default();
-    let (mut old, mut new) = (disk.open::<crate::Task>(1).unwrap(), replica::<Changed>(2));
+    let (mut old, mut new) = (disk.open::<crate::app::Task>(1).unwrap(), replica::<Changed>(2));
     let events = new.subscribe();
     old.edit(|task| task.title().set("x").and(task.likes().add(1))).unwrap();
     new.edit(|task| task.title().set(7_u64).and(task.likes().add(2))).unwrap();
@@ -165,6 +166,7 @@ fn map_keeps_an_emptied_value_until_its_key_is_removed() {
 }
 
 #[test]
+#[ignore = "long: many steps"]
 fn mutated_bytes_of_unknown_fields_are_refused_or_merge() {
     let (mut tasks, mut random) = (replica::<Tasks>(1), fastrand::Rng::with_seed(0));
     (0..30).for_each(|_| tasks.edit(|tasks| edit_at_random(tasks, &mut random)).unwrap());

@@ -15,7 +15,7 @@
 
 use stateright::{Model, Property};
 
-use crate::models::{assert_fails, assert_holds};
+use crate::{assert_fails, assert_holds};
 
 const NODES: usize = 4;
 const OWNERS: usize = 2;
@@ -458,76 +458,64 @@ const CRASHES: StandIns = StandIns { cells: 2, faults: Faults { crashes: 2, wipe
 const LOST_DISK: StandIns = StandIns { faults: Faults { crashes: 1, wipes: 1 }, ..BASE };
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn handoff_of_three_writes_to_one_cell_is_safe() {
     assert!((500_000..2_000_000).contains(&assert_holds(THREE_WRITES)));
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn handoff_from_two_stand_ins_is_safe() {
     assert!((100_000..500_000).contains(&assert_holds(TWO_STAND_INS)));
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn crashes_lose_only_unflushed_writes() {
     assert!((100_000..2_000_000).contains(&assert_holds(CRASHES)));
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn write_on_two_disks_survives_the_loss_of_one() {
     assert!((500_000..2_000_000).contains(&assert_holds(LOST_DISK)));
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn retiring_a_stand_in_before_every_owner_has_its_writes_loses_them_with_one_disk() {
     assert_fails(StandIns { without: Some(Guard::EveryOwner), ..LOST_DISK }, NO_LOST_WRITE);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn retiring_a_stand_in_before_owners_flush_loses_writes() {
     assert_fails(StandIns { without: Some(Guard::OnDisk), ..CRASHES }, NO_LOST_WRITE);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn flushing_the_clock_without_its_cells_loses_writes() {
     assert_fails(StandIns { without: Some(Guard::OneBatch), ..CRASHES }, HONEST_CLOCK);
     assert_fails(StandIns { without: Some(Guard::OneBatch), ..CRASHES }, NO_LOST_WRITE);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn restart_without_a_new_incarnation_reuses_a_dot() {
     assert_fails(StandIns { without: Some(Guard::NewIncarnation), ..CRASHES }, UNIQUE_DOTS);
     assert_fails(StandIns { without: Some(Guard::NewIncarnation), ..CRASHES }, NO_LOST_WRITE);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn stand_in_that_forgets_its_dot_counter_reuses_a_dot() {
     assert_fails(StandIns { without: Some(Guard::MintedIsKept), ..BASE }, UNIQUE_DOTS);
     assert_fails(StandIns { without: Some(Guard::MintedIsKept), ..BASE }, NO_LOST_WRITE);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn delta_without_its_causal_context_leaves_removed_values_live() {
     assert_fails(StandIns { without: Some(Guard::DeltaCarriesContext), ..BASE }, NO_RESURRECTION);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn without_residuals_a_late_delta_revives_a_removed_value() {
     assert_fails(StandIns { without: Some(Guard::Residual), ..BASE }, NO_RESURRECTION);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn advancing_the_clock_for_cells_not_yet_received_loses_writes() {
     assert_fails(StandIns { without: Some(Guard::OnlyReceivedCells), ..CRASHES }, HONEST_CLOCK);
     assert_fails(StandIns { without: Some(Guard::OnlyReceivedCells), ..CRASHES }, NO_LOST_WRITE);

@@ -8,7 +8,7 @@ use fastrand::Rng;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::{Node, device, device_as};
+use crate::hub::{Node, device, device_as};
 
 #[derive(Clone, Debug, Default, PartialEq, Crdt, Serialize)]
 struct Task {
@@ -102,7 +102,7 @@ fn typed<S: StoreBytes<Actor = ActorId>>(number: u8) -> Device<Memory, Typed<S>>
 
 #[test]
 fn replica_without_the_type_merges_to_the_same_bytes_in_any_order() {
-    for seed in 0..60 {
+    for seed in seeds::range(60) {
         let mut random = Rng::with_seed(seed);
         let mut replicas = [1, 2, 3].map(|actor| Replica::<Board>::new(Minter::once(ActorId(actor))));
         let mut deltas = Vec::new();
@@ -126,7 +126,7 @@ fn replica_without_the_type_merges_to_the_same_bytes_in_any_order() {
 
 #[test]
 fn devices_converge_through_a_hub_that_restarts_and_compacts_and_it_shows_their_value() {
-    for seed in 0..60 {
+    for seed in seeds::range(60) {
         let (mut random, mut node, mut author) = (Rng::with_seed(seed), Node::default(), Author::default());
         let mut devices = [1, 2, 3].map(typed::<Board>);
         let mut counted = 0;
@@ -329,6 +329,7 @@ fn store_written_by_hand_syncs_if_it_has_the_tagged_encoding_and_is_told_so_othe
 }
 
 #[test]
+#[ignore = "long: many steps"]
 fn mutated_uploads_and_backups_never_make_a_hub_panic() {
     let (mut random, mut node, mut writer) = (Rng::with_seed(1), Node::default(), typed::<Board>(1));
     (0..40).for_each(|_| writer.edit(|board| edit_board(board, &mut random)).unwrap());

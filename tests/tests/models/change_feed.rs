@@ -187,20 +187,17 @@ impl Model for ChangeFeed {
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn consumer_of_the_feed_ends_with_the_value_of_the_key() {
     assert!(assert_holds(ChangeFeed { without: None }) > 1_000);
 }
 
 /// One replica reports a write that the consumer's read quorum lacks, and the cursor moves past it.
 #[test]
-#[ignore = "long: explores every order of events"]
 fn feed_that_is_read_from_one_replica_leaves_a_gap() {
     assert_fails(ChangeFeed { without: Some(Guard::FeedRepairsMajority) }, MIRRORS);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn consumer_needs_monotonic_majority_reads() {
     for guard in [Guard::ConsumerReadsMajority, Guard::ConsumerRepairsMajority] {
         assert_fails(ChangeFeed { without: Some(guard) }, MIRRORS);
@@ -208,7 +205,6 @@ fn consumer_needs_monotonic_majority_reads() {
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn trimming_without_a_floor_hides_a_deletion() {
     assert_fails(ChangeFeed { without: Some(Guard::Floor) }, MIRRORS);
 }

@@ -5,7 +5,7 @@ use stateright::Property;
 use super::Action::{Answer, Ask, Close, Crash, Deliver, Drop, Join, Leave, Page, Remove, Serve, Wipe, Write};
 use super::Role::{Bootstrapping, Owner, Removed, StandIn};
 use super::{CELLS, CausalOrder, Guard, NODES, Node, Set, World, covers};
-use crate::models::{assert_fails, assert_holds};
+use crate::{assert_fails, assert_holds};
 
 const CAUSAL: &str = "a readable owner shows whole writes with their past, except for lost dots";
 const WHOLE: &str = "unless a copy bootstraps, not even a lost write is shown in part";
@@ -164,43 +164,6 @@ fn owners_show_whole_writes_in_causal_order_and_settle() {
     }
 }
 
-#[test]
-#[ignore = "long: explores every order of events"]
-fn guarantee_holds_while_a_partition_moves() {
-    assert_holds(MOVE);
-    assert_holds(CausalOrder { prelude: &[], faults: &[Wipe(0), Wipe(2)], ..HANDOFF });
-}
-
-#[test]
-#[ignore = "long: explores every order of events"]
-fn guarantee_holds_for_three_authors() {
-    assert_holds(CausalOrder { writes: &[(0, FIRST), (1, SECOND), (2, FIRST)], faults: &[Wipe(1)], ..BASE });
-}
-
-#[test]
-#[ignore = "long: explores every order of events"]
-fn guarantee_holds_when_events_come_between_the_pieces_of_a_step() {
-    assert_holds(CausalOrder { writes: &[(0, BOTH), (0, FIRST)], has_slow_steps: true, ..CRASH });
-    assert_holds(CausalOrder { has_slow_steps: true, ..LEAVE });
-}
-
-#[test]
-#[ignore = "long: explores every order of events"]
-fn sender_with_unmet_needs_may_vouch_for_held_deltas_too() {
-    for model in SMALL {
-        assert_holds(CausalOrder { without: &[Guard::NeedySenderDoesNotVouch], ..model });
-    }
-}
-
-#[test]
-#[ignore = "long: explores every order of events"]
-fn unmet_needs_have_to_block_only_one_of_reads_and_serving() {
-    for model in [HANDOFF, BOOTSTRAP, REJOIN] {
-        assert_holds(CausalOrder { without: &[Guard::NeedsBlockReads], ..model });
-        assert_holds(CausalOrder { without: &[Guard::NeedsBlockServing], ..model });
-    }
-}
-
 /// A test for each line: without these guards, the configuration violates the property.
 macro_rules! counterexamples {
     ($($name:ident: $($guard:ident)&+, $model:expr, $property:expr;)*) => {$(
@@ -242,4 +205,46 @@ counterexamples! {
     released_dot_that_a_page_has_brought_must_enter_the_clock: AdoptsReleased, BOOTSTRAP, SETTLES;
     held_delta_must_not_count_for_a_strict_quorum: StrictAckWhenApplied, LEAVE, ACKED;
     single_key_must_not_be_repaired: NoReadRepair, RELAY, CAUSAL;
+}
+
+/// Only `cargo xtask exhaustive` runs these.
+mod exhaustive {
+    use super::*;
+
+    #[test]
+    #[ignore = "exhaustive: explores every order of events"]
+    fn guarantee_holds_while_a_partition_moves() {
+        assert_holds(MOVE);
+        assert_holds(CausalOrder { prelude: &[], faults: &[Wipe(0), Wipe(2)], ..HANDOFF });
+    }
+
+    #[test]
+    #[ignore = "exhaustive: explores every order of events"]
+    fn guarantee_holds_for_three_authors() {
+        assert_holds(CausalOrder { writes: &[(0, FIRST), (1, SECOND), (2, FIRST)], faults: &[Wipe(1)], ..BASE });
+    }
+
+    #[test]
+    #[ignore = "exhaustive: explores every order of events"]
+    fn guarantee_holds_when_events_come_between_the_pieces_of_a_step() {
+        assert_holds(CausalOrder { writes: &[(0, BOTH), (0, FIRST)], has_slow_steps: true, ..CRASH });
+        assert_holds(CausalOrder { has_slow_steps: true, ..LEAVE });
+    }
+
+    #[test]
+    #[ignore = "exhaustive: explores every order of events"]
+    fn sender_with_unmet_needs_may_vouch_for_held_deltas_too() {
+        for model in SMALL {
+            assert_holds(CausalOrder { without: &[Guard::NeedySenderDoesNotVouch], ..model });
+        }
+    }
+
+    #[test]
+    #[ignore = "exhaustive: explores every order of events"]
+    fn unmet_needs_have_to_block_only_one_of_reads_and_serving() {
+        for model in [HANDOFF, BOOTSTRAP, REJOIN] {
+            assert_holds(CausalOrder { without: &[Guard::NeedsBlockReads], ..model });
+            assert_holds(CausalOrder { without: &[Guard::NeedsBlockServing], ..model });
+        }
+    }
 }

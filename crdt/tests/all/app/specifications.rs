@@ -3,14 +3,15 @@
 use crdt::laws::{Compacting, Cursors, Mirrored, Mode, Nested, Sent, Site, Subject, WithUndo, check};
 use crdt::{AwSet, Counter, EwFlag, Json, List, Log, LwwRegister, Map, MvRegister, Num, RwSet, Seq, ZSet};
 
+use crate::IS_DEEP;
+
 type Names = List<MvRegister<Site, (u64, u8, u8)>>;
 
 /// `cargo xtask exhaustive fuzz` checks every subject of a row, and on more schedules. Other runs check the first.
-const IS_DEEP: bool = option_env!("CRDT_TEST_DEEP").is_some();
 const RUNS: u64 = if IS_DEEP { 300 } else { 75 };
 
 fn holds<T: Subject>() {
-    Mode::ALL.into_iter().for_each(|mode| check::<T>(mode, RUNS));
+    Mode::ALL.into_iter().for_each(|mode| check::<T>(mode, seeds::count(RUNS)));
 }
 
 macro_rules! each {

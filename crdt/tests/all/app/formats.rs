@@ -4,7 +4,7 @@
 use crdt::prelude::*;
 use crdt::{Patch, State};
 
-use crate::{Disk, TaskFields as _, Tasks, replica};
+use crate::app::{Disk, TaskFields as _, Tasks, replica};
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/format/app-vectors.txt");
 

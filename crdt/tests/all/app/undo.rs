@@ -7,7 +7,7 @@ use crdt::prelude::*;
 use crdt::{Memory, Options, State};
 use serde_json::json;
 
-use crate::{Disk, edit_json_at_random, replica};
+use crate::app::{Disk, edit_json_at_random, replica};
 
 #[test]
 fn a_group_ends_with_a_pause_another_name_or_an_undo() {
@@ -27,7 +27,7 @@ fn a_group_ends_with_a_pause_another_name_or_an_undo() {
 
 #[test]
 fn undo_and_redo_of_groups_bring_back_the_values_between_them() {
-    for seed in 0..400 {
+    for seed in seeds::range(400) {
         let (mut random, [mut doc, mut peer]) = (fastrand::Rng::with_seed(seed), [1, 2].map(replica::<Json>));
         let mut values = vec![doc.to_value()];
         for group in 0..4 {
@@ -90,7 +90,7 @@ fn undo_keeps_the_elements_and_containers_into_which_others_have_written() {
 
 #[test]
 fn cursors_return_to_their_place_at_every_replica_when_removals_are_undone() {
-    for seed in 0..300 {
+    for seed in seeds::range(300) {
         let (mut random, [mut a, mut b]) = (fastrand::Rng::with_seed(seed), [1, 2].map(replica::<Text>));
         for word in ["Hello", " there", " World"] {
             let at = random.usize(..=a.len());

@@ -19,16 +19,19 @@ use std::time::Instant;
 
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
+/// A model that the checker can explore and print.
+trait Explorable: Model<State: Printable + Hash + Send + Sync, Action: Printable> + Debug + Send + Sync + 'static {}
+impl<M: Model<State: Printable + Hash + Send + Sync, Action: Printable> + Debug + Send + Sync + 'static> Explorable
+    for M
+{
+}
+
+trait Printable: Clone + Debug + PartialEq {}
+impl<T: Clone + Debug + PartialEq> Printable for T {}
+
 /// Explores all there is, and gives the number of states: with every guard in place nothing must fail, and whatever
 /// should be possible must be.
-fn assert_holds<M>(model: M) -> usize
-where
-    M: Model<State: Debug + Hash + PartialEq + Clone + Send + Sync, Action: Debug + PartialEq + Clone>
-        + Debug
-        + Send
-        + Sync
-        + 'static,
-{
+fn assert_holds<M: Explorable>(model: M) -> usize {
     let (name, start) = (format!("{model:?}"), Instant::now());
     let checker = model.checker().threads(2).spawn_bfs().join();
     println!("{name}: {} states, {:?}", checker.unique_state_count(), start.elapsed());
@@ -38,14 +41,7 @@ where
 }
 
 /// The same of all that can happen in so many steps.
-fn assert_holds_for<M>(steps: usize, model: M)
-where
-    M: Model<State: Debug + Hash + PartialEq + Clone + Send + Sync, Action: Debug + PartialEq + Clone>
-        + Debug
-        + Send
-        + Sync
-        + 'static,
-{
+fn assert_holds_for<M: Explorable>(steps: usize, model: M) {
     let (name, start) = (format!("{model:?}"), Instant::now());
     let checker = model.checker().threads(2).target_max_depth(steps).spawn_bfs().join();
     println!("{name}: {} states, {:?}", checker.unique_state_count(), start.elapsed());
@@ -55,14 +51,7 @@ where
 }
 
 /// With a guard taken out the property fails: gives the shortest way there.
-fn assert_fails<M>(model: M, property: &'static str) -> Vec<M::Action>
-where
-    M: Model<State: Debug + Hash + PartialEq + Clone + Send + Sync, Action: Debug + PartialEq + Clone>
-        + Debug
-        + Send
-        + Sync
-        + 'static,
-{
+fn assert_fails<M: Explorable>(model: M, property: &'static str) -> Vec<M::Action> {
     let (name, start) = (format!("{model:?}"), Instant::now());
     let until = HasDiscoveries::AllOf(BTreeSet::from([property]));
     let checker = model.checker().threads(1).finish_when(until).spawn_bfs().join();

@@ -13,7 +13,7 @@
 
 use stateright::{Model, Property};
 
-use crate::models::{assert_fails, assert_holds};
+use crate::{assert_fails, assert_holds};
 
 const NODES: usize = 3;
 const CELLS: usize = 2;
@@ -265,26 +265,22 @@ impl Model for Removals {
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn removals_converge_and_remove_only_the_values_they_saw() {
     assert!(assert_holds(Removals { without: &[] }) > 10_000);
 }
 
 /// What the simulator found: a reader has the new value only, and then the old one from who is behind.
 #[test]
-#[ignore = "long: explores every order of events"]
 fn read_repair_without_a_residual_leaves_a_replaced_value_as_a_sibling() {
     assert_fails(Removals { without: &[Guard::ReadRepairKeepsResidual] }, NO_FALSE_SIBLING);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn delta_without_a_residual_lets_replaced_values_return() {
     assert_fails(Removals { without: &[Guard::DeltaKeepsResidual] }, CONVERGES);
 }
 
 #[test]
-#[ignore = "long: explores every order of events"]
 fn clear_diverges_unless_anti_entropy_syncs_all_cells() {
     assert_fails(Removals { without: &[Guard::ClearSyncsAllCells] }, CONVERGES);
 }

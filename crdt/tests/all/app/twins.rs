@@ -6,7 +6,7 @@ use crdt::causal::Minter;
 use crdt::prelude::*;
 use crdt::{Error, Replica, Stored, SyncError};
 
-use crate::{Disk, TaskFields as _, Tasks, replica};
+use crate::app::{Disk, TaskFields as _, Tasks, replica};
 
 type Step = fn(&mut Edit<'_, Tasks>) -> Result<(), EditError>;
 

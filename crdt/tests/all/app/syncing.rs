@@ -6,7 +6,7 @@ use crdt::causal::Minter;
 use crdt::prelude::*;
 use crdt::{DotStore as _, Stored, SyncError, Syncable};
 
-use crate::{Disk, TaskFields as _, Tasks, edit_at_random, replica};
+use crate::app::{Disk, TaskFields as _, Tasks, edit_at_random, replica};
 
 /// Returns the round trips until both ends are synced, and the bytes sent.
 fn measure<S: crdt::StoreBytes<Actor = ActorId>>(
@@ -45,7 +45,7 @@ fn keystroke_in_a_large_text_syncs_in_one_small_round_trip_after_restart_and_rel
 
 #[test]
 fn ring_of_replicas_converges_over_fragmented_and_interrupted_streams() {
-    for seed in 0..60 {
+    for seed in seeds::range(60) {
         let mut random = fastrand::Rng::with_seed(seed);
         let disks = [(); 3].map(|()| Disk::default());
         let mut replicas = [0, 1, 2].map(|at| disks[at].open::<Tasks>(at as u64).unwrap());

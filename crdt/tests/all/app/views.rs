@@ -7,11 +7,11 @@ use crdt::prelude::*;
 use crdt::{Replica, Seq, State};
 use serde_json::{Value, json};
 
-use crate::{Task, Tasks, edit_at_random, edit_json_at_random, replica};
+use crate::app::{Task, Tasks, edit_at_random, edit_json_at_random, replica};
 
 #[test]
 fn a_view_that_follows_only_events_equals_the_document() {
-    for seed in 0..600 {
+    for seed in seeds::range(600) {
         let (mut random, mut docs) = (fastrand::Rng::with_seed(seed), [1, 2, 3].map(replica::<Json>));
         let mut views = docs.each_mut().map(|doc| (Value::Null, doc.subscribe()));
         for step in 0..60 {
@@ -40,7 +40,7 @@ fn a_view_that_follows_only_events_equals_the_document() {
 
 #[test]
 fn a_view_follows_deltas_that_arrive_in_any_order() {
-    for seed in 0..1_000 {
+    for seed in seeds::range(1_000) {
         let mut random = fastrand::Rng::with_seed(seed);
         let (mut writers, mut deltas) = ([1, 2].map(|id| Replica::<Json<u8>>::new(Minter::once(id))), Vec::new());
         for _ in 0..20 {
@@ -65,7 +65,7 @@ fn a_view_follows_deltas_that_arrive_in_any_order() {
 #[test]
 fn a_view_of_a_derived_struct_gets_its_registers_and_counters_from_events() {
     let fields = |task: &Task| (task.title.values().cloned().collect::<Vec<_>>(), task.likes.value());
-    for seed in 0..200 {
+    for seed in seeds::range(200) {
         let (mut random, [mut a, mut b]) = (fastrand::Rng::with_seed(seed), [1, 2].map(replica::<Tasks>));
         let (events, mut view) = (a.subscribe(), BTreeMap::<String, (Vec<String>, i64)>::new());
         for _ in 0..60 {

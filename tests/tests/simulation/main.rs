@@ -1,0 +1,4 @@
+//! The simulator's runs. They are a program of their own, which the long tier optimizes.
+
+mod faults;
+mod feed;
