@@ -139,7 +139,7 @@ fn main() {
 
 #[test]
 fn leaderboard_counts_every_acknowledged_point_once_under_simulated_faults() {
-    for seed in 0..30 {
+    for seed in seeds::range(30) {
         let mut players = Players::new();
         assert_eq!(run(seed, &Plan { nodes: 5, ..Plan::default() }, &mut players).violation, None, "seed {seed}");
         assert!(players.acknowledged_points > 0 && !players.last_ranking.is_empty());

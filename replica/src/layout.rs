@@ -211,7 +211,7 @@ impl Replicas {
 
     /// Returns whether no read quorum can miss the write during a move, in any node's view. Of the serving,
     /// bootstrapping and previous owners, no more may lack it than a read leaves out. (Model:
-    /// `tests/tests/all/models/moves.rs`.)
+    /// `tests/tests/models/moves.rs`.)
     fn meets_every_read_quorum(&self, need: QuorumCounts, previous: &BTreeSet<NodeId>, holds: Holds<'_>) -> bool {
         let has_few_missing =
             |layout: &LayoutQuorum| self.count_missing(layout, previous, holds) <= self.skipped_by_read(layout, need);

@@ -71,9 +71,10 @@ use crate::sim::faults::ActiveFaults;
 use crate::sim::network::{Link, Network, Packet};
 use crate::sim::scene::ScenarioState;
 use crate::{
-    Actor, Answer, BatchSeq, Callers, Capabilities, Cluster, ClusterId, Contents, Context, Core, DEFAULT_REPLICAS,
-    Decisions, Dot, Event, HEARTBEAT_MS, Incarnation, JobResult, Locality, Member, Members, MemoryStore, NoProcedures,
-    NodeId, PartitionId, PartitionSet, Procedures, Request, RequestId, TICK_MS, View,
+    Actor, Answer, BatchSeq, Brief, Callers, Capabilities, Cluster, ClusterId, Contents, Context, Core,
+    DEFAULT_REPLICAS, Decisions, Dot, Event, HEARTBEAT_MS, Incarnation, JobResult, Locality, Member, Members,
+    MemoryStore, NoProcedures, NodeId, Operation, PartitionId, PartitionSet, Procedures, Read, Request, RequestId,
+    TICK_MS, View,
 };
 
 /// The configuration of a simulation run.
@@ -295,6 +296,12 @@ pub trait Clients {
 
     /// Handles the answer to a request. A request whose coordinator is lost is never answered.
     fn answered(&mut self, id: RequestId, dice: &mut Dice, request: &Request, answer: &Answer);
+
+    /// Returns whether a request is [submitted](crate::Turn::submit). If it then ends with a [`Brief`], the simulator checks
+    /// that, and [`Clients::answered`] is not called.
+    fn takes_brief(&self, _id: RequestId) -> bool {
+        false
+    }
 
     /// Checks the owners' final contents, and describes any violation. The oracle has already checked that no write was
     /// lost or resurrected.
@@ -606,6 +613,23 @@ impl<'c> World<'c> {
         } else {
             (self.dots_known_before_clear, self.arriving_dots) = Default::default();
             self.core_turn(node, events);
+        }
+    }
+
+    fn on_brief(&mut self, id: RequestId, brief: &Brief) {
+        let Some(request) = self.pending_requests.remove(&id) else { return };
+        match (&request.operation, brief.last_event) {
+            // The other events of the write are in the same batch as its last.
+            (Operation::Write(_), Some(last_event)) => {
+                self.outcome.acknowledged += 1;
+                self.oracle.acknowledged(&Context::from_iter([last_event]));
+            }
+            (Operation::Read(Read::Cells(cells)), None) => {
+                if let Some(value) = &brief.bytes {
+                    self.oracle.shown_value(&(request.key.clone(), cells[0].clone()), value);
+                }
+            }
+            _ => self.violation = Some(format!("{request:?} has ended with {brief:?}")),
         }
     }
 

@@ -189,7 +189,8 @@ impl MemoryStore {
         }
     }
 
-    pub(crate) fn change(&mut self, change: Change<'_>) {
+    /// Applies one change of a checkpoint, or of a [replayed](crate::Replay) log.
+    pub fn change(&mut self, change: Change<'_>) {
         match change.value {
             Some(value) => drop(self.records.insert(change.key.to_vec(), value.to_vec())),
             None if change.is_prefix => self.records.retain(|key, _| !key.starts_with(change.key)),

@@ -110,6 +110,10 @@ impl Clients for Workload {
         }
     }
 
+    fn takes_brief(&self, id: RequestId) -> bool {
+        id.0.is_multiple_of(2)
+    }
+
     fn judge(&mut self, owners: &[Contents]) -> Option<String> {
         let cells = owners.iter().flat_map(|owner| owner.cells.iter().map(move |cell| (owner, cell)));
         let queued = cells.filter(|(_, ((key, cell), _))| key == QUEUE.as_bytes() && cell.kind == CellKind::Item);

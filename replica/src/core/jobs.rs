@@ -171,6 +171,12 @@ impl Core {
         self.jobs.unstarted.pop()
     }
 
+    /// Returns whether a partition belongs to a job, so that its requests wait.
+    #[must_use]
+    pub fn has_job(&self, partition: PartitionId) -> bool {
+        self.jobs.is_busy(partition)
+    }
+
     /// Ends a job, and appends the resulting actions to `out`.
     pub fn finish_job(&mut self, now: Now, result: JobResult, store: &dyn Store, out: &mut Vec<Action>) -> JobOutcome {
         let JobResult { partition_copy: copy, table, edits, continuation } = result;

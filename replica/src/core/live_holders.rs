@@ -2,7 +2,7 @@
 //!
 //! A write that a majority has acknowledged keeps that many copies through any move, though not always on serving nodes. So
 //! a replica has every such write once it has all that every reachable member holds, if fewer nodes are silent than the write
-//! has copies. (Model: `tests/tests/all/models/moves.rs`.)
+//! has copies. (Model: `tests/tests/models/moves.rs`.)
 
 use crate::id::NodeId;
 use crate::layout::View;

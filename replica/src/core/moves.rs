@@ -1,7 +1,7 @@
 //! The end of a move: a new owner announces that it has bootstrapped, and a previous owner drops its copy.
 //!
 //! Both steps keep the required copies of every acknowledged write (invariant 10). Both rely on reports of other nodes,
-//! which count only if they were made under the current layouts. (Model: `tests/tests/all/models/moves.rs`.)
+//! which count only if they were made under the current layouts. (Model: `tests/tests/models/moves.rs`.)
 
 use crate::core::{Action, Core, Step};
 use crate::id::{NodeId, PartitionId};

@@ -307,7 +307,8 @@ impl Bundle {
 
     /// Returns the messages that it stands for, up to the first damaged item.
     #[cfg(any(test, feature = "world"))]
-    pub(crate) fn to_messages(&self, from: NodeId) -> Vec<Message> {
+    #[doc(hidden)]
+    pub fn to_messages(&self, from: NodeId) -> Vec<Message> {
         let mut items = self.items();
         let mut messages = Vec::new();
         while let Some(Ok(item)) = items.take_next() {

@@ -3,7 +3,7 @@
 //! A *piece* is a delta or a page from another replica. Its *needs* are the events that must be shown with it. A copy is
 //! *whole* if its clock covers the needs of every piece that it has applied. An owner keeps its copy whole: a delta with
 //! unmet needs is *held*, and pages are collected in a *transfer*. Both wait in the store. Pieces that meet each other's
-//! needs are applied as one *step*, during which the copy is not read. (Model: `tests/tests/all/models/causal_order.rs`.)
+//! needs are applied as one *step*, during which the copy is not read. (Model: `tests/tests/models/causal_order.rs`.)
 
 use std::collections::BTreeMap;
 use std::ops::Range;

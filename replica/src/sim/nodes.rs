@@ -169,10 +169,17 @@ impl World<'_> {
         let sends_bundles = reads_bundles(&&self.nodes[n]) && self.plan.sabotage != Some(Sabotage::DeltaWithoutPast);
         let readers =
             self.nodes.iter().filter(|node| sends_bundles && reads_bundles(node)).map(|node| node.id).collect();
+        let takes_brief = |event: &Event| matches!(event, Event::Client(id, _) if self.clients.takes_brief(*id));
+        let events: Vec<(bool, Event)> = events.into_iter().map(|event| (takes_brief(&event), event)).collect();
         self.on_core(n, |core, now, store, actions| {
             let mut turn = core.turn(now, store, actions);
             turn.use_bundles(&readers);
-            events.into_iter().for_each(|event| turn.handle(event));
+            for (takes_brief, event) in events {
+                match event {
+                    Event::Client(id, request) if takes_brief => turn.submit(id, Box::new(request)),
+                    event => turn.handle(event),
+                }
+            }
         });
     }
 
@@ -201,6 +208,7 @@ impl World<'_> {
         let batch_before = core.pending_wal().0;
         let result = work(core, now, &node.disk.store, &mut actions);
         core.send_bundles(&mut actions);
+        let briefs: Vec<_> = core.take_briefs().collect();
         let (seq, batch) = (core.pending_wal().0, core.take_wal(Vec::new()));
         assert!(seq > batch_before || batch.is_empty(), "each batch has a new number");
         // Retiring incarnations fills gaps in the clock, which may cover events that were lost with a disk.
@@ -231,6 +239,9 @@ impl World<'_> {
         }
         for action in actions {
             self.perform(n, action);
+        }
+        for (id, brief) in briefs {
+            self.on_brief(id, &brief);
         }
         self.check_causal_order(n, may_have_merged);
         while let Some(job) = self.nodes[n].process.as_mut().and_then(|(core, _)| core.take_job()) {

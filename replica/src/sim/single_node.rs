@@ -211,7 +211,7 @@ impl Node {
 #[test]
 fn direct_commands_follow_the_model_and_survive_crashes() {
     let mut direct_commands = 0;
-    for seed in 0..150 {
+    for seed in seeds::range(150) {
         let (dice, mut node) = (&mut Dice::new(seed), Node::new(seed % 2 == 0));
         for _ in 0..300 {
             let passed_ms = dice.between(1, 30);
@@ -225,7 +225,9 @@ fn direct_commands_follow_the_model_and_survive_crashes() {
             }
         }
     }
-    assert!(direct_commands > 10_000, "only {direct_commands} commands were direct");
+    if seeds::are_full() {
+        assert!(direct_commands > 10_000, "only {direct_commands} commands were direct");
+    }
 }
 
 #[test]

@@ -97,6 +97,7 @@ impl Network {
 
 /// One node-day: five nodes for a fifth of a day. The first pauses for up to three seconds about every half minute.
 #[test]
+#[ignore = "long: many steps"]
 fn node_that_never_pauses_is_never_marked_dead_despite_hours_of_packet_loss_and_a_pausing_peer() {
     const DAY_MS: u64 = 24 * 60 * 60 * 1_000 / NODES as u64;
     let (mut network, mut pauses_at_ms) = (Network::new(7), 30_000);
@@ -117,6 +118,7 @@ fn node_that_never_pauses_is_never_marked_dead_despite_hours_of_packet_loss_and_
 
 /// A power cut: no close, and no last message.
 #[test]
+#[ignore = "long: many steps"]
 fn silent_node_failure_is_detected_by_all_within_three_seconds_in_99_percent_of_runs() {
     let mut took_ms: Vec<u64> = (0..300)
         .map(|seed| {

@@ -15,6 +15,7 @@ mod range_reads;
 mod rank_index;
 mod restarts;
 mod route_changes;
+mod routes;
 mod scrub_and_repair;
 mod sessions;
 mod siblings;

@@ -9,10 +9,12 @@ use std::sync::Arc;
 use crdt::{Content, Hlc, reading};
 use replica::{
     AckLevel, Action, Actor, Answer, CellId, CellState, Change, ClockNote, ClusterId, Contents, Context, Core, Dot,
-    Entry, Event, Failure, Incarnation, KeyState, MAX_RUN_EVENTS, Member, Members, MemoryStore, Message, MissingKeys,
-    NodeId, Now, Observed, Operation, PartitionId, PartitionSet, Place, Read, Request, Seen, Settings, StreamedRange,
-    TICK_MS, Ticket, View, Write,
+    Entry, Event, Failure, Incarnation, KeyState, MAX_RUN_EVENTS, Member, Members, Message, MissingKeys, NodeId, Now,
+    Observed, Operation, PartitionId, PartitionSet, Place, Read, Request, Seen, Settings, StreamedRange, TICK_MS,
+    Ticket, View, Write,
 };
+
+use crate::disk::Disk;
 
 fn node(n: u128) -> NodeId {
     NodeId(uuid::Uuid::from_u128(n << 64 | 7))
@@ -42,7 +44,7 @@ fn view(me: NodeId, ready: &[u128], all: &[u128]) -> Arc<View> {
 struct Replica {
     id: NodeId,
     core: Core,
-    store: MemoryStore,
+    disk: Disk,
     now_ms: u64,
     wall_ms: u64,
     has_bootstrapped: bool,
@@ -50,11 +52,11 @@ struct Replica {
 
 impl Replica {
     fn new(n: u128, ready: &[u128], all: &[u128], answer_bytes: usize) -> Self {
-        let store = MemoryStore::new();
+        let mut disk = Disk::default();
         let actor = Actor { node: node(n), incarnation: Incarnation(1) };
         let settings = Settings { answer_bytes, stream_bytes_per_s: u64::MAX, ..Settings::default() };
-        let core = Core::new(actor, settings, [partition()].into_iter(), &store).expect("an empty store reads");
-        let mut replica = Self { id: node(n), core, store, now_ms: 0, wall_ms: 1, has_bootstrapped: false };
+        let core = disk.open(actor, settings, partition());
+        let mut replica = Self { id: node(n), core, disk, now_ms: 0, wall_ms: 1, has_bootstrapped: false };
         replica.handle(Event::View(view(node(n), ready, all)));
         replica
     }
@@ -62,14 +64,13 @@ impl Replica {
     /// Handles an event, flushes at once, and gives what it sends.
     fn handle(&mut self, event: Event) -> Vec<(NodeId, Message)> {
         let (now, mut out) = (Now { mono_ms: self.now_ms, wall_ms: self.wall_ms }, Vec::new());
-        self.core.handle(now, event, &self.store, &mut out);
+        self.core.handle(now, event, &self.disk.store, &mut out);
         let mut sent = Vec::new();
+        if let Some(batch) = self.disk.append(&mut self.core) {
+            sent = self.handle(Event::Flushed(batch));
+        }
         for action in out {
             match action {
-                Action::Write(batch) => {
-                    self.store.apply(&batch);
-                    sent.extend(self.handle(Event::Flushed(batch.seq)));
-                }
                 Action::Send(to, message) => sent.push((to, message)),
                 Action::Filled(..) => self.has_bootstrapped = true,
                 _ => {}
@@ -87,7 +88,7 @@ impl Replica {
     }
 
     fn contents(&self) -> Contents {
-        self.core.contents(partition(), &self.store).expect("it reads")
+        self.core.contents(partition(), &self.disk.store).expect("it reads")
     }
 
     fn live_dots(&self, key: &str) -> Vec<Dot> {
@@ -253,7 +254,7 @@ fn node_shown_its_own_dot_that_it_never_issued_refuses_writes_until_it_takes_a_n
         let mut copy = Replica::new(1, &all, &all, 100_000);
         let write = || Message::Forward(Ticket(7), request("k", Write::Set(b"v".to_vec())));
         let (now, mut out) = (Now { mono_ms: 0, wall_ms: 1 }, Vec::new());
-        copy.core.handle(now, Event::Peer(node(2), message), &copy.store, &mut out);
+        copy.core.handle(now, Event::Peer(node(2), message), &copy.disk.store, &mut out);
         assert_eq!(out, [Action::Amnesia(Some(node(2)))]);
         let refused = copy.receive(node(2), write());
         assert!(matches!(refused[..], [Message::Forwarded(_, _, Answer::Failed(Failure::NotAnOwner))]), "{refused:?}");
@@ -326,9 +327,9 @@ fn node_reports_data_loss_and_stores_nothing_if_any_message_has_its_own_dot_that
     for lie in lies {
         let mut receiver = Replica::new(1, &all, &all, 1 << 20);
         let (now, mut out) = (Now { mono_ms: 0, wall_ms: 1 }, Vec::new());
-        receiver.core.handle(now, Event::Peer(node(2), lie.clone()), &receiver.store, &mut out);
+        receiver.core.handle(now, Event::Peer(node(2), lie.clone()), &receiver.disk.store, &mut out);
         assert_eq!(out.first(), Some(&Action::Amnesia(Some(node(2)))), "{lie:?}");
-        assert!(!out.iter().any(|action| matches!(action, Action::Write(_))), "{out:?}");
+        assert_eq!(receiver.disk.append(&mut receiver.core), None, "{lie:?}");
         receiver.handle(Event::Reincarnate(Incarnation(2)));
         receiver.receive(node(2), Message::Forward(Ticket(8), request("k", Write::Set(b"v".to_vec()))));
         assert_eq!(receiver.live_dots("k").len(), 1, "{lie:?}");
@@ -345,7 +346,7 @@ fn delta_with_an_out_of_range_dot_counter_raises_an_alarm_and_changes_nothing() 
         change.dot.counter = counter;
         let (now, mut out) = (Now { mono_ms: 0, wall_ms: 1 }, Vec::new());
         let delta = Message::Delta(Ticket(1), partition(), AckLevel::Memory, vec![change]);
-        replica.core.handle(now, Event::Peer(node(3), delta), &replica.store, &mut out);
+        replica.core.handle(now, Event::Peer(node(3), delta), &replica.disk.store, &mut out);
         assert!(matches!(&out[..], [Action::Alarm(_)]), "{out:?}");
     }
     assert_eq!(replica.contents(), Contents::default());
@@ -424,7 +425,7 @@ fn node_that_regains_a_partition_serves_no_reads_until_bootstrapped_again() {
     let mut returning = Replica::new(n, &with, &with, 1 << 20);
     returning.handle(Event::View(view(node(n), &without, &without)));
     let (now, mut out) = (Now { mono_ms: 0, wall_ms: 1 }, Vec::new());
-    returning.core.handle(now, Event::View(view(node(n), &with, &with)), &returning.store, &mut out);
+    returning.core.handle(now, Event::View(view(node(n), &with, &with)), &returning.disk.store, &mut out);
     assert!(out.contains(&Action::Dropped(partition())), "{out:?}");
     let fetch = Message::Fetch(Ticket(3), partition(), b"k".to_vec().into(), Read::All, 0);
     assert!(matches!(returning.receive(node(1), fetch)[..], [Message::FetchedNothing(..)]));
@@ -448,7 +449,7 @@ fn bootstrap_completes_only_after_catching_up_with_the_serving_owners() {
     let clock: Context = [dot(1, 1)].into_iter().collect();
     let mut reports_ready = |event| {
         let (now, mut out) = (Now { mono_ms: 0, wall_ms: 1 }, Vec::new());
-        filling.core.handle(now, event, &filling.store, &mut out);
+        filling.core.handle(now, event, &filling.disk.store, &mut out);
         out.iter().any(|action| matches!(action, Action::Filled(..)))
     };
     for n in ready {
@@ -457,8 +458,7 @@ fn bootstrap_completes_only_after_catching_up_with_the_serving_owners() {
     assert!((0..20).all(|_| !reports_ready(Event::Tick)));
     let delta = Message::Delta(Ticket(1), partition(), AckLevel::Memory, vec![set("k", dot(1, 1), &[])]);
     reports_ready(Event::Peer(node(1), delta));
-    // The second batch removes the event from the log: all have it.
-    assert!((0..20).any(|_| reports_ready(Event::Tick) || reports_ready(Event::Flushed(replica::BatchSeq(2)))));
+    assert!((0..20).any(|_| reports_ready(Event::Tick) || reports_ready(Event::Flushed(replica::BatchSeq(1)))));
 }
 
 /// Two layouts in quick succession: the returning owners had to bootstrap, and the previous owners had dropped their
@@ -497,7 +497,7 @@ fn peer_with_far_future_timestamps_is_reported_once_a_minute() {
         change.entry.iter_mut().for_each(|entry| entry.at = Hlc(0).next(dated_ms));
         let delta = Message::Delta(Ticket(1), partition(), AckLevel::Memory, vec![change]);
         let (now, mut out) = (Now { mono_ms, wall_ms: 1_000 }, Vec::new());
-        replica.core.handle(now, Event::Peer(node(2), delta), &replica.store, &mut out);
+        replica.core.handle(now, Event::Peer(node(2), delta), &replica.disk.store, &mut out);
         out.into_iter().filter(|action| matches!(action, Action::ClockAhead(..))).collect::<Vec<_>>()
     };
     assert_eq!(warnings(0, 1, 50_000), []);

@@ -158,7 +158,7 @@ impl Replica {
 #[test]
 fn plain_keys_get_the_records_events_and_results_of_the_general_code() {
     let mut unlisted_events = 0;
-    for seed in 0..400 {
+    for seed in seeds::range(400) {
         let rng = &mut fastrand::Rng::with_seed(seed);
         let (is_alone, usual) = (seed % 2 == 0, KINDS[rng.usize(..8).saturating_sub(2)]);
         let [mut plain, mut general] = [(); 2].map(|()| Replica::new(is_alone));
@@ -211,13 +211,15 @@ fn plain_keys_get_the_records_events_and_results_of_the_general_code() {
             assert_eq!(of_plain, of_general, "seed {seed}, step {step}: {ops:?}");
         }
     }
-    assert!(unlisted_events > 1_000, "too few calls were direct");
+    if seeds::are_full() {
+        assert!(unlisted_events > 1_000, "too few calls were direct");
+    }
 }
 
 /// Two authors take turns, each with a copy that may lag. Some of their deltas therefore need a merge.
 #[test]
 fn packed_delta_has_the_events_of_the_listed_one_and_gives_a_replica_the_same_records() {
-    for seed in 0..300 {
+    for seed in seeds::range(300) {
         let rng = &mut fastrand::Rng::with_seed(seed);
         let usual = KINDS[rng.usize(..8).saturating_sub(2)];
         let mut authors = [1, 3].map(|node| [(); 2].map(|()| Replica::of(actor(node), false)));

@@ -13,6 +13,18 @@ impl Oracle {
             }
         }
     }
+
+    /// Checks that a read's value was written to its cell, unless it may be a sum of increments.
+    pub(in crate::sim) fn shown_value(&mut self, cell: &(Vec<u8>, CellId), value: &[u8]) {
+        let mut entries = self.events.values().filter(|event| event.is_at(cell)).flat_map(|event| &event.entry);
+        let is_possible = entries.any(|entry| match &entry.content {
+            crdt::Content::Value { bytes, .. } => bytes == value,
+            _ => true,
+        });
+        if !is_possible {
+            self.report(format!("a read shows {:.40}, which no client wrote", String::from_utf8_lossy(value)));
+        }
+    }
 }
 
 impl FinalCell<'_> {

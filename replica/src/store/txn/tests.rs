@@ -101,7 +101,7 @@ fn transact(table: &RefCell<Table>, store: &MemoryStore, model: &mut MemoryStore
 
 #[test]
 fn table_above_checkpoints_and_its_log_both_match_a_map() {
-    for seed in 0..120 {
+    for seed in seeds::range(120) {
         let rng = &mut Rng::with_seed(seed);
         let [mut store, mut logged, mut model] = [(); 3].map(|()| MemoryStore::new());
         let mut table = RefCell::new(Table::new([partition()]));

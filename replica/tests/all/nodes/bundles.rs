@@ -312,6 +312,7 @@ fn tickets_of_two_cores_are_far_apart() {
 }
 
 #[test]
+#[ignore = "long: many steps"]
 fn damaged_bundle_raises_an_alarm_at_most() {
     let mut rng = fastrand::Rng::with_seed(1);
     let mut alarms = 0;

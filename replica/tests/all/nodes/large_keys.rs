@@ -30,7 +30,7 @@ fn random_write(random: &mut fastrand::Rng) -> Request {
 fn deleting_a_large_key_with_one_storage_range_delete_equals_deleting_each_element() {
     const SIDES: [&[usize]; 6] = [&[0, 1, 2], &[0, 1], &[1, 2], &[0, 2], &[0], &[2]];
     let mut removed_prefixes = 0;
-    for seed in 0..100 {
+    for seed in seeds::range(100) {
         let mut random = fastrand::Rng::with_seed(seed);
         let new = || Nodes::new(3, Settings { verify_every_ms: 500, ..Settings::default() });
         let (mut both, mut up) = ([new(), new().with_prefix_removal()], SIDES[0]);
@@ -56,7 +56,9 @@ fn deleting_a_large_key_with_one_storage_range_delete_equals_deleting_each_eleme
         assert_eq!(both[1].alarms(), Vec::<String>::new(), "seed {seed}");
         removed_prefixes += both[1].removed_prefix_count;
     }
-    assert!(removed_prefixes > 300, "only {removed_prefixes} removals were by prefix");
+    if seeds::are_full() {
+        assert!(removed_prefixes > 300, "only {removed_prefixes} removals were by prefix");
+    }
 }
 
 /// Returns a node with a job that adds a hundred members.

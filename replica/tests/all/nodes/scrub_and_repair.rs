@@ -236,7 +236,7 @@ fn key_deleted_while_an_owner_was_down_is_not_mistaken_for_data_loss() {
 /// skips verification for ever.
 #[test]
 fn up_to_date_replica_serves_reads_again_after_its_full_sync_times_out() {
-    let mut three = Nodes::new(3, Settings::default());
+    let mut three = Nodes::with_batches(3, Settings::default());
     three.send(0, request("k", Operation::Write(Write::Set(b"v".to_vec()))));
     three.pass_time(20);
     let reads_alone = |three: &mut Nodes| {
@@ -323,7 +323,7 @@ fn write_w1(key: &str, write: Write) -> Request {
 /// A residual that waits for an absent node must not be rewritten every second.
 #[test]
 fn tombstones_of_writes_not_yet_received_from_a_down_node_cause_no_repeated_disk_writes() {
-    let mut nodes = Nodes::new(3, Settings::default());
+    let mut nodes = Nodes::with_batches(3, Settings::default());
     nodes.pass_time(50);
     nodes.up(&[0]);
     let fields = |value: &str| {

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use replica::{
-    Action, Actor, Answer, BatchSeq, Contents, Core, Event, HedgeCount, Incarnation, JobResult, Member, Members,
-    MemoryStore, Message, NoProcedures, NodeId, Now, Operation, PartitionId, PartitionSet, Procedures, ReadBudget,
-    Request, RequestId, Settings, Store as _, TICK_MS, Turn, View, removed_prefix,
+    Action, Actor, Answer, BatchSeq, ClusterId, Contents, Core, Event, HedgeCount, Incarnation, JobResult, Member,
+    Members, MemoryStore, Message, NoProcedures, NodeId, Now, Operation, PartitionId, PartitionSet, Procedures,
+    ReadBudget, Request, RequestId, Settings, Store as _, TICK_MS, Turn, View, removed_prefix,
 };
+
+use crate::disk::Disk;
 
 pub(crate) fn partition() -> PartitionId {
     PartitionId::of_slot(48)
@@ -20,7 +22,7 @@ pub(crate) fn request(key: &str, operation: Operation) -> Request {
 struct Node {
     id: NodeId,
     core: Core,
-    store: MemoryStore,
+    disk: Disk,
     last_written: BatchSeq,
     last_flushed: BatchSeq,
 }
@@ -61,6 +63,15 @@ impl Nodes {
 
     /// As `new`, with an application's procedures.
     pub(crate) fn with_procedures(count: u128, settings: Settings, procedures: Arc<dyn Procedures>) -> Self {
+        Self::on_disks(&Disk::default(), count, settings, procedures)
+    }
+
+    /// As `new`, with cores that write batches instead of a log, and cache no records.
+    pub(crate) fn with_batches(count: u128, settings: Settings) -> Self {
+        Self::on_disks(&Disk::for_batches(), count, settings, Arc::new(NoProcedures))
+    }
+
+    fn on_disks(empty: &Disk, count: u128, settings: Settings, procedures: Arc<dyn Procedures>) -> Self {
         let all: Vec<NodeId> = (1..=count).map(|n| NodeId(uuid::Uuid::from_u128(n << 64 | 7))).collect();
         let mut order = view_of(all[0], &all, &all, &all, (&BTreeMap::new(), &BTreeMap::new()))
             .replicas(partition())
@@ -69,10 +80,10 @@ impl Nodes {
         order.extend(all.iter().filter(|node| !order.contains(node)).copied().collect::<Vec<_>>());
         let read_budget = ReadBudget::default();
         let node = |id: &NodeId| {
-            let (store, actor) = (MemoryStore::new(), Actor { node: *id, incarnation: Incarnation(1) });
-            let core = Core::new(actor, settings, [partition()].into_iter(), &store).expect("an empty store reads");
+            let mut disk = empty.clone();
+            let core = disk.open(Actor { node: *id, incarnation: Incarnation(1) }, settings, partition());
             let core = core.with_procedures(Arc::clone(&procedures)).with_scales(read_budget.clone());
-            Node { id: *id, core, store, last_written: BatchSeq(0), last_flushed: BatchSeq(0) }
+            Node { id: *id, core, disk, last_written: BatchSeq(0), last_flushed: BatchSeq(0) }
         };
         let nodes = order.iter().map(node).collect();
         let up = (0..order.len()).collect::<Vec<_>>();
@@ -193,7 +204,7 @@ impl Nodes {
 
     /// Restarts a node with an empty disk. Views still list it as holding the partition.
     pub(crate) fn wipe(&mut self, at: usize) {
-        self.nodes[at].store = MemoryStore::new();
+        self.nodes[at].disk = Disk::default();
         self.reopen(at);
     }
 
@@ -203,7 +214,7 @@ impl Nodes {
         incarnation.0 += 1;
         let (actor, node) = (Actor { node: self.nodes[at].id, incarnation: *incarnation }, &mut self.nodes[at]);
         (node.last_written, node.last_flushed) = (BatchSeq(0), BatchSeq(0));
-        node.core = Core::new(actor, self.settings, [partition()].into_iter(), &node.store).expect("the store reads");
+        node.core = node.disk.open(actor, self.settings, partition());
         self.up(&self.up.clone());
     }
 
@@ -246,12 +257,12 @@ impl Nodes {
     /// A node's immediate local answer to a read, if any.
     pub(crate) fn read_alone(&self, at: usize, request: &Request) -> Option<Answer> {
         let (now, node) = (self.now(at), &self.nodes[at]);
-        node.core.read_alone(now, request, &node.store)
+        node.core.read_alone(now, request, &node.disk.store)
     }
 
     /// As [`Nodes::read_alone`], ahead of a job.
     pub(crate) fn read_ahead(&self, at: usize, request: &Request) -> Option<Answer> {
-        self.nodes[at].core.read_ahead(self.now(at), request, &self.nodes[at].store)
+        self.nodes[at].core.read_ahead(self.now(at), request, &self.nodes[at].disk.store)
     }
 
     pub(crate) fn pass_time(&mut self, ticks: usize) {
@@ -295,8 +306,16 @@ impl Nodes {
 
     /// Overwrites or deletes a table's records for the key, bypassing `Core`. Returns their count.
     pub(crate) fn tamper(&mut self, at: usize, table: u8, key: &[u8], to: Option<&[u8]>) -> usize {
-        let (mut paths, node) = (Vec::new(), &mut self.nodes[at]);
-        let found = node.store.scan(&[table], &[table], &mut |path, _| {
+        let mut paths = Vec::new();
+        let now = self.now(at);
+        let node = &mut self.nodes[at];
+        // The records must be in the store, and not in the core's cache. The end of a turn evicts them.
+        node.disk.checkpoint(&mut node.core);
+        node.core.set_table_limit(0);
+        for _ in 0..100 {
+            drop(node.core.turn(now, &node.disk.store, &mut Vec::new()));
+        }
+        let found = node.disk.store.scan(&[table], &[table], &mut |path, _| {
             if path.windows(key.len()).any(|window| window == key) {
                 paths.push(path.to_vec());
             }
@@ -305,7 +324,7 @@ impl Nodes {
         found.expect("it reads");
         let edits: BTreeMap<_, _> = paths.into_iter().map(|path| (path, to.map(<[u8]>::to_vec))).collect();
         let count = edits.len();
-        node.store.apply(&replica::Batch { seq: node.last_written, edits });
+        node.disk.store.apply(&replica::Batch { seq: node.last_written, edits });
         count
     }
 
@@ -316,13 +335,15 @@ impl Nodes {
 
     pub(crate) fn contents(&self, at: usize) -> Contents {
         let node = &self.nodes[at];
-        node.core.contents(partition(), &node.store).expect("it reads")
+        node.core.contents(partition(), &node.disk.store).expect("it reads")
     }
 
     /// How many events a node has in its log.
-    pub(crate) fn log_len(&self, at: usize) -> usize {
+    pub(crate) fn log_len(&mut self, at: usize) -> usize {
+        let node = &mut self.nodes[at];
+        node.disk.checkpoint(&mut node.core);
         let mut events = 0;
-        let counted = self.nodes[at].store.scan(b"L", b"L", &mut |_, _| {
+        let counted = self.nodes[at].disk.store.scan(b"L", b"L", &mut |_, _| {
             events += 1;
             std::ops::ControlFlow::Continue(())
         });
@@ -333,13 +354,13 @@ impl Nodes {
     pub(crate) fn with_prefix_removal(mut self) -> Self {
         for node in &mut self.nodes {
             let mut edits = BTreeMap::new();
-            let scanned = node.store.scan(b"", b"", &mut |key, value| {
+            let scanned = node.disk.store.scan(b"", b"", &mut |key, value| {
                 edits.insert(key.to_vec(), Some(value.to_vec()));
                 std::ops::ControlFlow::Continue(())
             });
             scanned.expect("it reads");
-            node.store = MemoryStore::with_prefix_removal();
-            node.store.apply(&replica::Batch { seq: node.last_written, edits });
+            node.disk.store = MemoryStore::with_prefix_removal();
+            node.disk.store.apply(&replica::Batch { seq: node.last_written, edits });
         }
         self
     }
@@ -347,13 +368,13 @@ impl Nodes {
     /// Runs the job that a node has started, without finishing it.
     pub(crate) fn run_job(&mut self, at: usize) -> Option<JobResult> {
         let node = &mut self.nodes[at];
-        node.core.take_job().map(|job| job.run(&node.store))
+        node.core.take_job().map(|job| job.run(&node.disk.store))
     }
 
     /// Finishes a job and handles the events that waited. Returns whether its result was committed.
     pub(crate) fn finish_job(&mut self, at: usize, result: JobResult) -> bool {
         let (now, node, mut out) = (self.now(at), &mut self.nodes[at], Vec::new());
-        let outcome = node.core.finish_job(now, result, &node.store, &mut out);
+        let outcome = node.core.finish_job(now, result, &node.disk.store, &mut out);
         let sent = self.perform(at, out);
         self.deliver(at, sent);
         outcome.waiting.into_iter().for_each(|event| self.process(at, event));
@@ -368,7 +389,7 @@ impl Nodes {
     /// Runs a turn, and returns the messages it sends.
     pub(crate) fn turn(&mut self, at: usize, work: impl FnOnce(&mut Turn<'_>)) -> Vec<(NodeId, Message)> {
         let (now, node, mut out) = (self.now(at), &mut self.nodes[at], Vec::new());
-        let mut turn = node.core.turn(now, &node.store, &mut out);
+        let mut turn = node.core.turn(now, &node.disk.store, &mut out);
         if self.bundle_readers.contains(&node.id) {
             turn.use_bundles(&self.bundle_readers);
         }
@@ -380,11 +401,19 @@ impl Nodes {
 
     fn perform(&mut self, at: usize, actions: Vec<Action>) -> Vec<(NodeId, Message)> {
         let (mut flushed, mut sent) = (Vec::new(), Vec::new());
+        let node = &mut self.nodes[at];
+        self.removed_prefix_count += node.core.take_changes().iter().filter(|change| change.is_prefix).count();
+        if let Some(batch) = node.disk.append(&mut node.core) {
+            node.last_written = batch;
+            if !self.holds_flushes {
+                flushed.push(batch);
+            }
+        }
         for action in actions {
             match action {
                 Action::Write(batch) => {
                     self.removed_prefix_count += batch.edits.keys().filter_map(|key| removed_prefix(key)).count();
-                    self.nodes[at].store.apply(&batch);
+                    self.nodes[at].disk.store.apply(&batch);
                     self.nodes[at].last_written = batch.seq;
                     flushed.extend((!self.holds_flushes).then_some(batch.seq));
                 }
@@ -434,5 +463,6 @@ fn view_of(
         (*id, Member { replaces, ..Member::starting("n".to_owned(), address, address, current, holds) })
     };
     let nodes: BTreeMap<NodeId, Member> = all.iter().map(member).collect();
-    View::new(me, Members::new(3, nodes), alive.iter().copied().collect::<BTreeSet<_>>())
+    let members = Members { cluster: ClusterId(Some(all[0].0)), ..Members::new(3, nodes) };
+    View::new(me, members, alive.iter().copied().collect::<BTreeSet<_>>())
 }

@@ -64,7 +64,7 @@ fn shown(nodes: &Nodes, at: usize) -> BTreeMap<CellId, Vec<Vec<u8>>> {
 #[test]
 fn trim_equals_the_removal_of_each_cell_also_beside_concurrent_writes() {
     let (mut bulk_trims, mut removed_prefixes) = (0, 0);
-    for seed in 0..60 {
+    for seed in seeds::range(60) {
         let [bulk, by_prefix, one_by_one] =
             [(true, false), (true, true), (false, false)].map(|(is_bulk, has_prefixes)| {
                 let nodes = Nodes::with_procedures(3, Settings::default(), Arc::new(Trims { is_bulk }));
@@ -96,7 +96,9 @@ fn trim_equals_the_removal_of_each_cell_also_beside_concurrent_writes() {
         assert_eq!(bulk, one_by_one, "seed {seed}");
         assert_eq!(by_prefix, one_by_one, "seed {seed}");
     }
-    assert!(bulk_trims > 200 && removed_prefixes > 100, "{bulk_trims}, {removed_prefixes}");
+    if seeds::are_full() {
+        assert!(bulk_trims > 200 && removed_prefixes > 100, "{bulk_trims}, {removed_prefixes}");
+    }
 }
 
 #[test]

@@ -159,7 +159,7 @@ fn step(nodes: &mut Nodes, rng: &mut Rng) {
 
 #[test]
 fn replicas_hold_the_same_values_as_in_memory_crdts_after_the_same_random_operations() {
-    for seed in 1..=200 {
+    for seed in 1..=seeds::count(200) {
         let mut rng = Rng(seed);
         let all = [1, 2, 3];
         let mut nodes = Nodes {

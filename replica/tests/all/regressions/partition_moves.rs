@@ -1,6 +1,6 @@
 //! Partitions that move again before all nodes have seen the first move: cores with membership, driven manually.
 //!
-//! The models (`tests/tests/all/models/moves.rs` in the workspace) found these; each has the guard that is missing there.
+//! The models (`tests/tests/models/moves.rs` in the workspace) found these; each has the guard that is missing there.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -8,11 +8,12 @@ use std::ops::ControlFlow;
 
 use replica::{
     Action, Actor, Answer, Cluster, ClusterAction, ClusterId, Contents, Core, Event, Gossip, Incarnation, LayoutChange,
-    Member, Members, MemoryStore, Message, NodeId, Now, Operation, PartitionSet, Presence, Quorum, Read, Role,
-    Settings, Store, TICK_MS, Ticket, Write,
+    Member, Members, Message, NodeId, Now, Operation, PartitionSet, Presence, Quorum, Read, Role, Settings, Store,
+    TICK_MS, Ticket, Write,
 };
 
 use super::{node, partition, request};
+use crate::disk::Disk;
 
 const LOG_BYTES: u64 = 4_000;
 
@@ -25,7 +26,7 @@ struct Machine {
     id: NodeId,
     cluster: Cluster,
     core: Core,
-    store: MemoryStore,
+    disk: Disk,
     now_ms: u64,
     sent: Vec<(NodeId, Packet)>,
     /// Has a forwarded request been answered successfully?
@@ -34,31 +35,29 @@ struct Machine {
 
 impl Machine {
     fn new(n: u128, members: &Members) -> Self {
-        Self::with_store(n, members, Incarnation(1), MemoryStore::new())
+        Self::with_disk(n, members, Incarnation(1), Disk::default())
     }
 
-    fn with_store(n: u128, members: &Members, incarnation: Incarnation, store: MemoryStore) -> Self {
+    fn with_disk(n: u128, members: &Members, incarnation: Incarnation, mut disk: Disk) -> Self {
         let id = node(n);
         let actor = Actor { node: id, incarnation };
         let settings = Settings { log_bytes: LOG_BYTES, ..Settings::default() };
-        let core = Core::new(actor, settings, [partition()].into_iter(), &store);
+        let core = disk.open(actor, settings, partition());
         let own = Member { incarnation, ..members.nodes[&id].clone() };
         let cluster = Cluster::new(id, own, Some(members.clone()), members.replicas);
-        let core = core.expect("its store reads");
-        let mut machine = Self { id, cluster, core, store, now_ms: 0, sent: Vec::new(), has_answered: false };
+        let mut machine = Self { id, cluster, core, disk, now_ms: 0, sent: Vec::new(), has_answered: false };
         machine.membership(|cluster, _, out| cluster.start(out));
         machine
     }
 
     fn handle(&mut self, event: Event) {
         let (now, mut out) = (Now { mono_ms: self.now_ms, wall_ms: 1 + self.now_ms }, Vec::new());
-        self.core.handle(now, event, &self.store, &mut out);
+        self.core.handle(now, event, &self.disk.store, &mut out);
+        if let Some(batch) = self.disk.append(&mut self.core) {
+            self.handle(Event::Flushed(batch));
+        }
         for action in out {
             match action {
-                Action::Write(batch) => {
-                    self.store.apply(&batch);
-                    self.handle(Event::Flushed(batch.seq));
-                }
                 Action::Send(_, Message::Forwarded(_, _, Answer::Written(_) | Answer::Found(_))) => {
                     self.has_answered = true;
                 }
@@ -113,7 +112,7 @@ impl Machine {
     }
 
     fn contents(&self) -> Contents {
-        self.core.contents(partition(), &self.store).expect("it reads")
+        self.core.contents(partition(), &self.disk.store).expect("it reads")
     }
 
     /// Does it answer a read of another owner?
@@ -310,8 +309,8 @@ fn strict_quorum_write_waits_for_nodes_that_may_be_owners_in_a_layout_the_coordi
     exchange(&mut machines, &|it| netsplit(it) || it.to == 0);
     pass_time(&mut machines, 10, &netsplit);
     // It restarts, and must remember the previous owners.
-    let (members, store) = (machines[0].cluster.view().members.clone(), machines[0].store.clone());
-    machines[0] = Machine::with_store(1, &members, Incarnation(2), store);
+    let (members, disk) = (machines[0].cluster.view().members.clone(), machines[0].disk.clone());
+    machines[0] = Machine::with_disk(1, &members, Incarnation(2), disk);
     pass_time(&mut machines, 80, &netsplit);
     // Peers list them too; a list from other layouts is ignored.
     machines[0].handle(Event::Peer(node(2), Message::MayOwn(partition(), 0, Vec::new())));
@@ -389,7 +388,7 @@ fn strict_quorum_write_does_not_wait_for_owners_removed_from_the_cluster() {
 #[test]
 fn strict_quorum_write_waits_for_all_nodes_if_a_restart_lost_the_list_of_previous_owners() {
     let members = owner_with_two_silent_previous_owners()[0].cluster.view().members.clone();
-    let mut machines = [Machine::with_store(1, &members, Incarnation(2), MemoryStore::new())];
+    let mut machines = [Machine::with_disk(1, &members, Incarnation(2), Disk::default())];
     assert!(!is_strict_write_acknowledged(&mut machines));
 }
 
@@ -400,8 +399,8 @@ fn strict_quorum_write_after_a_restart_does_not_wait_for_an_old_owner_known_to_h
         machines[0].commit(&[LayoutChange::Leave(node(2))]);
         pass_time(&mut machines, 40, &no_loss);
     }
-    let (members, store) = (machines[0].cluster.view().members.clone(), machines[0].store.clone());
-    assert!(is_strict_write_acknowledged(&mut [Machine::with_store(1, &members, Incarnation(2), store)]));
+    let (members, disk) = (machines[0].cluster.view().members.clone(), machines[0].disk.clone());
+    assert!(is_strict_write_acknowledged(&mut [Machine::with_disk(1, &members, Incarnation(2), disk)]));
 }
 
 /// A previous owner that still had its copy served in place of a bootstrapping one, ahead of the latest serving owner,
@@ -557,9 +556,10 @@ fn check_log_limit(away: &[usize]) {
     write(&mut machines, 0, "first", 3);
     pass_time(&mut machines, 60, &no_loss);
     let are_away = |it: &InFlight<'_>| away.contains(&it.from) || away.contains(&it.to);
-    let log_bytes = |machine: &Machine| {
+    let log_bytes = |machine: &mut Machine| {
+        machine.disk.checkpoint(&mut machine.core);
         let mut bytes = 0;
-        let all = machine.store.scan(b"L", b"L", &mut |path, place| {
+        let all = machine.disk.store.scan(b"L", b"L", &mut |path, place| {
             bytes += (path.len() + place.len()) as u64;
             ControlFlow::Continue(())
         });
@@ -569,12 +569,12 @@ fn check_log_limit(away: &[usize]) {
     for n in 0..400 {
         write_to(&mut machines, 0, &n.to_string(), Quorum::of(1));
         pass_time(&mut machines, 1, &are_away);
-        most = most.max(log_bytes(&machines[0]));
+        most = most.max(log_bytes(&mut machines[0]));
     }
     let alive = |machine: &Machine| machine.cluster.view().alive.len();
     assert_eq!(alive(&machines[0]), 3 - away.len());
     assert!(most > LOG_BYTES && most < 2 * LOG_BYTES, "{most} bytes");
-    assert!(log_bytes(&machines[0]) <= LOG_BYTES);
+    assert!(log_bytes(&mut machines[0]) <= LOG_BYTES);
     let streams = Cell::new(0);
     pass_time(&mut machines, 60, &|it| {
         let is_stream = matches!(it.packet, Packet::Core(it) if matches!(**it, Message::Streamed(..)));
@@ -585,7 +585,7 @@ fn check_log_limit(away: &[usize]) {
     assert!(away.iter().all(|at| machines[*at].contents() == machines[0].contents()));
     write(&mut machines, 0, "last", 3);
     pass_time(&mut machines, 60, &no_loss);
-    assert!(machines.iter().all(|machine| log_bytes(machine) == 0));
+    assert!(machines.iter_mut().all(|machine| log_bytes(machine) == 0));
 }
 
 /// A sole owner acknowledged writes by itself, while the previous owner had not seen the move and still answered reads.
@@ -633,7 +633,7 @@ fn old_owner_does_not_drop_its_copy_based_on_a_version_vector_a_peer_sent_before
     assert!(machines[0].serves(node(fourth)) && !machines[0].contents().cells.is_empty(), "it waits for one word");
 
     let members = machines[1].cluster.view().members.clone();
-    machines[1] = Machine::with_store(2, &members, Incarnation(2), MemoryStore::new());
+    machines[1] = Machine::with_disk(2, &members, Incarnation(2), Disk::default());
     let second_is_silent = |it: &InFlight<'_>| it.is_core() && (it.from == 1 || it.to == 1);
     pass_time(&mut machines, 20, &second_is_silent);
     assert!(machines[0].serves(node(2)), "nobody knows yet that it has lost everything");
