@@ -18,7 +18,9 @@
 //! | `scripting` | Lua scripts and functions |
 //! | `data` | The commands of each Redis type |
 //! | `one_state`, `monitoring`, `eviction` | Joined requests; output for `MONITOR`; candidates for eviction |
-//! | `authorize`, `requests` | ACL checks; requests to the replicas |
+//! | `requests` | Takes a read, write or call to its keys, directly or as a request |
+//! | `execute` | Executes a command on the keys of a call |
+//! | `authorize`, `reach` | ACL checks; the slots that a call can use |
 //! | `direct`, `rounds`, `slot_moves` | Execution without requests, on a single node; windows of requests; moving keys between slots |
 //! | `events` | Keyspace notifications |
 //! | `limits` | Size limits |
@@ -32,6 +34,7 @@ pub(crate) mod dispatch;
 pub(crate) mod dot;
 mod events;
 pub(crate) mod eviction;
+mod execute;
 pub(crate) mod feed_calls;
 pub(crate) mod feed_reader;
 pub(crate) mod holding;
@@ -40,6 +43,7 @@ pub mod map_reduce;
 mod monitoring;
 mod one_state;
 pub mod procedures;
+mod reach;
 pub(crate) mod requests;
 pub(crate) mod rounds;
 pub(crate) mod scripting;
@@ -49,7 +53,7 @@ pub(crate) mod spec;
 pub(crate) mod table;
 mod transactions;
 
-pub use dispatch::{ends_with_client, find, is_held_up, is_in_turn, run};
+pub use dispatch::{ends_with_client, find, is_held_up, is_in_turn};
 #[doc(hidden)]
 pub use dot::devices::device_session;
 pub use spec::{Command, KeySpec};
@@ -57,5 +61,8 @@ pub use spec::{Command, KeySpec};
 #[doc(hidden)]
 pub use spec::KeySpec as KeyPlaces;
 
+pub use crate::compat::step::run;
+#[doc(hidden)]
+pub use crate::compat::step::run_short;
 pub use crate::request::arguments::Arguments;
 pub use crate::request::session::{Choice as Tracking, Mode};

@@ -1,4 +1,6 @@
-//! The module paths of the first release, for programs that were written against it.
+//! The module paths and types that only programs of earlier releases use.
+
+pub(crate) mod step;
 
 pub mod buckets {
     pub use crate::keyspace::buckets::{Bucket, Buckets, MAX_BUCKETS, encode, name_of};

@@ -30,7 +30,7 @@
 // - `telemetry`: counters, latency histograms and the slow log.
 // - `net`: addresses and TLS.
 // - `os`: signals, systemd, files, the clock and logging.
-// - `resp`, `error`, `glob`: the Redis protocol; the crate's error type; glob patterns.
+// - `resp`, `error`, `glob`, `cold`: the Redis protocol; the crate's error type; glob patterns; sorting for cold code.
 //
 // The modules are public for the programs of earlier releases, and hidden because an application needs none of them.
 
@@ -38,6 +38,7 @@
 pub mod acl;
 #[doc(hidden)]
 pub mod clients;
+mod cold;
 #[doc(hidden)]
 pub mod command;
 #[expect(missing_docs, reason = "each module only re-exports")]

@@ -14,9 +14,11 @@ pub(crate) mod notify;
 pub(crate) mod publish;
 pub(crate) mod ready;
 pub(crate) mod rooms;
+pub(crate) mod shards;
 pub(crate) mod slot_moves;
 pub(crate) mod snapshots;
 pub(crate) mod tasks;
+pub(crate) mod worker_clock;
 pub(crate) mod zones;
 
 use std::fs::File;

@@ -10,5 +10,10 @@ pub mod session;
 pub mod session_clock;
 pub(crate) mod short;
 pub(crate) mod slot_call;
-pub mod step;
 pub(crate) mod values;
+pub(crate) mod via;
+
+/// The steps of a command, for programs that drive commands themselves.
+pub mod step {
+    pub use crate::compat::step::{Finish, Step, Wait};
+}

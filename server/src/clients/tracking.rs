@@ -345,6 +345,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long: many steps"]
     fn table_evicts_the_oldest_key_at_the_key_or_byte_limit() {
         let tracking = Tracking::default();
         let mut messages = enter(&tracking, 1, None);

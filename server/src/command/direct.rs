@@ -15,13 +15,14 @@ use crate::resp::Reply;
 pub(super) fn read<T>(
     session: &Session,
     node: &Node,
-    (key, exposure): (&[u8], Exposure),
+    key: &[u8],
+    exposure: Exposure,
     read: impl Fn(&Keys<'_, '_>) -> Result<T, StoreError>,
 ) -> Option<Result<T, Failure>> {
-    let executor = session.executor_for(&[key], node)?;
+    let direct = session.direct_for(&[key], node)?;
     let mut found = None;
     let reach = Reach::Partition(node.slots.partition_in(session.database, key), exposure);
-    let outcome = executor.execute(reach, false, session.now, &mut |keys| {
+    let outcome = direct.execute(reach, false, session.now, &mut |keys| {
         keys.select(Some(session.database));
         found = Some(read(keys)?);
         Ok(())
@@ -38,10 +39,10 @@ pub(super) fn write(
     write: &Write,
     reply: fn(Applied) -> Reply,
 ) -> Option<Reply> {
-    let executor = session.executor_for(&[key], node)?;
+    let direct = session.direct_for(&[key], node)?;
     let mut applied = Applied::default();
     let reach = Reach::Partition(node.slots.partition_in(session.database, key), Exposure::Values);
-    let outcome = executor.execute(reach, true, session.now, &mut |keys| {
+    let outcome = direct.execute(reach, true, session.now, &mut |keys| {
         keys.select(Some(session.database));
         applied = match keys.takes_notes() {
             true => Applied::from(&events::around_write(key, write, keys)?),
@@ -70,7 +71,7 @@ pub(super) fn call(
     node: &Node,
     mut work: impl FnMut(&mut Keys<'_, '_>) -> Result<Reply, Failure>,
 ) -> Option<Reply> {
-    let executor = session.executor_for(declared, node)?;
+    let direct = session.direct_for(declared, node)?;
     let reach = match is_cross_slot {
         true => Reach::Across(session.database, declared),
         false => Reach::Partition(
@@ -79,7 +80,7 @@ pub(super) fn call(
         ),
     };
     let mut reply = Reply::Null;
-    let outcome = executor.execute(reach, may_write, session.now, &mut |keys| {
+    let outcome = direct.execute(reach, may_write, session.now, &mut |keys| {
         keys.select(Some(session.database));
         reply = publishing_on_commit(node, || work(keys))?;
         events::notify(keys, node);

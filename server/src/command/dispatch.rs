@@ -1,31 +1,29 @@
-//! Dispatch: checks a command, then starts its handler on the connection or executes it on the coordinator.
+//! Dispatch: checks a command, and starts its handler.
 
 use std::sync::{Arc, Once};
 
-use replica::{Failure, Keys, PartitionId};
+use replica::Keys;
 
 use crate::clients::pause::Paused;
 use crate::command::admin::tracking;
-use crate::command::data::sorting::{reads_other_slots, unnamed_keys};
 use crate::command::dot::modes;
-use crate::command::limits::{check_length, check_name};
+use crate::command::execute::execute_resolved;
+use crate::command::limits::check_name;
 use crate::command::monitoring::{self, is_denied_to_monitor};
-use crate::command::requests::{RequestOptions, call_across, call_resolved, reach_key, stored_names, unmet};
+use crate::command::reach::reads_other_slots;
+use crate::command::requests::{RequestOptions, call_across, call_resolved, forward_read, stored_names};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{self, Reentry, inner_of, resolve};
-use crate::command::spec::{Command, Handler, KeyList, KeySpec, NO_KEYS, ONE_KEY, SECOND, effects, keyless_error};
-use crate::command::{authorize, direct, events, holding, one_state, table, transactions};
-use crate::config::MAX_NAME_BYTES;
-use crate::keyspace::slots::rules::ONLY_SLOT;
+use crate::command::spec::{Command, Handler, KeyList, KeySpec, NO_KEYS, ONE_KEY, SECOND, effects};
+use crate::command::{authorize, direct, holding, one_state, procedures, table, transactions};
 use crate::node::Node;
-use crate::node::cross_slot::Need;
 use crate::node::slot_moves::Pass;
 use crate::request::arguments::Arguments;
 use crate::request::call::{Call, encode_command};
-use crate::request::direct::Via;
 use crate::request::flow::Step;
 use crate::request::options;
 use crate::request::session::{Mode, Session};
+use crate::request::via::Via;
 use crate::resp::Reply;
 use crate::telemetry::latency::Family;
 
@@ -33,7 +31,7 @@ use crate::telemetry::latency::Family;
 pub(crate) fn install() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
-        registry::fill(table::all().collect(), Reentry { run_inner, start, execute, execute_resolved });
+        registry::fill(table::all().collect(), Reentry { run_inner, start, answer: procedures::answer });
         table::acl_catalog().install();
     });
 }
@@ -46,11 +44,6 @@ pub fn find(name: &[u8]) -> Option<&'static Command> {
 }
 
 /// Starts a client's command, or queues it inside a transaction.
-pub fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> crate::request::step::Step {
-    begin(arguments, session, node).into_public()
-}
-
-/// As [`run`], with the server's own type of step.
 #[inline]
 pub(crate) fn begin(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     if node.monitors.are_there() {
@@ -73,7 +66,7 @@ pub(crate) async fn begin_outside_moves(
     }
 }
 
-/// Like [`run`], but without showing the command to monitors. `DOT.WITH` uses it for its inner command.
+/// Like [`begin`], but without showing the command to monitors. `DOT.WITH` uses it for its inner command.
 pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     node.stats.command();
     session.family = Family::NONE;
@@ -84,7 +77,9 @@ pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: 
             .into();
     }
     let checked = check(arguments, session, node);
-    if let Some(command) = checked.is_err().then(|| registry::find(arguments.get(0))).flatten() {
+    if checked.is_err()
+        && let Some(command) = registry::find(arguments.get(0))
+    {
         node.stats.calls.reject(command.stats_index_for(arguments));
     }
     let command = match checked {
@@ -148,15 +143,23 @@ pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut 
         let lines = [format!("{} subcommand ..", command.name), command.summary.to_owned()];
         return Reply::array(lines).into();
     }
-    let run = |session: &mut Session| match command.on_connection {
-        Some(Handler::OnKeys(run)) => run(arguments, Via::Session(session), node),
-        Some(Handler::OnConnection(run)) => run(arguments, session, node),
-        None => call_resolved(command, arguments, session, node),
+    let run = |session: &mut Session| match command.handler {
+        Handler::OnKeys(run) => run(arguments, Via::Session(session), node),
+        Handler::OnConnection(run) => run(arguments, session, node),
+        Handler::OnCoordinator(_) => call_resolved(command, arguments, session, node),
+        Handler::ReadOnCoordinator(_) => {
+            let (position, ..) = command.keys.fixed();
+            forward_read(arguments.get(position as usize), arguments, session, node)
+        }
     };
-    if command.on_connection.is_none() || !has_several_keys(command) {
+    if matches!(command.handler, Handler::OnCoordinator(_)) || !has_several_keys(command) {
         return run(session);
     }
-    as_one_call(command, arguments, session, node).unwrap_or_else(|| one_state::join_step(run(session), node))
+    // The command could send a request for each key. It is made atomic where its keys allow that.
+    if let Some(step) = as_one_call(command, arguments, session, node) {
+        return step;
+    }
+    one_state::join_step(run(session), node)
 }
 
 /// Returns whether a command can have keys in several slots.
@@ -179,7 +182,8 @@ fn as_one_call(command: &Command, arguments: &Arguments<'_>, session: &Session, 
     let keys = command.keys_in(arguments).ok()?;
     let are_together = node.slots.are_together_in(session.database, keys.iter().copied());
     let is_cross_slot = node.spans_slots() && (!are_together || reads_other_slots(arguments, session.database, node));
-    if !is_cross_slot && !matches!(command.on_connection, Some(Handler::OnKeys(_))) {
+    let is_one_round = matches!(command.handler, Handler::OnKeys(_)) && !command.has(Flags::IN_TURN);
+    if !is_cross_slot && !is_one_round {
         return None;
     }
     if let Some(refused) = keys.iter().find_map(|key| check_name(node, key).err()) {
@@ -200,114 +204,6 @@ fn as_one_call(command: &Command, arguments: &Arguments<'_>, session: &Session, 
     };
     let names = || stored_names(&keys, session.database);
     is_cross_slot.then(|| call_across(&names(), call(), may_write, &RequestOptions::of(session), node))
-}
-
-// On the coordinator
-
-/// Executes one command on the keys of a partition, alone or as part of a transaction or script.
-///
-/// # Errors
-/// The store failed, the call exceeded its memory limit, or a script was stopped. The batch must be rolled back.
-pub(crate) fn execute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Reply, Failure> {
-    let is_restricted = arguments.restricted_user().is_some_and(|caller| !caller.is_unrestricted());
-    let permitted = |command: &'static Command| match is_restricted {
-        true => authorize::check(command, arguments, &session_of_call(arguments, keys), node).map(|_| command),
-        false => Ok(command),
-    };
-    resolve(arguments).and_then(permitted).map_or_else(Ok, |command| execute_resolved(command, arguments, keys, node))
-}
-
-/// Returns a session for a command that is part of a call.
-fn session_of_call(arguments: &Arguments<'_>, keys: &Keys<'_, '_>) -> Session {
-    let session = Session { database: keys.namespace().unwrap_or_default(), ..Session::without_connection() };
-    match arguments.restricted_user() {
-        Some(caller) => Session { user: Arc::clone(caller), ..session },
-        None => session,
-    }
-}
-
-/// As [`execute`], for a command whose name, arity and permissions are checked.
-fn execute_resolved(
-    command: &Command,
-    arguments: &Arguments<'_>,
-    keys: &mut Keys<'_, '_>,
-    node: &Arc<Node>,
-) -> Result<Reply, Failure> {
-    // A command that changes a node never runs on another node, whichever node sent it.
-    let is_misplaced = |command: &&Command| {
-        command.is_node_local() && !command.has(Flags::DESCRIBES_NODE) && !command.has(Flags::ALL_KEYS)
-    };
-    let inner = if command.keys == KeySpec::Inner { inner_of(arguments) } else { None };
-    if let Some(misplaced) = [Some(command), inner].into_iter().flatten().find(is_misplaced) {
-        return Ok(keyless_error(misplaced));
-    }
-    let database = keys.namespace().unwrap_or_default();
-    if !keys.has_all_partitions()
-        && let Some(set) = unnamed_keys(inner.unwrap_or(command), arguments, database, node)
-        && !(node.slots.known().rules().gathering(&set).is_some()
-            && keys.partition() == PartitionId::of_slot(ONLY_SLOT))
-    {
-        return unmet(&Need::from([set]), keys, node).into_reply(node);
-    }
-    let key_names = match command.keys_in(arguments) {
-        Ok(key_names) => key_names,
-        Err(refused) => return Ok(refused),
-    };
-    if let Some(refused) = key_names.iter().find_map(|key| check_length(key, MAX_NAME_BYTES).err()) {
-        return Ok(refused);
-    }
-    if let Err(refused) = key_names.iter().try_for_each(|key| reach_key((database, key), keys, node)) {
-        return refused.into_reply(node);
-    }
-    if command.has(Flags::WRITE) && key_names.iter().any(|key| node.slots.is_bucket_closed(key)) {
-        return Ok(Reply::error("TRYAGAIN the bucket of this key is changing its slot"));
-    }
-    // Handlers take dots and clocks from the current partition.
-    if let Some(first) = key_names.first().filter(|_| keys.has_all_partitions()) {
-        keys.enter(node.slots.partition_in(database, first))?;
-    }
-    let held_bytes = keys.charged_bytes();
-    let reply =
-        events::around(command, arguments, keys, |keys| match (command.on_coordinator, command.on_connection) {
-            (Some(run), _) => run(arguments, keys, node).or_else(|refused| refused.into_reply(node)),
-            (None, Some(Handler::OnKeys(run))) => {
-                let mut call_keys = (keys, None);
-                let step = run(arguments, Via::Call(&mut call_keys), node);
-                call_keys.1.map_or_else(|| run_steps(step, call_keys.0, node), Err)
-            }
-            (None, Some(Handler::OnConnection(run))) => {
-                run_steps(run(arguments, &mut session_of_call(arguments, keys), node), keys, node)
-            }
-            (None, None) => Err(Failure::NotUnderstood),
-        })?;
-    // What the command read is freed by now. Its reply is held until the call ends.
-    keys.set_charged_bytes(held_bytes + reply.size_bytes())?;
-    Ok(reply)
-}
-
-/// Drives a connection handler's steps to the end, answering its requests from the local keys.
-fn run_steps(mut step: Step, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Reply, Failure> {
-    loop {
-        let (requests, finish) = match step {
-            Step::Reply(reply) => return Ok(reply),
-            Step::Replies(replies) => return Ok(Reply::Array(replies)),
-            Step::Wait(_) => return Ok(Reply::error("ERR this command cannot be part of a transaction")),
-            Step::Short(..) => {
-                step = step.expanded();
-                continue;
-            }
-            Step::Ask(requests, finish) => (requests, finish),
-            Step::Compute(work, finish) => {
-                work();
-                (Vec::new(), finish)
-            }
-        };
-        let mut answers = Vec::with_capacity(requests.len());
-        for request in requests {
-            answers.push(crate::command::procedures::answer(&request, keys, node)?);
-        }
-        step = finish(answers, node);
-    }
 }
 
 /// Detects an HTTP request. A web page can make a browser send one to any port, and its body must not run as commands.

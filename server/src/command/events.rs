@@ -3,9 +3,9 @@
 use replica::{CellId, CellKind, Failure, Keys, Write, Written};
 
 use crate::clients::notifications::event;
-use crate::command::spec::Command;
 use crate::command::spec::events::{Changed, Outcome, Shape, removal};
 use crate::command::spec::flags::Flags;
+use crate::command::spec::{Command, Handler};
 use crate::node::Node;
 use crate::node::publish::on_commit;
 use crate::request::arguments::Arguments;
@@ -17,7 +17,7 @@ fn emits_events(command: &Command) -> bool {
     command.has(Flags::WRITE)
         && command.group != "scripting"
         && !command.records_own_events()
-        && (command.on_coordinator.is_some() || !command.has(Flags::IN_TURN))
+        && !(matches!(command.handler, Handler::OnConnection(_)) && command.has(Flags::IN_TURN))
 }
 
 /// Executes a command of a call, and records its events.

@@ -16,8 +16,8 @@ use replica::{
 use crate::acl::{Rights, User};
 use crate::clients::notifications::Notifications;
 use crate::command::data::{key_pages, sorted};
+use crate::command::execute::execute_command;
 use crate::command::map_reduce::{self, Job};
-use crate::command::spec::registry::reentry;
 use crate::command::{events, eviction, feed_calls, one_state, slot_calls};
 use crate::keyspace::dump::Dump;
 use crate::keyspace::slots::Footprint;
@@ -119,7 +119,7 @@ fn reply_to(call: &[u8], keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Ve
     let (database, call) = call::strip_envelopes(call);
     let reply = match postcard::from_bytes(call) {
         Ok(BorrowedCall::Command(words)) => {
-            within(Some(database), keys, |keys| (reentry().execute)(&Arguments::from_call(&words), keys, node))?
+            within(Some(database), keys, |keys| execute_command(&Arguments::from_call(&words), keys, node))?
         }
         Err(_) => match postcard::from_bytes(call).map_err(|_| Failure::NotUnderstood)? {
             Call::Requests(names, operations) => {
@@ -165,7 +165,7 @@ fn execute(
             within(None, keys, |keys| node.application.look(&call.0, keys)).map(Reply::bulk)
         }
         Call::Own(call) => within(None, keys, |keys| node.application.call(&call.0, keys)).map(Reply::bulk),
-        Call::Command(command) => (reentry().execute)(&Arguments::kept(command).on_behalf_of(caller), keys, node),
+        Call::Command(command) => execute_command(&Arguments::kept(command).on_behalf_of(caller), keys, node),
         Call::Transaction { watched, commands } => transact((watched, commands), caller, keys, node),
         Call::Watch(key) => {
             let digest = watch_digest(&key.0, keys, node)?;
@@ -219,7 +219,7 @@ pub(super) fn transact(
         }
     }
     let words = commands.iter().map(|command| Arguments::kept(command).on_behalf_of(caller));
-    let replies = words.map(|words| (reentry().execute)(&words, keys, node));
+    let replies = words.map(|words| execute_command(&words, keys, node));
     replies.collect::<Result<_, _>>().map(Reply::Array).map_err(as_execabort)
 }
 

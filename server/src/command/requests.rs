@@ -1,40 +1,39 @@
 //! Builds the requests that commands send to the replicas, with their quorums and the reads before conditional writes.
 
 mod one_slot;
+mod reads;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use replica::{
-    Answer, Applied, ByteString, CellId, CellKind, Context, Exposure, Failure, Found, Keys, Namespace, Operation, Part,
+    Answer, Applied, ByteString, CellKind, Context, Exposure, Failure, Found, Keys, Namespace, Operation, Part,
     PartitionId, Quorum, QuorumKind, Read, Request, Write,
 };
 
 use crate::command::direct;
+use crate::command::execute::execute_resolved;
 use crate::command::limits::{check_cells, check_name, check_value};
 use crate::command::spec::flags::Flags;
-use crate::command::spec::on_connection;
-use crate::command::spec::registry::{find, reentry};
-use crate::command::spec::{Command, FlagNames, KeySpec, OnCoordinator, PAIRS, effects};
+use crate::command::spec::registry::find;
+use crate::command::spec::{Command, KeySpec, PAIRS, effects};
 use crate::config::Setting;
 use crate::keyspace::dump::Contents;
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
-use crate::node::cross_slot::Need;
 use crate::request::arguments::Arguments;
 use crate::request::call::{self, Call, CrossSlot, encode_command};
-use crate::request::direct::Via;
-use crate::request::error::{Refused, first_refusal, refusal, refusal_of};
-use crate::request::flow::{Finish, LARGE_CELLS, Step};
+use crate::request::error::{first_refusal, refusal, refusal_of};
+use crate::request::flow::{Finish, Step};
 use crate::request::session::{LastWrite, Scope, Session};
-use crate::request::short::{Short, ValueReply};
-use crate::request::slot_call::{cross_slot_error, needing};
+use crate::request::short::Short;
+use crate::request::via::Via;
 use crate::resp::Reply;
 
 pub(super) use one_slot::OneSlotCall;
-
-/// Above this encoded size, the reply to a read is built on another thread.
-const LARGE_REPLY_BYTES: usize = 1024 * 1024;
+pub(super) use reads::{
+    forward_read, names_if_missed, notify_misses, read, read_at_once, read_first, read_kind, read_then, read_value,
+};
 
 pub(super) fn request(session: &Session, node: &Node, key: &[u8], operation: Operation) -> Request {
     request_with(session.scope(), node, key, operation)
@@ -137,28 +136,6 @@ pub(super) fn call_across(
     })
 }
 
-/// Checks on the coordinator that a call can use a key.
-#[inline]
-pub(super) fn reach_key(key: (Namespace, &[u8]), keys: &Keys<'_, '_>, node: &Node) -> Result<(), Refused> {
-    if node.slots.is_closed(key) {
-        return Err(Refused::Abort(needing(&Need::new())));
-    }
-    if keys.has_all_partitions() || node.slots.partition_in(key.0, key.1) == keys.partition() {
-        return Ok(());
-    }
-    // If the key is in the common slot, the call must go there.
-    Err(unmet(&[node.slots.set_for(key.0, key.1).unwrap_or_else(|| node.slots.prefix_for(key.1))].into(), keys, node))
-}
-
-/// Refuses a command that needs keys of other slots. If they can be gathered, its whole call is rolled back for that.
-#[cold]
-pub(super) fn unmet(need: &Need, keys: &Keys<'_, '_>, node: &Node) -> Refused {
-    match node.objection_to(need).or(keys.may_only_look().then_some("this command cannot wait")) {
-        Some(objection) => cross_slot_error(need, objection).into(),
-        None => Refused::Abort(needing(need)),
-    }
-}
-
 /// Extends the default timeout of a step's requests by the time that a script may run.
 pub(super) fn with_script_timeout(step: Step, node: &Node) -> Step {
     let mut step = step.expanded();
@@ -215,7 +192,7 @@ pub(super) fn call_resolved(command: &Command, arguments: &Arguments<'_>, sessio
     }
     // Permissions were already checked, except for the commands that a script will call.
     let permitted = arguments.on_behalf_of(session.restricted_user().filter(|_| is_script));
-    let work = |keys: &mut Keys<'_, '_>| (reentry().execute_resolved)(command, &permitted, keys, node);
+    let work = |keys: &mut Keys<'_, '_>| execute_resolved(command, &permitted, keys, node);
     let may_write = command.has(Flags::WRITE);
     if let Some(reply) = direct::call(direct::Call { keys: &keys, is_cross_slot, may_write }, session, node, work) {
         return reply.into();
@@ -230,32 +207,6 @@ pub(super) fn call_resolved(command: &Command, arguments: &Arguments<'_>, sessio
         return OneSlotCall { names, need, watched, encode, may_write, has_script: is_script }.send(session, node);
     }
     call_on(&keys, first, Write::Call(encoded), &RequestOptions::of(session), node)
-}
-
-/// Runs a read-only command on its key's coordinator, against the merged state of a read quorum. Only the reply travels
-/// back, not the key's contents.
-pub(super) fn forward_read(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    forward_read_at(arguments.get(1), arguments, session, node)
-}
-
-/// Like [`forward_read`], for a command whose key is not its first argument.
-pub(super) fn forward_read_at(key: &[u8], arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
-    if let Err(refused) = check_name(node, key) {
-        return refused.into();
-    }
-    let mut exists = false;
-    let work = |keys: &mut Keys<'_, '_>| {
-        exists = keys.size(key)?.0.is_some();
-        (reentry().execute)(arguments, keys, node)
-    };
-    if let Some(reply) =
-        direct::call(direct::Call { keys: &[key], is_cross_slot: false, may_write: false }, session, node, work)
-    {
-        count_read(exists, session.database, key, node);
-        return reply.into();
-    }
-    let read_request = request(session, node, key, Operation::Read(Read::Call(encode_command(arguments))));
-    send_read(read_request, node, |found| call::decode_reply(&found.said.0))
 }
 
 /// Sends a call that involves only `key` to that key's coordinator.
@@ -446,56 +397,6 @@ fn send_write(session: &Session, node: &Node, key: &[u8], write: Write, reply: f
     Step::Short(write_request, Short::Write(reply, session.last_write.clone()))
 }
 
-/// Reads a key.
-pub(super) fn read(
-    via: Via<'_>,
-    node: &Node,
-    key: &[u8],
-    read: Read,
-    reply: impl FnOnce(Found) -> Reply + Send + 'static,
-) -> Step {
-    read_exposing(via, node, (key, Exposure::Events), read, reply)
-}
-
-#[inline]
-fn read_exposing(
-    via: Via<'_>,
-    node: &Node,
-    (key, tells): (&[u8], Exposure),
-    read: Read,
-    reply: impl FnOnce(Found) -> Reply + Send + 'static,
-) -> Step {
-    if let Err(refused) = check_name(node, key) {
-        return refused.into();
-    }
-    let database = via.database();
-    let found = match via {
-        Via::Call(keys) => keys.read(key, &read),
-        Via::Session(session) => match direct::read(session, node, (key, tells), |keys| keys.read(key, &read)) {
-            Some(found) => found,
-            None => {
-                return send_read(Request { tells, ..request(session, node, key, Operation::Read(read)) }, node, reply);
-            }
-        },
-    };
-    match found {
-        Ok(found) => {
-            count_read(found.kind.is_some(), database, key, node);
-            reply(found).into()
-        }
-        Err(failure) => refusal_of(&failure, node).into(),
-    }
-}
-
-/// Counts a hit or a miss, and notifies `keymiss`.
-#[inline]
-fn count_read(exists: bool, database: Namespace, key: &[u8], node: &Node) {
-    node.stats.read(exists);
-    if let Some(key) = (!exists).then(|| node.notifications.if_missed(&database.stored(key))).flatten() {
-        node.notifications.tell("keymiss", &key, node);
-    }
-}
-
 /// Reads or writes several keys, and builds one reply from the answers unless one is a failure. `on_answers` sees them in
 /// any case.
 pub(super) fn ask_each<'k>(
@@ -530,123 +431,4 @@ pub(super) fn ask_each<'k>(
             })
         }
     }
-}
-
-/// Returns the stored names of a command's keys, if `keymiss` is notified.
-pub(super) fn names_if_missed(arguments: &Arguments<'_>, database: Namespace, node: &Node) -> Vec<Vec<u8>> {
-    arguments.skip(1).map_while(|key| node.notifications.if_missed(&database.stored(key))).collect()
-}
-
-fn send_read(request: Request, node: &Node, reply: impl FnOnce(Found) -> Reply + Send + 'static) -> Step {
-    read_then(request, node, move |found, node| {
-        let is_long = found.cells.len() > LARGE_CELLS || found.said.0.len() > LARGE_REPLY_BYTES;
-        Step::compute_reply(is_long, node, move || reply(found))
-    })
-}
-
-/// Sends a read, and continues with its result.
-pub(super) fn read_then(request: Request, node: &Node, then: impl FnOnce(Found, &Arc<Node>) -> Step + 'static) -> Step {
-    if let Err(refused) = check_name(node, &request.key) {
-        return refused.into();
-    }
-    let missed = node.notifications.if_missed(&request.key);
-    Step::ask_one(request, move |answer, node| match answer {
-        Answer::Found(found) => {
-            node.stats.read(found.kind.is_some());
-            if let Some(key) = missed.filter(|_| found.kind.is_none()) {
-                node.notifications.tell("keymiss", &key, node);
-            }
-            then(found, node)
-        }
-        other => refusal(&other, node).into(),
-    })
-}
-
-/// Counts hits and misses, and notifies `keymiss` for missing keys. `keys` has their stored names, and may be empty if that event is not wanted.
-pub(super) fn notify_misses<'a>(keys: &[Vec<u8>], answers: impl IntoIterator<Item = &'a Answer>, node: &Node) {
-    for (index, answer) in answers.into_iter().enumerate() {
-        let Answer::Found(found) = answer else { continue };
-        node.stats.read(found.kind.is_some());
-        if let Some(key) = keys.get(index).filter(|_| found.kind.is_none()) {
-            node.notifications.tell("keymiss", key, node);
-        }
-    }
-}
-
-/// Reads a key that must have type `kind`, for a reply that exposes only values, and no dot or context.
-#[inline]
-pub(super) fn read_kind(
-    via: Via<'_>,
-    node: &Node,
-    key: &[u8],
-    read: Read,
-    kind: CellKind,
-    reply: impl FnOnce(Found) -> Reply + Send + 'static,
-) -> Step {
-    read_exposing(via, node, (key, Exposure::Values), read, move |found| match found.kind {
-        Some(other) if other != kind => Reply::wrong_type(),
-        _ => reply(found),
-    })
-}
-
-/// Reads the value of one cell of a key that must have the cell's type. The value of a member is empty.
-#[inline]
-pub(super) fn read_value(
-    via: Via<'_>,
-    node: &Node,
-    (key, kind, name): (&[u8], CellKind, &[u8]),
-    reply: impl FnOnce(Option<Vec<u8>>) -> Reply + Send + 'static,
-) -> Step {
-    if let Err(refused) = check_name(node, key) {
-        return refused.into();
-    }
-    let database = via.database();
-    let found = match via {
-        Via::Call(keys) => keys.value(key, kind, name),
-        Via::Session(session) => {
-            match direct::read(session, node, (key, Exposure::Values), |keys| keys.value(key, kind, name)) {
-                Some(found) => found,
-                None => return send_value_read(session, node, (key, kind, name), Box::new(reply)),
-            }
-        }
-    };
-    match found {
-        Ok((found_kind, value)) => {
-            count_read(found_kind.is_some(), database, key, node);
-            if found_kind.is_some_and(|other| other != kind) { Reply::wrong_type() } else { reply(value) }.into()
-        }
-        Err(failure) => refusal_of(&failure, node).into(),
-    }
-}
-
-fn send_value_read(
-    session: &Session,
-    node: &Node,
-    (key, kind, name): (&[u8], CellKind, &[u8]),
-    reply: ValueReply,
-) -> Step {
-    let read = Operation::Read(Read::Cells(vec![CellId { kind, name: name.to_vec() }]));
-    let read_request = Box::new(values_only(request(session, node, key, read)));
-    let short = Short::Value(kind, reply);
-    let Some(missed) = node.notifications.if_missed(&read_request.key) else { return Step::Short(read_request, short) };
-    let finish = short.into_finish(&read_request);
-    ask(vec![*read_request], move |answers, node| {
-        if found_in(&answers).any(|found| found.kind.is_none()) {
-            node.notifications.tell("keymiss", &missed, node);
-        }
-        finish(answers, node)
-    })
-}
-
-/// Builds the row of a read-only command that runs on its key's coordinator.
-pub(super) const fn read_on_coordinator(
-    name: &'static str,
-    arity: i64,
-    flags: FlagNames,
-    keys: KeySpec,
-    group: &'static str,
-    summary: &'static str,
-    run: OnCoordinator,
-) -> Command {
-    on_connection(name, arity, flags, keys, group, summary, forward_read).and_on_coordinator(run)
 }

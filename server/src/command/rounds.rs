@@ -1,5 +1,7 @@
-//! Sends the requests of a command that has many, a window at a time.
+//! Runs a command on the general route from outside a worker's turn: for HTTP, for devices, and for commands with more
+//! requests than one window.
 
+use std::pin::Pin;
 use std::sync::Arc;
 
 use replica::{Answer, Failure, Operation, Request};
@@ -9,8 +11,10 @@ use crate::command::spec::effects::is_blind;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::node::mailbox::{ToWorker, worker_of};
+use crate::node::slot_moves::Pass;
 use crate::request::flow::Step;
 use crate::request::session_clock::{AT_ONCE, Seen};
+use crate::resp::Reply;
 
 /// The maximum number of writes with replies of any size that one command has in flight. Their replies are never
 /// dropped, so this bounds how far they exceed the budget.
@@ -58,19 +62,29 @@ impl Seen {
     }
 }
 
+/// The client that waits for a command's reply.
+#[derive(Default)]
+pub(crate) struct Caller<'c> {
+    /// Its causal clock, if it keeps one.
+    pub(crate) seen: Option<&'c Seen>,
+    /// Holds slot moves back until the command's requests are answered.
+    pub(crate) pass: Option<Pass>,
+    /// Ends when the client disconnects. Only a blocked command is abandoned then.
+    pub(crate) disconnected: Option<Pin<&'c mut dyn Future<Output = ()>>>,
+}
+
 impl Step {
-    /// Runs all rounds of a command. Returns its last step, and the budget that is left.
-    pub(crate) async fn ask_replicas(
-        mut self,
-        mut budget: Budget,
-        seen: Option<&Seen>,
-        node: &Arc<Node>,
-    ) -> (Self, Budget) {
-        loop {
-            self = match self.expanded() {
+    /// Runs all steps of a command, and returns its reply.
+    pub(crate) async fn run_to_reply(mut self, caller: Caller<'_>, mut budget: Budget, node: &Arc<Node>) -> Reply {
+        let blocked = loop {
+            self = match self {
+                Step::Reply(reply) => return budget.finish(reply),
+                Step::Replies(_) => return Reply::error("ERR this command needs a connection of its own"),
+                Step::Wait(blocked) => break blocked,
+                Step::Short(..) => self.expanded(),
                 Step::Ask(requests, finish) => {
                     let answers;
-                    (answers, budget) = budget.ask_all(seen, node, requests).await;
+                    (answers, budget) = budget.ask_all(caller.seen, node, requests).await;
                     finish(answers, node)
                 }
                 Step::Compute(work, finish) => {
@@ -78,8 +92,14 @@ impl Step {
                     let _ = tokio::task::spawn_blocking(work).await;
                     finish(Vec::new(), node)
                 }
-                last => return (last, budget),
             };
+        };
+        // A command may block for ever, and must not hold up a slot move.
+        drop(caller.pass);
+        let Some(disconnected) = caller.disconnected else { return blocked.await };
+        tokio::select! {
+            reply = blocked => reply,
+            () = disconnected => Reply::Null,
         }
     }
 }

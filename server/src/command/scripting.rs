@@ -29,7 +29,7 @@ use crate::command::requests::{call, with_script_timeout};
 use crate::command::scripting::interpreter::check_source;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::subcommands;
-use crate::command::spec::{ANYWHERE, Command, KeySpec, NO_KEYS, on_connection};
+use crate::command::spec::{ANYWHERE, Command, KeySpec, NO_KEYS, on_connection, on_keys};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
@@ -37,6 +37,7 @@ use crate::request::flow::Step;
 use crate::request::options;
 use crate::request::session::Session;
 use crate::request::values::within;
+use crate::request::via::Via;
 use crate::resp::Reply;
 
 pub(crate) use interpreter::execute_script;
@@ -74,15 +75,13 @@ const EVAL: &[&str] = &["write", "denyoom", "noscript"];
 const EVAL_RO: &[&str] = &["readonly", "noscript"];
 
 pub(super) static COMMANDS: &[Command] = &[
-    on_connection("EVAL", -3, EVAL, KEYS, GROUP, "Runs a Lua script on its keys' coordinator.", eval)
-        .and_on_coordinator(eval_on_coordinator)
+    on_keys("EVAL", -3, EVAL, KEYS, GROUP, "Runs a Lua script on its keys' coordinator.", eval)
         .access(KeyAccess::All(Access::BOTH))
         .categories(&["scripting", "slow"]),
     on_connection("EVALSHA", -3, EVAL, KEYS, GROUP, "Runs a script from this node's cache.", evalsha)
         .access(KeyAccess::All(Access::BOTH))
         .categories(&["scripting", "slow"]),
-    on_connection("EVAL_RO", -3, EVAL_RO, KEYS, GROUP, "Runs a read-only Lua script.", eval)
-        .and_on_coordinator(eval_on_coordinator)
+    on_keys("EVAL_RO", -3, EVAL_RO, KEYS, GROUP, "Runs a read-only Lua script.", eval)
         .access(KeyAccess::All(Access::READ))
         .categories(&["scripting", "slow"]),
     on_connection("EVALSHA_RO", -3, EVAL_RO, KEYS, GROUP, "Runs a cached script read-only.", evalsha)
@@ -100,7 +99,11 @@ pub(super) static COMMANDS: &[Command] = &[
     .subcommands(subcommands::SCRIPT),
 ];
 
-fn eval(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn eval(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    let session = match via {
+        Via::Session(session) => session,
+        Via::Call(call) => return call.run(node, &|keys| eval_on_coordinator(arguments, keys, node)),
+    };
     if let Err(refused) = shebang::check(arguments.get(1)) {
         return refused.into();
     }

@@ -22,25 +22,28 @@ use crate::command::spec::registry::find;
 use crate::command::spec::subcommands::Subcommand;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::direct::Via;
 use crate::request::error::Done;
 use crate::request::flow::Step;
 use crate::request::options;
 use crate::request::session::Session;
+use crate::request::via::Via;
 use crate::resp::Reply;
 use crate::telemetry::latency::Family;
 
 /// A handler that runs on the connection's node, and sends one or more rounds of requests to the replicas.
 pub(super) type OnConnection = fn(&Arguments<'_>, &mut Session, &Arc<Node>) -> Step;
 
-/// A handler that reads or writes each of its keys once. It serves clients' own commands and those inside calls.
+/// A handler that reaches its keys through a [`Via`]. It serves clients' own commands and those inside calls.
 pub(super) type OnKeys = fn(&Arguments<'_>, Via<'_>, &Arc<Node>) -> Step;
 
-/// The handler that starts a client's command.
+/// The handler of a command.
 #[derive(Clone, Copy)]
 pub(super) enum Handler {
     OnConnection(OnConnection),
     OnKeys(OnKeys),
+    OnCoordinator(OnCoordinator),
+    /// It reads one key, in the merged state of a read quorum.
+    ReadOnCoordinator(OnCoordinator),
 }
 
 /// The keys among a command's arguments.
@@ -152,7 +155,7 @@ impl KeySpec {
     }
 }
 
-/// The specification and handlers of one command.
+/// The specification and handler of one command.
 pub struct Command {
     /// The name, in upper case.
     pub name: &'static str,
@@ -178,16 +181,10 @@ pub struct Command {
     /// Finds the key that an option names to store the result in.
     destination: Destination,
     events: Events,
-    pub(super) on_connection: Option<Handler>,
-    pub(super) on_coordinator: Option<OnCoordinator>,
+    pub(super) handler: Handler,
 }
 
 impl Command {
-    /// Adds a coordinator handler to a command that starts on the connection.
-    pub(super) const fn and_on_coordinator(self, run: OnCoordinator) -> Self {
-        Self { on_coordinator: Some(run), ..self }
-    }
-
     /// Adds a property.
     pub(super) const fn with(self, flag: Flags) -> Self {
         Self { flag_bits: self.flag_bits.and(flag), ..self }
@@ -286,7 +283,7 @@ pub(super) const fn on_connection(
     summary: &'static str,
     run: OnConnection,
 ) -> Command {
-    Command { on_connection: Some(Handler::OnConnection(run)), ..row(name, arity, flags, keys, group, summary) }
+    row(name, arity, flags, keys, group, summary, Handler::OnConnection(run))
 }
 
 pub(super) const fn on_keys(
@@ -298,7 +295,7 @@ pub(super) const fn on_keys(
     summary: &'static str,
     run: OnKeys,
 ) -> Command {
-    Command { on_connection: Some(Handler::OnKeys(run)), ..row(name, arity, flags, keys, group, summary) }
+    row(name, arity, flags, keys, group, summary, Handler::OnKeys(run))
 }
 
 pub(super) const fn on_coordinator(
@@ -310,7 +307,20 @@ pub(super) const fn on_coordinator(
     summary: &'static str,
     run: OnCoordinator,
 ) -> Command {
-    row(name, arity, flags, keys, group, summary).and_on_coordinator(run)
+    row(name, arity, flags, keys, group, summary, Handler::OnCoordinator(run))
+}
+
+/// Builds the row of a read-only command that runs on its key's coordinator.
+pub(super) const fn read_on_coordinator(
+    name: &'static str,
+    arity: i64,
+    flags: FlagNames,
+    keys: KeySpec,
+    group: &'static str,
+    summary: &'static str,
+    run: OnCoordinator,
+) -> Command {
+    row(name, arity, flags, keys, group, summary, Handler::ReadOnCoordinator(run))
 }
 
 /// Builds the row of a command that reads keys, and stores its result in the first key.
@@ -326,7 +336,6 @@ pub(super) const fn storing(
         .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ))
 }
 
-/// A row without a handler.
 const fn row(
     name: &'static str,
     arity: i64,
@@ -334,6 +343,7 @@ const fn row(
     keys: KeySpec,
     group: &'static str,
     summary: &'static str,
+    handler: Handler,
 ) -> Command {
     Command {
         name,
@@ -350,8 +360,7 @@ const fn row(
         access: KeyAccess::ByFlags,
         destination: |_| None,
         events: Events::None,
-        on_connection: None,
-        on_coordinator: None,
+        handler,
     }
 }
 

@@ -14,16 +14,18 @@ use replica::{Answer, ByteString, Keys, Namespace, Operation};
 
 use crate::acl::Access;
 use crate::command::data::json;
-use crate::command::data::sorting::unnamed_keys;
 use crate::command::direct;
 use crate::command::limits::check_name;
 use crate::command::procedures::transact;
+use crate::command::reach::unnamed_keys;
 use crate::command::requests::{OneSlotCall, RequestOptions, call_on_stored, request, with_script_timeout};
 use crate::command::scripting::prepare_for_exec;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{find, reentry};
-use crate::command::spec::{ALL_KEYS, ANYWHERE, Command, IN_TURN, KeySpec, NO_KEYS, keyless_error, on_connection};
+use crate::command::spec::{
+    ALL_KEYS, ANYWHERE, Command, Handler, IN_TURN, KeySpec, NO_KEYS, keyless_error, on_connection,
+};
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::node::cross_slot::Need;
@@ -299,7 +301,7 @@ fn used_keys(commands: &[Vec<ByteString>], watched: &Watched, mut database: Name
         used.need.extend(unnamed_keys(command, &arguments, database, node).filter(|_| !node.slots.are_one()));
         // The command itself reports bad arguments.
         let keys = command.keys_in(&arguments).unwrap_or_default();
-        let is_one_call = command.on_connection.is_none() || command.keys == KeySpec::Scripted;
+        let is_one_call = matches!(command.handler, Handler::OnCoordinator(_)) || command.keys == KeySpec::Scripted;
         used.has_move |= is_one_call && keys.len() > 1 && !node.slots.are_together_in(database, keys.iter().copied());
         used.names.extend(keys.into_iter().map(|key| database.stored(key).into_owned()));
     }

@@ -12,6 +12,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use toml::de::{DeInteger, DeTable, DeValue};
 
+use crate::cold;
 use crate::config::redis::{self, Meaning};
 use crate::config::save;
 use crate::error::Error;
@@ -300,7 +301,7 @@ fn unknown_setting(name: &str, command: &Command) -> String {
     }
     let similarity = |known: &str| strsim::jaro_winkler(known, name);
     let mut known: Vec<&str> = settings(command).map(|(known, _)| known).collect();
-    known.sort_by(|a, b| similarity(b).total_cmp(&similarity(a)));
+    cold::sort_by(&mut known, &|a, b| similarity(b).total_cmp(&similarity(a)));
     let nearest: Vec<&str> =
         known.into_iter().take(MAX_SUGGESTIONS).filter(|known| similarity(known) > MIN_SIMILARITY).collect();
     let hint = match nearest.as_slice() {

@@ -8,6 +8,7 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio::sync::oneshot;
 
 use crate::acl::User;
+use crate::command::rounds::Caller;
 use crate::command::{authorize, dispatch};
 use crate::http::problem::{Problem, refused};
 use crate::node::Node;
@@ -137,15 +138,7 @@ async fn run_steps(
     node: &Arc<Node>,
     caller: &mut oneshot::Sender<Vec<Reply>>,
 ) -> Reply {
-    let last = step.ask_replicas(Budget::of(node), None, node).await;
-    drop(pass);
-    match last {
-        (Step::Reply(reply), budget) => budget.finish(reply),
-        (Step::Replies(_), _) => Reply::error("ERR this command needs a connection of its own"),
-        (Step::Wait(outcome), _) => tokio::select! {
-            reply = outcome => reply,
-            () = caller.closed() => Reply::Null,
-        },
-        (Step::Ask(..) | Step::Short(..) | Step::Compute(..), _) => unreachable!("the command has no requests left"),
-    }
+    let disconnected = std::pin::pin!(caller.closed());
+    let caller = Caller { seen: None, pass, disconnected: Some(disconnected) };
+    step.run_to_reply(caller, Budget::of(node), node).await
 }

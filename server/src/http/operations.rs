@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use crate::acl::User;
 use crate::clients::pubsub::{Messages, Subscriber, Topic};
+use crate::cold;
 use crate::command::authorize::check_for_http;
 use crate::http::commands::{Argv, argv};
 use crate::http::problem::Problem;
@@ -83,7 +84,7 @@ pub(super) async fn status(State(app): State<App>) -> Result<Response, Problem> 
     let node = &app.node;
     let view = node.view();
     let mut members: Vec<(&NodeId, &replica::Member)> = view.members.current().collect();
-    members.sort_by_cached_key(|(id, _)| view.name(**id));
+    cold::sort_by(&mut members, &|one, other| view.name(*one.0).cmp(&view.name(*other.0)));
     let index_of = |id: &NodeId| members.iter().position(|(member, _)| *member == id);
     let owners = |partition| view.replicas(partition).serving.iter().filter_map(index_of).collect::<Vec<_>>();
     let bootstrapping = |partition| view.replicas(partition).filling.iter().filter_map(index_of).collect::<Vec<_>>();

@@ -8,6 +8,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use replica::{Decisions, Locality, QuorumKind};
 
+use crate::cold;
 use crate::keyspace::quorums::Quorums;
 
 /// The maximum number of buckets. Each request searches them for its own.
@@ -78,7 +79,7 @@ impl Buckets {
         let evictable = all.iter().filter(|(_, extras)| extras.is_evictable).map(|(bucket, _)| bucket.prefix.clone());
         *self.evictable.write().unwrap_or_else(PoisonError::into_inner) = evictable.collect();
         let mut all: Vec<Bucket> = all.into_iter().map(|(bucket, _)| bucket).collect();
-        all.sort_by_key(|bucket| std::cmp::Reverse(bucket.prefix.len()));
+        cold::sort_by(&mut all, &|one, other| other.prefix.len().cmp(&one.prefix.len()));
         self.has_buckets.store(!all.is_empty(), Ordering::Relaxed);
         *self.all.write().unwrap_or_else(PoisonError::into_inner) = all.into();
     }

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 
 use replica::{Decisions, NodeId};
 
+use crate::cold;
 use crate::keyspace::buckets::feed_retentions;
 
 /// The most feeds. Each write searches them for its own.
@@ -63,7 +64,7 @@ impl Feeds {
         let id_of = |prefix: &[u8]| decisions.of(&name_of(prefix)).flat_map(decode).reduce(|one, other| one ^ other);
         let feed = |(prefix, retention_s): (Vec<u8>, u64)| Feed { id: id_of(&prefix), prefix, retention_s };
         let mut all: Vec<Feed> = feed_retentions(decisions).map(feed).collect();
-        all.sort_by_key(|feed| std::cmp::Reverse(feed.prefix.len()));
+        cold::sort_by(&mut all, &|one, other| other.prefix.len().cmp(&one.prefix.len()));
         let declared = decisions.declared(DECLARED).flat_map(|(node, ids)| decode(ids).map(move |id| (node, id)));
         Self { all, started: decisions.of(STARTED).flat_map(decode).collect(), declared: declared.collect() }
     }

@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn location_round_trips_through_its_score_within_a_metre() {
-        for seed in 0..1_000 {
+        for seed in seeds::range(1_000) {
             let mut rng = fastrand::Rng::with_seed(seed);
             let longitude = rng.f64() * 360.0 - 180.0;
             let place = Place::new(longitude, rng.f64() * 170.0 - 85.0).expect("a place");

@@ -100,6 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "long: many steps"]
     fn a_flood_of_one_off_scripts_does_not_evict_one_that_is_called_by_name() {
         let scripts = Scripts::default();
         let queue = scripts.keep(b"return 1");

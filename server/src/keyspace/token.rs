@@ -10,6 +10,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use causal::{CausalContext, Seal, Token, TokenError};
 use replica::{Actor, CellId, CellKind, Decisions, MAX_RUN_EVENTS, Observed};
 
+use crate::cold;
 use crate::resp::Reply;
 
 /// The secret's name in the cluster metadata.
@@ -52,7 +53,7 @@ impl Seals {
     /// Replaces the keys with those in the cluster metadata.
     pub(crate) fn apply(&self, decisions: &Decisions) {
         let mut secrets: Vec<&[u8; 32]> = decisions.of(SECRET).filter_map(|secret| secret.try_into().ok()).collect();
-        secrets.sort_unstable();
+        cold::sort(&mut secrets);
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = secrets.into_iter().map(Seal::new).collect();
     }
 

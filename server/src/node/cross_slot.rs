@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
 use replica::{Capabilities, Decisions, Namespace};
 
+use crate::cold;
 use crate::keyspace::slots::protocol::encode;
 use crate::keyspace::slots::rules::{KeySet, MAX_AUTOMATIC_PREFIXES, prefix_of};
 use crate::node::Node;
@@ -95,7 +96,7 @@ impl Node {
             let known = &self.cross_slot.recorded().prefixes;
             let room = MAX_AUTOMATIC_PREFIXES.saturating_sub(known.len());
             let new = keys.iter().map(|key| prefix_of(key)).filter(|prefix| room > 0 && !known.contains(*prefix));
-            let new: BTreeSet<&[u8]> = new.collect();
+            let new: BTreeSet<&[u8]> = cold::collect(new);
             if new.is_empty() {
                 return;
             }
@@ -149,7 +150,7 @@ impl Node {
             let set = KeySet::Prefix(prefix.as_slice().into());
             known.rules().bucket_of(prefix).is_none() && known.rules().gathering(&set).is_none()
         };
-        let spread: BTreeSet<&Vec<u8>> = recorded.prefixes.iter().chain(needed).filter(is_spread).collect();
+        let spread: BTreeSet<&Vec<u8>> = cold::collect(recorded.prefixes.iter().chain(needed).filter(is_spread));
         spread.into_iter().map(|prefix| format!("\"{}\"", prefix.escape_ascii())).collect()
     }
 

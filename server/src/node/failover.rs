@@ -7,6 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use replica::{NodeId, View};
 
 use crate::clients::pubsub::Topic;
+use crate::cold;
 use crate::node::Node;
 
 const CHANNEL: &[u8] = b"+switch-master";
@@ -37,7 +38,7 @@ impl Node {
             return;
         }
         let configured = self.options.sentinel_master.split(',').map(|name| (name.trim().to_owned(), own));
-        let mut names: BTreeMap<_, _> = configured.filter(|_| !own.ip().is_unspecified()).collect();
+        let mut names: BTreeMap<_, _> = cold::collect(configured.filter(|_| !own.ip().is_unspecified()));
         names.extend(self.master_names.0.lock().unwrap_or_else(PoisonError::into_inner).clone());
         for (name, new) in names {
             let message = format!("{name} {} {} {} {}", old.ip(), old.port(), new.ip(), new.port());

@@ -8,6 +8,7 @@ use replica::{ByteString, Context, Decisions, PartitionId, Undecided, View};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::cold;
 use crate::keyspace::slots::protocol::{self, Ballot, Roster, Vote};
 use crate::keyspace::slots::rules::Rules;
 use crate::keyspace::slots::{Footprint, legacy};
@@ -67,7 +68,7 @@ impl SlotMoves {
 pub(crate) struct Pass(Arc<()>);
 
 pub(crate) fn roster(view: &View) -> Roster {
-    let members: BTreeSet<_> = view.members.current().map(|(id, _)| *id).collect();
+    let members: BTreeSet<_> = cold::collect(view.members.current().map(|(id, _)| *id));
     let alive = members.iter().copied().filter(|id| *id == view.me || view.alive.contains(id)).collect();
     Roster { me: view.me, members, alive }
 }

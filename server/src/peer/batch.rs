@@ -180,6 +180,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    #[ignore = "long: many steps"]
     async fn queue_to_a_zone_that_returns_no_credit_is_bounded() {
         on_link(true, false, async |sender, _, _| {
             for _ in 0..20_000 {

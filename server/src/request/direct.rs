@@ -1,11 +1,20 @@
-//! Direct execution: on a single node, a command runs on its keys at once, without a request or an answer.
+//! The direct route: on a single node, a command runs on its keys at once, without a request or an answer. Its connection's
+//! worker locks the shard of the keys, whichever worker owns that.
 
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::{Arc, MutexGuard};
 use std::time::Instant;
 
-use replica::{Applied, CellKind, Exposure, Failure, Found, Keys, Namespace, PartitionId, Read, Write};
+use replica::{BatchSeq, Core, Declined, Exposure, Failure, Keys, Locate, Namespace, Now, PartitionId};
+use smallvec::SmallVec;
 
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
+use crate::node::mailbox::worker_of;
+use crate::node::publish::deferring_effects;
+use crate::node::shards::{AbortOnPanic, Shard, Shards};
+use crate::node::worker_clock::WorkerClock;
 use crate::request::session::{LastEvent, Mode, Session};
 
 /// The keys that some work needs.
@@ -20,23 +29,10 @@ pub(crate) enum Reach<'k> {
 /// Work on keys. It may run more than once, and only the last run counts.
 pub(crate) type Work<'w> = dyn FnMut(&mut Keys<'_, '_>) -> Result<(), Failure> + 'w;
 
-/// A connection's means of direct execution.
-pub(crate) trait Executor {
-    /// Executes work atomically, and returns the last event of its writes. With `None` nothing was changed, and the command
-    /// must send requests: the work is long, or would overtake another command.
-    fn execute(
-        &self,
-        reach: Reach<'_>,
-        may_write: bool,
-        at: Instant,
-        work: &mut Work<'_>,
-    ) -> Option<Result<Option<LastEvent>, Failure>>;
-}
-
 impl Session {
-    /// Returns the executor, if a command on these keys needs nothing that only requests provide.
+    /// Returns the direct route, if a command on these keys needs nothing that only requests provide.
     #[inline]
-    pub(crate) fn executor_for(&self, keys: &[&[u8]], node: &Node) -> Option<&dyn Executor> {
+    pub(crate) fn direct_for(&self, keys: &[&[u8]], node: &Node) -> Option<&Direct> {
         let config = &node.config;
         let is_plain = |key: &&[u8]| {
             node.buckets.fill_in(self.quorums, key) == Quorums::default() && !node.slots.is_bucket_closed(key)
@@ -47,56 +43,222 @@ impl Session {
             && config.read_quorum.get().max(config.write_quorum.get()) <= 1
             && !node.asks_first()
             && if keys.is_empty() { is_plain(&&b""[..]) } else { keys.iter().all(is_plain) };
-        self.executor.as_deref().filter(|_| may_execute)
+        if may_execute { self.direct.as_deref() } else { None }
     }
 }
 
-/// The way from a handler to its keys.
-pub(crate) enum Via<'v> {
-    /// The command is a client's own. It is executed directly, or sends requests.
-    Session(&'v Session),
-    /// The command is part of a call, such as a script or a transaction.
-    Call(&'v mut dyn CallKeys),
+/// The state that a worker shares with the direct routes of its connections.
+pub(crate) struct WorkerContext {
+    node: Arc<Node>,
+    shards: Shards,
+    pub(crate) locate: Arc<Locate>,
+    pub(crate) clock: WorkerClock,
+    /// For each worker, whether this turn has changed its shard directly.
+    pub(crate) has_pending_wal: Box<[Cell<bool>]>,
 }
 
-impl Via<'_> {
-    pub(crate) fn database(&self) -> Namespace {
-        match self {
-            Via::Session(session) => session.database,
-            Via::Call(keys) => keys.database(),
+impl WorkerContext {
+    pub(crate) fn new(node: &Arc<Node>, shards: Shards) -> Self {
+        let shared = Arc::clone(node);
+        Self {
+            node: Arc::clone(node),
+            shards,
+            locate: Arc::new(move |name| shared.slots.partition_of_stored(name)),
+            clock: WorkerClock::new(),
+            has_pending_wal: vec![Cell::new(false); node.workers()].into(),
         }
     }
+
+    /// Returns whether a shard takes direct work. A request gets the error if its disk is behind.
+    #[inline]
+    fn admits(&self, shard: &Shard, may_write: bool) -> bool {
+        let backlog_bytes = || (shard.disk.backlog_bytes(&shard.core) * self.node.workers()) as u64;
+        !(shard.is_stopped || may_write && backlog_bytes() > self.node.config.backlog_bytes.get())
+    }
 }
 
-/// The type of a key, and the value of one of its cells.
-pub(crate) type Value = (Option<CellKind>, Option<Vec<u8>>);
-
-/// The keys of a call.
-pub(crate) trait CallKeys {
-    fn database(&self) -> Namespace;
-    fn read(&mut self, key: &[u8], read: &Read) -> Result<Found, Failure>;
-    fn value(&mut self, key: &[u8], kind: CellKind, name: &[u8]) -> Result<Value, Failure>;
-    fn apply(&mut self, key: &[u8], write: &Write) -> Result<Applied, Failure>;
+/// The direct route of one connection.
+pub(crate) struct Direct {
+    worker: Rc<WorkerContext>,
+    /// Whether the connection has no command in flight, which the current one would overtake.
+    pub(crate) is_first: Cell<bool>,
+    /// The effect of the current command.
+    effect: Cell<Effect>,
+    /// For each worker, the batch that must be flushed before the replies so far may be sent.
+    awaited_batches: RefCell<SmallVec<[(usize, BatchSeq); 2]>>,
 }
 
-/// Keys with the first failure of their store, after which the call must be rolled back.
-impl CallKeys for (&mut Keys<'_, '_>, Option<Failure>) {
-    fn database(&self) -> Namespace {
-        self.0.namespace().unwrap_or_default()
+/// The effect of a command that was executed directly.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Effect {
+    pub(crate) has_written: bool,
+    /// Whether its reply must wait for [`Direct::flushed`].
+    pub(crate) awaits_flush: bool,
+}
+
+impl Direct {
+    pub(crate) fn new(worker: Rc<WorkerContext>) -> Self {
+        Self { worker, is_first: Cell::new(false), effect: Cell::default(), awaited_batches: RefCell::default() }
     }
 
-    fn read(&mut self, key: &[u8], read: &Read) -> Result<Found, Failure> {
-        self.0.read(key, read).map_err(|error| self.1.get_or_insert(Failure::Store(error)).clone())
+    /// Returns the effect of the last command, and forgets it.
+    #[inline]
+    pub(crate) fn take_effect(&self) -> Effect {
+        self.effect.take()
     }
 
-    fn value(&mut self, key: &[u8], kind: CellKind, name: &[u8]) -> Result<Value, Failure> {
-        self.0.value(key, kind, name).map_err(|error| self.1.get_or_insert(Failure::Store(error)).clone())
+    pub(crate) fn awaits_flush(&self) -> bool {
+        !self.awaited_batches.borrow().is_empty()
     }
 
-    fn apply(&mut self, key: &[u8], write: &Write) -> Result<Applied, Failure> {
-        self.0.apply(key, write).map_err(|failure| match failure {
-            Failure::Store(_) => self.1.get_or_insert(failure).clone(),
-            refused => refused,
-        })
+    /// Waits until all that the commands so far have read or written is as durable as promised.
+    pub(crate) fn flushed(&self) -> impl Future<Output = ()> + use<> {
+        let awaited = self.awaited_batches.take();
+        let shards = self.worker.shards.clone();
+        async move {
+            for (worker, batch) in awaited {
+                shards.flushed(worker, batch).await;
+            }
+        }
+    }
+
+    #[inline]
+    fn await_batch(&self, worker: usize, batch: Option<BatchSeq>) {
+        let Some(batch) = batch else { return };
+        let awaited = &mut *self.awaited_batches.borrow_mut();
+        match awaited.iter_mut().find(|(known, _)| *known == worker) {
+            Some((_, last)) => *last = batch.max(*last),
+            None => awaited.push((worker, batch)),
+        }
+        self.effect.set(Effect { awaits_flush: true, ..self.effect.get() });
+    }
+
+    /// Executes work atomically, and returns the last event of its writes. With `None` nothing was changed, and the command
+    /// must send requests: the work is long, or would overtake another command.
+    pub(crate) fn execute(
+        &self,
+        reach: Reach<'_>,
+        may_write: bool,
+        at: Instant,
+        work: &mut Work<'_>,
+    ) -> Option<Result<Option<LastEvent>, Failure>> {
+        if !self.is_first.get() {
+            return None;
+        }
+        let _abort_on_panic = AbortOnPanic;
+        let now = self.worker.clock.now_at(at);
+        let outcome = match reach {
+            Reach::Partition(partition, exposure) => self.execute_in(partition, exposure, may_write, now, work),
+            Reach::Across(database, keys) => self.execute_across(database, keys, may_write, now, work),
+        };
+        match outcome {
+            Ok(last_event) => {
+                self.effect.set(Effect { has_written: last_event.is_some(), ..self.effect.get() });
+                Some(Ok(last_event))
+            }
+            // A single write has no such limit as a request.
+            Err(Declined::Failed(failure)) if !matches!(failure, Failure::TooMuch { .. }) => Some(Err(failure)),
+            Err(_) => None,
+        }
+    }
+
+    #[inline]
+    fn execute_in(
+        &self,
+        partition: PartitionId,
+        exposure: Exposure,
+        may_write: bool,
+        now: Now,
+        work: &mut Work<'_>,
+    ) -> Result<Option<LastEvent>, Declined> {
+        let worker = &*self.worker;
+        let node = &worker.node;
+        let owner = worker_of(partition, node.workers());
+        let shard = &mut *worker.shards.lock(owner);
+        if !worker.admits(shard, may_write) {
+            return Err(Declined::NeedsRequest);
+        }
+        let Shard { core, disk, .. } = shard;
+        disk.store.prefix_removals = node.prefix_removals();
+        let mut actions = Vec::new();
+        let (executed, effects) =
+            deferring_effects(|| core.turn(now, &disk.store, &mut actions).execute(partition, exposure, work));
+        debug_assert!(actions.is_empty(), "a single node has nothing to send");
+        if shard.tell_changes(owner, node, None) {
+            worker.has_pending_wal[owner].set(true);
+        }
+        // Work that was rolled back publishes nothing.
+        if !effects.is_empty() && executed.is_ok() {
+            for effect in effects {
+                effect(node);
+            }
+        }
+        self.await_batch(owner, shard.core.awaited_flush(Some(partition)));
+        executed.map(|executed| executed.last_event)
+    }
+
+    fn execute_across(
+        &self,
+        database: Namespace,
+        keys: &[&[u8]],
+        may_write: bool,
+        now: Now,
+        work: &mut Work<'_>,
+    ) -> Result<Option<LastEvent>, Declined> {
+        let node = &self.worker.node;
+        let home = node.slots.partition_in(database, keys.first().copied().unwrap_or_default());
+        let mut owners = SmallVec::<[usize; 16]>::from_slice(&[worker_of(home, node.workers())]);
+        if node.workers() > 1 {
+            for key in keys.iter().skip(1) {
+                owners.push(worker_of(node.slots.partition_in(database, key), node.workers()));
+            }
+            // Locks are taken in ascending order.
+            owners.sort_unstable();
+            owners.dedup();
+        }
+        match self.execute_on_shards(&owners, home, may_write, now, work) {
+            // The work has used a key that it did not declare.
+            Err(Declined::NeedsAllCores) => {
+                let all = Vec::from_iter(0..node.workers());
+                self.execute_on_shards(&all, home, may_write, now, work)
+            }
+            outcome => outcome,
+        }
+    }
+
+    fn execute_on_shards(
+        &self,
+        owners: &[usize],
+        home: PartitionId,
+        may_write: bool,
+        now: Now,
+        work: &mut Work<'_>,
+    ) -> Result<Option<LastEvent>, Declined> {
+        let worker = &*self.worker;
+        let mut locked: SmallVec<[MutexGuard<'_, Shard>; 2]> =
+            owners.iter().map(|it| worker.shards.lock(*it)).collect();
+        if !locked.iter().all(|shard| worker.admits(shard, may_write)) {
+            return Err(Declined::NeedsRequest);
+        }
+        let (first, others) = locked.split_first_mut().expect("a call has a home");
+        let Shard { core, disk, .. } = &mut **first;
+        disk.store.prefix_removals = worker.node.prefix_removals();
+        let mut cores: SmallVec<[&mut Core; 2]> =
+            [core].into_iter().chain(others.iter_mut().map(|it| &mut it.core)).collect();
+        let (executed, effects) =
+            deferring_effects(|| Core::execute_across(&mut cores, now, (home, &*worker.locate), &disk.store, work));
+        drop(cores);
+        let last_event = executed?.last_event;
+        if may_write {
+            worker.node.commit_across(owners, &mut locked, None);
+        }
+        for effect in effects {
+            effect(&worker.node);
+        }
+        for (owner, shard) in owners.iter().zip(&locked) {
+            worker.has_pending_wal[*owner].set(true);
+            self.await_batch(*owner, shard.core.awaited_flush(None));
+        }
+        Ok(last_event)
     }
 }

@@ -15,7 +15,7 @@ use crate::clients::pubsub::{self, Delivery, Messages, Subscriber, Topic};
 use crate::clients::tracking::OwnWrites;
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
-use crate::request::direct::Executor;
+use crate::request::direct::Direct;
 use crate::request::flow::Step;
 use crate::request::session_clock::Seen;
 use crate::resp::{Protocol, Reply};
@@ -74,7 +74,7 @@ pub struct Session {
     /// The rest of the current command. The caller must run it when the command's step has its reply.
     pub(crate) continuation: Option<Continuation>,
     /// Executes its commands directly, where that is possible.
-    pub(crate) executor: Option<Rc<dyn Executor>>,
+    pub(crate) direct: Option<Rc<Direct>>,
     /// How long the current command has waited and is expected to take, until that is deducted from its timeout.
     pub(crate) delay: Option<(Duration, Duration)>,
 }
@@ -275,7 +275,7 @@ impl Session {
             touches_keys: true,
             stats_index: None,
             continuation: None,
-            executor: None,
+            direct: None,
             delay: None,
         }
     }
@@ -323,8 +323,8 @@ impl Session {
         self.client.spare(false);
         self.select(Namespace::default());
         self.unwatch();
-        let executor = self.executor.take();
-        *self = Self { is_authenticated: node.acl.is_open(), executor, ..Self::with(Arc::clone(&self.client)) };
+        let direct = self.direct.take();
+        *self = Self { is_authenticated: node.acl.is_open(), direct, ..Self::with(Arc::clone(&self.client)) };
         self.become_user(node.acl.default_user());
         self.publish_state();
     }

@@ -33,6 +33,7 @@ use crate::node::budget::Budget;
 use crate::node::drain::Stage;
 use crate::peer::IN_ORDER_BYTES;
 use crate::request::arguments::Arguments;
+use crate::request::direct::Direct;
 use crate::request::error::refusal_of;
 use crate::request::flow::Step;
 use crate::request::session::{Continuation, Mode, Session};
@@ -40,8 +41,7 @@ use crate::request::short::Short;
 use crate::resp::{Access, Limits, Protocol, Reply, Scan, Scanner};
 use crate::runtime::outbox::Outbox;
 use crate::runtime::worker::WorkerRef;
-use crate::runtime::worker::direct::Direct;
-use crate::runtime::worker::gather::{Gather, InFlight, is_large, record_stats};
+use crate::runtime::worker::in_flight::{Ended, InFlight, is_large};
 use crate::telemetry::latency::Family;
 
 /// The read-ahead limit while a command is blocked.
@@ -181,8 +181,8 @@ impl Connection {
         let scanner = Scanner::new(Limits { bulk_bytes, ..Limits::default() }, access);
         let is_draining = node.drain.has_begun();
         let outbox = Rc::default();
-        let direct = Rc::new(Direct::new(worker.clone(), Rc::clone(&outbox)));
-        session.executor = Some(Rc::clone(&direct) as _);
+        let direct = Rc::new(worker.direct());
+        session.direct = Some(Rc::clone(&direct));
         Self {
             worker,
             node,
@@ -499,8 +499,10 @@ impl Connection {
 
     /// Returns the digest of a script that this connection has not run yet, if it may need keys of other slots.
     fn new_script(&self, arguments: &Arguments<'_>) -> Option<u64> {
-        let may_gather = !self.node.is_standalone() && !self.node.slots.are_one();
-        may_gather.then(|| holding::script_digest(arguments)).flatten().filter(|it| !self.known_scripts.contains(it))
+        if self.node.is_standalone() || self.node.slots.are_one() {
+            return None;
+        }
+        holding::script_digest(arguments).filter(|digest| !self.known_scripts.contains(digest))
     }
 
     /// Waits before the next command. The input stays buffered and is scanned again then.
@@ -536,9 +538,10 @@ impl Connection {
     fn finish(&mut self) {
         let Some((rest, reply, is_heard)) = self.unfinished.take() else { return };
         let reply = reply.take().unwrap_or_else(|| Reply::error("ERR the command ended without a reply"));
+        self.direct.is_first.set(self.outbox.in_flight() == 0);
         let step = rest(reply, &mut self.session, &self.node);
         let in_flight = InFlight { is_heard, ..self.begin(Instant::now(), SmallVec::from_slice(b"EXEC")) };
-        Gather::run_step(step, in_flight, Budget::of(&self.node), &self.node, &self.worker);
+        in_flight.run(step, Budget::of(&self.node), &self.node, &self.worker);
         self.worker.settle();
         self.has_executed = true;
     }
@@ -556,6 +559,7 @@ impl Connection {
         let waited = late_from.filter(|from| at >= *from).map(|from| at - from + MIN_DEDUCTED_WAIT);
         self.session.delay = waited.map(|waited| (waited, self.worker.crowd().expected()));
         let is_first = self.outbox.in_flight() == 0;
+        self.direct.is_first.set(is_first);
         let step = dispatch::begin(&arguments, &mut self.session, &self.node);
         let effect = self.direct.take_effect();
         let is_heard = self.session.replies.end();
@@ -570,8 +574,8 @@ impl Connection {
                 let reply = [if effect.has_written { reply } else { Budget::of(&self.node).finish(reply) }];
                 let what = || slow_log_text(&arguments);
                 let ended_at = Instant::now();
-                let command = (family, stats_index, ended_at.saturating_duration_since(at));
-                record_stats(command, what, &reply, &self.session.client, &self.node);
+                let ended = Ended { family, stats_index, took: ended_at.saturating_duration_since(at) };
+                ended.record(what, &reply, &self.session.client, &self.node);
                 self.outbox.ended_at.set(Some(ended_at));
                 if is_heard {
                     let place = self.outbox.append(protocol, &reply[0]);
@@ -583,7 +587,8 @@ impl Connection {
                     self.decide_order(&arguments, len);
                 }
                 let in_flight = InFlight { family, stats_index, is_heard, ..self.begin(at, slow_log_text(&arguments)) };
-                if let Some(script) = (!matches!(step, Step::Short(..))).then(|| self.new_script(&arguments)).flatten()
+                if !matches!(step, Step::Short(..))
+                    && let Some(script) = self.new_script(&arguments)
                 {
                     self.known_scripts.insert(0, script);
                     self.known_scripts.truncate(KNOWN_SCRIPTS);
@@ -611,7 +616,7 @@ impl Connection {
                 Reply::Null
             });
         }
-        Gather::run_step(step, in_flight, Budget::of(&self.node), &self.node, &self.worker);
+        in_flight.run(step, Budget::of(&self.node), &self.node, &self.worker);
         self.worker.settle();
     }
 }

@@ -10,6 +10,7 @@ use replica::{Cluster, NodeId, Undecided};
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::cold;
 use crate::config::ServeOptions;
 use crate::error::Error;
 use crate::keyspace::slots;
@@ -151,7 +152,7 @@ pub(crate) async fn find_silent_members(node: Arc<Node>, moved_from: Option<Sock
                 hosts.extend(names.filter_map(|(_, name)| std::str::from_utf8(name).ok()?.parse().ok()));
             });
             let resolved = join_all(hosts.iter().map(resolve)).await.into_iter().flatten().flatten();
-            let mut addresses: BTreeSet<SocketAddr> = resolved.chain(moved_from).collect();
+            let mut addresses: BTreeSet<SocketAddr> = cold::collect(resolved.chain(moved_from));
             addresses.retain(|it| !own.contains(it) && alive.iter().all(|(_, member)| member.peer_address != *it));
             let probes = addresses.into_iter().map(|address| probe(&node, address));
             own.extend(join_all(probes).await.into_iter().flatten());

@@ -2,27 +2,27 @@
 //! and executes the core's actions; `event_loop` drives it.
 //!
 //! A request for another worker's partition travels there as a message, and the answer travels back. On a single node,
-//! most commands need no request: see `direct`. At the end of a turn its writes go to the disk thread in one piece, after its messages to other nodes.
+//! most commands need no request: see `request::direct`.
+//! At the end of a turn its writes go to the disk thread in one piece, after its messages to other nodes.
 
 mod bulk;
 mod cross_slot;
-pub(crate) mod direct;
 pub(crate) mod event_loop;
 pub mod gather;
+pub(crate) mod in_flight;
 mod jobs;
 mod peers;
 mod settings;
-pub(crate) mod shards;
 mod shorts;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use replica::{
-    Action, Actor, Answer, Core, Event, Failure, Job, Locate, Message, NodeId, Now, Operation, PARTITIONS, PartitionId,
+    Action, Actor, Answer, Core, Event, Failure, Job, Message, NodeId, Now, Operation, PARTITIONS, PartitionId,
     Request, RequestId, Turn,
 };
 use tokio::sync::oneshot;
@@ -33,36 +33,20 @@ use crate::error::Error;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::node::mailbox::{ToWorker, worker_of};
-use crate::os::clock;
+use crate::node::shards::{AbortOnPanic, Shard, Shards};
 use crate::peer::CreditGuard;
 use crate::peer::transit::TransitDelay;
 use crate::request::call::{CrossSlot, names_of};
+use crate::request::direct::{Direct, WorkerContext};
 use crate::runtime::throttle::Throttle;
 use crate::runtime::worker::bulk::BulkQueue;
 use crate::runtime::worker::cross_slot::PendingCall;
 use crate::runtime::worker::gather::Gather;
 use crate::runtime::worker::settings::{cache_bytes, settings};
-use crate::runtime::worker::shards::{Shard, Shards};
 use crate::runtime::worker::shorts::{Shorts, waiting_worker};
-use crate::storage::engine::store::PrefixRemovals;
 
 /// The maximum number of messages that one turn takes from the inbox.
 const TURN_MESSAGES: usize = 512;
-
-/// Aborts the process if a worker panics, as application code may. Otherwise the worker's partitions would go unserved
-/// while peers consider the node healthy.
-pub(crate) struct AbortOnPanic;
-
-impl Drop for AbortOnPanic {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            tracing::error!(
-                "a worker panicked, so the node aborts; acknowledged writes are as durable as was requested"
-            );
-            std::process::abort();
-        }
-    }
-}
 
 /// The recipient of an answer.
 enum Waiter {
@@ -93,20 +77,13 @@ enum Deferred {
 pub struct Worker {
     index: usize,
     shards: Shards,
-    locate: Arc<Locate>,
+    shared: Rc<WorkerContext>,
     node: Arc<Node>,
     waiters: HashMap<RequestId, Waiter, foldhash::fast::FixedState>,
     next_id: u64,
     shorts: Shorts,
-    /// The request that is being started without a waiter, and its answer if that came at once.
-    inline_request: (RequestId, Option<Answer>),
     /// This turn's messages to other nodes.
     outgoing: Vec<(NodeId, Vec<Message>)>,
-    started_at: Instant,
-    /// A recent reading of the wall clock, and when it was taken.
-    wall_clock: (Instant, Duration),
-    /// The last result of [`Worker::now_at`], and the instants at which the wall clock gives the same millisecond.
-    last_now: Cell<Option<(Now, Instant, Instant)>>,
     actions: Vec<Action>,
     /// The jobs of this turn, each with the client that causes its writes.
     jobs: Vec<(Job, Option<u64>)>,
@@ -116,8 +93,6 @@ pub struct Worker {
     writers: foldhash::HashMap<RequestId, u64>,
     ready_answers: VecDeque<(Rc<Gather>, usize, Answer)>,
     is_delivering: bool,
-    /// For each worker, whether this turn has changed its shard directly.
-    has_pending_wal: Box<[Cell<bool>]>,
     /// Credit for the peer messages of this turn, and for all that arrive while the disk is behind.
     credit_guards: Vec<Arc<CreditGuard>>,
     bulk: BulkQueue,
@@ -139,32 +114,11 @@ pub struct Worker {
 #[derive(Clone)]
 pub struct WorkerRef(Rc<RefCell<Worker>>, Rc<Admission>);
 
-impl Node {
-    /// Returns the prefix removals that batches may use. A tracking client gets an invalidation for each key that another
-    /// node's flush removes.
-    fn prefix_removals(&self) -> PrefixRemovals {
-        if self.tracking.invalidates_by_key() { PrefixRemovals::Cells } else { PrefixRemovals::All }
-    }
-}
-
 impl Shard {
-    /// Tells clients of the latest changes. Returns whether there are any.
-    #[inline]
-    fn tell_changes(&mut self, (worker, node): (usize, &Node), writer: Option<u64>) -> bool {
-        let changes = self.core.take_changes();
-        if changes.is_empty() {
-            return false;
-        }
-        node.wake(changes);
-        node.tracking.note_keys(changes.keys(), writer);
-        node.memory.note(worker, self.core.usage());
-        true
-    }
-
     /// Tells clients of an event's changes, and takes its jobs. Returns the disk backlog.
     #[inline]
-    fn commit(&mut self, owner: (usize, &Node), jobs: &mut Vec<(Job, Option<u64>)>, writer: Option<u64>) -> usize {
-        self.tell_changes(owner, writer);
+    fn commit(&mut self, worker: usize, node: &Node, jobs: &mut Vec<(Job, Option<u64>)>, writer: Option<u64>) -> usize {
+        self.tell_changes(worker, node, writer);
         jobs.extend(std::iter::from_fn(|| self.core.take_job()).map(|job| (job, writer)));
         self.disk.backlog_bytes(&self.core)
     }
@@ -199,22 +153,17 @@ impl Worker {
         disk.limit_memory(&mut core, cache_bytes(&node));
         shards.set(index, Shard { core, disk, is_stopped: false });
         let throttle = Throttle::new(&node.latencies);
-        let shared = Arc::clone(&node);
+        let shared = Rc::new(WorkerContext::new(&node, shards.clone()));
         let shorts = Shorts::new(node.workers());
-        let has_pending_wal = vec![Cell::new(false); node.workers()].into();
         Ok(Self {
             index,
             shards,
-            locate: Arc::new(move |name| shared.slots.partition_of_stored(name)),
+            shared,
             node,
             waiters: HashMap::default(),
             next_id: 0,
             shorts,
-            inline_request: (RequestId(0), None),
             outgoing: Vec::new(),
-            started_at: Instant::now(),
-            wall_clock: (Instant::now(), clock::wall()),
-            last_now: Cell::new(None),
             actions: Vec::new(),
             jobs: Vec::new(),
             cross_slot_calls: Vec::new(),
@@ -222,7 +171,6 @@ impl Worker {
             writers: foldhash::HashMap::default(),
             ready_answers: VecDeque::new(),
             is_delivering: false,
-            has_pending_wal,
             credit_guards: Vec::new(),
             bulk: BulkQueue::default(),
             deferred: VecDeque::new(),
@@ -234,25 +182,9 @@ impl Worker {
         })
     }
 
-    /// Derives both clocks from one monotonic reading. Each tick refreshes the offset.
     #[inline]
     fn now_at(&self, at: Instant) -> Now {
-        if let Some((last, from, until)) = self.last_now.get()
-            && (from..until).contains(&at)
-        {
-            return last;
-        }
-        let (read_at, wall) = self.wall_clock;
-        let wall = wall + at.saturating_duration_since(read_at);
-        let mono = at.saturating_duration_since(self.started_at);
-        let ms = |time: Duration| time.as_secs() * 1_000 + u64::from(time.subsec_millis());
-        let now = Now { mono_ms: ms(mono), wall_ms: ms(wall) };
-        self.last_now.set(Some((
-            now,
-            at,
-            at + Duration::from_nanos((1_000_000 - wall.subsec_nanos() % 1_000_000).into()),
-        )));
-        now
+        self.shared.clock.now_at(at)
     }
 
     fn handle(&mut self, event: Event) {
@@ -263,20 +195,21 @@ impl Worker {
     fn handle_at(&mut self, now: Now, event: Event, writer: Option<u64>) {
         // A node that is shutting down still answers what has waited for a flush.
         let is_flush = matches!(event, Event::Flushed(_));
-        self.in_turn_unless(|shard| shard.is_stopped && !is_flush, (now, writer), |turn| turn.handle(event));
+        self.in_turn_unless(|shard| shard.is_stopped && !is_flush, now, writer, |turn| turn.handle(event));
     }
 
     /// Runs a turn of the core and performs its actions, unless the node is shutting down.
     #[inline]
     fn in_turn<R>(&mut self, now: Now, writer: Option<u64>, work: impl FnOnce(&mut Turn<'_>) -> R) -> Option<R> {
-        self.in_turn_unless(|shard| shard.is_stopped, (now, writer), work)
+        self.in_turn_unless(|shard| shard.is_stopped, now, writer, work)
     }
 
     #[inline]
     fn in_turn_unless<R>(
         &mut self,
         skips: impl FnOnce(&Shard) -> bool,
-        (now, writer): (Now, Option<u64>),
+        now: Now,
+        writer: Option<u64>,
         work: impl FnOnce(&mut Turn<'_>) -> R,
     ) -> Option<R> {
         // Also needed in connection tasks, whose panics the runtime would catch.
@@ -289,7 +222,7 @@ impl Worker {
         disk.store.prefix_removals = self.node.prefix_removals();
         let result = work(&mut core.turn(now, &disk.store, &mut self.actions));
         self.shorts.briefs.extend(core.take_briefs());
-        self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.jobs, writer);
+        self.backlog_bytes = shard.commit(self.index, &self.node, &mut self.jobs, writer);
         drop(shard);
         if !self.actions.is_empty() || !self.shorts.briefs.is_empty() {
             self.perform_actions();
@@ -305,7 +238,7 @@ impl Worker {
             for (event, writer) in writer.map(|_| (Event::Due, None)).into_iter().chain([(event, writer)]) {
                 let Shard { core, disk, .. } = &mut *shard;
                 core.handle(self.now_at(Instant::now()), event, &disk.store, &mut self.actions);
-                self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.jobs, writer);
+                self.backlog_bytes = shard.commit(self.index, &self.node, &mut self.jobs, writer);
             }
         }
         self.shorts.briefs.extend(shard.core.take_briefs());
@@ -328,7 +261,6 @@ impl Worker {
             match action {
                 Action::Write(_) => unreachable!("the core has a log"),
                 Action::Send(to, message) => self.send(to, message),
-                Action::Answer(id, answer) if id == self.inline_request.0 => self.inline_request.1 = Some(answer),
                 Action::Answer(id, answer) => self.answer(id, answer),
                 Action::Merged(report) => self.node.publish_merge(&report),
                 Action::Filled(partition, placement) => {
@@ -420,11 +352,33 @@ impl Worker {
         self.next_id += 1;
         let id = RequestId(self.next_id);
         let over_budget = waiter.budget().and_then(Budget::refusal);
+        let may_pass_job = matches!(&waiter, Waiter::Connection(gather, _) if gather.may_pass_job);
         self.waiters.insert(id, waiter);
         if let Some(refused) = over_budget {
             return self.answer(id, refused);
         }
+        if may_pass_job && let Some(answer) = self.read_past_job(&request) {
+            return self.answer(id, answer);
+        }
         self.route(id, request, client);
+    }
+
+    /// Answers a short read that would otherwise wait for a job on its partition.
+    fn read_past_job(&self, request: &Request) -> Option<Answer> {
+        let shard = self.shard_for_read(request)?;
+        if !shard.core.has_job(request.partition) {
+            return None;
+        }
+        shard.core.read_ahead(self.now_at(Instant::now()), request, &shard.disk.store)
+    }
+
+    /// Locks this worker's shard, if the request is a read of it that overtakes no deferred write.
+    fn shard_for_read(&self, request: &Request) -> Option<MutexGuard<'_, Shard>> {
+        let is_local = worker_of(request.partition, self.node.workers()) == self.index;
+        if !is_local || !self.deferred.is_empty() || !matches!(request.operation, Operation::Read(_)) {
+            return None;
+        }
+        Some(self.shards.lock(self.index))
     }
 
     /// Returns the worker that executes a request. A cross-slot call stays where it is.
@@ -448,11 +402,11 @@ impl Worker {
         {
             return self.answer(id, Answer::Failed(Failure::Busy { backlog_bytes }));
         }
-        self.submit(id, request, client, Instant::now());
+        self.submit(id, request, client);
     }
 
     /// Hands a client's request to the core.
-    fn submit(&mut self, id: RequestId, request: Request, client: Option<u64>, at: Instant) {
+    fn submit(&mut self, id: RequestId, request: Request, client: Option<u64>) {
         if CrossSlot::matches(&request.operation) {
             self.start_cross_slot(id, request, client);
             return self.perform_actions();
@@ -461,8 +415,8 @@ impl Worker {
             self.actions.push(Action::Answer(id, Answer::Failed(Failure::NotAnOwner)));
             return self.perform_actions();
         }
-        let writer = client.filter(|_| self.node.tracking.count() > 0);
-        let now = self.now_at(at);
+        let writer = if self.node.tracking.count() > 0 { client } else { None };
+        let now = self.now_at(Instant::now());
         if let Some(writer) = writer {
             self.writers.insert(id, writer);
             // Handle due work first: it would share the batch, and is not this client's.
@@ -475,47 +429,14 @@ impl Worker {
 impl WorkerRef {
     /// Answers a read at once, if it needs no other node and this worker serves its partition.
     pub fn read_alone(&self, request: &Request, at: Instant) -> Option<Answer> {
-        self.read_now(request, at, false)
-    }
-
-    /// As [`WorkerRef::read_alone`]. If it is its client's only request in flight, it need not wait for a job.
-    fn read_now(&self, request: &Request, at: Instant, is_only: bool) -> Option<Answer> {
-        let read = if is_only { Core::read_ahead } else { Core::read_alone };
         let worker = self.0.borrow();
-        let is_local = worker_of(request.partition, worker.node.workers()) == worker.index;
-        // It must not overtake a deferred write.
-        let may_start = is_local && worker.deferred.is_empty() && matches!(request.operation, Operation::Read(_));
-        let shard = may_start.then(|| worker.shards.lock(worker.index))?;
-        read(&shard.core, worker.now_at(at), request, &shard.disk.store)
+        let shard = worker.shard_for_read(request)?;
+        shard.core.read_alone(worker.now_at(at), request, &shard.disk.store)
     }
 
-    /// Returns whether [`WorkerRef::start_now`] may take a request: it is this worker's, and nothing holds it up.
-    fn may_start_now(&self, request: &Request) -> bool {
-        let worker = self.0.borrow();
-        worker.executor(request) == worker.index && !worker.must_defer() && worker.excess_backlog().is_none()
-    }
-
-    /// Starts a request, and returns its answer if that is ready at once. Otherwise the caller must
-    /// [`await_answer`](WorkerRef::await_answer) the returned id.
-    fn start_now(&self, request: Request, client: u64, at: Instant) -> Result<Answer, RequestId> {
-        let worker = &mut *self.0.borrow_mut();
-        worker.next_id += 1;
-        let id = RequestId(worker.next_id);
-        debug_assert!(matches!(worker.inline_request, (RequestId(0), None)), "inline requests do not overlap");
-        worker.inline_request.0 = id;
-        worker.submit(id, request, Some(client), at);
-        worker.inline_request.0 = RequestId(0);
-        worker.inline_request.1.take().ok_or(id)
-    }
-
-    /// Returns whether a cross-slot call of this turn has not been executed yet.
-    fn has_cross_slot_calls(&self) -> bool {
-        !self.0.borrow().cross_slot_calls.is_empty()
-    }
-
-    fn await_answer(&self, id: RequestId, gather: Rc<Gather>) {
-        self.0.borrow_mut().waiters.insert(id, Waiter::Connection(gather, 0));
-        self.1.holds(self.0.borrow().node.read_budget.bytes());
+    /// Creates the direct route of a connection.
+    pub(crate) fn direct(&self) -> Direct {
+        Direct::new(Rc::clone(&self.0.borrow().shared))
     }
 
     /// Sends a request to the replicas. The answer goes to `gather`, at index `place`.
@@ -530,7 +451,7 @@ impl WorkerRef {
         let is_earlier = |due_ms: &u64| worker.timer_due_ms.is_none_or(|timed_ms| *due_ms < timed_ms);
         let Some(due_ms) = worker.shards.lock(worker.index).core.due_ms().filter(is_earlier) else { return };
         worker.timer_due_ms = Some(due_ms);
-        let wait = Duration::from_millis(due_ms).saturating_sub(worker.started_at.elapsed());
+        let wait = Duration::from_millis(due_ms).saturating_sub(worker.shared.clock.started_at.elapsed());
         let this = self.clone();
         tokio::task::spawn_local(async move {
             tokio::time::sleep(wait).await;
@@ -574,7 +495,7 @@ impl WorkerRef {
             // Send before storing, so that a killed node's disk normally holds no write that the other owners lack.
             worker.send_turn();
             worker.shorts.send(&worker.node);
-            for (other, has_pending_wal) in worker.has_pending_wal.iter().enumerate() {
+            for (other, has_pending_wal) in worker.shared.has_pending_wal.iter().enumerate() {
                 if has_pending_wal.take() && other != worker.index {
                     worker.shards.lock(other).submit_wal(other, &worker.node);
                 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use replica::{Actor, Batch, BatchSeq, Core, Decisions, Members, PartitionId, PartitionSet, Presence, Settings};
 
+use crate::cold;
 use crate::config::{ServeOptions, WhenDamaged};
 use crate::error::Error;
 use crate::node::Node;
@@ -215,7 +216,7 @@ fn log_recovery(repaired: &Mended, identity: Identity, is_any_kept: bool, needs_
     }
     if is_any_kept {
         tracing::warn!("{} records could be read and are kept; lost: {}", repaired.loss.kept, repaired.loss);
-        let keys: BTreeSet<String> = repaired.loss.keys.iter().filter_map(|record| user_key(record)).collect();
+        let keys: BTreeSet<String> = cold::collect(repaired.loss.keys.iter().filter_map(|record| user_key(record)));
         if !keys.is_empty() {
             let more = if keys.len() > MAX_LOGGED_KEYS {
                 format!(", and {} more", keys.len() - MAX_LOGGED_KEYS)

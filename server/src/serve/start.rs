@@ -22,12 +22,12 @@ use crate::net::tls::Certificates;
 use crate::node::mailbox::ToWorker;
 use crate::node::membership::Membership;
 use crate::node::memory::Memory;
+use crate::node::shards::{AbortOnPanic, Shards};
 use crate::node::snapshots::Snapshots;
 use crate::node::{DeviceSync, Node, Running, Storage, WorkerHandle};
 use crate::peer::Peers;
 use crate::runtime::connection;
-use crate::runtime::worker::shards::Shards;
-use crate::runtime::worker::{self, event_loop};
+use crate::runtime::worker::event_loop;
 use crate::serve::membership::{self, Restored};
 use crate::serve::network::{Network, start_network};
 use crate::serve::recovery::{self, Opened};
@@ -251,7 +251,7 @@ fn start_threads(node: &Arc<Node>, receivers: Vec<UnboundedReceiver<ToWorker>>, 
         let network = network.take();
         let thread = std::thread::Builder::new().name(format!("worker-{index}")).stack_size(STACK_BYTES);
         let body = move || {
-            let _abort_on_panic = worker::AbortOnPanic;
+            let _abort_on_panic = AbortOnPanic;
             let runtime = match Builder::new_current_thread().enable_all().thread_stack_size(STACK_BYTES).build() {
                 Ok(runtime) => runtime,
                 Err(why) => return drop(started.send(Err(Error::Thread(why)))),

@@ -7,8 +7,8 @@
 
 mod appender;
 mod checkpointer;
+mod compat;
 pub(crate) mod core_disk;
-mod view;
 mod writer;
 
 use std::ops::Bound;
@@ -28,7 +28,7 @@ use crate::storage::engine::{Engine, EngineError, Pace};
 use crate::telemetry::latency::Histogram;
 
 pub use appender::Piece;
-pub use view::DiskView;
+pub use compat::DiskView;
 
 /// The exit code when the disk fails: `EX_IOERR` of sysexits.h.
 const EXIT_DISK: i32 = 74;

@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn stack_of_generations_matches_a_map_model() {
-        for seed in 0..200 {
+        for seed in seeds::range(200) {
             let mut random = fastrand::Rng::with_seed(seed);
             let mut model = BTreeMap::<Vec<u8>, Vec<u8>>::new();
             let mut stack = vec![Generation::default()];

@@ -19,6 +19,7 @@ use tokio::task::{JoinSet, LocalSet};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
+use crate::cold;
 use crate::error::Error;
 use crate::net::tls::Duplex;
 use crate::tools::client::{Address, Argv, Client, ServerOptions, argv, argv_of, encode, select};
@@ -373,7 +374,7 @@ impl Connection {
     /// Removes every key of every family that was measured.
     async fn remove(&mut self, options: &BenchOptions) -> Result<(), Error> {
         let mut families: Vec<&str> = options.commands.iter().filter_map(|command| command.family()).collect();
-        families.sort_unstable();
+        cold::sort(&mut families);
         families.dedup();
         for family in families {
             let unlink = |number| argv([b"UNLINK", key(family, number).as_bytes()]);

@@ -2,6 +2,7 @@
 
 use redis_protocol::resp2::types::OwnedFrame;
 
+use crate::cold;
 use crate::error::Error;
 use crate::tools::client::{Address, Client, ServerOptions, field, items_in, number_in, text};
 
@@ -21,7 +22,7 @@ pub(super) fn members(client: &mut Client, server: &ServerOptions) -> Result<Vec
     let lines = text(&client.call_line("CLUSTER NODES")?);
     let entry = server.address()?;
     let mut members: Vec<Member> = nodes(&layout).iter().map(|node| member(node, &lines, &entry)).collect();
-    members.sort_by(|a, b| a.name.cmp(&b.name));
+    cold::sort_by(&mut members, &|a, b| a.name.cmp(&b.name));
     Ok(members)
 }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::Args;
 use redis_protocol::resp2::types::OwnedFrame;
 
+use crate::cold;
 use crate::error::Error;
 use crate::tools::client::{Address, Client, ServerOptions, field, info_field, items, items_in, number_in, text};
 use crate::tools::cluster::{Member, layout_of, members, nodes, total, unreachable_nodes};
@@ -229,7 +230,7 @@ fn check_contact(all: &[Member], reports: &[NodeReport], findings: &mut Findings
 
 fn check_versions(reports: &[NodeReport], findings: &mut Findings) {
     let mut versions: Vec<&str> = reports.iter().map(|report| report.info("dotted_version")).collect();
-    versions.sort_unstable();
+    cold::sort(&mut versions);
     versions.dedup();
     match versions.as_slice() {
         [] => {}

@@ -2,6 +2,8 @@
 
 use std::io::Write as _;
 
+use crate::cold;
+
 /// A table with `N` columns; the first row is its heading.
 pub(super) struct Table<const N: usize>(Vec<[String; N]>);
 
@@ -16,7 +18,7 @@ impl<const N: usize> Table<N> {
 
     /// Sorts the rows by a column.
     pub(super) fn sort_by_column(&mut self, column: usize) {
-        self.0[1..].sort_by(|a, b| a[column].cmp(&b[column]));
+        cold::sort_by(&mut self.0[1..], &|a, b| a[column].cmp(&b[column]));
     }
 
     pub(super) fn rows(&self) -> usize {

@@ -21,7 +21,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "telemetry",
             "net",
             "os",
-            "resp error glob",
+            "resp error glob cold",
         ],
     ),
     (
@@ -38,7 +38,9 @@ const LAYERS: &[(&str, &[&str])] = &[
             "scripting",
             "data",
             "monitoring eviction one_state",
-            "authorize requests",
+            "requests",
+            "execute",
+            "authorize reach",
             "direct rounds slot_moves",
             "events",
             "limits",
@@ -254,4 +256,17 @@ fn every_relative_link_in_the_docs_resolves() {
         }
     }
     assert!(faults.is_empty(), "{faults:#?}");
+}
+
+/// The long tier names its programs. One that it does not name would never run its `#[ignore]` tests or its full seeds.
+#[test]
+fn long_tier_names_every_test_program() {
+    let tiers = include_str!("../../../xtask/src/tiers.rs");
+    for (path, _) in files("", "rs") {
+        let path = path.with_extension("");
+        let parts: Vec<&str> = path.iter().filter_map(|part| part.to_str()).collect();
+        if let [_, "tests", program] | [_, "tests", program, "main"] = parts[..] {
+            assert!(program == "processes" || tiers.contains(&format!("--test {program}")), "{}", path.display());
+        }
+    }
 }

@@ -11,12 +11,12 @@ use crate::command::authorize;
 use crate::command::data::blocking::parse_timeout_ms;
 use crate::command::spec::subcommands;
 use crate::command::spec::subcommands::record_subcommand;
-use crate::command::spec::{ANYWHERE, Command, NO_KEYS, on_connection};
+use crate::command::spec::{ANYWHERE, Command, NO_KEYS, on_connection, on_keys};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::error::Done;
 use crate::request::flow::Step;
 use crate::request::session::{Mode, Replies, Session};
+use crate::request::via::Via;
 use crate::resp::{Protocol, Reply, parse_integer};
 
 const GROUP: &str = "connection";
@@ -44,8 +44,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Selects RESP2 or RESP3 and describes the server.",
         hello,
     ),
-    on_connection("SELECT", 2, &["fast", ANYWHERE], NO_KEYS, GROUP, "Selects a database, 0 to 15.", select)
-        .and_on_coordinator(select_on_coordinator),
+    on_keys("SELECT", 2, &["fast", ANYWHERE], NO_KEYS, GROUP, "Selects a database, 0 to 15.", select),
     on_connection("QUIT", -1, ANYTIME, NO_KEYS, GROUP, "Closes the connection.", quit),
     on_connection("RESET", 1, ANYTIME, NO_KEYS, GROUP, "Restores the connection's initial state.", reset),
     on_connection(
@@ -126,14 +125,21 @@ fn hello(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
     .into()
 }
 
-fn select(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let selected = arguments.database(1, node).map(|database| session.select(database));
-    selected.err().unwrap_or_else(Reply::ok).into()
-}
-
-fn select_on_coordinator(arguments: &Arguments<'_>, keys: &mut replica::Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    keys.select(Some(arguments.database(1, node)?));
-    Ok(Reply::ok())
+fn select(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    let database = match arguments.database(1, node) {
+        Ok(database) => database,
+        Err(refused) => return refused.into(),
+    };
+    match via {
+        Via::Session(session) => {
+            session.select(database);
+            Reply::ok().into()
+        }
+        Via::Call(call) => call.run(node, &|keys| {
+            keys.select(Some(database));
+            Ok(Reply::ok())
+        }),
+    }
 }
 
 fn quit(_: &Arguments<'_>, session: &mut Session, _: &Arc<Node>) -> Step {

@@ -17,11 +17,11 @@ use crate::command::spec::{Command, KeySpec, ONE_KEY, READ, READ_FAST, WRITE, on
 use crate::keyspace::dump::Contents;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::direct::Via;
 use crate::request::error::{Done, Refused};
 use crate::request::flow::Step;
 use crate::request::session::Session;
 use crate::request::values::{string, winner};
+use crate::request::via::Via;
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "bitmap";

@@ -8,15 +8,16 @@ use replica::{Answer, CellKind, Found, Keys, Namespace, Observed, Operation, Rea
 
 use crate::acl::Access;
 use crate::command::limits::{check_cells_of, check_name};
-use crate::command::requests::{RequestOptions, call, call_across, call_on, call_on_stored, reach_key, read, request};
+use crate::command::reach::reach_key;
+use crate::command::requests::{RequestOptions, call, call_across, call_on, call_on_stored, read, request};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::subcommands;
 use crate::command::spec::{
-    Command, ONE_KEY, OnConnection, READ, REMOVE_FAST, REMOVE_IN_TURN, SECOND, TWO_KEYS, WRITE, WRITE_IN_TURN,
-    on_connection, on_coordinator,
+    Command, ONE_KEY, OnKeys, READ, REMOVE_FAST, REMOVE_IN_TURN, SECOND, TWO_KEYS, WRITE, WRITE_IN_TURN,
+    on_coordinator, on_keys,
 };
 use crate::keyspace::collection::Collection;
 use crate::keyspace::dump::Dump;
@@ -25,45 +26,32 @@ use crate::node::Node;
 use crate::os::memory::resident_bytes as memory_of_process;
 use crate::request::arguments::Arguments;
 use crate::request::call::{Call, Conditions, encode_command};
-use crate::request::direct::Via;
 use crate::request::error::{Done, partly_executed, refusal};
 use crate::request::flow::{LARGE_CELLS, Step};
 use crate::request::session::Session;
 use crate::request::values::within;
+use crate::request::via::Via;
 use crate::resp::Reply;
 
 const GROUP: &str = "generic";
 
 /// Builds the row of a command that renames a key.
-const fn renaming(name: &'static str, summary: &'static str, run: OnConnection) -> Command {
-    on_connection(name, 3, REMOVE_IN_TURN, TWO_KEYS, GROUP, summary, run)
+const fn renaming(name: &'static str, summary: &'static str, run: OnKeys) -> Command {
+    on_keys(name, 3, REMOVE_IN_TURN, TWO_KEYS, GROUP, summary, run)
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
         .notifies(Events::Custom(events::rename))
 }
 
 pub(crate) static COMMANDS: &[Command] = &[
-    renaming("RENAME", "Renames a key; in a cluster, atomic within a slot.", rename)
-        .and_on_coordinator(rename_on_coordinator),
-    renaming("RENAMENX", "Renames a key if the new name is free.", renamenx)
-        .and_on_coordinator(renamenx_on_coordinator)
-        .categories(&["keyspace", "write", "fast"]),
-    on_connection(
-        "COPY",
-        -3,
-        WRITE_IN_TURN,
-        TWO_KEYS,
-        GROUP,
-        "Copies a key; in a cluster, atomic within a slot.",
-        copy,
-    )
-    .and_on_coordinator(copy_on_coordinator)
-    .access(KeyAccess::FirstAndRest(Access::READ, Access::WRITE))
-    .notifies(Events::Own),
-    on_connection("MOVE", 3, REMOVE_FAST, ONE_KEY, GROUP, "Moves a key to another database that lacks it.", move_key)
-        .and_on_coordinator(move_on_coordinator)
+    renaming("RENAME", "Renames a key; in a cluster, atomic within a slot.", rename),
+    renaming("RENAMENX", "Renames a key if the new name is free.", renamenx).categories(&["keyspace", "write", "fast"]),
+    on_keys("COPY", -3, WRITE_IN_TURN, TWO_KEYS, GROUP, "Copies a key; in a cluster, atomic within a slot.", copy)
+        .access(KeyAccess::FirstAndRest(Access::READ, Access::WRITE))
+        .notifies(Events::Own),
+    on_keys("MOVE", 3, REMOVE_FAST, ONE_KEY, GROUP, "Moves a key to another database that lacks it.", move_key)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Own),
-    on_connection("DUMP", 2, READ, ONE_KEY, GROUP, "Serializes a key in Dotted's own format.", dump),
+    on_keys("DUMP", 2, READ, ONE_KEY, GROUP, "Serializes a key in Dotted's own format.", dump),
     on_coordinator(
         "RESTORE",
         -4,
@@ -75,7 +63,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     )
     .categories(&["keyspace", "write", "dangerous", "slow"])
     .notifies(Events::Custom(events::restore)),
-    on_connection(
+    on_keys(
         "OBJECT",
         -2,
         READ,
@@ -87,7 +75,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     .with(Flags::NO_TOUCH)
     .access(KeyAccess::All(Access::NONE))
     .subcommands(subcommands::OBJECT),
-    on_connection("MEMORY", -2, READ, SECOND, "server", "Estimates a key's size in bytes: USAGE key.", memory)
+    on_keys("MEMORY", -2, READ, SECOND, "server", "Estimates a key's size in bytes: USAGE key.", memory)
         .with(Flags::NO_TOUCH)
         .access(KeyAccess::All(Access::NONE))
         .subcommands(subcommands::MEMORY),
@@ -130,21 +118,26 @@ const RENAMENX: Transfer =
 const COPY: Transfer = Transfer { is_move: false, missing_reply: || Reply::Integer(0), ..RENAMENX };
 const MOVE: Transfer = Transfer { is_move: true, ..COPY };
 
-fn rename(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    transfer(arguments, session, node, RENAME)
+fn rename(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    transfer(arguments, via, node, RENAME)
 }
 
-fn renamenx(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    transfer(arguments, session, node, RENAMENX)
+fn renamenx(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    transfer(arguments, via, node, RENAMENX)
 }
 
-fn copy(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    copy_of(arguments, session.database, node).map_or_else(Step::Reply, |copy| transfer(arguments, session, node, copy))
+fn copy(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    match copy_of(arguments, via.database(), node) {
+        Ok(copy) => transfer(arguments, via, node, copy),
+        Err(refused) => refused.into(),
+    }
 }
 
-fn move_key(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let between = |database| transfer(arguments, session, node, Transfer { database: Some(database), ..MOVE });
-    arguments.database(2, node).map_or_else(Step::Reply, between)
+fn move_key(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    match arguments.database(2, node) {
+        Ok(database) => transfer(arguments, via, node, Transfer { database: Some(database), ..MOVE }),
+        Err(refused) => refused.into(),
+    }
 }
 
 /// Forwards a command whose destination is in the slot of its source, and in this database.
@@ -185,9 +178,14 @@ fn copy_of(arguments: &Arguments<'_>, source: Namespace, node: &Node) -> Result<
 }
 
 /// Renames or copies a key: in one batch within a slot, and otherwise as a separate read, write and removal.
-fn transfer(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, transfer: Transfer) -> Step {
+fn transfer(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>, transfer: Transfer) -> Step {
     let is_between_databases = transfer.is_move && transfer.database.is_some();
-    let (from, to) = (arguments.get(1), arguments.get(if is_between_databases { 1 } else { 2 }));
+    let from = arguments.get(1);
+    let to = if is_between_databases { from } else { arguments.get(2) };
+    let session = match via {
+        Via::Session(session) => session,
+        Via::Call(call) => return call.run(node, &|keys| transfer.execute(from, to, keys, node)),
+    };
     let names =
         [session.database.stored(from), transfer.database.unwrap_or(session.database).stored(to)].map(Cow::into_owned);
     if node.spans_slots() && !node.slots.are_stored_together(&names) && session.coverage.is_none() {
@@ -242,15 +240,14 @@ impl Transfer {
         Some((put.to_write(), Call::ForgetAs(removal.to_owned(), from.into(), removed.collect()).to_write()))
     }
 
-    /// Executes it on the coordinator. Given the event of the destination, it records all events.
-    fn execute(
-        self,
-        (from, to): (&[u8], &[u8]),
-        event: Option<&'static str>,
-        keys: &mut Keys<'_, '_>,
-        node: &Node,
-    ) -> Done {
-        self.database.map_or(Ok(()), |database| reach_key((database, to), keys, node))?;
+    /// Executes it on the coordinator.
+    fn execute(self, from: &[u8], to: &[u8], keys: &mut Keys<'_, '_>, node: &Node) -> Done {
+        if let Some(database) = self.database {
+            if keys.namespace() == Some(database) {
+                return Err(same_key().into());
+            }
+            reach_key(database, to, keys, node)?;
+        }
         let source = match Collection::of(from, keys)? {
             Some(collection) => Some(Source::Collection(collection)),
             None => Dump::of(&keys.read(from, &Read::All)?).map(Source::Dump),
@@ -276,7 +273,9 @@ impl Transfer {
         if self.is_move {
             keys.apply(from, &Write::RemoveKey)?;
         }
-        if let Some(event) = event {
+        // The events of a rename are in its row.
+        if !self.is_move || self.database.is_some() {
+            let event = if self.is_move { "move_to" } else { "copy_to" };
             within(target, keys, |keys| keys.note(to, "new"));
             if self.is_move {
                 keys.note(from, "move_from");
@@ -287,32 +286,8 @@ impl Transfer {
     }
 }
 
-fn rename_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    RENAME.execute((arguments.get(1), arguments.get(2)), None, keys, node)
-}
-
-fn renamenx_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    RENAMENX.execute((arguments.get(1), arguments.get(2)), None, keys, node)
-}
-
-fn copy_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let copy = copy_of(arguments, keys.namespace().unwrap_or_default(), node)?;
-    copy.execute((arguments.get(1), arguments.get(2)), Some("copy_to"), keys, node)
-}
-
-fn move_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let key = arguments.get(1);
-    let database = Some(arguments.database(2, node)?);
-    if database == keys.namespace() {
-        return Err(same_key().into());
-    }
-    Transfer { database, ..MOVE }.execute((key, key), Some("move_to"), keys, node)
-}
-
-fn dump(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    read(Via::Session(session), node, arguments.get(1), Read::All, |found| {
-        Dump::of(&found).map(|dump| dump.to_bytes()).into()
-    })
+fn dump(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    read(via, node, arguments.get(1), Read::All, |found| Dump::of(&found).map(|dump| dump.to_bytes()).into())
 }
 
 fn restore(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
@@ -350,14 +325,14 @@ fn restore(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     Ok(Reply::ok())
 }
 
-fn object(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn object(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     let sub = arguments.keyword(1);
     if !matches!(sub.as_str(), "ENCODING" | "REFCOUNT" | "IDLETIME" | "FREQ") {
         return subcommands::unknown(arguments).into();
     }
     let policy = node.config.eviction();
     let used = node.idle_or_frequency(arguments.get(2)).min(node.started.elapsed().as_millis() as u64 + 255);
-    read(Via::Session(session), node, arguments.get(2), Read::All, move |found| {
+    read(via, node, arguments.get(2), Read::All, move |found| {
         let Some(dump) = Dump::of(&found) else { return Reply::Null };
         match sub.as_str() {
             "ENCODING" => Reply::copied(dump.contents.encoding().as_bytes()),
@@ -374,7 +349,7 @@ fn object(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
     })
 }
 
-fn memory(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn memory(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     let is_usage = arguments.is(1, "USAGE");
     match arguments.len() {
         2 if arguments.is(1, "DOCTOR") => Reply::Verbatim(
@@ -389,7 +364,7 @@ fn memory(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
         }
         3 | 5 if is_usage && (arguments.len() == 3 || arguments.is(3, "SAMPLES")) => {
             let key = arguments.get(2).len();
-            read(Via::Session(session), node, arguments.get(2), Read::All, move |found| match found.kind {
+            read(via, node, arguments.get(2), Read::All, move |found| match found.kind {
                 None | Some(CellKind::Deadline | CellKind::Note) => Reply::Null,
                 // Each cell stores its key, name and values, plus about twenty bytes.
                 Some(_) => {

@@ -11,10 +11,10 @@ use crate::command::spec::flags::Flags;
 use crate::command::spec::{Command, ONE_KEY, OnCoordinator, OnKeys, READ_FAST, REMOVE_FAST, on_coordinator, on_keys};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::direct::Via;
 use crate::request::error::{Done, Refused};
 use crate::request::flow::Step;
 use crate::request::values::exists;
+use crate::request::via::Via;
 use crate::resp::Reply;
 
 const GROUP: &str = "generic";

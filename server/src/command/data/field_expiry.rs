@@ -10,11 +10,12 @@ use replica::{ByteString, Capabilities, CellId, CellKind, Keys, Read, Write};
 use crate::acl::Access;
 use crate::command::data::expiry::{ExpiryUnit, TtlCondition};
 use crate::command::limits::check_member;
-use crate::command::requests::read_on_coordinator;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
-use crate::command::spec::{Command, ONE_KEY, OnCoordinator, READ_FAST, REMOVE_FAST, WRITE_FAST, on_coordinator};
+use crate::command::spec::{
+    Command, ONE_KEY, OnCoordinator, READ_FAST, REMOVE_FAST, WRITE_FAST, on_coordinator, read_on_coordinator,
+};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use replica::{Answer, ByteString, CellId, CellKind, CellState, Found, Keys, Operation, Read};
+use replica::{Answer, ByteString, CellId, CellKind, CellState, Found, Operation, Read};
 
 use crate::acl::Access;
-use crate::command::data::sorted::{put, zadd, zadd_on_coordinator};
+use crate::command::data::sorted::{put, zadd};
 use crate::command::limits::{check_member, check_name};
 use crate::command::requests::{RequestOptions, read_kind, request};
 use crate::command::spec::access;
@@ -15,16 +15,16 @@ use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
-    Command, ONE_KEY, OnConnection, READ, TWO_KEYS, WRITE, WRITE_IN_TURN, on_connection, storing,
+    Command, ONE_KEY, OnConnection, READ, TWO_KEYS, WRITE, WRITE_IN_TURN, on_connection, on_keys, storing,
 };
 use crate::keyspace::dump::score_of;
 use crate::keyspace::geo::{Area, Place};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
-use crate::request::direct::Via;
-use crate::request::error::{Done, Refused, refusal};
+use crate::request::error::{Refused, refusal};
 use crate::request::flow::Step;
 use crate::request::session::Session;
+use crate::request::via::Via;
 use crate::resp::Reply;
 
 const GROUP: &str = "geo";
@@ -37,12 +37,11 @@ const fn radius_row(name: &'static str, arity: i64, summary: &'static str, run: 
 }
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_connection("GEOADD", -5, WRITE, ONE_KEY, GROUP, "Adds members with their coordinates.", add)
-        .and_on_coordinator(add_on_coordinator)
+    on_keys("GEOADD", -5, WRITE, ONE_KEY, GROUP, "Adds members with their coordinates.", add)
         .notifies(Events::Custom(events::zadd)),
-    on_connection("GEOPOS", -2, READ, ONE_KEY, GROUP, "Returns the coordinates of members.", positions),
-    on_connection("GEODIST", -4, READ, ONE_KEY, GROUP, "Returns the distance between two members.", distance),
-    on_connection("GEOHASH", -2, READ, ONE_KEY, GROUP, "Returns the geohashes of members.", hashes),
+    on_keys("GEOPOS", -2, READ, ONE_KEY, GROUP, "Returns the coordinates of members.", positions),
+    on_keys("GEODIST", -4, READ, ONE_KEY, GROUP, "Returns the distance between two members.", distance),
+    on_keys("GEOHASH", -2, READ, ONE_KEY, GROUP, "Returns the geohashes of members.", hashes),
     on_connection("GEOSEARCH", -7, READ, ONE_KEY, GROUP, "Returns the members within a circle or box.", search),
     storing(
         "GEOSEARCHSTORE",
@@ -110,21 +109,17 @@ fn as_zadd(arguments: &Arguments<'_>) -> Result<Vec<ByteString>, Refused> {
     Ok(words)
 }
 
-fn add(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn add(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     match as_zadd(arguments) {
-        Ok(words) => zadd(&Arguments::kept(&words), session, node),
+        Ok(words) => zadd(&Arguments::kept(&words), via, node),
         Err(refused) => refused.into_step(node),
     }
-}
-
-fn add_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    zadd_on_coordinator(&Arguments::kept(&as_zadd(arguments)?), keys, node)
 }
 
 /// Reads the locations of members, and builds the reply with `to_reply`.
 fn with_locations(
     arguments: &Arguments<'_>,
-    session: &Session,
+    via: Via<'_>,
     node: &Node,
     to_reply: impl FnOnce(Vec<Option<Place>>) -> Reply + Send + 'static,
     members: std::ops::Range<usize>,
@@ -136,7 +131,7 @@ fn with_locations(
     let mut wanted = cells.clone();
     wanted.sort();
     wanted.dedup();
-    read_kind(Via::Session(session), node, arguments.get(1), Read::Cells(wanted), CellKind::Score, move |found| {
+    read_kind(via, node, arguments.get(1), Read::Cells(wanted), CellKind::Score, move |found| {
         let found = found.by_id();
         to_reply(cells.iter().map(|cell| location_of(found.get(cell)?)).collect())
     })
@@ -157,19 +152,19 @@ fn coordinates(location: Place) -> Reply {
     Reply::Array(vec![coordinate(location.longitude), coordinate(location.latitude)])
 }
 
-fn positions(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn positions(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     let to_reply = |all: Vec<Option<Place>>| {
         Reply::Array(all.into_iter().map(|it| it.map_or(Reply::NullArray, coordinates)).collect())
     };
-    with_locations(arguments, session, node, to_reply, 2..arguments.len())
+    with_locations(arguments, via, node, to_reply, 2..arguments.len())
 }
 
-fn hashes(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn hashes(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     let reply = |all: Vec<Option<Place>>| Reply::array(all.into_iter().map(|it| it.map(Place::hash)));
-    with_locations(arguments, session, node, reply, 2..arguments.len())
+    with_locations(arguments, via, node, reply, 2..arguments.len())
 }
 
-fn distance(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn distance(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     let metres = match arguments.len() {
         4 => Ok(1.0),
         5 => unit(arguments, 4),
@@ -183,7 +178,7 @@ fn distance(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
         [Some(from), Some(to)] => length(from.distance_m(*to) / metres),
         _ => Reply::Null,
     };
-    with_locations(arguments, session, node, to_reply, 2..4)
+    with_locations(arguments, via, node, to_reply, 2..4)
 }
 
 fn length(length: f64) -> Reply {

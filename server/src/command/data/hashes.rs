@@ -14,20 +14,19 @@ use crate::command::data::sets::{
 };
 use crate::command::data::strings::add_float;
 use crate::command::limits::{check_cells, check_member, check_value};
-use crate::command::requests::{read_kind, read_on_coordinator, read_value, write};
+use crate::command::requests::{read_kind, read_value, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
-    Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, WRITE_FAST, on_connection, on_coordinator, on_keys,
+    Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, WRITE_FAST, on_coordinator, on_keys, read_on_coordinator,
 };
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
-use crate::request::direct::Via;
 use crate::request::error::{Done, Refused};
 use crate::request::flow::Step;
-use crate::request::session::Session;
 use crate::request::values::value;
+use crate::request::via::Via;
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "hash";
@@ -74,7 +73,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     .access(KeyAccess::All(Access::BOTH))
     .notifies(Events::Always("hincrbyfloat")),
     read_on_coordinator("HRANDFIELD", -2, READ, ONE_KEY, GROUP, "Returns random fields.", hrandfield),
-    on_connection("HSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of fields and values.", hscan),
+    on_keys("HSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of fields and values.", hscan),
 ];
 
 fn hset(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
@@ -226,6 +225,6 @@ fn hrandfield(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>)
     })
 }
 
-fn hscan(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    scan(arguments, session, node, Collection::Hash)
+fn hscan(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    scan(arguments, via, node, Collection::Hash)
 }

@@ -9,66 +9,34 @@ pub(in crate::command) mod writes;
 
 use std::sync::Arc;
 
-use crdt::prelude::EditError;
-use crdt::{Edit, Json, PathSegment};
+use crdt::hub::json_change::Change;
+use crdt::{Json, PathSegment};
 use replica::{ByteString, Keys};
 use serde_json::Value;
 
 use crate::command::data::json::path::{Path, Place};
 use crate::command::limits::{check_document, require_documents};
 use crate::command::requests::{call, forward_read};
+use crate::command::spec::OnCoordinator;
 use crate::keyspace::document::{self, Extent, OpenDocument};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
 use crate::request::flow::Step;
 use crate::request::session::Session;
+use crate::request::via::Via;
 use crate::resp::{Protocol, Reply};
 
 /// The last argument with which a connection asks the coordinator for a reply in the shape of RESP3.
 const RESP3: &str = "RESP3";
 
-/// One edit at a place.
-enum Change {
-    Set(Value),
-    Remove,
-    /// An amount, and the sum. That is set instead if all increments together would overflow.
-    Add(i64, Value),
-    /// Adds to a number that is a float afterwards, also if the sum is whole.
-    AddFloat {
-        amount: f64,
-        is_whole: bool,
-    },
-    /// Appends to a text, into which a plain string is first converted.
-    Append(String),
-    /// Inserts elements before an index.
-    Insert(usize, Vec<Value>),
-}
-
-impl Change {
-    fn min_bytes(&self) -> usize {
-        match self {
-            Self::Set(value) => document::measure(value).0,
-            Self::Insert(_, all) => all.iter().map(|value| document::measure(value).0).sum(),
-            Self::Append(text) => text.len(),
-            Self::Remove | Self::Add(..) | Self::AddFloat { .. } => 0,
-        }
-    }
-
-    fn apply(self, place: &[PathSegment], root: &mut Edit<'_, Json>) -> Result<(), EditError> {
-        match self {
-            Self::Set(value) => root.at(place, |it| it.set(value)),
-            Self::Remove => root.remove_at(place),
-            Self::Add(amount, sum) => root.at(place, |it| match it.add(amount) {
-                Err(crdt::Error::Overflow) => it.set(sum),
-                done => done,
-            }),
-            Self::AddFloat { amount, is_whole: true } => root.at(place, |it| it.add_as_float(amount)),
-            Self::AddFloat { amount, is_whole: false } => root.at(place, |it| it.add_float(amount)),
-            Self::Append(text) => root.at(place, |it| it.text().push(&text)),
-            Self::Insert(index, all) => root
-                .at(place, |it| (index..).zip(all).try_for_each(|(index, value)| it.array().insert(index)?.set(value))),
-        }
+/// Returns the least that a change adds to a document.
+fn min_bytes(change: &Change) -> usize {
+    match change {
+        Change::Set(value) => document::measure(value).0,
+        Change::Insert(_, all) => all.iter().map(|value| document::measure(value).0).sum(),
+        Change::Append(text) | Change::SetText(text) => text.len(),
+        _ => 0,
     }
 }
 
@@ -87,7 +55,7 @@ impl<'n> Plan<'n> {
     }
 
     fn add(&mut self, place: &[PathSegment], change: Change) -> Result<(), Reply> {
-        self.bytes += change.min_bytes();
+        self.bytes += min_bytes(&change);
         self.changes.push((place.to_vec(), change));
         check_document(self.bytes, self.node)
     }
@@ -197,12 +165,16 @@ fn is_resp3(arguments: &Arguments<'_>, len: usize) -> Result<bool, Reply> {
     }
 }
 
-/// Starts a command whose reply depends on the protocol.
-fn by_protocol(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+/// Handles a command whose reply depends on the protocol.
+fn by_protocol(run: OnCoordinator, arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    let session = match via {
+        Via::Session(session) => session,
+        Via::Call(call) => return call.run(node, &|keys| run(arguments, keys, node)),
+    };
     let words = for_resp3(arguments, session);
     let arguments = &words.as_deref().map_or(*arguments, Arguments::kept);
     match arguments.is(0, "JSON.TYPE") || arguments.is(0, "JSON.GET") {
-        true => forward_read(arguments, session, node),
+        true => forward_read(arguments.get(1), arguments, session, node),
         false => call(arguments, session, node),
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use replica::{ByteString, CellKind, Failure, Found, KeyHash, Keys, Operation, Read};
 
+use crate::cold;
 use crate::node::Node;
 use crate::request::call::{self, Call};
 use crate::resp::Reply;
@@ -30,7 +31,8 @@ pub(crate) fn conflicts_operation(from: KeyHash, count: u32) -> Operation {
 /// Answers [`conflicts_operation`] at the coordinator.
 pub(crate) fn page_of_conflicts(from: KeyHash, count: u32, keys: &Keys<'_, '_>, node: &Node) -> Result<Reply, Failure> {
     let (all, next) = keys.page(from, count, false)?;
-    let with_siblings: BTreeSet<ByteString> = keys.page(from, count, true)?.0.into_iter().map(|(key, _)| key).collect();
+    let with_siblings: BTreeSet<ByteString> =
+        cold::collect(keys.page(from, count, true)?.0.into_iter().map(|(key, _)| key));
     let (held_bytes, mut page) = (keys.charged_bytes(), Vec::new());
     for (key, kind) in all {
         let has_conflict = match kind {

@@ -26,10 +26,10 @@ use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
 use crate::request::call::{Call, CrossSlot};
-use crate::request::direct::Via;
 use crate::request::error::{first_refusal, refusal};
 use crate::request::flow::{LARGE_CELLS, Step};
 use crate::request::session::Session;
+use crate::request::via::Via;
 use crate::resp::Reply;
 
 use scan::scan;

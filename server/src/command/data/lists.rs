@@ -9,7 +9,7 @@ use replica::{ByteString, CellKind, Keys, Position, Read, Start, Write};
 use crate::acl::Access;
 use crate::command::data::blocking::{self, Ends, MultiPop};
 use crate::command::limits::check_name;
-use crate::command::requests::{read_kind, read_on_coordinator};
+use crate::command::requests::read_kind;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
@@ -17,14 +17,15 @@ use crate::command::spec::flags::Flags;
 use crate::command::spec::{
     ALL_BUT_LAST, COUNTED, COUNTED_LATER, Command, IN_TURN, ONE_KEY, OnConnection, OnCoordinator, READ, READ_FAST,
     REMOVE, REMOVE_FAST, REMOVE_IN_TURN, TWO_KEYS, WRITE, WRITE_FAST, on_connection, on_coordinator, on_keys,
+    read_on_coordinator,
 };
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::direct::Via;
 use crate::request::error::{Done, Refused};
 use crate::request::flow::Step;
 use crate::request::session::Session;
 use crate::request::values::{exists, index_range, is_bulk_trim, of_kind, size};
+use crate::request::via::Via;
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "list";
@@ -90,8 +91,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     )
     .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
     .notifies(Events::Custom(events::rpoplpush)),
-    on_connection("LMPOP", -4, REMOVE_IN_TURN, COUNTED, GROUP, "Pops from the first non-empty list.", lmpop)
-        .and_on_coordinator(lmpop_on_coordinator)
+    on_keys("LMPOP", -4, REMOVE_IN_TURN, COUNTED, GROUP, "Pops from the first non-empty list.", lmpop)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Custom(events::lmpop)),
     blocking_pop("BLPOP", "Pops the head of the first non-empty list, waiting if all are empty.", blpop),
@@ -484,8 +484,11 @@ fn brpoplpush(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
     blocking::block_on_move(&inner, arguments.get(3), session, node)
 }
 
-fn lmpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    blocking::multi_pop(ENDS, arguments, session, node)
+fn lmpop(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    match via {
+        Via::Session(session) => blocking::multi_pop(ENDS, arguments, session, node),
+        Via::Call(call) => call.run(node, &|keys| lmpop_on_coordinator(arguments, keys, node)),
+    }
 }
 
 fn blmpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {

@@ -6,16 +6,16 @@
 
 use std::sync::Arc;
 
-use replica::{ByteString, CellKind, Found, Operation, Read};
+use replica::{ByteString, CellKind, Exposure, Found, Operation, Read};
 
-use crate::command::requests::{read_then, request, values_only};
+use crate::command::requests::{read_first, read_then, request_with, values_only};
 use crate::glob;
 use crate::keyspace::cursors::Foreign;
 use crate::keyspace::dump::score_of;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
-use crate::request::session::Session;
+use crate::request::via::Via;
 use crate::resp::{DoubleText, Reply, parse_integer};
 
 /// The item count and item size up to which Redis keeps a collection packed, and returns it in one page.
@@ -45,7 +45,7 @@ const NO_VALUE_OPTIONS: [(&str, Collection, &str); 2] =
     [("NOVALUES", Collection::Hash, "HSCAN"), ("NOSCORES", Collection::Sorted, "ZSCAN")];
 
 /// `key cursor [MATCH pattern] [COUNT n] [NOVALUES | NOSCORES]`
-pub(crate) fn scan(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, of: Collection) -> Step {
+pub(crate) fn scan(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>, of: Collection) -> Step {
     let cursor = std::str::from_utf8(arguments.get(2)).ok().and_then(|text| text.parse::<u64>().ok());
     let Some(cursor) = cursor else { return Reply::error("ERR invalid cursor").into() };
     let mut pattern = None;
@@ -80,12 +80,11 @@ pub(crate) fn scan(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
             return Reply::error(why).into();
         }
     };
-    let read = move |name, count| Operation::Read(Read::After { kind: of.kind(), name, count });
-    let first = values_only(request(session, node, arguments.get(1), read(name.map(ByteString), count)));
+    let read = move |name, count| Read::After { kind: of.kind(), name, count };
+    let scope = via.scope();
     let key = arguments.get(1).to_vec();
-    let mut more = first.clone();
     let style = PageFormat { pattern, with_values };
-    read_then(first, node, move |found, node| {
+    read_first(via, node, arguments.get(1), Exposure::Values, read(name.map(ByteString), count), move |found, node| {
         let Some(mut page) = page_of(&found, of) else { return Reply::wrong_type().into() };
         let Some((last, _)) = page.last().filter(|_| page.len() == count as usize) else {
             return style.reply(page, 0).into();
@@ -94,7 +93,8 @@ pub(crate) fn scan(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
         if cursor > 0 || page.len() > SMALL_ITEMS || !is_small(&page) {
             return style.reply(page, node.cursors.keep(&key, &last)).into();
         }
-        more.operation = read(Some(ByteString(last.clone())), (SMALL_ITEMS + 1 - page.len()) as u32);
+        let rest = read(Some(ByteString(last.clone())), (SMALL_ITEMS + 1 - page.len()) as u32);
+        let more = values_only(request_with(scope, node, &key, Operation::Read(rest)));
         read_then(more, node, move |found, node| match page_of(&found, of) {
             Some(rest) if page.len() + rest.len() <= SMALL_ITEMS && is_small(&rest) => {
                 page.extend(rest);

@@ -9,25 +9,23 @@ use replica::{ByteString, CellId, CellKind, CellState, Found, Keys, Operation, R
 use crate::acl::Access;
 use crate::command::data::scan::{Collection, scan};
 use crate::command::limits::{check_member, check_name, checked_members};
-use crate::command::requests::{
-    RequestOptions, found_in, read_kind, read_on_coordinator, read_value, request, try_ask, write,
-};
+use crate::command::requests::{RequestOptions, found_in, read_kind, read_value, request, try_ask, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
     ALL_KEYS, COUNTED, Command, KeyList, ONE_KEY, READ, READ_FAST, REMOVE_FAST, TWO_KEYS, WRITE_FAST, on_connection,
-    on_coordinator, on_keys, storing,
+    on_coordinator, on_keys, read_on_coordinator, storing,
 };
 use crate::keyspace::dump::Contents;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::direct::Via;
 use crate::request::error::{Done, Refused};
 use crate::request::flow::Step;
 use crate::request::session::Session;
 use crate::request::values::of_kind;
+use crate::request::via::Via;
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "set";
@@ -61,7 +59,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     on_coordinator("SMOVE", 4, REMOVE_FAST, TWO_KEYS, GROUP, "Moves a member between two sets.", smove)
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
         .notifies(Events::Custom(events::smove)),
-    on_connection("SSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of members.", sscan),
+    on_keys("SSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of members.", sscan),
     on_connection("SINTER", -2, READ, ALL_KEYS, GROUP, "Returns the intersection of sets.", sinter),
     on_connection("SUNION", -2, READ, ALL_KEYS, GROUP, "Returns the union of sets.", sunion),
     on_connection("SDIFF", -2, READ, ALL_KEYS, GROUP, "Returns the members that only the first set has.", sdiff),
@@ -268,8 +266,8 @@ fn smove(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
     Ok(Reply::Integer(1))
 }
 
-fn sscan(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    scan(arguments, session, node, Collection::Set)
+fn sscan(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    scan(arguments, via, node, Collection::Set)
 }
 
 /// An operation that combines sets.

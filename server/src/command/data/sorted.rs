@@ -21,7 +21,7 @@ use crate::command::data::sorted::algebra::{zdiffstore, zinterstore, zrangestore
 use crate::command::data::sorted::range::{Range, RangeQuery};
 use crate::command::data::strings::increment;
 use crate::command::limits::{check_cells, check_member};
-use crate::command::requests::{call, read_kind, read_on_coordinator, write};
+use crate::command::requests::{call, read_kind, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
@@ -29,18 +29,18 @@ use crate::command::spec::flags::Flags;
 use crate::command::spec::{
     ALL_BUT_LAST, COUNTED, COUNTED_LATER, Command, FlagNames, IN_TURN, KeySpec, ONE_KEY, OnConnection, OnCoordinator,
     READ, READ_FAST, REMOVE, REMOVE_FAST, REMOVE_IN_TURN, TWO_KEYS, WRITE_FAST, on_connection, on_coordinator, on_keys,
-    storing,
+    read_on_coordinator, storing,
 };
 use crate::keyspace::dump::parse_score;
 use crate::keyspace::dump::{score_of, score_text};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::direct::Via;
 use crate::request::error::{Done, Refused};
 use crate::request::flow::Step;
 use crate::request::session::Session;
 use crate::request::values::of_kind;
 use crate::request::values::{MIN_BULK_TRIM_CELLS, is_bulk_trim, size, value};
+use crate::request::via::Via;
 use crate::resp::Reply;
 
 pub(crate) use algebra::{members, put};
@@ -73,7 +73,7 @@ const fn blocking_pop(name: &'static str, summary: &'static str, run: OnConnecti
 }
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_connection(
+    on_keys(
         "ZADD",
         -4,
         WRITE_FAST,
@@ -82,7 +82,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Sets the scores of members; of concurrent scores, the later one wins.",
         zadd,
     )
-    .and_on_coordinator(zadd_on_coordinator)
     .with(Flags::IDEMPOTENT)
     .with(Flags::BLIND_WRITE)
     .notifies(Events::Custom(events::zadd)),
@@ -118,8 +117,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         .notifies(Events::IfWritten("zpopmin")),
     popping("ZPOPMAX", "Pops the highest-scored members; both sides of a netsplit may pop the same one.", zpopmax)
         .notifies(Events::IfWritten("zpopmax")),
-    on_connection("ZMPOP", -4, REMOVE_IN_TURN, COUNTED, GROUP, "Pops from the first non-empty sorted set.", zmpop)
-        .and_on_coordinator(zmpop_on_coordinator)
+    on_keys("ZMPOP", -4, REMOVE_IN_TURN, COUNTED, GROUP, "Pops from the first non-empty sorted set.", zmpop)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Custom(events::zmpop)),
     blocking_pop("BZPOPMIN", "Runs ZPOPMIN on the first non-empty sorted set, waiting if all are empty.", bzpopmin),
@@ -127,7 +125,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     on_connection("BZMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "Runs ZMPOP, waiting for a member.", bzmpop)
         .access(KeyAccess::All(Access::BOTH)),
     query("ZRANDMEMBER", -2, READ, "Returns random members.", zrandmember),
-    on_connection("ZSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of members and scores.", zscan),
+    on_keys("ZSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of members and scores.", zscan),
     combining("ZUNION", "Returns a union, with combined scores.", algebra::zunion),
     combining("ZINTER", "Returns an intersection, with combined scores.", algebra::zinter),
     combining("ZDIFF", "Returns the members that only the first set has.", algebra::zdiff),
@@ -226,7 +224,11 @@ impl ZaddOptions {
 }
 
 /// Sends a plain `ZADD` as one write. With options, it is forwarded to the coordinator.
-pub(crate) fn zadd(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+pub(crate) fn zadd(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    let session = match via {
+        Via::Session(session) => session,
+        Via::Call(call) => return call.run(node, &|keys| zadd_on_coordinator(arguments, keys, node)),
+    };
     let options = match ZaddOptions::parse(arguments) {
         Ok(options) if options.is_plain() => options,
         Ok(_) => return call(arguments, session, node),
@@ -242,7 +244,7 @@ pub(crate) fn zadd(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<
     }
 }
 
-pub(crate) fn zadd_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+fn zadd_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let key = arguments.get(1);
     let options = ZaddOptions::parse(arguments)?;
     let pairs = options.pairs(arguments, node)?;
@@ -522,8 +524,11 @@ fn bzpopmax(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
     blocking::block_on_pop(arguments, session, node, "ZPOPMAX")
 }
 
-fn zmpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    blocking::multi_pop(ENDS, arguments, session, node)
+fn zmpop(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    match via {
+        Via::Session(session) => blocking::multi_pop(ENDS, arguments, session, node),
+        Via::Call(call) => call.run(node, &|keys| zmpop_on_coordinator(arguments, keys, node)),
+    }
 }
 
 fn bzmpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -540,6 +545,6 @@ fn zrandmember(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>
     })
 }
 
-fn zscan(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    scan(arguments, session, node, Collection::Sorted)
+fn zscan(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    scan(arguments, via, node, Collection::Sorted)
 }

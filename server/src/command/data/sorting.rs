@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use replica::{Answer, ByteString, CellId, CellKind, Found, Namespace, Operation, Read, Request};
+use replica::{Answer, ByteString, CellId, CellKind, Found, Operation, Read, Request};
 
 use crate::acl::Access;
 use crate::command::authorize::may_read_all;
@@ -14,7 +14,6 @@ use crate::command::spec::access::KeyAccess;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{Command, ONE_KEY, READ_IN_TURN, WRITE_IN_TURN, on_connection};
 use crate::keyspace::dump::{Contents, Dump};
-use crate::keyspace::slots::rules::KeySet;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::{Arguments, parse_float};
@@ -258,35 +257,6 @@ fn elements(found: &Found) -> Option<Vec<Vec<u8>>> {
         }
         _ => None,
     }
-}
-
-/// Returns the keys that a command may use without naming them, outside the slot of those that it names.
-#[inline]
-pub(crate) fn unnamed_keys(
-    command: &Command,
-    arguments: &Arguments<'_>,
-    database: Namespace,
-    node: &Node,
-) -> Option<KeySet> {
-    if command.has(Flags::ALL_KEYS) {
-        return Some(if command.name == "FLUSHALL" { KeySet::All } else { KeySet::Database(database) });
-    }
-    (command.name.starts_with("SORT") && reads_other_slots(arguments, database, node))
-        .then_some(KeySet::Database(database))
-}
-
-/// Returns whether a `SORT` may read keys outside its own slot. A hash tag before the `*` fixes a pattern's slot.
-pub(crate) fn reads_other_slots(arguments: &Arguments<'_>, database: Namespace, node: &Node) -> bool {
-    let is_elsewhere = |pattern: &[u8]| {
-        let Some(star) = pattern.iter().position(|byte| *byte == b'*') else { return false };
-        let open = pattern[..star].iter().position(|byte| *byte == b'{');
-        let has_tag = open.is_some_and(|open| pattern[open + 1..star].iter().position(|byte| *byte == b'}') > Some(0));
-        !has_tag || !node.slots.are_together_in(database, [arguments.get(1), pattern])
-    };
-    let indexes =
-        (2..arguments.len().saturating_sub(1)).filter(|at| arguments.is(*at, "BY") || arguments.is(*at, "GET"));
-    let is_sort = arguments.is(0, "SORT") || arguments.is(0, "SORT_RO");
-    is_sort && !node.slots.are_one_in(database) && indexes.map(|at| arguments.get(at + 1)).any(is_elsewhere)
 }
 
 /// Checks that applying each pattern to each element fits the command's memory budget.

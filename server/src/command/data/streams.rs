@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crdt::reading;
-use replica::{Answer, CellKind, CellState, Context, Found, Keys, Operation, Read, Request, Start};
+use replica::{Answer, CellKind, CellState, Context, Exposure, Found, Keys, Operation, Read, Request, Start};
 use tokio::time::Instant;
 
 use crate::acl::Access;
@@ -21,7 +21,7 @@ use crate::command::data::blocking::{parse_timeout_ms, pause, poll_interval};
 use crate::command::data::streams::writes::{xadd, xdel, xsetid, xtrim};
 use crate::command::limits::check_name;
 use crate::command::one_state;
-use crate::command::requests::{ask, read_kind, request, request_with};
+use crate::command::requests::{ask, read_at_once, read_kind, request, request_with};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
@@ -36,12 +36,12 @@ use crate::keyspace::stream::state::{self, Stream};
 use crate::keyspace::stream::{EntryId, unpack};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::direct::Via;
-use crate::request::error::{Refused, refusal};
+use crate::request::error::{Refused, refusal, refusal_of};
 use crate::request::flow::Step;
 use crate::request::session::{Scope, Session};
 use crate::request::session_clock::Seen;
 use crate::request::values::size;
+use crate::request::via::Via;
 use crate::resp::Reply;
 
 const GROUP: &str = "stream";
@@ -68,8 +68,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         .notifies(Events::Always("xsetid")),
     on_keys("XLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of entries.", xlen)
         .access(KeyAccess::All(Access::NONE)),
-    on_connection("XRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Returns the entries in a range of ids.", xrange),
-    on_connection("XREVRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Returns a range of entries, last first.", xrevrange),
+    on_keys("XRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Returns the entries in a range of ids.", xrange),
+    on_keys("XREVRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Returns a range of entries, last first.", xrevrange),
     on_connection(
         "XREAD",
         -4,
@@ -171,61 +171,79 @@ struct RangeRead {
 }
 
 impl RangeRead {
-    fn next_page(mut self, node: &Arc<Node>) -> Step {
-        if self.remaining == 0 || self.from > self.upto {
-            return Reply::Array(self.replies).into();
-        }
-        let count = u32::try_from(self.remaining).unwrap_or(u32::MAX).min(PAGE_ENTRIES);
+    fn page_entries(&self) -> u32 {
+        u32::try_from(self.remaining).unwrap_or(u32::MAX).min(PAGE_ENTRIES)
+    }
+
+    fn page_read(&self) -> Read {
+        let count = self.page_entries();
         let name = |id: Option<EntryId>| id.map(EntryId::name);
-        let read = if self.reverse {
+        if self.reverse {
             Read::Before { kind: CellKind::Entry, name: name(self.upto.next()).or(Some(state::NAME.into())), count }
         } else {
             Read::After { kind: CellKind::Entry, name: name(self.from.previous()), count }
-        };
-        let page_request = request_with(self.scope, node, &self.key, Operation::Read(read));
-        Step::ask_one(page_request, move |answer, node| {
-            let found = match answer {
-                Answer::Found(found) if found.kind.is_none_or(|kind| kind == CellKind::Entry) => found,
-                Answer::Found(_) => return Reply::wrong_type().into(),
-                other => return refusal(&other, node).into(),
-            };
-            let mut page: Vec<_> = entries(&found).collect();
-            let is_last = page.len() < count as usize;
-            if self.reverse {
-                page.reverse();
-            }
-            for (id, cell) in &page {
-                if self.remaining == 0 || !(self.from..=self.upto).contains(id) {
-                    self.remaining = 0;
-                    break;
-                }
-                if self.reverse {
-                    self.replies.extend(entry_replies(*id, cell).rev());
-                } else {
-                    self.replies.extend(entry_replies(*id, cell));
-                }
-                self.remaining -= 1;
-            }
-            let reached = page.last().map(|(id, _)| *id).filter(|_| !is_last);
-            match reached.and_then(|id| if self.reverse { id.previous() } else { id.next() }) {
-                Some(beyond) if self.reverse => self.upto = beyond,
-                Some(beyond) => self.from = beyond,
-                None => return Reply::Array(self.replies).into(),
-            }
-            self.next_page(node)
+        }
+    }
+
+    fn first_page(self, mut via: Via<'_>, node: &Arc<Node>) -> Step {
+        match read_at_once(&mut via, node, &self.key, Exposure::Events, &self.page_read()) {
+            Some(Ok(found)) => self.add_page(&found, node),
+            Some(Err(failure)) => refusal_of(&failure, node).into(),
+            None => self.next_page(node),
+        }
+    }
+
+    fn next_page(self, node: &Arc<Node>) -> Step {
+        if self.remaining == 0 || self.from > self.upto {
+            return Reply::Array(self.replies).into();
+        }
+        let page_request = request_with(self.scope, node, &self.key, Operation::Read(self.page_read()));
+        Step::ask_one(page_request, move |answer, node| match answer {
+            Answer::Found(found) => self.add_page(&found, node),
+            other => refusal(&other, node).into(),
         })
+    }
+
+    fn add_page(mut self, found: &Found, node: &Arc<Node>) -> Step {
+        if found.kind.is_some_and(|kind| kind != CellKind::Entry) {
+            return Reply::wrong_type().into();
+        }
+        let mut page: Vec<_> = entries(found).collect();
+        let is_last = page.len() < self.page_entries() as usize;
+        if self.reverse {
+            page.reverse();
+        }
+        for (id, cell) in &page {
+            if self.remaining == 0 || !(self.from..=self.upto).contains(id) {
+                self.remaining = 0;
+                break;
+            }
+            if self.reverse {
+                self.replies.extend(entry_replies(*id, cell).rev());
+            } else {
+                self.replies.extend(entry_replies(*id, cell));
+            }
+            self.remaining -= 1;
+        }
+        let reached = if is_last { None } else { page.last().map(|(id, _)| *id) };
+        match reached.and_then(|id| if self.reverse { id.previous() } else { id.next() }) {
+            Some(beyond) if self.reverse => self.upto = beyond,
+            Some(beyond) => self.from = beyond,
+            None => return Reply::Array(self.replies).into(),
+        }
+        self.next_page(node)
     }
 }
 
-fn xrange(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    range(arguments, session, node, false).unwrap_or_else(|refused| refused.into_step(node))
+fn xrange(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    range(arguments, via, node, false).unwrap_or_else(|refused| refused.into_step(node))
 }
 
-fn xrevrange(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    range(arguments, session, node, true).unwrap_or_else(|refused| refused.into_step(node))
+fn xrevrange(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    range(arguments, via, node, true).unwrap_or_else(|refused| refused.into_step(node))
 }
 
-fn range(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, reverse: bool) -> Result<Step, Refused> {
+fn range(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>, reverse: bool) -> Result<Step, Refused> {
     let (from, upto) = if reverse { (3, 2) } else { (2, 3) };
     let from = bound(arguments.get(from), 0)?;
     let upto = bound(arguments.get(upto), u64::MAX)?;
@@ -237,19 +255,12 @@ fn range(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, reverse
     let key = arguments.get(1).to_vec();
     check_name(node, &key)?;
     if remaining == 0 || from > upto {
-        return Ok(read_kind(
-            Via::Session(session),
-            node,
-            &key,
-            Read::Summary,
-            CellKind::Entry,
-            move |found| match found.kind {
-                Some(_) if remaining == 0 => Reply::NullArray,
-                _ => Reply::Array(Vec::new()),
-            },
-        ));
+        return Ok(read_kind(via, node, &key, Read::Summary, CellKind::Entry, move |found| match found.kind {
+            Some(_) if remaining == 0 => Reply::NullArray,
+            _ => Reply::Array(Vec::new()),
+        }));
     }
-    Ok(RangeRead { key, scope: session.scope(), from, upto, reverse, remaining, replies: Vec::new() }.next_page(node))
+    Ok(RangeRead { key, scope: via.scope(), from, upto, reverse, remaining, replies: Vec::new() }.first_page(via, node))
 }
 
 /// Parses `-`, `+`, an id, or an exclusive `(id`. An id without a sequence number gets `seq`: the lowest for a start,

@@ -18,15 +18,14 @@ use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
     ALL_KEYS, COUNTED_PAIRS, Command, ONE_KEY, OnKeys, PAIRS, READ, READ_FAST, REMOVE_FAST, WRITE, WRITE_FAST,
-    on_connection, on_coordinator, on_keys,
+    on_coordinator, on_keys,
 };
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
-use crate::request::direct::Via;
 use crate::request::error::{Done, Refused, refusal_of};
 use crate::request::flow::Step;
-use crate::request::session::Session;
 use crate::request::values::{exists, string, winner};
+use crate::request::via::Via;
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "string";
@@ -49,8 +48,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Returns a string's value; among siblings, every node picks the same one.",
         get,
     ),
-    on_connection("SET", -3, WRITE, ONE_KEY, GROUP, "Sets a value, replacing the coordinator's siblings.", set)
-        .and_on_coordinator(set_on_coordinator)
+    on_keys("SET", -3, WRITE, ONE_KEY, GROUP, "Sets a value, replacing the coordinator's siblings.", set)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .access(KeyAccess::ByArguments(access::of_set))
@@ -162,11 +160,19 @@ fn strlen(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
 }
 
 /// Sends a plain `SET` as one write. With options, it is forwarded to the coordinator.
-fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn set(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    let session = match via {
+        Via::Session(session) => session,
+        Via::Call(call) => return call.run(node, &|keys| set_on_coordinator(arguments, keys, node)),
+    };
     if arguments.len() > 3 {
         // A syntax error needs no coordinator.
-        let refused = (!node.is_standalone()).then(|| SetOptions::parse(arguments, 3).err()).flatten();
-        return refused.map_or_else(|| call(arguments, session, node), Step::from);
+        if !node.is_standalone()
+            && let Err(refused) = SetOptions::parse(arguments, 3)
+        {
+            return refused.into();
+        }
+        return call(arguments, session, node);
     }
     if let Err(refused) = check_value(node, arguments.get(2)) {
         return refused.into();

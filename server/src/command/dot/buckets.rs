@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 use replica::{ByteString, Capabilities, MAX_DECISION_NAME_BYTES, QuorumKind, Undecided};
 
+use crate::cold;
 use crate::command::dot::{named, slot_buckets};
 use crate::command::feed_reader::started_feed;
 use crate::command::slot_moves::{self, Edit, Unmoved};
@@ -47,7 +48,7 @@ fn run(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
         ("GET", 3) => Ok(node.buckets.of(arguments.get(2)).map_or(Reply::Null, |bucket| describe(&bucket, node))),
         ("LIST", 2) => {
             let mut all: Vec<Bucket> = node.buckets.all().to_vec();
-            all.sort_by(|one, other| one.prefix.cmp(&other.prefix));
+            cold::sort_by(&mut all, &|one, other| one.prefix.cmp(&other.prefix));
             Ok(Reply::Array(all.iter().map(|bucket| describe(bucket, node)).collect()))
         }
         ("DEL", 3) if node.slots.bucket(arguments.get(2)) != BucketSlot::default() => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crdt::reading;
 use crdt::rules::Ttls;
 use replica::{
-    Answer, ByteString, CellId, CellKind, CellState, Found, Keys, Namespace, Observed, Operation, Read, Write,
+    Answer, ByteString, CellId, CellKind, CellState, Exposure, Found, Keys, Namespace, Observed, Operation, Read, Write,
 };
 use tokio::time::Instant;
 
@@ -17,21 +17,21 @@ use crate::command::data::json;
 use crate::command::data::keys::{KeyFilter, scan_keys};
 use crate::command::dot::{explain, modes, named};
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_member, check_name, check_value};
-use crate::command::requests::{call, read, read_then, request};
+use crate::command::requests::{call, read, read_first, request};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
-use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, WRITE, on_connection, on_coordinator};
+use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, WRITE, on_connection, on_coordinator, on_keys};
 use crate::keyspace::merge_report::{dot_name, type_name};
 use crate::keyspace::slots::Footprint;
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
-use crate::request::direct::Via;
 use crate::request::error::{Done, refusal};
 use crate::request::flow::Step;
 use crate::request::session::Session;
 use crate::request::session_clock::Seen;
 use crate::request::values::of_kind;
+use crate::request::via::Via;
 use crate::resp::{Reply, parse_integer};
 
 /// The approximate wire size of a cell's removal, without its key and name.
@@ -42,7 +42,7 @@ const MAX_VALUES: usize = 4_096;
 const MAX_INTERVALS: usize = 1 << 20;
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_connection(
+    on_keys(
         "DOT.GET",
         -2,
         &["readonly"],
@@ -51,7 +51,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "key [FIELD f | MEMBER m | PATH p]: returns the siblings, and the causal context that replaces them. Of a document, as JSON.SIBLINGS.",
         get,
     ),
-    on_connection(
+    on_keys(
         "DOT.SET",
         -4,
         &["write", "denyoom"],
@@ -59,8 +59,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "dot",
         "key context value [ALSO n value ..] [FIELD f] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL] [IFCURRENT] [XX]: replaces exactly the siblings that the context covers.",
         set,
-    )
-    .and_on_coordinator(set_on_coordinator).notifies(Events::Custom(events::dot_set)),
+    ).notifies(Events::Custom(events::dot_set)),
     on_connection(
         "DOT.DEL",
         -3,
@@ -97,7 +96,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "cursor [MATCH p] [COUNT n]: returns a page of the keys that have siblings or several types.",
         conflicts,
     ).categories(&["dot", "keyspace", "read", "dangerous", "slow"]),
-    on_connection("DOT.TYPES", 2, &["readonly", "fast"], ONE_KEY, "dot", "key: returns all types of the key, starting with the one that commands see.", types).access(KeyAccess::All(Access::NONE)),
+    on_keys("DOT.TYPES", 2, &["readonly", "fast"], ONE_KEY, "dot", "key: returns all types of the key, starting with the one that commands see.", types).access(KeyAccess::All(Access::NONE)),
     on_connection("DOT.EXPLAIN", 2, &["readonly"], ONE_KEY, "dot", "key: returns the key's owners and the state of each replica.", explain::run).access(KeyAccess::All(Access::NONE)),
     on_connection(
         "DOT.MODE",
@@ -178,18 +177,18 @@ fn options(arguments: &Arguments<'_>, from: usize, node: &Node) -> Result<Option
     Ok(options)
 }
 
-fn get(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn get(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     if arguments.len() == 4 && arguments.is(2, "PATH") {
-        return json::reads::read_siblings(arguments.get(1), Some(arguments.get(3)), session.scope(), node);
+        return json::reads::read_siblings(arguments.get(1), Some(arguments.get(3)), via.scope(), node);
     }
     let cell = match options(arguments, 2, node).and_then(Options::only_cell) {
         Ok(cell) => cell,
         Err(refused) => return refused.into(),
     };
     let key = arguments.get(1).to_vec();
-    let scope = session.scope();
-    let get_request = request(session, node, &key, Operation::Read(Read::Cells(either_member(&cell))));
-    read_then(get_request, node, move |found, node| match (found.kind, cell.kind) {
+    let scope = via.scope();
+    let read = Read::Cells(either_member(&cell));
+    read_first(via, node, arguments.get(1), Exposure::Events, read, move |found, node| match (found.kind, cell.kind) {
         (Some(CellKind::Document), CellKind::Value) => json::reads::read_siblings(&key, None, scope, node),
         _ => siblings_reply(&found, &node.slots.token_name(scope.database, &key), &cell_for_type(cell, &found), node)
             .into(),
@@ -253,7 +252,11 @@ fn siblings(live: &replica::Cell, cell: &CellId, node: &Node) -> Vec<Reply> {
     found.map(|sibling| describe(Reply::bulk(sibling.value.into_owned()), sibling.dot, sibling.at)).collect()
 }
 
-fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn set(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    let session = match via {
+        Via::Session(session) => session,
+        Via::Call(call) => return call.run(node, &|keys| set_on_coordinator(arguments, keys, node)),
+    };
     match DotSet::parse(arguments, session.database, node) {
         // The value and its TTL must be one batch on the coordinator.
         Ok(DotSet { expires: Some(_), .. }) => call(arguments, session, node),
@@ -420,8 +423,8 @@ fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     Ok(Reply::Array(vec![seal_written(&written, (key, &cell), keys, node), Reply::Integer(1)]))
 }
 
-fn types(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    read(Via::Session(session), node, arguments.get(1), Read::Summary, |found| {
+fn types(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    read(via, node, arguments.get(1), Read::Summary, |found| {
         Reply::Array(found.kinds().map(|kind| Reply::copied(type_name(kind).as_bytes())).collect())
     })
 }

@@ -7,10 +7,9 @@ use replica::{Keys, QuorumKind, Write};
 
 use crate::acl::Access;
 use crate::command::limits::require_documents;
-use crate::command::requests::read_on_coordinator;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
-use crate::command::spec::{Command, ONE_KEY, READ, WRITE, on_coordinator};
+use crate::command::spec::{Command, ONE_KEY, READ, WRITE, on_coordinator, read_on_coordinator};
 use crate::keyspace::document::{Absence, OpenDocument, absence};
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;

@@ -7,8 +7,9 @@ use replica::{ByteString, Capabilities, CellKind, Keys};
 use crate::command::data::cells::{self, KINDS};
 use crate::command::data::keys::{KeyFilter, scan_keys};
 use crate::command::dot::named;
-use crate::command::requests::read_on_coordinator;
-use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, READ, WRITE, on_connection, on_coordinator};
+use crate::command::spec::{
+    Command, IN_TURN, NO_KEYS, ONE_KEY, READ, WRITE, on_connection, on_coordinator, read_on_coordinator,
+};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::Done;

@@ -8,6 +8,7 @@ use replica::{
     View,
 };
 
+use crate::cold;
 use crate::command::dot::{named, text};
 use crate::command::requests::request;
 use crate::command::spec::subcommands;
@@ -229,7 +230,7 @@ fn describe_plan(proposal: &Proposal, view: &View, sizes: &Sizes, common: &BTree
     let bytes =
         |of: &dyn Fn(&Move) -> bool| total_bytes(plan.moves.iter().filter(|it| of(it)).map(|it| it.partition), sizes);
     let count = |of: &dyn Fn(&Move) -> bool| Reply::count(plan.moves.iter().filter(|it| of(it)).count());
-    let every = proposal.load_before.keys().chain(plan.load.keys()).collect::<BTreeSet<_>>();
+    let every: BTreeSet<_> = cold::collect(proposal.load_before.keys().chain(plan.load.keys()));
     let nodes = every.into_iter().map(|id| {
         let (fair, owned) = plan.load.get(id).copied().unwrap_or_default();
         let role = proposal.layout.roles.get(id);

@@ -6,6 +6,7 @@ use replica::{Answer, ByteString, Failure, Namespace, Operation, Write};
 
 use crate::clients::Client;
 use crate::command::requests::{RequestOptions, call_across, call_on_stored, with_script_timeout};
+use crate::command::rounds::Caller;
 use crate::command::slot_moves::gather;
 use crate::keyspace::slots::Footprint;
 use crate::node::Node;
@@ -130,11 +131,11 @@ impl OneSlotCall {
                 let _ = sender.send(need);
                 Reply::Null.into()
             });
-            let (last, budget) = step.ask_replicas(Budget::of(node), seen.as_ref(), node).await;
-            match (unmet.try_recv(), last) {
-                (Ok(unmet), _) => need = unmet,
-                (_, Step::Reply(reply)) => return Ok(budget.finish(reply)),
-                _ => unreachable!("a call ends with one reply"),
+            let caller = Caller { seen: seen.as_ref(), ..Caller::default() };
+            let reply = step.run_to_reply(caller, Budget::of(node), node).await;
+            match unmet.try_recv() {
+                Ok(unmet) => need = unmet,
+                Err(_) => return Ok(reply),
             }
             // The coordinator may be ahead of this node, or behind it.
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;

@@ -9,16 +9,17 @@ use serde_bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::command::authorize::{self, check_in_script};
-use crate::command::data::sorting::unnamed_keys;
+use crate::command::execute::execute_resolved;
 use crate::command::limits::check_value;
 use crate::command::monitoring;
+use crate::command::reach::unnamed_keys;
 use crate::command::scripting::called::CallStats;
 use crate::command::scripting::errors::message;
 use crate::command::scripting::limits::{self, Stop};
 use crate::command::scripting::values::to_lua;
 use crate::command::scripting::{Allowed, Script};
 use crate::command::spec::flags::Flags;
-use crate::command::spec::registry::{find, reentry, resolve};
+use crate::command::spec::registry::{find, resolve};
 use crate::command::spec::{Command, NO_KEYS, REDIS_VERSION, REDIS_VERSION_NUMBER};
 use crate::keyspace::scripts::sha1_hex;
 use crate::node::Node;
@@ -167,7 +168,7 @@ impl<'r, 'a, 's> Commands<'r, 'a, 's> {
         }
         // The reply moves into the interpreter, whose own limit counts it from then on.
         let held_bytes = keys.charged_bytes();
-        let reply = (reentry().execute_resolved)(command, arguments, keys, node);
+        let reply = execute_resolved(command, arguments, keys, node);
         let reply = reply.and_then(|reply| Ok(keys.set_charged_bytes(held_bytes).map(|()| reply)?));
         let has_failed = reply.as_ref().is_ok_and(Reply::is_error);
         self.called.record(command.stats_index_for(arguments), started.elapsed(), has_failed);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use replica::{ByteString, Keys};
+use replica::ByteString;
 
 use crate::acl::Access;
 use crate::command::scripting::registration::{functions_of, is_plain_name};
@@ -10,26 +10,24 @@ use crate::command::scripting::shebang::header;
 use crate::command::scripting::{GROUP, KEYS, call_script};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::subcommands;
-use crate::command::spec::{Command, NO_KEYS, on_connection};
+use crate::command::spec::{Command, NO_KEYS, on_connection, on_keys};
 use crate::glob;
 use crate::keyspace::functions::{Function, Library, name_of};
 use crate::keyspace::rdb::{self, output::libraries_payload};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::error::Done;
 use crate::request::flow::Step;
 use crate::request::session::Session;
+use crate::request::via::Via;
 use crate::resp::Reply;
 
 const FCALL: &[&str] = &["write", "denyoom", "noscript"];
 
 pub(in crate::command) static COMMANDS: &[Command] = &[
-    on_connection("FCALL", -3, FCALL, KEYS, GROUP, "Calls a library function on its keys' coordinator.", fcall)
-        .and_on_coordinator(unknown)
+    on_keys("FCALL", -3, FCALL, KEYS, GROUP, "Calls a library function on its keys' coordinator.", fcall)
         .access(KeyAccess::All(Access::BOTH))
         .categories(&["scripting", "slow"]),
-    on_connection("FCALL_RO", -3, &["readonly", "noscript"], KEYS, GROUP, "Calls a read-only library function.", fcall)
-        .and_on_coordinator(unknown)
+    on_keys("FCALL_RO", -3, &["readonly", "noscript"], KEYS, GROUP, "Calls a read-only library function.", fcall)
         .access(KeyAccess::All(Access::READ))
         .categories(&["scripting", "slow"]),
     on_connection(
@@ -73,7 +71,9 @@ pub(super) fn inline_library(command: &mut [ByteString], node: &Node) {
     }
 }
 
-fn fcall(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn fcall(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    // A known function reaches its keys as an `EVAL` of its library.
+    let Via::Session(session) = via else { return not_found().into() };
     let Some((_, function)) = find(&node.functions.all(), arguments.get(1)) else { return not_found().into() };
     if arguments.is(0, "FCALL_RO") && !function.flags.iter().any(|flag| flag == "no-writes") {
         return Reply::error("ERR Can not execute a script with write flag using *_ro command.").into();
@@ -84,11 +84,6 @@ fn fcall(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
     let mut list = arguments.to_kept();
     inline_library(&mut list, node);
     call_script(&Arguments::kept(&list), session, node)
-}
-
-/// An `FCALL` reaches the coordinator unchanged only if the client's node did not know the function.
-fn unknown(_: &Arguments<'_>, _: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    Err(not_found().into())
 }
 
 fn function(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mlua::{Value, Variadic};
 
+use crate::cold;
 use crate::command::scripting::errors::caught_message;
 use crate::command::scripting::interpreter::Interpreter;
 use crate::command::scripting::shebang::FLAGS;
@@ -85,7 +86,7 @@ pub(super) fn functions_of(source: &[u8], limit: Duration) -> Result<Vec<Functio
     };
     let loaded = Interpreter::new().and_then(|interpreter| interpreter.load_library(source, limit, register));
     let mut functions = functions.into_inner();
-    functions.sort();
+    cold::sort(&mut functions);
     match loaded {
         Ok(()) if functions.is_empty() => Err(Reply::error("ERR No functions registered")),
         Ok(()) => Ok(functions),

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-use replica::{Failure, Keys};
+use replica::{Answer, Failure, Keys, Request};
 
 use crate::command::spec::{Command, OnConnection, subcommands};
 use crate::node::Node;
@@ -39,13 +39,9 @@ pub(crate) struct Reentry {
     pub(crate) run_inner: OnConnection,
     /// Starts a checked command of a cross-slot transaction.
     pub(crate) start: fn(&Command, &Arguments<'_>, &mut Session, &Arc<Node>) -> Step,
-    /// Executes a forwarded command, or one of a script or transaction, on the coordinator.
-    pub(crate) execute: fn(&Arguments<'_>, &mut Keys<'_, '_>, &Arc<Node>) -> Result<Reply, Failure>,
-    /// As `execute`, for a command whose name, arity and permissions are checked.
-    pub(crate) execute_resolved: ExecuteResolved,
+    /// Answers the request of a command with several rounds, inside a script or transaction.
+    pub(crate) answer: fn(&Request, &mut Keys<'_, '_>, &Arc<Node>) -> Result<Answer, Failure>,
 }
-
-type ExecuteResolved = fn(&Command, &Arguments<'_>, &mut Keys<'_, '_>, &Arc<Node>) -> Result<Reply, Failure>;
 
 struct Registry {
     commands: Vec<&'static Command>,

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use replica::{Answer, ByteString, Namespace, Operation, PartitionId, Request};
 
-use crate::command::data::sorting::unnamed_keys;
 use crate::command::limits::check_name;
+use crate::command::reach::unnamed_keys;
 use crate::command::requests::{Conditional, pre_read_quorum, record_last_write, request_at, send_conditional};
 use crate::command::spec::registry::find;
 use crate::command::spec::registry::reentry;

@@ -14,11 +14,11 @@ use tokio::task::JoinHandle;
 use crate::acl::tokens::Grant;
 use crate::command::dispatch;
 use crate::command::dot::devices::device_session;
+use crate::command::rounds::Caller;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::node::rooms::RoomMembership;
 use crate::request::arguments::Arguments;
-use crate::request::flow::Step;
 use crate::resp::Reply;
 
 /// The name that a device gives an open document.
@@ -47,12 +47,12 @@ impl Device {
         let began = Instant::now();
         let argv = [command.into(), key.into(), ByteString(request)];
         let mut session = device_session(key, command == "DOT.PUSH", node);
-        let (step, _pass) = dispatch::begin_outside_moves(&Arguments::kept(&argv), &mut session, node).await;
-        let (step, _) = step.ask_replicas(Budget::of(node), None, node).await;
-        node.stats.calls.record(session.stats_index, began.elapsed(), !matches!(step, Step::Reply(Reply::Bulk(_))));
-        match step {
-            Step::Reply(Reply::Bulk(answer)) => answer.into(),
-            Step::Reply(Reply::Error(why)) => ProblemKind::Unavailable.because(why).to_answer(),
+        let (step, pass) = dispatch::begin_outside_moves(&Arguments::kept(&argv), &mut session, node).await;
+        let reply = step.run_to_reply(Caller { pass, ..Caller::default() }, Budget::of(node), node).await;
+        node.stats.calls.record(session.stats_index, began.elapsed(), !matches!(reply, Reply::Bulk(_)));
+        match reply {
+            Reply::Bulk(answer) => answer.into(),
+            Reply::Error(why) => ProblemKind::Unavailable.because(why).to_answer(),
             _ => ProblemKind::Unavailable.because("the coordinator has sent no answer").to_answer(),
         }
     }

@@ -9,11 +9,13 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use crdt::hub::json_change::Change;
 use crdt::hub::{Author, Lives, Part};
 use crdt::{Json, PathSegment};
 use replica::{Failure, Found, Keys};
 use serde_json::Value;
 
+use crate::cold;
 use crate::keyspace::document::{Document, Limit, failure};
 
 /// Visits the strings of a value in the order of their paths.
@@ -24,7 +26,7 @@ fn each_string<'v>(value: &'v Value, path: &mut Vec<PathSegment>, visit: &mut dy
         Value::Object(all) => all.iter().map(|(key, member)| (PathSegment::Name(key.clone()), member)).collect(),
         _ => return,
     };
-    inner.sort_by(|(one, _), (other, _)| one.cmp(other));
+    cold::sort_by(&mut inner, &|(one, _), (other, _)| one.cmp(other));
     for (segment, value) in inner {
         path.push(segment);
         each_string(value, path, visit);
@@ -33,7 +35,8 @@ fn each_string<'v>(value: &'v Value, path: &mut Vec<PathSegment>, visit: &mut dy
 }
 
 fn text_of(json: &Json) -> String {
-    let (value, texts) = (json.to_value(), BTreeSet::from_iter(json.paths_of_texts()));
+    let value = json.to_value();
+    let texts: BTreeSet<_> = cold::collect(json.paths_of_texts());
     let mut text = value.to_string();
     if !texts.is_empty() {
         each_string(&value, &mut Vec::new(), &mut |path, _| text.push(if texts.contains(path) { '\t' } else { ' ' }));
@@ -69,8 +72,11 @@ pub(crate) fn create(key: &[u8], text: &[u8], keys: &mut Keys<'_, '_>) -> Result
         });
     }
     let part = document.hub.edit(author, keys.now_ms(), |root| {
-        root.set(value.clone())?;
-        texts.iter().try_for_each(|(path, string)| root.at(path, |place| place.set_text(string)))
+        Change::Set(value.clone()).apply(&[], root)?;
+        for (path, string) in texts {
+            Change::SetText(string.to_owned()).apply(&path, root)?;
+        }
+        Ok(())
     });
     document.store(key, (author, part.map_err(failure)?), Limit::NONE, keys)?.map_err(failure)
 }

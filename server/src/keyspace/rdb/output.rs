@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn every_type_is_read_back_as_it_was_written() {
-        for seed in 0..60 {
+        for seed in seeds::range(60) {
             let rng = &mut fastrand::Rng::with_seed(seed);
             let list = Vec::from_iter((0..rng.usize(1..80)).map(|_| bytes(rng)));
             let fields = list.iter().map(|it| (it.clone(), bytes(rng), (seed % 2 == 0).then(|| rng.u64(1..1 << 46))));

@@ -5,6 +5,7 @@ use std::io::Read;
 
 use replica::ByteString;
 
+use crate::cold;
 use crate::keyspace::dump::Contents;
 use crate::keyspace::rdb::input::Input;
 use crate::keyspace::rdb::{Parsed, Unreadable, packed};
@@ -35,7 +36,7 @@ fn raw_id(input: &mut Input<impl Read>) -> Parsed<EntryId> {
 }
 
 pub(super) fn read<R: Read>(kind: u8, input: &mut Input<R>) -> Parsed<Contents> {
-    let entries: BTreeMap<EntryId, ByteString> = input.repeated(node)?.into_iter().flatten().collect();
+    let entries: BTreeMap<EntryId, ByteString> = cold::collect(input.repeated(node)?.into_iter().flatten());
     // Redis checks neither the length nor the last id against the entries, and some of its releases wrote wrong ones.
     input.length()?;
     let mut state = State { last: id(input)?, ..State::NONE };
@@ -108,7 +109,7 @@ fn group<R: Read>(kind: u8, input: &mut Input<R>, notes: &mut Notes) -> Parsed<(
         let id = raw_id(input)?;
         Ok((id, Delivery { at_ms: input.u64_le()?, times: input.length()?, consumer: ByteString::default() }))
     };
-    let mut pending: BTreeMap<EntryId, Delivery> = input.repeated(delivery)?.into_iter().collect();
+    let mut pending: BTreeMap<EntryId, Delivery> = cold::collect(input.repeated(delivery)?);
     input.repeated(|input| {
         let consumer = input.string()?;
         let seen_ms = input.u64_le()?;

@@ -10,6 +10,7 @@ use replica::{Actor, Decisions, NodeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::cold;
 use crate::keyspace::slots::rules::{Change, Rules};
 
 /// The names in the cluster metadata. They sort early, because on overflow the greatest names are dropped first.
@@ -150,11 +151,11 @@ pub(crate) fn restore_rules(kept: &[u8], decisions: &mut Decisions, by: Actor) {
 impl State {
     pub(crate) fn of(decisions: &Decisions) -> Self {
         let mut proposals: Vec<Proposal> = values(decisions, PROPOSAL);
-        proposals.sort_by_key(|proposal| proposal.ballot);
+        cold::sort_by(&mut proposals, &|one, other| one.ballot.cmp(&other.ballot));
         let votes = decisions.declared(VOTES).filter_map(|(node, vote)| Some((node, postcard::from_bytes(vote).ok()?)));
         let mut votes: Vec<(NodeId, Vote)> = votes.collect();
         // A node that has lost its disk may have two votes.
-        votes.sort_by_key(|(_, vote)| (vote.ballot, vote.stage));
+        cold::sort_by(&mut votes, &|one, other| (one.1.ballot, one.1.stage).cmp(&(other.1.ballot, other.1.stage)));
         Self {
             committed: values::<Committed>(decisions, RULES).into_iter().max_by_key(|it| (it.version, it.ballot)),
             proposals,

@@ -7,6 +7,8 @@ use crc::{Crc, Table};
 use replica::{ByteString, Namespace, PartitionId};
 use serde::{Deserialize, Serialize};
 
+use crate::cold;
+
 /// The slot of all gathered keys. It is also that of the empty key, and so of scripts that declare no key.
 pub(crate) const ONLY_SLOT: u16 = 0;
 
@@ -71,7 +73,7 @@ impl KeySet {
 
     /// Formats sets as the arguments of `DOT.SLOTS`, quoted for redis-cli.
     pub(crate) fn arguments<'s>(sets: impl IntoIterator<Item = &'s Self>) -> String {
-        let sets: BTreeSet<&Self> = sets.into_iter().collect();
+        let sets: BTreeSet<&Self> = cold::collect(sets);
         let mut words: Vec<String> = Vec::new();
         let mut is_in_prefixes = false;
         for set in sets {

@@ -5,21 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
-use replica::wal::Changes;
 use replica::{
     Action, Answer, Core, CrossCall, CrossJob, CrossJobResult, Crossed, Event, Failure, Operation, PartitionId,
     Request, RequestId, Write,
 };
-use smallvec::SmallVec;
 
-use crate::node::Node;
 use crate::node::mailbox::{ToWorker, worker_of};
 use crate::node::publish::{Effect, deferring_effects};
+use crate::node::shards::{AbortOnPanic, Shard, Shards};
 use crate::request::call::CrossSlot;
 use crate::runtime::worker::jobs::JOB_PERMITS;
-use crate::runtime::worker::shards::{Shard, Shards};
-use crate::runtime::worker::{AbortOnPanic, Worker, WorkerRef};
-use crate::storage::disk::core_disk::CoreDisk;
+use crate::runtime::worker::{Worker, WorkerRef};
 
 /// The pause before a call whose partitions belong to a job is tried again.
 const RETRY_DELAY: Duration = Duration::from_millis(1);
@@ -47,24 +43,6 @@ fn lock<'s>(shards: &'s Shards, workers: &[usize]) -> Vec<MutexGuard<'s, Shard>>
     workers.iter().filter_map(|worker| locked.remove(worker)).collect()
 }
 
-impl Node {
-    /// Tells clients of the changes of a cross-slot call. The logs of several workers go to the disk at once, atomically.
-    pub(super) fn commit_across(&self, workers: &[usize], locked: &mut [MutexGuard<'_, Shard>], writer: Option<u64>) {
-        for (worker, shard) in workers.iter().zip(locked.iter()) {
-            self.memory.note(*worker, shard.core.usage());
-        }
-        let changes: SmallVec<[_; 4]> = locked.iter_mut().map(|shard| shard.core.take_changes()).collect();
-        changes.iter().for_each(|changes| self.wake(*changes));
-        self.tracking.note_keys(changes.into_iter().flat_map(Changes::keys), writer);
-        // Batches that the call has only read from may be waiting too, and must not be flushed after its own.
-        if locked.len() > 1
-            && let Some(piece) = CoreDisk::atomic_piece(locked.iter_mut().map(|shard| shard.parts()))
-        {
-            self.peers.after_sending(move || piece.submit());
-        }
-    }
-}
-
 impl Worker {
     /// Starts a cross-slot call. If it cannot be executed at once, it is queued.
     pub(super) fn start_cross_slot(&mut self, id: RequestId, mut request: Request, client: Option<u64>) {
@@ -75,7 +53,7 @@ impl Worker {
         let others = partitions.iter().map(|partition| worker_of(*partition, self.node.workers()));
         let others: BTreeSet<usize> = others.filter(|worker| *worker != self.index).collect();
         let workers = [self.index].into_iter().chain(others).collect();
-        let locate = Arc::clone(&self.locate);
+        let locate = Arc::clone(&self.shared.locate);
         let call = CrossCall { id, call: call[..].into(), partitions, quorum: request.quorum, locate };
         self.attempt(PendingCall { call, request, client, workers, may_be_job: true, job: None }, None);
     }

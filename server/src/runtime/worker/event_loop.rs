@@ -16,10 +16,9 @@ use crate::error::Error;
 use crate::net::arrival::Accepted;
 use crate::node::Node;
 use crate::node::mailbox::{FromPeer, ToWorker};
+use crate::node::shards::{Shard, Shards};
 use crate::node::slot_moves::DRAIN_POLL_TIME;
-use crate::os::clock;
 use crate::runtime::worker::settings::{cache_bytes, limit_process_memory, settings, waiting_limit_bytes};
-use crate::runtime::worker::shards::{Shard, Shards};
 use crate::runtime::worker::{TURN_MESSAGES, Waiter, Worker, WorkerRef};
 use crate::storage::disk::Progress;
 
@@ -230,7 +229,7 @@ impl WorkerRef {
 
     fn tick(&self) {
         let worker = &mut *self.0.borrow_mut();
-        worker.wall_clock = (Instant::now(), clock::wall());
+        worker.shared.clock.refresh();
         worker.ticks += 1;
         if worker.index == 0 {
             limit_process_memory(&worker.node);
@@ -309,7 +308,7 @@ impl Worker {
             let Shard { core, disk, .. } = &mut *shard;
             let evictable = self.node.config.eviction().evictable();
             let outcome = core.evict_from(evictable, now, (partition, &key), &disk.store, &mut self.actions);
-            self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.jobs, None);
+            self.backlog_bytes = shard.commit(self.index, &self.node, &mut self.jobs, None);
             drop(shard);
             self.perform_actions();
             evicted += usize::from(outcome != Evicted::Nothing);

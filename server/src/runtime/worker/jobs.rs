@@ -6,8 +6,8 @@ use replica::JobResult;
 use tokio::sync::Semaphore;
 
 use crate::node::publish::{Effect, deferring_effects};
-use crate::runtime::worker::shards::Shard;
-use crate::runtime::worker::{AbortOnPanic, Worker, WorkerRef};
+use crate::node::shards::{AbortOnPanic, Shard};
+use crate::runtime::worker::{Worker, WorkerRef};
 
 /// Limits the jobs of all workers that run at once: each may use the memory of a whole command.
 pub(super) static JOB_PERMITS: Semaphore = Semaphore::const_new(2);
@@ -52,7 +52,7 @@ impl Worker {
             effects.into_iter().for_each(|effect| effect(&self.node));
         }
         self.node.memory.note(self.index, core.usage());
-        self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.jobs, writer);
+        self.backlog_bytes = shard.commit(self.index, &self.node, &mut self.jobs, writer);
         self.resume(shard, outcome.waiting);
     }
 }

@@ -1,4 +1,4 @@
-//! Runs the commands of a cluster that are [one request](Short). They wait in a slab, and their ids say where.
+//! The short route: the commands of a cluster that are [one request](Short). They wait in a slab, and their ids say where.
 //!
 //! Those for another worker's partitions go there in one message per connection and turn, and their results come back in one
 //! per turn.
@@ -14,7 +14,7 @@ use crate::node::mailbox::{ToWorker, worker_of};
 use crate::request::call::names_of;
 use crate::request::short::Short;
 use crate::resp::Reply;
-use crate::runtime::worker::gather::InFlight;
+use crate::runtime::worker::in_flight::InFlight;
 use crate::runtime::worker::{Deferred, Worker, WorkerRef};
 
 /// Marks an id, whose next bits are the worker, and whose low half is the index in its slab.
@@ -93,10 +93,14 @@ impl Worker {
 
     #[inline]
     pub(super) fn start_short(&mut self, id: RequestId, request: Box<Request>, at: Instant) {
-        match self.excess_backlog().filter(|_| matches!(request.operation, Operation::Write(_))) {
-            Some(backlog_bytes) => self.answer(id, Answer::Failed(Failure::Busy { backlog_bytes })),
-            None if self.node.slots.refuses(&request, names_of) => self.answer(id, Answer::Failed(Failure::NotAnOwner)),
-            None => drop(self.in_turn(self.now_at(at), None, |turn| turn.submit(id, request))),
+        if matches!(request.operation, Operation::Write(_))
+            && let Some(backlog_bytes) = self.excess_backlog()
+        {
+            self.answer(id, Answer::Failed(Failure::Busy { backlog_bytes }));
+        } else if self.node.slots.refuses(&request, names_of) {
+            self.answer(id, Answer::Failed(Failure::NotAnOwner));
+        } else {
+            self.in_turn(self.now_at(at), None, |turn| turn.submit(id, request));
         }
     }
 

@@ -18,6 +18,7 @@ use fjall::compaction::Leveled;
 use fjall::config::PartitioningPolicy;
 use fjall::{AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions};
 
+use crate::cold;
 use crate::storage::engine::fjall::manifest::Manifest;
 use crate::storage::engine::high_water::Entry;
 use crate::storage::engine::{
@@ -201,7 +202,7 @@ fn journals_in(records: &Path) -> Result<Vec<(u64, PathBuf)>, EngineError> {
             found.push((id, path));
         }
     }
-    found.sort();
+    cold::sort(&mut found);
     Ok(found)
 }
 

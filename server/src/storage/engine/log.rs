@@ -12,6 +12,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
+use crate::cold;
 use crate::storage::engine::high_water::Ledger;
 use crate::storage::engine::log::format::{Frame, Item, items};
 use crate::storage::engine::log::replay::{Replayed, Replaying, replay};
@@ -50,7 +51,7 @@ impl Segment {
         for entry in std::fs::read_dir(folder)? {
             segments.extend(entry?.file_name().to_str().and_then(parse_name));
         }
-        segments.sort_unstable();
+        cold::sort(&mut segments);
         Ok(segments)
     }
 

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use super::{Findings, NodeReport};
 
+use crate::cold;
+
 /// The free-space thresholds, as a fraction of the disk and in bytes.
 const SPACE_WARN: (f64, u64) = (0.15, 4 << 30);
 const SPACE_FAIL: (f64, u64) = (0.03, 512 << 20);
@@ -85,7 +87,7 @@ fn check_syncs(name: &str, directory: &Path, findings: &mut Findings) {
             ));
         }
     };
-    times.sort_unstable();
+    cold::sort(&mut times);
     let median = times[times.len() / 2];
     let longest = times[times.len() - 1];
     let text = format!(

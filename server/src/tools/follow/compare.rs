@@ -2,6 +2,7 @@
 
 use redis_protocol::resp2::types::OwnedFrame;
 
+use crate::cold;
 use crate::error::Error;
 use crate::keyspace::dump::{Contents, Dump};
 use crate::keyspace::rdb;
@@ -30,13 +31,13 @@ fn normalized(mut dump: Dump, until_ms: u64) -> Option<Dump> {
     let survives = |at_ms: &Option<u64>| at_ms.is_none_or(|at_ms| at_ms > until_ms);
     if let Contents::ExpiringHash(fields) = &mut dump.contents {
         fields.retain(|(.., at_ms)| survives(at_ms));
-        fields.sort();
+        cold::sort(fields);
         dump.contents = Contents::hash(Some(std::mem::take(fields)).filter(|fields| !fields.is_empty())?);
     }
     match &mut dump.contents {
-        Contents::Set(members) => members.sort(),
-        Contents::Hash(fields) => fields.sort(),
-        Contents::Sorted(members) => members.sort_by(|x, y| x.0.cmp(&y.0)),
+        Contents::Set(members) => cold::sort(members),
+        Contents::Hash(fields) => cold::sort(fields),
+        Contents::Sorted(members) => cold::sort_by(members, &|x, y| x.0.cmp(&y.0)),
         Contents::Stream(cells) => cells.retain(|(name, _)| EntryId::from_name(&name.0).is_some()),
         _ => {}
     }

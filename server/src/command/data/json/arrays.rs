@@ -15,7 +15,7 @@ use crate::command::data::json::{Change, by_protocol, child, resp3_len, update};
 use crate::command::limits::parse_json;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
-use crate::command::spec::{Command, ONE_KEY, REMOVE, WRITE, on_connection};
+use crate::command::spec::{Command, ONE_KEY, REMOVE, WRITE, on_keys};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
@@ -44,16 +44,14 @@ pub(crate) static COMMANDS: &[Command] = &[
         "key path index json [json ..]: inserts into arrays before an index.",
         insert,
     ),
-    on_connection(
+    on_keys(
         "JSON.ARRPOP",
         -2,
         REMOVE,
         ONE_KEY,
         "json",
         "key [FORMAT STRINGS | EXPAND1 | EXPAND] [path [index]]: removes and returns an element of arrays, by default the last.",
-        by_protocol,
-    )
-    .and_on_coordinator(pop)
+        |arguments, via, node| by_protocol(pop, arguments, via, node))
     .access(KeyAccess::All(Access::BOTH))
     .notifies(Events::IfWritten("json.arrpop")),
     editing(

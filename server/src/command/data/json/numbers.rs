@@ -12,14 +12,16 @@ use crate::command::data::json::{Change, Plan, by_protocol, existing, is_resp3, 
 use crate::command::limits::parse_json;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
-use crate::command::spec::{Command, ONE_KEY, WRITE, on_connection};
+use crate::command::spec::{Command, ONE_KEY, WRITE, on_keys};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::Done;
 use crate::resp::Reply;
 
 const fn arithmetic((name, event): (&'static str, &'static str), summary: &'static str) -> Command {
-    let row = on_connection(name, -4, WRITE, ONE_KEY, "json", summary, by_protocol).and_on_coordinator(compute);
+    let row = on_keys(name, -4, WRITE, ONE_KEY, "json", summary, |arguments, via, node| {
+        by_protocol(compute, arguments, via, node)
+    });
     row.access(KeyAccess::All(Access::BOTH)).notifies(Events::IfWritten(event))
 }
 

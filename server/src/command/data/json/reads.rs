@@ -8,12 +8,15 @@ use crdt::{AwMap, Json};
 use replica::{Answer, ByteString, Keys, Operation, Read};
 use serde_json::Value;
 
+use crate::cold;
 use crate::command::data::json::format::{Format, nested};
 use crate::command::data::json::path::{Path, text_of};
 use crate::command::data::json::{by_protocol, is_resp3, no_such_key, open, primitive, resp3_len, type_of};
 use crate::command::limits::check_name;
-use crate::command::requests::{forward_read_at, read_on_coordinator, read_then, request_with};
-use crate::command::spec::{ALL_BUT_LAST, Command, KeySpec, ONE_KEY, OnCoordinator, READ, on_connection};
+use crate::command::requests::{read_then, request_with};
+use crate::command::spec::{
+    ALL_BUT_LAST, Command, KeySpec, ONE_KEY, OnCoordinator, READ, on_connection, on_keys, read_on_coordinator,
+};
 use crate::keyspace::document::measure;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -32,27 +35,25 @@ pub(super) const fn reading(name: &'static str, arity: i64, summary: &'static st
 }
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_connection(
+    on_keys(
         "JSON.GET",
         -2,
         READ,
         ONE_KEY,
         "json",
         "key [INDENT s] [NEWLINE s] [SPACE s] [FORMAT STRING | EXPAND1 | EXPAND] [path ..]: returns values as JSON, or in RESP3.",
-        by_protocol,
-    )
-    .and_on_coordinator(get),
+        |arguments, via, node| by_protocol(get, arguments, via, node),
+    ),
     reading("JSON.RESP", -2, "key [path]: returns values as nested arrays.", resp),
-    on_connection(
+    read_on_coordinator(
         "JSON.DEBUG",
         -3,
         READ,
         KeySpec::Fixed(2, 2, 1),
         "json",
         "MEMORY key [path]: returns the least sizes of values, in bytes.",
-        |arguments, session, node| forward_read_at(arguments.get(2), arguments, session, node),
-    )
-    .and_on_coordinator(memory),
+        memory,
+    ),
     on_connection(
         "JSON.MGET",
         -3,
@@ -62,8 +63,15 @@ pub(crate) static COMMANDS: &[Command] = &[
         "key [key ..] path: returns the value at a path in each document.",
         mget,
     ),
-    on_connection("JSON.TYPE", -2, READ, ONE_KEY, "json", "key [path]: returns the types of values.", by_protocol)
-        .and_on_coordinator(types),
+    on_keys(
+        "JSON.TYPE",
+        -2,
+        READ,
+        ONE_KEY,
+        "json",
+        "key [path]: returns the types of values.",
+        |arguments, via, node| by_protocol(types, arguments, via, node),
+    ),
     reading("JSON.STRLEN", -2, "key [path]: returns the lengths of strings, in bytes.", strlen),
     reading("JSON.OBJLEN", -2, "key [path]: returns the numbers of members of objects.", objlen),
     reading("JSON.OBJKEYS", -2, "key [path]: returns the sorted keys of objects.", objkeys),
@@ -289,7 +297,8 @@ fn siblings(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
     let document = open(arguments.get(1), keys, node)?;
     let root = document.json();
     let is_typed = document.hub.has_typed();
-    let typed_conflicts = BTreeSet::from_iter(if is_typed { document.hub.paths_with_conflicts() } else { Vec::new() });
+    let typed_conflicts: BTreeSet<_> =
+        cold::collect(if is_typed { document.hub.paths_with_conflicts() } else { Vec::new() });
     let is_shown =
         |(place, json): &(Vec<_>, &Json)| path.is_singular() || json.has_conflict() || typed_conflicts.contains(place);
     let places = match arguments.len() {

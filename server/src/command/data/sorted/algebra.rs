@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use replica::{Answer, ByteString, CellKind, Keys, Operation, Read};
 
+use crate::cold;
 use crate::command::data::sets::{SetOp, keys_and_limit};
 use crate::command::data::sorted::range::RangeQuery;
 use crate::command::data::sorted::{STORE_KEYS, Scored, in_order, sort, to_reply};
@@ -141,7 +142,7 @@ impl Combination {
         };
         let indexes: Vec<usize> = self.keys.iter().map(index_of).collect();
         let mut keys: Vec<_> = distinct.into_iter().collect();
-        keys.sort_by_key(|(_, index)| *index);
+        cold::sort_by(&mut keys, &|one, other| one.1.cmp(&other.1));
         let requests = keys.iter().map(|(key, _)| request(session, node, key, Operation::Read(Read::All))).collect();
         try_ask(requests, move |answers, node| {
             let mut sets = Vec::with_capacity(answers.len());

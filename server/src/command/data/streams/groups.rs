@@ -19,7 +19,7 @@ use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::subcommands;
-use crate::command::spec::{Command, IN_TURN, KeySpec, SECOND, WRITE, on_connection, on_coordinator};
+use crate::command::spec::{Command, IN_TURN, KeySpec, SECOND, WRITE, on_coordinator, on_keys};
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::group::{Activity, Delivery, Group, Notes};
 use crate::keyspace::stream::progress::{EntriesRead, Marks};
@@ -30,7 +30,8 @@ use crate::request::arguments::Arguments;
 use crate::request::call::{self, Call};
 use crate::request::error::{Done, Refused, refusal};
 use crate::request::flow::Step;
-use crate::request::session::{LastWrite, Scope, Session};
+use crate::request::session::{LastWrite, Scope};
+use crate::request::via::Via;
 use crate::resp::Reply;
 
 pub(in crate::command) static COMMANDS: &[Command] = &[
@@ -45,7 +46,7 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
     )
     .subcommands(subcommands::XGROUP)
     .notifies(Events::Custom(events::xgroup)),
-    on_connection(
+    on_keys(
         "XREADGROUP",
         -7,
         &["write", "blocking", "movablekeys", IN_TURN],
@@ -54,7 +55,6 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
         "Delivers new entries to a consumer, or returns its pending ones; optionally waits.",
         xreadgroup,
     )
-    .and_on_coordinator(xreadgroup_on_coordinator)
     .access(KeyAccess::All(Access::BOTH)),
 ];
 
@@ -339,7 +339,11 @@ impl BlockingRead for Reader {
     }
 }
 
-fn xreadgroup(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn xreadgroup(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    let session = match via {
+        Via::Session(session) => session,
+        Via::Call(call) => return call.run(node, &|keys| xreadgroup_on_coordinator(arguments, keys, node)),
+    };
     let options = match ReadOptions::parse(arguments) {
         Ok(options) => options,
         Err(refused) => return refused.into_step(node),

@@ -10,9 +10,8 @@ use crate::command::data::streams::groups::no_consumer_group;
 use crate::command::data::streams::pending::idle;
 use crate::command::data::streams::{GROUP, entry_replies, first_id};
 use crate::command::limits::check_name;
-use crate::command::requests::forward_read_at;
 use crate::command::spec::subcommands;
-use crate::command::spec::{Command, READ, SECOND, on_connection};
+use crate::command::spec::{Command, READ, SECOND, read_on_coordinator};
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::group::{Delivery, Group, groups};
 use crate::keyspace::stream::progress::{EntriesRead, Progress};
@@ -22,16 +21,15 @@ use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
 use crate::resp::Reply;
 
-pub(in crate::command) static COMMANDS: &[Command] = &[on_connection(
+pub(in crate::command) static COMMANDS: &[Command] = &[read_on_coordinator(
     "XINFO",
     -2,
     READ,
     SECOND,
     GROUP,
     "Describes a stream and its consumer groups: STREAM key [FULL [COUNT n]], GROUPS key, CONSUMERS key group.",
-    |arguments, session, node| forward_read_at(arguments.get(2), arguments, session, node),
+    xinfo,
 )
-.and_on_coordinator(xinfo)
 .subcommands(subcommands::XINFO)];
 
 fn xinfo(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {

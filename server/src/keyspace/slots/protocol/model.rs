@@ -131,7 +131,7 @@ impl Model {
 #[test]
 fn move_is_committed_or_aborted_everywhere_and_always_ends() {
     let mut commits = 0;
-    for seed in 0..400 {
+    for seed in seeds::range(400) {
         let mut model = Model::new();
         model.run(&mut fastrand::Rng::with_seed(seed));
         model.settle();
@@ -150,5 +150,7 @@ fn move_is_committed_or_aborted_everywhere_and_always_ends() {
         }
         commits += model.committed.len();
     }
-    assert!(commits > 100, "only {commits} moves were committed");
+    if seeds::are_full() {
+        assert!(commits > 100, "only {commits} moves were committed");
+    }
 }

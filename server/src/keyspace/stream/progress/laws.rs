@@ -128,5 +128,5 @@ impl Subject for Stream {
 
 #[test]
 fn entry_stays_unread_across_merges_until_a_group_read_has_seen_it() {
-    [Mode::Causal, Mode::States].into_iter().for_each(|mode| check::<Stream>(mode, 300));
+    [Mode::Causal, Mode::States].into_iter().for_each(|mode| check::<Stream>(mode, seeds::count(300)));
 }

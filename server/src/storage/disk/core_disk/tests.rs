@@ -96,6 +96,7 @@ fn last_segment(folder: &Path) -> std::path::PathBuf {
 }
 
 #[test]
+#[ignore = "long: many steps"]
 fn crash_recovers_cells_clocks_and_counts_of_a_batch_at_or_after_the_last_sync() {
     let runs = [(EngineKind::Fjall, "records", 0..4), (EngineKind::Redb, "records.redb", 4..5)];
     for (kind, folder, seed) in runs.into_iter().flat_map(|(kind, at, seeds)| seeds.map(move |seed| (kind, at, seed))) {

@@ -11,6 +11,7 @@ use std::fs::File;
 use std::io::{ErrorKind, Write as _};
 use std::path::PathBuf;
 
+use crate::cold;
 use crate::storage::engine::EngineError;
 use crate::storage::engine::high_water::Entry;
 
@@ -61,7 +62,7 @@ impl Manifest {
         for entry in std::fs::read_dir(self.keyspace.join("tables"))? {
             tables.extend(entry?.file_name().to_str().and_then(|id| id.parse::<u64>().ok()));
         }
-        tables.sort_unstable();
+        cold::sort(&mut tables);
         Ok(tables)
     }
 

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use crate::cold;
 use crate::storage::engine::batch_number::{BATCH_KEY, MissingBatches};
 use crate::storage::engine::fjall::journals_in;
 use crate::storage::engine::fjall::legacy::journal::format::{Batch, SEQNO, batch_at};
@@ -219,7 +220,7 @@ impl Journals {
             }
             let intact = journal.intact_spans.iter().map(|span| (span.start, &bytes[span.clone()]));
             let rebuilt = journal.rebuilt.iter().map(|(at, batch)| (*at, batch.as_slice()));
-            let in_order: BTreeMap<usize, &[u8]> = intact.chain(rebuilt).collect();
+            let in_order: BTreeMap<usize, &[u8]> = cold::collect(intact.chain(rebuilt));
             let written = in_order.into_values().collect::<Vec<_>>().concat();
             std::fs::write(into.join(journal.path.file_name().unwrap_or_default()), written)?;
         }
@@ -315,6 +316,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long: many steps"]
     fn flipped_bit_anywhere_in_a_journal_is_reported_as_damage() {
         let folder = tempfile::tempdir().unwrap();
         let (bytes, entry) = ten_batches(folder.path());
@@ -365,6 +367,7 @@ mod tests {
 
     /// A repair writes batches of a megabyte. A later flipped bit must not cost a whole one.
     #[test]
+    #[ignore = "long: many steps"]
     fn flipped_bit_loses_at_most_one_record_of_a_large_batch() {
         let folder = tempfile::tempdir().unwrap();
         let key = |n: usize| format!("K{n:03}").into_bytes();

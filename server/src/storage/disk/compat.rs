@@ -1,4 +1,6 @@
 //! The store of a core that writes batches: those that the disk thread has not written yet, above the engine.
+//!
+//! It is for programs of earlier releases. The server's cores write a log instead: see `core_disk`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -4,11 +4,47 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::{Answer, Request};
+use replica::{Answer, Brief, Request};
 
+use crate::command::dispatch;
 use crate::node::Node;
+use crate::node::budget::Budget;
+use crate::request::arguments::Arguments;
 use crate::request::flow;
+use crate::request::session::Session;
 use crate::resp::Reply;
+use crate::runtime::worker::WorkerRef;
+use crate::runtime::worker::gather::{Gather, InFlight};
+
+/// Starts a client's command, or queues it inside a transaction.
+pub fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    dispatch::begin(arguments, session, node).into_public()
+}
+
+/// As [`run`], but a command of the short route gets its result from `submit`. It is for tests, and not part of the API.
+pub fn run_short(
+    arguments: &Arguments<'_>,
+    session: &mut Session,
+    node: &Arc<Node>,
+    submit: &mut dyn FnMut(Box<Request>) -> Result<Brief, Box<Answer>>,
+) -> Step {
+    let (request, short) = match dispatch::begin(arguments, session, node) {
+        flow::Step::Short(request, short) => (request, short),
+        other => return other.into_public(),
+    };
+    let partition = request.partition;
+    match submit(request) {
+        Ok(brief) => short.reply_to_brief(partition, brief, node).into(),
+        Err(answer) => short.reply_to_answer(partition, *answer, node).into(),
+    }
+}
+
+impl Gather {
+    /// Executes a command's first step. The reply goes to its slot in the outbox.
+    pub fn start(step: Step, in_flight: InFlight, node: &Arc<Node>, worker: &WorkerRef) {
+        in_flight.run(step.into_inner(), Budget::of(node), node, worker);
+    }
+}
 
 /// The next action of a command.
 pub enum Step {
@@ -58,7 +94,7 @@ impl Step {
         self.into_inner().then(|reply, node| next(reply, node).into_inner()).into_public()
     }
 
-    pub(crate) fn into_inner(self) -> flow::Step {
+    fn into_inner(self) -> flow::Step {
         match self {
             Step::Reply(reply) => flow::Step::Reply(reply),
             Step::Replies(replies) => flow::Step::Replies(replies),
@@ -72,7 +108,7 @@ impl Step {
 
 impl flow::Step {
     /// Converts it to the public type, in which a long computation is done in place.
-    pub(crate) fn into_public(self) -> Step {
+    fn into_public(self) -> Step {
         let (requests, work, finish) = match self {
             Self::Reply(reply) => return Step::Reply(reply),
             Self::Replies(replies) => return Step::Replies(replies),

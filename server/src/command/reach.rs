@@ -1,0 +1,63 @@
+//! Checks that a call can reach the keys that its commands use.
+
+use replica::{Keys, Namespace};
+
+use crate::command::spec::Command;
+use crate::command::spec::flags::Flags;
+use crate::keyspace::slots::rules::KeySet;
+use crate::node::Node;
+use crate::node::cross_slot::Need;
+use crate::request::arguments::Arguments;
+use crate::request::error::Refused;
+use crate::request::slot_call::{cross_slot_error, needing};
+
+/// Checks on the coordinator that a call can use a key.
+#[inline]
+pub(super) fn reach_key(database: Namespace, key: &[u8], keys: &Keys<'_, '_>, node: &Node) -> Result<(), Refused> {
+    if node.slots.is_closed((database, key)) {
+        return Err(Refused::Abort(needing(&Need::new())));
+    }
+    if keys.has_all_partitions() || node.slots.partition_in(database, key) == keys.partition() {
+        return Ok(());
+    }
+    // If the key is in the common slot, the call must go there.
+    Err(unmet(&[node.slots.set_for(database, key).unwrap_or_else(|| node.slots.prefix_for(key))].into(), keys, node))
+}
+
+/// Refuses a command that needs keys of other slots. If they can be gathered, its whole call is rolled back for that.
+#[cold]
+pub(super) fn unmet(need: &Need, keys: &Keys<'_, '_>, node: &Node) -> Refused {
+    match node.objection_to(need).or(keys.may_only_look().then_some("this command cannot wait")) {
+        Some(objection) => cross_slot_error(need, objection).into(),
+        None => Refused::Abort(needing(need)),
+    }
+}
+
+/// Returns the keys that a command may use without naming them, outside the slot of those that it names.
+#[inline]
+pub(crate) fn unnamed_keys(
+    command: &Command,
+    arguments: &Arguments<'_>,
+    database: Namespace,
+    node: &Node,
+) -> Option<KeySet> {
+    if command.has(Flags::ALL_KEYS) {
+        return Some(if command.name == "FLUSHALL" { KeySet::All } else { KeySet::Database(database) });
+    }
+    (command.name.starts_with("SORT") && reads_other_slots(arguments, database, node))
+        .then_some(KeySet::Database(database))
+}
+
+/// Returns whether a `SORT` may read keys outside its own slot. A hash tag before the `*` fixes a pattern's slot.
+pub(crate) fn reads_other_slots(arguments: &Arguments<'_>, database: Namespace, node: &Node) -> bool {
+    let is_elsewhere = |pattern: &[u8]| {
+        let Some(star) = pattern.iter().position(|byte| *byte == b'*') else { return false };
+        let open = pattern[..star].iter().position(|byte| *byte == b'{');
+        let has_tag = open.is_some_and(|open| pattern[open + 1..star].iter().position(|byte| *byte == b'}') > Some(0));
+        !has_tag || !node.slots.are_together_in(database, [arguments.get(1), pattern])
+    };
+    let indexes =
+        (2..arguments.len().saturating_sub(1)).filter(|at| arguments.is(*at, "BY") || arguments.is(*at, "GET"));
+    let is_sort = arguments.is(0, "SORT") || arguments.is(0, "SORT_RO");
+    is_sort && !node.slots.are_one_in(database) && indexes.map(|at| arguments.get(at + 1)).any(is_elsewhere)
+}

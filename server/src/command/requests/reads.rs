@@ -1,0 +1,234 @@
+//! Takes reads to their keys: inside a call, on the direct route, or as requests.
+
+use std::sync::Arc;
+
+use replica::{Answer, CellId, CellKind, Exposure, Failure, Found, Keys, Namespace, Operation, Read, Request};
+
+use crate::command::direct;
+use crate::command::execute::execute_command;
+use crate::command::limits::check_name;
+use crate::command::requests::{ask, found_in, request, request_with, values_only};
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::call::{self, encode_command};
+use crate::request::error::{refusal, refusal_of};
+use crate::request::flow::{LARGE_CELLS, Step};
+use crate::request::session::Session;
+use crate::request::short::{Short, ValueReply};
+use crate::request::via::Via;
+use crate::resp::Reply;
+
+/// Above this encoded size, the reply to a read is built on another thread.
+const LARGE_REPLY_BYTES: usize = 1024 * 1024;
+
+/// Reads a key.
+pub(crate) fn read(
+    via: Via<'_>,
+    node: &Node,
+    key: &[u8],
+    read: Read,
+    reply: impl FnOnce(Found) -> Reply + Send + 'static,
+) -> Step {
+    read_exposing(via, node, key, Exposure::Events, read, reply)
+}
+
+#[inline]
+fn read_exposing(
+    mut via: Via<'_>,
+    node: &Node,
+    key: &[u8],
+    tells: Exposure,
+    read: Read,
+    reply: impl FnOnce(Found) -> Reply + Send + 'static,
+) -> Step {
+    if let Err(refused) = check_name(node, key) {
+        return refused.into();
+    }
+    let Some(found) = read_at_once(&mut via, node, key, tells, &read) else {
+        return send_read(
+            Request { tells, ..request_with(via.scope(), node, key, Operation::Read(read)) },
+            node,
+            reply,
+        );
+    };
+    match found {
+        Ok(found) => {
+            count_read(found.kind.is_some(), via.database(), key, node);
+            reply(found).into()
+        }
+        Err(failure) => refusal_of(&failure, node).into(),
+    }
+}
+
+/// Reads a key, for a command that may need more rounds.
+pub(crate) fn read_first(
+    mut via: Via<'_>,
+    node: &Arc<Node>,
+    key: &[u8],
+    tells: Exposure,
+    read: Read,
+    then: impl FnOnce(Found, &Arc<Node>) -> Step + 'static,
+) -> Step {
+    if let Err(refused) = check_name(node, key) {
+        return refused.into();
+    }
+    match read_at_once(&mut via, node, key, tells, &read) {
+        Some(Ok(found)) => {
+            count_read(found.kind.is_some(), via.database(), key, node);
+            then(found, node)
+        }
+        Some(Err(failure)) => refusal_of(&failure, node).into(),
+        None => read_then(Request { tells, ..request_with(via.scope(), node, key, Operation::Read(read)) }, node, then),
+    }
+}
+
+/// Reads a key inside a call or on the direct route. Returns `None` if that needs a request.
+#[inline]
+pub(crate) fn read_at_once(
+    via: &mut Via<'_>,
+    node: &Node,
+    key: &[u8],
+    tells: Exposure,
+    read: &Read,
+) -> Option<Result<Found, Failure>> {
+    match via {
+        Via::Call(keys) => Some(keys.read(key, read)),
+        Via::Session(session) => direct::read(session, node, key, tells, |keys| keys.read(key, read)),
+    }
+}
+
+/// Counts a hit or a miss, and notifies `keymiss`.
+#[inline]
+fn count_read(exists: bool, database: Namespace, key: &[u8], node: &Node) {
+    node.stats.read(exists);
+    if !exists && let Some(key) = node.notifications.if_missed(&database.stored(key)) {
+        node.notifications.tell("keymiss", &key, node);
+    }
+}
+
+/// Returns the stored names of a command's keys, if `keymiss` is notified.
+pub(crate) fn names_if_missed(arguments: &Arguments<'_>, database: Namespace, node: &Node) -> Vec<Vec<u8>> {
+    arguments.skip(1).map_while(|key| node.notifications.if_missed(&database.stored(key))).collect()
+}
+
+fn send_read(request: Request, node: &Node, reply: impl FnOnce(Found) -> Reply + Send + 'static) -> Step {
+    read_then(request, node, move |found, node| {
+        let is_long = found.cells.len() > LARGE_CELLS || found.said.0.len() > LARGE_REPLY_BYTES;
+        Step::compute_reply(is_long, node, move || reply(found))
+    })
+}
+
+/// Sends a read, and continues with its result.
+pub(crate) fn read_then(request: Request, node: &Node, then: impl FnOnce(Found, &Arc<Node>) -> Step + 'static) -> Step {
+    if let Err(refused) = check_name(node, &request.key) {
+        return refused.into();
+    }
+    let missed = node.notifications.if_missed(&request.key);
+    Step::ask_one(request, move |answer, node| match answer {
+        Answer::Found(found) => {
+            node.stats.read(found.kind.is_some());
+            if let Some(key) = missed.filter(|_| found.kind.is_none()) {
+                node.notifications.tell("keymiss", &key, node);
+            }
+            then(found, node)
+        }
+        other => refusal(&other, node).into(),
+    })
+}
+
+/// Counts hits and misses, and notifies `keymiss` for missing keys. `keys` has their stored names, and may be empty if that event is not wanted.
+pub(crate) fn notify_misses<'a>(keys: &[Vec<u8>], answers: impl IntoIterator<Item = &'a Answer>, node: &Node) {
+    for (index, answer) in answers.into_iter().enumerate() {
+        let Answer::Found(found) = answer else { continue };
+        node.stats.read(found.kind.is_some());
+        if let Some(key) = keys.get(index).filter(|_| found.kind.is_none()) {
+            node.notifications.tell("keymiss", key, node);
+        }
+    }
+}
+
+/// Reads a key that must have type `kind`, for a reply that exposes only values, and no dot or context.
+#[inline]
+pub(crate) fn read_kind(
+    via: Via<'_>,
+    node: &Node,
+    key: &[u8],
+    read: Read,
+    kind: CellKind,
+    reply: impl FnOnce(Found) -> Reply + Send + 'static,
+) -> Step {
+    read_exposing(via, node, key, Exposure::Values, read, move |found| match found.kind {
+        Some(other) if other != kind => Reply::wrong_type(),
+        _ => reply(found),
+    })
+}
+
+/// Reads the value of one cell of a key that must have the cell's type. The value of a member is empty.
+#[inline]
+pub(crate) fn read_value(
+    via: Via<'_>,
+    node: &Node,
+    (key, kind, name): (&[u8], CellKind, &[u8]),
+    reply: impl FnOnce(Option<Vec<u8>>) -> Reply + Send + 'static,
+) -> Step {
+    if let Err(refused) = check_name(node, key) {
+        return refused.into();
+    }
+    let database = via.database();
+    let found = match via {
+        Via::Call(keys) => keys.value(key, kind, name),
+        Via::Session(session) => {
+            match direct::read(session, node, key, Exposure::Values, |keys| keys.value(key, kind, name)) {
+                Some(found) => found,
+                None => return send_value_read(session, node, (key, kind, name), Box::new(reply)),
+            }
+        }
+    };
+    match found {
+        Ok((found_kind, value)) => {
+            count_read(found_kind.is_some(), database, key, node);
+            if found_kind.is_some_and(|other| other != kind) { Reply::wrong_type() } else { reply(value) }.into()
+        }
+        Err(failure) => refusal_of(&failure, node).into(),
+    }
+}
+
+fn send_value_read(
+    session: &Session,
+    node: &Node,
+    (key, kind, name): (&[u8], CellKind, &[u8]),
+    reply: ValueReply,
+) -> Step {
+    let read = Operation::Read(Read::Cells(vec![CellId { kind, name: name.to_vec() }]));
+    let read_request = Box::new(values_only(request(session, node, key, read)));
+    let short = Short::Value(kind, reply);
+    let Some(missed) = node.notifications.if_missed(&read_request.key) else { return Step::Short(read_request, short) };
+    let finish = short.into_finish(&read_request);
+    ask(vec![*read_request], move |answers, node| {
+        if found_in(&answers).any(|found| found.kind.is_none()) {
+            node.notifications.tell("keymiss", &missed, node);
+        }
+        finish(answers, node)
+    })
+}
+
+/// Runs a read-only command on its key's coordinator, against the merged state of a read quorum. Only the reply travels
+/// back, not the key's contents.
+pub(crate) fn forward_read(key: &[u8], arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
+    if let Err(refused) = check_name(node, key) {
+        return refused.into();
+    }
+    let mut exists = false;
+    let work = |keys: &mut Keys<'_, '_>| {
+        exists = keys.size(key)?.0.is_some();
+        execute_command(arguments, keys, node)
+    };
+    if let Some(reply) =
+        direct::call(direct::Call { keys: &[key], is_cross_slot: false, may_write: false }, session, node, work)
+    {
+        count_read(exists, session.database, key, node);
+        return reply.into();
+    }
+    let read_request = request(session, node, key, Operation::Read(Read::Call(encode_command(arguments))));
+    send_read(read_request, node, |found| call::decode_reply(&found.said.0))
+}

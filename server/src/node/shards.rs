@@ -1,0 +1,119 @@
+//! The data of each worker, behind a lock.
+//!
+//! A worker holds its own lock while it handles an event. On a single node it also takes the locks of other workers, to
+//! execute commands on their keys. Several locks are always taken in ascending order.
+
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use replica::wal::Changes;
+use replica::{BatchSeq, Core};
+use smallvec::SmallVec;
+use tokio::sync::watch;
+
+use crate::node::Node;
+use crate::storage::disk::core_disk::CoreDisk;
+use crate::storage::engine::store::PrefixRemovals;
+
+/// One worker's partitions and their records.
+pub(crate) struct Shard {
+    pub(crate) core: Core,
+    pub(crate) disk: CoreDisk,
+    /// The node is shutting down, and its last checkpoint must be complete.
+    pub(crate) is_stopped: bool,
+}
+
+impl Shard {
+    /// Tells clients of the latest changes. Returns whether there are any.
+    #[inline]
+    pub(crate) fn tell_changes(&mut self, worker: usize, node: &Node, writer: Option<u64>) -> bool {
+        let changes = self.core.take_changes();
+        if changes.is_empty() {
+            return false;
+        }
+        node.wake(changes);
+        node.tracking.note_keys(changes.keys(), writer);
+        node.memory.note(worker, self.core.usage());
+        true
+    }
+
+    pub(crate) fn parts(&mut self) -> (&mut CoreDisk, &mut Core) {
+        (&mut self.disk, &mut self.core)
+    }
+}
+
+/// The shards of all workers.
+#[derive(Clone)]
+pub(crate) struct Shards(Arc<[Slot]>);
+
+#[derive(Default)]
+struct Slot {
+    shard: OnceLock<Mutex<Shard>>,
+    /// Its last batch that is on disk.
+    flushed_batch: watch::Sender<BatchSeq>,
+}
+
+impl Shards {
+    pub(crate) fn new(workers: usize) -> Self {
+        Self((0..workers).map(|_| Slot::default()).collect())
+    }
+
+    /// Adds the shard of a worker that has started.
+    pub(crate) fn set(&self, worker: usize, shard: Shard) {
+        self.0[worker].shard.get_or_init(|| Mutex::new(shard));
+    }
+
+    /// Locks a worker's shard, and first waits for that worker to start.
+    #[inline]
+    pub(crate) fn lock(&self, worker: usize) -> MutexGuard<'_, Shard> {
+        self.0[worker].shard.wait().lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn note_flushed(&self, worker: usize, batch: BatchSeq) {
+        self.0[worker].flushed_batch.send_replace(batch);
+    }
+
+    /// Waits until a batch of a worker is on disk.
+    pub(crate) async fn flushed(&self, worker: usize, batch: BatchSeq) {
+        // The sender lives as long as `self`.
+        let _ = self.0[worker].flushed_batch.subscribe().wait_for(|flushed| *flushed >= batch).await;
+    }
+}
+
+impl Node {
+    /// Returns the prefix removals that batches may use. A tracking client gets an invalidation for each key that another
+    /// node's flush removes.
+    pub(crate) fn prefix_removals(&self) -> PrefixRemovals {
+        if self.tracking.invalidates_by_key() { PrefixRemovals::Cells } else { PrefixRemovals::All }
+    }
+
+    /// Tells clients of the changes of a cross-slot call. The logs of several workers go to the disk at once, atomically.
+    pub(crate) fn commit_across(&self, workers: &[usize], locked: &mut [MutexGuard<'_, Shard>], writer: Option<u64>) {
+        for (worker, shard) in workers.iter().zip(locked.iter()) {
+            self.memory.note(*worker, shard.core.usage());
+        }
+        let changes: SmallVec<[_; 4]> = locked.iter_mut().map(|shard| shard.core.take_changes()).collect();
+        changes.iter().for_each(|changes| self.wake(*changes));
+        self.tracking.note_keys(changes.into_iter().flat_map(Changes::keys), writer);
+        // Batches that the call has only read from may be waiting too, and must not be flushed after its own.
+        if locked.len() > 1
+            && let Some(piece) = CoreDisk::atomic_piece(locked.iter_mut().map(|shard| shard.parts()))
+        {
+            self.peers.after_sending(move || piece.submit());
+        }
+    }
+}
+
+/// Aborts the process if a worker panics, as application code may. Otherwise the worker's partitions would go unserved
+/// while peers consider the node healthy.
+pub(crate) struct AbortOnPanic;
+
+impl Drop for AbortOnPanic {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            tracing::error!(
+                "a worker panicked, so the node aborts; acknowledged writes are as durable as was requested"
+            );
+            std::process::abort();
+        }
+    }
+}

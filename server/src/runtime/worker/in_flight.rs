@@ -1,0 +1,229 @@
+//! A command that has not ended at once. Each of its steps takes the short route or the general one, until it has a reply.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use replica::{Namespace, Operation, Request};
+use smallvec::SmallVec;
+
+use crate::clients::Client;
+use crate::clients::admission::Turn;
+use crate::command::rounds::{self, Caller};
+use crate::node::Node;
+use crate::node::budget::Budget;
+use crate::request::call::{self};
+use crate::request::flow::{LARGE_CELLS, Step, Wait};
+use crate::request::session_clock::Seen;
+use crate::resp::{Protocol, Reply};
+use crate::runtime::outbox::{Outbox, SlotId};
+use crate::runtime::worker::WorkerRef;
+use crate::runtime::worker::gather::Gather;
+use crate::telemetry::latency::Family;
+
+pub(crate) fn is_large(reply: &Reply) -> bool {
+    match reply {
+        Reply::Array(all) | Reply::Set(all) => all.len() > LARGE_CELLS,
+        Reply::Map(all) => all.len() > LARGE_CELLS,
+        _ => false,
+    }
+}
+
+/// A command in flight, and the destination of its reply.
+pub struct InFlight {
+    /// The connection's reply queue.
+    pub outbox: Rc<Outbox>,
+    /// The reply's slot in it.
+    pub slot: SlotId,
+    /// The protocol of the reply.
+    pub protocol: Protocol,
+    /// The start time of the command.
+    pub at: Instant,
+    /// The start time of its current step.
+    pub now: Instant,
+    /// Its group, for the latency histograms.
+    pub family: Family,
+    /// Its number in the command statistics.
+    pub(crate) stats_index: Option<u16>,
+    /// The command's name and first argument, as far as the slow log shows them.
+    pub what: SmallVec<[u8; 48]>,
+    /// The client that sent it.
+    pub client: Arc<Client>,
+    /// The session's causal clock, if it keeps one.
+    pub seen: Option<Seen>,
+    /// Whether the client wants the reply.
+    pub is_heard: bool,
+    /// Its admission, which is released when the command ends.
+    pub turn: Turn,
+}
+
+impl InFlight {
+    /// Executes a step with what is left of the command's budget. The reply goes to its slot in the outbox.
+    pub(crate) fn run(self, step: Step, budget: Budget, node: &Arc<Node>, worker: &WorkerRef) {
+        match step {
+            Step::Reply(reply) => self.reply(reply, budget, node, Instant::now()),
+            // The short route. It has no place for a session's clock.
+            Step::Short(request, short)
+                if !node.is_standalone() && self.seen.is_none() && budget.refusal().is_none() =>
+            {
+                self.note_reads(&request);
+                worker.submit_short(request, short, self);
+            }
+            // The general route.
+            Step::Short(..) => self.run(step.expanded(), budget, node, worker),
+            Step::Ask(requests, finish) if requests.is_empty() => {
+                self.run(finish(Vec::new(), node), budget, node, worker);
+            }
+            Step::Ask(ref requests, _) if requests.len() > rounds::window(requests) => {
+                self.run_in_windows(step, budget, Arc::clone(node));
+            }
+            Step::Ask(requests, finish) => Gather::ask(requests, finish, self, budget, node, worker),
+            // Subscription confirmations are sent even if replies are off.
+            Step::Replies(replies) => {
+                let is_push = replies.iter().all(|reply| matches!(reply, Reply::Push(_)));
+                Self { is_heard: self.is_heard || is_push, ..self }.end(&replies, node);
+            }
+            Step::Wait(future) => self.end_after(future, Arc::clone(node)),
+            Step::Compute(work, finish) => {
+                let node = Arc::clone(node);
+                let worker = worker.clone();
+                tokio::task::spawn_local(async move {
+                    // If it fails, the next step is an error.
+                    let _ = tokio::task::spawn_blocking(work).await;
+                    self.run(finish(Vec::new(), &node), budget, &node, &worker);
+                    worker.end_turn();
+                });
+            }
+        }
+    }
+
+    /// Executes a command with many requests. Later commands on the connection wait for it. It runs to its end even if the
+    /// client disconnects.
+    fn run_in_windows(self, step: Step, budget: Budget, node: Arc<Node>) {
+        let outbox = Rc::clone(&self.outbox);
+        let slot = self.slot;
+        let protocol = self.protocol;
+        let task = tokio::task::spawn_local(async move {
+            let caller = Caller { seen: self.seen.as_ref(), ..Caller::default() };
+            let reply = step.run_to_reply(caller, budget, &node).await;
+            self.record_stats(std::slice::from_ref(&reply), &node, Instant::now());
+            self.is_heard.then_some(reply)
+        });
+        outbox.wait(slot, protocol, async move { task.await.ok().flatten() });
+    }
+
+    /// Ends it with a reply, which is checked against the budget.
+    #[inline]
+    pub(super) fn reply(self, reply: Reply, budget: Budget, node: &Arc<Node>, now: Instant) {
+        // An invalidation must follow its reply, so with tracking the reply cannot wait.
+        if is_large(&reply) && node.tracking.count() == 0 {
+            tokio::task::spawn_local(self.end_in_background(reply, budget, Arc::clone(node)));
+        } else {
+            self.end_at(&[budget.finish(reply)], node, now);
+        }
+    }
+
+    fn end(&self, replies: &[Reply], node: &Node) {
+        self.end_at(replies, node, Instant::now());
+    }
+
+    #[inline]
+    fn end_at(&self, replies: &[Reply], node: &Node, now: Instant) {
+        self.record_stats(replies, node, now);
+        let is_heard = self.is_heard && !self.client.has_left();
+        self.outbox.fill(self.slot, self.protocol, if is_heard { replies } else { &[] });
+    }
+
+    /// Ends it with a reply that is measured, encoded and freed on another thread.
+    async fn end_in_background(self, reply: Reply, budget: Budget, node: Arc<Node>) {
+        let protocol = self.protocol;
+        let encode = move || match budget.finish(reply) {
+            refused @ Reply::Error(_) => Err(refused),
+            reply => {
+                let mut bytes = Vec::new();
+                reply.encode(protocol, &mut bytes);
+                Ok(bytes)
+            }
+        };
+        match tokio::task::spawn_blocking(encode).await {
+            Ok(Ok(bytes)) if self.is_heard && !self.client.has_left() => {
+                self.record_stats(&[], &node, Instant::now());
+                self.outbox.fill_with(self.slot, |out| if out.is_empty() { *out = bytes } else { out.extend(bytes) });
+            }
+            Ok(Ok(_)) => self.end(&[], &node),
+            Ok(Err(refused)) => self.end(&[refused], &node),
+            Err(why) => self.end(&[Reply::error(format!("ERR {why}"))], &node),
+        }
+    }
+
+    /// Blocks the connection until the future has the reply. That time does not count as latency.
+    fn end_after(self, future: Wait, node: Arc<Node>) {
+        // The block captures single fields and not `turn`, so a blocked command holds no admission.
+        let reply = async move {
+            let blocked = self.client.mark_blocked();
+            let reply = future.await;
+            drop(blocked);
+            if let Reply::Error(text) = &reply {
+                node.stats.count_error(text);
+            }
+            node.stats.calls.record(self.stats_index, Duration::ZERO, reply.is_error());
+            self.is_heard.then_some(reply)
+        };
+        self.outbox.wait(self.slot, self.protocol, reply);
+    }
+
+    /// Records the keys that a request reads, so that the connection's later writes to them wait for it.
+    pub(super) fn note_reads(&self, request: &Request) {
+        if !matches!(request.operation, Operation::Read(_)) {
+            return;
+        }
+        if request.key.is_empty()
+            && let Some(keys) = call::joined_keys(&request.operation)
+        {
+            for key in keys {
+                self.outbox.note_read(Namespace::split(key).1);
+            }
+        } else {
+            self.outbox.note_read(Namespace::split(&request.key).1);
+        }
+    }
+
+    /// Notes how long it took, and whether it failed.
+    #[inline]
+    fn record_stats(&self, replies: &[Reply], node: &Node, now: Instant) {
+        let ended =
+            Ended { family: self.family, stats_index: self.stats_index, took: now.saturating_duration_since(self.at) };
+        ended.record(|| self.what.clone(), replies, &self.client, node);
+        self.outbox.ended_at.set(Some(now));
+    }
+}
+
+/// The statistics of a command that has ended.
+pub(crate) struct Ended {
+    pub(crate) family: Family,
+    pub(crate) stats_index: Option<u16>,
+    pub(crate) took: Duration,
+}
+
+impl Ended {
+    /// Records how long the command took, and whether it failed. `what` gives its text for the slow log.
+    #[inline]
+    pub(crate) fn record(
+        self,
+        what: impl FnOnce() -> SmallVec<[u8; 48]>,
+        replies: &[Reply],
+        client: &Client,
+        node: &Node,
+    ) {
+        let Self { family, stats_index, took } = self;
+        node.latencies.note(family, took);
+        if node.config.slow_micros.get() <= took.as_micros() as u64 {
+            let words: Vec<Vec<u8>> = what().splitn(2, |byte| *byte == b' ').map(<[u8]>::to_vec).collect();
+            node.slow_log.note(took, &words, &client.address, client.name());
+        }
+        if let [Reply::Error(text)] = replies {
+            node.stats.count_error(text);
+        }
+        node.stats.calls.record(stats_index, took, matches!(replies, [Reply::Error(_)]));
+    }
+}
