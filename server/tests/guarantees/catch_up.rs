@@ -9,8 +9,9 @@ use fastrand::Rng;
 use replica::Settings;
 
 use crate::cluster::{Cluster, Outcome, PAGE_BYTES};
+use crate::in_parallel;
 use crate::network::{Link, Quality};
-use crate::{in_parallel, seeds};
+use crate::paths::Paths;
 
 const TOTAL: i64 = 1_000;
 const ACCOUNTS: [&str; 4] = ["ann", "bob", "cy", "di"];
@@ -118,10 +119,13 @@ impl Run {
         let answer_bytes = PAGE_BYTES[seed as usize % PAGE_BYTES.len()];
         // Without a log, whatever is missing is streamed.
         let log_bytes = if rng.u8(..4) == 0 { 0 } else { Settings::default().log_bytes };
-        let mut cluster = Cluster::with(&skews_ms, zones, Settings { answer_bytes, log_bytes, ..Settings::default() });
+        let paths = Paths::of_seed(seed);
+        let mut cluster =
+            Cluster::with(&skews_ms, zones, paths, Settings { answer_bytes, log_bytes, ..Settings::default() });
         cluster.network.rng = rng.fork();
         cluster.is_due_work_slow = true;
-        let head = format!("{nodes} nodes, {zones} zones, pages of {answer_bytes} bytes, logs of {log_bytes} bytes");
+        let head =
+            format!("{nodes} nodes, {zones} zones, pages of {answer_bytes} bytes, logs of {log_bytes} bytes{paths}");
         let report = Report { seed, log: vec![head], broken: BTreeSet::new() };
         let balances = [[TOTAL, 0, 0, 0]; 2];
         Self { cluster, rng, nodes, batches: 0, restarts: 0, notes: Vec::new(), balances, report }
@@ -525,7 +529,7 @@ fn failure(seed: u64) -> Option<Report> {
 
 #[test]
 fn replies_during_catch_up_show_whole_writes_in_causal_order() {
-    let failures = in_parallel(seeds(50), usize::MAX, failure);
+    let failures = in_parallel(seeds::range(50), usize::MAX, failure);
     let Some(shortest) = failures.iter().min_by_key(|report| (report.log.len(), report.seed)) else { return };
     let mut by_rule = BTreeMap::<Rule, BTreeSet<u64>>::new();
     for report in &failures {

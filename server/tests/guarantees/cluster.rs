@@ -6,9 +6,8 @@ use std::sync::{Arc, Mutex};
 
 use clap::{Args as _, FromArgMatches as _};
 use replica::{
-    Action, Actor, Answer, ByteString, Change, ClusterId, Core, Event, Evictable, Incarnation, Member, Members,
-    MemoryStore, Message, Namespace, NodeId, Now, PartitionId, PartitionSet, Request, RequestId, Settings, TICK_MS,
-    Ticket, View,
+    Action, Actor, Answer, Brief, ByteString, Change, ClusterId, Core, Event, Evictable, Incarnation, Member, Members,
+    Message, Namespace, NodeId, Now, PartitionId, PartitionSet, Request, RequestId, Settings, TICK_MS, Ticket, View,
 };
 use server::command::{self, Arguments};
 use server::config::ServeOptions;
@@ -19,7 +18,9 @@ use server::procedures::Commands;
 use server::resp::Reply;
 use server::session::Session;
 
+use crate::disk::Disk;
 use crate::network::{Kind, Link, Network, plain};
+use crate::paths::Paths;
 
 pub const START_MS: u64 = 1_800_000_000_000;
 pub const GRACE_MS: u64 = 4_000;
@@ -95,7 +96,7 @@ fn view(me: NodeId, size: usize, alive: Vec<NodeId>, zones: Zones) -> Arc<View> 
 struct Replica {
     actor: Actor,
     core: Core,
-    store: MemoryStore,
+    disk: Disk,
     skew_ms: u64,
 }
 
@@ -141,6 +142,11 @@ pub struct Cluster {
     /// Does a millisecond pass before each [`Event::Due`], so that requests and faults can come between them?
     pub is_due_work_slow: bool,
     settings: Settings,
+    paths: Paths,
+    /// The request that takes the short route.
+    short_request: Option<RequestId>,
+    /// Its result, unless it gets a whole answer.
+    brief: Option<Brief>,
     rng: fastrand::Rng,
     /// Whether the event at hand is a request.
     is_request: bool,
@@ -162,10 +168,10 @@ impl Cluster {
     pub const MAX_RESTARTS: usize = 7;
 
     pub fn new(skews_ms: &[u64], zones: usize) -> Self {
-        Self::with(skews_ms, zones, Settings::default())
+        Self::with(skews_ms, zones, Paths::ALL, Settings::default())
     }
 
-    pub fn with(skews_ms: &[u64], zones: usize, settings: Settings) -> Self {
+    pub fn with(skews_ms: &[u64], zones: usize, paths: Paths, settings: Settings) -> Self {
         let settings = Settings { expiry_grace_ms: GRACE_MS, ..settings };
         let (node, size) = (NODE.with(Arc::clone), skews_ms.len());
         let (partition, all) = (node.slots.partition_of(b"k"), (0..size).map(id).collect::<Vec<_>>());
@@ -174,8 +180,9 @@ impl Cluster {
         // The node's caches outlive a cluster, and rely on dots that never repeat.
         let first_run = NEXT_INCARNATION.replace(NEXT_INCARNATION.get() + Self::MAX_RESTARTS as u32 + 1);
         let replica = |(id, skew_ms): (&NodeId, &u64)| {
-            let (actor, store) = (Actor { node: *id, incarnation: Incarnation(first_run) }, MemoryStore::new());
-            Replica { actor, core: core(actor, settings, partition, &store, &node), store, skew_ms: *skew_ms }
+            let actor = Actor { node: *id, incarnation: Incarnation(first_run) };
+            let mut disk = if paths.log { Disk::default() } else { Disk::for_batches() };
+            Replica { actor, core: core(actor, settings, partition, &mut disk, &node), disk, skew_ms: *skew_ms }
         };
         let replicas = ids.zip(skews_ms).map(replica).collect();
         let (cut, queue, batches) = Default::default();
@@ -192,6 +199,9 @@ impl Cluster {
             network: Network::new(),
             is_due_work_slow: false,
             settings,
+            paths,
+            short_request: None,
+            brief: None,
             rng: fastrand::Rng::with_seed(0),
             is_request: false,
             now_ms: 0,
@@ -256,11 +266,11 @@ impl Cluster {
         self.deliver();
     }
 
-    /// Restarts a node, whose store keeps everything.
+    /// Restarts a node, whose disk keeps everything.
     pub fn restart(&mut self, node: usize) {
         let replica = &mut self.replicas[node];
         replica.actor.incarnation.0 += 1;
-        replica.core = core(replica.actor, self.settings, self.partition, &replica.store, &self.node);
+        replica.core = core(replica.actor, self.settings, self.partition, &mut replica.disk, &self.node);
         self.network.lose_in_flight(|link| link.to == node);
         self.announce_links();
     }
@@ -270,7 +280,7 @@ impl Cluster {
         let owners = &self.replicas[self.replicas.len() - 3..];
         let clocks = || self.replicas.iter().filter_map(|replica| replica.core.clock(self.partition));
         let has_all = |owner: &Replica| clocks().all(|it| owner.core.clock(self.partition).unwrap().has_all_of(it));
-        let contents = |owner: &Replica| owner.core.contents(self.partition, &owner.store).unwrap();
+        let contents = |owner: &Replica| owner.core.contents(self.partition, &owner.disk.store).unwrap();
         owners.iter().all(has_all) && owners[1..].iter().all(|owner| contents(owner) == contents(&owners[0]))
     }
 
@@ -284,9 +294,9 @@ impl Cluster {
         let (now, mut actions) = (Now { mono_ms: self.now_ms, wall_ms: self.wall_ms(node) }, Vec::new());
         let which = if self.is_volatile { Evictable::KeysWithTtl } else { Evictable::AnyKey };
         let key = Namespace::new(self.database).unwrap().stored(key.as_bytes());
-        let Replica { core, store, .. } = &mut self.replicas[node];
-        core.evict_from(which, now, (self.partition, &key), store, &mut actions);
-        actions.into_iter().for_each(|action| self.act(node, action));
+        let Replica { core, disk, .. } = &mut self.replicas[node];
+        core.evict_from(which, now, (self.partition, &key), &disk.store, &mut actions);
+        self.end_turn(node, actions);
         let changes = self.batches.pop().map_or(Vec::new(), |batch| batch.changes);
         self.deliver();
         Batch { node, wall_ms: now.wall_ms, now_ms: now.mono_ms, changes, is_sweep: false }
@@ -337,7 +347,7 @@ impl Cluster {
     }
 
     fn arrive(&mut self, link: Link, message: Message) {
-        if Kind::of(&message) == Kind::Page {
+        if Kind::of(&plain(self.replicas[link.from].actor.node, &message)) == Kind::Page {
             self.last_page = Some(link);
         }
         self.queue.push_back((link.to, Event::Peer(self.replicas[link.from].actor.node, message)));
@@ -350,25 +360,54 @@ impl Cluster {
     fn deliver(&mut self) {
         while let Some((node, event)) = self.queue.pop_front() {
             let (now, mut actions) = (Now { mono_ms: self.now_ms, wall_ms: self.wall_ms(node) }, Vec::new());
-            self.is_request =
-                matches!(&event, Event::Client(..)) || matches!(&event, Event::Peer(_, it) if it.is_request());
+            self.is_request = match &event {
+                Event::Client(..) => true,
+                Event::Peer(from, Message::Bundle(bundle)) => bundle.to_messages(*from).iter().any(Message::is_request),
+                Event::Peer(_, message) => message.is_request(),
+                _ => false,
+            };
             if self.is_request {
                 self.coordinator = node;
                 self.times_ms.push(self.now_ms);
             }
-            let Replica { core, store, .. } = &mut self.replicas[node];
-            core.handle(now, event, store, &mut actions);
+            let Replica { core, disk, .. } = &mut self.replicas[node];
+            let mut turn = core.turn(now, &disk.store, &mut actions);
+            if self.paths.bundles
+                && let Event::View(view) = &event
+            {
+                turn.use_bundles(&view.members.nodes.keys().copied().collect());
+            }
+            match event {
+                Event::Client(id, request) if self.short_request == Some(id) => turn.submit(id, Box::new(request)),
+                event => turn.handle(event),
+            }
+            drop(turn);
             if self.is_due(node) && !self.is_due_work_slow {
                 self.queue.push_back((node, Event::Due));
             }
-            actions.into_iter().for_each(|action| self.act(node, action));
+            self.end_turn(node, actions);
+        }
+    }
+
+    fn end_turn(&mut self, node: usize, mut actions: Vec<Action>) {
+        let Replica { core, disk, .. } = &mut self.replicas[node];
+        core.send_bundles(&mut actions);
+        if let Some(batch) = disk.append(core) {
+            self.queue.push_back((node, Event::Flushed(batch)));
+        }
+        for (_, brief) in core.take_briefs() {
+            self.times_ms.push(self.now_ms);
+            self.brief = Some(brief);
+        }
+        for action in actions {
+            self.act(node, action);
         }
     }
 
     fn act(&mut self, node: usize, action: Action) {
         match action {
             Action::Write(batch) => {
-                self.replicas[node].store.apply(&batch);
+                self.replicas[node].disk.store.apply(&batch);
                 self.queue.push_back((node, Event::Flushed(batch.seq)));
             }
             Action::Send(to, message) => self.send(node, to, message),
@@ -382,18 +421,20 @@ impl Cluster {
     }
 
     fn send(&mut self, node: usize, to: NodeId, message: Message) {
-        let plain = plain(&message);
-        if let Some(plain) = &plain {
+        let plain = plain(self.replicas[node].actor.node, &message);
+        for plain in &plain {
             self.record_batch(node, plain);
         }
         let to = self.replicas.iter().position(|other| other.actor.node == to).filter(|to| self.reaches(node, *to));
         let is_lossy = self.lossy.is_some_and(|lossy| to == Some(lossy) || node == lossy);
-        if is_lossy && plain.as_deref().is_some_and(is_replication) && self.rng.bool() {
+        // With bundles, a node that has forwarded a write waits for its coordinator's acknowledgement.
+        let is_awaited = self.paths.bundles && to == self.lossy && matches!(plain[..], [Message::DeltaHeld(..), ..]);
+        if is_lossy && !is_awaited && !plain.is_empty() && plain.iter().all(is_replication) && self.rng.bool() {
             self.lost += 1;
             return;
         }
         let Some(link) = to.map(|to| Link { from: node, to }) else { return };
-        if let Some(message) = self.network.send(self.now_ms, link, message) {
+        if let Some(message) = self.network.send(self.now_ms, link, Kind::of(&plain), message) {
             self.arrive(link, message);
         }
     }
@@ -423,11 +464,17 @@ impl Cluster {
             self.deliver();
         }
         let end_ms = self.now_ms + ANSWER_MS;
-        while self.answers.len() < count {
+        while self.answers.len() < count && self.brief.is_none() {
             assert!(self.now_ms < end_ms, "a request is never answered");
             self.step(end_ms);
         }
         std::mem::take(&mut self.answers).into_values().collect()
+    }
+
+    fn submit_short(&mut self, node: usize, request: Request) -> Result<Brief, Box<Answer>> {
+        self.short_request = Some(RequestId(self.requests + 1));
+        let mut answers = self.submit(node, vec![request]);
+        self.brief.take().ok_or_else(|| Box::new(answers.remove(0)))
     }
 
     /// Runs a command after others that reply at once, on one session.
@@ -472,7 +519,13 @@ impl Cluster {
         self.node.assume_view(self.view(node));
         let mut session = session(&self.node);
         session.quorums.locality = (self.zones > 1).then_some(replica::Locality::Zone);
-        let mut step = command::run(&Arguments::kept(words), &mut session, &self.node);
+        let arguments = Arguments::kept(words);
+        let server = Arc::clone(&self.node);
+        let mut step = if self.paths.short {
+            command::run_short(&arguments, &mut session, &server, &mut |request| self.submit_short(node, *request))
+        } else {
+            command::run(&arguments, &mut session, &server)
+        };
         loop {
             step = match step {
                 Step::Reply(reply) => return reply,
@@ -514,8 +567,8 @@ fn is_replication(message: &Message) -> bool {
     matches!(message, Delta(..) | DeltaHeld(..) | Clock(..) | Pull(..) | Missing(..))
 }
 
-fn core(actor: Actor, settings: Settings, partition: PartitionId, store: &MemoryStore, node: &Arc<Node>) -> Core {
-    Core::new(actor, settings, [partition].into_iter(), store).unwrap().with_procedures(Arc::new(Commands::of(node)))
+fn core(actor: Actor, settings: Settings, partition: PartitionId, disk: &mut Disk, node: &Arc<Node>) -> Core {
+    disk.open(actor, settings, partition).with_procedures(Arc::new(Commands::of(node)))
 }
 
 /// A reply without its nesting. Of an error only the code is kept.

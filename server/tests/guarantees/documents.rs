@@ -8,7 +8,6 @@ use crdt::hub::{Device, Opening, ProblemKind, Status, Subscription, Task};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
-use crate::env_number;
 
 fn value(cluster: &mut Cluster, node: usize) -> Value {
     let reply = cluster.run(node, "JSON.GET k").reply.concat();
@@ -26,7 +25,8 @@ fn heal(cluster: &mut Cluster) {
 /// nothing that was written only under others. No time is involved: a marker that expires could not give that.
 #[test]
 fn del_removes_exactly_the_document_creations_it_has_seen() {
-    let steps = env_number("DOTTED_STEPS", 4) as u32;
+    // Each step has five choices, so the full count is all plans of four steps.
+    let steps = seeds::count(625).ilog(5).max(2);
     for plan in 0..5_usize.pow(steps) {
         let mut cluster = Cluster::new(&[0; 3], 1);
         cluster.split(&[0]);
@@ -276,6 +276,5 @@ fn simulate(seed: u64) {
 
 #[test]
 fn no_edit_of_a_device_is_lost_or_applied_twice() {
-    let first = env_number("DOTTED_FIRST_SEED", 0);
-    (first..first + env_number("DOTTED_SEEDS", 1_000) / 10).for_each(simulate);
+    seeds::range(100).for_each(simulate);
 }

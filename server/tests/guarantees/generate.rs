@@ -3,6 +3,7 @@
 use fastrand::Rng;
 
 use crate::cluster::{GROUPS, PAGE_BYTES, START_MS};
+use crate::paths::Paths;
 use crate::scenario::{Line, Scenario};
 
 /// Keys, commands and reads of one type.
@@ -237,5 +238,12 @@ pub fn scenario(seed: u64) -> Scenario {
     generator.read_all();
     let zones = [1, 2, 1, 3][seed as usize % 4];
     let page_bytes = PAGE_BYTES[seed as usize % PAGE_BYTES.len()];
-    Scenario { name: format!("seed-{seed}"), skews_ms, zones, page_bytes, lines: generator.lines }
+    Scenario {
+        name: format!("seed-{seed}"),
+        skews_ms,
+        zones,
+        page_bytes,
+        paths: Paths::of_seed(seed),
+        lines: generator.lines,
+    }
 }

@@ -1,17 +1,19 @@
 //! Holds the replies of the real command handlers to a specification, through netsplits, restarts, lost messages,
 //! evictions and clock skew.
 //!
-//! `DOTTED_SEEDS=N` sets how many random scenarios run, and `DOTTED_FIRST_SEED` where they begin. A failure is shrunk and
-//! printed as a scenario. `catch_up.rs` takes the same variables, and prints what its shortest failing seed did.
+//! A failure is shrunk and printed as a scenario. `catch_up.rs` prints what its shortest failing seed did.
 
 #![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
 #![allow(unreachable_pub, reason = "a test program has no public items")]
 
 mod catch_up;
 mod cluster;
+#[path = "../../../replica/tests/all/disk.rs"]
+mod disk;
 mod documents;
 mod generate;
 mod network;
+mod paths;
 mod scenario;
 mod spec;
 
@@ -20,16 +22,6 @@ use std::ops::Range;
 
 use cluster::Cluster;
 use scenario::{Line, Scenario};
-
-fn env_number(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
-}
-
-/// The seeds that the environment asks for, or else the first `count`.
-fn seeds(count: u64) -> Range<u64> {
-    let first = env_number("DOTTED_FIRST_SEED", 0);
-    first..first + env_number("DOTTED_SEEDS", count)
-}
 
 /// Runs the seeds on all cores, and returns their failures. A core stops after `limit` of them.
 fn in_parallel<F: Send>(seeds: Range<u64>, limit: usize, failure: impl Fn(u64) -> Option<F> + Sync) -> Vec<F> {
@@ -45,7 +37,7 @@ fn in_parallel<F: Send>(seeds: Range<u64>, limit: usize, failure: impl Fn(u64) -
 
 #[test]
 fn random_scenarios_reply_as_the_specification_says() {
-    let failures = in_parallel(seeds(850), 4, |seed| {
+    let failures = in_parallel(seeds::range(850), 4, |seed| {
         let scenario = generate::scenario(seed);
         scenario.check().is_err().then(|| scenario.shrunk())
     });

@@ -4,14 +4,17 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
-use replica::{Capabilities, Message};
+use replica::{Capabilities, Message, NodeId};
 
 /// The longest extra delay of a message that is late. It is well below the timeout of a request.
 const LATE_MS: u64 = 400;
 
-/// The message in the form that a node without causal order is sent. Match on this, and deliver the original.
-pub fn plain(message: &Message) -> Option<Cow<'_, Message>> {
-    message.understood(Capabilities(2 * Capabilities::DOCUMENTS.0 - 1))
+/// The messages that a node without bundles and causal order is sent instead. Match on these, and deliver the original.
+pub fn plain(from: NodeId, message: &Message) -> Vec<Message> {
+    if let Message::Bundle(bundle) = message {
+        return bundle.to_messages(from).iter().flat_map(|message| plain(from, message)).collect();
+    }
+    Vec::from_iter(message.understood(Capabilities(2 * Capabilities::DOCUMENTS.0 - 1)).map(Cow::into_owned))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -23,12 +26,12 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub fn of(message: &Message) -> Self {
-        match plain(message).as_deref() {
-            Some(Message::Delta(..) | Message::DeltaFor(..) | Message::DeltaWritten(..) | Message::Relay(..)) => {
-                Self::Delta
-            }
-            Some(Message::Missing(..) | Message::Streamed(..)) => Self::Page,
+    /// The kind of a message, given its [`plain`] form.
+    pub fn of(plain: &[Message]) -> Self {
+        use Message::{Delta, DeltaFor, DeltaWritten, Missing, Relay, Streamed};
+        match plain {
+            [Delta(..) | DeltaFor(..) | DeltaWritten(..) | Relay(..), ..] => Self::Delta,
+            [Missing(..) | Streamed(..)] => Self::Page,
             _ => Self::Other,
         }
     }
@@ -96,8 +99,7 @@ impl Network {
     }
 
     /// Takes a message, and gives it back if it arrives at once.
-    pub fn send(&mut self, now_ms: u64, link: Link, message: Message) -> Option<Message> {
-        let kind = Kind::of(&message);
+    pub fn send(&mut self, now_ms: u64, link: Link, kind: Kind, message: Message) -> Option<Message> {
         if let Some(missed) = self.missed.as_mut().filter(|missed| missed.node == link.to)
             && (kind == Kind::Page || (kind == Kind::Delta && !std::mem::replace(&mut missed.has_lost_delta, true)))
         {

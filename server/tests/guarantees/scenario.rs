@@ -3,7 +3,7 @@
 //! ```text
 //! == name N              N nodes, named a, b, c ..; of five, a and b own none of the keys
 //! == name N Z            the same in Z zones, with local commands
-//! == name N Z P          the same with pages of P bytes
+//! == name N Z P          the same with pages of P bytes; then any of no-log, no-bundles and no-short
 //! a: COMMAND => REPLY    sent to node a; the reply is optional, and is JSON without nesting
 //! a: MULTI ONE | TWO     two commands in a transaction; with EVAL or EVAL_RO, in a script
 //! a: SELECT 1            later commands to any node use this database
@@ -20,6 +20,7 @@ use replica::{CellKind, Place, Settings};
 
 use crate::cluster::{Batch, Cluster, GRACE_MS, GROUPS, Outcome};
 use crate::network::Missed;
+use crate::paths::Paths;
 use crate::spec::{History, Moment, Side, in_other_database};
 
 #[derive(Clone)]
@@ -42,6 +43,7 @@ pub struct Scenario {
     pub skews_ms: Vec<u64>,
     pub zones: usize,
     pub page_bytes: usize,
+    pub paths: Paths,
     pub lines: Vec<Line>,
 }
 
@@ -58,7 +60,7 @@ impl Scenario {
     pub fn parse(text: &str) -> Self {
         let (head, rest) = text.split_once('\n').unwrap();
         let (name, nodes) = head.strip_prefix("== ").unwrap().split_once(' ').unwrap();
-        let sizes: Vec<usize> = nodes.split(' ').map(|size| size.parse().unwrap()).collect();
+        let sizes: Vec<usize> = nodes.split(' ').map_while(|size| size.parse().ok()).collect();
         let node = |name: &str| usize::from(name.as_bytes()[0] - b'a');
         let line = |line: &str| match line.split_once(' ') {
             None => Line::Heal,
@@ -80,6 +82,7 @@ impl Scenario {
             skews_ms: vec![0; sizes[0]],
             zones: sizes.get(1).copied().unwrap_or(1),
             page_bytes: sizes.get(2).copied().unwrap_or(Settings::default().answer_bytes),
+            paths: Paths::parse(head),
             lines: rest.lines().map(line).collect(),
         }
     }
@@ -101,10 +104,11 @@ impl Scenario {
         let lines = self.lines[..=*at].iter().map(line).collect::<Vec<_>>().join("\n");
         let (name, skews) = (&self.name, &self.skews_ms);
         format!(
-            "== {name} {} {} {}\n{lines} => {expected:?}\n# It gave {given:?}. Clocks are {skews:?} ms ahead.\n",
+            "== {name} {} {} {}{}\n{lines} => {expected:?}\n# It gave {given:?}. Clocks are {skews:?} ms ahead.\n",
             skews.len(),
             self.zones,
-            self.page_bytes
+            self.page_bytes,
+            self.paths
         )
     }
 
@@ -136,7 +140,7 @@ impl Scenario {
     pub fn check(&self) -> Result<(), Mismatch> {
         let settings = Settings { answer_bytes: self.page_bytes, ..Settings::default() };
         let mut run = Run {
-            cluster: Cluster::with(&self.skews_ms, self.zones, settings),
+            cluster: Cluster::with(&self.skews_ms, self.zones, self.paths, settings),
             sides: Default::default(),
             before_miss: None,
             facts: 0,

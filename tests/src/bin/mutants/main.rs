@@ -5,6 +5,7 @@
 
 mod bundles;
 mod causal_order;
+mod routes;
 mod rules;
 
 use std::path::{Path, PathBuf};
@@ -392,6 +393,10 @@ const MUTANTS: &[Mutant] = &[
     },
 ];
 
+fn all() -> impl Iterator<Item = &'static Mutant> {
+    [MUTANTS, rules::RULES, causal_order::RULES, bundles::RULES, routes::RULES].into_iter().flatten()
+}
+
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let is_chosen = |mutant: &&Mutant| words.is_empty() || words.iter().any(|word| mutant.name.contains(word));
@@ -402,8 +407,7 @@ fn main() -> ExitCode {
         eprintln!("the workspace cannot be copied to {}: {why}", work_dir.display());
         return ExitCode::FAILURE;
     }
-    let chosen: Vec<&Mutant> =
-        MUTANTS.iter().chain(rules::RULES).chain(causal_order::RULES).chain(bundles::RULES).filter(is_chosen).collect();
+    let chosen: Vec<&Mutant> = all().filter(is_chosen).collect();
     for (at, mutant) in chosen.iter().enumerate() {
         let found = try_one(mutant, &work_dir);
         let verdict = match &found {
@@ -464,8 +468,10 @@ fn cargo(work_dir: &Path) -> Command {
 
 /// The first test that fails, if there is any.
 fn test(mutant: &Mutant, work_dir: &Path) -> Result<Option<String>, String> {
-    let output =
-        cargo(work_dir).args(mutant.args).args(["--", "--include-ignored"]).output().map_err(|why| why.to_string())?;
+    let mut run = cargo(work_dir);
+    // The copy has no `.cargo`, and lies three folders below the checkout.
+    run.args(mutant.args).args(["--config", "../../../.cargo/optimized.toml"]).env("DOTTED_SEED_SCALE", "1");
+    let output = run.args(["--", "--include-ignored"]).output().map_err(|why| why.to_string())?;
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     match stdout.lines().find(|line| line.ends_with("... FAILED")) {
         Some(failed) => Ok(Some(failed.to_owned())),
@@ -494,16 +500,13 @@ fn simulate(mutant: &Mutant, work_dir: &Path) -> Result<Option<String>, String> 
 
 #[cfg(test)]
 mod tests {
-    use super::MUTANTS;
     use std::path::Path;
 
     /// Two had gone stale with a rename, and nobody ran the command.
     #[test]
     fn every_mutant_pattern_occurs_exactly_once_in_its_file() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
-        for mutant in
-            MUTANTS.iter().chain(super::rules::RULES).chain(super::causal_order::RULES).chain(super::bundles::RULES)
-        {
+        for mutant in super::all() {
             let text = std::fs::read_to_string(root.join(mutant.file)).expect(mutant.file);
             assert_eq!(text.matches(mutant.guard).count(), 1, "{} in {}", mutant.name, mutant.file);
             assert_ne!(mutant.guard, mutant.replacement);
