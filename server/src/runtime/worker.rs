@@ -439,6 +439,18 @@ impl WorkerRef {
         Direct::new(Rc::clone(&self.0.borrow().shared))
     }
 
+    /// Returns whether this is the worker that executes a request.
+    fn executes(&self, request: &Request) -> bool {
+        let worker = self.0.borrow();
+        worker.executor(request) == worker.index
+    }
+
+    /// Returns whether a request is deferred, or a cross-slot call of this turn has not been executed yet.
+    fn has_unstarted(&self) -> bool {
+        let worker = self.0.borrow();
+        !worker.deferred.is_empty() || !worker.cross_slot_calls.is_empty()
+    }
+
     /// Sends a request to the replicas. The answer goes to `gather`, at index `place`.
     pub fn ask(&self, request: Request, gather: &Rc<Gather>, place: usize) {
         self.0.borrow_mut().start_or_defer(request, Waiter::Connection(Rc::clone(gather), place), Some(gather.client));

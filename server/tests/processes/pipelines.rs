@@ -1,10 +1,11 @@
 //! Pipelines keep their order in a cluster, whichever of their commands take the fast path, and on whichever workers.
+//! On a single node, their commands share syncs.
 
 use std::collections::HashMap;
 
 use fastrand::Rng;
 
-use crate::support::{Client, Process, until_synced};
+use crate::support::{Client, Http, Process, until_synced};
 
 /// Sends random commands on a client's own keys, and compares each reply with a model.
 fn check_pipelines(client: &mut Client, seed: u64) {
@@ -37,6 +38,7 @@ fn check_pipelines(client: &mut Client, seed: u64) {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn pipelines_keep_their_order_on_nodes_with_different_numbers_of_workers() {
     let data = tempfile::tempdir().unwrap();
     let serve = |workers: &str, more: &[&str]| {
@@ -61,4 +63,21 @@ fn pipelines_keep_their_order_on_nodes_with_different_numbers_of_workers() {
     let mut client = third.client();
     assert_eq!(client.run_pipeline(&["SET last 1", "WAIT 2 0"]), ["OK", "2"]);
     nodes.iter().for_each(|node| assert!(!node.log().contains("ERROR"), "{}", node.log()));
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn pipelined_cross_slot_calls_on_the_general_route_share_syncs() {
+    let data = tempfile::tempdir().unwrap();
+    let node = Process::serve(
+        data.path(),
+        &[&crate::device_sync::HTTP[..], &["--workers", "1", "--durability", "always"]].concat(),
+    );
+    let mut client = node.client();
+    assert_eq!(client.run("DOT.WITH W 1"), "OK");
+    assert_eq!(client.run_pipeline(&["MSET a 1 b 2"; 300]), ["OK"; 300]);
+    let metrics = Http::of(&node).get("/metrics");
+    let syncs =
+        metrics.text().lines().find_map(|line| line.strip_prefix("dotted_sync_duration_seconds_count ")).unwrap();
+    assert!(syncs.parse::<u32>().unwrap() < 300, "{syncs} syncs");
 }

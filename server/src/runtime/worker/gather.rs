@@ -57,12 +57,10 @@ impl Gather {
             if !node.is_standalone() {
                 in_flight.note_reads(request);
             }
-            // A cross-slot call does not queue with the requests of its partitions, so later commands could overtake it.
-            if CrossSlot::matches(&request.operation) {
-                in_flight.outbox.runs_alone.set(true);
-            }
         }
-        in_flight.outbox.has_unrouted.set(true);
+        let is_cross_slot = requests.iter().any(|request| CrossSlot::matches(&request.operation));
+        let is_one_local = matches!(&requests[..], [request] if worker.executes(request));
+        let outbox = Rc::clone(&in_flight.outbox);
         let gather = Rc::new(Self {
             client: in_flight.client.id,
             seen: in_flight.seen.clone().map(|seen| (seen, requests.iter().map(|request| request.partition).collect())),
@@ -76,6 +74,14 @@ impl Gather {
         });
         for (index, request) in requests.into_iter().enumerate() {
             worker.ask(request, &gather, index);
+        }
+        // A cross-slot call does not queue with the requests of its partitions. So it could overtake a request that has not
+        // reached its partition, or be overtaken until it is executed. After that, a pipeline goes on and shares the flush.
+        if !is_one_local || worker.has_unstarted() {
+            outbox.has_unrouted.set(true);
+            if is_cross_slot {
+                outbox.runs_alone.set(true);
+            }
         }
     }
 
