@@ -234,6 +234,12 @@ async fn serve_connection(
 mod tests {
     use super::{OPENAPI, routes};
 
+    #[test]
+    fn openapi_description_has_the_version_of_the_server() {
+        let description: serde_json::Value = serde_json::from_str(OPENAPI).unwrap();
+        assert_eq!(description["info"]["version"], env!("CARGO_PKG_VERSION"));
+    }
+
     /// Clients discover routes through the OpenAPI description.
     #[test]
     fn openapi_description_lists_exactly_the_served_routes() {

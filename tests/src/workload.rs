@@ -1,6 +1,6 @@
 //! Clients: random operations on a few keys of every type, with what they have read before.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crdt::reading;
@@ -41,6 +41,8 @@ pub(crate) struct Workload {
     session_of: BTreeMap<RequestId, usize>,
     /// What was taken from the queue, by answers.
     popped: BTreeMap<Vec<u8>, Context>,
+    /// The requests that are calls, whose checks need whole answers.
+    calls: BTreeSet<RequestId>,
     violation: Option<String>,
 }
 
@@ -67,6 +69,9 @@ impl Clients for Workload {
             Mix::Large if dice.percent(50) => self.large_op(dice),
             _ => self.any_op(dice),
         };
+        if matches!(operation, Operation::Write(Write::Call(_))) {
+            self.calls.insert(id);
+        }
         let number = |dice: &mut Dice| [Some(1), Some(2), None][dice.below(3)];
         let kind = if dice.percent(30) { QuorumKind::Strict } else { QuorumKind::Sloppy };
         let owners = if dice.percent(20) { number(dice) } else { None };
@@ -111,7 +116,7 @@ impl Clients for Workload {
     }
 
     fn takes_brief(&self, id: RequestId) -> bool {
-        id.0.is_multiple_of(2)
+        id.0.is_multiple_of(2) && !self.calls.contains(&id)
     }
 
     fn judge(&mut self, owners: &[Contents]) -> Option<String> {

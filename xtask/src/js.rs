@@ -3,18 +3,23 @@
 use std::process::Command;
 
 use crate::shell::{Outcome, command, in_root, run};
-use crate::{tools, wasm_order};
+use crate::tools;
 
 const TARGET: &str = "wasm32-unknown-unknown";
-/// The gzipped package must not grow past this.
-const PACKAGE_BYTES: u64 = 332_000;
-/// Building the standard library for size takes a fifth off the module. The flags are unstable, and the toolchain is pinned.
+/// The gzipped module must not grow past this.
+const MODULE_BYTES: usize = 450_000;
+/// Leaves out the code for stored objects and packed maps, which is 8 % of the module.
+const SMALL_CODE: &str = "--cfg=crdt_small_code";
+/// The flags are unstable, and the toolchain is pinned.
 const SMALL_STD: [&str; 2] = ["-Zbuild-std=std,panic_abort", "-Zbuild-std-features=optimize_for_size"];
-/// These leave out the texts of panics, the code for stored objects, and unrolled loops.
-const SMALL_CODE: &str =
-    r#"-Zunstable-options -Cpanic=immediate-abort --cfg=crdt_small_code --cfg=sha2_backend_soft="compact""#;
-const OPTIMIZE: &str = "-Oz -ocimfs 0 --reorder-functions-by-name --strip-debug --strip-producers";
-const REORDER: &str = "--reorder-functions-by-name --strip-debug";
+
+/// The standard library in the module.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Std {
+    Prebuilt,
+    /// Compiled for size, which takes longer.
+    Smallest,
+}
 
 /// Installs the package's dependencies.
 pub(crate) fn install() -> Outcome {
@@ -32,42 +37,37 @@ pub(crate) fn compile(flags: &str) -> Outcome {
 }
 
 /// Builds the package, and packs it into `target/npm`.
-pub(crate) fn build() -> Outcome {
+pub(crate) fn build(library: Std) -> Outcome {
     compile("--project js --pretty")?;
-    let (bin, packed) = (tools::wasm_toolchain()?, in_root("target/npm"));
-    let mut cargo = Command::new(bin.join("cargo"));
-    cargo.args([
-        "build",
-        "--quiet",
-        "-p",
-        "dotted-wasm",
-        "--profile",
-        "wasm",
-        "--target",
-        TARGET,
-        "--target-dir",
-        "target/js",
-    ]);
-    cargo.args(SMALL_STD).env("RUSTC_BOOTSTRAP", "1").env("RUSTFLAGS", SMALL_CODE);
-    run(cargo.env("RUSTC", bin.join("rustc")).current_dir(in_root("")))?;
-    let module = in_root(&format!("target/js/{TARGET}/wasm/dotted_wasm.wasm"));
-    let optimized = in_root("js/dist/dotted.wasm");
-    run(Command::new(bin.join("wasm-opt")).args(OPTIMIZE.split(' ')).arg(module).arg("-o").arg(&optimized))?;
-    let named = wasm_order::with_ordered_names(&std::fs::read(&optimized)?).ok_or("cannot read the module")?;
-    std::fs::write(&optimized, named)?;
-    run(Command::new(bin.join("wasm-opt")).args(REORDER.split(' ')).arg(&optimized).arg("-o").arg(&optimized))?;
+    build_module(library)?;
     let mut minify = Command::new(in_root("js/node_modules/.bin/esbuild"));
     minify.args(["dist/*.js", "--minify", "--allow-overwrite", "--outdir=dist", "--log-level=warning"]);
     run(minify.current_dir(in_root("js")))?;
+    let packed = in_root("target/npm");
     std::fs::create_dir_all(&packed)?;
-    run(command("npm pack --silent --pack-destination").arg(&packed).current_dir(in_root("js")))?;
-    let file = packed.join(format!("dotted-client-{}.tgz", env!("CARGO_PKG_VERSION")));
-    // Level 11 saves another twentieth.
-    let archive = file.with_extension("tar");
-    run(Command::new(bin.join("pigz")).args(["--decompress", "--force"]).arg(&file))?;
-    run(Command::new(bin.join("pigz")).args(["-11", "--blocksize", "1024", "--no-name"]).arg(&archive))?;
-    std::fs::rename(archive.with_extension("tar.gz"), &file)?;
-    let bytes = std::fs::metadata(&file)?.len();
-    println!("{}: {bytes} bytes", file.display());
-    if bytes > PACKAGE_BYTES { Err(format!("the package exceeds {PACKAGE_BYTES} bytes").into()) } else { Ok(()) }
+    run(command("npm pack --silent --pack-destination").arg(&packed).current_dir(in_root("js")))
+}
+
+fn build_module(library: Std) -> Outcome {
+    let bin = tools::wasm_toolchain()?;
+    let mut cargo = Command::new(bin.join("cargo"));
+    cargo.args("build --quiet -p dotted-wasm --profile wasm --target-dir target/js --target".split(' ')).arg(TARGET);
+    if library == Std::Smallest {
+        cargo.args(SMALL_STD).env("RUSTC_BOOTSTRAP", "1");
+    }
+    run(cargo.env("RUSTFLAGS", SMALL_CODE).env("RUSTC", bin.join("rustc")).current_dir(in_root("")))?;
+    let built = in_root(&format!("target/js/{TARGET}/wasm/dotted_wasm.wasm"));
+    let module = in_root("js/dist/dotted.wasm");
+    let mut optimize = Command::new(bin.join("wasm-opt"));
+    run(optimize.args(["-Oz", "--strip-debug", "--strip-producers"]).arg(built).arg("-o").arg(&module))?;
+    let gzip = command("gzip --best --stdout").arg(&module).output()?;
+    if !gzip.status.success() {
+        return Err(format!("gzip failed: {}", gzip.status).into());
+    }
+    let bytes = gzip.stdout.len();
+    println!("{}: {bytes} bytes gzipped", module.display());
+    if bytes > MODULE_BYTES {
+        return Err(format!("the gzipped module exceeds {MODULE_BYTES} bytes").into());
+    }
+    Ok(())
 }

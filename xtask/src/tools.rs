@@ -35,8 +35,7 @@ pub(crate) fn install_for_tests() -> Outcome {
 pub(crate) fn wasm_toolchain() -> Outcome<PathBuf> {
     let prefix = in_root("target/tools/wasm");
     if !prefix.join("bin/wasm-opt").exists() {
-        let packages =
-            ["rust=1.96.0", "rust-src=1.96.0", "rust-std-wasm32-unknown-unknown=1.96.0", "binaryen=121", "pigz"];
+        let packages = ["rust=1.96.0", "rust-src=1.96.0", "rust-std-wasm32-unknown-unknown=1.96.0", "binaryen=121"];
         run(command("micromamba create --quiet --yes --channel conda-forge --prefix").arg(&prefix).args(packages))
             .map_err(|why| format!("{why}\nInstall micromamba, which fetches the WebAssembly toolchain."))?;
     }

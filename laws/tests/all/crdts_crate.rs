@@ -121,6 +121,7 @@ where
 }
 
 #[test]
+#[ignore = "long: many steps"]
 fn crdts_counter_register_set_and_list_pass() {
     by_operations::<PNCounter<u8>>().and(by_states::<PNCounter<u8>>()).unwrap();
     by_operations::<MVReg<u32, u8>>().and(by_states::<MVReg<u32, u8>>()).unwrap();

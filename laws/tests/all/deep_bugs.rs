@@ -86,6 +86,7 @@ fn time_that_compares_as_text_is_found_after_twenty_edits_and_after_ninety() {
 }
 
 #[test]
+#[ignore = "long: many steps"]
 fn time_that_overflows_a_byte_is_found_and_replays_and_its_table_is_short() {
     Register::<0, 1_000, false>::check().run();
     let failure = failure_of(Register::<0, 256, false>::check());

@@ -52,7 +52,7 @@ fn engine_matches_a_btreemap_model_before_and_after_reopening() {
             before && (kind == EngineKind::Memory || reads(must_open(kind, folder.path()).as_ref()))
         })
     }
-    QuickCheck::new().rng(Gen::new(12)).tests(25).quickcheck(holds as fn(_, _, _) -> bool);
+    QuickCheck::new().rng(Gen::new(12)).tests(seeds::count(25)).quickcheck(holds as fn(_, _, _) -> bool);
 }
 
 /// A kill while the directory is being created must not leave an engine that cannot be opened.
@@ -174,6 +174,7 @@ fn memory_engine_writes_no_files_and_cannot_be_repaired() {
 /// What the disk may look like after the power went: a copy taken while nothing was closed, its last file cut anywhere.
 /// Each batch writes one value under two keys, so that half of one would show.
 #[test]
+#[ignore = "long: many steps"]
 fn a_torn_tail_leaves_a_whole_number_of_batches_or_an_error() {
     for kind in ON_DISK {
         let folder = tempfile::tempdir().unwrap();
@@ -233,6 +234,7 @@ fn copy_with_truncated_log(from: &Path, to: &Path, cut: u64) -> std::io::Result<
 
 /// So much is written that checkpoints start and delete segments of the log, and redb uses its pages again.
 #[test]
+#[ignore = "long: many steps"]
 fn scrub_reports_no_damage_during_concurrent_writes() {
     for kind in ON_DISK {
         let folder = tempfile::tempdir().unwrap();

@@ -238,7 +238,8 @@ fn agrees_with_itself_in_pieces(stream: Stream) -> bool {
 }
 
 fn check(property: fn(Stream) -> bool, seed: u64) {
-    QuickCheck::new().rng(Gen::from_size_and_seed(SIZE, seed)).tests(STREAMS).max_tests(STREAMS).quickcheck(property);
+    let streams = seeds::count(STREAMS);
+    QuickCheck::new().rng(Gen::from_size_and_seed(SIZE, seed)).tests(streams).max_tests(streams).quickcheck(property);
 }
 
 #[test]

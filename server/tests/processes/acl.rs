@@ -11,6 +11,7 @@ fn as_user(node: &Process, user: &str) -> Client {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn acl_file_is_saved_and_loaded_and_an_invalid_one_changes_nothing() {
     let folder = tempfile::tempdir().expect("a directory");
     let (data, file) = (folder.path().join("data"), folder.path().join("users.acl"));
@@ -90,6 +91,7 @@ fn acl_changes_apply_to_open_connections_at_once() {
 
 /// The user is one of the node that is asked; its keys are coordinated by each of the three.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn scripts_and_transactions_keep_the_callers_acl_on_any_coordinator() {
     let folder = tempfile::tempdir().expect("a directory");
     let [a, b, c] = three_nodes(folder.path());
@@ -191,6 +193,7 @@ fn http_api_enforces_the_same_acl_users() {
 /// The command inside `DOT.WITH`, and a map script, must run with the user's permissions. Otherwise a reader could
 /// grant itself any right.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn dot_with_and_map_scripts_cannot_run_admin_commands() {
     let folder = tempfile::tempdir().expect("a directory");
     let node = Process::serve(folder.path(), &[]);
@@ -220,6 +223,7 @@ fn dot_with_and_map_scripts_cannot_run_admin_commands() {
 
 /// GEORADIUS writes where it stores, and only there.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn geo_store_commands_need_permission_for_source_and_destination() {
     let folder = tempfile::tempdir().expect("a directory");
     let node = Process::serve(folder.path(), &[]);

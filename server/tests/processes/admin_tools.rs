@@ -100,6 +100,7 @@ fn restore_reproduces_a_backup_and_refuses_a_damaged_one() {
 /// Large elements must be split into commands that a server accepts, since `--replace` has deleted the old list.
 /// Functions and buckets must not be dropped silently.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn backup_restores_large_elements_functions_and_buckets() {
     let data = tempfile::tempdir().unwrap();
     let [old, new] = ["old", "new"].map(|name| Process::serve(&data.path().join(name), &["--in-memory"]));
@@ -213,6 +214,7 @@ fn rdb_and_aof_files_are_imported_and_left_unchanged() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn status_shows_members_and_fails_when_one_does_not_answer() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, mut c] = three_nodes(data.path());

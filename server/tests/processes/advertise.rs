@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use crate::support::{Process, dotted, error_of, stdout_of, three_free_ports};
+use crate::support::{Process, dotted, dotted_path, error_of, stdout_of, three_free_ports};
 
 /// Bound to every address, at free ports, and reached at the name of this machine.
 fn serve_on_wildcard(data: &std::path::Path, name: &str, more: &[&str]) -> Process {
@@ -12,6 +12,7 @@ fn serve_on_wildcard(data: &std::path::Path, name: &str, more: &[&str]) -> Proce
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn nodes_on_a_wildcard_address_form_a_cluster_at_their_advertised_host() {
     let data = tempfile::tempdir().expect("a directory");
     let a = serve_on_wildcard(&data.path().join("a"), "a", &[]);
@@ -44,6 +45,7 @@ fn nodes_on_a_wildcard_address_form_a_cluster_at_their_advertised_host() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn advertised_client_and_peer_ports_override_the_bound_ones() {
     let data = tempfile::tempdir().expect("a directory");
     let flags = ["--advertise", "192.0.2.7:7001", "--peer-advertise", "192.0.2.8:7002", "--in-memory"];
@@ -57,6 +59,7 @@ fn advertised_client_and_peer_ports_override_the_bound_ones() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn join_by_host_name_waits_for_the_seed_to_start() {
     let data = tempfile::tempdir().expect("a directory");
     let port = three_free_ports();
@@ -104,7 +107,7 @@ fn unreachable_or_invalid_addresses_fail_the_start() {
     for wrong in ["localhost", "localhost:x", "http://localhost:1"] {
         assert!(error_of(&dotted(&[&serve[..], &[wrong]].concat())).contains("invalid value"), "{wrong}");
     }
-    let mut nobody = Command::new(env!("CARGO_BIN_EXE_dotted"));
+    let mut nobody = Command::new(dotted_path());
     let nobody = nobody.args(["serve", "--in-memory", "--listen", "127.0.0.1:0", "--join", "no-such-host.invalid:1"]);
     let why = error_of(&nobody.output().expect("it runs"));
     assert!(why.contains("cannot resolve no-such-host.invalid:1"), "{why}");

@@ -1,11 +1,12 @@
 //! Bad input of every kind: a clear error, nothing lost, and the server goes on.
 
-use crate::support::{Process, in_memory, request};
+use crate::support::{Process, dotted_path, in_memory, request};
 use causal::{CausalContext, Token};
 use replica::{Actor, Dot, Incarnation, NodeId};
 
 /// A forged context that covers future writes would delete each of them after it is acknowledged.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn forged_context_is_refused_and_hides_no_later_write() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
@@ -24,6 +25,7 @@ fn forged_context_is_refused_and_hides_no_later_write() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn malformed_frame_gets_a_protocol_error_and_closes_only_its_connection() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
@@ -49,6 +51,7 @@ fn malformed_frame_gets_a_protocol_error_and_closes_only_its_connection() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn invalid_commands_arities_types_and_numbers_get_the_expected_errors() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--max-value-bytes", "1000"]);
@@ -95,6 +98,7 @@ fn invalid_commands_arities_types_and_numbers_get_the_expected_errors() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn context_token_is_bound_to_its_cell_and_replaces_only_the_siblings_read() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
@@ -121,6 +125,7 @@ fn context_token_is_bound_to_its_cell_and_replaces_only_the_siblings_read() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn garbage_on_the_peer_port_leaves_the_node_serving() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
@@ -132,6 +137,7 @@ fn garbage_on_the_peer_port_leaves_the_node_serving() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn half_closed_connection_still_gets_its_replies() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
@@ -145,6 +151,7 @@ fn half_closed_connection_still_gets_its_replies() {
 
 /// A web page may have a browser send anything anywhere; the lines of its body were carried out as inline commands.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn http_request_on_the_resp_port_is_closed_before_its_body_runs_as_commands() {
     let node = in_memory(&[]);
     node.client().run("SET k v");
@@ -175,7 +182,7 @@ fn without_a_password_remote_clients_get_a_denied_error() {
     assert!(refused.is_closed());
     // The tools send several commands at once, and are answered once.
     for tool in ["status", "bench"] {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_dotted"));
+        let mut command = std::process::Command::new(dotted_path());
         let said = command.args([tool, "--node", &closed.address]).output().expect("it runs");
         let why = String::from_utf8_lossy(&said.stderr);
         assert!(!said.status.success() && why.contains("DENIED this node has no password"), "{tool}: {why}");
@@ -187,6 +194,7 @@ fn without_a_password_remote_clients_get_a_denied_error() {
 
 /// Deeply nested `DOT.WITH` must not overflow the stack.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn deeply_nested_dot_with_is_refused_without_a_stack_overflow() {
     let folder = tempfile::tempdir().expect("a directory");
     let node = Process::serve(folder.path(), &[]);
@@ -205,6 +213,7 @@ fn deeply_nested_dot_with_is_refused_without_a_stack_overflow() {
 
 /// Group names are part of record keys, and the engine aborts on keys over 64 KiB.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn oversized_group_and_consumer_names_are_refused_without_a_crash() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
@@ -231,11 +240,12 @@ fn oversized_group_and_consumer_names_are_refused_without_a_crash() {
 
 /// Idle connections must not use up the file descriptors that the storage needs.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn client_limit_leaves_file_descriptors_for_storage() {
     let data = tempfile::tempdir().unwrap();
     let mut command = std::process::Command::new("sh");
     command.args(["-c", r#"ulimit -n 300 && exec "$0" serve --listen 127.0.0.1:0 --durability none --data "$1""#]);
-    command.arg(env!("CARGO_BIN_EXE_dotted")).arg(data.path());
+    command.arg(dotted_path()).arg(data.path());
     let node = Process::run(command).unwrap();
     let mut client = node.client();
     let mut idle: Vec<_> = (0..350).map(|_| node.client()).collect();
@@ -247,6 +257,7 @@ fn client_limit_leaves_file_descriptors_for_storage() {
 
 /// A node that is started with a password must not accept clients without one.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn requirepass_overridden_by_the_acl_file_fails_the_start_or_is_logged() {
     let data = tempfile::tempdir().unwrap();
     let file = data.path().join("users.acl");

@@ -3,6 +3,7 @@
 use crate::support::{dotted, dotted_with, error_of, in_memory, stdout_of};
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn bench_sends_the_requested_count_of_each_command_and_removes_its_keys() {
     let node = in_memory(&["--requirepass", "sesame"]);
     let mut client = node.client();
@@ -38,6 +39,7 @@ fn bench_sends_the_requested_count_of_each_command_and_removes_its_keys() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn bench_timeout_ms_is_sent_and_late_replies_are_counted() {
     let node = in_memory(&[]);
     let load = [
@@ -65,6 +67,7 @@ fn bench_timeout_ms_is_sent_and_late_replies_are_counted() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn bench_honours_seconds_prints_a_table_and_reports_errors() {
     let node = in_memory(&[]);
     let began = std::time::Instant::now();
@@ -110,6 +113,7 @@ fn bench_honours_seconds_prints_a_table_and_reports_errors() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn bench_writes_to_the_database_that_its_address_names() {
     let node = in_memory(&[]);
     let address = format!("redis://{}/3", node.address);

@@ -5,6 +5,7 @@
 use crate::support::{Process, in_memory, three_nodes};
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn bucket_quorums_apply_on_every_node_and_dot_with_overrides_them() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
@@ -39,6 +40,7 @@ fn bucket_quorums_apply_on_every_node_and_dot_with_overrides_them() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn concurrent_bucket_settings_merge_to_the_strictest_until_overwritten() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
@@ -59,6 +61,7 @@ fn concurrent_bucket_settings_merge_to_the_strictest_until_overwritten() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn buckets_survive_a_kill_and_flushall_and_reach_a_joining_node() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(&data.path().join("a"), &["--name", "a"]);
@@ -78,6 +81,7 @@ fn buckets_survive_a_kill_and_flushall_and_reach_a_joining_node() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn invalid_bucket_settings_are_refused() {
     let node = in_memory(&[]);
     let mut client = node.client();

@@ -103,6 +103,7 @@ fn trims_and_copies_of_large_collections_equal_those_of_redis() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn trim_of_most_elements_makes_at_most_three_events() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);

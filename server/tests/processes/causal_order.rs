@@ -262,18 +262,21 @@ impl Bank {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn bank_on_three_nodes_keeps_its_total_in_every_reply_through_cuts_and_restarts() {
     let data = tempfile::tempdir().unwrap();
     Bank::open::<3>(data.path(), |_| Vec::new()).run();
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn bank_in_two_zones_keeps_its_total_in_every_reply_through_cuts_and_restarts() {
     let data = tempfile::tempdir().unwrap();
     Bank::open::<2>(data.path(), |name| vec!["--zone", name, "--locality", "zone", "--replicas-per-zone", "1"]).run();
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn command_with_several_keys_in_one_slot_has_a_receipt_for_each() {
     let node = in_memory(&[]);
     let mut client = node.client();

@@ -88,6 +88,7 @@ fn feed_lists_existing_keys_and_then_reports_every_kind_of_write_once() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn count_is_exact_and_keys_that_keep_changing_starve_no_other() {
     let node = in_memory(&[]);
     let mut client = node.client();
@@ -114,6 +115,7 @@ fn count_is_exact_and_keys_that_keep_changing_starve_no_other() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn cursor_that_cannot_continue_gets_an_error_that_says_why() {
     let node = in_memory(&[]);
     let (mut client, mut consumer) = (node.client(), Consumer::new("n:{t}"));
@@ -148,6 +150,7 @@ fn cursor_that_cannot_continue_gets_an_error_that_says_why() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn user_is_told_only_of_keys_that_it_may_read_and_no_client_sees_the_hidden_key() {
     let (data, node) = (tempfile::tempdir().unwrap(), in_memory(&[]));
     let (mut client, mut tracker) = (node.client(), node.client());
@@ -166,6 +169,7 @@ fn user_is_told_only_of_keys_that_it_may_read_and_no_client_sees_the_hidden_key(
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn evicted_keys_are_reported_and_their_entries_stay() {
     let node = in_memory(&[]);
     let (mut client, mut consumer) = (node.client(), Consumer::new("n:"));
@@ -177,6 +181,7 @@ fn evicted_keys_are_reported_and_their_entries_stay() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn cursor_survives_slot_moves_and_a_restart() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &["--durability", "always"]);
@@ -192,6 +197,7 @@ fn cursor_survives_slot_moves_and_a_restart() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn blocked_reader_is_woken_by_a_write_at_a_node_that_shares_no_partition_with_its_own() {
     let data = tempfile::tempdir().unwrap();
     let [a, b] = chained_nodes(data.path(), ["a", "b"], |_| vec!["--replicas", "1"]);
@@ -212,6 +218,7 @@ fn blocked_reader_is_woken_by_a_write_at_a_node_that_shares_no_partition_with_it
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn cursor_continues_on_another_node_after_a_kill_and_a_feed_waits_for_every_member() {
     let data = tempfile::tempdir().unwrap();
     let [mut a, b, c] = chained_nodes(data.path(), ["a", "b", "c"], |_| vec!["--faults"]);
@@ -241,6 +248,7 @@ fn cursor_continues_on_another_node_after_a_kill_and_a_feed_waits_for_every_memb
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn feed_starts_again_when_a_node_brings_keys_of_its_own() {
     let data = tempfile::tempdir().unwrap();
     let [a, mut b] = ["a", "b"].map(|name| Process::serve(&data.path().join(name), &[]));
@@ -256,6 +264,7 @@ fn feed_starts_again_when_a_node_brings_keys_of_its_own() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn server_sent_events_list_follow_and_resume() {
     let node = in_memory(&HTTP);
     let (mut client, http) = (node.client(), Http::of(&node));
@@ -278,6 +287,7 @@ fn server_sent_events_list_follow_and_resume() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn idle_stream_is_sent_a_cursor_that_has_passed_deletions_outside_its_prefix() {
     let node = in_memory(&HTTP);
     let (mut client, http) = (node.client(), Http::of(&node));

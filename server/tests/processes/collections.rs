@@ -81,6 +81,7 @@ fn documents_are_created_and_deleted_offline_and_a_deletion_spares_a_later_docum
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn device_that_was_away_for_longer_than_the_retention_finds_what_was_deleted() {
     let (data, node) = (tempfile::tempdir().unwrap(), with_feed("1s", &[]));
     let mut redis = node.client();
@@ -95,6 +96,7 @@ fn device_that_was_away_for_longer_than_the_retention_finds_what_was_deleted() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn token_limits_a_collection_and_a_wider_one_gets_the_rest() {
     let data = tempfile::tempdir().unwrap();
     let keys = data.path().join("keys").to_str().unwrap().to_owned();

@@ -77,6 +77,7 @@ fn assert_bounded(nodes: &[Process]) {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn single_node_refuses_commands_over_the_memory_budget_without_effect() {
     for workers in ["1", "3"] {
         let data = tempfile::tempdir().unwrap();
@@ -85,6 +86,7 @@ fn single_node_refuses_commands_over_the_memory_budget_without_effect() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn cluster_refuses_commands_over_the_memory_budget_without_effect() {
     let data = tempfile::tempdir().unwrap();
     let flags = ["--command-memory-bytes", BUDGET, "--timeout-ms", "15000"];
@@ -97,6 +99,7 @@ fn cluster_refuses_commands_over_the_memory_budget_without_effect() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn keys_command_counts_only_matching_names_against_the_budget() {
     let node = crate::support::in_memory(&["--command-memory-bytes", "1048576", "--one-slot"]);
     let mut client = node.client();
@@ -106,6 +109,7 @@ fn keys_command_counts_only_matching_names_against_the_budget() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn memory_budget_never_drops_popped_or_delivered_entries_from_a_reply() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(&data.path().join("a"), &["--command-memory-bytes", BUDGET]);

@@ -7,6 +7,7 @@ use crate::support::Process;
 
 /// Under overload, commands must be refused early instead of executed and answered too late.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn command_queued_past_its_timeout_gets_busy_and_does_not_run() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
@@ -28,6 +29,7 @@ fn command_queued_past_its_timeout_gets_busy_and_does_not_run() {
 
 /// `EXEC` must not wait for the result of a refused `WATCH`.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn a_transaction_whose_watch_was_refused_is_discarded() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
@@ -46,6 +48,7 @@ fn a_transaction_whose_watch_was_refused_is_discarded() {
 
 /// Time spent behind a `BLPOP` in the same packet does not count against a command's timeout.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn timeout_of_a_command_behind_blpop_starts_when_blpop_returns() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);

@@ -4,6 +4,7 @@
 //! each release adds an archive of its own (see [`keep_data`]).
 
 mod release_0_2;
+mod release_0_3;
 mod upgrade;
 
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use server::engine::{EngineKind, open};
 
-use crate::support::{Client, Process, dotted, in_memory, sibling_values, stdout_of, until_synced};
+use crate::support::{Client, Process, dotted, dotted_path, in_memory, sibling_values, stdout_of, until_synced};
 
 /// The commands that wrote the data.
 const WRITES: &[&str] = &[
@@ -72,6 +73,7 @@ fn longest_name() -> String {
 enum Release {
     V0_1,
     V0_2,
+    V0_3,
 }
 
 impl Release {
@@ -79,10 +81,11 @@ impl Release {
         match self {
             Self::V0_1 => "617f1f0",
             Self::V0_2 => "9bbccc8",
+            Self::V0_3 => "f53710d",
         }
     }
 
-    /// A program of the release, which `cargo xtask long` builds.
+    /// A program of the release, which `cargo xtask` builds.
     fn program(self, name: &str) -> PathBuf {
         let folder = std::env::var_os("DOTTED_RELEASES").expect("DOTTED_RELEASES names the folder of the builds");
         Path::new(&folder).join(format!("{name}-{}", self.commit()))
@@ -95,7 +98,7 @@ fn released() -> PathBuf {
 }
 
 fn current() -> &'static Path {
-    Path::new(env!("CARGO_BIN_EXE_dotted"))
+    Path::new(dotted_path())
 }
 
 /// With `DOTTED_KEEP_DATA=FILE`, saves the data as an archive.
@@ -226,6 +229,7 @@ fn extract(release: Release, data: &Path, patterns: &[&str]) {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn data_directories_and_backup_of_0_1_open_without_loss() {
     let data = tempfile::tempdir().unwrap();
     extract(Release::V0_1, data.path(), &[]);
@@ -234,6 +238,7 @@ fn data_directories_and_backup_of_0_1_open_without_loss() {
 
 /// A migration writes to the engine, then to the ledger, and only then removes fjall's journal.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn storage_migration_interrupted_between_steps_is_completed() {
     for has_reached_the_ledger in [false, true] {
         let data = tempfile::tempdir().unwrap();
@@ -263,7 +268,7 @@ fn storage_migration_killed_at_any_time_loses_nothing() {
         let data = tempfile::tempdir().unwrap();
         extract(Release::V0_1, data.path(), &["./fjall", "./redb"]);
         for engine in ["fjall", "redb"] {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_dotted"));
+            let mut command = Command::new(dotted_path());
             command
                 .args(["serve", "--listen", "127.0.0.1:0", "--engine", engine, "--data"])
                 .arg(data.path().join(engine));
@@ -278,7 +283,7 @@ fn storage_migration_killed_at_any_time_loses_nothing() {
 /// It cannot read the log, and must not serve the checkpoint without it.
 #[test]
 #[ignore = "needs the builds of the releases"]
-fn release_0_1_refuses_a_migrated_directory_and_leaves_it_intact() {
+fn migrated_directory_is_refused_and_left_intact_by_0_1() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &[]);
     node.client().run("SET cart milk");

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::support::{Process, dotted, dotted_with, error_of, stdout_of};
+use crate::support::{Process, dotted, dotted_path, dotted_with, error_of, stdout_of};
 
 fn file(directory: &tempfile::TempDir, text: &str) -> PathBuf {
     let path = directory.path().join("dotted.toml");
@@ -17,6 +17,7 @@ fn line<'t>(shown: &'t str, name: &str) -> &'t str {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn settings_take_precedence_in_the_order_flag_environment_file_default() {
     let directory = tempfile::tempdir().unwrap();
     let path = file(
@@ -53,6 +54,7 @@ fn settings_take_precedence_in_the_order_flag_environment_file_default() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn invalid_setting_is_refused_with_its_file_line_or_variable() {
     let directory = tempfile::tempdir().unwrap();
     for (text, expected) in [
@@ -92,6 +94,7 @@ fn invalid_setting_is_refused_with_its_file_line_or_variable() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn related_tls_settings_may_come_from_different_sources() {
     let directory = tempfile::tempdir().unwrap();
     let path = file(&directory, "tls-cert = \"cert.pem\"\ntls-key = \"key.pem\"\npeer-tls-any-client = false\n");
@@ -110,6 +113,7 @@ fn related_tls_settings_may_come_from_different_sources() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn config_file_applies_and_config_get_never_shows_the_password() {
     let directory = tempfile::tempdir().unwrap();
     let path = file(&directory, "requirepass = \"open sesame\"\nwrite-quorum = 1\nname = \"n1\"\nin-memory = true\n");
@@ -130,6 +134,7 @@ fn config_file_applies_and_config_get_never_shows_the_password() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn log_format_and_log_level_flags_control_the_log() {
     let directory = tempfile::tempdir().unwrap();
     let serve = |more: &[&str]| Process::serve(directory.path(), &[&["--in-memory", "--name", "n1"], more].concat());
@@ -156,11 +161,12 @@ fn log_format_and_log_level_flags_control_the_log() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn demo_ignores_dotted_environment_variables() {
     let directory = tempfile::tempdir().unwrap();
     let port = crate::support::three_free_ports();
     let (data, port_text) = (directory.path().join("demo"), port.to_string());
-    let mut demo = std::process::Command::new(env!("CARGO_BIN_EXE_dotted"));
+    let mut demo = std::process::Command::new(dotted_path());
     demo.args(["demo", "--port", &port_text, "--data"]).arg(data);
     let child = demo.env("DOTTED_REQUIREPASS", "x").env("DOTTED_PEER_LISTEN", "127.0.0.1:1").spawn();
     let mut child = child.expect("the binary runs");

@@ -9,6 +9,7 @@
 mod acl;
 mod blocking;
 mod random;
+mod routes;
 
 use std::collections::BTreeMap;
 
@@ -250,7 +251,7 @@ fn monitor_output_matches_redis() {
 #[ignore = "needs redis-server"]
 fn random_commands_on_large_keys_match_redis() {
     let (dotted, _data, redis) = start_both();
-    for seed in 0..random::LARGE_SEEDS {
+    for seed in seeds::range(random::LARGE_SEEDS) {
         let protocol = 2 + (seed % 2) as u8;
         let [mut ours, mut theirs] = flushed_clients(&dotted, &redis, protocol);
         for (number, line) in random::on_large_keys(seed).into_iter().enumerate() {
@@ -265,7 +266,7 @@ fn random_commands_on_large_keys_match_redis() {
 #[ignore = "needs redis-server"]
 fn random_commands_match_redis() {
     let (dotted, _data, redis) = start_both();
-    for seed in 0..random::SEEDS {
+    for seed in seeds::range(random::SEEDS) {
         let protocol = 2 + (seed % 2) as u8;
         let [mut ours, mut theirs] = flushed_clients(&dotted, &redis, protocol);
         let mut said = Vec::new();
@@ -283,19 +284,6 @@ fn random_commands_match_redis() {
     }
 }
 
-/// Commands of later releases, databases, the state of streams, and keys of several slots. `K` is a key, `F` a field or
-/// value, `D` a database, `T` an expiry time and `I` an entry's id.
-const NEWER_COMMANDS: &str = "HSET K F F F F; HINCRBY K F 1; HINCRBYFLOAT K F 0.5; HDEL K F; HLEN K; HMGET K a b 7; \
-    HPEXPIREAT K T FIELDS 2 F F; HPEXPIREAT K T GT FIELDS 1 F; HPEXPIREAT K T LT FIELDS 1 F; HPEXPIREAT K T NX FIELDS 1 F; \
-    HEXPIRE K 0 XX FIELDS 1 F; HPERSIST K FIELDS 2 F F; HPEXPIRETIME K FIELDS 3 a b 7; HEXPIRETIME K FIELDS 1 F; \
-    HGETEX K PXAT T FIELDS 1 F; HGETEX K PERSIST FIELDS 1 F; HGETDEL K FIELDS 2 F F; HSETEX K PXAT T FIELDS 1 F F; \
-    HSETEX K FXX KEEPTTL FIELDS 1 F F; HSETEX K FNX FIELDS 1 F F; SET K F IFEQ F; SET K F IFEQ F GET; DELIFEQ K F; \
-    MSETEX 2 K F K F NX PXAT T; MSETEX 1 K F XX KEEPTTL; MGET K K; MSETNX K F K F; BITCOUNT K -1; LCS K K IDX WITHMATCHLEN; \
-    SELECT D; MOVE K D; COPY K K DB D REPLACE; RENAME K K; DEL K K; DEL K; DBSIZE; TYPE K; PEXPIRETIME K; PEXPIREAT K T; \
-    XADD K I F F; XADD K MAXLEN 1 I F F; XDEL K I I; XTRIM K MAXLEN 0; XSETID K I; XLEN K; XREAD STREAMS K K I 0; \
-    XREVRANGE K + - COUNT 1; XGROUP CREATE K g $ MKSTREAM; XREADGROUP GROUP g c STREAMS K >; XPENDING K g; \
-    RPUSH K F; LMOVE K K LEFT RIGHT; ZADD K 1 F; ZSCAN K 0 MATCH a NOSCORES";
-
 #[test]
 #[ignore = "needs valkey-server"]
 fn random_newer_commands_match_valkey() {
@@ -305,16 +293,7 @@ fn random_newer_commands_match_valkey() {
     let [mut ours, mut theirs] = flushed_clients(&dotted, &valkey, 2);
     let (mut rng, mut said) = (fastrand::Rng::with_seed(0), Vec::new());
     for _ in 0..30_000 {
-        let command = rng.choice(NEWER_COMMANDS.split("; ").collect::<Vec<_>>()).unwrap();
-        let word = |word: &str| match word {
-            "K" => format!("k{}", rng.u8(..4)),
-            "F" => rng.choice(["a", "b", "7"]).unwrap().to_owned(),
-            "D" => rng.u8(..2).to_string(),
-            "T" => format!("410244480{}000", rng.u8(..3)),
-            "I" => format!("{}-1", rng.u8(1..9)),
-            _ => word.to_owned(),
-        };
-        let line = command.split(' ').map(word).collect::<Vec<_>>().join(" ");
+        let line = random::fill(random::NEWER_COMMANDS, &mut rng);
         let same = compare(&line, Compared::All, &ours.call_frame(&words(&line)), &theirs.call_frame(&words(&line)));
         same.unwrap_or_else(|difference| {
             panic!("{difference}\nafter\n{}", said[said.len().saturating_sub(30)..].join("\n"))

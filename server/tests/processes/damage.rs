@@ -212,6 +212,7 @@ fn damaged_single_node_keeps_readable_records_and_logs_the_losses() {
 
 /// One flipped bit in the actor table must not cost all keys of the partition.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn single_node_keeps_its_keys_when_the_actor_table_is_lost() {
     let data = tempfile::tempdir().unwrap();
     for run in 0..3 {
@@ -243,6 +244,7 @@ fn single_node_keeps_its_keys_when_the_actor_table_is_lost() {
 
 /// Each of two nodes holds half of the partitions, and nobody else does.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn damaged_sole_replica_is_salvaged_instead_of_discarded() {
     let folder = tempfile::tempdir().unwrap();
     let [one, other] = ["one", "other"].map(|name| folder.path().join(name));
@@ -291,6 +293,7 @@ fn damage_table(data: &Path) {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn damage_found_at_runtime_is_read_from_peers_and_repaired_at_restart() {
     let folder = tempfile::tempdir().unwrap();
     let [a, _b, mut c] = three_nodes(folder.path());
@@ -329,6 +332,7 @@ fn damage_found_at_runtime_is_read_from_peers_and_repaired_at_restart() {
 
 /// A scrub must read the files, not only what the engines hold in memory.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn scrub_finds_file_damage_while_the_data_is_cached() {
     for engine in ["fjall", "redb"] {
         let folder = tempfile::tempdir().unwrap();
@@ -346,6 +350,7 @@ fn scrub_finds_file_damage_while_the_data_is_cached() {
 
 /// If the write-ahead log ends inside its last value, the node must name the lost key.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn key_lost_to_a_truncated_wal_is_named_in_the_log() {
     let folder = tempfile::tempdir().unwrap();
     let mut node = Process::serve(folder.path(), &[]);
@@ -358,6 +363,7 @@ fn key_lost_to_a_truncated_wal_is_named_in_the_log() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn a_scrub_notices_a_file_that_was_removed_under_a_running_node() {
     for engine in ["fjall", "redb"] {
         let folder = tempfile::tempdir().unwrap();

@@ -39,6 +39,7 @@ fn names(expression: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn the_dashboard_shows_every_metric_of_a_running_node_and_no_other() {
     let data = tempfile::tempdir().unwrap();
     let authority = Authority::new(data.path());
@@ -85,6 +86,7 @@ fn the_dashboard_shows_every_metric_of_a_running_node_and_no_other() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn latency_histograms_cover_command_families_and_disk_syncs() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--http", "127.0.0.1:0"]);
@@ -113,6 +115,7 @@ fn latency_histograms_cover_command_families_and_disk_syncs() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn coordinated_keys_metric_sums_to_the_clusters_key_count() {
     let (data, http) = (tempfile::tempdir().unwrap(), ["--http", "127.0.0.1:0"]);
     let a = Process::serve(&data.path().join("a"), &http);

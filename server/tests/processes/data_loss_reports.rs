@@ -18,6 +18,7 @@ fn kill_and_damage(node: &mut Process, data: &Path, value: &str) {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn a_loss_is_reported_across_restarts_until_it_is_acknowledged() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &HTTP);

@@ -29,6 +29,7 @@ fn check_isolation(node: &Process) {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn databases_are_separate_on_one_node_and_on_three() {
     check_isolation(&in_memory(&[]));
     let data = tempfile::tempdir().expect("a directory");
@@ -36,6 +37,7 @@ fn databases_are_separate_on_one_node_and_on_three() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn a_blocked_client_and_a_watch_see_only_their_database() {
     let node = in_memory(&[]);
     let (mut waiter, mut other) = (node.client(), node.client());
@@ -50,6 +52,7 @@ fn a_blocked_client_and_a_watch_see_only_their_database() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn a_backup_and_a_restart_keep_databases_field_ttls_and_empty_streams() {
     let data = tempfile::tempdir().expect("a directory");
     let (mut node, copy) = (Process::serve(&data.path().join("a"), &[]), in_memory(&[]));
@@ -74,6 +77,7 @@ fn a_backup_and_a_restart_keep_databases_field_ttls_and_empty_streams() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn scan_of_a_small_database_skips_the_keys_of_the_others() {
     let node = crate::support::in_memory(&[]);
     let mut client = node.client();

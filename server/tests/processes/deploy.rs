@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::support::{dotted, dotted_with, stdout_of};
+use crate::support::{dotted, dotted_path, dotted_with, stdout_of};
 
 fn read(name: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy").join(name)).expect("it is there")
@@ -29,6 +29,7 @@ fn check_variables_are_settings(environment: &[(&str, &str)]) {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn systemd_unit_has_valid_settings_and_passes_systemd_analyze() {
     let unit = read("dotted.service");
     check_variables_are_settings(&variables(&unit, "Environment="));
@@ -42,7 +43,7 @@ fn systemd_unit_has_valid_settings_and_passes_systemd_analyze() {
 
     // Where systemd is, it has the last word; the program stands elsewhere here.
     let path = directory.path().join("dotted.service");
-    std::fs::write(&path, unit.replace("/usr/local/bin/dotted", env!("CARGO_BIN_EXE_dotted"))).unwrap();
+    std::fs::write(&path, unit.replace("/usr/local/bin/dotted", dotted_path())).unwrap();
     if let Ok(output) = Command::new("systemd-analyze").arg("verify").arg(&path).output() {
         assert!(output.status.success() && output.stderr.is_empty(), "{}", String::from_utf8_lossy(&output.stderr));
     }
@@ -50,12 +51,13 @@ fn systemd_unit_has_valid_settings_and_passes_systemd_analyze() {
 
 /// Errors came as ordinary lines: `journalctl -p err` did not find them.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn log_lines_carry_a_priority_prefix_under_journald() {
     let data = tempfile::tempdir().unwrap();
     let path = data.path().join("log");
     let log = File::create(&path).unwrap();
     let stream = log.metadata().map(|file| format!("{}:{}", file.dev(), file.ino())).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_dotted"));
+    let mut command = Command::new(dotted_path());
     command.args(["serve", "--in-memory", "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"]);
     command.env("RUST_LOG", "info").env("JOURNAL_STREAM", stream).stderr(log);
     let mut node = command.spawn().unwrap();
@@ -70,13 +72,14 @@ fn log_lines_carry_a_priority_prefix_under_journald() {
     assert!(!priorities.is_empty() && priorities.iter().all(|it| ["<4>", "<6>"].contains(&it.as_str())), "{}", said());
     let log = File::options().append(true).open(&path).unwrap();
     let stream = log.metadata().map(|file| format!("{}:{}", file.dev(), file.ino())).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_dotted"));
+    let mut command = Command::new(dotted_path());
     command.args(["serve", "--data", "/dev/null/nowhere"]).env("JOURNAL_STREAM", stream).stderr(log);
     assert!(!command.status().unwrap().success());
     assert!(said().lines().last().unwrap().starts_with("<3>dotted: "), "{}", said());
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn containerfile_has_valid_settings_a_non_root_user_and_a_working_health_check() {
     let text = read("Containerfile");
     check_variables_are_settings(&variables(&text, "ENV "));
@@ -90,9 +93,7 @@ fn containerfile_has_valid_settings_a_non_root_user_and_a_working_health_check()
 
 fn simulate_deployment(file: &str) {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/deploy/play.py");
-    stdout_of(
-        &Command::new("python3").args([script, env!("CARGO_BIN_EXE_dotted"), file]).output().expect("python3 runs"),
-    );
+    stdout_of(&Command::new("python3").args([script, dotted_path(), file]).output().expect("python3 runs"));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use client::{Client, DeviceError, Document, Event, Options, ProblemKind, Status, json};
 use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, Message, WebSocket};
 
-use crate::support::{Http, Process, chained_nodes, dotted, in_memory, stdout_of, three_free_ports};
+use crate::support::{Http, Process, chained_nodes, dotted, dotted_path, in_memory, stdout_of, three_free_ports};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const HTTP: [&str; 2] = ["--http", "127.0.0.1:0"];
@@ -39,6 +39,7 @@ pub(crate) fn until_failed(document: &Document<impl crdt::hub::Content + 'static
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn offline_device_edits_merge_with_json_commands_and_survive_node_failover() {
     let data = tempfile::tempdir().unwrap();
     let [mut a, mut b, c] = chained_nodes(data.path(), ["a", "b", "c"], |_| HTTP.to_vec());
@@ -74,6 +75,7 @@ fn offline_device_edits_merge_with_json_commands_and_survive_node_failover() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn changes_and_presence_reach_devices_at_nodes_that_do_not_own_the_key() {
     let data = tempfile::tempdir().unwrap();
     let nodes = chained_nodes(data.path(), ["a", "b", "c"], |_| [HTTP, ["--replicas", "1"]].concat());
@@ -93,6 +95,7 @@ fn changes_and_presence_reach_devices_at_nodes_that_do_not_own_the_key() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn device_learns_that_its_document_was_deleted_and_a_restore_revives_it() {
     let (data, node) = (tempfile::tempdir().unwrap(), in_memory(&HTTP));
     let (mut redis, backup) = (node.client(), data.path().join("backup"));
@@ -140,6 +143,7 @@ fn edits_of_closed_documents_and_of_an_earlier_run_are_uploaded() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn initial_values_lose_against_edits_and_a_new_cluster_gets_the_document_again() {
     let (data, node) = (tempfile::tempdir().unwrap(), in_memory(&HTTP));
     let start = |name: &str, node: &Process| {
@@ -175,6 +179,7 @@ fn texts_stay_texts_when_their_key_is_copied_or_merged() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn eviction_spares_a_synced_document_unless_its_bucket_is_evictable() {
     let (data, node) = (tempfile::tempdir().unwrap(), in_memory(&HTTP));
     let (client, kept) = open(data.path(), Options::new([url(&node)]), "kept");
@@ -191,6 +196,7 @@ fn eviction_spares_a_synced_document_unless_its_bucket_is_evictable() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn a_document_whose_first_edit_was_refused_can_be_set_with_nx() {
     let data = tempfile::tempdir().unwrap();
     let node = in_memory(&[&HTTP[..], &["--max-document-bytes", "10kb"]].concat());
@@ -201,6 +207,7 @@ fn a_document_whose_first_edit_was_refused_can_be_set_with_nx() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn oversized_edit_stays_pending_until_another_edit_makes_room() {
     let (data, node) =
         (tempfile::tempdir().unwrap(), in_memory(&[&HTTP[..], &["--max-document-bytes", "10kb"]].concat()));
@@ -236,6 +243,7 @@ pub(crate) fn close_reason(mut socket: WebSocket<TcpStream>) -> String {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn without_sync_keys_only_allowed_origins_sync_and_only_without_a_password() {
     let node = in_memory(&HTTP);
     let at = url(&node);
@@ -256,6 +264,7 @@ fn without_sync_keys_only_allowed_origins_sync_and_only_without_a_password() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn invalid_sync_messages_get_errors_and_size_and_rate_limits_hold() {
     let node = in_memory(&[&HTTP[..], &["--max-document-bytes", "1kb", "--sync-rate", "100000"]].concat());
     let mut socket = connect(&url(&node), None, None).unwrap();
@@ -306,7 +315,7 @@ fn the_npm_package_works_in_node() {
     let settings = [("DOTTED_SYNC", url(&node)), ("DOTTED_GUARDED_SYNC", url(&guarded)), ("DOTTED_SECRET", secret)];
     stdout_of(
         &in_package("node")
-            .args(["--test", "test/node.js", "test/editing.js", "test/collections.js"])
+            .args(["--test", "test/node.js", "test/editing.js", "test/collections.js", "test/panic.js"])
             .envs(settings)
             .output()
             .unwrap(),
@@ -317,14 +326,14 @@ fn the_npm_package_works_in_node() {
 #[ignore = "needs `cargo xtask js`, Chromium and playwright"]
 fn the_shopping_list_converges_in_two_browsers_and_two_tabs() {
     let port = three_free_ports().to_string();
-    stdout_of(&in_package("python3").args(["test/shopping.py", env!("CARGO_BIN_EXE_dotted"), &port]).output().unwrap());
+    stdout_of(&in_package("python3").args(["test/shopping.py", dotted_path(), &port]).output().unwrap());
 }
 
 #[test]
 #[ignore = "needs `cargo xtask js`, Chromium and playwright"]
 fn three_browsers_type_into_one_note_while_one_is_offline_and_a_node_is_killed() {
     let port = three_free_ports().to_string();
-    stdout_of(&in_package("python3").args(["test/notes.py", env!("CARGO_BIN_EXE_dotted"), &port]).output().unwrap());
+    stdout_of(&in_package("python3").args(["test/notes.py", dotted_path(), &port]).output().unwrap());
 }
 
 #[test]

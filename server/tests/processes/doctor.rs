@@ -8,6 +8,7 @@ fn lines<'t>(shown: &'t str, verdict: &str) -> Vec<&'t str> {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn healthy_cluster_passes_with_a_warning_about_fault_injection() {
     let data = tempfile::tempdir().unwrap();
     let [a, _b, _c] = three_nodes(data.path());
@@ -41,6 +42,7 @@ fn healthy_cluster_passes_with_a_warning_about_fault_injection() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn dead_member_fails_the_check_with_advice() {
     let data = tempfile::tempdir().unwrap();
     let [a, _b, mut c] = three_nodes(data.path());
@@ -64,6 +66,7 @@ fn dead_member_fails_the_check_with_advice() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn unsafe_durability_and_access_settings_are_reported() {
     let data = tempfile::tempdir().unwrap();
     let open = Process::serve(data.path(), &["--in-memory", "--unprotected", "--listen", "0.0.0.0:0"]);
@@ -108,6 +111,7 @@ fn unsafe_durability_and_access_settings_are_reported() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn netsplit_and_concurrent_layouts_are_reported() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, _c] = three_nodes(data.path());

@@ -14,6 +14,7 @@ fn check(client: &mut Client, script: &str) {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn json_commands_reply_like_redis_json() {
     let node = in_memory(&["--max-document-bytes", "20kb"]);
     let script = r#"
@@ -109,6 +110,7 @@ fn json_commands_reply_like_redis_json() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn many_edits_keep_a_document_small_and_survive_a_restart_and_a_backup() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(&data.path().join("a"), &["--durability", "interval"]);
@@ -141,6 +143,7 @@ fn documents_emit_keyspace_notifications_and_expire() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn concurrent_edits_merge_and_conflicts_are_resolved_by_path() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, c] = three_nodes(data.path());
@@ -188,6 +191,7 @@ fn paths_numbers_and_the_last_member_follow_redis_json() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn document_that_is_set_again_and_again_stays_small() {
     let node = in_memory(&[]);
     let mut client = node.client();

@@ -13,6 +13,7 @@ fn start_command(client: &mut crate::support::Client, command: &[&str]) {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn shutdown_finishes_commands_in_flight_and_refuses_new_connections() {
     let data = tempfile::tempdir().unwrap();
     let [mut a, b, _c] = three_nodes(data.path());
@@ -40,6 +41,7 @@ fn shutdown_finishes_commands_in_flight_and_refuses_new_connections() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn blocked_clients_and_subscribers_do_not_delay_shutdown() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &["--drain-ms", "600000", "--http", "127.0.0.1:0"]);
@@ -55,6 +57,7 @@ fn blocked_clients_and_subscribers_do_not_delay_shutdown() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn drain_stops_at_drain_ms_or_a_second_signal() {
     let data = tempfile::tempdir().unwrap();
     for (drain_ms, signals) in [("100", 1), ("600000", 2)] {
@@ -86,6 +89,7 @@ fn drain_stops_at_drain_ms_or_a_second_signal() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn peers_stop_routing_to_a_node_that_shuts_down() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, mut c] = three_nodes(data.path());
@@ -105,6 +109,7 @@ fn peers_stop_routing_to_a_node_that_shuts_down() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn systemd_is_notified_of_ready_and_stopping() {
     let data = tempfile::tempdir().unwrap();
     let path = data.path().join("notify");

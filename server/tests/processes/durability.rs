@@ -44,6 +44,7 @@ fn acknowledged_writes_survive_kill_9_and_no_incarnation_reuses_a_dot() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn acknowledged_writes_survive_a_kill_under_load() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &[]);
@@ -70,6 +71,7 @@ fn acknowledged_writes_survive_a_kill_under_load() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn a_second_process_on_the_same_directory_is_refused() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
@@ -79,6 +81,7 @@ fn a_second_process_on_the_same_directory_is_refused() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn when_damaged_refuse_fails_the_start_and_leaves_the_files_unchanged() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &[]);
@@ -102,6 +105,7 @@ fn when_damaged_refuse_fails_the_start_and_leaves_the_files_unchanged() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn data_directory_of_another_engine_is_refused() {
     for (made_by, other) in [("fjall", "redb"), ("redb", "fjall")] {
         let data = tempfile::tempdir().unwrap();
@@ -116,6 +120,7 @@ fn data_directory_of_another_engine_is_refused() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn start_is_refused_when_the_records_directory_is_missing() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &[]);
@@ -127,6 +132,7 @@ fn start_is_refused_when_the_records_directory_is_missing() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn damaged_node_file_is_recovered_from_the_records_or_the_start_is_refused() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &[]);
@@ -153,6 +159,7 @@ fn damaged_node_file_is_recovered_from_the_records_or_the_start_is_refused() {
 /// At its start each partition looks up absent records. Beside large values, each lookup must not read a 4 MB block
 /// from every table.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn a_node_with_large_values_reads_little_at_its_start() {
     let data = tempfile::tempdir().unwrap();
     let flags = ["--durability", "interval"];
@@ -175,6 +182,7 @@ fn a_node_with_large_values_reads_little_at_its_start() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn flush_interrupted_by_a_kill_removes_all_keys_or_none() {
     let fill = "for n = 1, 4000 do redis.call('set', ARGV[1] .. n, n) end";
     for (command, delay_ms) in [("FLUSHALL", 3), ("FLUSHDB", 15), ("FLUSHALL", 50)] {

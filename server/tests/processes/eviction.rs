@@ -13,6 +13,7 @@ fn number(client: &mut Client, name: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn noeviction_refuses_only_commands_that_add_data() {
     for (flag, name) in [("--maxmemory", "'maxmemory'"), ("--maxdisk", "'maxdisk'")] {
         let node = in_memory(&[flag, "3mb"]);
@@ -24,6 +25,7 @@ fn noeviction_refuses_only_commands_that_add_data() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn lru_and_lfu_keep_hot_keys_and_stay_within_maxmemory() {
     for policy in ["allkeys-lru", "allkeys-lfu"] {
         let node = in_memory(&["--maxmemory", "5mb", "--maxmemory-policy", policy]);
@@ -39,6 +41,7 @@ fn lru_and_lfu_keep_hot_keys_and_stay_within_maxmemory() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn volatile_ttl_never_evicts_keys_without_a_ttl() {
     let node = in_memory(&["--maxmemory", "3mb", "--maxmemory-policy", "volatile-ttl"]);
     let mut client = node.client();
@@ -48,6 +51,7 @@ fn volatile_ttl_never_evicts_keys_without_a_ttl() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn an_eviction_replicates_and_a_netsplit_does_not_empty_a_node() {
     let data = tempfile::tempdir().expect("a directory");
     let nodes = three_nodes(data.path());
@@ -67,6 +71,7 @@ fn an_eviction_replicates_and_a_netsplit_does_not_empty_a_node() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn with_a_node_down_a_cache_evicts_expired_keys_and_counters() {
     let data = tempfile::tempdir().expect("a directory");
     let [a, b, mut c] = three_nodes(data.path());

@@ -42,6 +42,7 @@ fn a_dead_node_does_not_stop_expiry() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn sibling_picked_by_dot_resolve_keeps_its_own_ttl() {
     let node = crate::support::in_memory(&[]);
     let mut client = node.client();
@@ -54,6 +55,7 @@ fn sibling_picked_by_dot_resolve_keeps_its_own_ttl() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn expired_hash_field_is_removed_everywhere_but_a_concurrent_write_survives() {
     let data = tempfile::tempdir().expect("a directory");
     let nodes = crate::support::three_nodes(data.path());

@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::{Client, Process, Value};
+use crate::support::{Client, Process, Value, dotted_path};
 
 const VALUE_BYTES: usize = 3 * 1024 * 1024;
 
@@ -59,7 +59,7 @@ fn serve_bounded(data: &Path, engine: &str) -> Process {
     drop(Process::serve(data, &["--engine", engine]));
     let mut command = Command::new("sh");
     let script = "trap '' XFSZ; ulimit -f 32768; exec \"$@\"";
-    command.args(["-c", script, "sh", env!("CARGO_BIN_EXE_dotted"), "serve", "--listen", "127.0.0.1:0"]);
+    command.args(["-c", script, "sh", dotted_path(), "serve", "--listen", "127.0.0.1:0"]);
     command.args(["--engine", engine, "--data"]).arg(data);
     Process::run(command).unwrap_or_else(|output| panic!("the node did not start: {output}"))
 }
@@ -110,6 +110,7 @@ fn full_file_system_stops_the_node_and_loses_no_acknowledged_write() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn file_size_limit_stops_the_node_and_loses_no_acknowledged_write() {
     check_full_disk(SpaceLimit::FileSize, "fjall");
     check_full_disk(SpaceLimit::FileSize, "redb");

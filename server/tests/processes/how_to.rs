@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::{Process, sibling_values, stdout_of, three_nodes, until_synced};
+use crate::support::{Process, dotted_path, sibling_values, stdout_of, three_nodes, until_synced};
 
 const PAGE: &str = include_str!("../../../docs/how-to.md");
 
@@ -44,7 +44,7 @@ impl Shell<'_> {
 
     /// Runs the commands of the section's transcript. Returns what they print, and what the page shows.
     fn run(&self, heading: &str) -> (String, String) {
-        let binaries = Path::new(env!("CARGO_BIN_EXE_dotted")).parent().expect("the binary is in a folder");
+        let binaries = Path::new(dotted_path()).parent().expect("the binary is in a folder");
         let path = format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap_or_default());
         let mut printed = String::new();
         let mut shown = String::new();
@@ -103,6 +103,7 @@ fn lua_function_after_a_netsplit_replaces_the_siblings_with_their_union() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn lua_function_without_items_to_merge_returns_nil_or_an_empty_cart() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &[]);

@@ -60,6 +60,7 @@ const FINAL_STATE: [(&str, &str); 7] = [
 ];
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn pipelined_commands_on_large_keys_keep_their_order_and_survive_a_kill() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &[]);
@@ -87,6 +88,7 @@ fn every_replica_has_the_result_of_commands_on_large_keys() {
 
 /// Its first attempt, on the worker, is rolled back.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn script_rerun_as_a_background_job_has_each_effect_once() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
@@ -106,6 +108,7 @@ fn script_rerun_as_a_background_job_has_each_effect_once() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn flushed_keys_stay_gone_after_a_kill_and_later_writes_stay() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &["--cache-bytes", "1048576"]);
@@ -123,6 +126,7 @@ fn flushed_keys_stay_gone_after_a_kill_and_later_writes_stay() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn key_persisted_by_a_running_job_never_reads_as_expired() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--workers", "1"]);
@@ -135,4 +139,18 @@ fn key_persisted_by_a_running_job_never_reads_as_expired() {
     std::thread::sleep(std::time::Duration::from_millis(150));
     let seen = reader.run("GET {k}lock");
     assert_eq!(seen, if client.receive_text() == "1" { "mine" } else { "(nil)" });
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn short_read_does_not_wait_for_a_job_on_its_partition() {
+    let data = tempfile::tempdir().unwrap();
+    let node = Process::serve(data.path(), &["--workers", "1"]);
+    let mut client = node.client();
+    fill(&mut client, "SADD {k}set", "m#");
+    assert_eq!(client.run_all("HSET {k}hash f v; CONFIG SET lua-time-limit 60000"), "1; OK");
+    client.send(&request(&["EVAL", "redis.call('smembers', KEYS[1]) while true do end", "1", "{k}set"]));
+    let mut reader = node.client();
+    reader.until("CLIENT LIST", |clients| clients.contains("cmd=eval"));
+    assert_eq!(reader.run_all("HGET {k}hash f; HSCAN {k}hash 0; DOT.WITH R 1 HLEN {k}hash"), "v; 0 f v; 1");
 }

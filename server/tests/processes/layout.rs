@@ -46,6 +46,7 @@ fn until_settled(nodes: &[&Process], placement: &str) {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn a_layout_is_planned_committed_and_drains_a_node_that_leaves() {
     let dirs: Vec<_> = (0..4).map(|_| tempfile::tempdir().unwrap()).collect();
     let mut nodes = cluster(&dirs);
@@ -97,6 +98,7 @@ fn per_node(plan: &str, name: &str) -> Vec<Option<u64>> {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn layout_plan_reports_the_bytes_to_move() {
     let dirs: Vec<_> = (0..2).map(|_| tempfile::tempdir().unwrap()).collect();
     let one = Process::serve(dirs[0].path(), &["--name", "n0", "--replicas", "1"]);
@@ -126,6 +128,7 @@ fn layout_plan_reports_the_bytes_to_move() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn concurrent_layouts_are_both_honoured_until_the_next_commit() {
     let dirs: Vec<_> = (0..4).map(|_| tempfile::tempdir().unwrap()).collect();
     let nodes = cluster(&dirs);
@@ -156,6 +159,7 @@ fn concurrent_layouts_are_both_honoured_until_the_next_commit() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn invalid_layout_changes_are_refused_with_a_reason() {
     let dir = tempfile::tempdir().unwrap();
     let node = Process::serve(dir.path(), &["--name", "n0"]);
@@ -186,6 +190,7 @@ fn invalid_layout_changes_are_refused_with_a_reason() {
 
 /// Moves go on partition by partition: what the dead node has no part in is filled, and let go of.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn dead_node_blocks_only_the_moves_of_its_own_partitions() {
     let dirs: Vec<_> = (0..5).map(|_| tempfile::tempdir().unwrap()).collect();
     let mut nodes = cluster(&dirs);
@@ -210,6 +215,7 @@ fn dead_node_blocks_only_the_moves_of_its_own_partitions() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn automatic_shares_are_even_and_a_dead_member_blocks_only_its_own_partitions() {
     let dirs: Vec<_> = (0..6).map(|_| tempfile::tempdir().unwrap()).collect();
     let mut nodes = cluster(&dirs[..5]);

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::support::{Process, dotted, error_of, stdout_of, three_nodes};
+use crate::support::{Process, dotted, dotted_path, error_of, stdout_of, three_nodes};
 
 fn run(task: &[&str], node: &Process) -> std::process::Output {
     dotted(&[task, &["--node", &node.address]].concat())
@@ -32,6 +32,7 @@ fn join(data: &Path, name: &str, to: &Process) -> Process {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn a_layout_is_staged_shown_committed_and_waited_for() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, _c] = three_nodes(data.path());
@@ -132,6 +133,7 @@ fn a_member_joins_leaves_and_is_removed() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn replace_hands_over_from_a_live_or_dead_member() {
     let data = tempfile::tempdir().unwrap();
     let [a, mut b, c] = three_nodes(data.path());
@@ -160,6 +162,7 @@ fn replace_hands_over_from_a_live_or_dead_member() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn scrub_starts_on_every_member_or_names_the_unreachable_ones() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, mut c] = three_nodes(data.path());
@@ -174,6 +177,7 @@ fn scrub_starts_on_every_member_or_names_the_unreachable_ones() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn with_planned_placement_a_new_node_owns_nothing_until_a_commit() {
     let data = tempfile::tempdir().unwrap();
     let mut first = Process::serve(&data.path().join("a"), &["--name", "a", "--placement", "planned"]);
@@ -197,12 +201,13 @@ fn with_planned_placement_a_new_node_owns_nothing_until_a_commit() {
 /// `dotted leave` ended with "nothing: it closed the connection" when the node that it asked was killed, though the cluster
 /// had carried on and was done soon.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn commit_wait_reports_that_moves_continue_when_its_node_is_killed() {
     let data = tempfile::tempdir().unwrap();
     let [mut a, _b, mut c] = three_nodes(data.path());
     stdout_of(&run(&["layout", "stage", "--replicas", "2"], &a));
     c.signal("STOP"); // what it is to give away it keeps
-    let mut waiting = Command::new(env!("CARGO_BIN_EXE_dotted"))
+    let mut waiting = Command::new(dotted_path())
         .args(["layout", "commit", "--yes", "--wait", "--node", &a.address])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())

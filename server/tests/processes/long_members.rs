@@ -44,6 +44,7 @@ fn check(client: &mut Client) {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn long_members_survive_a_crash_on_each_engine() {
     for engine in ["fjall", "redb"] {
         let data = tempfile::tempdir().unwrap();
@@ -61,6 +62,7 @@ fn long_members_survive_a_crash_on_each_engine() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn long_members_replicate_and_merge_after_a_netsplit() {
     let data = tempfile::tempdir().unwrap();
     let [mut a, mut b, c] = three_nodes(data.path());

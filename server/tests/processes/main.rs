@@ -1,6 +1,7 @@
 //! Nodes as people run them: real processes, spoken to by Redis, by HTTP and by the commands of `dotted`.
 //!
-//! They are one program, as each would have to be linked with the whole server.
+//! They are one program, as each would have to be linked with the whole server. The quick tier runs those that are fast with
+//! an unoptimized server, and the long tier runs all with an optimized one.
 
 mod acl;
 mod admin_tools;
@@ -59,6 +60,7 @@ mod reply_modes;
 mod resp_client;
 mod scripts;
 mod sessions;
+mod shared_cluster;
 mod slot_moves;
 mod standalone;
 mod streams;

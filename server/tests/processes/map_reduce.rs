@@ -13,6 +13,7 @@ fn fill(client: &mut crate::support::Client) {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn dot_count_and_mapreduce_visit_each_key_once_from_any_node() {
     let data = tempfile::tempdir().expect("a directory");
     let nodes = three_nodes(data.path());
@@ -35,6 +36,7 @@ fn dot_count_and_mapreduce_visit_each_key_once_from_any_node() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn invalid_map_or_reduce_script_gets_an_error_and_changes_nothing() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &[]);
@@ -58,6 +60,7 @@ fn invalid_map_or_reduce_script_gets_an_error_and_changes_nothing() {
 
 /// A map over all keys of a single node must let other commands through, and stop when its client disconnects.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn mapreduce_yields_to_other_clients_and_stops_when_its_client_disconnects() {
     const KEYS: u64 = 5_000;
     let data = tempfile::tempdir().expect("a directory");
@@ -84,6 +87,7 @@ fn mapreduce_yields_to_other_clients_and_stops_when_its_client_disconnects() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn receipt_of_a_keyspace_scan_lists_each_live_owner_once() {
     let data = tempfile::tempdir().expect("a directory");
     let [a, _b, mut c] = three_nodes(data.path());

@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Output, Stdio};
 
-use crate::support::{Client, Process, Redis, dotted, error_of, in_memory, stdout_of};
+use crate::support::{Client, Process, Redis, dotted, dotted_path, error_of, in_memory, stdout_of};
 
 pub(crate) const SERVERS: [&str; 2] = ["redis-server", "valkey-server"];
 
@@ -128,7 +128,7 @@ fn import_follow_applies_writes_during_and_after_the_copy_and_keeps_other_keys()
 }
 
 fn follow(source: &Redis, node: &Process) -> (Child, impl Iterator<Item = String> + use<>) {
-    let mut import = Command::new(env!("CARGO_BIN_EXE_dotted"));
+    let mut import = Command::new(dotted_path());
     import.args(["import", "--follow", &source.url(), "--node", &node.address]);
     let mut import = import.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
     let lines = BufReader::new(import.stdout.take().expect("it is piped")).lines().map_while(Result::ok);

@@ -49,6 +49,7 @@ fn errors_during(retry_writes: Option<u8>, happens: impl FnOnce(&mut Process)) -
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn killing_one_node_causes_no_errors_for_clients_of_the_others() {
     let refused = errors_during(None, Process::kill);
     assert!(refused.is_empty(), "{} of them, such as {:?}", refused.len(), refused.first());
@@ -91,6 +92,7 @@ fn retried_then_deleted_write_does_not_return_with_its_killed_coordinator() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn graceful_shutdown_causes_no_errors_for_clients_of_other_nodes() {
     let refused = errors_during(Some(0), |node| {
         node.terminate();
@@ -102,6 +104,7 @@ fn graceful_shutdown_causes_no_errors_for_clients_of_other_nodes() {
 /// After a stall, a node must not execute forwarded writes whose clients were told that they failed: they would replace
 /// newer ones.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn failed_write_forwarded_to_a_stalled_node_does_not_replace_a_newer_one() {
     let data = tempfile::tempdir().expect("a folder");
     let [a, b, c] = three_nodes(data.path());
@@ -131,6 +134,7 @@ fn failed_write_forwarded_to_a_stalled_node_does_not_replace_a_newer_one() {
 
 /// A stand-in that has never seen a key must not treat it as absent in `GETSET`, `SETNX` or `APPEND`.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn stand_in_without_an_owner_answers_noquorum_instead_of_treating_keys_as_absent() {
     let data = tempfile::tempdir().unwrap();
     let serve = |name, more: &[&str]| {

@@ -47,6 +47,7 @@ fn until_event(subscriber: &mut Client, event: &str, key: &str) {
 
 /// A subscriber at one node must get the events of keys that other nodes coordinate.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn cluster_wide_flag_delivers_every_event_once_to_each_node() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
@@ -71,6 +72,7 @@ fn cluster_wide_flag_delivers_every_event_once_to_each_node() {
 /// The second of two writes to a key has seen the first alone, and what that one had replaced was taken for a sibling by the
 /// other owners.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn key_written_twice_in_a_transaction_emits_no_merge_event() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
@@ -90,6 +92,7 @@ fn key_written_twice_in_a_transaction_emits_no_merge_event() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn write_event_is_published_by_exactly_one_node() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
@@ -121,6 +124,7 @@ fn write_event_is_published_by_exactly_one_node() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn sibling_and_resolved_events_are_published_only_with_flag_d() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
@@ -159,6 +163,7 @@ fn sibling_and_resolved_events_are_published_only_with_flag_d() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn expiry_publishes_an_expired_event() {
     let nodes = [in_memory(&["--notify-keyspace-events", "Exg"])];
     let mut client = nodes[0].client();
@@ -171,6 +176,7 @@ fn expiry_publishes_an_expired_event() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn one_client_turns_notifications_on_for_the_cluster_and_hears_every_expiry() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
@@ -188,6 +194,7 @@ fn one_client_turns_notifications_on_for_the_cluster_and_hears_every_expiry() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn only_subscriber_of_nodes_that_all_have_flags_hears_every_write() {
     let data = tempfile::tempdir().unwrap();
     let nodes = crate::support::three_nodes_with(data.path(), &["--notify-keyspace-events", "E$"]);
@@ -200,6 +207,7 @@ fn only_subscriber_of_nodes_that_all_have_flags_hears_every_write() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn sentinel_clients_are_told_to_leave_a_frozen_node() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());

@@ -11,6 +11,7 @@ fn lock_disk() -> MutexGuard<'static, ()> {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn client_over_maxclients_gets_an_error_and_is_disconnected() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &["--maxclients", "3"]);
@@ -25,6 +26,7 @@ fn client_over_maxclients_gets_an_error_and_is_disconnected() {
 
 /// Clients that connect at the same moment must each be counted before the next is admitted.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn maxclients_holds_for_simultaneous_connections() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &["--maxclients", "3"]);
@@ -40,6 +42,7 @@ fn maxclients_holds_for_simultaneous_connections() {
 
 /// Far more than the disk takes at once: what is refused says so, everything else is there, and so is room soon after.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn writes_over_the_disk_backlog_get_busy_and_accepted_ones_are_kept() {
     let _alone = lock_disk();
     let data = tempfile::tempdir().expect("a directory");
@@ -79,12 +82,13 @@ fn half_a_command(node: &Process, mib: usize) -> Client {
 }
 
 /// What clients have in buffers, each.
-fn buffered(list: &str) -> Vec<usize> {
+pub(crate) fn buffered(list: &str) -> Vec<usize> {
     list.split("tot-mem=").skip(1).filter_map(|rest| rest.split(' ').next()?.parse().ok()).collect()
 }
 
 /// Each of them keeps within its own limits.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn maxmemory_clients_evicts_the_largest_client_without_no_evict() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &[]);
@@ -107,6 +111,7 @@ fn maxmemory_clients_evicts_the_largest_client_without_no_evict() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn unread_replies_count_towards_maxmemory_clients() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &[]);
@@ -122,6 +127,7 @@ fn unread_replies_count_towards_maxmemory_clients() {
 
 /// The 50,000 keys of one `MSET` must not be sent to other nodes at once, or most requests time out in the queue.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn mset_of_50_000_keys_succeeds_in_a_cluster() {
     const KEYS: usize = 50_000;
     let _alone = lock_disk();
@@ -134,21 +140,8 @@ fn mset_of_50_000_keys_succeeds_in_a_cluster() {
     assert_eq!(b.client().run("DBSIZE"), KEYS.to_string());
 }
 
-/// A reply that has been sent must stop counting, or idle clients are disconnected.
 #[test]
-fn sent_replies_stop_counting_as_client_memory() {
-    let _alone = lock_disk();
-    let data = tempfile::tempdir().expect("a directory");
-    let [a, b, c] = crate::support::three_nodes(data.path());
-    assert_eq!(a.client().call(&[b"SET".as_slice(), b"k", &vec![b'x'; 4 << 20]]), "OK");
-    for node in [&a, &b, &c] {
-        let (mut watcher, mut reader) = (node.client(), node.client());
-        assert_eq!(reader.run("GET k").len(), 4 << 20);
-        watcher.until("CLIENT LIST", |list| buffered(list).iter().all(|bytes| *bytes < 1 << 20));
-    }
-}
-
-#[test]
+#[ignore = "long: needs an optimized server"]
 fn subscriptions_watches_and_queued_commands_count_towards_maxmemory_clients() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &["--maxmemory-clients", "2000000"]);
@@ -165,6 +158,7 @@ fn subscriptions_watches_and_queued_commands_count_towards_maxmemory_clients() {
 
 /// Answers that arrive from another worker while a reply is being written count against the memory limit too.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn replies_from_another_worker_count_towards_maxmemory_clients() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &["--workers", "2", "--in-memory", "--maxmemory-clients", "100000000"]);

@@ -23,6 +23,7 @@ fn liveness_probe_passes_while_paused_or_at_maxclients() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn readiness_probe_passes_only_while_the_default_quorum_is_reachable() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, c] = three_nodes(data.path());
@@ -37,8 +38,8 @@ fn readiness_probe_passes_only_while_the_default_quorum_is_reachable() {
 }
 
 #[test]
-fn the_version_names_the_commit() {
+fn version_and_info_name_the_commit_given_to_the_build() {
     let commit = in_memory(&[]).client().info("dotted_commit");
     assert_eq!(stdout_of(&dotted(&["--version"])).trim(), format!("dotted {} ({commit})", env!("CARGO_PKG_VERSION")));
-    assert!(commit.len() >= 7, "{commit}");
+    assert_eq!(commit, env!("BUILD_COMMIT"));
 }

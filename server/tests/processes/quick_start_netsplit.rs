@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
-use crate::support::{Client, Process, TIMEOUT, three_free_ports, values_of};
+use crate::support::{Client, Process, TIMEOUT, dotted_path, three_free_ports, values_of};
 
 pub(crate) struct Demo(Child);
 
@@ -19,7 +19,7 @@ impl Drop for Demo {
 }
 
 pub(crate) fn start(data: &std::path::Path, port: u16, flags: &[&str]) -> Demo {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_dotted"));
+    let mut command = Command::new(dotted_path());
     command.args(["demo", "--port", &port.to_string(), "--data"]).arg(data).args(flags);
     let mut child = command.stdout(Stdio::piped()).spawn().expect("the binary runs");
     let lines = BufReader::new(child.stdout.take().expect("piped")).lines();
@@ -30,6 +30,7 @@ pub(crate) fn start(data: &std::path::Path, port: u16, flags: &[&str]) -> Demo {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn quick_start_netsplit_accepts_writes_on_both_sides_and_loses_none() {
     let (data, port) = (tempfile::tempdir().unwrap(), three_free_ports());
     let demo = start(data.path(), port, &[]);

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::migration::{SERVERS, assert_same, write};
-use crate::support::{Process, Redis, dotted, error_of, in_memory, stdout_of, three_nodes};
+use crate::support::{Process, Redis, dotted, dotted_path, error_of, in_memory, stdout_of, three_nodes};
 
 fn text(path: &Path) -> &str {
     path.to_str().expect("a UTF-8 path")
@@ -73,6 +73,7 @@ fn hyperloglogs_and_groups_go_back_to_redis_and_unite_with_its_own() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn bgsave_writes_the_keys_of_the_cluster_and_names_what_redis_cannot_hold() {
     let (data, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let nodes = three_nodes(data.path());
@@ -100,6 +101,7 @@ fn bgsave_writes_the_keys_of_the_cluster_and_names_what_redis_cannot_hold() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn save_that_cannot_write_its_file_fails_and_lastsave_stays() {
     assert!(in_memory(&[]).client().run("BGSAVE").contains("no data directory"));
     let data = tempfile::tempdir().unwrap();
@@ -124,6 +126,7 @@ fn save_that_cannot_write_its_file_fails_and_lastsave_stays() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn new_node_loads_a_dump_once_or_refuses_with_the_command_to_run() {
     let source = in_memory(&[]);
     source.client().run_all("RPUSH l a b; SET gone 1");
@@ -146,12 +149,13 @@ fn new_node_loads_a_dump_once_or_refuses_with_the_command_to_run() {
     assert_eq!(Process::serve(data.path(), &[]).client().run("DBSIZE"), "1");
 
     let beside = saved(&source);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_dotted"));
+    let mut command = Command::new(dotted_path());
     command.args(["serve", "--listen", "127.0.0.1:0"]).current_dir(beside.path());
     assert_eq!(Process::run(command).unwrap().client().run("GET gone"), "1");
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn dump_that_the_node_has_not_loaded_is_kept_by_a_save() {
     let source = in_memory(&[]);
     source.client().run("SET foreign 1");
@@ -166,6 +170,7 @@ fn dump_that_the_node_has_not_loaded_is_kept_by_a_save() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn load_that_evicts_keys_is_refused() {
     let source = in_memory(&[]);
     let mut client = source.client();
@@ -176,6 +181,7 @@ fn load_that_evicts_keys_is_refused() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn node_without_a_majority_keeps_its_last_save() {
     let data = tempfile::tempdir().unwrap();
     let mut nodes = three_nodes(data.path());
@@ -187,6 +193,7 @@ fn node_without_a_majority_keeps_its_last_save() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn keys_of_redis_json_are_loaded_and_imported() {
     let data = tempfile::tempdir().unwrap();
     // A module's value: its id, one string and the end. A checksum of zero is not checked.

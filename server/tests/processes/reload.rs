@@ -6,6 +6,7 @@ use crate::test_ca::Authority;
 const NO_PASSWORD_WARNING: &str = "leaves the user default without a password";
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn acl_file_accepts_any_line_ending_and_warns_of_a_passwordless_default_user() {
     let data = tempfile::tempdir().unwrap();
     let file = data.path().join("users.acl");
@@ -31,6 +32,7 @@ fn acl_file_accepts_any_line_ending_and_warns_of_a_passwordless_default_user() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn sighup_reloads_users_and_certificates_and_keeps_them_if_the_files_are_wrong() {
     let data = tempfile::tempdir().unwrap();
     let (file, authority) = (data.path().join("users.acl"), Authority::new(data.path()));
@@ -61,6 +63,7 @@ fn sighup_reloads_users_and_certificates_and_keeps_them_if_the_files_are_wrong()
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn newline_in_a_name_or_path_cannot_forge_a_log_line() {
     let (data, forged) = (tempfile::tempdir().unwrap(), "a\nERROR forged");
     let has_no_forged_line =

@@ -9,6 +9,7 @@ fn eval(client: &mut Client, script: &str) -> String {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn transaction_uses_the_receiving_nodes_script_cache_in_command_order() {
     let data = tempfile::tempdir().unwrap();
     let sha = server::scripts::sha1_hex(INCREMENT.as_bytes());
@@ -36,6 +37,7 @@ fn transaction_uses_the_receiving_nodes_script_cache_in_command_order() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn script_stopped_at_a_limit_changes_no_replica_and_publishes_nothing() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
@@ -67,6 +69,7 @@ fn script_stopped_at_a_limit_changes_no_replica_and_publishes_nothing() {
 
 /// Each of these would run for minutes, or allocate gigabytes, inside one library function.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn lua_library_functions_obey_time_and_memory_limits() {
     let node = in_memory(&["--lua-time-limit", "300"]);
     let mut client = node.client();
@@ -97,6 +100,7 @@ fn lua_library_functions_obey_time_and_memory_limits() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn table_insert_remove_and_sort_behave_as_in_standard_lua() {
     let node = in_memory(&[]);
     let script = "local t = {} for i = 1, 10000 do t[i] = i end
@@ -108,6 +112,7 @@ fn table_insert_remove_and_sort_behave_as_in_standard_lua() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn commands_in_a_script_obey_the_limits_of_values_and_keys() {
     let node = in_memory(&["--max-value-bytes", "1000"]);
     let mut client = node.client();
@@ -125,6 +130,7 @@ fn commands_in_a_script_obey_the_limits_of_values_and_keys() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn cjson_settings_shebang_flags_and_error_lines_match_redis() {
     let node = crate::support::in_memory(&[]);
     for (script, expected) in [
@@ -154,6 +160,7 @@ fn cjson_settings_shebang_flags_and_error_lines_match_redis() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn no_script_affects_the_next() {
     let node = in_memory(&["--workers", "1"]);
     let mut client = node.client();
@@ -194,6 +201,7 @@ fn no_script_affects_the_next() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn read_only_libraries_show_their_functions_to_raw_access() {
     let script = "local n = 0 table.foreach(math, function() n = n + 1 end) \
         return {type(rawget(string, 'len')), type((next(redis))), type(getmetatable(redis)), tostring(n > 0)}";
@@ -201,6 +209,7 @@ fn read_only_libraries_show_their_functions_to_raw_access() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn compiled_scripts_do_not_count_against_the_memory_limit_of_another() {
     let node = in_memory(&["--workers", "1", "--lua-time-limit", "60000"]);
     let mut client = node.client();
@@ -215,6 +224,7 @@ fn compiled_scripts_do_not_count_against_the_memory_limit_of_another() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn small_replies_count_against_the_memory_limit_of_a_script() {
     let node = in_memory(&["--lua-time-limit", "60000"]);
     let mut client = node.client();
@@ -228,6 +238,7 @@ fn small_replies_count_against_the_memory_limit_of_a_script() {
 
 /// The scripts take longer in total than the timeout and the limit of one script together.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn script_does_not_time_out_behind_the_earlier_scripts_of_its_pipeline() {
     let node = in_memory(&["--lua-time-limit", "2000", "--timeout-ms", "100"]);
     let script = format!("local x = 0 for i = 1, 2e6 do x = x + i end {INCREMENT}");
@@ -236,6 +247,7 @@ fn script_does_not_time_out_behind_the_earlier_scripts_of_its_pipeline() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn coroutine_does_not_escape_the_time_limit() {
     let node = crate::support::in_memory(&["--lua-time-limit", "50"]);
     let script = "redis.call('set', 'k', 1) while true do coroutine.resume(coroutine.create(function() while true do end end)) end";

@@ -4,6 +4,7 @@
 use crate::support::three_nodes;
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn session_token_works_on_another_node_and_gets_behind_instead_of_stale_data() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, c] = three_nodes(data.path());
@@ -53,6 +54,7 @@ fn session_token_works_on_another_node_and_gets_behind_instead_of_stale_data() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn read_repair_does_not_expose_a_later_write_of_the_same_pipeline() {
     let data = tempfile::tempdir().expect("a directory");
     let nodes = crate::support::three_nodes(data.path());

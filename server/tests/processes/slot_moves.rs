@@ -29,6 +29,7 @@ fn cut_off(node: &Process, name: &str, other: &Process) {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn every_type_keeps_its_siblings_ttls_and_groups_through_moves_there_and_back() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
@@ -68,6 +69,7 @@ fn every_type_keeps_its_siblings_ttls_and_groups_through_moves_there_and_back() 
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn clients_of_every_node_wait_for_a_move_and_lose_no_write() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
@@ -104,6 +106,7 @@ fn clients_of_every_node_wait_for_a_move_and_lose_no_write() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn move_that_loses_its_driver_or_another_node_leaves_every_key_once_and_can_be_repeated() {
     const KEYS: usize = 6_000;
     let data = tempfile::tempdir().unwrap();
@@ -133,6 +136,7 @@ fn move_that_loses_its_driver_or_another_node_leaves_every_key_once_and_can_be_r
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn move_waits_for_all_nodes_and_takes_the_writes_of_a_netsplit_along() {
     let data = tempfile::tempdir().unwrap();
     let nodes = chained_nodes(data.path(), ["a", "b", "c", "d"], |_| vec!["--faults"]);
@@ -148,6 +152,7 @@ fn move_waits_for_all_nodes_and_takes_the_writes_of_a_netsplit_along() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn scripts_moves_and_watched_transactions_gather_their_keys_and_run_once() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
@@ -173,6 +178,7 @@ fn scripts_moves_and_watched_transactions_gather_their_keys_and_run_once() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn crossslot_names_the_command_that_fixes_it_and_why_it_was_not_run() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes_with(data.path(), &["--auto-slot-max-bytes", "10kb"]);
@@ -195,6 +201,7 @@ fn crossslot_names_the_command_that_fixes_it_and_why_it_was_not_run() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn keys_that_a_single_node_used_together_are_gathered_however_many_nodes_join() {
     let data = tempfile::tempdir().unwrap();
     let first = Process::serve(&data.path().join("a"), &["--name", "a", "--replicas", "1"]);
@@ -206,6 +213,7 @@ fn keys_that_a_single_node_used_together_are_gathered_however_many_nodes_join() 
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn tokens_and_cursors_from_before_a_move_never_pass_for_current_ones() {
     let node = in_memory(&["--workers", "2"]);
     let [mut client, mut watcher] = [node.client(), node.client()];
@@ -241,6 +249,7 @@ fn tokens_and_cursors_from_before_a_move_never_pass_for_current_ones() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn rules_survive_a_restart_and_a_backup() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(&data.path().join("a"), &["--one-slot"]);
@@ -259,6 +268,7 @@ fn rules_survive_a_restart_and_a_backup() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn devices_go_on_syncing_a_document_that_moves() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes_with(data.path(), &HTTP);

@@ -9,6 +9,7 @@ fn total(node: &Process) -> i64 {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn transfers_between_slots_are_atomic_for_readers_and_across_a_kill() {
     let data = tempfile::tempdir().expect("a directory");
     let mut node = Process::serve(data.path(), &["--workers", "4"]);
@@ -35,6 +36,7 @@ fn transfers_between_slots_are_atomic_for_readers_and_across_a_kill() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn first_join_logs_the_key_prefixes_used_in_cross_slot_commands() {
     let data = tempfile::tempdir().expect("a directory");
     let first = Process::serve(&data.path().join("a"), &["--name", "a"]);
@@ -58,6 +60,7 @@ fn quorum_that_one_node_cannot_meet_is_refused_however_it_was_chosen() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn waitaof_counts_a_write_that_was_executed_directly() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &["--durability", "interval", "--workers", "2"]);

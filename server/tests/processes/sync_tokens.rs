@@ -61,6 +61,7 @@ fn refusal_of(node: &Process, token: &str) -> String {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn a_token_grants_prefixes_until_it_expires() {
     let data = tempfile::tempdir().unwrap();
     let [keys, other] = [("keys", SECRET.to_owned()), ("other", SECRET.to_uppercase())].map(|(name, secret)| {
@@ -113,6 +114,7 @@ fn a_token_grants_prefixes_until_it_expires() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn a_device_syncs_over_tls_with_the_token_of_an_issuer() {
     let data = tempfile::tempdir().unwrap();
     let authority = Authority::new(data.path());
@@ -141,6 +143,7 @@ fn a_device_syncs_over_tls_with_the_token_of_an_issuer() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn a_token_for_another_audience_or_issuer_is_refused() {
     let (data, issuer) = (tempfile::tempdir().unwrap(), Issuer::new("one"));
     let keys = json!({"keys": [issuer.public()]}).to_string();
@@ -164,6 +167,7 @@ fn a_token_for_another_audience_or_issuer_is_refused() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn signing_key_is_chosen_by_kid_with_a_fixed_algorithm_and_clock_skew_is_allowed() {
     let (data, [first, second]) = (tempfile::tempdir().unwrap(), ["one", "two"].map(Issuer::new));
     let secret = json!({"kty": "oct", "kid": "shared", "k": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY"});
@@ -199,6 +203,7 @@ fn publish(text: Arc<Mutex<String>>) -> String {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn jwks_url_rotates_keys_and_removing_a_key_closes_its_connections() {
     let (data, [old, new]) = (tempfile::tempdir().unwrap(), ["old", "new"].map(Issuer::new));
     let published = Arc::new(Mutex::new(json!({"keys": [old.public()]}).to_string()));
@@ -224,6 +229,7 @@ fn jwks_url_rotates_keys_and_removing_a_key_closes_its_connections() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn sync_rules_substitute_the_subject_and_sync_claim_selects_a_nested_claim() {
     let (data, issuer) = (tempfile::tempdir().unwrap(), Issuer::new("one"));
     let flags = ["--sync-write", "user:{sub}:", "--sync-claim", "https://app.example/meta.sync"];
@@ -246,6 +252,7 @@ fn sync_rules_substitute_the_subject_and_sync_claim_selects_a_nested_claim() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn a_refused_device_asks_for_a_new_token() {
     let (data, issuer) = (tempfile::tempdir().unwrap(), Issuer::new("one"));
     let node = serve_with_keys(data.path(), &issuer.public().to_string(), &[]);

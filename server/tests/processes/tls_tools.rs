@@ -13,6 +13,7 @@ fn serve(data: &std::path::Path, authority: &Authority, more: &[&str]) -> Proces
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn every_tool_speaks_tls() {
     let data = tempfile::tempdir().expect("a directory");
     let [ours, others] = ["ours", "others"].map(|name| {
@@ -85,6 +86,7 @@ fn get(address: &str, trusted: &Authority, path: &str) -> std::io::Result<Respon
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn https_works_alone_or_alongside_plain_http() {
     let data = tempfile::tempdir().expect("a directory");
     let [ours, others] = ["ours", "others"].map(|name| {

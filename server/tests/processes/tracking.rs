@@ -74,6 +74,7 @@ impl Reader {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn tracked_key_is_invalidated_once_when_it_changes() {
     let node = in_memory(&[]);
     let (mut reader, mut writer) = (Reader::tracking(&node, ""), node.client());
@@ -117,6 +118,7 @@ fn tracked_key_is_invalidated_once_when_it_changes() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn noloop_invalidates_only_for_writes_of_other_clients() {
     let data = tempfile::tempdir().expect("a folder");
     let node = Process::serve(data.path(), &["--workers", "2"]);
@@ -140,6 +142,7 @@ fn noloop_invalidates_only_for_writes_of_other_clients() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn noloop_also_applies_to_a_write_run_as_a_background_job() {
     let node = in_memory(&[]);
     let mut own = Reader::tracking(&node, "NOLOOP BCAST");
@@ -149,6 +152,7 @@ fn noloop_also_applies_to_a_write_run_as_a_background_job() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn noloop_invalidates_all_keys_after_a_write_with_an_unknown_outcome() {
     let data = tempfile::tempdir().expect("a folder");
     let [a, _b, c] = three_nodes(data.path());
@@ -159,6 +163,7 @@ fn noloop_invalidates_all_keys_after_a_write_with_an_unknown_outcome() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn optin_optout_and_bcast_prefixes_select_the_tracked_keys() {
     let node = in_memory(&[]);
     let mut writer = node.client();
@@ -185,6 +190,7 @@ fn optin_optout_and_bcast_prefixes_select_the_tracked_keys() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn redirect_sends_invalidations_to_another_connection_and_reports_its_loss() {
     let node = in_memory(&[]);
     let (mut told, mut plain, mut writer) = (node.client(), node.client(), node.client());
@@ -207,6 +213,7 @@ fn redirect_sends_invalidations_to_another_connection_and_reports_its_loss() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn writes_at_other_nodes_and_netsplit_merges_invalidate_tracked_keys() {
     let data = tempfile::tempdir().expect("a directory");
     let [a, b, c] = three_nodes(data.path());
@@ -231,6 +238,7 @@ fn writes_at_other_nodes_and_netsplit_merges_invalidate_tracked_keys() {
 
 /// Of four nodes three own a key; the fourth hears of no change.
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn key_read_at_a_non_owner_is_invalidated_at_once() {
     let data = tempfile::tempdir().expect("a directory");
     let [a, b, c] = three_nodes(data.path());

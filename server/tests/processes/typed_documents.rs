@@ -26,6 +26,7 @@ fn titles(todos: &TypedDocument<Todos>) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn derived_struct_syncs_with_a_node_down_and_redis_clients_see_its_fields_and_siblings() {
     let data = tempfile::tempdir().unwrap();
     let [mut a, b, c] = chained_nodes(data.path(), ["a", "b", "c"], |_| HTTP.to_vec());
@@ -64,6 +65,7 @@ fn derived_struct_syncs_with_a_node_down_and_redis_clients_see_its_fields_and_si
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn typed_document_stays_typed_through_copies_dumps_compaction_and_a_backup() {
     let (data, node, restored) = (tempfile::tempdir().unwrap(), in_memory(&HTTP), in_memory(&HTTP));
     let device = |name, node| Client::open(data.path().join(name), Options::new([url(node)])).unwrap();
@@ -87,6 +89,7 @@ fn typed_document_stays_typed_through_copies_dumps_compaction_and_a_backup() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn collection_lists_typed_documents_and_a_token_limits_them() {
     let data = tempfile::tempdir().unwrap();
     let keys = data.path().join("keys").to_str().unwrap().to_owned();
@@ -124,6 +127,7 @@ fn collection_lists_typed_documents_and_a_token_limits_them() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn embedded_nodes_in_three_processes_merge_after_a_netsplit_as_the_how_to_shows() {
     let example = std::path::Path::new(env!("CARGO_BIN_EXE_dotted")).with_file_name("examples").join("netsplit");
     assert!(example.exists(), "first: cargo build -p server --examples");

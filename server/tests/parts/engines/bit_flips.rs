@@ -13,7 +13,7 @@ use server::error::Error;
 
 use crate::engines::store::{Records, all, all_back, build, copy, files, folder_in_memory};
 
-/// So many flips of each engine, unless `DOTTED_FLIPS` says otherwise.
+/// The full number of flips for each engine.
 const FLIPS: u64 = 60;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,10 +22,6 @@ enum Outcome {
     Refused,
     ReadError,
     Panicked,
-}
-
-fn flips() -> u64 {
-    std::env::var("DOTTED_FLIPS").ok().and_then(|flips| flips.parse().ok()).unwrap_or(FLIPS)
 }
 
 /// Does the engine have just this? An error is an answer, too.
@@ -77,7 +73,7 @@ fn try_flips(kind: EngineKind) {
     let mut outcomes: BTreeMap<(Outcome, &str), u64> = BTreeMap::new();
     let (mut lost, mut whole, mut notes) = (Vec::new(), 0, Vec::new());
     let mut random = fastrand::Rng::with_seed(7);
-    for flip in 0..flips() {
+    for flip in 0..seeds::count(FLIPS) {
         let copied = folder_in_memory();
         copy(folder.path(), copied.path());
         // Of every second, the file is drawn first, so that small files are hit as well, and a byte of what is used of
@@ -140,7 +136,7 @@ fn try_flips(kind: EngineKind) {
     lost.sort_unstable();
     println!(
         "{kind:?}, {} flips, {} records: {outcomes:?}; mended {}, {whole} of them without a loss, the others lost {:?} in the middle, {:?} at most",
-        flips(),
+        seeds::count(FLIPS),
         records.len(),
         whole + lost.len(),
         lost.get(lost.len() / 2),

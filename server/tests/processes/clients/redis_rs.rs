@@ -133,6 +133,7 @@ fn check_pubsub(node: &Process, protocol: ProtocolVersion) {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn redis_rs_works_on_one_node_with_an_acl_user() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &["--requirepass", "root"]);
@@ -155,6 +156,7 @@ fn redis_rs_works_on_one_node_with_an_acl_user() {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn redis_rs_cluster_client_loses_no_acknowledged_write_when_a_node_is_killed() {
     let data = tempfile::tempdir().expect("a directory");
     let [a, b, mut c] = three_nodes(data.path());

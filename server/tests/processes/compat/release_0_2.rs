@@ -15,8 +15,6 @@ use super::{Release, check, cluster, current, extract, keep_data, serve, stop, w
 use crate::device_sync::{HTTP, url};
 use crate::support::{Client, Process, dotted, in_memory, stdout_of, until_synced};
 
-const RELEASE: Release = Release::V0_2;
-
 const WRITES: &str = "HSET session token t user ann; HEXPIREAT session 4102444800 FIELDS 1 token; HINCRBY session hits 2; \
                       HEXPIREAT session 4102444801 FIELDS 1 hits; JSON.SET settings $ {\"theme\":[1,\"dark\"]}; \
                       XADD emptied 7-1 f v; XDEL emptied 7-1; SELECT 5; SET text five; SELECT 0";
@@ -35,14 +33,14 @@ fn check_both(client: &mut Client) {
 }
 
 /// Runs the device as the release built it, and returns its document.
-fn run_released_device(directory: &Path, node: &Process, name: &str) -> client::Value {
-    let output = Command::new(RELEASE.program("device")).arg(directory).args([&url(node), name]).output();
+fn run_released_device(release: Release, directory: &Path, node: &Process, name: &str) -> client::Value {
+    let output = Command::new(release.program("device")).arg(directory).args([&url(node), name]).output();
     serde_json::from_str(&stdout_of(&output.expect("it runs"))).expect("it prints JSON")
 }
 
 /// Writes a directory of each engine that ends in a log, a device's directory, those of a cluster, and a backup.
-fn write_all(data: &Path) {
-    let binary = RELEASE.program("dotted");
+pub(super) fn write_all(release: Release, data: &Path) {
+    let binary = release.program("dotted");
     for engine in ["fjall", "redb"] {
         let start = || serve(&binary, &data.join(engine), &[&HTTP[..], &["--engine", engine]].concat());
         let mut node = start();
@@ -50,7 +48,7 @@ fn write_all(data: &Path) {
         stop(&mut node);
         let mut node = start();
         if engine == "fjall" {
-            run_released_device(&data.join("device"), &node, "old");
+            run_released_device(release, &data.join("device"), &node, "old");
         }
         node.client().run("SET last word");
         node.kill();
@@ -65,7 +63,7 @@ fn write_all(data: &Path) {
     nodes.iter_mut().for_each(Process::kill);
 }
 
-fn check_all(data: &Path) {
+pub(super) fn check_all(data: &Path) {
     for engine in ["fjall", "redb"] {
         let node = serve(current(), &data.join(engine), &[&HTTP[..], &["--engine", engine]].concat());
         check_both(&mut node.client());
@@ -96,9 +94,10 @@ fn check_replicas(directory: &Path) {
 }
 
 #[test]
+#[ignore = "long: needs an optimized server"]
 fn archived_data_of_nodes_devices_and_durable_replicas_opens_without_loss() {
     let data = tempfile::tempdir().unwrap();
-    extract(RELEASE, data.path(), &[]);
+    extract(Release::V0_2, data.path(), &[]);
     check_all(data.path());
 }
 
@@ -106,21 +105,26 @@ fn archived_data_of_nodes_devices_and_durable_replicas_opens_without_loss() {
 #[ignore = "needs the builds of the releases"]
 fn data_freshly_written_by_0_2_opens_without_loss() {
     let data = tempfile::tempdir().unwrap();
-    write_all(data.path());
+    write_all(Release::V0_2, data.path());
     keep_data(data.path());
     check_all(data.path());
 }
 
 #[test]
 #[ignore = "needs the builds of the releases"]
-fn devices_and_nodes_of_both_releases_sync_with_each_other() {
-    for binary in [current(), &RELEASE.program("dotted")] {
+fn devices_and_nodes_sync_with_those_of_0_2() {
+    check_mixed_sync(Release::V0_2);
+}
+
+#[expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
+pub(super) fn check_mixed_sync(release: Release) {
+    for binary in [current(), &release.program("dotted")] {
         let data = tempfile::tempdir().unwrap();
         let node = serve(binary, &data.path().join("node"), &HTTP);
         let [old, new] = ["old", "new"].map(|name| data.path().join(name));
-        run_released_device(&old, &node, "first");
+        run_released_device(release, &old, &node, "first");
         device::edit_document(&new, &url(&node), "second").unwrap();
-        let document = run_released_device(&old, &node, "third");
+        let document = run_released_device(release, &old, &node, "third");
         assert_eq!(document, json!({"count": 23, "first": "é🦀", "second": "é🦀", "third": "é🦀"}));
     }
 }

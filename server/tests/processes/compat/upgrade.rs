@@ -64,6 +64,12 @@ fn a_rolling_upgrade_from_0_2_loses_no_acknowledged_write() {
     upgrade_under_load(Release::V0_2);
 }
 
+#[test]
+#[ignore = "needs the builds of the releases"]
+fn a_rolling_upgrade_from_0_3_loses_no_acknowledged_write() {
+    upgrade_under_load(Release::V0_3);
+}
+
 #[expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
 fn upgrade_under_load(release: Release) {
     let (data, first) = (tempfile::tempdir().unwrap(), three_free_ports());
@@ -172,8 +178,19 @@ fn features_that_0_1_cannot_store_are_refused_while_it_is_a_member() {
 #[test]
 #[ignore = "needs the builds of the releases"]
 fn field_ttls_documents_and_databases_read_the_same_at_a_node_of_0_2() {
+    check_mixed_reads(Release::V0_2);
+}
+
+#[test]
+#[ignore = "needs the builds of the releases"]
+fn field_ttls_documents_and_databases_read_the_same_at_a_node_of_0_3() {
+    check_mixed_reads(Release::V0_3);
+}
+
+#[expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
+fn check_mixed_reads(release: Release) {
     let data = tempfile::tempdir().unwrap();
-    let old = serve(&Release::V0_2.program("dotted"), &data.path().join("old"), &["--name", "old"]);
+    let old = serve(&release.program("dotted"), &data.path().join("old"), &["--name", "old"]);
     let new = Process::serve(&data.path().join("new"), &["--name", "new", "--join", &old.peer_address()]);
     until_synced(&[&old, &new]);
     let mut clients = [old.client(), new.client()];

@@ -3,10 +3,16 @@
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::resp_client::{Client, TIMEOUT};
+
+/// The program under test: the one that `TESTED_PROGRAM` names, or else that of this build.
+pub(crate) fn dotted_path() -> &'static str {
+    static PATH: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("TESTED_PROGRAM").ok());
+    PATH.as_deref().unwrap_or(env!("CARGO_BIN_EXE_dotted"))
+}
 
 /// A `dotted` process; it ends with this value.
 pub(crate) struct Process {
@@ -29,7 +35,7 @@ impl Process {
 
     /// The same, with these variables of the environment.
     pub(crate) fn try_serve_with(data: &Path, more: &[&str], environment: &[(&str, &str)]) -> Result<Self, String> {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_dotted"));
+        let mut command = Command::new(dotted_path());
         command.args(["serve", "--faults", "--data"]).arg(data).args(more).envs(environment.iter().copied());
         if !more.contains(&"--listen") {
             command.args(["--listen", "127.0.0.1:0"]);
@@ -163,7 +169,7 @@ pub(crate) fn dotted(arguments: &[&str]) -> Output {
 
 /// The same, with these variables of the environment.
 pub(crate) fn dotted_with(arguments: &[&str], environment: &[(&str, &str)]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_dotted"));
+    let mut command = Command::new(dotted_path());
     command.args(arguments).envs(environment.iter().copied()).output().expect("the binary runs")
 }
 

@@ -1,0 +1,72 @@
+//! The data that release 0.3.0 added: a log with events, feeds, slot rules, initial values and typed documents.
+//!
+//! `tests/released/f53710d.tar.gz` is what [`write_all`] left when that commit's programs ran it.
+
+#[path = "../../released/typed_device.rs"]
+mod typed_device;
+
+use std::path::Path;
+use std::process::Command;
+
+use client::json;
+
+use super::{Release, current, extract, keep_data, release_0_2, serve};
+use crate::device_sync::{HTTP, url};
+use crate::support::stdout_of;
+
+const RELEASE: Release = Release::V0_3;
+
+/// Writes the data of the release before, and a killed node with its device and a cursor of its feed.
+fn write_all(data: &Path) {
+    release_0_2::write_all(RELEASE, data);
+    let mut node = serve(&RELEASE.program("dotted"), &data.join("feeds"), &HTTP);
+    let mut client = node.client();
+    client.run("MSET jobs:one 1 jobs:two 2 notes:read v");
+    assert!(!client.call_frame(&["DOT.SLOTS", "GATHER", "PREFIX", "jobs:"]).is_error());
+    assert_eq!(client.run("DOT.BUCKET SET notes: FEED 3650d"), "OK");
+    let listing = client.until("DOT.CHANGES notes: -", |page| page.contains("notes:read"));
+    std::fs::write(data.join("cursor"), listing.lines().next().expect("a cursor")).expect("it is written");
+    let mut device = Command::new(RELEASE.program("typed_device"));
+    stdout_of(&device.arg(data.join("typed")).args([&url(&node), "old"]).output().expect("it runs"));
+    node.kill();
+}
+
+fn check_all(data: &Path) {
+    release_0_2::check_all(data);
+    let node = serve(current(), &data.join("feeds"), &HTTP);
+    let mut client = node.client();
+    assert_eq!(client.run("MGET jobs:one jobs:two"), "1\n2");
+    assert!(client.run("DOT.SLOTS STATUS").contains("jobs:"));
+    let cursor = std::fs::read_to_string(data.join("cursor")).expect("it was written");
+    let changes = client.run(&format!("DOT.CHANGES notes: {cursor}"));
+    assert!(changes.contains("notes:board") && !changes.contains("notes:read"), "{changes}");
+    // The credit includes the edit that the release had not uploaded.
+    let board = typed_device::edit_board(&data.join("typed"), &url(&node), "new").expect("it syncs");
+    assert_eq!(board, json!({"cards": {"new": "é🦀", "old": "é🦀"}, "credit": 120}));
+    // The initial values of both releases count once.
+    let board = typed_device::edit_board(&data.join("second"), &url(&node), "second").expect("it syncs");
+    assert_eq!(board["credit"], 120);
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn archived_feeds_slot_rules_and_typed_documents_open_without_loss() {
+    let data = tempfile::tempdir().unwrap();
+    extract(RELEASE, data.path(), &[]);
+    check_all(data.path());
+}
+
+#[test]
+#[ignore = "needs the builds of the releases"]
+fn data_freshly_written_by_0_3_opens_without_loss() {
+    let data = tempfile::tempdir().unwrap();
+    write_all(data.path());
+    keep_data(data.path());
+    check_all(data.path());
+}
+
+#[test]
+#[ignore = "needs the builds of the releases"]
+fn devices_and_nodes_sync_with_those_of_0_3() {
+    release_0_2::check_mixed_sync(RELEASE);
+}
