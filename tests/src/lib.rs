@@ -36,6 +36,8 @@ pub fn run_counting(seed: u64, plan: &Plan) -> Outcome {
 #[doc = include_str!("released_members.md")]
 ///
 #[doc = include_str!("released_members_0_2.md")]
+///
+#[doc = include_str!("released_members_0_3.md")]
 #[cfg(all(doc, feature = "released"))]
 pub mod released_members {}
 

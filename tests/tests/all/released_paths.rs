@@ -4,6 +4,7 @@
 #![expect(unused_imports, reason = "naming them is the test")]
 
 mod release_0_2;
+mod release_0_3;
 
 mod causal_paths {
     use causal::{
