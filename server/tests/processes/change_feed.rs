@@ -62,6 +62,8 @@ fn feed_lists_existing_keys_and_then_reports_every_kind_of_write_once() {
     assert!(consumer.error(&mut client).contains("NOFEED"));
     client.run_all("SET n:old 1; SET n:gone 1; SET other 1; DOT.BUCKET SET n: FEED 7d; DEL n:gone");
     assert!(client.run("DOT.BUCKET GET n:x").contains("FEED\n604800"));
+    // A listing leaves out only the deletions of earlier milliseconds.
+    std::thread::sleep(Duration::from_millis(5));
     assert_eq!(consumer.read(&mut client), "old");
     for (commands, changes) in [
         ("SET other 2; GET n:old; SET n:old 2 NX; DEL n:none; LPUSH n:old 1", ""),
