@@ -171,20 +171,41 @@ fn plan_and_commit(client: &mut Client, agreement: &Agreement, changes: &[Vec<St
             others.join("; ")
         )));
     }
-    let planned = changes.iter().try_for_each(|change| stage(client, change)).and_then(|()| plan(client));
-    if !agreement.yes || planned.is_err() {
-        // Do not leave a dry run staged for another operator to commit.
-        revert(client)?;
+    let outcome = changes
+        .iter()
+        .try_for_each(|change| stage(client, change))
+        .and_then(|()| if agreement.yes { commit_current_plan(client) } else { show_plan(client).map(drop) });
+    if !agreement.yes || outcome.is_err() {
+        // Staged changes would block the next attempt, and another operator could commit them.
+        let reverted = revert(client);
+        outcome.and(reverted)?;
+        print("nothing has changed: add --yes to commit this plan\n");
+        return Ok(());
     }
-    let plan = planned?;
+    if agreement.no_wait { Ok(()) } else { wait(client, agreement.timeout) }
+}
+
+/// Prints the plan for the staged changes, and returns its id.
+fn show_plan(client: &mut Client) -> Result<String, Error> {
+    let plan = plan(client)?;
     print(format_plan(&plan));
     if is_automatic(&layout_of(client)?) {
         print("note: this plan ends automatic placement: a node that joins later owns nothing until `dotted join`\n");
     }
-    if !agreement.yes {
-        print("nothing has changed: add --yes to commit this plan\n");
-        return Ok(());
+    Ok(field(&plan, "plan"))
+}
+
+/// Shows and commits the plan. Automatic placement can change the layout in between, just after a node has joined.
+fn commit_current_plan(client: &mut Client) -> Result<(), Error> {
+    let mut attempts_left = 3;
+    loop {
+        let id = show_plan(client)?;
+        attempts_left -= 1;
+        match commit(client, &id) {
+            Err(Error::Answer { why, .. }) if attempts_left > 0 && why.contains("not the plan as it is now") => {
+                print("the layout has changed: planning again\n");
+            }
+            outcome => return outcome,
+        }
     }
-    commit(client, &field(&plan, "plan"))?;
-    if agreement.no_wait { Ok(()) } else { wait(client, agreement.timeout) }
 }

@@ -1,10 +1,10 @@
 //! `dotted layout`, `join`, `leave`, `replace` and `scrub`, as people run them, on real clusters.
 
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::support::{Process, dotted, dotted_path, error_of, stdout_of, three_nodes};
+use crate::support::{Process, dotted, dotted_path, error_of, in_memory, stdout_of, three_nodes};
 
 fn run(task: &[&str], node: &Process) -> std::process::Output {
     dotted(&[task, &["--node", &node.address]].concat())
@@ -219,4 +219,37 @@ fn commit_wait_reports_that_moves_continue_when_its_node_is_killed() {
     let refused = error_of(&waiting.wait_with_output().unwrap());
     assert!(refused.contains("the moves continue") && refused.contains("layout show"), "{refused}");
     c.kill();
+}
+
+/// Relays one connection to a node, and replaces the plan id of its first `stale` commits. Returns the relay's address.
+#[expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
+fn with_stale_commits(node: &Process, mut stale: u32) -> String {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let mut to_node = std::net::TcpStream::connect(&node.address).unwrap();
+    std::thread::spawn(move || {
+        let (mut from_tool, _) = listener.accept().unwrap();
+        let (mut from_node, mut to_tool) = (to_node.try_clone().unwrap(), from_tool.try_clone().unwrap());
+        std::thread::spawn(move || std::io::copy(&mut from_node, &mut to_tool));
+        let mut buffer = [0; 4096];
+        while let Ok(len @ 1..) = from_tool.read(&mut buffer) {
+            let request = &mut buffer[..len];
+            if stale > 0 && String::from_utf8_lossy(request).contains("COMMIT") {
+                stale -= 1;
+                request[len - 18..len - 2].fill(b'0');
+            }
+            to_node.write_all(request).unwrap();
+        }
+    });
+    address
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn stale_plan_is_made_again_and_a_refused_commit_leaves_nothing_staged() {
+    let node = in_memory(&["--name", "a"]);
+    let join = |stale| dotted(&["join", "a", "--capacity", "2", "--yes", "--node", &with_stale_commits(&node, stale)]);
+    assert!(String::from_utf8_lossy(&join(3).stderr).contains("not the plan as it is now"));
+    let printed = stdout_of(&join(1));
+    assert!(printed.contains("planning again") && printed.contains("committed"), "{printed}");
 }
