@@ -194,7 +194,13 @@ impl<A: Actor, V> DotFun<A, V> {
 
 impl<A: Actor, V> FromIterator<(Dot<A>, V)> for DotFun<A, V> {
     fn from_iter<I: IntoIterator<Item = (Dot<A>, V)>>(entries: I) -> Self {
-        let mut live: SmallVec<[(Dot<A>, V); 1]> = entries.into_iter().collect();
+        Self::from_unsorted(entries.into_iter().collect())
+    }
+}
+
+impl<A: Actor, V> DotFun<A, V> {
+    /// Apart from `from_iter`, so that the sort is not compiled for each type of iterator.
+    fn from_unsorted(mut live: SmallVec<[(Dot<A>, V); 1]>) -> Self {
         live.sort_by(|(x, _), (y, _)| y.cmp(x)); // stable, so the last entry of a repeated dot wins
         live.reverse();
         live.dedup_by(|(x, _), (y, _)| x == y);

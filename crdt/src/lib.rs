@@ -71,6 +71,7 @@
 #[doc = include_str!("../README.md")]
 struct Readme;
 
+mod btree;
 mod bytes;
 mod cell;
 mod durable;

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::{self, Entry};
 use std::ops::{Bound, RangeBounds};
 
+use crate::btree;
+
 #[derive(Clone, Debug, Default)]
 pub(crate) enum SmallMap<K, V> {
     #[default]
@@ -116,7 +118,7 @@ impl<K: Ord, V> SmallMap<K, V> {
                     *self = SmallMap::None;
                 }
             }
-            SmallMap::Many(entries) => entries.retain(keep),
+            SmallMap::Many(entries) => btree::retain(entries, &mut keep),
         }
     }
 
@@ -161,7 +163,12 @@ impl<K: Ord, V> SmallMap<K, V> {
         *self = match std::mem::take(self) {
             SmallMap::None => SmallMap::One(key, value),
             SmallMap::One(only, _) if only == key => SmallMap::One(key, value),
-            SmallMap::One(only, first) => SmallMap::Many(BTreeMap::from([(only, first), (key, value)])),
+            SmallMap::One(only, first) => {
+                let mut entries = BTreeMap::new();
+                entries.insert(only, first);
+                entries.insert(key, value);
+                SmallMap::Many(entries)
+            }
             SmallMap::Many(mut entries) => {
                 entries.insert(key, value);
                 SmallMap::Many(entries)
@@ -204,7 +211,7 @@ impl<K: Ord, V> FromIterator<(K, V)> for SmallMap<K, V> {
         match (entries.next(), entries.next()) {
             (None, _) => SmallMap::None,
             (Some((key, value)), None) => SmallMap::One(key, value),
-            (Some(first), Some(second)) => SmallMap::Many([first, second].into_iter().chain(entries).collect()),
+            (Some(first), Some(second)) => SmallMap::Many(btree::collect([first, second].into_iter().chain(entries))),
         }
     }
 }

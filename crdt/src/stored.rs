@@ -28,6 +28,7 @@ use std::fmt;
 
 use causal::{CausalContext, DoubleSpentDot, Hlc, Lease, Minter, Reader};
 
+use crate::btree;
 use crate::bytes::records_header;
 use crate::kernel::twins::Retired;
 use crate::stored::syncing::Journal;
@@ -337,7 +338,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
             self.replica.begin(at);
             let (touched, done) = self.replica.draft(&mut *change);
             let mut news = places(&touched);
-            news.retain(|(path, is_listed), _| !is_loaded(&loaded, path, *is_listed));
+            btree::retain(&mut news, &mut |(path, is_listed), _| !is_loaded(&loaded, path, *is_listed));
             news.append(&mut missing(&**self.replica.state()));
             if news.is_empty() {
                 return done.map(|_| touched);
@@ -505,7 +506,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
             let gone = || if matches!(place, Place::Head(_)) { Place::Head(None) } else { Place::Empty };
             now.entry(key.clone()).or_insert_with(gone);
         }
-        now.retain(|key, place| was.get(key) != Some(place));
+        btree::retain(&mut now, &mut |key, place| was.get(key) != Some(place));
         self.write(now, before, delta)
     }
 

@@ -10,6 +10,7 @@ use std::fmt;
 use causal::{Actor, CausalContext, Dot, DoubleSpentDot, Run};
 
 use crate::DotStore;
+use crate::btree;
 use crate::kernel::runs::{collect, overlap};
 
 /// Returns the dots that a store holds, live or as tombstones.
@@ -59,7 +60,7 @@ impl<A: Actor> Retired<A> {
     /// Scans a whole state.
     pub(crate) fn of<S: DotStore<Actor = A>>(store: &S, seen: &CausalContext<A>) -> Self {
         let entry = |(actor, run): (&A, Run)| (Dot::new(actor.clone(), run.first), run.last);
-        Self(Some(seen.minus(&held(store)).runs().map(entry).collect()))
+        Self(Some(btree::collect(seen.minus(&held(store)).runs().map(entry))))
     }
 
     /// Returns the first of these dots that is not known to be retired.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quickcheck::{Arbitrary, Gen};
 
 use super::{Event, Site, Specified, Visible};
+use crate::btree;
 use crate::{AwMap, Edit, Error, Map};
 
 /// A map whose values are the type under test.
@@ -50,7 +51,7 @@ impl<S: Specified> Specified for Nested<S> {
     fn read(&self) -> Self::Value {
         let nothing = S::default().read();
         let values = self.iter().map(|(key, value)| (*key, value.read()));
-        values.filter(|(_, value)| *value != nothing).collect()
+        btree::collect(values.filter(|(_, value)| *value != nothing))
     }
 
     fn spec(visible: &Visible<'_, Self::Command>) -> Option<Self::Value> {
@@ -111,7 +112,7 @@ impl<S: Specified> Specified for Map<u8, S> {
 
     fn read(&self) -> Self::Value {
         let (nothing, values) = (S::default().read(), self.iter().map(|(key, value)| (*key, value.read())));
-        values.filter(|(key, value)| self.is_created(key) || *value != nothing).collect()
+        btree::collect(values.filter(|(key, value)| self.is_created(key) || *value != nothing))
     }
 
     fn spec(visible: &Visible<'_, Self::Command>) -> Option<Self::Value> {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use causal::{Actor, ActorBytes, DecodeError, MAX_COUNTER, Reader, Reason};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::btree;
 use crate::bytes::{put_counted, put_varint};
 use crate::{Delta, Patch, StoreBytes, SyncError};
 
@@ -68,7 +69,8 @@ impl<A: Actor> Version<A> {
     /// Returns the entries of the actors that `is_wanted` selects.
     #[cfg(feature = "hub")]
     pub(crate) fn only(&self, is_wanted: impl Fn(&A) -> bool) -> Self {
-        Self(self.0.iter().filter(|(actor, _)| is_wanted(actor)).map(|(actor, head)| (actor.clone(), *head)).collect())
+        let wanted = self.0.iter().filter(|(actor, _)| is_wanted(actor));
+        Self(btree::collect(wanted.map(|(actor, head)| (actor.clone(), *head))))
     }
 
     #[cfg(feature = "hub")]
