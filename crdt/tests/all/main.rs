@@ -15,9 +15,17 @@ mod stored;
 mod string_rules;
 mod tutorial;
 
+use causal::Minter;
+use crdt::laws::Site;
+
 /// Whether the laws are checked on every type in every form, and on more schedules. Each form of a type is compiled
 /// separately, so only `cargo xtask exhaustive fuzz` does that.
 const IS_DEEP: bool = option_env!("CRDT_TEST_DEEP").is_some();
 
 /// Random schedules for each type, mode and depth; all short ones come on top.
 const RUNS: u64 = if IS_DEEP { 600 } else { 150 };
+
+/// Each type is compiled again for each type of actor, so the tests use only `Site` and `ActorId`.
+fn minter(replica: u8) -> Minter<Site, causal::Once<Site>> {
+    Minter::once(Site { replica, life: 0 })
+}

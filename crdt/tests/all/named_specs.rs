@@ -2,8 +2,10 @@
 
 use ::laws::spec::{self, ListCommand, MapCommand, MapOfSetsCommand, SetCommand};
 use ::laws::{Check, Command, Delivery, Replica, Value};
-use causal::Minter;
+use crdt::laws::Site;
 use crdt::{AwMap, AwSet, Counter, Delta, LwwRegister, MvRegister, RwSet, State, Text};
+
+use crate::minter;
 
 /// Tests a type by deltas and by states.
 macro_rules! passes {
@@ -17,7 +19,7 @@ macro_rules! passes {
                 type Update = Delta<$type>;
 
                 fn new(id: u8) -> Self {
-                    Self(crdt::Replica::new(Minter::once(id.into())))
+                    Self(crdt::Replica::new(minter(id)))
                 }
 
                 fn edit(&mut self, $command: &Command<Self>) -> Delta<$type> {
@@ -57,28 +59,28 @@ macro_rules! edit_map {
     };
 }
 
-passes!(counter, Counter<u64>, Counter, |it, command| it.add(command.add), it.value());
-passes!(lww_register, LwwRegister<u64, u32>, LwwRegister, |it, command| it.write(command.write), it.value().copied());
-passes!(multi_value_register, MvRegister<u64, u32>, MultiValueRegister, |it, command| it.write(command.write), it.values().copied().collect());
-passes!(add_wins_set, AwSet<u64, u32>, AddWinsSet, |it, command| edit_set!(it, command), it.iter().copied().collect());
-passes!(remove_wins_set, RwSet<u64, u32>, RemoveWinsSet, |it, command| edit_set!(it, command), it.iter().copied().collect());
+passes!(counter, Counter<Site>, Counter, |it, command| it.add(command.add), it.value());
+passes!(lww_register, LwwRegister<Site, u32>, LwwRegister, |it, command| it.write(command.write), it.value().copied());
+passes!(multi_value_register, MvRegister<Site, u32>, MultiValueRegister, |it, command| it.write(command.write), it.values().copied().collect());
+passes!(add_wins_set, AwSet<Site, u32>, AddWinsSet, |it, command| edit_set!(it, command), it.iter().copied().collect());
+passes!(remove_wins_set, RwSet<Site, u32>, RemoveWinsSet, |it, command| edit_set!(it, command), it.iter().copied().collect());
 passes!(
     add_wins_map,
-    AwMap<String, LwwRegister<u64, u32>>,
+    AwMap<String, LwwRegister<Site, u32>>,
     AddWinsMap,
     |it, command| edit_map!(it, command),
     it.iter().map(|(key, register)| (key.clone(), *register.value().unwrap())).collect()
 );
 passes!(
     multi_value_map,
-    AwMap<String, MvRegister<u64, u32>>,
+    AwMap<String, MvRegister<Site, u32>>,
     MultiValueMap,
     |it, command| edit_map!(it, command),
     it.iter().map(|(key, register)| (key.clone(), register.values().copied().collect())).collect()
 );
 passes!(
     map_of_sets,
-    AwMap<String, AwSet<u64, u32>>,
+    AwMap<String, AwSet<Site, u32>>,
     MapOfSets,
     |it, command| match command {
         MapOfSetsCommand::Add(key, element) => it.at(key).add(*element),
@@ -89,7 +91,7 @@ passes!(
 );
 passes!(
     text,
-    Text<u64>,
+    Text<Site>,
     ListWithoutInterleaving,
     |it, command| match *command {
         ListCommand::Insert(index, letter) => it.insert(index, &letter.to_string()),

@@ -1,8 +1,9 @@
 //! Sequences and text against the tree of Fugue, plain and nested, and what people do to them.
 
-use causal::Minter;
 use crdt::laws::{Mode, Nested, Site, Subject, Typed, check};
 use crdt::{Error, Replica, Seq, State, Text};
+
+use crate::minter;
 
 fn holds<T: Subject>() {
     Mode::ALL.into_iter().for_each(|mode| check::<T>(mode, seeds::count(crate::RUNS)));
@@ -20,8 +21,8 @@ fn sequences_in_maps_converge() {
     holds::<Typed<Nested<Seq<Site, u8>>>>();
 }
 
-fn replica(name: &'static str) -> Replica<Text<&'static str>> {
-    Replica::new(Minter::once(name))
+fn replica(name: &str) -> Replica<Text<Site>> {
+    Replica::new(minter(name.as_bytes()[0] - b'a'))
 }
 
 /// Backwards typing interleaves in lists that know only what stood on the left.
@@ -110,7 +111,7 @@ fn clear_also_removes_buffered_inserts() {
 fn clear_does_not_remove_again_characters_removed_in_the_same_edit() {
     let [mut a, mut b] = ["a", "b"].map(replica);
     b.apply(&a.edit(|text| text.push("abcde")).unwrap()).unwrap();
-    let steps = |text: &mut crdt::Edit<'_, Text<&'static str>>| {
+    let steps = |text: &mut crdt::Edit<'_, Text<Site>>| {
         text.remove(1..2)?;
         text.insert(2, "xy")?;
         text.clear()?;
@@ -151,7 +152,7 @@ quickcheck::quickcheck! {
 #[test]
 fn many_concurrent_inserts_at_the_head_merge_without_interleaving() {
     const EACH: u64 = 20_000;
-    let [mut a, mut b] = [1, 2].map(|actor| Replica::<Seq<u64, u64>>::new(Minter::once(actor)));
+    let [mut a, mut b] = [1, 2].map(|actor| Replica::<Seq<Site, u64>>::new(minter(actor)));
     for n in 0..EACH {
         let _ = a.edit(|list| list.insert(0, [n])).unwrap();
         let _ = b.edit(|list| list.insert(0, [EACH + n])).unwrap();

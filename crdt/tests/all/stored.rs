@@ -13,6 +13,8 @@ use crdt::{
     RwSet, Seq, State, StoreBytes, Stored, StoredLattice, Text, ZSet,
 };
 
+use crate::minter;
+
 /// The context of the object `x`.
 const CONTEXT: &[u8] = b"x\0\x01c";
 
@@ -312,11 +314,11 @@ impl Records for Counting {
 
 #[test]
 fn set_add_costs_one_read_and_two_small_writes_at_any_size() {
-    let mut set = Stored::<AwSet<u64, u64>, _>::open(Counting::default(), b"", Minter::once(1)).unwrap();
+    let mut set = Stored::<AwSet<Site, u64>, _>::open(Counting::default(), b"", minter(1)).unwrap();
     let _ = set.edit(|set| (0..50_000u64).try_for_each(|element| set.add(element))).unwrap();
     let records = set.into_records();
     let (reads, written, bytes) = (records.reads.get(), records.written, records.bytes);
-    let mut set = Stored::<AwSet<u64, u64>, _>::open(records, b"", Minter::once(2)).unwrap();
+    let mut set = Stored::<AwSet<Site, u64>, _>::open(records, b"", minter(2)).unwrap();
     let _ = set.edit(|set| set.add(60_000u64)).unwrap();
     let _ = set.edit(|set| set.remove(7u64)).unwrap();
     let records = set.records();
@@ -327,10 +329,10 @@ fn set_add_costs_one_read_and_two_small_writes_at_any_size() {
 /// A draft that is run again takes its dots back; once these were those of the edit before, which was done.
 #[test]
 fn consecutive_edits_never_reuse_a_dot() {
-    let mut set = Stored::<AwSet<u64, u64>, _>::open(Memory::new(), b"", Minter::once(1)).unwrap();
+    let mut set = Stored::<AwSet<Site, u64>, _>::open(Memory::new(), b"", minter(1)).unwrap();
     for element in 0..5u64 {
         let delta = set.edit(|set| set.add(element)).unwrap();
-        assert!(delta.context().dots().eq([causal::Dot::new(1, element + 1)]));
+        assert!(delta.context().dots().eq([causal::Dot::new(Site { replica: 1, life: 0 }, element + 1)]));
     }
 }
 
@@ -338,18 +340,18 @@ fn consecutive_edits_never_reuse_a_dot() {
 fn objects_with_a_common_name_prefix_stay_separate() {
     let mut records = Memory::new();
     for name in [&b"list:sho"[..], b"list:shop", b"list:shopping"] {
-        let mut set = Stored::<AwSet<u64, u64>, _>::open(records, name, Minter::once(1)).unwrap();
+        let mut set = Stored::<AwSet<Site, u64>, _>::open(records, name, minter(1)).unwrap();
         let _ = set.edit(|set| set.add(name.len() as u64)).unwrap();
         records = set.into_records();
     }
-    let set = Stored::<AwSet<u64, u64>, _>::open(records, b"list:sho", Minter::once(2)).unwrap();
+    let set = Stored::<AwSet<Site, u64>, _>::open(records, b"list:sho", minter(2)).unwrap();
     assert!(set.load_all().unwrap().iter().eq(&[8]));
 }
 
 /// An edit that looks at what is there sees all of it, however much of it was loaded before.
 #[test]
 fn current_inside_an_edit_sees_stored_elements() {
-    let mut set = Stored::<AwSet<u64, u64>, _>::open(Memory::new(), b"", Minter::once(1)).unwrap();
+    let mut set = Stored::<AwSet<Site, u64>, _>::open(Memory::new(), b"", minter(1)).unwrap();
     let _ = set.edit(|set| set.add(1u64)).unwrap();
     let mut saw = false;
     let _ = set
@@ -364,39 +366,39 @@ fn current_inside_an_edit_sees_stored_elements() {
 /// A read that fails in the middle of an edit, and then a new name: the dots of the old one are not used again.
 #[test]
 fn renewal_after_a_failed_read_mints_only_dots_of_the_new_actor() {
-    struct Lives(u64);
-    impl Lease<u64> for Lives {
+    struct Lives(u8);
+    impl Lease<Site> for Lives {
         type Error = NoSuccessor;
-        fn load(&mut self) -> Result<Leased<u64>, NoSuccessor> {
-            Ok(Leased { actor: self.0, through: 0 })
+        fn load(&mut self) -> Result<Leased<Site>, NoSuccessor> {
+            Ok(Leased { actor: Site { replica: 0, life: self.0 }, through: 0 })
         }
         fn extend(&mut self, _: u64) -> Result<(), NoSuccessor> {
             Ok(())
         }
-        fn renew(&mut self) -> Result<u64, NoSuccessor> {
+        fn renew(&mut self) -> Result<Site, NoSuccessor> {
             self.0 = 77;
-            Ok(77)
+            Ok(Site { replica: 77, life: 0 })
         }
     }
     let records = Counting::default();
     records.reads_left.set(Some(1));
-    let mut set = Stored::<AwSet<u64, u64>, _>::open(records, b"", Minter::open(Lives(1)).unwrap()).unwrap();
+    let mut set = Stored::<AwSet<Site, u64>, _>::open(records, b"", Minter::open(Lives(1)).unwrap()).unwrap();
     assert_eq!(set.edit(|set| set.add(1u64)).err(), Some(Error::Records("it cannot be read".into())));
     set.records().reads_left.set(None);
     set.renew().unwrap();
     let delta = set.edit(|set| set.add(2u64)).unwrap();
-    assert!(delta.context().dots().eq([causal::Dot::new(77, 1)]));
+    assert!(delta.context().dots().eq([causal::Dot::new(Site { replica: 77, life: 0 }, 1)]));
 }
 
 #[test]
 fn removing_a_map_key_loads_only_its_own_records() {
-    type Carts = AwMap<u64, AwSet<u64, u64>>;
-    let mut carts = Stored::<Carts, _>::open(Counting::default(), b"", Minter::once(1)).unwrap();
+    type Carts = AwMap<u64, AwSet<Site, u64>>;
+    let mut carts = Stored::<Carts, _>::open(Counting::default(), b"", minter(1)).unwrap();
     let _ = carts.edit(|carts| (0..100u64).try_for_each(|cart| carts.at(cart).add(cart))).unwrap();
     let (visited, written) = (carts.records().visited.get(), carts.records().written);
     let _ = carts.edit(|carts| carts.remove(7u64)).unwrap();
     assert_eq!((carts.records().visited.get() - visited, carts.records().written - written), (1, 2));
-    let mut notes = Stored::<Document<u64>, _>::open(Counting::default(), b"", Minter::once(1)).unwrap();
+    let mut notes = Stored::<Document<Site>, _>::open(Counting::default(), b"", minter(1)).unwrap();
     let _ = notes.edit(|notes| (0..100u32).try_for_each(|n| notes.map().at(n.to_string()).set().add(n))).unwrap();
     let visited = notes.records().visited.get();
     let _ = notes.edit(|notes| notes.remove("7")).unwrap();
@@ -409,11 +411,11 @@ fn removing_a_map_key_loads_only_its_own_records() {
 fn clear_empties_a_stored_box_with_a_single_record() {
     #[derive(Clone, Debug, Default, PartialEq)]
     struct Flagged {
-        flag: crdt::Boxed<crdt::DotSet<u64>>,
+        flag: crdt::Boxed<crdt::DotSet<Site>>,
     }
-    crdt::dot_store!(Flagged<> by u64 { flag: crdt::Boxed<crdt::DotSet<u64>> });
-    crdt::store_bytes!(Flagged<> by u64, "flagged" { flag: crdt::Boxed<crdt::DotSet<u64>> });
-    let mut it = Stored::<Flagged, _>::open(Memory::new(), b"", Minter::once(1)).unwrap();
+    crdt::dot_store!(Flagged<> by Site { flag: crdt::Boxed<crdt::DotSet<Site>> });
+    crdt::store_bytes!(Flagged<> by Site, "flagged" { flag: crdt::Boxed<crdt::DotSet<Site>> });
+    let mut it = Stored::<Flagged, _>::open(Memory::new(), b"", minter(1)).unwrap();
     let set = |it: &mut crdt::Edit<'_, Flagged>| it.field(|it| &it.flag, |it| &mut it.flag).inside().replace(());
     let _ = it.edit(set).unwrap();
     assert!(it.load_all().unwrap().flag.get().is_some());
@@ -423,9 +425,9 @@ fn clear_empties_a_stored_box_with_a_single_record() {
 
 #[test]
 fn records_of_another_type_are_refused() {
-    let mut num = Stored::<Num<u64>, _>::open(Memory::new(), b"x", Minter::once(1)).unwrap();
+    let mut num = Stored::<Num<Site>, _>::open(Memory::new(), b"x", minter(1)).unwrap();
     let _ = num.edit(|num| num.set(1)).unwrap();
-    let opened = Stored::<Counter<u64>, _>::open(num.into_records(), b"x", Minter::once(2));
+    let opened = Stored::<Counter<Site>, _>::open(num.into_records(), b"x", minter(2));
     assert_eq!(opened.err(), Some(Error::Records("the records belong to another type or release".into())));
 }
 
@@ -439,10 +441,10 @@ impl Dice {
     }
 }
 
-type Note = AwMap<u8, Text<u64>>;
+type Note = AwMap<u8, Text<Site>>;
 
 /// Puts something into a text, or takes something out.
-fn type_a_bit(note: &mut crdt::Edit<'_, Note>, seed: u64) -> Result<(), Error<u64>> {
+fn type_a_bit(note: &mut crdt::Edit<'_, Note>, seed: u64) -> Result<(), Error<Site>> {
     let (mut dice, mut text) = (Dice(seed), note.at(7));
     for _ in 0..=dice.below(3) {
         let (len, at) = (text.len(), dice.below(text.len() + 1));
@@ -461,8 +463,8 @@ fn type_a_bit(note: &mut crdt::Edit<'_, Note>, seed: u64) -> Result<(), Error<u6
 fn long_stored_text_matches_the_in_memory_one() {
     for seed in 1..=seeds::count(6) {
         let mut dice = Dice(seed);
-        let mut here = Replica::<Note>::new(Minter::once(1));
-        let mut there = Stored::<Note, _>::open(Memory::new(), b"x", Minter::once(2)).unwrap();
+        let mut here = Replica::<Note>::new(minter(1));
+        let mut there = Stored::<Note, _>::open(Memory::new(), b"x", minter(2)).unwrap();
         let (mut to_there, mut to_here) = (Vec::new(), Vec::new());
         for step in 0..600 {
             match dice.below(4) {
@@ -492,7 +494,7 @@ fn long_stored_text_matches_the_in_memory_one() {
         there.merge(here.state()).unwrap();
         there.apply(&here.state().diff(&State::<Note>::new().digest())).unwrap();
         assert!(*there.records() == before);
-        let mut late = Stored::<Note, _>::open(Memory::new(), b"x", Minter::once(3)).unwrap();
+        let mut late = Stored::<Note, _>::open(Memory::new(), b"x", minter(3)).unwrap();
         late.merge(here.state()).unwrap();
         assert_eq!(late.load_all().unwrap(), *here.state());
         let _ = late.edit(|note| note.at(7).clear()).unwrap();
@@ -502,10 +504,10 @@ fn long_stored_text_matches_the_in_memory_one() {
 
 #[test]
 fn large_stored_sorted_set_matches_the_in_memory_one() {
-    type Board = ZSet<u64, u64>;
+    type Board = ZSet<Site, u64>;
     let mut dice = Dice(5);
-    let mut here = Replica::<Board>::new(Minter::once(1));
-    let mut there = Stored::<Board, _>::open(Memory::new(), b"x", Minter::once(2)).unwrap();
+    let mut here = Replica::<Board>::new(minter(1));
+    let mut there = Stored::<Board, _>::open(Memory::new(), b"x", minter(2)).unwrap();
     for round in 0..1_500u64 {
         let (member, score) = (dice.below(600) as u64, dice.below(50) as i64);
         let change = |board: &mut crdt::Edit<'_, Board>| match round % 5 {
@@ -546,9 +548,9 @@ fn large_stored_sorted_set_matches_the_in_memory_one() {
 }
 
 /// Reads, records written and bytes for one element more in the middle of a list, and one less.
-fn cost_of_an_element(list: &mut Stored<Seq<u64, u64>, Counting>) -> [usize; 3] {
+fn cost_of_an_element(list: &mut Stored<Seq<Site, u64>, Counting>) -> [usize; 3] {
     let middle = list.read(|list| Ok(list.len())).unwrap() / 2;
-    let of = |list: &Stored<Seq<u64, u64>, Counting>| {
+    let of = |list: &Stored<Seq<Site, u64>, Counting>| {
         let records = list.records();
         [records.reads.get() + records.visited.get(), records.written, records.bytes]
     };
@@ -562,7 +564,7 @@ fn cost_of_an_element(list: &mut Stored<Seq<u64, u64>, Counting>) -> [usize; 3] 
 #[test]
 #[ignore = "long: many steps"]
 fn insert_into_a_long_list_touches_a_few_records_per_tree_level() {
-    let mut list = Stored::<Seq<u64, u64>, _>::open(Counting::default(), b"", Minter::once(1)).unwrap();
+    let mut list = Stored::<Seq<Site, u64>, _>::open(Counting::default(), b"", minter(1)).unwrap();
     for round in 0..150u64 {
         // Every element is a run of its own: backwards, none goes on where another ended.
         let _ = list.edit(|list| (0..200u64).try_for_each(|n| list.insert(0, [round * 200 + n]))).unwrap();
@@ -573,7 +575,7 @@ fn insert_into_a_long_list_touches_a_few_records_per_tree_level() {
 
 #[test]
 fn a_tree_with_a_damaged_node_is_refused_and_nothing_is_changed() {
-    let mut list = Stored::<Seq<u64, u64>, _>::open(Memory::new(), b"x", Minter::once(1)).unwrap();
+    let mut list = Stored::<Seq<Site, u64>, _>::open(Memory::new(), b"x", minter(1)).unwrap();
     let _ = list.edit(|list| (0..500u64).try_for_each(|n| list.insert(0, [n]))).unwrap();
     let records = list.into_records();
     let nodes: Vec<_> = records.keys().filter(|key| *key != CONTEXT).cloned().collect();
@@ -584,7 +586,7 @@ fn a_tree_with_a_damaged_node_is_refused_and_nothing_is_changed() {
         let mut gone = records.clone();
         gone.remove(node);
         for records in [damaged, gone] {
-            let mut list = Stored::<Seq<u64, u64>, _>::open(records.clone(), b"x", Minter::once(2)).unwrap();
+            let mut list = Stored::<Seq<Site, u64>, _>::open(records.clone(), b"x", minter(2)).unwrap();
             // Who reads all of it needs no more than the head and the leaves of the runs.
             let is_needed =
                 node.strip_prefix(b"x\0\x01p").is_some_and(|path| path.is_empty() || path.starts_with(&[1, 1]));
@@ -600,8 +602,8 @@ fn a_tree_with_a_damaged_node_is_refused_and_nothing_is_changed() {
 /// The entry of a ranking of which one member was loaded, and removed, once seemed to be empty: all of it was removed.
 #[test]
 fn removing_one_member_of_a_nested_sorted_set_keeps_the_others() {
-    type Boards = AwMap<u8, ZSet<u64, u64>>;
-    let mut boards = Stored::<Boards, _>::open(Memory::new(), b"x", Minter::once(1)).unwrap();
+    type Boards = AwMap<u8, ZSet<Site, u64>>;
+    let mut boards = Stored::<Boards, _>::open(Memory::new(), b"x", minter(1)).unwrap();
     let _ = boards.edit(|boards| (0..5u64).try_for_each(|n| boards.at(1).set(n, n as i64))).unwrap();
     let _ = boards.edit(|boards| boards.at(1).remove(0u64)).unwrap();
     let read = boards.read(|boards| {
@@ -618,7 +620,7 @@ fn removing_one_member_of_a_nested_sorted_set_keeps_the_others() {
 /// Where something was found last was looked at first, and that was elsewhere in the trial than when it was done.
 #[test]
 fn edit_with_distant_inserts_needs_no_records_beyond_its_trial_run() {
-    let mut list = Stored::<Seq<u64, String>, _>::open(Memory::new(), b"x", Minter::once(1)).unwrap();
+    let mut list = Stored::<Seq<Site, String>, _>::open(Memory::new(), b"x", minter(1)).unwrap();
     let large = || ["e".repeat(100)];
     let _ = list.edit(|list| (0..100).try_for_each(|_| list.push("e".repeat(100)))).unwrap();
     let _ = list.edit(|list| list.insert(1, large())).unwrap();
@@ -628,16 +630,16 @@ fn edit_with_distant_inserts_needs_no_records_beyond_its_trial_run() {
 
 #[test]
 fn tree_without_its_head_record_is_refused() {
-    let mut list = Stored::<Seq<u64, u64>, _>::open(Memory::new(), b"x", Minter::once(1)).unwrap();
+    let mut list = Stored::<Seq<Site, u64>, _>::open(Memory::new(), b"x", minter(1)).unwrap();
     let _ = list.edit(|list| (0..50u64).try_for_each(|n| list.insert(0, [n]))).unwrap();
-    let mut board = Stored::<ZSet<u64, u64>, _>::open(Memory::new(), b"x", Minter::once(1)).unwrap();
+    let mut board = Stored::<ZSet<Site, u64>, _>::open(Memory::new(), b"x", minter(1)).unwrap();
     let _ = board.edit(|board| (0..50u64).try_for_each(|n| board.set(n, 7))).unwrap();
     let (mut records, mut board_records) = (list.into_records(), board.into_records());
     assert!(records.remove(&b"x\0\x01p"[..]).is_some() && board_records.remove(&b"x\0\x01p\x01"[..]).is_some());
-    let mut list = Stored::<Seq<u64, u64>, _>::open(records, b"x", Minter::once(2)).unwrap();
+    let mut list = Stored::<Seq<Site, u64>, _>::open(records, b"x", minter(2)).unwrap();
     assert!(matches!(list.read(|list| Ok(list.len())), Err(Error::Records(_))));
     assert!(matches!(list.edit(|list| list.push(1)), Err(Error::Records(_))));
-    let mut board = Stored::<ZSet<u64, u64>, _>::open(board_records, b"x", Minter::once(2)).unwrap();
+    let mut board = Stored::<ZSet<Site, u64>, _>::open(board_records, b"x", minter(2)).unwrap();
     assert!(matches!(board.edit(|board| board.set(1u64, 1)), Err(Error::Records(_))));
 }
 
@@ -645,9 +647,9 @@ fn tree_without_its_head_record_is_refused() {
 #[test]
 #[ignore = "long: many steps"]
 fn bulk_read_or_remove_takes_one_load_round_per_tree_level() {
-    let mut list = Replica::<Seq<u64, u64>>::new(Minter::once(1));
+    let mut list = Replica::<Seq<Site, u64>>::new(minter(1));
     let _ = list.edit(|list| (0..4_000u64).try_for_each(|n| list.insert(0, [n]))).unwrap();
-    let mut stored = Stored::<Seq<u64, u64>, _>::open(Counting::default(), b"", Minter::once(2)).unwrap();
+    let mut stored = Stored::<Seq<Site, u64>, _>::open(Counting::default(), b"", minter(2)).unwrap();
     stored.merge(list.state()).unwrap();
     let mut rounds = 0;
     let read = stored.read(|list| {
@@ -663,7 +665,7 @@ fn bulk_read_or_remove_takes_one_load_round_per_tree_level() {
     list.apply(&removed.unwrap()).unwrap();
     assert!(rounds < 9, "{rounds}");
     assert_eq!(stored.load_all().unwrap(), *list.state());
-    let mut board = Stored::<ZSet<u64, u64>, _>::open(Counting::default(), b"", Minter::once(3)).unwrap();
+    let mut board = Stored::<ZSet<Site, u64>, _>::open(Counting::default(), b"", minter(3)).unwrap();
     let _ = board.edit(|board| (0..4_000u64).try_for_each(|n| board.set(n, n as i64))).unwrap();
     let before = board.records().reads.get();
     let around = board.read(|board| {
@@ -676,8 +678,8 @@ fn bulk_read_or_remove_takes_one_load_round_per_tree_level() {
 
 #[test]
 fn nested_map_supports_edits_removals_and_loading_by_path() {
-    type Carts = AwMap<String, AwMap<String, Counter<u64>>>;
-    let mut carts = Stored::<Carts, _>::open(Counting::default(), b"", Minter::once(1)).unwrap();
+    type Carts = AwMap<String, AwMap<String, Counter<Site>>>;
+    let mut carts = Stored::<Carts, _>::open(Counting::default(), b"", minter(1)).unwrap();
     for cart in ["ann", "bob"] {
         let _ = carts.edit(|carts| carts.at(cart).at("milk").add(2)).unwrap();
     }
@@ -694,33 +696,33 @@ fn nested_map_supports_edits_removals_and_loading_by_path() {
 /// Whether a batch that failed was written is not known; going on from memory could give a dot twice.
 #[test]
 fn after_a_write_that_failed_the_object_has_to_be_opened_again() {
-    let mut set = Stored::<AwSet<u64, u64>, _>::open(Counting::default(), b"", Minter::once(1)).unwrap();
+    let mut set = Stored::<AwSet<Site, u64>, _>::open(Counting::default(), b"", minter(1)).unwrap();
     let _ = set.edit(|set| set.add(1u64)).unwrap();
     let mut records = set.into_records();
     records.fails = true;
-    let mut set = Stored::<AwSet<u64, u64>, _>::open(records, b"", Minter::once(2)).unwrap();
+    let mut set = Stored::<AwSet<Site, u64>, _>::open(records, b"", minter(2)).unwrap();
     assert_eq!(set.edit(|set| set.add(2u64)).err(), Some(Error::Records("the disk is full".into())));
     let again = Some(Error::Records("a change was not written; open the object again".into()));
     assert_eq!(set.edit(|set| set.add(2u64)).err(), again);
     let mut records = set.into_records();
     records.fails = false;
-    let mut set = Stored::<AwSet<u64, u64>, _>::open(records, b"", Minter::once(3)).unwrap();
+    let mut set = Stored::<AwSet<Site, u64>, _>::open(records, b"", minter(3)).unwrap();
     let _ = set.edit(|set| set.add(2u64)).unwrap();
     assert!(set.load_all().unwrap().iter().eq(&[1, 2]));
 }
 
 #[test]
 fn damaged_records_are_an_error_and_nothing_is_changed() {
-    let mut set = Stored::<AwSet<u64, u64>, _>::open(Memory::new(), b"x", Minter::once(1)).unwrap();
+    let mut set = Stored::<AwSet<Site, u64>, _>::open(Memory::new(), b"x", minter(1)).unwrap();
     let _ = set.edit(|set| set.add(1u64)).unwrap();
     let mut records = set.into_records();
     let key = records.keys().find(|key| *key != CONTEXT).unwrap().clone();
     records.get_mut(&key).unwrap().push(7);
-    let mut set = Stored::<AwSet<u64, u64>, _>::open(records.clone(), b"x", Minter::once(2)).unwrap();
+    let mut set = Stored::<AwSet<Site, u64>, _>::open(records.clone(), b"x", minter(2)).unwrap();
     assert!(matches!(set.edit(|set| set.remove(1u64)), Err(Error::Records(_))));
     assert!(matches!(set.load_all(), Err(Error::Records(_))));
     assert_eq!(*set.records(), records);
     records.insert(CONTEXT.to_vec(), vec![1, 2, 3]);
-    let cut = Stored::<AwSet<u64, u64>, _>::open(records, b"x", Minter::once(2)).err();
+    let cut = Stored::<AwSet<Site, u64>, _>::open(records, b"x", minter(2)).err();
     assert_eq!(cut, Some(Error::Records("the records belong to another type or release".into())));
 }

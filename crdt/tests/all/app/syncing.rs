@@ -157,8 +157,7 @@ fn compaction_waits_for_all_replicas_propagates_and_keeps_later_writes() {
 
 #[test]
 fn an_insertion_beside_a_concurrent_compaction_is_not_taken_for_a_reused_actor() {
-    let [mut a, mut b] =
-        ["a", "b"].map(|name| crdt::Replica::<Text<String>>::new(causal::Minter::once(name.to_owned())));
+    let [mut a, mut b] = [1, 2].map(|actor| crdt::Replica::<Text>::new(causal::Minter::once(ActorId(actor))));
     b.apply(&a.edit(|note| note.push("old").and(note.remove(0..3))).unwrap()).unwrap();
     let _ = a.compact(&[b.state().digest()]).unwrap();
     a.apply(&b.edit(|note| note.push("new")).unwrap()).unwrap();

@@ -42,7 +42,7 @@ fn a_view_that_follows_only_events_equals_the_document() {
 fn a_view_follows_deltas_that_arrive_in_any_order() {
     for seed in seeds::range(1_000) {
         let mut random = fastrand::Rng::with_seed(seed);
-        let (mut writers, mut deltas) = ([1, 2].map(|id| Replica::<Json<u8>>::new(Minter::once(id))), Vec::new());
+        let (mut writers, mut deltas) = ([1, 2].map(|id| Replica::<Json>::new(Minter::once(ActorId(id)))), Vec::new());
         for _ in 0..20 {
             writers.rotate_left(random.usize(..2));
             let [writer, other] = &mut writers;
@@ -53,7 +53,7 @@ fn a_view_follows_deltas_that_arrive_in_any_order() {
         }
         deltas.extend_from_within(..5);
         random.shuffle(&mut deltas);
-        let (mut state, mut view) = (State::<Json<u8>>::new(), Value::Null);
+        let (mut state, mut view) = (State::<Json>::new(), Value::Null);
         for delta in &deltas {
             let (before, events) = (view.clone(), state.apply_with_events(delta).unwrap());
             let fits = events.iter().all(|event| event.apply_to(&mut view));
