@@ -188,7 +188,7 @@ fn script(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step 
 
 fn script_reply(arguments: &Arguments<'_>, node: &Node) -> Reply {
     match (arguments.keyword(1).as_str(), arguments.len()) {
-        ("LOAD", 3) => match check_source(arguments.get(2)) {
+        ("LOAD", 3) => match check_source(arguments.get(2), Duration::from_millis(node.config.script_ms.get())) {
             Ok(()) => Reply::bulk(node.scripts.keep(arguments.get(2))),
             Err(refused) => refused,
         },

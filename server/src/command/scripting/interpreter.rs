@@ -32,8 +32,8 @@ thread_local! {
 /// A sandboxed interpreter: no files, no processes, and no bytecode.
 pub(super) struct Interpreter {
     lua: Lua,
-    /// The globals of all scripts, and the functions of `sandbox.lua`.
-    environment: Table,
+    /// The functions of `sandbox.lua`.
+    compile: Function,
     run: Function,
     load: Function,
     /// Wraps a function to limit its number of arguments.
@@ -59,11 +59,12 @@ fn with_interpreter<T>(work: impl FnOnce(&mut Interpreter) -> (T, bool)) -> Resu
 /// Checks that a script compiles.
 ///
 /// # Errors
-/// The reply for a bad header or a syntax error.
-pub(super) fn check_source(source: &[u8]) -> Result<(), Reply> {
+/// The reply for a bad header, a syntax error, or a source that exceeds the limits of a script.
+pub(super) fn check_source(source: &[u8], limit: Duration) -> Result<(), Reply> {
     shebang::check(source)?;
     with_interpreter(|interpreter| {
-        let compiled = interpreter.compiled(source, false).map(drop);
+        let compiled =
+            limits::begin(&interpreter.lua, limit).and_then(|()| interpreter.compiled(source, false)).map(drop);
         let is_usable = compiled.is_ok();
         (compiled.map_err(|why| Reply::error(error_text(&why, source, None))), is_usable)
     })?
@@ -110,14 +111,16 @@ impl Interpreter {
         libraries::add(&lua, &limit_args)?;
         FORBIDDEN.iter().try_for_each(|name| lua.globals().set(*name, Value::Nil))?;
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=(server)");
-        let (environment, run, load) = sandbox.call((prelude, lua.globals(), redis_library(&lua)?))?;
-        Ok(Self { lua, environment, run, load, limit_args, compiled: Default::default(), compiled_bytes: 0 })
+        let (compile, run, load) = sandbox.call((prelude, lua.globals(), redis_library(&lua)?))?;
+        Ok(Self { lua, compile, run, load, limit_args, compiled: Default::default(), compiled_bytes: 0 })
     }
 
-    /// Compiles source text only, because bytecode could escape the sandbox.
+    /// Compiles a source within the limits of the current script.
     fn compile(&self, body: &[u8], is_library: bool) -> mlua::Result<Function> {
-        let chunk = self.lua.load(body).set_mode(mlua::ChunkMode::Text).set_environment(self.environment.clone());
-        chunk.set_name(if is_library { "@user_function" } else { "@user_script" }).into_function()
+        let name = if is_library { "@user_function" } else { "@user_script" };
+        let (compiled, why): (Option<Function>, Option<mlua::String>) = self.compile.call((Bytes(body), name))?;
+        let message = why.map(|why| why.to_string_lossy()).unwrap_or_default();
+        compiled.ok_or(mlua::Error::SyntaxError { message, incomplete_input: false })
     }
 
     /// Returns a compiled script or library, and compiles it unless that is done.
@@ -222,14 +225,7 @@ fn run_prelude(lua: &Lua) -> mlua::Result<(Function, Table)> {
         limits::check_size(lua, expanded.as_ref().map_or(0, Vec::len))?;
         lua.create_string(expanded.map_err(mlua::Error::runtime)?)
     })?;
-    let flatten = lua.create_function(|_, (list, from, to): (Table, Option<f64>, Option<f64>)| {
-        let from = from.unwrap_or(1.0) as i64;
-        let to = to.map_or(list.raw_len() as i64, |to| to as i64);
-        if to.saturating_sub(from) >= STACK_SLOTS {
-            return Err(mlua::Error::runtime(format!("too many results to unpack: the limit is {STACK_SLOTS}")));
-        }
-        Ok((from, to))
-    })?;
+    let flatten = lua.create_function(|_, (list, from, to)| unpack_range(&list, from, to))?;
     // Lua's own `string.rep` copies byte by byte.
     let rep = lua.create_function(|lua, (text, count): (mlua::String, f64)| {
         let text = text.as_bytes();
@@ -284,4 +280,20 @@ fn seek(
         Capture::Position(at) => number(at + 1),
     });
     [number(range.start + 1), number(range.end)].into_iter().chain(captures).collect()
+}
+
+/// Returns a range that is safe for Lua's own `unpack`, which truncates its ends to 32 bits and overflows on them.
+fn unpack_range(list: &Table, from: Option<f64>, to: Option<f64>) -> mlua::Result<(i64, i64)> {
+    let from = from.unwrap_or(1.0) as i64;
+    let to = to.map_or(list.raw_len() as i64, |to| to as i64);
+    if from > to {
+        return Ok((1, 0));
+    }
+    if to.saturating_sub(from) >= STACK_SLOTS {
+        return Err(mlua::Error::runtime(format!("too many results to unpack: the limit is {STACK_SLOTS}")));
+    }
+    if from <= i32::MIN.into() || to >= i32::MAX.into() {
+        return Err(mlua::Error::runtime("position out of bounds"));
+    }
+    Ok((from, to))
 }

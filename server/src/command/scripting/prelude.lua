@@ -162,10 +162,32 @@ function coroutine.wrap(body)
 end
 -- The collector serves later scripts too, so its settings stay.
 local collect = collectgarbage
+local COLLECTOR_OPTIONS = {collect = true, count = true, step = true}
 function collectgarbage(option, size)
     if option == 'stop' or option == 'restart' then return 0 end
     if option == 'setpause' or option == 'setstepmul' then return 200 end
+    if option and not COLLECTOR_OPTIONS[option] then
+        error_("bad argument #1 to 'collectgarbage' (invalid option '" .. tostring_(option) .. "')", 2)
+    end
     return finish(collect(option or 'collect', size or 0))
+end
+-- Compiles source text only, because bytecode could escape the sandbox. Returns the function, or nil and the error.
+-- The parser takes quadratic time on some sources, so it gets them in pieces, and the clock is checked in between.
+local PIECE_BYTES = 1024
+local load_ = load
+local function compile(text, name)
+    if byte(text) == 27 then return nil, 'attempt to load a binary chunk' end
+    -- The parser does not protect the name from the collector. The argument does, if it is the very string that C sees.
+    local zero = seek(name, '\0', 1, true, true)
+    if zero then name = sub(name, 1, zero - 1) end
+    local done = 0
+    local function next_piece()
+        check_time()
+        done = done + PIECE_BYTES
+        return sub(text, done - PIECE_BYTES + 1, done)
+    end
+    local chunk, why = load_(next_piece, name)
+    return finish(chunk, plain(why))
 end
 os = {clock = clock}
 -- A script's seed lasts only for its run.
@@ -179,4 +201,4 @@ local function reset()
     depth, next_seed = 0, nil
 end
 return few, {hidden = hidden, read_only_error = READ_ONLY, plain = plain, pack = pack, reset = reset, pcall = pcall_,
-    loadstring = loadstring, setfenv = setfenv}
+    compile = compile, setfenv = setfenv}

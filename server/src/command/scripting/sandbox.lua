@@ -77,11 +77,12 @@ end})
 local environment = setmetatable({}, {__index = shared, __newindex = refuse, __metatable = false})
 
 shared._G, hidden[environment] = environment, shared
--- Compiles source text only, because bytecode could escape the sandbox.
 function shared.loadstring(text, name)
-    if type(text) == 'string' and string.byte(text) == 27 then return nil, 'attempt to load a binary chunk' end
-    local chunk, why = prelude.loadstring(text, name)
-    if not chunk then return nil, plain(why) end
+    if type(text) ~= 'string' and type(text) ~= 'number' then
+        error("bad argument #1 to 'loadstring' (string expected, got " .. type(text) .. ')', 2)
+    end
+    local chunk, why = prelude.compile(text, name or text)
+    if not chunk then return nil, why end
     return prelude.setfenv(chunk, environment)
 end
 function shared.load(read, name)
@@ -135,4 +136,4 @@ local function run(script, commands, keys, others, name)
     if type(said) == 'table' then return nil, 'ERR the script failed with a table' end
     return nil, 'ERR ' .. tostring(plain(said))
 end
-return environment, run, load
+return shared.loadstring, run, load
