@@ -2,18 +2,21 @@
 
 pub(in crate::command) mod arrays;
 mod format;
+mod meter;
 pub(in crate::command) mod numbers;
 mod path;
 pub(in crate::command) mod reads;
 pub(in crate::command) mod writes;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use crdt::hub::json_change::Change;
 use crdt::{Json, PathSegment};
 use replica::{ByteString, Keys};
 use serde_json::Value;
 
+use crate::command::data::json::meter::{Meter, place_bytes, value_bytes};
 use crate::command::data::json::path::{Path, Place};
 use crate::command::limits::{check_document, require_documents};
 use crate::command::requests::{call, forward_read};
@@ -30,11 +33,11 @@ use crate::resp::{Protocol, Reply};
 /// The last argument with which a connection asks the coordinator for a reply in the shape of RESP3.
 const RESP3: &str = "RESP3";
 
-/// Returns the least that a change adds to a document.
-fn min_bytes(change: &Change) -> usize {
+/// Returns the size of what a change writes, given that of a value.
+fn change_bytes(change: &Change, of_value: fn(&Value) -> usize) -> usize {
     match change {
-        Change::Set(value) => document::measure(value).0,
-        Change::Insert(_, all) => all.iter().map(|value| document::measure(value).0).sum(),
+        Change::Set(value) => of_value(value),
+        Change::Insert(_, all) => all.iter().map(of_value).sum(),
         Change::Append(text) | Change::SetText(text) => text.len(),
         _ => 0,
     }
@@ -46,16 +49,18 @@ struct Plan<'n> {
     bytes: usize,
     /// Whether they set the whole value.
     is_whole: bool,
+    meter: Meter,
     node: &'n Node,
 }
 
 impl<'n> Plan<'n> {
     fn new(node: &'n Node) -> Self {
-        Self { changes: Vec::new(), bytes: 0, is_whole: false, node }
+        Self { changes: Vec::new(), bytes: 0, is_whole: false, meter: Meter::new(Instant::now(), node), node }
     }
 
     fn add(&mut self, place: &[PathSegment], change: Change) -> Result<(), Reply> {
-        self.bytes += min_bytes(&change);
+        self.bytes += change_bytes(&change, |value| document::measure(value).0);
+        self.meter.charge(place_bytes(place) + change_bytes(&change, value_bytes))?;
         self.changes.push((place.to_vec(), change));
         check_document(self.bytes, self.node)
     }
@@ -124,8 +129,12 @@ fn update(
 ) -> Done {
     let mut document = existing(key, keys, node)?;
     let mut edits = Plan::new(node);
-    let found = path.find(document.json());
-    let replies = found.iter().map(|(place, json)| plan(place, json, &mut edits)).collect::<Result<Vec<_>, _>>()?;
+    let mut replies = Vec::new();
+    for (place, json) in path.find(document.json(), node)? {
+        let reply = plan(&place, json, &mut edits)?;
+        edits.meter.charge(reply.as_ref().map_or(0, Reply::size_bytes))?;
+        replies.push(reply);
+    }
     edits.execute(&mut document, keys)?;
     match path.is_legacy {
         true => replies.into_iter().flatten().next_back().ok_or_else(|| path.type_mismatch(wanted).into()),

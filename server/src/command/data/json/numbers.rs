@@ -75,7 +75,7 @@ fn compute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     let mut document = existing(arguments.get(1), keys, node)?;
     let mut plan = Plan::new(node);
     let mut places = Vec::new();
-    for (place, json) in path.find(document.json()) {
+    for (place, json) in path.find(document.json(), node)? {
         let Some(Value::Number(number)) = primitive(json) else {
             places.push(None);
             continue;

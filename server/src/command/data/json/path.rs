@@ -2,12 +2,16 @@
 
 mod parser;
 mod query;
+mod regex;
 
 use std::fmt::Write as _;
+use std::time::Instant;
 
 use crdt::{Json, List, PathSegment};
 
+use crate::command::data::json::meter::{Meter, place_bytes};
 use crate::command::data::json::path::query::{Query, Segment};
+use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::resp::Reply;
 
@@ -31,6 +35,8 @@ pub(super) struct Path {
     /// Whether replies have one value in place of an array.
     pub(super) is_legacy: bool,
     form: Form,
+    /// A command parses all its paths first, so they share one time limit from here on.
+    parsed_at: Instant,
 }
 
 /// Splits the first selector off a path of only names and indexes.
@@ -58,7 +64,10 @@ fn singular(mut text: &str) -> Option<Vec<Selector>> {
     let mut selectors = Vec::new();
     while !text.is_empty() {
         let (next, rest) = selector(text)?;
-        selectors.push(next);
+        // No document is that deep, so further selectors change nothing.
+        if selectors.len() <= usize::from(crdt::MAX_DEPTH) + 1 {
+            selectors.push(next);
+        }
         text = rest;
     }
     Some(selectors)
@@ -107,7 +116,7 @@ impl Path {
             Some(selectors) => Form::Singular(selectors),
             None => Form::Query(parser::parse(&text).map_err(Reply::error)?),
         };
-        Ok(Self { text, is_legacy, form })
+        Ok(Self { text, is_legacy, form, parsed_at: Instant::now() })
     }
 
     /// Parses the optional path that is the last argument but for `more` others. The default is the root.
@@ -126,12 +135,36 @@ impl Path {
         matches!(self.form, Form::Singular(_))
     }
 
+    /// Returns a meter for the path's command.
+    pub(super) fn meter(&self, node: &Node) -> Meter {
+        Meter::new(self.parsed_at, node)
+    }
+
     /// Returns the selected values in order, each once.
-    pub(super) fn find<'j>(&self, root: &'j Json) -> Vec<(Place, &'j Json)> {
-        match &self.form {
-            Form::Singular(selectors) => Vec::from_iter(follow(selectors, root)),
-            Form::Query(segments) => Query::new(root).find(segments, root),
+    pub(super) fn values<'j>(&'j self, root: &'j Json, node: &Node) -> Result<Vec<&'j Json>, Reply> {
+        Ok(match &self.form {
+            Form::Singular(selectors) => Vec::from_iter(follow(selectors, root).map(|(_, json)| json)),
+            Form::Query(segments) => {
+                Query::new(root, &self.meter(node)).find(segments, root)?.iter().map(|it| it.json).collect()
+            }
+        })
+    }
+
+    /// As [`Self::values`], with the place of each.
+    pub(super) fn find<'j>(&'j self, root: &'j Json, node: &Node) -> Result<Vec<(Place, &'j Json)>, Reply> {
+        let segments = match &self.form {
+            Form::Singular(selectors) => return Ok(Vec::from_iter(follow(selectors, root))),
+            Form::Query(segments) => segments,
+        };
+        let meter = self.meter(node);
+        let mut found = Vec::new();
+        for reached in Query::new(root, &meter).find(segments, root)? {
+            let place = reached.place();
+            // The plan of the edits holds a copy.
+            meter.charge(2 * place_bytes(&place))?;
+            found.push((place, reached.json));
         }
+        Ok(found)
     }
 
     /// Returns the place at which a write creates the value of a path that selects none: a new member of an object.

@@ -1,8 +1,8 @@
 //! The commands that read documents.
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Instant;
 
 use crdt::{AwMap, Json};
 use replica::{Answer, ByteString, Keys, Operation, Read};
@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::cold;
 use crate::command::data::json::format::{Format, nested};
+use crate::command::data::json::meter::{Meter, value_bytes};
 use crate::command::data::json::path::{Path, text_of};
 use crate::command::data::json::{by_protocol, is_resp3, no_such_key, open, primitive, resp3_len, type_of};
 use crate::command::limits::check_name;
@@ -28,6 +29,8 @@ use crate::resp::Reply;
 
 /// The longest string that `JSON.GET` puts between the parts of its reply.
 const MAX_SPACING_BYTES: usize = 16;
+/// The most memory of a parsed path, for each of its bytes.
+const PARSED_PATH_FACTOR: usize = 128;
 
 /// Builds the row of a command that reads one document.
 pub(super) const fn reading(name: &'static str, arity: i64, summary: &'static str, run: OnCoordinator) -> Command {
@@ -91,17 +94,27 @@ pub(super) fn inspect(
     reply_for: impl Fn(&Json) -> Option<Reply>,
 ) -> Done {
     let document = open(key, keys, node)?;
-    match (document.exists(), path.is_legacy, &path.find(document.json())[..]) {
+    match (document.exists(), path.is_legacy, &path.values(document.json(), node)?[..]) {
         (false, true, _) => Ok(Reply::Null),
         (false, false, _) => Err(no_such_key().into()),
         (true, true, []) if wanted == "object" => Ok(Reply::Null),
         (true, true, []) => Err(path.missing().into()),
-        (true, true, [(_, json), ..]) => reply_for(json).ok_or_else(|| {
+        (true, true, [json, ..]) => reply_for(json).ok_or_else(|| {
             Reply::error(format!("WRONGTYPE wrong type of path value - expected {wanted} but found {}", type_of(json)))
                 .into()
         }),
         (true, false, found) => {
-            Ok(Reply::Array(found.iter().map(|(_, json)| reply_for(json).unwrap_or(Reply::Null)).collect()))
+            let meter = path.meter(node);
+            let mut replies = Vec::new();
+            for json in found {
+                if !path.is_singular() {
+                    meter.check_time()?;
+                }
+                let reply = reply_for(json).unwrap_or(Reply::Null);
+                meter.charge(reply.size_bytes())?;
+                replies.push(reply);
+            }
+            Ok(Reply::Array(replies))
         }
     }
 }
@@ -115,6 +128,17 @@ struct Spacing<'a> {
 }
 
 impl Spacing<'_> {
+    /// Returns the most whitespace that it adds to a value.
+    fn bytes(&self, value: &Value, depth: usize) -> usize {
+        let line_bytes = self.newline.len() + depth * self.indent.len() + self.space.len();
+        let inner_bytes = |inner| self.bytes(inner, depth + 1);
+        match value {
+            Value::Array(all) => 2 * line_bytes + all.iter().map(inner_bytes).sum::<usize>(),
+            Value::Object(all) => 2 * line_bytes + all.values().map(inner_bytes).sum::<usize>(),
+            _ => line_bytes,
+        }
+    }
+
     fn write(&self, value: &Value, depth: usize, out: &mut Vec<u8>) {
         let (brackets, items): (&[u8], Vec<(Option<&String>, &Value)>) = match value {
             Value::Array(all) => (b"[]", all.iter().map(|element| (None, element)).collect()),
@@ -141,6 +165,7 @@ impl Spacing<'_> {
 }
 
 fn get(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let meter = Meter::new(Instant::now(), node);
     let mut spacing = Spacing::default();
     let mut paths = Vec::new();
     let (mut at, mut format, resp3_len) = (2, Format::Text, resp3_len(arguments));
@@ -166,7 +191,10 @@ fn get(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
                     (Some(_), _) => format = Format::parse(&arguments.keyword(at), "STRING")?,
                 }
             }
-            None => paths.push((arguments.text(at), Path::parse(arguments.get(at))?)),
+            None => {
+                meter.charge(PARSED_PATH_FACTOR * arguments.get(at).len())?;
+                paths.push((arguments.text(at), Path::parse(arguments.get(at))?));
+            }
         }
         at += 1;
     }
@@ -181,14 +209,13 @@ fn get(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
         paths.push((String::new(), Path::parse(b"$")?));
     }
     let are_legacy = format == Format::Text && paths.iter().all(|(_, path)| path.is_legacy);
-    let mut held_bytes = keys.charged_bytes();
+
     let (mut selected, mut expanded) = (serde_json::Map::new(), Vec::new());
     for (given, path) in &paths {
         let mut values = Vec::new();
-        for (_, json) in path.find(document.json()).into_iter().take(if are_legacy { 1 } else { usize::MAX }) {
+        for json in path.values(document.json(), node)?.into_iter().take(if are_legacy { 1 } else { usize::MAX }) {
             let value = json.to_value();
-            held_bytes += measure(&value).0;
-            keys.set_charged_bytes(held_bytes)?;
+            meter.charge(value_bytes(&value))?;
             values.push(value);
         }
         if format != Format::Text {
@@ -204,6 +231,7 @@ fn get(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
         1 => selected.into_values().next().unwrap_or_default(),
         _ => selected.into(),
     };
+    meter.charge(spacing.bytes(&value, 0))?;
     let mut out = Vec::new();
     spacing.write(&value, 0, &mut out);
     Ok(Reply::bulk(out))
@@ -239,7 +267,7 @@ fn types(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
     let is_wrapped = is_resp3(arguments, 3)?;
     let path = Path::parse(arguments.get(2))?;
     let document = open(arguments.get(1), keys, node)?;
-    let mut names = path.find(document.json()).into_iter().map(|(_, json)| Reply::bulk(type_of(json)));
+    let mut names = path.values(document.json(), node)?.into_iter().map(|json| Reply::bulk(type_of(json)));
     let reply = match () {
         () if !document.exists() => Reply::Null,
         () if path.is_legacy => names.next().unwrap_or(Reply::Null),
@@ -249,12 +277,8 @@ fn types(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
 }
 
 fn resp(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    let (path, held_bytes) = (Path::optional(arguments, 0)?, Cell::new(keys.charged_bytes()));
-    // Nested values may be selected many times over. Beyond the limit the call fails, whatever it replies.
-    inspect((arguments.get(1), &path, "value"), keys, node, |json| {
-        let value = keys.set_charged_bytes(held_bytes.get()).ok().map(|()| json.to_value())?;
-        held_bytes.update(|bytes| bytes + measure(&value).0);
-        Some(nested(&value))
+    inspect((arguments.get(1), &Path::optional(arguments, 0)?, "value"), keys, node, |json| {
+        Some(nested(&json.to_value()))
     })
 }
 
@@ -303,7 +327,7 @@ fn siblings(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
         |(place, json): &(Vec<_>, &Json)| path.is_singular() || json.has_conflict() || typed_conflicts.contains(place);
     let places = match arguments.len() {
         2 => document.hub.paths_with_conflicts(),
-        _ => path.find(root).into_iter().filter(is_shown).map(|(place, _)| place).collect(),
+        _ => path.find(root, node)?.into_iter().filter(is_shown).map(|(place, _)| place).collect(),
     };
     let describe = |place: &[_], value: Value| {
         Reply::map([
@@ -311,9 +335,16 @@ fn siblings(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
             (Reply::bulk("path"), Reply::bulk(text_of(place))),
         ])
     };
-    let values =
-        places.iter().flat_map(|place| document.hub.conflicts(place).into_iter().map(|it| describe(place, it)));
+    let meter = path.meter(node);
+    let mut values = Vec::new();
+    for place in &places {
+        for value in document.hub.conflicts(place) {
+            let sibling = describe(place, value);
+            meter.charge(sibling.size_bytes())?;
+            values.push(sibling);
+        }
+    }
     let fields = document.hub.fields().map(|it| (Reply::bulk("fields"), Reply::bulk(it.to_string())));
-    let reply = [(Reply::bulk("context"), Reply::Null), (Reply::bulk("siblings"), Reply::Array(values.collect()))];
+    let reply = [(Reply::bulk("context"), Reply::Null), (Reply::bulk("siblings"), Reply::Array(values))];
     Ok(Reply::Map(reply.into_iter().chain(fields).collect()))
 }

@@ -94,7 +94,7 @@ fn write_at(
     }
     // A device creates the key before it uploads its first edit, which may never come.
     let is_blank = !may_replace && document.json().is_bottom();
-    let found = if document.exists() && !is_blank { path.find(document.json()) } else { Vec::new() };
+    let found = if document.exists() && !is_blank { path.find(document.json(), node)? } else { Vec::new() };
     match found.is_empty() {
         false if may_replace => found.iter().try_for_each(|(place, json)| plan(place, Some(json), &mut edits))?,
         true if may_create => match path.place_to_create(document.json())? {
@@ -191,7 +191,7 @@ fn del(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
     if path.is_root() || !document.exists() {
         return Ok(Reply::count(keys.apply(key, &Write::RemoveKey)?.changed as usize));
     }
-    outermost(path.find(document.json())).iter().try_for_each(|(place, _)| plan.add(place, Change::Remove))?;
+    outermost(path.find(document.json(), node)?).iter().try_for_each(|(place, _)| plan.add(place, Change::Remove))?;
     let removed = plan.changes.len();
     plan.execute(&mut document, keys)?;
     // As in RedisJSON, the key goes with its last member. A device would take that for a deletion.
@@ -207,7 +207,7 @@ fn clear(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
     let mut document = existing(arguments.get(1), keys, node)?;
     let mut plan = Plan::new(node);
     let mut cleared = 0;
-    for (place, json) in outermost(path.find(document.json())) {
+    for (place, json) in outermost(path.find(document.json(), node)?) {
         let before = plan.changes.len();
         let names = json.object().into_iter().flat_map(AwMap::iter).map(|(key, _)| PathSegment::Name(key.clone()));
         let mut inner = names.chain((0..json.array().map_or(0, List::len)).map(PathSegment::Index));
@@ -270,7 +270,7 @@ pub(in crate::command) fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_,
             Reply::error("WRONGTYPE the document holds a type of an app, and only its devices can resolve it").into()
         );
     }
-    let found = path.find(document.json());
+    let found = path.find(document.json(), node)?;
     if found.is_empty() {
         return Err(path.missing().into());
     }

@@ -1,19 +1,21 @@
 //! Evaluates a path with wildcards, slices or filters.
 
-use std::cell::RefCell;
 use std::cmp::Ordering;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::ptr;
+use std::rc::Rc;
 
 use crdt::{AwMap, Json, List, PathSegment};
-use regex::{Regex, RegexBuilder};
 use serde_json::Value;
 
-use crate::command::data::json::child;
+use crate::command::data::json::meter::Meter;
 use crate::command::data::json::path::Place;
+use crate::command::data::json::path::regex::Regex;
+use crate::resp::Reply;
 
-/// The memory of one compiled pattern, and the number of patterns that one evaluation keeps.
-const MAX_REGEX_BYTES: usize = 1024 * 1024;
+/// One evaluation keeps up to this many compiled patterns, and no more once they have this size.
 const MAX_REGEXES: usize = 16;
+const MAX_REGEXES_BYTES: usize = 16 * 1024 * 1024;
 
 pub(super) struct Segment {
     /// Whether the selectors apply to every value below too.
@@ -47,15 +49,63 @@ pub(super) enum Term {
     Call(&'static str, Vec<Term>),
 }
 
-/// One evaluation.
-pub(super) struct Query<'j> {
-    root: &'j Json,
-    regexes: RefCell<HashMap<String, Option<Regex>>>,
+/// The way from a value to one inside it.
+#[derive(Clone, Copy)]
+enum Edge<'j> {
+    Name(&'j str),
+    Index(usize),
 }
 
-fn children(json: &Json) -> impl Iterator<Item = (PathSegment, &Json)> {
-    let members = json.object().into_iter().flat_map(AwMap::iter).map(|(key, it)| (PathSegment::Name(key.clone()), it));
-    members.chain((0..).map(PathSegment::Index).zip(json.array().into_iter().flat_map(List::iter)))
+/// A value that a query has reached. It shares its place with its parent, so its size does not depend on that.
+pub(super) struct Reached<'j> {
+    pub(super) json: &'j Json,
+    parent: Option<(Rc<Reached<'j>>, Edge<'j>)>,
+}
+
+impl<'j> Reached<'j> {
+    fn child(self: &Rc<Self>, edge: Edge<'j>, json: &'j Json) -> Rc<Self> {
+        Rc::new(Self { json, parent: Some((Rc::clone(self), edge)) })
+    }
+
+    pub(super) fn place(&self) -> Place {
+        let Some((parent, edge)) = &self.parent else { return Vec::new() };
+        let mut place = parent.place();
+        place.push(match edge {
+            Edge::Name(name) => PathSegment::Name((*name).to_owned()),
+            Edge::Index(index) => PathSegment::Index(*index),
+        });
+        place
+    }
+}
+
+/// The values that one segment selects. A value that was visited or selected twice would multiply the work.
+#[derive(Default)]
+struct Selection<'j> {
+    values: Vec<Rc<Reached<'j>>>,
+    selected: HashSet<*const Json>,
+    visited: HashSet<*const Json>,
+}
+
+/// What a filter needs to know of the values that a path selects.
+#[derive(Clone, Copy)]
+struct Summary<'j> {
+    count: usize,
+    /// The value, if there is exactly one.
+    only: Option<&'j Json>,
+}
+
+/// One evaluation.
+pub(super) struct Query<'j, 'm> {
+    root: &'j Json,
+    meter: &'m Meter,
+    regexes: HashMap<String, Option<Regex>>,
+    /// The results of the paths from the root, which are the same for every tested value.
+    absolute_paths: HashMap<*const Term, Summary<'j>>,
+}
+
+fn children(json: &Json) -> impl Iterator<Item = (Edge<'_>, &Json)> {
+    let members = json.object().into_iter().flat_map(AwMap::iter).map(|(key, it)| (Edge::Name(key), it));
+    members.chain((0..).map(Edge::Index).zip(json.array().into_iter().flat_map(List::iter)))
 }
 
 fn slice([start, end, step]: [Option<i64>; 3], len: i64) -> Vec<i64> {
@@ -79,111 +129,168 @@ fn order(one: &Value, other: &Value) -> Option<Ordering> {
     }
 }
 
-impl<'j> Query<'j> {
-    pub(super) fn new(root: &'j Json) -> Self {
-        Self { root, regexes: RefCell::default() }
+fn compare(left: Option<&Value>, operator: &str, right: Option<&Value>) -> bool {
+    let (Some(left), Some(right)) = (left, right) else {
+        return matches!((operator, left == right), ("==" | "<=" | ">=", true) | ("!=" | "nin", false));
+    };
+    let is_element =
+        || right.as_array().is_some_and(|all| all.iter().any(|it| order(left, it) == Some(Ordering::Equal)));
+    match (operator, order(left, right)) {
+        ("in" | "nin", _) => is_element() == (operator == "in"),
+        ("!=", order) => order != Some(Ordering::Equal),
+        (_, Some(Ordering::Equal)) => operator.ends_with('='),
+        (_, Some(Ordering::Less)) => operator.starts_with('<'),
+        (_, Some(Ordering::Greater)) => operator.starts_with('>'),
+        (_, None) => false,
+    }
+}
+
+fn length(value: Value) -> Option<Value> {
+    match value {
+        Value::String(string) => Some(string.chars().count().into()),
+        Value::Array(all) => Some(all.len().into()),
+        other => other.as_object().map(|all| all.len().into()),
+    }
+}
+
+impl<'j, 'm> Query<'j, 'm> {
+    pub(super) fn new(root: &'j Json, meter: &'m Meter) -> Self {
+        Self { root, meter, regexes: HashMap::new(), absolute_paths: HashMap::new() }
     }
 
-    /// Returns the values that segments select, each with its place below `start`.
-    pub(super) fn find(&self, segments: &[Segment], start: &'j Json) -> Vec<(Place, &'j Json)> {
-        segments.iter().fold(vec![(Vec::new(), start)], |found, segment| {
-            let mut next = Vec::new();
-            found.into_iter().for_each(|(place, json)| self.apply(segment, &place, json, &mut next));
-            // A value that is selected twice would multiply the work of the next segment.
-            let mut seen = std::collections::HashSet::new();
-            next.retain(|(_, json)| seen.insert(std::ptr::from_ref(*json)));
-            next
+    /// Returns the values that segments select below `start`.
+    pub(super) fn find(&mut self, segments: &'j [Segment], start: &'j Json) -> Result<Vec<Rc<Reached<'j>>>, Reply> {
+        let mut found = vec![Rc::new(Reached { json: start, parent: None })];
+        for segment in segments {
+            let mut selection = Selection::default();
+            for reached in &found {
+                self.apply(segment, reached, &mut selection)?;
+            }
+            found = selection.values;
+        }
+        Ok(found)
+    }
+
+    fn apply(
+        &mut self,
+        segment: &'j Segment,
+        at: &Rc<Reached<'j>>,
+        selection: &mut Selection<'j>,
+    ) -> Result<(), Reply> {
+        let is_container = at.json.is_object() || at.json.is_array();
+        if !is_container || (segment.descends && !selection.visited.insert(at.json)) {
+            return Ok(());
+        }
+        for selector in &segment.selectors {
+            self.meter.check_time()?;
+            for (edge, inner) in self.select(selector, at.json)? {
+                if selection.selected.insert(inner) {
+                    selection.values.push(at.child(edge, inner));
+                }
+            }
+        }
+        if segment.descends {
+            for (edge, inner) in children(at.json) {
+                self.apply(segment, &at.child(edge, inner), selection)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn select(&mut self, selector: &'j Selector, json: &'j Json) -> Result<Vec<(Edge<'j>, &'j Json)>, Reply> {
+        let len = json.array().map_or(0, List::len) as i64;
+        let element = |index: i64| {
+            let index = usize::try_from(index).ok()?;
+            Some((Edge::Index(index), json.index(index)?))
+        };
+        let mut selected = Vec::new();
+        match selector {
+            Selector::Name(name) => selected.extend(json.key(name).map(|member| (Edge::Name(name), member))),
+            Selector::Index(index) => selected.extend(element(if *index < 0 { index + len } else { *index })),
+            Selector::Slice(bounds) => selected.extend(slice(*bounds, len).into_iter().filter_map(element)),
+            Selector::All => selected.extend(children(json)),
+            Selector::Filter(test) => {
+                for (edge, inner) in children(json) {
+                    if self.holds(test, inner)? {
+                        selected.push((edge, inner));
+                    }
+                }
+            }
+        }
+        Ok(selected)
+    }
+
+    fn holds(&mut self, test: &'j Test, json: &'j Json) -> Result<bool, Reply> {
+        self.meter.check_time()?;
+        Ok(match test {
+            Test::AnyOf(all) => self.any_gives(true, all, json)?,
+            Test::AllOf(all) => !self.any_gives(false, all, json)?,
+            Test::Not(test) => !self.holds(test, json)?,
+            Test::Holds(path @ Term::Path(..)) => self.summary(path, json)?.count > 0,
+            Test::Holds(term) => self.value(term, json)? == Some(Value::Bool(true)),
+            Test::Compare(left, operator, right) => {
+                match (self.value(left, json)?, *operator, self.value(right, json)?) {
+                    (Some(Value::String(text)), "=~", Some(Value::String(pattern))) => {
+                        self.is_match(&text, &pattern)?
+                    }
+                    (_, "=~", _) => false,
+                    (left, operator, right) => compare(left.as_ref(), operator, right.as_ref()),
+                }
+            }
         })
     }
 
-    fn apply(&self, segment: &Segment, place: &[PathSegment], json: &'j Json, found: &mut Vec<(Place, &'j Json)>) {
-        let len = json.array().map_or(0, List::len) as i64;
-        let element = |index: i64| usize::try_from(index).ok().map(PathSegment::Index);
-        for selector in &segment.selectors {
-            let named: Vec<PathSegment> = match selector {
-                Selector::Name(name) => vec![PathSegment::Name(name.clone())],
-                Selector::Index(index) => element(if *index < 0 { index + len } else { *index }).into_iter().collect(),
-                Selector::Slice(bounds) => slice(*bounds, len).into_iter().filter_map(element).collect(),
-                Selector::All => children(json).map(|(segment, _)| segment).collect(),
-                Selector::Filter(test) => {
-                    children(json).filter(|(_, it)| self.holds(test, it)).map(|it| it.0).collect()
-                }
-            };
-            let inner = |segment| Some((json.at(std::slice::from_ref(&segment))?, segment));
-            found.extend(named.into_iter().filter_map(inner).map(|(inner, segment)| (child(place, segment), inner)));
-        }
-        if segment.descends {
-            children(json).for_each(|(name, inner)| self.apply(segment, &child(place, name), inner, found));
-        }
-    }
-
-    fn holds(&self, test: &Test, json: &'j Json) -> bool {
-        match test {
-            Test::AnyOf(all) => all.iter().any(|test| self.holds(test, json)),
-            Test::AllOf(all) => all.iter().all(|test| self.holds(test, json)),
-            Test::Not(test) => !self.holds(test, json),
-            Test::Holds(path @ Term::Path(..)) => !self.selected(path, json).is_empty(),
-            Test::Holds(term) => self.value(term, json) == Some(Value::Bool(true)),
-            Test::Compare(left, operator, right) => {
-                self.compare(self.value(left, json), operator, self.value(right, json))
+    fn any_gives(&mut self, result: bool, tests: &'j [Test], json: &'j Json) -> Result<bool, Reply> {
+        for test in tests {
+            if self.holds(test, json)? == result {
+                return Ok(true);
             }
         }
+        Ok(false)
     }
 
-    fn compare(&self, left: Option<Value>, operator: &str, right: Option<Value>) -> bool {
-        let (Some(left), Some(right)) = (&left, &right) else {
-            return matches!((operator, left == right), ("==" | "<=" | ">=", true) | ("!=" | "nin", false));
-        };
-        let is_element =
-            || right.as_array().is_some_and(|all| all.iter().any(|it| order(left, it) == Some(Ordering::Equal)));
-        match (operator, order(left, right)) {
-            ("=~", _) => left.as_str().zip(right.as_str()).is_some_and(|(text, pattern)| self.is_match(text, pattern)),
-            ("in" | "nin", _) => is_element() == (operator == "in"),
-            ("!=", order) => order != Some(Ordering::Equal),
-            (_, Some(Ordering::Equal)) => operator.ends_with('='),
-            (_, Some(Ordering::Less)) => operator.starts_with('<'),
-            (_, Some(Ordering::Greater)) => operator.starts_with('>'),
-            (_, None) => false,
-        }
-    }
-
-    /// An invalid pattern matches nothing.
-    fn is_match(&self, text: &str, pattern: &str) -> bool {
-        let regexes = &mut *self.regexes.borrow_mut();
-        if !regexes.contains_key(pattern) {
-            if regexes.len() >= MAX_REGEXES {
-                regexes.clear();
+    fn is_match(&mut self, text: &str, pattern: &str) -> Result<bool, Reply> {
+        if !self.regexes.contains_key(pattern) {
+            let bytes: usize = self.regexes.values().flatten().map(Regex::compiled_bytes).sum();
+            if self.regexes.len() >= MAX_REGEXES || bytes > MAX_REGEXES_BYTES {
+                self.regexes.clear();
             }
-            regexes.insert(pattern.to_owned(), RegexBuilder::new(pattern).size_limit(MAX_REGEX_BYTES).build().ok());
+            self.regexes.insert(pattern.to_owned(), Regex::new(pattern)?);
         }
-        regexes[pattern].as_ref().is_some_and(|regex| regex.is_match(text))
+        match self.regexes.get_mut(pattern) {
+            Some(Some(regex)) => regex.is_match(text, self.meter),
+            _ => Ok(false),
+        }
     }
 
-    fn selected(&self, term: &Term, json: &'j Json) -> Vec<(Place, &'j Json)> {
-        let Term::Path(is_absolute, segments) = term else { return Vec::new() };
-        self.find(segments, if *is_absolute { self.root } else { json })
+    fn summary(&mut self, term: &'j Term, json: &'j Json) -> Result<Summary<'j>, Reply> {
+        let Term::Path(is_absolute, segments) = term else { return Ok(Summary { count: 0, only: None }) };
+        if let Some(known) = self.absolute_paths.get(&ptr::from_ref(term)) {
+            return Ok(*known);
+        }
+        let found = self.find(segments, if *is_absolute { self.root } else { json })?;
+        let summary =
+            Summary { count: found.len(), only: if let [only] = &found[..] { Some(only.json) } else { None } };
+        if *is_absolute {
+            self.absolute_paths.insert(term, summary);
+        }
+        Ok(summary)
     }
 
     /// Returns the value of a term. A path has one only if it selects exactly one.
-    fn value(&self, term: &Term, json: &'j Json) -> Option<Value> {
-        let Term::Call(name, arguments) = term else {
-            return match (term, &self.selected(term, json)[..]) {
-                (Term::Literal(value), _) => Some(value.clone()),
-                (_, [(_, only)]) => Some(only.to_value()),
-                _ => None,
-            };
-        };
-        let argument = |at: usize| self.value(&arguments[at], json);
-        match *name {
-            "count" => Some(self.selected(&arguments[0], json).len().into()),
-            "length" => match argument(0)? {
-                Value::String(string) => Some(string.chars().count().into()),
-                Value::Array(all) => Some(all.len().into()),
-                other => other.as_object().map(|all| all.len().into()),
-            },
-            "match" => Some(self.is_match(argument(0)?.as_str()?, &format!("^(?:{})$", argument(1)?.as_str()?)).into()),
-            "search" => Some(self.is_match(argument(0)?.as_str()?, argument(1)?.as_str()?).into()),
-            _ => argument(0),
-        }
+    fn value(&mut self, term: &'j Term, json: &'j Json) -> Result<Option<Value>, Reply> {
+        Ok(match term {
+            Term::Literal(value) => Some(value.clone()),
+            Term::Path(..) => self.summary(term, json)?.only.map(Json::to_value),
+            Term::Call("count", arguments) => Some(self.summary(&arguments[0], json)?.count.into()),
+            Term::Call("length", arguments) => self.value(&arguments[0], json)?.and_then(length),
+            Term::Call(name @ ("match" | "search"), arguments) => {
+                let Some(Value::String(text)) = self.value(&arguments[0], json)? else { return Ok(None) };
+                let Some(Value::String(pattern)) = self.value(&arguments[1], json)? else { return Ok(None) };
+                let pattern = if *name == "match" { format!("^(?:{pattern})$") } else { pattern };
+                Some(self.is_match(&text, &pattern)?.into())
+            }
+            Term::Call(_, arguments) => self.value(&arguments[0], json)?,
+        })
     }
 }
