@@ -10,7 +10,7 @@ use causal::{CausalContext, DotFun, Siblings};
 use serde::{Deserialize, Serialize};
 
 use crate::digest::{hash_of, mix};
-use crate::id::{Actor, Dot, NodeId};
+use crate::id::{Actor, NodeId, next_gossip_dot};
 use crate::operation::ByteString;
 
 /// The maximum number of metadata names ever used. A deleted name still counts, as it keeps its causal context.
@@ -108,7 +108,7 @@ impl Decisions {
         }
         let siblings = self.0.entry(name).or_default();
         let mut context = siblings.context().clone();
-        let dot = Dot { actor, counter: context.max(&actor).saturating_add(1) };
+        let dot = next_gossip_dot(&context, actor);
         context.insert(dot);
         let live = value.map(|value| (dot, ByteString::from(value)));
         *siblings = Siblings::from_parts(DotFun::from_iter(live), context);
@@ -250,5 +250,20 @@ mod tests {
         assert_eq!(here, there);
         assert!(!here.merge(&there) && !here.merge(&before), "what has gone does not come back");
         assert_eq!(here.of(b"01023").count() + here.of(b"01024").count(), 1);
+    }
+
+    #[test]
+    fn write_after_gossip_of_the_greatest_counter_replaces_the_value_on_all_nodes() {
+        let greatest = crate::Dot::new(actor(1), causal::MAX_COUNTER);
+        let siblings = causal::Siblings::from_parts(
+            [(greatest, "old".into())].into_iter().collect(),
+            [greatest].into_iter().collect(),
+        );
+        let mut there = Decisions([("name".into(), siblings)].into());
+        let mut here = there.clone();
+        for value in [b"one", b"two"] {
+            here.decide(actor(1), b"name", Some(value)).unwrap();
+            assert!(there.merge(&here) && there.of(b"name").eq([value]));
+        }
     }
 }

@@ -180,6 +180,18 @@ impl fmt::Display for PartitionId {
     }
 }
 
+/// Returns an actor's next dot in a context that is gossiped.
+///
+/// A faulty peer may claim to have seen the greatest counter. The dot is then of an incarnation beyond the valid ones, which
+/// no process has.
+pub(crate) fn next_gossip_dot(context: &causal::CausalContext<Actor>, actor: Actor) -> Dot {
+    let spares =
+        (0..=u32::MAX - actor.incarnation.0).rev().map(|number| Actor { incarnation: Incarnation(number), ..actor });
+    let mut actors = std::iter::once(actor).chain(spares);
+    let actor = actors.find(|it| context.max(it) < causal::MAX_COUNTER).expect("no message holds 2^31 actors");
+    Dot { actor, counter: context.max(&actor) + 1 }
+}
+
 #[cfg(test)]
 mod tests {
     use super::Incarnation;

@@ -12,7 +12,7 @@ use causal::{CausalContext, DotFun, Siblings};
 use serde::{Deserialize, Serialize};
 
 use crate::digest::hash_of;
-use crate::id::{Actor, Dot, NodeId, PartitionId};
+use crate::id::{Actor, Dot, NodeId, PartitionId, next_gossip_dot};
 use crate::layout::{Member, Members};
 use crate::placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Owners, Plan, Role, plan};
 
@@ -74,7 +74,7 @@ impl Layouts {
     /// Replaces the current layouts with this one.
     pub(crate) fn commit(&mut self, actor: Actor, layout: Layout) {
         let mut context = self.0.context().clone();
-        let dot = Dot { actor, counter: context.max(&actor).saturating_add(1) };
+        let dot = next_gossip_dot(&context, actor);
         context.insert(dot);
         self.0 = Siblings::from_parts(DotFun::from_iter([(dot, layout)]), context);
     }

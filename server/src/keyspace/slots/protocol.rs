@@ -49,7 +49,7 @@ pub(crate) struct Proposal {
 
 impl Proposal {
     pub(crate) fn to_committed(&self) -> Committed {
-        Committed { ballot: self.ballot, version: self.base_version + 1, rules: self.change.to.clone() }
+        Committed { ballot: self.ballot, version: self.base_version.saturating_add(1), rules: self.change.to.clone() }
     }
 }
 
