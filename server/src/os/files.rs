@@ -5,6 +5,8 @@ use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
+use crate::os::file_limit::retry_while_exhausted;
+
 /// The largest text file that is read.
 const MAX_TEXT_BYTES: u64 = 64 * 1024 * 1024;
 
@@ -51,7 +53,7 @@ pub(crate) fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
 /// Replaces a file as a whole, and waits until it is on disk.
 pub(crate) fn replace_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let draft = path.with_added_extension("new");
-    let mut file = File::create(&draft)?;
+    let mut file = retry_while_exhausted(|| File::create(&draft))?;
     file.write_all(bytes)?;
     file.sync_all()?;
     rename_durably(&draft, path)
@@ -82,7 +84,7 @@ pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
 
 fn sync_parent(path: &Path) -> io::Result<()> {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+    retry_while_exhausted(|| File::open(parent.unwrap_or(Path::new("."))))?.sync_all()
 }
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::net::UnixListener;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use replica::NodeId;
@@ -32,7 +32,7 @@ const DENIED: &[u8] = b"-DENIED this node has no password, so it accepts local c
 const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
 /// How many refused connections are kept open until they have read the error, and for how long. Closing a socket with
 /// unread input resets it, which discards the error.
-const MAX_LINGERING: usize = 64;
+static LINGERING: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(file_limit::for_others(64)));
 const LINGER_TIME: Duration = Duration::from_secs(1);
 
 /// A listener for clients.
@@ -130,8 +130,8 @@ async fn accept_until_drained(port: Listener, node: Arc<Node>) {
 }
 
 /// Sends an error to a refused client, best effort, and closes the connection.
-async fn refuse_client(stream: TcpStream, tls: Option<TlsAcceptor>, why: &[u8], lingering: Arc<Semaphore>) {
-    let Ok(_permit) = lingering.try_acquire() else {
+async fn refuse_client(stream: TcpStream, tls: Option<TlsAcceptor>, why: &[u8]) {
+    let Ok(_permit) = LINGERING.try_acquire() else {
         let _ = stream.into_std().and_then(|mut stream| stream.write(why));
         return;
     };
@@ -153,7 +153,6 @@ async fn send_and_close(mut stream: impl Duplex, why: &[u8]) -> std::io::Result<
 
 /// Assigns connections to the workers round-robin.
 async fn accept(port: &Listener, node: Arc<Node>) {
-    let lingering = Arc::new(Semaphore::new(MAX_LINGERING));
     let files = file_limit::for_clients();
     let acquire = |from: &dyn std::fmt::Display| {
         let permit = node.clients.try_permit(node.config.max_clients.get().min(files));
@@ -164,7 +163,7 @@ async fn accept(port: &Listener, node: Arc<Node>) {
         permit
     };
     let refuse = |stream, tls, why| {
-        tokio::task::spawn_local(refuse_client(stream, tls, why, Arc::clone(&lingering)));
+        tokio::task::spawn_local(refuse_client(stream, tls, why));
         Ok(None)
     };
     for worker in (0..node.workers()).cycle() {

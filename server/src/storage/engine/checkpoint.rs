@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use replica::prefix_end;
 use replica::wal::Changes;
 
+use crate::os::file_limit::retry_while_exhausted;
 use crate::storage::engine::{Engine, EngineError, Sync};
 use crate::storage::generation::{Edit, Generation};
 
@@ -63,10 +64,15 @@ pub(crate) fn purge<'p>(
         let end = prefix_end(prefix);
         loop {
             let range = (from.as_ref().map(Vec::as_slice), end.as_deref().map_or(Unbounded, Excluded));
-            engine.scan(range, &mut |key, _| {
-                keys.push(key.to_vec());
-                bytes += EDIT_BYTES + key.len();
-                if bytes < chunk_bytes { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            let (keys_before, bytes_before) = (keys.len(), bytes);
+            retry_while_exhausted(|| {
+                keys.truncate(keys_before);
+                bytes = bytes_before;
+                engine.scan(range, &mut |key, _| {
+                    keys.push(key.to_vec());
+                    bytes += EDIT_BYTES + key.len();
+                    if bytes < chunk_bytes { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                })
             })?;
             if bytes < chunk_bytes {
                 break;

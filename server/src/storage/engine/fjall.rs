@@ -19,6 +19,7 @@ use fjall::config::PartitioningPolicy;
 use fjall::{AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions};
 
 use crate::cold;
+use crate::os::file_limit::{self, retry_while_exhausted};
 use crate::storage::engine::fjall::manifest::Manifest;
 use crate::storage::engine::high_water::Entry;
 use crate::storage::engine::{
@@ -31,6 +32,9 @@ const L0_TABLES: u8 = 8;
 const MAX_L0_RUNS: usize = 16;
 /// The size of the tables that a full compaction writes.
 const TABLE_BYTES: u64 = 64_000_000;
+/// The number of tables whose files stay open: the least that fjall takes, and its default.
+const MIN_OPEN_TABLES: usize = 10;
+const MAX_OPEN_TABLES: usize = 900;
 
 /// The key prefix of the groups of a [`legacy`] store. Scans skip them.
 const GROUPS: &[u8] = b"G";
@@ -77,7 +81,9 @@ impl Tree {
         if path.join("version").exists() && journals_in(path)?.is_empty() {
             File::create(path.join("0.jnl"))?;
         }
-        let builder = Database::builder(path).worker_threads(1).cache_size(cache_bytes);
+        let open_tables = file_limit::for_others(MAX_OPEN_TABLES).max(MIN_OPEN_TABLES);
+        let builder =
+            Database::builder(path).max_cached_files(Some(open_tables)).worker_threads(1).cache_size(cache_bytes);
         let database = builder.open().map_err(open_error)?;
         // Filters and indexes that are not pinned in memory are split, so that each part fits a shard of the cache.
         let options = || {
@@ -142,7 +148,7 @@ impl Fjall {
         let mut tree = self.tree.write().unwrap_or_else(PoisonError::into_inner);
         // Close the old tree first.
         drop(tree.take());
-        *tree = Some(Tree::open(&self.folder, cache_bytes)?);
+        *tree = Some(retry_while_exhausted(|| Tree::open(&self.folder, cache_bytes))?);
         Ok(())
     }
 
@@ -240,9 +246,11 @@ impl Engine for Fjall {
 
     /// The edits must be in key order. They are always synced.
     fn write(&self, edits: &mut Edits<'_>, _: Sync) -> Result<(), EngineError> {
-        let has_large = self.on_tree(|tree| tree.ingest(edits).map_err(engine_error))?;
+        let edits: Vec<_> = edits.collect();
+        let ingest = |tree: &Tree| tree.ingest(&mut edits.iter().copied()).map_err(engine_error);
+        let has_large = retry_while_exhausted(|| self.on_tree(ingest))?;
         if has_large && !self.has_large.swap(true, Ordering::Relaxed) {
-            File::create(self.folder.join(LARGE_MARKER))?;
+            retry_while_exhausted(|| File::create(self.folder.join(LARGE_MARKER)))?;
         }
         let wanted =
             cache_bytes(self.has_large.load(Ordering::Relaxed), self.cache_limit_bytes.load(Ordering::Relaxed));

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use crate::cold;
+use crate::os::file_limit::retry_while_exhausted;
 use crate::storage::engine::high_water::Ledger;
 use crate::storage::engine::log::format::{Frame, Item, items};
 use crate::storage::engine::log::replay::{Replayed, Replaying, replay};
@@ -48,7 +49,7 @@ impl Segment {
             Some(Self { first, store_id: u64::from_str_radix(store_id, 16).ok()?, bytes: 0 })
         };
         let mut segments = Vec::new();
-        for entry in std::fs::read_dir(folder)? {
+        for entry in retry_while_exhausted(|| std::fs::read_dir(folder))? {
             segments.extend(entry?.file_name().to_str().and_then(parse_name));
         }
         cold::sort(&mut segments);
@@ -64,8 +65,8 @@ impl Segment {
     }
 
     fn create(&self, folder: &Path) -> io::Result<File> {
-        let file = File::create(self.path(folder))?;
-        File::open(folder)?.sync_all().map(|()| file)
+        let file = retry_while_exhausted(|| File::create(self.path(folder)))?;
+        retry_while_exhausted(|| File::open(folder))?.sync_all().map(|()| file)
     }
 
     /// Truncates a torn last write, and saves it in a file.
