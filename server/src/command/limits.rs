@@ -4,6 +4,7 @@ use replica::{ByteString, Capabilities};
 use serde_json::Value;
 
 use crate::config::MAX_NAME_BYTES;
+use crate::glob::MAX_PATTERN_BYTES;
 use crate::keyspace::document;
 use crate::keyspace::dump::{Contents, Dump};
 use crate::keyspace::stream::{self, group};
@@ -156,4 +157,12 @@ impl Dump {
         }
         check_cells_of(key, cells)
     }
+}
+
+/// Checks the length of a glob pattern, which is matched against every name of a search.
+pub(crate) fn check_pattern(pattern: &[u8]) -> Result<&[u8], Reply> {
+    if pattern.len() <= MAX_PATTERN_BYTES {
+        return Ok(pattern);
+    }
+    Err(Reply::error(format!("ERR a pattern of {} bytes is over the limit of {MAX_PATTERN_BYTES}", pattern.len())))
 }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::clients::pubsub::Topic;
-use crate::command::limits::check_name;
+use crate::command::limits::{check_name, check_pattern};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::subcommands;
 use crate::command::spec::{
@@ -80,6 +80,9 @@ fn pubsub(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step 
     let channels = node.pubsub.channels(if sub.starts_with("SHARD") { Topic::Shard } else { Topic::Channel });
     let reply = match (sub.as_str(), arguments.len()) {
         ("CHANNELS" | "SHARDCHANNELS", 2 | 3) => {
+            if let Err(refused) = check_pattern(arguments.get(2)) {
+                return refused.into();
+            }
             let matches = |name: &[u8]| arguments.len() == 2 || glob::matches(arguments.get(2), name);
             Reply::array(channels.into_iter().map(|(name, _)| name).filter(|name| matches(name)))
         }

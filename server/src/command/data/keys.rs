@@ -9,7 +9,7 @@ use replica::{
 };
 
 use crate::acl::Access;
-use crate::command::limits::check_name;
+use crate::command::limits::{check_name, check_pattern};
 use crate::command::requests::{
     ask, ask_each, names_if_missed, notify_misses, partition_request, per_partition, per_partition_of_database, read,
     try_ask,
@@ -154,6 +154,9 @@ fn keys_in(
 }
 
 fn keys_like(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    if let Err(refused) = check_pattern(arguments.get(1)) {
+        return refused.into();
+    }
     let first = Operation::Scan { from: KeyHash(0), count_keys: MAX_PAGE_KEYS, conflicts_only: false };
     let listing = Listing {
         database: session.database,

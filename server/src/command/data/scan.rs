@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use replica::{ByteString, CellKind, Exposure, Found, Operation, Read};
 
+use crate::command::limits::check_pattern;
 use crate::command::requests::{read_first, read_then, request_with, values_only};
 use crate::glob;
 use crate::keyspace::cursors::Foreign;
@@ -55,6 +56,9 @@ pub(crate) fn scan(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>, of
     while at < arguments.len() {
         let has_value = at + 1 < arguments.len();
         if arguments.is(at, "MATCH") && has_value {
+            if let Err(refused) = check_pattern(arguments.get(at + 1)) {
+                return refused.into();
+            }
             pattern = Some(arguments.get(at + 1).to_vec());
         } else if arguments.is(at, "COUNT") && has_value {
             let Some(number) = parse_integer(arguments.get(at + 1)) else { return Reply::not_an_integer().into() };

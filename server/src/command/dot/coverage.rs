@@ -7,6 +7,7 @@ use replica::{Answer, ByteString, Sweep};
 use tokio::time::timeout;
 
 use crate::command::dot::named;
+use crate::command::limits::check_pattern;
 use crate::command::map_reduce::{Job, What};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{Command, NO_KEYS, on_connection};
@@ -71,7 +72,10 @@ fn sweep(
 ) -> Step {
     let job = match options.len() {
         0 => Job { pattern: None, what },
-        2 if options.is(0, "MATCH") => Job { pattern: Some(options.get(1).into()), what },
+        2 if options.is(0, "MATCH") => match check_pattern(options.get(1)) {
+            Ok(pattern) => Job { pattern: Some(pattern.into()), what },
+            Err(refused) => return refused.into(),
+        },
         _ => return Reply::syntax_error().into(),
     };
     let node = Arc::clone(node);

@@ -8,6 +8,7 @@ use replica::{
 
 use crate::command::data::key_pages;
 use crate::command::data::keys::{HASH_BITS, key_count_in, keys_in};
+use crate::command::limits::check_pattern;
 use crate::command::requests::{ask, partition_request, try_ask};
 use crate::glob;
 use crate::keyspace::merge_report::type_name;
@@ -122,6 +123,7 @@ impl KeyScan {
                 return Err(Reply::syntax_error());
             }
             if arguments.is(at, "MATCH") {
+                check_pattern(arguments.get(at + 1))?;
                 scan.pattern = Some(arguments.get(at + 1).to_vec());
             } else if arguments.is(at, "COUNT") {
                 let count = parse_integer(arguments.get(at + 1)).ok_or_else(Reply::not_an_integer)?;
