@@ -129,7 +129,7 @@ impl Acl {
     /// Removes a user and returns whether it existed. `default` is never removed.
     pub(crate) fn remove(&self, name: &str) -> bool {
         let _guard = self.change_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        name != DEFAULT && self.with(|users| users.remove(name)).is_some()
+        name != DEFAULT && self.with(|users| users.remove(name)).inspect(|user| user.log_out()).is_some()
     }
 
     /// Replaces all users with those of a file. Returns the names of those that were removed or changed.
@@ -138,7 +138,10 @@ impl Acl {
         loaded.entry(DEFAULT.to_owned()).or_insert_with(|| self.default_fallback.clone());
         let mut changed = Vec::new();
         self.with(|users| {
-            changed.extend(users.extract_if(.., |name, _| !loaded.contains_key(name)).map(|(name, _)| name));
+            for (name, user) in users.extract_if(.., |name, _| !loaded.contains_key(name)) {
+                user.log_out();
+                changed.push(name);
+            }
             for (name, definition) in loaded {
                 match users.get(&name) {
                     Some(user) if *user.definition() == definition => {}

@@ -60,6 +60,11 @@ impl Commands {
         self.bits.get(usize::from(id / 64)).is_some_and(|word| word & (1 << (id % 64)) != 0)
     }
 
+    pub(super) fn allows_a_write(&self) -> bool {
+        let catalog = Catalog::get();
+        category("write").is_some_and(|write| catalog.of_category(write).any(|id| self.allows(id)))
+    }
+
     fn set(&mut self, id: CommandId, effect: Effect) {
         if let Some(word) = self.bits.get_mut(usize::from(id / 64)) {
             match effect {

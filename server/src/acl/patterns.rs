@@ -56,6 +56,17 @@ impl Patterns {
         self.is_all || self.globs.iter().any(|(pattern, granted)| granted.covers(access) && pattern == b"*")
     }
 
+    /// Returns whether this access is granted to every name with a prefix.
+    pub(super) fn allows_prefix(&self, prefix: &[u8], access: Access) -> bool {
+        // A pattern that ends with a wildcard matches every extension of a name that it matches.
+        let is_open_ended =
+            |pattern: &[u8]| pattern.ends_with(b"*") && glob::matches(pattern, &[prefix, b"\0"].concat());
+        self.is_all
+            || self.globs.iter().any(|(pattern, granted)| {
+                granted.covers(access) && glob::matches(pattern, prefix) && is_open_ended(pattern)
+            })
+    }
+
     /// Formats the patterns as rules, each with its prefix.
     pub(super) fn describe(&self, sign: &str) -> Vec<u8> {
         if self.is_all {

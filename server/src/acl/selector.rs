@@ -98,6 +98,10 @@ impl Selector {
         }
     }
 
+    pub(super) fn may_write_prefix(&self, prefix: &[u8]) -> bool {
+        self.keys.allows_prefix(prefix, Access::WRITE) && self.commands.allows_a_write()
+    }
+
     /// Returns the fields of `ACL GETUSER`.
     pub(super) fn parts(&self) -> [(&'static str, Vec<u8>); 3] {
         [

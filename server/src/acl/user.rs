@@ -4,10 +4,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use sha2::{Digest as _, Sha256};
+use tokio::sync::watch;
 
 use super::rights::Rights;
 use super::selector::{SYNTAX, Selector};
-use crate::acl::DEFAULT;
+use crate::acl::{Access, DEFAULT, Required};
 
 /// The maximum number of passwords, and of selectors, per user.
 const MAX_PASSWORDS: usize = 128;
@@ -55,7 +56,7 @@ impl Definition {
     }
 
     /// Returns whether any client can log in as this user.
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.is_enabled && self.is_nopass
     }
 
@@ -64,7 +65,7 @@ impl Definition {
         self.is_nopass
     }
 
-    pub(super) fn accepts_password(&self, password: &[u8]) -> bool {
+    pub(crate) fn accepts_password(&self, password: &[u8]) -> bool {
         let given = hash(password);
         // Compare with every password, so that the time reveals nothing.
         let known =
@@ -195,12 +196,19 @@ pub struct User {
     name: String,
     is_unrestricted: AtomicBool,
     definition: RwLock<Arc<Definition>>,
+    /// The number of times that the user was logged out everywhere. Receivers are also woken by a new definition.
+    logouts: watch::Sender<u64>,
 }
 
 impl User {
     pub(super) fn new(name: &str, definition: Definition) -> Self {
         let is_unrestricted = AtomicBool::new(definition.rights.is_all());
-        Self { name: name.to_owned(), is_unrestricted, definition: RwLock::new(Arc::new(definition)) }
+        Self {
+            name: name.to_owned(),
+            is_unrestricted,
+            definition: RwLock::new(Arc::new(definition)),
+            logouts: watch::Sender::new(0),
+        }
     }
 
     /// Creates a stand-alone user from the rights that came with a forwarded command.
@@ -233,6 +241,40 @@ impl User {
         let mut current = self.definition.write().unwrap_or_else(PoisonError::into_inner);
         self.is_unrestricted.store(definition.rights.is_all(), Ordering::Relaxed);
         *current = Arc::new(definition);
+        drop(current);
+        self.logouts.send_modify(|_| {});
+    }
+
+    /// Revokes the user's streams and blocked commands.
+    pub(crate) fn log_out(&self) {
+        self.logouts.send_modify(|count| *count += 1);
+    }
+
+    /// Returns a future that ends once the user is logged out, or changed so that it fails a check.
+    pub(crate) fn revocation<F: Fn(&Self) -> bool>(
+        self: &Arc<Self>,
+        is_allowed: F,
+    ) -> impl Future<Output = ()> + use<F> {
+        let user = Arc::clone(self);
+        let mut changes = self.logouts.subscribe();
+        let logouts = *changes.borrow();
+        async move {
+            while *changes.borrow_and_update() == logouts && is_allowed(&user) {
+                // The sender is part of the user.
+                let _ = changes.changed().await;
+            }
+        }
+    }
+
+    /// Returns whether the user has a command that writes, on every key with a prefix.
+    pub(crate) fn may_write_prefix(&self, prefix: &[u8]) -> bool {
+        self.is_unrestricted() || self.definition().rights.0.iter().any(|selector| selector.may_write_prefix(prefix))
+    }
+
+    /// Returns whether the user's key patterns grant this access to a key.
+    pub(crate) fn may_access(&self, key: &[u8], access: Access) -> bool {
+        self.is_unrestricted()
+            || self.definition().rights.check(&Required { keys: vec![(key, access)], ..Required::default() }).is_ok()
     }
 
     /// Returns the user's permissions.

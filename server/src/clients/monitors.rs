@@ -48,6 +48,10 @@ impl Monitors {
         self.with(|all| all.push(Monitor { subscriber: subscriber.clone(), client: Arc::clone(client) }));
     }
 
+    pub(crate) fn ids(&self) -> Vec<u64> {
+        self.with(|all| all.iter().map(|monitor| monitor.client.id).collect())
+    }
+
     /// Removes a monitor.
     pub(crate) fn forget(&self, id: u64) {
         if self.are_there() {

@@ -1,6 +1,7 @@
 //! ACL checks: whether a restricted user may run a command with its keys and channels.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use replica::ByteString;
 
@@ -11,9 +12,12 @@ use crate::command::spec::subcommands::{self, find_sub};
 use crate::command::spec::{Command, access};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::flow::Step;
 use crate::request::options;
 use crate::request::session::Session;
 use crate::resp::Reply;
+
+pub(crate) const REVOKED: &str = "NOPERM the rights of this user have been revoked";
 
 /// Checks a command against the session's user. A denial is returned as the reply and recorded in `ACL LOG`.
 pub(super) fn check(command: &Command, arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<(), Reply> {
@@ -109,4 +113,50 @@ fn required_permissions<'a>(command: &Command, arguments: &Arguments<'a>) -> Req
         channels,
         channels_are_patterns: command.name == "PSUBSCRIBE",
     }
+}
+
+/// Makes a command that may block fail once its user may no longer run it.
+pub(super) fn while_allowed(step: Step, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
+    if !session.has_connection() || matches!(step, Step::Reply(_)) {
+        return step;
+    }
+    let words = arguments.to_kept();
+    let revocation = session.user.revocation(move |user| check_for_http(user, &words).is_ok());
+    unblock_on(revocation, step, session.id, node)
+}
+
+/// Makes a client's command fail if it is blocked when `revocation` ends.
+pub(crate) fn unblock_on(
+    revocation: impl Future<Output = ()> + 'static,
+    step: Step,
+    client: u64,
+    node: &Arc<Node>,
+) -> Step {
+    let mut blocked = match step {
+        Step::Wait(blocked) => blocked,
+        Step::Ask(requests, finish) => {
+            return Step::Ask(
+                requests,
+                Box::new(move |answers, node| unblock_on(revocation, finish(answers, node), client, node)),
+            );
+        }
+        other => return other,
+    };
+    let node = Arc::clone(node);
+    Step::Wait(Box::pin(async move {
+        tokio::select! {
+            biased;
+            () = revocation => {}
+            reply = &mut blocked => return reply,
+        }
+        // Dropping the command could lose an element that it is popping. It may also not have begun to wait yet.
+        loop {
+            node.waiting_clients.let_go(client, true);
+            match tokio::time::timeout(Duration::from_millis(10), &mut blocked).await {
+                Ok(Reply::Error(why)) if why.starts_with("UNBLOCKED") => return Reply::error(REVOKED),
+                Ok(reply) => return reply,
+                Err(_) => {}
+            }
+        }
+    }))
 }

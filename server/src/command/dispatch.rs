@@ -145,6 +145,7 @@ pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut 
     }
     let run = |session: &mut Session| match command.handler {
         Handler::OnKeys(run) => run(arguments, Via::Session(session), node),
+
         Handler::OnConnection(run) => run(arguments, session, node),
         Handler::OnCoordinator(_) => call_resolved(command, arguments, session, node),
         Handler::ReadOnCoordinator(_) => {
@@ -152,6 +153,11 @@ pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut 
             forward_read(arguments.get(position as usize), arguments, session, node)
         }
     };
+    if command.has(Flags::BLOCKING) {
+        let step = run(session);
+        let step = if has_several_keys(command) { one_state::join_step(step, node) } else { step };
+        return authorize::while_allowed(step, arguments, session, node);
+    }
     if matches!(command.handler, Handler::OnCoordinator(_)) || !has_several_keys(command) {
         return run(session);
     }

@@ -10,7 +10,7 @@ use replica::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::acl::{Access, Required, User};
+use crate::acl::{Access, User};
 use crate::clients::feed_watches::{Heard, Stamp};
 use crate::command::feed_calls::{self, FeedCall, repairing};
 use crate::keyspace::feeds::cursor::{Cursor, Header};
@@ -42,8 +42,7 @@ pub(crate) fn state_of(kind: Option<CellKind>) -> &'static str {
 
 /// Returns whether a user may learn of the changes to a key.
 pub(crate) fn may_read(user: &User, key: &[u8]) -> bool {
-    let wanted = || Required { keys: vec![(key, Access::READ)], ..Required::default() };
-    user.is_unrestricted() || user.rights().check(&wanted()).is_ok()
+    user.may_access(key, Access::READ)
 }
 
 /// Returns whether a later read may succeed after this error.

@@ -188,7 +188,7 @@ pub(super) fn call_resolved(command: &Command, arguments: &Arguments<'_>, sessio
     let may_leave_slot = !are_together || (is_script && !node.slots.are_one());
     let is_cross_slot = may_leave_slot && node.is_standalone();
     if !are_together && is_cross_slot {
-        node.note_needed_keys(keys.iter().map(|key| (session.database, *key)));
+        node.note_needed_keys(&session.user, keys.iter().map(|key| (session.database, *key)));
     }
     // Permissions were already checked, except for the commands that a script will call.
     let permitted = arguments.on_behalf_of(session.restricted_user().filter(|_| is_script));

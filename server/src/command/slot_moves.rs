@@ -8,11 +8,12 @@ use std::time::Duration;
 use replica::{Capabilities, Namespace};
 use tokio::time::{Instant, sleep};
 
+use crate::acl::{Access, User};
 use crate::keyspace::slots::Footprint;
 use crate::keyspace::slots::protocol::{self, Ballot, Outcome, State};
 use crate::keyspace::slots::rules::{Change, KeySet, MAX_AUTOMATIC_PREFIXES, Origin, Rules};
 use crate::node::Node;
-use crate::node::cross_slot::Need;
+use crate::node::cross_slot::{NOT_WRITABLE, Need, may_move};
 use crate::node::slot_moves::{Digests, roster};
 use crate::request::slot_call::cross_slot_error;
 use crate::resp::Reply;
@@ -48,6 +49,8 @@ impl Unmoved {
 pub(crate) struct Edit<'e> {
     pub(crate) apply: &'e dyn Fn(&mut Rules),
     pub(crate) description: String,
+    /// The user who asks for it.
+    pub(crate) user: &'e User,
     pub(crate) max_bytes: Option<u64>,
 }
 
@@ -58,11 +61,12 @@ pub(crate) struct Edit<'e> {
 /// The reply to the command.
 pub(crate) async fn gather(
     need: &Need,
+    user: &User,
     database: Namespace,
     watched: &mut Digests,
     node: &Arc<Node>,
 ) -> Result<(), Reply> {
-    if let Some(objection) = node.objection_to(need) {
+    if let Some(objection) = node.objection_for(user, need) {
         return Err(cross_slot_error(need, objection));
     }
     let apply = |rules: &mut Rules| {
@@ -76,8 +80,14 @@ pub(crate) async fn gather(
             *rules = with_prefixes;
         }
     };
+    let mut rules = node.slots.known().rules().clone();
+    let before = rules.clone();
+    apply(&mut rules);
+    if rules.gathered.keys().any(|set| before.gathering(set).is_none() && !may_move(user, set)) {
+        return Err(cross_slot_error(need, NOT_WRITABLE));
+    }
     let description = format!("GATHER {}, for a cross-slot command (auto-slots)", KeySet::arguments(need));
-    let edit = Edit { apply: &apply, description, max_bytes: Some(node.config.auto_slot_max_bytes.get()) };
+    let edit = Edit { apply: &apply, user, description, max_bytes: Some(node.config.auto_slot_max_bytes.get()) };
     change(&edit, watched, node).await.map_err(|unmoved| match unmoved {
         Unmoved::TooLarge => cross_slot_error(need, "they are larger than auto-slot-max-bytes"),
         Unmoved::Failed(Reply::Error(why)) => {
@@ -114,6 +124,7 @@ pub(crate) async fn change(edit: &Edit<'_>, watched: &mut Digests, node: &Arc<No
             continue;
         }
         let change = Change { from, to };
+        check_rights(&change, edit.user, node).await?;
         if let Some(max_bytes) = edit.max_bytes {
             if too_large.as_ref().is_some_and(|(rules, limit, at)| {
                 (rules, *limit) == (&change.to, max_bytes) && at.elapsed() < SIZE_VALIDITY
@@ -185,5 +196,17 @@ async fn outcome(ballot: Ballot, node: &Node) -> Result<(), String> {
         }
         // The sender lives as long as the node.
         let _ = changes.changed().await;
+    }
+}
+
+/// Refuses a change that moves a key which the user may not write. A prefix also takes the keys that have it in their tag.
+async fn check_rights(change: &Change, user: &User, node: &Node) -> Result<(), Unmoved> {
+    if may_move(user, &KeySet::All) {
+        return Ok(());
+    }
+    match copy::moves_any(change, &|key| !user.may_access(key, Access::WRITE), node).await {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(Unmoved::because("NOPERM", NOT_WRITABLE)),
+        Err(why) => Err(Unmoved::because("TRYAGAIN", why)),
     }
 }

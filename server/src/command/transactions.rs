@@ -256,8 +256,8 @@ fn send(
         return Reply::error("EXECABORT Transaction discarded: a watched key could not be read.").into();
     };
     if is_cross_slot_call && is_multi_slot && (has_move || !watched.is_empty()) {
-        need.iter().for_each(|set| node.note_need(set.clone()));
-        node.note_needed_keys(names.iter().map(|name| Namespace::split(name)));
+        need.iter().for_each(|set| node.note_need(&session.user, set.clone()));
+        node.note_needed_keys(&session.user, names.iter().map(|name| Namespace::split(name)));
     } else if is_cross_slot_call && !are_together {
         node.note_cross_slot(&keys);
     }

@@ -1,10 +1,11 @@
 //! Remembers the keys that a single node has used across slots, so that it can gather them when it becomes a cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
 use replica::{Capabilities, Decisions, Namespace};
 
+use crate::acl::User;
 use crate::cold;
 use crate::keyspace::slots::protocol::encode;
 use crate::keyspace::slots::rules::{KeySet, MAX_AUTOMATIC_PREFIXES, prefix_of};
@@ -27,8 +28,8 @@ struct Recorded {
 #[derive(Debug, Default)]
 pub(crate) struct CrossSlotUse {
     recorded: RwLock<Recorded>,
-    /// What commands of this node have needed that could not wait for it.
-    wanted: Mutex<Need>,
+    /// What commands of this node have needed that could not wait for it, by the names of their users.
+    wanted: Mutex<BTreeMap<String, Need>>,
 }
 
 impl CrossSlotUse {
@@ -48,8 +49,18 @@ impl CrossSlotUse {
         self.recorded().need.clone()
     }
 
-    pub(crate) fn take_wanted(&self) -> Need {
+    pub(crate) fn take_wanted(&self) -> BTreeMap<String, Need> {
         std::mem::take(&mut self.wanted.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+pub(crate) const NOT_WRITABLE: &str = "it would move keys that this user may not write";
+
+/// Returns whether a user's command may cause a move of these keys. A move delays them, and leaves them on one core.
+pub(crate) fn may_move(user: &User, set: &KeySet) -> bool {
+    match set {
+        KeySet::Prefix(prefix) => user.may_write_prefix(&prefix.0),
+        KeySet::All | KeySet::Database(_) => user.may_write_prefix(b""),
     }
 }
 
@@ -84,9 +95,23 @@ impl Node {
         }
     }
 
+    /// As [`Self::objection_to`], for the command of a user.
+    pub(crate) fn objection_for(&self, user: &User, need: &Need) -> Option<&'static str> {
+        let is_gathered = |set: &KeySet| self.slots.known().rules().gathering(set).is_some();
+        if need.iter().all(|set| may_move(user, set) || is_gathered(set)) {
+            self.objection_to(need)
+        } else {
+            Some(NOT_WRITABLE)
+        }
+    }
+
     /// Has these keys gathered in the background.
-    pub(crate) fn want(&self, need: Need) {
-        self.cross_slot.wanted.lock().unwrap_or_else(PoisonError::into_inner).extend(need);
+    pub(crate) fn want(&self, user: &User, need: Need) {
+        if self.objection_for(user, &need).is_some() {
+            return;
+        }
+        let mut wanted = self.cross_slot.wanted.lock().unwrap_or_else(PoisonError::into_inner);
+        wanted.entry(user.name().to_owned()).or_default().extend(need);
         self.slot_moves.changes.send_replace(());
     }
 
@@ -106,7 +131,11 @@ impl Node {
     }
 
     /// Records that a command has used these keys of several slots, and needs them in one slot in a cluster.
-    pub(crate) fn note_needed_keys<'k>(self: &Arc<Self>, keys: impl Iterator<Item = (Namespace, &'k [u8])>) {
+    pub(crate) fn note_needed_keys<'k>(
+        self: &Arc<Self>,
+        user: &User,
+        keys: impl Iterator<Item = (Namespace, &'k [u8])>,
+    ) {
         let unrecorded: Vec<_> = {
             let (recorded, known) = (self.cross_slot.recorded(), self.slots.known());
             let is_recorded = |database, hashed| recorded.need.iter().any(|set| set.contains(database, hashed));
@@ -116,12 +145,12 @@ impl Node {
             let is_full = self.cross_slot.recorded().need.len() >= MAX_AUTOMATIC_PREFIXES;
             let set =
                 self.slots.set_for(database, key).map(|set| if is_full { KeySet::Database(database) } else { set });
-            set.into_iter().for_each(|set| self.note_need(set));
+            set.into_iter().for_each(|set| self.note_need(user, set));
         }
     }
 
-    pub(crate) fn note_need(self: &Arc<Self>, set: KeySet) {
-        if !self.cross_slot.recorded().need.iter().any(|recorded| recorded.includes(&set)) {
+    pub(crate) fn note_need(self: &Arc<Self>, user: &User, set: KeySet) {
+        if may_move(user, &set) && !self.cross_slot.recorded().need.iter().any(|recorded| recorded.includes(&set)) {
             // Under the lock, so that no other worker's addition is lost. If the metadata is full, this one is.
             self.with_cluster(|cluster, _, out| {
                 let mut need = self.cross_slot.recorded_need();

@@ -70,7 +70,7 @@ fn set_user(arguments: &Arguments<'_>, session: &mut Session, node: &Node) -> Re
     ok_or_error(user.map(|user| end_forbidden_subscriptions(&user, session, node)))
 }
 
-/// Disconnects the user's clients that subscribe to a channel that is now forbidden.
+/// Disconnects the user's clients that subscribe to a channel that is now forbidden, or that may no longer monitor.
 fn end_forbidden_subscriptions(user: &User, session: &mut Session, node: &Node) {
     if user.is_unrestricted() {
         return;
@@ -79,6 +79,9 @@ fn end_forbidden_subscriptions(user: &User, session: &mut Session, node: &Node) 
     let ids: HashSet<u64> = clients.iter().map(|client| client.id).collect();
     let rights = user.rights();
     let mut to_disconnect = HashSet::new();
+    if authorize::check_for_http(user, &["MONITOR".into()]).is_err() {
+        to_disconnect.extend(node.monitors.ids());
+    }
     for (id, topic, name) in node.pubsub.subscriptions_of(&ids) {
         let wanted =
             Required { channels: vec![&name], channels_are_patterns: topic == Topic::Pattern, ..Required::default() };
@@ -131,6 +134,7 @@ fn load_for(session: &mut Session, node: &Node, may_open: bool) -> Result<(), St
     // Connections of the default user stay, as in Redis.
     let changed: Vec<String> = node.acl.load(may_open)?.into_iter().filter(|name| name != "default").collect();
     disconnect_users(&changed, session, node);
+    end_forbidden_subscriptions(&node.acl.default_user(), session, node);
     Ok(())
 }
 

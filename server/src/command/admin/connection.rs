@@ -291,6 +291,10 @@ fn kill(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<Rep
             && !(skips_me && client.id == session.id)
     });
     let count = matching.map(|client| client.kill.notify_one()).count();
+    // HTTP requests are in no list of clients, and have only a user.
+    if let (Some(user), None, None, None, None) = (&user, id, kind, &address, &local) {
+        user.log_out();
+    }
     match (is_old_syntax, count) {
         (true, 0) => Err(Reply::error("ERR No such client")),
         (true, _) => Ok(Reply::ok()),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use replica::{Answer, ByteString, CellKind, Failure, Namespace, Operation, Read, Request};
 use tokio::time::{Instant, timeout_at};
 
+use crate::acl::User;
 use crate::clients::blocked::Waiting;
 use crate::command::limits::check_name;
 use crate::command::requests::{Conditional, ask, call, request, send_conditional, with_cross_slot};
@@ -216,13 +217,14 @@ pub(crate) fn block_on_move(command: &[&[u8]], timeout: &[u8], session: &Session
     let destination = Some(session.database.stored(keys[1]).into_owned());
     let attempt = Attempt { destination, ..Attempt::new(command, keys[0], session, node) };
     if let Some(need) = attempt.need(node)
-        && let Some(objection) =
-            node.objection_to(&need).or((!session.has_connection()).then_some("this command cannot wait"))
+        && let Some(objection) = node
+            .objection_for(&session.user, &need)
+            .or((!session.has_connection()).then_some("this command cannot wait"))
     {
         return cross_slot_error(&need, objection).into();
     }
     if node.spans_slots() && !node.slots.are_together_in(session.database, keys.iter().copied()) {
-        node.note_needed_keys(keys.iter().map(|key| (session.database, *key)));
+        node.note_needed_keys(&session.user, keys.iter().map(|key| (session.database, *key)));
     }
     begin(vec![attempt], timeout, &keys[..1], session, node)
 }
@@ -244,12 +246,15 @@ fn begin(attempts: Vec<Attempt>, timeout: &[u8], keys: &[&[u8]], session: &Sessi
     let can_block = session.has_connection();
     let seen = session.seen.clone();
     let client = session.id;
+    let user = Arc::clone(&session.user);
     // Check all keys in one round.
     let probes = attempts.iter().map(|attempt| attempt.probe.clone()).collect();
     let wait_or_nil = move |attempts: Vec<Attempt>, node: &Arc<Node>| match can_block {
         true => {
             let node = Arc::clone(node);
-            Step::Wait(Box::pin(async move { wait(attempts, (&keys, client), deadline, &node, seen.as_ref()).await }))
+            Step::Wait(Box::pin(
+                async move { wait(attempts, (&keys, client), &user, deadline, &node, seen.as_ref()).await },
+            ))
         }
         false if attempts.iter().any(|attempt| attempt.destination.is_some()) => Reply::Null.into(),
         false => Reply::NullArray.into(),
@@ -288,6 +293,7 @@ fn try_next(
 async fn wait(
     attempts: Vec<Attempt>,
     (keys, client): (&[Vec<u8>], u64),
+    user: &User,
     deadline: Option<Instant>,
     node: &Arc<Node>,
     seen: Option<&Seen>,
@@ -296,7 +302,7 @@ async fn wait(
     let footprint = Footprint::Keys(attempts.iter().flat_map(Attempt::names).collect());
     loop {
         if let Some(need) = attempts.iter().find_map(|attempt| attempt.need(node)) {
-            if let Err(refused) = gather(&need, Namespace::split(&keys[0]).0, &mut Vec::new(), node).await {
+            if let Err(refused) = gather(&need, user, Namespace::split(&keys[0]).0, &mut Vec::new(), node).await {
                 return refused;
             }
             continue;
@@ -344,12 +350,11 @@ pub(crate) async fn pause(
     nil: Reply,
 ) -> Option<Reply> {
     let has_timed_out = deadline.is_some_and(|deadline| Instant::now() >= deadline);
-    let reply = client.is_let_go(nil.clone()).or(has_timed_out.then_some(nil));
-    if reply.is_none() {
+    if !has_timed_out && client.is_let_go(Reply::Null).is_none() {
         let poll_at = Instant::now() + interval;
         let _ = timeout_at(deadline.map_or(poll_at, |deadline| deadline.min(poll_at)), client.changed()).await;
     }
-    reply
+    client.is_let_go(nil.clone()).or(has_timed_out.then_some(nil))
 }
 
 /// Returns the polling interval for the keys with these stored names.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 use replica::{ByteString, Capabilities, MAX_DECISION_NAME_BYTES, QuorumKind, Undecided};
 
+use crate::acl::User;
 use crate::cold;
 use crate::command::dot::{named, slot_buckets};
 use crate::command::feed_reader::started_feed;
@@ -42,9 +43,9 @@ const MAX_RETENTION_S: u64 = 3_650 * 86_400;
 const USAGE: &str = "ERR DOT.BUCKET SET prefix [ONESLOT] [EVICTABLE] [FEED duration] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms] | \
                      GET key | LIST | DEL prefix";
 
-fn run(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
+fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let reply = match (arguments.keyword(1).as_str(), arguments.len()) {
-        ("SET", 4..) => return set(arguments, node).unwrap_or_else(Step::Reply),
+        ("SET", 4..) => return set(arguments, session, node).unwrap_or_else(Step::Reply),
         ("GET", 3) => Ok(node.buckets.of(arguments.get(2)).map_or(Reply::Null, |bucket| describe(&bucket, node))),
         ("LIST", 2) => {
             let mut all: Vec<Bucket> = node.buckets.all().to_vec();
@@ -52,7 +53,7 @@ fn run(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
             Ok(Reply::Array(all.iter().map(|bucket| describe(bucket, node)).collect()))
         }
         ("DEL", 3) if node.slots.bucket(arguments.get(2)) != BucketSlot::default() => {
-            return with_slot(arguments.get(2), None, node)
+            return with_slot(arguments.get(2), None, session, node)
                 .map_reply(|it| if it.is_error() { it } else { Reply::Integer(1) });
         }
         ("DEL", 3) => {
@@ -65,7 +66,7 @@ fn run(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
     reply.unwrap_or_else(|refused| refused).into()
 }
 
-fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Step, Reply> {
+fn set(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Result<Step, Reply> {
     // Parse as the options of `DOT.WITH`, with the prefix in place of the command name.
     const SWITCHES: [&str; 2] = ["ONESLOT", "EVICTABLE"];
     let feed_at = (3..arguments.len()).find(|at| arguments.is(*at, "FEED"));
@@ -113,7 +114,7 @@ fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Step, Reply> {
     }
     let settings = (quorums, Extras { is_evictable, feed_s });
     if is_one_slot {
-        return Ok(with_slot(prefix, Some(settings), node));
+        return Ok(with_slot(prefix, Some(settings), session, node));
     }
     let reply = store(prefix, Some(settings), node)?;
     let (prefix, node) = (prefix.to_vec(), Arc::clone(node));
@@ -138,11 +139,12 @@ async fn await_feed(prefix: &[u8], node: &Node) {
 }
 
 /// Sets a one-slot bucket, or removes one. It is completed even if the client disconnects.
-fn with_slot(prefix: &[u8], settings: Option<(Quorums, Extras)>, node: &Arc<Node>) -> Step {
+fn with_slot(prefix: &[u8], settings: Option<(Quorums, Extras)>, session: &Session, node: &Arc<Node>) -> Step {
+    let user = Arc::clone(&session.user);
     let prefix = prefix.to_vec();
     let node = Arc::clone(node);
     let change = async move {
-        set_slot(&prefix, settings.is_some(), &node).await?;
+        set_slot(&prefix, settings.is_some(), &user, &node).await?;
         let reply = store(&prefix, settings, &node)?;
         await_feed(&prefix, &node).await;
         Ok(reply)
@@ -153,7 +155,7 @@ fn with_slot(prefix: &[u8], settings: Option<(Quorums, Extras)>, node: &Arc<Node
     }))
 }
 
-async fn set_slot(prefix: &[u8], is_one: bool, node: &Arc<Node>) -> Result<(), Reply> {
+async fn set_slot(prefix: &[u8], is_one: bool, user: &User, node: &Arc<Node>) -> Result<(), Reply> {
     let bucket = node.slots.bucket(prefix);
     if node.slots.version() == 0 && (bucket.is_closed || !node.peers.all_have(Capabilities::SLOT_MOVES)) {
         return slot_buckets::set(prefix, is_one, node).await;
@@ -163,7 +165,7 @@ async fn set_slot(prefix: &[u8], is_one: bool, node: &Arc<Node>) -> Result<(), R
     };
     let name = KeySet::Prefix(prefix.into());
     let description = format!("the bucket with the {name} {} its own slot", if is_one { "gets" } else { "gives up" });
-    let edit = Edit { apply: &apply, description, max_bytes: None };
+    let edit = Edit { apply: &apply, user, description, max_bytes: None };
     slot_moves::change(&edit, &mut Vec::new(), node).await.map_err(Unmoved::into_reply)
 }
 

@@ -32,11 +32,11 @@ const USAGE: &str = "ERR DOT.SLOTS GATHER | SPREAD [ALL] [DATABASE n] [PREFIX p 
 /// Every request searches the rules for its key.
 const MAX_RULES: usize = 256;
 
-fn run(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
+fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     match (arguments.keyword(1).as_str(), arguments.len()) {
         ("STATUS", 2) => Ok(status(node).into()),
-        ("GATHER", 3..) => sets(arguments, node).and_then(|sets| gather(sets, node)),
-        ("SPREAD", 3..) => sets(arguments, node).and_then(|sets| spread(sets, node)),
+        ("GATHER", 3..) => sets(arguments, node).and_then(|sets| gather(sets, session, node)),
+        ("SPREAD", 3..) => sets(arguments, node).and_then(|sets| spread(sets, session, node)),
         _ => Err(Reply::error(USAGE)),
     }
     .unwrap_or_else(Step::Reply)
@@ -63,16 +63,16 @@ fn sets(arguments: &Arguments<'_>, node: &Node) -> Result<Vec<KeySet>, Reply> {
     Ok(sets)
 }
 
-fn gather(sets: Vec<KeySet>, node: &Arc<Node>) -> Result<Step, Reply> {
+fn gather(sets: Vec<KeySet>, session: &Session, node: &Arc<Node>) -> Result<Step, Reply> {
     let is_wide = sets.iter().all(|set| !matches!(set, KeySet::Prefix(_)));
     if !is_wide && node.slots.known().rules().gathered.len() + sets.len() > MAX_RULES {
         return Err(Reply::error(format!("ERR at most {MAX_RULES} prefixes can be gathered: use shorter ones")));
     }
     let description = format!("GATHER {}", KeySet::arguments(&sets));
-    Ok(change(description, node, move |rules| sets.iter().for_each(|set| rules.gather(set, Origin::Operator))))
+    Ok(change(description, session, node, move |rules| sets.iter().for_each(|set| rules.gather(set, Origin::Operator))))
 }
 
-fn spread(sets: Vec<KeySet>, node: &Arc<Node>) -> Result<Step, Reply> {
+fn spread(sets: Vec<KeySet>, session: &Session, node: &Arc<Node>) -> Result<Step, Reply> {
     let description = format!("SPREAD {}", KeySet::arguments(&sets));
     let mut after = node.slots.known().rules().clone();
     let remove =
@@ -81,14 +81,19 @@ fn spread(sets: Vec<KeySet>, node: &Arc<Node>) -> Result<Step, Reply> {
     if let Some((set, wider)) = sets.iter().find_map(|set| Some((set, after.gathering(set)?))) {
         return Err(Reply::error(format!("ERR {set} is gathered as part of {wider}: spread that")));
     }
-    Ok(change(description, node, move |rules| remove(&sets, rules)))
+    Ok(change(description, session, node, move |rules| remove(&sets, rules)))
 }
 
-fn change(description: String, node: &Arc<Node>, apply: impl Fn(&mut Rules) + 'static) -> Step {
+fn change(description: String, session: &Session, node: &Arc<Node>, apply: impl Fn(&mut Rules) + 'static) -> Step {
     let node = Arc::clone(node);
+    let user = Arc::clone(&session.user);
     Step::Wait(Box::pin(async move {
-        let changed =
-            slot_moves::change(&Edit { apply: &apply, description, max_bytes: None }, &mut Vec::new(), &node).await;
+        let changed = slot_moves::change(
+            &Edit { apply: &apply, user: &user, description, max_bytes: None },
+            &mut Vec::new(),
+            &node,
+        )
+        .await;
         changed.map_or_else(slot_moves::Unmoved::into_reply, |()| Reply::ok())
     }))
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use replica::{Answer, ByteString, Failure, Namespace, Operation, Write};
 
+use crate::acl::User;
 use crate::clients::Client;
 use crate::command::requests::{RequestOptions, call_across, call_on_stored, with_script_timeout};
 use crate::command::rounds::Caller;
@@ -39,6 +40,7 @@ pub(crate) struct OneSlotCall {
 
 /// The sender of a call.
 struct Sender {
+    user: Arc<User>,
     options: RequestOptions,
     seen: Option<Seen>,
     /// The connection, and the number of commands that it has begun with this one. Without one, a call cannot wait.
@@ -48,7 +50,12 @@ struct Sender {
 impl OneSlotCall {
     pub(crate) fn send(self, session: &Session, node: &Arc<Node>) -> Step {
         let client = session.has_connection().then(|| (Arc::clone(&session.client), session.client.commands()));
-        let sender = Sender { options: RequestOptions::of(session), seen: session.seen.clone(), client };
+        let sender = Sender {
+            user: Arc::clone(&session.user),
+            options: RequestOptions::of(session),
+            seen: session.seen.clone(),
+            client,
+        };
         match self.first_step(&sender.options, node) {
             Ok(step) => on_need(step, move |need, node| self.send_after(need, sender, node)),
             Err(need) => self.send_after(need, sender, node),
@@ -75,14 +82,14 @@ impl OneSlotCall {
     /// Gathers `need` and the declared keys, and sends the call. `need` is empty if the call must only wait for a move.
     fn send_after(self, need: Need, sender: Sender, node: &Arc<Node>) -> Step {
         let all = self.with_declared(need.clone(), node);
-        if let Some(objection) = node.objection_to(&all).filter(|_| !all.is_empty()) {
+        if let Some(objection) = node.objection_for(&sender.user, &all).filter(|_| !all.is_empty()) {
             return cross_slot_error(&all, objection).into();
         }
         match &sender.client {
             None => cross_slot_error(&all, "this command cannot wait").into(),
             // It must not be executed after commands that came later.
             Some((client, commands)) if client.commands() != *commands => {
-                node.want(all);
+                node.want(&sender.user, all);
                 Reply::error("TRYAGAIN the keys of this pipelined script are moving to one slot; nothing was changed")
                     .into()
             }
@@ -109,7 +116,7 @@ impl OneSlotCall {
         for _ in 0..MAX_ATTEMPTS {
             let all = self.with_declared(std::mem::take(&mut need), node);
             if !all.is_empty() {
-                let gathering = gather(&all, database, &mut self.watched, node);
+                let gathering = gather(&all, &sender.user, database, &mut self.watched, node);
                 let limit =
                     timeout_ms.map_or(std::time::Duration::MAX, |ms| std::time::Duration::from_millis(ms.into()));
                 let too_late = |_| Reply::error("TRYAGAIN the keys are moving to one slot; nothing was changed");

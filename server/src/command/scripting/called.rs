@@ -7,6 +7,7 @@ use std::time::Duration;
 use replica::Namespace;
 use smallvec::SmallVec;
 
+use crate::acl::User;
 use crate::keyspace::slots::rules::KeySet;
 use crate::node::Node;
 use crate::node::cross_slot::Need;
@@ -50,18 +51,22 @@ impl CallStats {
         self.need.insert(set);
     }
 
-    pub(super) fn report_on_commit(&mut self, node: &Arc<Node>) {
+    pub(super) fn report_on_commit(&mut self, caller: Option<Arc<User>>, node: &Arc<Node>) {
         let (called, owned_node) = (std::mem::take(self), Arc::clone(node));
-        on_commit(node, move |_| called.report(&owned_node));
+        on_commit(node, move |_| called.report(caller, &owned_node));
     }
 
-    fn report(self, node: &Arc<Node>) {
+    fn report(self, caller: Option<Arc<User>>, node: &Arc<Node>) {
         for ((command, has_failed), count, time) in self.calls {
             (0..count).for_each(|_| node.stats.calls.record(Some(command), time / count, has_failed));
         }
-        self.need.into_iter().for_each(|set| node.note_need(set));
-        if !self.cross_slot_keys.is_empty() {
-            node.note_needed_keys(self.cross_slot_keys.iter().map(|(database, key)| (*database, key.as_slice())));
+        if !self.need.is_empty() || !self.cross_slot_keys.is_empty() {
+            let user = caller.unwrap_or_else(User::internal);
+            self.need.into_iter().for_each(|set| node.note_need(&user, set));
+            node.note_needed_keys(
+                &user,
+                self.cross_slot_keys.iter().map(|(database, key)| (*database, key.as_slice())),
+            );
         }
     }
 }

@@ -94,7 +94,7 @@ pub(crate) fn execute_script(
         }
         (Ok(result.unwrap_or_else(|why| Reply::error(error_text(&why, script.source, script.function)))), true)
     });
-    commands.called.report_on_commit(node);
+    commands.called.report_on_commit(script.caller.cloned(), node);
     commands.failure.map_or_else(|| outcome.unwrap_or_else(Ok), Err)
 }
 

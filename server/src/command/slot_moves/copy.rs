@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use replica::{
-    Answer, ByteString, Context, KeyHash, Operation, Part, PartitionId, Quorum, QuorumKind, Read, Request, Write,
+    Answer, ByteString, Context, KeyHash, Namespace, Operation, Part, PartitionId, Quorum, QuorumKind, Read, Request,
+    Write,
 };
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
@@ -152,6 +153,24 @@ pub(super) async fn is_larger(change: &Change, max_bytes: u64, node: &Node) -> R
         false => Ok(()),
     };
     for_each(change.sources(), &measure).await.map(|()| !fits())
+}
+
+/// Returns whether a change moves a key that passes a test.
+pub(super) async fn moves_any(change: &Change, test: &dyn Fn(&[u8]) -> bool, node: &Node) -> Result<bool, Failed> {
+    let is_found = AtomicBool::new(false);
+    let search = async |partition| {
+        let mut next = Some(KeyHash(0));
+        while let Some(from) = next
+            && !is_found.load(Ordering::Relaxed)
+        {
+            let names: Vec<ByteString>;
+            (names, next) = Target::new(node, partition).call(SlotCall::List(change.clone(), from)).await?;
+            is_found.fetch_or(names.iter().any(|name| test(Namespace::split(&name.0).1)), Ordering::Relaxed);
+        }
+        Ok(())
+    };
+    for_each(change.sources(), &search).await?;
+    Ok(is_found.into_inner())
 }
 
 /// Has the coordinators fetch the writes that this node holds for them.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use replica::{Answer, ByteString, Namespace, Operation, PartitionId, Request};
 
+use crate::acl::User;
 use crate::command::limits::check_name;
 use crate::command::reach::unnamed_keys;
 use crate::command::requests::{Conditional, pre_read_quorum, record_last_write, request_at, send_conditional};
@@ -108,7 +109,7 @@ pub(crate) fn exec(commands: &[Vec<ByteString>], session: &mut Session, node: &A
         batch.commands.push(words.clone());
     }
     stages.push_back(Stage::of(batches, session, node));
-    Ok(run_stages(stages, vec![Reply::Null; count], session.last_write.clone(), node))
+    Ok(run_stages(stages, vec![Reply::Null; count], session.last_write.clone(), Arc::clone(&session.user), node))
 }
 
 impl Stage {
@@ -128,12 +129,18 @@ impl Stage {
     }
 }
 
-fn run_stages(mut stages: VecDeque<Stage>, mut replies: Vec<Reply>, last: LastWrite, node: &Node) -> Step {
+fn run_stages(
+    mut stages: VecDeque<Stage>,
+    mut replies: Vec<Reply>,
+    last: LastWrite,
+    user: Arc<User>,
+    node: &Node,
+) -> Step {
     match stages.pop_front() {
         None => Reply::Array(replies).into(),
         Some(Stage::Spanning(index, step)) => step.then(move |reply, node| {
             replies[index] = reply;
-            run_stages(stages, replies, last, node)
+            run_stages(stages, replies, last, user, node)
         }),
         Some(Stage::Batches(batches)) => {
             let (requests, positions): (Vec<_>, Vec<Positions>) = batches.into_iter().unzip();
@@ -141,7 +148,7 @@ fn run_stages(mut stages: VecDeque<Stage>, mut replies: Vec<Reply>, last: LastWr
             let finish: Finish = Box::new(move |answers, node| {
                 // The other batches have run, so the transaction cannot start again.
                 for (name, need) in keys.iter().zip(&answers).filter_map(|(name, it)| Some((name, need_in(it)?))) {
-                    node.want(need.into_iter().chain(node.need_of(std::slice::from_ref(name))).collect());
+                    node.want(&user, need.into_iter().chain(node.need_of(std::slice::from_ref(name))).collect());
                 }
                 record_last_write(&last, keys, &answers);
                 for (positions, answer) in positions.iter().zip(answers) {
@@ -158,7 +165,7 @@ fn run_stages(mut stages: VecDeque<Stage>, mut replies: Vec<Reply>, last: LastWr
                         other => positions.iter().flatten().for_each(|at| replies[*at] = other.clone()),
                     }
                 }
-                run_stages(stages, replies, last, node)
+                run_stages(stages, replies, last, user, node)
             });
             send_conditional(requests, node, finish)
         }

@@ -9,6 +9,7 @@ use replica::{Namespace, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Task, every};
+use crate::acl::User;
 use crate::command::slot_moves::{copy, gather};
 use crate::keyspace::slots::protocol::{self, Ballot, Duty, Outcome, Progress, Proposal, Stage, Vote};
 use crate::node::Node;
@@ -180,16 +181,16 @@ async fn gather_needs(node: &Arc<Node>) {
     let mut changes = node.slot_moves.changes.subscribe();
     let mut retry_at = Instant::now();
     while changes.changed().await.is_ok() {
-        let wanted = node.cross_slot.take_wanted();
-        if !wanted.is_empty() {
+        for (name, wanted) in node.cross_slot.take_wanted() {
+            let Some(user) = node.acl.user(&name) else { continue };
             // The next command gets the error.
-            let _ = gather(&wanted, Namespace::default(), &mut Vec::new(), node).await;
+            let _ = gather(&wanted, &user, Namespace::default(), &mut Vec::new(), node).await;
         }
         let (need, roster) = (node.cross_slot.recorded_need(), roster(&node.view()));
         let is_first_of_all = roster.alive == roster.members && roster.members.first() == Some(&node.id);
         let is_due = is_first_of_all && roster.members.len() > 1 && Instant::now() >= retry_at;
         if is_due && !need.is_empty() && node.objection_to(&need).is_none() {
-            match gather(&need, Namespace::default(), &mut Vec::new(), node).await {
+            match gather(&need, &User::internal(), Namespace::default(), &mut Vec::new(), node).await {
                 Ok(()) => node.forget_need(),
                 Err(why) => {
                     retry_at = Instant::now() + GATHER_RETRY_TIME;
