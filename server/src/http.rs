@@ -9,6 +9,7 @@ mod guard;
 mod headers;
 mod json;
 mod keys;
+mod login;
 pub mod metrics;
 mod operations;
 mod page;

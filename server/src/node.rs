@@ -302,8 +302,12 @@ impl Node {
     /// allowed.
     #[must_use]
     pub fn is_closed_to(&self, from: IpAddr) -> bool {
-        let is_protected = !self.options.unprotected && self.options.protected_mode != Some(false);
-        self.acl.is_open() && is_protected && !from.to_canonical().is_loopback()
+        !from.to_canonical().is_loopback() && self.is_local_only()
+    }
+
+    /// Returns whether only clients on this machine are served.
+    pub(crate) fn is_local_only(&self) -> bool {
+        self.acl.is_open() && !self.options.unprotected && self.options.protected_mode != Some(false)
     }
 
     /// Milliseconds since the start.

@@ -1,23 +1,23 @@
 //! `GET /changes`: a change feed as server-sent events.
 
-use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::{HeaderMap, Uri};
-use axum::response::sse::{Event, KeepAlive, Sse};
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
+use axum::response::sse::Event;
+use futures_util::StreamExt as _;
 use futures_util::stream::unfold;
 use replica::Namespace;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 
-use crate::command::authorize::check_for_http;
+use crate::acl::User;
 use crate::command::feed_reader::{Change, DEFAULT_COUNT, FeedReader, is_transient, may_read, state_of};
 use crate::http::commands::{Argv, argv};
 use crate::http::keys::parse_query;
+use crate::http::login::problem_event;
 use crate::http::problem::{Problem, bad_request, unless_error};
 use crate::http::{App, json};
 use crate::node::Node;
@@ -40,7 +40,7 @@ fn command() -> Argv {
 
 struct ChangeStream {
     node: Arc<Node>,
-    user: String,
+    user: Arc<User>,
     reader: FeedReader,
     count: usize,
     /// The result of a read that has not been sent yet.
@@ -53,9 +53,7 @@ struct ChangeStream {
 
 impl ChangeStream {
     async fn read(&mut self) -> Result<Vec<Change>, Reply> {
-        let user = self.node.acl.user(&self.user).ok_or_else(|| Reply::error("NOPERM the user has been deleted"))?;
-        check_for_http(&user, &command())?;
-        self.reader.read(self.count, |key| may_read(&user, key)).await
+        self.reader.read(self.count, |key| may_read(&self.user, key)).await
     }
 
     fn event_with_cursor(&mut self) -> Event {
@@ -90,7 +88,7 @@ impl ChangeStream {
                 Err(why) if is_transient(&why) && !self.has_caught_up => {}
                 Err(why) => {
                     self.has_caught_up = false;
-                    return (Event::default().event("problem").data(json::of(&why).to_string()), is_transient(&why));
+                    return (problem_event(&why), is_transient(&why));
                 }
             }
         }
@@ -99,7 +97,9 @@ impl ChangeStream {
 
 /// Streams the changes after a cursor. The header `Last-Event-ID` of a client that reconnects replaces the cursor.
 pub(super) async fn stream(State(app): State<App>, uri: Uri, headers: HeaderMap) -> Result<Response, Problem> {
-    let (query, user): (Query, _) = (parse_query(&uri)?, app.commands.check(&command())?.name().to_owned());
+    let query: Query = parse_query(&uri)?;
+    let login = app.commands.check(&command())?;
+    let user = Arc::clone(&login.user);
     let count = query.count.unwrap_or(DEFAULT_COUNT).min(10 * DEFAULT_COUNT);
     (count > 0).then_some(()).ok_or_else(|| bad_request("count must be positive"))?;
     let resumed = headers.get("last-event-id").map(|id| id.as_bytes()).filter(|id| !id.is_empty());
@@ -117,7 +117,7 @@ pub(super) async fn stream(State(app): State<App>, uri: Uri, headers: HeaderMap)
             next = stream.next_event() => next,
             () = draining => return None,
         };
-        Some((Ok::<_, Infallible>(event), goes_on.then_some(stream)))
+        Some((event, goes_on.then_some(stream)))
     });
-    Ok(Sse::new(events).keep_alive(KeepAlive::new().interval(Duration::from_secs(15))).into_response())
+    Ok(login.stream(command(), events.boxed()))
 }

@@ -7,9 +7,9 @@ use replica::ByteString;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::sync::oneshot;
 
-use crate::acl::User;
 use crate::command::rounds::Caller;
 use crate::command::{authorize, dispatch};
+use crate::http::login::Login;
 use crate::http::problem::{Problem, refused};
 use crate::node::Node;
 use crate::node::budget::Budget;
@@ -32,11 +32,11 @@ pub(super) fn argv<T: AsRef<[u8]>>(words: impl IntoIterator<Item = T>) -> Argv {
 
 tokio::task_local! {
     /// The user of the request that this task serves.
-    pub(super) static USER: Arc<User>;
+    pub(super) static LOGIN: Login;
 }
 
 struct Call {
-    user: Arc<User>,
+    login: Login,
     commands: Vec<Argv>,
     replies: oneshot::Sender<Vec<Reply>>,
 }
@@ -51,10 +51,10 @@ impl Commands {
         let (calls, mut queue) = channel::<Call>(QUEUE_CALLS);
         let node = Arc::clone(node);
         tokio::task::spawn_local(async move {
-            while let Some(Call { user, commands, mut replies }) = queue.recv().await {
+            while let Some(Call { login, commands, mut replies }) = queue.recv().await {
                 let node = Arc::clone(&node);
                 tokio::task::spawn_local(async move {
-                    let results = execute(user, commands, &node, &mut replies).await;
+                    let results = execute(login, commands, &node, &mut replies).await;
                     // The client may have disconnected.
                     let _ = replies.send(results);
                 });
@@ -65,21 +65,21 @@ impl Commands {
 
     /// Executes the commands in order on one session of the request's user, stopping at the first error.
     pub(super) async fn run_all(&self, commands: Vec<Argv>) -> Vec<Reply> {
-        let Ok(user) = USER.try_with(Arc::clone) else {
+        let Ok(login) = LOGIN.try_with(Login::clone) else {
             return vec![Reply::error("NOAUTH Authentication required.")];
         };
         let (replies, receiver) = oneshot::channel();
         // The other end is dropped only with the process.
-        let _ = self.0.send(Call { user, commands, replies }).await;
+        let _ = self.0.send(Call { login, commands, replies }).await;
         receiver.await.unwrap_or_default()
     }
 
     /// Returns the request's user if it may run this command. Guards routes that reveal as much as the command does.
-    pub(super) fn check(&self, command: &Argv) -> Result<Arc<User>, Problem> {
-        let user = USER.try_with(Arc::clone).map_err(|_| refused("NOAUTH Authentication required."))?;
-        match authorize::check_for_http(&user, command) {
+    pub(super) fn check(&self, command: &Argv) -> Result<Login, Problem> {
+        let login = LOGIN.try_with(Login::clone).map_err(|_| refused("NOAUTH Authentication required."))?;
+        match authorize::check_for_http(&login.user, command) {
             Err(Reply::Error(why)) => Err(refused(&why)),
-            _ => Ok(user),
+            _ => Ok(login),
         }
     }
 
@@ -90,7 +90,7 @@ impl Commands {
 }
 
 async fn execute(
-    user: Arc<User>,
+    login: Login,
     commands: Vec<Argv>,
     node: &Arc<Node>,
     caller: &mut oneshot::Sender<Vec<Reply>>,
@@ -98,7 +98,7 @@ async fn execute(
     let (mut session, _messages) = Session::new(node, "http".to_owned(), String::new());
     // The HTTP guard has already authenticated the user.
     session.is_authenticated = true;
-    session.become_user(user);
+    session.become_user(Arc::clone(&login.user));
     session.protocol = Protocol::Resp3;
     let mut replies = Vec::with_capacity(commands.len());
     for command in commands {
@@ -106,6 +106,7 @@ async fn execute(
         let (step, pass) = dispatch::begin_outside_moves(&Arguments::kept(&command), &mut session, node).await;
         // Time spent blocked does not count as latency.
         let is_blocking = matches!(step, Step::Wait(_));
+        let step = authorize::unblock_on(login.revocation(command), step, session.id, node);
         let mut reply = run_steps(step, pass, node, caller).await;
         if let Some(rest) = session.continuation.take() {
             reply = run_steps(rest(reply, &mut session, node), None, node, caller).await;

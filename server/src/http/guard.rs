@@ -1,7 +1,6 @@
 //! Authenticates HTTP requests as ACL users, and rejects cross-site browser requests.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
@@ -11,10 +10,11 @@ use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::commands::USER;
+use super::commands::LOGIN;
+use super::login::Login;
 use super::problem::{Problem, problem};
 use super::{App, headers, sync};
-use crate::acl::{LogContext, User};
+use crate::acl::LogContext;
 use crate::config::MAX_VALUE_BYTES;
 
 /// The time limit for receiving and executing a request. A client that wants to block for longer must retry.
@@ -36,8 +36,17 @@ async fn serve(app: App, request: Request, next: Next) -> Result<Response, Probl
         return Err(problem(StatusCode::FORBIDDEN, "DENIED", why));
     }
     // `/health` needs no authentication.
-    let user = user_of(&app, request.headers());
-    if request.uri().path() != "/health" && user.is_none() {
+    let login = login_of(&app, request.headers());
+    let has_password = login.as_ref().is_some_and(|login| !login.user.definition().is_nopass());
+    if request.uri().path() != "/health"
+        && !has_password
+        && headers::is_forwarded(request.headers())
+        && app.node.is_local_only()
+    {
+        let why = "this node has no password, so it accepts no request that a proxy has forwarded: start it with --requirepass, or send devices to --sync-listen";
+        return Err(problem(StatusCode::FORBIDDEN, "DENIED", why));
+    }
+    if request.uri().path() != "/health" && login.is_none() {
         let why = "authentication required: give a valid user and password (HTTP Basic)";
         let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"dotted\"")];
         return Ok((challenge, problem(StatusCode::UNAUTHORIZED, "NOAUTH", why)).into_response());
@@ -51,8 +60,8 @@ async fn serve(app: App, request: Request, next: Next) -> Result<Response, Probl
         return Err(problem(StatusCode::PAYLOAD_TOO_LARGE, "ERR", &why));
     }
     headers::check(request.method(), request.uri().path(), request.headers())?;
-    let user = user.unwrap_or_else(|| app.node.acl.default_user());
-    let served = USER.scope(user, tokio::time::timeout(REQUEST_TIMEOUT, next.run(request))).await;
+    let login = login.unwrap_or_else(|| Login { user: app.node.acl.default_user(), password: None });
+    let served = LOGIN.scope(login, tokio::time::timeout(REQUEST_TIMEOUT, next.run(request))).await;
     served.map_err(|_| problem(StatusCode::GATEWAY_TIMEOUT, "TIMEOUT", "the request took more than two minutes"))
 }
 
@@ -76,10 +85,10 @@ fn is_cross_site(headers: &HeaderMap, needs_password: bool) -> bool {
 }
 
 /// Returns the user of valid Basic credentials. Without credentials, returns `default` if it needs no password.
-fn user_of(app: &App, headers: &HeaderMap) -> Option<Arc<User>> {
+fn login_of(app: &App, headers: &HeaderMap) -> Option<Login> {
     let acl = &app.node.acl;
     let Some(given) = headers.get(header::AUTHORIZATION) else {
-        return acl.is_open().then(|| acl.default_user());
+        return acl.is_open().then(|| Login { user: acl.default_user(), password: None });
     };
     let (scheme, secret) = given.to_str().ok()?.split_once(' ')?;
     let decoded = STANDARD.decode(secret.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
@@ -92,5 +101,5 @@ fn user_of(app: &App, headers: &HeaderMap) -> Option<Arc<User>> {
         let user_name = String::from_utf8_lossy(name);
         acl.log.record("auth", LogContext::TopLevel, "HTTP", &user_name, String::new(), limit);
     }
-    user
+    Some(Login { user: user?, password: Some(password.to_vec()) })
 }

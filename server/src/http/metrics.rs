@@ -62,7 +62,9 @@ fn register_counters(registry: &mut Registry, node: &Node) {
         counter(name, help, value);
     }
     let errors = Family::<Labels<1>, Counter>::default();
-    for (code, count) in node.stats.errors() {
+    // An alert on an increase needs a sample from before the first error.
+    let alerted = ["BUSY", "NOQUORUM", "OOM"].map(|code| (code.to_owned(), 0));
+    for (code, count) in alerted.into_iter().chain(node.stats.errors()) {
         errors.get_or_create(&[("code", code)]).inc_by(count);
     }
     registry.register("errors", "Error replies sent to clients, by error code", errors);

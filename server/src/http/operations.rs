@@ -1,23 +1,20 @@
 //! Monitoring routes: health, readiness, metrics, status and the merge stream.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
-use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::response::sse::Event;
 use axum::response::{IntoResponse as _, Response};
+use futures_util::StreamExt as _;
 use futures_util::stream::unfold;
 use replica::{NodeId, PartitionId};
 use serde_json::{Value, json};
 
-use crate::acl::User;
 use crate::clients::pubsub::{Messages, Subscriber, Topic};
 use crate::cold;
-use crate::command::authorize::check_for_http;
 use crate::http::commands::{Argv, argv};
 use crate::http::problem::Problem;
 use crate::http::{App, OPENAPI, json, metrics};
@@ -130,32 +127,30 @@ pub(super) async fn status(State(app): State<App>) -> Result<Response, Problem> 
     .into_response())
 }
 
-/// A subscription to this node's merges. It ends on drop, or when its user loses the permission.
+/// A subscription to this node's merges. It ends on drop.
 struct MergeStream {
     node: Arc<Node>,
-    user: Arc<User>,
     id: u64,
     messages: Messages,
 }
 
 impl MergeStream {
-    fn new(node: &Arc<Node>, user: Arc<User>) -> Self {
+    fn new(node: &Arc<Node>) -> Self {
         let id = node.next_client.fetch_add(1, Ordering::Relaxed);
         let (subscriber, messages) = Subscriber::new(id);
         node.pubsub.subscribe(Topic::Channel, merge_report::CHANNEL, &subscriber);
-        Self { node: Arc::clone(node), user, id, messages }
+        Self { node: Arc::clone(node), id, messages }
     }
 
-    async fn next(mut self) -> Option<(Result<Event, Infallible>, Self)> {
+    async fn next(mut self) -> Option<(Event, Self)> {
         let delivery = tokio::select! {
             delivery = self.messages.recv() => delivery?,
             () = self.node.drain.reached(Stage::Draining) => return None,
         };
-        let user = self.node.acl.user(self.user.name())?;
-        check_for_http(&user, &subscribe_command()).is_ok().then_some(())?;
+
         let Reply::Push(parts) = delivery.into_reply() else { return None };
         let Some(Reply::Bulk(payload)) = parts.last() else { return None };
-        Some((Ok(Event::default().data(String::from_utf8_lossy(payload))), self))
+        Some((Event::default().data(String::from_utf8_lossy(payload)), self))
     }
 }
 
@@ -172,7 +167,6 @@ fn subscribe_command() -> Argv {
 
 /// Streams this node's merges as server-sent events.
 pub(super) async fn merges(State(app): State<App>) -> Result<Response, Problem> {
-    let user = app.commands.check(&subscribe_command())?;
-    let stream = unfold(MergeStream::new(&app.node, user), MergeStream::next);
-    Ok(Sse::new(stream).keep_alive(KeepAlive::new().interval(Duration::from_secs(15))).into_response())
+    let login = app.commands.check(&subscribe_command())?;
+    Ok(login.stream(subscribe_command(), unfold(MergeStream::new(&app.node), MergeStream::next).boxed()))
 }

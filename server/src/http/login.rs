@@ -1,0 +1,56 @@
+//! The user of an HTTP request. A request that waits or streams lasts only as long as its credentials do.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::response::{IntoResponse as _, Response};
+use futures_util::stream::{BoxStream, unfold};
+use futures_util::{FutureExt as _, StreamExt as _};
+
+use crate::acl::User;
+use crate::command::authorize::{REVOKED, check_for_http};
+use crate::http::commands::Argv;
+use crate::http::json;
+use crate::resp::Reply;
+
+const KEEP_ALIVE_TIME: Duration = Duration::from_secs(15);
+
+#[derive(Clone)]
+pub(super) struct Login {
+    pub(super) user: Arc<User>,
+    pub(super) password: Option<Vec<u8>>,
+}
+
+impl Login {
+    /// Returns a future that ends once a new request with these credentials could not run a command.
+    pub(super) fn revocation(&self, command: Argv) -> impl Future<Output = ()> + use<> {
+        let password = self.password.clone();
+        self.user.revocation(move |user| {
+            let definition = user.definition();
+            let is_valid = password.as_ref().map_or(definition.is_open(), |it| definition.accepts_password(it));
+            is_valid && check_for_http(user, &command).is_ok()
+        })
+    }
+
+    /// Responds with server-sent events, for as long as the user may run the command that they stand for.
+    pub(super) fn stream(&self, command: Argv, events: BoxStream<'static, Event>) -> Response {
+        let state = Some((events, self.revocation(command).boxed()));
+        let events = unfold(state, async |state| {
+            let (mut events, mut revocation) = state?;
+            tokio::select! {
+                biased;
+                () = &mut revocation => Some((problem_event(&Reply::error(REVOKED)), None)),
+                event = events.next() => Some((event?, Some((events, revocation)))),
+            }
+        });
+        let events = Sse::new(events.map(Ok::<_, Infallible>)).keep_alive(KeepAlive::new().interval(KEEP_ALIVE_TIME));
+        // Otherwise nginx holds the events back until its buffer is full.
+        ([("x-accel-buffering", "no")], events).into_response()
+    }
+}
+
+pub(super) fn problem_event(why: &Reply) -> Event {
+    Event::default().event("problem").data(json::of(why).to_string())
+}
