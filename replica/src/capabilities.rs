@@ -91,8 +91,14 @@ impl Capabilities {
     pub const FEEDS: Self = Self(1_073_741_824);
     /// Its application merges documents that hold a type of an app.
     pub const TYPED_DOCUMENTS: Self = Self(2_147_483_648);
+    /// Its application compares wall clocks with other nodes.
+    pub const WALL_CLOCKS: Self = Self(4_294_967_296);
+    /// Shrinks change feeds under memory pressure, and stores the bases of their cursors.
+    pub const FEED_LIMITS: Self = Self(8_589_934_592);
+    /// Its application counts what the users of devices store.
+    pub const QUOTAS: Self = Self(17_179_869_184);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::TYPED_DOCUMENTS.with_earlier();
+    pub const OURS: Self = Self::QUOTAS.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 

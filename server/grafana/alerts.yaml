@@ -58,3 +58,8 @@ groups:
         expr: dotted_certificate_expiry_seconds - time() < 14 * 86400
         labels: {severity: warning}
         annotations: {summary: "a certificate of {{ $labels.instance }} expires within two weeks"}
+      - alert: DottedClockWrong
+        expr: dotted_clock_error_seconds != 0
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "the clock of {{ $labels.instance }} disagrees with the other nodes"}

@@ -1,6 +1,7 @@
 //! The state that a node's threads share.
 
 pub(crate) mod budget;
+mod clock;
 pub(crate) mod cross_slot;
 pub mod drain;
 pub(crate) mod failover;
@@ -58,6 +59,7 @@ use crate::node::drain::Drain;
 use crate::node::mailbox::ToWorker;
 use crate::node::membership::Membership;
 use crate::node::memory::Memory;
+use crate::peer::clock::Clock;
 use crate::peer::{PeerFrame, Peers};
 use crate::storage::compaction::LiveBytes;
 use crate::storage::disk::Disk;
@@ -99,6 +101,7 @@ pub struct Node {
 
     // The cluster
     pub(crate) membership: Membership,
+    pub(crate) clock: Arc<Clock>,
     /// The links to other nodes.
     #[doc(hidden)]
     pub peers: Peers,

@@ -3,6 +3,7 @@
 
 mod after_send;
 mod batch;
+pub(crate) mod clock;
 mod counters;
 pub(crate) mod credit;
 pub mod fault;
@@ -233,6 +234,7 @@ impl Peers {
             },
             PeerFrame::Room(_) if !link.requests.capabilities().has(Capabilities::DOCUMENTS) => return,
             PeerFrame::Feed(_) if !link.requests.capabilities().has(Capabilities::FEEDS) => return,
+            PeerFrame::Clock(_) if !link.requests.capabilities().has(Capabilities::WALL_CLOCKS) => return,
             _ => encode(frame),
         };
         let is_gossip = matches!(frame, PeerFrame::Gossip(_));

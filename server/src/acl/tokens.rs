@@ -1,7 +1,7 @@
 //! The tokens of devices: JWTs that grant key prefixes until they expire.
 //!
 //! ```text
-//! {"sub": "ann", "exp": 1800000000, "dotted": {"read": ["news:"], "write": ["user:ann:"]}}
+//! {"sub": "ann", "exp": 1800000000, "dotted": {"read": ["news:"], "write": ["user:ann:"], "write_keys": ["user:bob:list"]}}
 //! ```
 
 mod key;
@@ -30,6 +30,11 @@ const CLOCK_SKEW_S: f64 = 30.0;
 pub(crate) struct Prefixes {
     pub(crate) read: Vec<String>,
     pub(crate) write: Vec<String>,
+    /// Single keys. Earlier releases refuse a token that has these fields, so empty ones are left out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) read_keys: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) write_keys: Vec<String>,
 }
 
 /// The rights of one connection.
@@ -47,25 +52,36 @@ pub(crate) struct Grant {
 impl Grant {
     /// Returns the grant of a device on a node without keys.
     pub(crate) fn unrestricted() -> Self {
-        let prefixes = Prefixes { read: Vec::new(), write: vec![String::new()] };
+        let prefixes = Prefixes { write: vec![String::new()], ..Prefixes::default() };
         Self { user: String::new(), expires_ms: u64::MAX, prefixes, key: None }
     }
 
     pub(crate) fn may_write(&self, key: &[u8]) -> bool {
         self.prefixes.write.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
+            || self.prefixes.write_keys.iter().any(|own| own.as_bytes() == key)
     }
 
     /// Returns the prefixes of the keys that it may read among those with a prefix, sorted.
     pub(crate) fn readable_within(&self, prefix: &str) -> Vec<String> {
-        if self.may_read(prefix.as_bytes()) {
+        if self.prefixes.read.iter().chain(&self.prefixes.write).any(|own| prefix.starts_with(own)) {
             return vec![prefix.to_owned()];
         }
         let within = self.prefixes.read.iter().chain(&self.prefixes.write).filter(|own| own.starts_with(prefix));
         within.cloned().collect::<std::collections::BTreeSet<_>>().into_iter().collect()
     }
 
+    /// Returns the single keys that it may read among those with a prefix, sorted.
+    pub(crate) fn keys_within(&self, prefix: &str) -> Vec<&String> {
+        let all = self.prefixes.read_keys.iter().chain(&self.prefixes.write_keys);
+        let mut within: Vec<_> = all.filter(|key| key.starts_with(prefix)).collect();
+        crate::cold::sort(&mut within);
+        within
+    }
+
     pub(crate) fn may_read(&self, key: &[u8]) -> bool {
-        self.may_write(key) || self.prefixes.read.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
+        self.may_write(key)
+            || self.prefixes.read.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
+            || self.prefixes.read_keys.iter().any(|own| own.as_bytes() == key)
     }
 }
 
@@ -88,6 +104,11 @@ struct Claims {
     nbf: Option<f64>,
     iss: Option<String>,
     aud: Option<Audience>,
+    /// The app, as providers name it in tokens without an audience. A value that is no string names none.
+    #[serde(default)]
+    client_id: Value,
+    #[serde(default)]
+    azp: Value,
 }
 
 #[derive(Deserialize)]
@@ -122,15 +143,16 @@ pub(crate) struct Verifier {
 }
 
 impl Verifier {
-    pub(crate) fn new(options: &SyncOptions) -> Result<Self, Error> {
-        let keys = KeySet::open(options.sync_keys.as_deref())?;
+    /// Fetched keys are saved in the data directory, if there is one.
+    pub(crate) fn new(options: &SyncOptions, directory: Option<&Path>) -> Result<Self, Error> {
+        let keys = KeySet::open(options.sync_keys.as_deref(), directory)?;
         Ok(Self { keys, options: options.clone(), rules: Rules::new(options)? })
     }
 
     /// Returns the grant of a token, or the reason for refusing it. A reason must fit in a close frame: 120 bytes.
-    pub(crate) async fn verify(&self, token: &str) -> Result<Grant, String> {
+    pub(crate) async fn verify(&self, token: &str, now_ms: u64) -> Result<Grant, String> {
         let (key, claims) = self.keys.verify(token).await?;
-        self.grant(key, &claims, crate::os::clock::wall_ms())
+        self.grant(key, &claims, now_ms)
     }
 
     /// Returns once the key that verified a grant has been removed.
@@ -166,9 +188,11 @@ impl Verifier {
         let audiences = claims.audiences();
         match &self.options.sync_audience {
             Some(accepted) if accepted.split(',').any(|name| audiences.iter().any(|it| it == name)) => Ok(()),
-            Some(_) if audiences.is_empty() => {
-                Err("the token names no audience, and --sync-audience needs one".to_owned())
-            }
+            Some(accepted) if audiences.is_empty() => match claims.client_id.as_str().or(claims.azp.as_str()) {
+                Some(app) if accepted.split(',').any(|name| name == app) => Ok(()),
+                Some(app) => Err(format!("the token's client_id or azp is not that of --sync-audience: {app}")),
+                None => Err("the token names no audience, and --sync-audience needs one".to_owned()),
+            },
             Some(_) => Err(format!("the token's audience is not that of --sync-audience: {}", audiences.join(","))),
             // A provider signs the tokens of all its apps with the same keys.
             None if key.is_public() && !audiences.is_empty() => {

@@ -23,8 +23,8 @@ pub struct SyncOptions {
     /// password is set.
     #[arg(long, value_name = "FILE|URL")]
     pub sync_keys: Option<PathBuf>,
-    /// Accept only tokens whose aud is one of these names, separated by commas. Without it, a token of a public key must
-    /// name no audience.
+    /// Accept only tokens whose aud is one of these names, separated by commas. If a token has no aud, its
+    /// client_id or else its azp counts. Without this flag, a token of a public key must name no audience.
     #[arg(long, value_name = "NAMES", requires = "sync_keys", value_parser = list)]
     pub sync_audience: Option<String>,
     /// Accept only tokens with exactly this iss.

@@ -179,6 +179,13 @@ fn register_devices(registry: &mut Registry, node: &Node) {
 }
 
 fn register_health(registry: &mut Registry, node: &Node) {
+    let help = "Distance of the system's clock from the cluster's time, while this node does not use it";
+    registry.register_with_unit(
+        "clock_error",
+        help,
+        Unit::Seconds,
+        ConstGauge::new(node.clock.error_ms() as f64 / 1_000.0),
+    );
     let readiness = Readiness::of(node);
     let failing_tasks = node.tasks.all().values().filter(|task| task.error.is_some()).count();
     for (name, help, value) in [

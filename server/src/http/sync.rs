@@ -73,7 +73,7 @@ fn is_origin_allowed(origin: &str, node: &Node) -> bool {
 
 async fn authorize(token: Option<&str>, from: IpAddr, node: &Node) -> Result<Grant, String> {
     if node.options.sync.sync_keys.is_some() {
-        node.sync.tokens.verify(token.ok_or("this node needs a token")?).await
+        node.sync.tokens.verify(token.ok_or("this node needs a token")?, node.clock.now_ms()).await
     } else if !from.to_canonical().is_loopback() {
         Err("without --sync-keys, this node syncs only with devices on its own machine".to_owned())
     } else if !node.acl.is_open() {

@@ -1,13 +1,15 @@
 //! The time that a worker gives its core. One monotonic reading yields both clocks.
 
 use std::cell::Cell;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use replica::Now;
 
-use crate::os::clock;
+use crate::peer::clock::Clock;
 
 pub(crate) struct WorkerClock {
+    clock: Arc<Clock>,
     /// The zero of the core's monotonic clock.
     pub(crate) started_at: Instant,
     /// When the wall clock was last read, and its reading.
@@ -17,13 +19,19 @@ pub(crate) struct WorkerClock {
 }
 
 impl WorkerClock {
-    pub(crate) fn new() -> Self {
-        Self { started_at: Instant::now(), wall: Cell::new((Instant::now(), clock::wall())), last_now: Cell::new(None) }
+    pub(crate) fn new(clock: Arc<Clock>) -> Self {
+        Self {
+            started_at: Instant::now(),
+            wall: Cell::new((Instant::now(), clock.now())),
+            last_now: Cell::new(None),
+            clock,
+        }
     }
 
     /// Reads the wall clock again, which may have been set.
     pub(crate) fn refresh(&self) {
-        self.wall.set((Instant::now(), clock::wall()));
+        self.wall.set((Instant::now(), self.clock.now()));
+        self.last_now.set(None);
     }
 
     #[inline]

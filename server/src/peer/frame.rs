@@ -22,6 +22,7 @@ use crate::clients::feed_watches::FeedNews;
 use crate::clients::pubsub::Topic;
 use crate::clients::rooms::News;
 use crate::peer::SILENCE_TIMEOUT;
+use crate::peer::clock::ClockNews;
 use crate::peer::fault::Faults;
 use crate::peer::sequence::Sequence;
 
@@ -62,6 +63,8 @@ pub enum PeerFrame {
     Room(News),
     /// News of a change feed that has readers. It needs `Capabilities::FEEDS`.
     Feed(FeedNews),
+    /// A comparison of wall clocks. It needs `Capabilities::WALL_CLOCKS`.
+    Clock(ClockNews),
 }
 
 /// The most messages in one frame.

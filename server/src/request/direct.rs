@@ -64,7 +64,7 @@ impl WorkerContext {
             node: Arc::clone(node),
             shards,
             locate: Arc::new(move |name| shared.slots.partition_of_stored(name)),
-            clock: WorkerClock::new(),
+            clock: WorkerClock::new(Arc::clone(&node.clock)),
             has_pending_wal: vec![Cell::new(false); node.workers()].into(),
         }
     }

@@ -200,14 +200,15 @@ pub(super) async fn dial(address: SocketAddr, node: &Node, lane: Lane) -> Result
         };
         let mut out = [MAGIC.as_slice(), &[FORMAT]].concat();
         out.extend(encode(&hello));
+        let asked_ms = node.clock.monotonic_ms();
         stream.write_all(&out).await?;
         stream.flush().await?;
         let result = read_handshake(&mut stream).await;
         let (reply, more) = result.map_err(|why| explain_handshake_error(why, tls.is_some()))?;
-        Ok::<_, std::io::Error>((stream, reply, more))
+        Ok::<_, std::io::Error>((stream, reply, more, asked_ms))
     };
     let result = timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
-    let (stream, reply, more) = result.map_err(|why| Error::Join(address, why))?;
+    let (stream, reply, more, asked_ms) = result.map_err(|why| Error::Join(address, why))?;
     let Welcome { versions, capabilities, cluster: theirs, node: other } = match reply {
         Reply::Welcome(welcome) => welcome,
         Reply::Refused(why) => return Err(Error::Refused(address, why)),
@@ -222,7 +223,11 @@ pub(super) async fn dial(address: SocketAddr, node: &Node, lane: Lane) -> Result
     // A node that does not number frames sends no salt.
     let (salt, rest) = postcard::take_from_bytes(&more).unwrap_or_default();
     let sequence = Sequence::new(salt, capabilities);
-    let peer_address = postcard::from_bytes(rest).unwrap_or_default();
+    let (peer_address, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+    // A node that starts with a wrong clock must know that before it serves.
+    if let Ok(reading) = postcard::from_bytes(rest) {
+        node.clock.hear(other, asked_ms, reading);
+    }
     Ok(DialledNode { stream, node: other, is_member: theirs.0.is_some(), capabilities, sequence, peer_address })
 }
 

@@ -139,7 +139,7 @@ async fn handshake(stream: TcpStream, node: &Node) -> std::io::Result<Option<Acc
     };
     let salt = uuid::Uuid::new_v4().as_u64_pair().1;
     // A joining node checks that it can reach this address.
-    stream.write_all(&encode(&(&reply, salt, Some(node.peer_address())))).await?;
+    stream.write_all(&encode(&(&reply, salt, Some(node.peer_address()), node.clock.reading()))).await?;
     stream.flush().await?;
     if let Reply::Refused(why) | Reply::InUse(why) = reply {
         // The connection closes whether or not the refusal arrives.
@@ -309,6 +309,7 @@ fn handle_frame(node: &Arc<Node>, from: NodeId, frame: PeerFrame) -> std::io::Re
         PeerFrame::Publish(topic, channel, payload) => {
             node.pubsub.publish(topic, &channel, &payload);
         }
+        PeerFrame::Clock(news) => node.handle_clock_news(from, &news),
         PeerFrame::Feed(news) => node.handle_feed_news(from, news),
         PeerFrame::Room(update) => node.handle_room_update(from, update),
         PeerFrame::Faults(..) | PeerFrame::Core(_) | PeerFrame::Turn | PeerFrame::Compressed | PeerFrame::Quiet => {}

@@ -75,7 +75,7 @@ impl Node {
         let name = options.name.as_deref().map(check_label).transpose();
         let name = name.map_err(|why| Error::Setting("--name".to_owned(), why))?;
         let acl = Acl::new(&options)?;
-        let tokens = Verifier::new(&options.sync)?;
+        let tokens = Verifier::new(&options.sync, (!options.is_in_memory()).then_some(&options.data))?;
         let lock = if options.is_in_memory() { None } else { Some(identity::lock(&options.data)?) };
         // The ports come before the records, so that a wrong address fails at once and changes nothing.
         let (mut sockets, certificates) = Sockets::bind(&options)?;
@@ -135,6 +135,7 @@ impl Node {
             stop: Default::default(),
             drain: Default::default(),
             tasks: Default::default(),
+            clock: Default::default(),
             membership,
             peers,
             certificates,

@@ -58,6 +58,7 @@ impl Task {
 pub(super) fn start_on_worker(node: &Arc<Node>) {
     spawn_local(cluster::send_heartbeats(Task::new("heartbeat", node)));
     spawn_local(cluster::announce_partitions(Task::new("announce-partitions", node)));
+    spawn_local(cluster::compare_clocks(Task::new("clocks", node)));
     spawn_local(storage::evict(Task::new("eviction", node)));
     spawn_local(cluster::renew_rooms(Task::new("devices", node)));
     if node.certificates.has_files() {

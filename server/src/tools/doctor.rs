@@ -103,6 +103,7 @@ pub fn doctor(options: &DoctorOptions) -> Result<(), Error> {
     for report in &reports {
         check_listeners(report, &mut findings);
         check_damage(report, &mut findings);
+        check_tasks(report, &mut findings);
         check_ack_durability(report, &mut findings);
     }
     let remote: Vec<&str> =
@@ -382,5 +383,21 @@ fn check_ack_durability(report: &NodeReport, findings: &mut Findings) {
             "{name} acknowledges writes before they are on disk (--durability {other}): a power failure loses the \
              latest ones"
         )),
+    }
+}
+
+/// Reports the member's failing background tasks, such as the fetch of the keys for tokens.
+fn check_tasks(report: &NodeReport, findings: &mut Findings) {
+    // The user may lack the command, and an unreachable member is reported elsewhere.
+    let Ok(status) =
+        Client::connect_with(&report.address, REPLY_TIMEOUT).and_then(|mut client| client.call_line("DOT.STATUS"))
+    else {
+        return;
+    };
+    for task in items_in(&status, "tasks") {
+        let error = field(task, "error");
+        if !error.is_empty() {
+            findings.warn(format!("the task {} of {} reports: {error}", field(task, "task"), report.name));
+        }
     }
 }

@@ -36,6 +36,12 @@ pub struct TokenOptions {
     /// Allow reading and writing the keys with this prefix. May be repeated.
     #[arg(long, value_name = "PREFIX", group = "grant")]
     write: Vec<String>,
+    /// Allow reading exactly this key. May be repeated.
+    #[arg(long, value_name = "KEY", group = "grant")]
+    read_key: Vec<String>,
+    /// Allow reading and writing exactly this key. May be repeated.
+    #[arg(long, value_name = "KEY", group = "grant")]
+    write_key: Vec<String>,
     /// The number of seconds after which the token expires.
     #[arg(long, default_value_t = 3_600, value_name = "SECONDS")]
     ttl: u32,
@@ -50,7 +56,12 @@ pub fn token(options: &TokenOptions) -> Result<(), Error> {
         "sub": options.user.as_deref().unwrap_or_default(),
         "exp": wall_ms() / 1_000 + u64::from(options.ttl),
     });
-    claims[&options.sync_claim] = json!(Prefixes { read: options.read.clone(), write: options.write.clone() });
+    claims[&options.sync_claim] = json!(Prefixes {
+        read: options.read.clone(),
+        write: options.write.clone(),
+        read_keys: options.read_key.clone(),
+        write_keys: options.write_key.clone()
+    });
     for (name, value) in [("aud", &options.sync_audience), ("iss", &options.sync_issuer)] {
         value.iter().for_each(|value| claims[name] = json!(value));
     }

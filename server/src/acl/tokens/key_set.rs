@@ -1,7 +1,7 @@
 //! The current keys that verify tokens: from a file, or fetched from the URL of a JWK set and kept until the next fetch.
 
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,12 +13,14 @@ use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 use crate::acl::tokens::key::{Key, check_secret};
 use crate::error::Error;
-use crate::os::files::read_text;
+use crate::os::files::{read_text, replace_durably};
 
 /// The time limit of a fetch. A token with an unknown key waits this long for one.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The largest JWK set that is fetched.
 const MAX_FETCH_BYTES: u64 = 1024 * 1024;
+/// The file in the data directory with the last fetch: its URL on a line, and then its body.
+const SAVED_KEYS: &str = "fetched-sync-keys";
 
 pub(super) fn invalid_source(path: &Path, why: impl std::fmt::Display) -> Error {
     Error::Setting(path.display().to_string(), why.to_string())
@@ -69,8 +71,8 @@ fn parse_url(text: &[u8]) -> Result<Uri, String> {
     }
 }
 
-/// Fetches a JWK set, and returns its public keys. A published secret is not safe.
-fn fetch(url: &Uri) -> Result<Vec<Key>, String> {
+/// Fetches a JWK set.
+fn fetch(url: &Uri) -> Result<Vec<u8>, String> {
     let authorities = rustls_native_certs::load_native_certs().certs;
     let roots = authorities.iter().map(|der| Certificate::from_der(der).to_owned());
     let tls = TlsConfig::builder()
@@ -81,8 +83,12 @@ fn fetch(url: &Uri) -> Result<Vec<Key>, String> {
     // Without TLS, a request must not leave this machine.
     config = if is_secure { config.https_only(true) } else { config.max_redirects(0).proxy(None) };
     let mut response = config.build().new_agent().get(url).call().map_err(|why| why.to_string())?;
-    let json = response.body_mut().with_config().limit(MAX_FETCH_BYTES).read_to_vec().map_err(|why| why.to_string())?;
-    Ok(Key::all_in(&json)?.into_iter().filter(Key::is_public).collect())
+    response.body_mut().with_config().limit(MAX_FETCH_BYTES).read_to_vec().map_err(|why| why.to_string())
+}
+
+/// Returns the public keys of a JWK set. A published secret is not safe.
+fn public_keys(json: &[u8]) -> Result<Vec<Key>, String> {
+    Ok(Key::all_in(json)?.into_iter().filter(Key::is_public).collect())
 }
 
 #[derive(Default)]
@@ -119,13 +125,14 @@ impl State {
 #[derive(Default)]
 pub(crate) struct KeySet {
     state: watch::Sender<State>,
+    saved_path: Option<PathBuf>,
     /// Notified when the keys should be fetched ahead of time.
     pub(crate) refresh_requested: Notify,
 }
 
 impl KeySet {
-    pub(super) fn open(path: Option<&Path>) -> Result<Self, Error> {
-        let set = Self::default();
+    pub(super) fn open(path: Option<&Path>, directory: Option<&Path>) -> Result<Self, Error> {
+        let set = Self { saved_path: directory.map(|it| it.join(SAVED_KEYS)), ..Self::default() };
         let Some(path) = path else { return Ok(set) };
         set.load(path)?;
         if !set.has_url() && set.state.borrow().keys.is_empty() {
@@ -139,13 +146,32 @@ impl KeySet {
         let (keys, url) = match Source::read(path)? {
             Source::Secret(secret) => (vec![Key::of_secret(&secret).map_err(|why| invalid_source(path, why))?], None),
             Source::Keys(keys) => (keys, None),
-            Source::Url(url) => (Vec::new(), Some(url)),
+            Source::Url(url) => (self.saved(&url).unwrap_or_default(), Some(url)),
         };
         if url.is_none() || url != self.state.borrow().url {
             self.state.send_replace(State { keys, url, is_unreachable: false });
         }
         self.refresh_requested.notify_one();
         Ok(())
+    }
+
+    /// Returns the keys that were last fetched from a URL, so that a node can start while its provider is down.
+    fn saved(&self, url: &Uri) -> Option<Vec<Key>> {
+        let saved = std::fs::read(self.saved_path.as_ref()?).ok()?;
+        public_keys(saved.strip_prefix(format!("{url}\n").as_bytes())?).ok()
+    }
+
+    fn save(&self, url: &Uri, json: &[u8]) {
+        let Some(path) = &self.saved_path else { return };
+        let contents = [format!("{url}\n").as_bytes(), json].concat();
+        if std::fs::read(path).is_ok_and(|saved| saved == contents) {
+            return;
+        }
+        if let Err(why) = replace_durably(path, &contents) {
+            tracing::warn!("cannot save the sync keys in {}: {why}", path.display());
+            // The old file may have a key that has been revoked.
+            let _ = std::fs::remove_file(path);
+        }
     }
 
     pub(crate) fn has_url(&self) -> bool {
@@ -155,7 +181,7 @@ impl KeySet {
     /// Fetches the keys, if they come from a URL. It blocks. After a failure the current keys stay.
     pub(crate) fn refresh(&self) -> Result<(), String> {
         let Some(url) = self.state.borrow().url.clone() else { return Ok(()) };
-        let fetched = fetch(&url);
+        let fetched = fetch(&url).and_then(|json| public_keys(&json).inspect(|_| self.save(&url, &json)));
         let outcome = match &fetched {
             Ok(keys) if keys.is_empty() => Err(format!("{url} has no public key for signatures of a known type")),
             Ok(_) => Ok(()),

@@ -21,14 +21,44 @@ pub(super) struct Rules {
 /// Returns the character after the subject of a rule, if it has a subject.
 fn separator_of(rule: &str) -> Result<Option<char>, String> {
     let Some((_, tail)) = rule.split_once(SUBJECT) else {
-        let has_placeholder = rule.contains('{');
-        return if has_placeholder { Err(format!("the only placeholder is {SUBJECT}")) } else { Ok(None) };
+        return check_hash_tags(rule).map(|()| None);
     };
     match tail.chars().next() {
         _ if tail.contains(SUBJECT) => Err(format!("it has {SUBJECT} twice")),
         Some(separator) if separator.is_ascii_punctuation() && separator != '%' => Ok(Some(separator)),
         _ => Err(format!("a separator such as : must follow {SUBJECT}, or the user ann would reach the keys of anna")),
     }
+}
+
+/// Refuses braces that look like a placeholder. As a hash tag they would give all users the same keys.
+fn check_hash_tags(rule: &str) -> Result<(), String> {
+    const CLAIMS: [&str; 15] = [
+        "",
+        "sub",
+        "subject",
+        "user",
+        "username",
+        "preferredusername",
+        "name",
+        "email",
+        "u",
+        "o",
+        "tenant",
+        "org",
+        "account",
+        "client",
+        "iss",
+    ];
+    for after in rule.split('{').skip(1) {
+        let tag = after.split('}').next().unwrap_or_default();
+        let letters = tag.to_lowercase().replace(|it: char| !it.is_alphanumeric(), "");
+        if CLAIMS.contains(&letters.strip_suffix("id").unwrap_or(&letters)) {
+            return Err(format!(
+                "the only placeholder is {SUBJECT}; if {{{tag}}} is a hash tag that all users share, name it unlike a claim"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the text of a rule before its subject.
@@ -39,7 +69,7 @@ fn head_of(rule: &str) -> &str {
 impl Rules {
     pub(super) fn new(options: &SyncOptions) -> Result<Self, Error> {
         let list = |rules: &Option<String>| rules.iter().flat_map(|it| it.split(',')).map(str::to_owned).collect();
-        Self::of(Prefixes { read: list(&options.sync_read), write: list(&options.sync_write) })
+        Self::of(Prefixes { read: list(&options.sync_read), write: list(&options.sync_write), ..Prefixes::default() })
     }
 
     fn of(templates: Prefixes) -> Result<Self, Error> {
@@ -91,7 +121,7 @@ mod tests {
 
     fn rules(write: &[&str]) -> Result<Rules, String> {
         let write = write.iter().map(ToString::to_string).collect();
-        Rules::of(Prefixes { read: Vec::new(), write }).map_err(|why| why.to_string())
+        Rules::of(Prefixes { write, ..Prefixes::default() }).map_err(|why| why.to_string())
     }
 
     fn granted(rules: &Rules, subject: &str) -> Vec<String> {
@@ -123,11 +153,13 @@ mod tests {
             (&["user:{sub}x"], "must follow"),
             (&["{sub}:{sub}:"], "twice"),
             (&["user:{email}:"], "only placeholder"),
+            (&["user:{ SUB }:"], "only placeholder"),
+            (&["user:{user_id}:"], "only placeholder"),
             (&["user:{sub}:", "{sub}:"], "fitting name"),
             (&["user:{sub}:", "user:public:"], "fitting name"),
         ] {
             assert!(rules(list).is_err_and(|why| why.contains(cause)), "{list:?}");
         }
-        assert!(rules(&["user:{sub}:", "user:", "news:"]).is_ok());
+        assert!(rules(&["user:{sub}:", "user:", "news:", "news:{all}:"]).is_ok());
     }
 }

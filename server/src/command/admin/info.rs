@@ -120,7 +120,7 @@ fn server(node: &Node) -> Lines {
         ("process_id", std::process::id().to_string()),
         ("run_id", node.id.to_string()),
         ("tcp_port", node.options.listen.port().to_string()),
-        ("server_time_usec", crate::os::clock::wall().as_micros().to_string()),
+        ("server_time_usec", node.clock.now().as_micros().to_string()),
         ("uptime_in_seconds", uptime_s.to_string()),
         ("uptime_in_days", (uptime_s / 86_400).to_string()),
     ]

@@ -66,8 +66,8 @@ pub(crate) static COMMANDS: &[Command] = &[
     on_connection("SHUTDOWN", -1, &["admin", "noscript"], NO_KEYS, GROUP, "Shuts this node down.", shutdown),
 ];
 
-fn time(_: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
-    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+fn time(_: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
+    let now = node.clock.now();
     Reply::array([now.as_secs().to_string(), now.subsec_micros().to_string()]).into()
 }
 

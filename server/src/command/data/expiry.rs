@@ -217,9 +217,10 @@ fn pexpiretime(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Ste
 }
 
 fn read_ttl(arguments: &Arguments<'_>, via: Via<'_>, node: &Node, convert: fn(u64, u64) -> u64) -> Step {
+    let clock = Arc::clone(&node.clock);
     read(via, node, arguments.get(1), Read::Summary, move |found: Found| match (found.kind, found.deadline_ms) {
         (None, _) => Reply::Integer(-2),
         (Some(_), None) => Reply::Integer(-1),
-        (Some(_), Some(at_ms)) => Reply::Integer(convert(at_ms, crate::os::clock::wall_ms()) as i64),
+        (Some(_), Some(at_ms)) => Reply::Integer(convert(at_ms, clock.now_ms()) as i64),
     })
 }

@@ -136,6 +136,7 @@ fn health(node: &Node, own: &Partitions, (silent, behind): (usize, usize)) -> St
                 "fair: {absent}: this zone serves its local requests, and those that need a majority of all owners fail"
             )
         }
+        () if let Some(problem) = node.clock_problem() => format!("fair: {problem}"),
         () if silent > 0 => {
             format!("fair: {absent}, but a majority of every partition's owners does")
         }

@@ -56,13 +56,16 @@ async fn send(device: &Device, handle: Handle, message: &Value) {
 /// Follows the collection until that fails.
 async fn serve(device: &Device, handle: Handle, Follow { prefix, cursor }: &Follow) -> Problem {
     let readable = device.grant.readable_within(prefix);
+    let keys = device.grant.keys_within(prefix);
     let prefix = match &readable[..] {
+        _ if !keys.is_empty() => prefix,
         [] => return ProblemKind::Forbidden.because("the token does not allow reading any key with this prefix"),
         [only] => only,
         _ => prefix,
     };
     // A cursor is good only for the keys that its token could read.
-    let grant = format!("{:08x}", crc32fast::hash(json!(readable).to_string().as_bytes()));
+    let rights = if keys.is_empty() { json!(readable) } else { json!([readable, keys]) };
+    let grant = format!("{:08x}", crc32fast::hash(rights.to_string().as_bytes()));
     let mut from = cursor.as_deref().and_then(|cursor| cursor.strip_prefix(&grant)).unwrap_or("-");
     loop {
         let Err(reply) = follow(device, handle, prefix, (&grant, from)).await;

@@ -25,8 +25,8 @@ use crate::acl::tokens::Grant;
 use crate::command::limits::check_name;
 use crate::http::sync::collection::{self, OpenCollection};
 use crate::http::sync::document::{Device, Handle, OpenDocument};
+use crate::node::Node;
 use crate::node::drain::Stage;
-use crate::node::{Node, wall_ms};
 
 /// The most documents and collections that one connection may have open.
 const MAX_DOCUMENTS: usize = 1_000;
@@ -67,7 +67,7 @@ pub(super) async fn serve(stream: Box<dyn Stream>, grant: Result<Grant, String>,
     let end = match grant {
         Err(why) => Some((UNAUTHORIZED, why)),
         Ok(grant) => {
-            let valid_for = Duration::from_millis(grant.expires_ms.saturating_sub(wall_ms()));
+            let valid_for = Duration::from_millis(grant.expires_ms.saturating_sub(node.clock.now_ms()));
             let (outbox, outgoing) = channel(MAX_REQUESTS);
             let draining = node.drain.reached(Stage::Draining);
             let device = Rc::new(Device { node, grant, outbox, request_permits: Semaphore::new(MAX_REQUESTS) });

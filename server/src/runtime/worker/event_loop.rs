@@ -92,6 +92,8 @@ impl WorkerRef {
             ToWorker::Event(view @ Event::View(_)) => {
                 // A node that the view has as reachable may have come back as another release.
                 worker.update_bundle_readers();
+                // The handshake with that node may have corrected the time.
+                worker.shared.clock.refresh();
                 worker.handle(view);
             }
             ToWorker::Event(event) => worker.handle(event),

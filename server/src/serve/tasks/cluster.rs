@@ -81,3 +81,22 @@ fn record_lost_partitions(bootstrapped: impl Iterator<Item = PartitionId>, node:
     }
     Ok(())
 }
+
+/// Compares the node's clock with those of its peers.
+pub(super) async fn compare_clocks(task: Task) {
+    let mut ticks = every(Duration::from_secs(1));
+    let mut had_problem = false;
+    loop {
+        ticks.tick().await;
+        task.start_round();
+        task.node.compare_clocks();
+        let problem = task.node.clock_problem();
+        match &problem {
+            Some(problem) if !had_problem => tracing::warn!("{problem}"),
+            None if had_problem => tracing::info!("the clocks of the reachable nodes agree again"),
+            _ => {}
+        }
+        had_problem = problem.is_some();
+        task.finish_round(problem);
+    }
+}
