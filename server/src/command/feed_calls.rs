@@ -7,6 +7,7 @@ use replica::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::keyspace::feeds::short_cursor::StoredBase;
 use crate::keyspace::slots::protocol::encode;
 use crate::node::Node;
 use crate::request::call::{self, Call};
@@ -15,6 +16,10 @@ use crate::resp::Reply;
 
 /// The keys that one call looks at when a feed starts.
 const PAGE_KEYS: u32 = 1_000;
+/// The name of the value that holds a partition's base of cursors.
+const BASE: &[u8] = b"\xff\0cursors";
+/// The time after which eviction skips a partition.
+const SHRINK_TIMEOUT_MS: u32 = 500;
 
 /// A call on the feed of one partition. `feed` is the prefix of its bucket.
 #[derive(Debug, Serialize, Deserialize)]
@@ -30,6 +35,14 @@ pub(crate) enum FeedCall {
     Trim { feed: ByteString, retention_s: u64, checked: Context },
     /// Removes some entries of the feeds that have ended, and returns whether there were any.
     RemoveEnded,
+    /// As `Trim`, to make room: it waits for no replica. This and the next calls need `Capabilities::FEED_LIMITS`.
+    Shrink { feed: ByteString, age_ms: u64, checked: Context },
+    /// Estimates the size of the deletions in all feeds.
+    DeletionBytes,
+    /// Returns the partition's base of cursors, if it has this id.
+    LoadBase(u64),
+    /// Stores a base of cursors, unless the partition's last one is still in use. Returns whether it did.
+    StoreBase(StoredBase),
 }
 
 /// Returns the quorum of a read that leaves so many owners, or a majority, with all that it shows.
@@ -40,8 +53,16 @@ pub(crate) fn repairing(nodes: Option<u8>) -> Quorum {
 impl FeedCall {
     pub(crate) fn to_request(&self, partition: PartitionId) -> Request {
         let call = Call::Feed(encode(self).into()).encode();
+        // Like eviction, it must work whichever nodes are down.
+        let at_coordinator = |operation| Request {
+            quorum: Quorum { nodes: Some(1), ..Quorum::default() },
+            timeout_ms: Some(SHRINK_TIMEOUT_MS),
+            ..Request::new(partition, "", operation)
+        };
         match self {
-            Self::Read { .. } | Self::Clock => {
+            Self::Shrink { .. } => at_coordinator(Operation::Write(Write::Call(call))),
+            Self::DeletionBytes => at_coordinator(Operation::Read(Read::Call(call))),
+            Self::Read { .. } | Self::Clock | Self::LoadBase(_) => {
                 Request { quorum: repairing(None), ..Request::new(partition, "", Operation::Read(Read::Call(call))) }
             }
             _ => {
@@ -85,8 +106,31 @@ pub(super) fn execute(call: &[u8], keys: &mut Keys<'_, '_>, node: &Node) -> Done
         }
         FeedCall::RemoveEnded => {
             let feeds = node.feeds.known.borrow().clone();
-            encode(&keys.remove_ended_feed(&|prefix| feeds.get(prefix).is_some())?)
+            encode(&keys.remove_ended_feed(&|prefix| {
+                feeds.get(prefix).is_some() || (prefix == BASE && !feeds.all.is_empty())
+            })?)
+        }
+        FeedCall::Shrink { feed, age_ms, mut checked } => {
+            let before_ms = if age_ms == 0 { u64::MAX } else { keys.now_ms().saturating_sub(age_ms) };
+            let has_more = keys.shrink_feed(&feed.0, before_ms, &mut checked)?;
+            encode(&(checked, has_more))
+        }
+        FeedCall::DeletionBytes => {
+            let prefixes = node.feeds.known.borrow().prefixes();
+            encode(&prefixes.iter().map(|prefix| keys.feed_deletion_bytes(prefix)).sum::<Result<u64, _>>()?)
+        }
+        FeedCall::LoadBase(id) => encode(&stored_bases(keys)?.into_iter().find(|base| base.id == id)),
+        FeedCall::StoreBase(base) => {
+            let is_free = stored_bases(keys)?.iter().all(|old| old.kept_until_ms < keys.now_ms());
+            if is_free {
+                keys.put_feed_value(BASE, &encode(&base))?;
+            }
+            encode(&is_free)
         }
     };
     Ok(Reply::bulk(result))
+}
+
+fn stored_bases(keys: &Keys<'_, '_>) -> Result<Vec<StoredBase>, replica::StoreError> {
+    Ok(keys.feed_values(BASE)?.iter().filter_map(|value| postcard::from_bytes(value).ok()).collect())
 }

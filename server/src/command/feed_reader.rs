@@ -1,5 +1,7 @@
 //! Reads a change feed from all its partitions, for `DOT.CHANGES`, server-sent events and the collections of devices.
 
+mod bases;
+
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +15,12 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::acl::{Access, User};
 use crate::clients::feed_watches::{Heard, Stamp};
 use crate::command::feed_calls::{self, FeedCall, repairing};
+use crate::command::feed_reader::bases::Base;
 use crate::keyspace::feeds::cursor::{Cursor, Header};
+use crate::keyspace::feeds::short_cursor::ShortCursor;
 use crate::keyspace::feeds::{Feed, Feeds};
 use crate::keyspace::slots::Footprint;
-use crate::node::{Node, wall_ms};
+use crate::node::Node;
 use crate::request::error::refusal;
 use crate::resp::Reply;
 
@@ -96,6 +100,8 @@ pub(crate) struct FeedReader {
     database: Namespace,
     prefix: Vec<u8>,
     cursor: Cursor,
+    /// The base of its last short cursor.
+    base: Option<Base>,
     /// The partitions that may have changes, in the order in which they are read.
     pending: VecDeque<PartitionId>,
     /// The node's watch of the feed, and the stamp up to which its changes are pending or read.
@@ -112,18 +118,29 @@ impl FeedReader {
         node: &Arc<Node>,
     ) -> Result<Self, Reply> {
         let damaged = || Reply::error("BADCURSOR the cursor is damaged: pass it on unchanged, or start with '-'");
-        let given = (from != b"-" && from != b"$").then(|| Cursor::decode(from).ok_or_else(damaged)).transpose()?;
+        let mut base = None;
+        let given = if from == b"-" || from == b"$" {
+            None
+        } else if let Some(short) = ShortCursor::decode(from) {
+            base = Base::load(short.base, node).await?;
+            let base =
+                base.as_ref().ok_or_else(|| reset("the cursor is past the feed's retention, or has missed a flush"))?;
+            Some(short.expand(&base.cursor).ok_or_else(damaged)?)
+        } else {
+            Some(Cursor::decode(from).ok_or_else(damaged)?)
+        };
         let scope = crc32fast::hash(&[&[database.into()], prefix].concat());
         if given.as_ref().is_some_and(|cursor| cursor.header.scope != scope) {
             return Err(Reply::error("BADCURSOR the cursor belongs to another prefix or database"));
         }
         let feed = started_feed(prefix, given.as_ref().map(|cursor| cursor.header.feed_id), node).await?;
-        let header = Header { feed_id: feed.id.unwrap_or(0), scope, listed_ms: wall_ms(), ..Header::default() };
+        let header =
+            Header { feed_id: feed.id.unwrap_or(0), scope, listed_ms: node.clock.now_ms(), ..Header::default() };
         let mut cursor = given.unwrap_or(Cursor { header, ..Cursor::default() });
         cursor.header.watched.take_if(|_| !follows);
         let watch = follows.then(|| (node.watch_feed(&feed.prefix), cursor.header.watched));
         let (node, prefix, pending) = (Arc::clone(node), prefix.to_vec(), VecDeque::new());
-        let mut reader = Self { node, feed, database, prefix, cursor, pending, watch, has_failed: false };
+        let mut reader = Self { node, feed, database, prefix, cursor, base, pending, watch, has_failed: false };
         reader.check_feed()?;
         if from == b"$" {
             reader.skip_to_now().await?;
@@ -252,7 +269,7 @@ impl FeedReader {
         }
         let mut page = page.map_err(|gap| match gap {
             FeedGap::Ahead => reset("the cluster has lost writes that this cursor has seen"),
-            _ => reset("the cursor has missed a flush, or a deletion that is past the feed's retention"),
+            _ => reset("the cursor has missed a flush, or a deletion that is past the feed's retention or was trimmed to make room"),
         })?;
         // A key that has changed its slot leaves entries behind, and only its own partition knows whether it exists.
         for change in &mut page.changes {

@@ -56,9 +56,9 @@ impl ChangeStream {
         self.reader.read(self.count, |key| may_read(&self.user, key)).await
     }
 
-    fn event_with_cursor(&mut self) -> Event {
+    async fn event_with_cursor(&mut self) -> Event {
         self.sent = (self.reader.cursor(), Instant::now());
-        Event::default().id(&self.sent.0)
+        Event::default().id(self.reader.short_cursor().await)
     }
 
     /// Returns the next event, and whether the stream goes on after it.
@@ -71,7 +71,7 @@ impl ChangeStream {
                     tokio::select! {
                         biased;
                         () = sleep_until(self.sent.1 + self.reader.cursor_time()), if has_moved => {
-                            return (self.event_with_cursor(), true);
+                            return (self.event_with_cursor().await, true);
                         }
                         () = self.reader.changed() => self.read().await,
                     }
@@ -83,7 +83,7 @@ impl ChangeStream {
                     self.has_caught_up = self.reader.has_caught_up();
                     let listed = changes.iter().map(|(key, kind)| json!([json::text(key), state_of(*kind)]));
                     let data = json!({ "changes": listed.collect::<Value>(), "more": !self.has_caught_up });
-                    return (self.event_with_cursor().data(data.to_string()), true);
+                    return (self.event_with_cursor().await.data(data.to_string()), true);
                 }
                 Err(why) if is_transient(&why) && !self.has_caught_up => {}
                 Err(why) => {

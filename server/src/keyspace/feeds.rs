@@ -8,6 +8,7 @@
 //! 3. Once the feed is removed and no member declares it, one node removes its entries, and takes the id off that list.
 
 pub(crate) mod cursor;
+pub(crate) mod short_cursor;
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,7 @@
 //! Applies the cluster's [feeds](crate::keyspace::feeds) to this node, and connects their
 //! [watches](crate::clients::feed_watches) to those of the others.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use replica::{Capabilities, Decisions, NodeId, PartitionId, Undecided};
 use tokio::sync::watch;
 
 use crate::clients::feed_watches::{FeedNews, FeedWatches, Heard, Watch};
+use crate::keyspace::feeds::short_cursor::BaseName;
 use crate::keyspace::feeds::{self, Feeds, Ids};
 use crate::node::Node;
 use crate::node::mailbox::ToWorker;
@@ -26,6 +28,8 @@ pub(crate) struct NodeFeeds {
     /// Receivers are also woken by a change of the members.
     pub(crate) known: watch::Sender<Feeds>,
     pub(crate) watches: FeedWatches,
+    /// The last base of cursors that this node has stored, by the prefix of its feed.
+    pub(crate) latest_bases: tokio::sync::Mutex<HashMap<Vec<u8>, BaseName>>,
 }
 
 impl Node {

@@ -189,6 +189,11 @@ impl Node {
         self.config.max_memory.get() > 0 || self.config.max_disk.get() > 0
     }
 
+    /// Returns the lower of `maxmemory` and `maxdisk`, if either is set.
+    pub(crate) fn data_limit(&self) -> Option<u64> {
+        [self.config.max_memory.get(), self.config.max_disk.get()].into_iter().filter(|limit| *limit > 0).min()
+    }
+
     /// Returns the share of the keys that is beyond a limit, less one part in `slack` of it; 0 if none is.
     fn excess(&self, slack: u64) -> f64 {
         let beyond = |limit: u64, used: u64, of_keys: u64| match limit {
@@ -219,8 +224,13 @@ impl Node {
         is_volatile && !self.is_standalone()
     }
 
+    /// Returns whether it may remove anything to make room: keys, or the deletions in a change feed.
+    pub(crate) fn may_make_room(&self) -> bool {
+        self.config.eviction() != EvictionPolicy::Noeviction || !self.feeds.known.borrow().all.is_empty()
+    }
+
     fn can_evict(&self) -> bool {
-        self.config.eviction() != EvictionPolicy::Noeviction && !self.memory.is_eviction_stuck.load(Relaxed)
+        self.may_make_room() && !self.memory.is_eviction_stuck.load(Relaxed)
     }
 
     /// Returns whether commands that add data must wait for eviction.

@@ -4,6 +4,8 @@
 //! evicts only what frees its own memory, whichever nodes it can reach. Records that clients no longer see, such as expired
 //! keys that wait for an unreachable owner, go first. Each removal replicates.
 
+mod feeds;
+
 use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
@@ -14,6 +16,8 @@ use crate::command::eviction;
 use crate::config::EvictionPolicy;
 use crate::node::Node;
 use crate::node::mailbox::{ToWorker, worker_of};
+
+pub(super) use feeds::FeedShrinker;
 
 /// The most keys that a round evicts, and how many it samples for each.
 const ROUND_KEYS: usize = 512;
@@ -28,10 +32,13 @@ const MIN_LARGE_SAMPLES: usize = 5;
 const PARTITIONS_AT_ONCE: usize = 32;
 
 /// Evicts until the node is below its limits, or nothing more can be evicted. Returns whether it is below them.
-pub(super) async fn make_room(node: &Node) -> bool {
+pub(super) async fn make_room(node: &Node, feeds: &mut FeedShrinker) -> bool {
     let mut has_evicted = true;
-    while has_evicted && node.share_to_evict() > 0.0 && node.config.eviction() != EvictionPolicy::Noeviction {
-        has_evicted = evict_round(node).await;
+    while has_evicted && node.share_to_evict() > 0.0 && node.may_make_room() {
+        has_evicted = feeds.shrink_if_large(node).await;
+        if !has_evicted && node.config.eviction() != EvictionPolicy::Noeviction {
+            has_evicted = evict_round(node).await || feeds.remove_all_deletions(node).await;
+        }
         node.memory.is_eviction_stuck.store(!has_evicted && node.is_over_limit(), Ordering::Relaxed);
         node.memory.eviction_done.notify_waiters();
     }

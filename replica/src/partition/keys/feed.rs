@@ -22,6 +22,10 @@ type VisitEntry<'v> = dyn FnMut(Dot, &[u8]) -> Result<bool, StoreError> + 'v;
 /// One call looks at no more entries than this, and at no more bytes of their names.
 const MAX_ENTRIES: usize = 2_048;
 const MAX_NAME_BYTES: usize = 512 * 1024;
+/// The size of an entry and its index record besides their names, and the number of names that an estimate looks at.
+const ENTRY_BYTES: u64 = 150;
+const SAMPLED_ENTRIES: usize = 8;
+const VALUE_NOTE: &[u8] = b"value";
 
 /// The progress of a reader in the feed of one partition. It means the same on every replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -156,6 +160,77 @@ impl Keys<'_, '_> {
     /// # Errors
     /// As [`Keys::write`].
     pub fn trim_feed(&mut self, prefix: &[u8], before_ms: u64, checked: &mut Context) -> Result<bool, Failure> {
+        self.remove_deletions(prefix, before_ms, checked, Self::is_settled)
+    }
+
+    /// As [`Self::trim_feed`], without waiting for the other replicas. A reader that has missed an entry gets [`FeedGap::Trimmed`].
+    ///
+    /// # Errors
+    /// As [`Keys::write`].
+    pub fn shrink_feed(&mut self, prefix: &[u8], before_ms: u64, checked: &mut Context) -> Result<bool, Failure> {
+        self.remove_deletions(prefix, before_ms, checked, |_, _| true)
+    }
+
+    /// Estimates the size of the entries of deleted keys in a feed. It takes every key here for one of the feed. O(1).
+    ///
+    /// # Errors
+    /// As [`Keys::read`].
+    pub fn feed_deletion_bytes(&self, prefix: &[u8]) -> Result<u64, StoreError> {
+        let hidden_key = feed::key_of(prefix);
+        let partition = self.partitions.current();
+        let summary = partition.read_metered(
+            self.txn,
+            &hidden_key,
+            &Read::Summary,
+            &MemoryMeter::new(usize::MAX),
+            self.now_ms(),
+        )?;
+        // One note is the floor.
+        let deletions = summary.counts.of(CellKind::Note).saturating_sub(partition.live_keys() + 1);
+        if deletions == 0 {
+            return Ok(0);
+        }
+        let mut sizes = Vec::new();
+        partition.walk(self.txn, &hidden_key, CellKind::Note, Start::First, &mut |name, _| {
+            sizes.push(ENTRY_BYTES + 2 * name.len() as u64);
+            if sizes.len() < SAMPLED_ENTRIES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        Ok(deletions * sizes.iter().sum::<u64>() / sizes.len().max(1) as u64)
+    }
+
+    /// Returns the values that [`Self::put_feed_value`] has stored under a name. Concurrent writes leave several.
+    ///
+    /// # Errors
+    /// As [`Keys::read`].
+    pub fn feed_values(&self, name: &[u8]) -> Result<Vec<Vec<u8>>, StoreError> {
+        let mut values = Vec::new();
+        for (_, entry) in self.entry(&feed::key_of(name), VALUE_NOTE)?.iter() {
+            if let crdt::Content::Value { bytes, .. } = &entry.content {
+                values.push(bytes.to_vec());
+            }
+        }
+        Ok(values)
+    }
+
+    /// Stores a value that no client sees, for the readers of feeds. Its name must be the prefix of no feed, and
+    /// [`Self::remove_ended_feed`] treats it as one.
+    ///
+    /// # Errors
+    /// As [`Keys::write`].
+    pub fn put_feed_value(&mut self, name: &[u8], value: &[u8]) -> Result<(), Failure> {
+        let write = Write::Put(CellKind::Note, vec![(VALUE_NOTE.into(), value.into())]);
+        let mut own = self.begin_write()?;
+        self.partitions.current_mut().write_any_key(self.txn, &feed::key_of(name), &write, &mut own)?;
+        self.end_write(own)
+    }
+
+    fn remove_deletions(
+        &mut self,
+        prefix: &[u8],
+        before_ms: u64,
+        checked: &mut Context,
+        may_go: fn(&Self, &Dot) -> bool,
+    ) -> Result<bool, Failure> {
         let hidden_key = feed::key_of(prefix);
         let (mut room, mut names, mut floor) = (Room::default(), Vec::new(), Context::new());
         for (first, last) in self.clock().minus(checked).stretches() {
@@ -163,7 +238,7 @@ impl Keys<'_, '_> {
             let stopped_at = self.visit_entries(&hidden_key, (first, last), &mut room, &mut |dot, key| {
                 let entry = self.entry(&hidden_key, key)?;
                 let is_old =
-                    |dot: &Dot| entry.get(dot).is_none_or(|it| it.at.millis() < before_ms && self.is_settled(dot));
+                    |dot: &Dot| entry.get(dot).is_none_or(|it| it.at.millis() < before_ms && may_go(self, dot));
                 if !is_old(&dot) {
                     recent = Some(dot);
                 } else if entry.dots().all(is_old) && self.kind_here(key)?.is_none() {

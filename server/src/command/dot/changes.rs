@@ -91,5 +91,5 @@ async fn read(query: &Query, node: &Arc<Node>) -> Result<Reply, Reply> {
     };
     let changes =
         changes.into_iter().map(|(key, kind)| Reply::Array(vec![Reply::bulk(key), Reply::bulk(state_of(kind))]));
-    Ok(Reply::Array(vec![Reply::bulk(reader.cursor()), Reply::Array(changes.collect())]))
+    Ok(Reply::Array(vec![Reply::bulk(reader.short_cursor().await), Reply::Array(changes.collect())]))
 }

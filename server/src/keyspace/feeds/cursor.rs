@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 /// The first character, which names the format.
 const FORMAT: char = 'c';
-/// The limit on a cursor, and on its contents.
-const MAX_BYTES: usize = 1024 * 1024;
+/// The limit on a client's cursor, and on its contents.
+pub(super) const MAX_BYTES: usize = 1024 * 1024;
 
 /// The parts of a cursor that do not belong to a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,19 +69,16 @@ impl Cursor {
             (distance, position.has_listed, pack(&position.seen, &mut actors), pack(&position.target, &mut actors))
         };
         let partitions: Vec<Packed> = self.positions.iter().map(packed).collect();
-        // Writing into memory does not fail for such types.
-        let contents = postcard::to_allocvec(&(self.header, actors, partitions)).unwrap_or_default();
-        let compressed = miniz_oxide::deflate::compress_to_vec(&contents, 3);
-        let checksum = crc32fast::hash(&compressed).to_le_bytes();
-        format!("{FORMAT}{}", URL_SAFE_NO_PAD.encode([&checksum, &compressed[..]].concat()))
+        seal(FORMAT, &(self.header, actors, partitions))
     }
 
     pub(crate) fn decode(text: &[u8]) -> Option<Self> {
-        let text = text.strip_prefix(&[FORMAT as u8]).filter(|text| text.len() <= MAX_BYTES)?;
-        let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
-        let (checksum, compressed) = bytes.split_first_chunk()?;
-        (crc32fast::hash(compressed).to_le_bytes() == *checksum).then_some(())?;
-        Self::from_contents(&miniz_oxide::inflate::decompress_to_vec_with_limit(compressed, MAX_BYTES).ok()?)
+        Self::from_contents(&unseal(FORMAT, text, MAX_BYTES)?)
+    }
+
+    /// Decodes a cursor that a node has stored, which may have any size.
+    pub(crate) fn decode_stored(text: &str) -> Option<Self> {
+        Self::from_contents(&unseal(FORMAT, text.as_bytes(), usize::MAX)?)
     }
 
     fn from_contents(contents: &[u8]) -> Option<Self> {
@@ -97,6 +94,25 @@ impl Cursor {
         }
         Some(Self { header, positions })
     }
+}
+
+/// Returns the text of a cursor with these contents.
+pub(super) fn seal(format: char, contents: &impl Serialize) -> String {
+    // Writing into memory does not fail for such types.
+    let contents = postcard::to_allocvec(contents).unwrap_or_default();
+    let compressed = miniz_oxide::deflate::compress_to_vec(&contents, 3);
+    let checksum = crc32fast::hash(&compressed).to_le_bytes();
+    format!("{format}{}", URL_SAFE_NO_PAD.encode([&checksum, &compressed[..]].concat()))
+}
+
+pub(super) fn unseal(format: char, text: &[u8], limit_bytes: usize) -> Option<Vec<u8>> {
+    let text = text.strip_prefix(&[format as u8]).filter(|text| text.len() <= limit_bytes)?;
+    let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+    let (checksum, compressed) = bytes.split_first_chunk()?;
+    if crc32fast::hash(compressed).to_le_bytes() != *checksum {
+        return None;
+    }
+    miniz_oxide::inflate::decompress_to_vec_with_limit(compressed, limit_bytes).ok()
 }
 
 #[cfg(test)]

@@ -7,7 +7,6 @@ use replica::Settings;
 use tokio::time::sleep;
 
 use super::Task;
-use crate::config::EvictionPolicy;
 use crate::node::Node;
 use crate::serve::{eviction, recovery};
 use crate::storage::compaction::{Policy, Usage};
@@ -22,18 +21,19 @@ const PROGRESS_LOG_TIME: Duration = Duration::from_secs(2);
 
 /// Evicts keys while the node is over `maxmemory` or `maxdisk`.
 pub(super) async fn evict(task: Task) {
+    let mut feeds = eviction::FeedShrinker::default();
     let node = &task.node;
     loop {
         if node.memory.is_eviction_stuck.load(Ordering::Relaxed) {
             sleep(EVICTION_RETRY_TIME).await;
         }
-        while !node.is_over_limit() || node.config.eviction() == EvictionPolicy::Noeviction {
+        while !node.is_over_limit() || !node.may_make_room() {
             node.memory.is_eviction_stuck.store(false, Ordering::Relaxed);
             node.memory.eviction_done.notify_waiters();
             node.memory.eviction_needed.notified().await;
         }
         task.start_round();
-        let is_stuck = !eviction::make_room(node).await;
+        let is_stuck = !eviction::make_room(node, &mut feeds).await;
         task.finish_round(is_stuck.then(|| "the node is over its limit, and no key can be evicted".to_owned()));
     }
 }
