@@ -2,6 +2,7 @@
 
 pub mod admission;
 pub mod blocked;
+pub(crate) mod devices;
 pub(crate) mod feed_watches;
 pub mod monitors;
 pub mod notifications;

@@ -33,7 +33,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::LocalSet;
 use tokio::time::timeout;
 use tokio_io_timeout::TimeoutStream;
@@ -103,11 +103,28 @@ fn router(app: App) -> Router {
         .with_state(app)
 }
 
+/// Returns the routes of `--sync-listen`. None of them knows the node's users, or trusts the address of its client.
+fn router_for_devices(app: App) -> Router {
+    Router::new()
+        .route(sync::PATH, get(sync::upgrade))
+        .route("/health", get(operations::health))
+        .route("/ready", get(operations::ready))
+        .fallback(problem::only_for_devices)
+        .with_state(app)
+}
+
+/// A connection, which counts for its listener until this is dropped.
+struct Accepted {
+    from: SocketAddr,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
 /// A listening socket.
 pub(crate) struct Listener<L> {
     pub(crate) listener: L,
     /// Whether its connections use TLS.
     pub(crate) uses_tls: bool,
+    pub(crate) is_for_devices: bool,
 }
 
 /// Serves the listeners, if there are any, on a dedicated thread, so that large requests do not block a worker.
@@ -123,8 +140,8 @@ pub(crate) fn start(
         return Ok(ready);
     }
     let runtime = Builder::new_current_thread().enable_all().build().map_err(Error::Thread)?;
-    let to_async = |Listener { listener, uses_tls }| {
-        TcpListener::from_std(listener).map(|listener| Listener { listener, uses_tls })
+    let to_async = |Listener { listener, uses_tls, is_for_devices }| {
+        TcpListener::from_std(listener).map(|listener| Listener { listener, uses_tls, is_for_devices })
     };
     let listeners = runtime.block_on(async { listeners.into_iter().map(to_async).collect::<Result<Vec<_>, _>>() });
     let listeners = listeners.map_err(Error::Thread)?;
@@ -133,7 +150,7 @@ pub(crate) fn start(
         LocalSet::new().block_on(&runtime, async move {
             let commands = Commands::start(&node);
             let limit = ConcurrencyLimit::default();
-            let router = router(App { node: Arc::clone(&node), commands, limit: limit.clone() });
+            let app = App { node: Arc::clone(&node), commands, limit: limit.clone() };
             let start_up = async {
                 // If the signal never comes, the process is exiting.
                 let _ = on_ready.await;
@@ -142,9 +159,12 @@ pub(crate) fn start(
                 limit.start();
                 std::future::pending::<()>().await;
             };
-            let permits = Arc::new(Semaphore::new(file_limit::for_others(MAX_CONNECTIONS)));
-            let accepting =
-                listeners.into_iter().map(|it| serve(it, router.clone(), Arc::clone(&permits), Arc::clone(&node)));
+            let new_permits = || Arc::new(Semaphore::new(file_limit::for_others(MAX_CONNECTIONS)));
+            let permits = new_permits();
+            let accepting = listeners.into_iter().map(|it| match it.is_for_devices {
+                true => serve(it, router_for_devices(app.clone()), new_permits(), Arc::clone(&node)),
+                false => serve(it, router(app.clone()), Arc::clone(&permits), Arc::clone(&node)),
+            });
             let guard = Drain::listener_guard(&node);
             tokio::select! {
                 _ = join_all(accepting) => {}
@@ -161,7 +181,7 @@ pub(crate) fn start(
 }
 
 async fn serve(
-    Listener { listener, uses_tls }: Listener<TcpListener>,
+    Listener { listener, uses_tls, is_for_devices }: Listener<TcpListener>,
     router: Router,
     permits: Arc<Semaphore>,
     node: Arc<Node>,
@@ -169,11 +189,12 @@ async fn serve(
     loop {
         let permit = Arc::clone(&permits).acquire_owned().await;
         match listener.accept().await {
-            Ok((stream, from)) if node.is_closed_to(from.ip()) => {
+            Ok((stream, from)) if !is_for_devices && node.is_closed_to(from.ip()) => {
                 // The connection closes whether or not the write succeeds.
                 let _ = stream.into_std().and_then(|mut stream| stream.write(DENIED.as_bytes()));
             }
             Ok((stream, from)) => {
+                let accepted = Arc::new(Accepted { from, _permit: permit.ok() });
                 let router = router.clone();
                 let node = Arc::clone(&node);
                 let is_busy = permits.available_permits() < file_limit::for_others(MAX_CONNECTIONS) / 2;
@@ -181,14 +202,13 @@ async fn serve(
                 let tls = uses_tls.then(|| node.certificates.for_clients()).flatten();
                 tokio::task::spawn_local(async move {
                     match tls {
-                        None => serve_connection(stream, (from, time_limit), router, &node).await,
+                        None => serve_connection(stream, accepted, time_limit, router, &node).await,
                         Some(tls) => match timeout(TLS_TIMEOUT, tls.accept(stream)).await {
-                            Ok(Ok(stream)) => serve_connection(stream, (from, time_limit), router, &node).await,
+                            Ok(Ok(stream)) => serve_connection(stream, accepted, time_limit, router, &node).await,
                             Ok(Err(why)) => tracing::info!("the TLS handshake with {from} failed: {why}"),
                             Err(_) => tracing::info!("the TLS handshake with {from} timed out"),
                         },
                     }
-                    drop(permit);
                 });
             }
             Err(why) => {
@@ -201,10 +221,12 @@ async fn serve(
 
 async fn serve_connection(
     stream: impl Duplex + Send + 'static,
-    (from, time_limit): (SocketAddr, Duration),
+    accepted: Arc<Accepted>,
+    time_limit: Duration,
     router: Router,
     node: &Arc<Node>,
 ) {
+    let from = accepted.from;
     let guard = Drain::http_guard(node);
     let drained = node.drain.reached(Stage::Draining);
     let mut connection = http1::Builder::new();
@@ -213,7 +235,7 @@ async fn serve_connection(
     stream.set_write_timeout(Some(WRITE_TIMEOUT));
     let routes = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
-        request.extensions_mut().insert(from);
+        request.extensions_mut().insert(Arc::clone(&accepted));
         routes.call(request)
     });
     let served = connection.serve_connection(TokioIo::new(Box::pin(stream)), service).with_upgrades();

@@ -13,6 +13,7 @@ pub(crate) mod membership;
 pub(crate) mod memory;
 pub(crate) mod notify;
 pub(crate) mod publish;
+pub(crate) mod quotas;
 pub(crate) mod ready;
 pub(crate) mod rooms;
 pub(crate) mod shards;
@@ -22,10 +23,11 @@ pub(crate) mod tasks;
 pub(crate) mod worker_clock;
 pub(crate) mod zones;
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use replica::{Capabilities, Event, Failure, Keys, MergeReport, Namespace, NodeId, Procedures, ReadBudget};
@@ -35,6 +37,7 @@ use crate::acl::Acl;
 use crate::acl::tokens::Verifier;
 use crate::clients::Clients;
 use crate::clients::blocked::WaitingClients;
+use crate::clients::devices::Devices;
 use crate::clients::monitors::Monitors;
 use crate::clients::notifications::Notifications;
 use crate::clients::pause::Pause;
@@ -66,6 +69,7 @@ use crate::storage::disk::Disk;
 use crate::storage::losses::Losses;
 use crate::storage::node_file::NodeFile;
 use crate::storage::scrub::Scrubs;
+use crate::storage::uploads::Uploads;
 use crate::telemetry::devices::DeviceStats;
 use crate::telemetry::latency::Latencies;
 use crate::telemetry::slow_log::SlowLog;
@@ -234,6 +238,12 @@ pub(crate) struct DeviceSync {
     pub(crate) rooms: Rooms,
     pub(crate) tokens: Verifier,
     pub(crate) devices: DeviceStats,
+    pub(crate) connections: Devices,
+    pub(crate) uploads: Uploads,
+    /// The subjects whose documents are to be measured again.
+    pub(crate) recounts: Mutex<HashSet<String>>,
+    /// The address of `--sync-listen`.
+    pub(crate) address: Option<SocketAddr>,
 }
 
 /// A started node. It runs until the process exits.

@@ -8,3 +8,4 @@ pub mod identity;
 pub(crate) mod losses;
 pub mod node_file;
 pub(crate) mod scrub;
+pub(crate) mod uploads;

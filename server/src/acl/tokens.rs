@@ -56,6 +56,21 @@ impl Grant {
         Self { user: String::new(), expires_ms: u64::MAX, prefixes, key: None }
     }
 
+    /// Returns the name under which its quotas count, if it has a token. Tokens without a subject count by their rights.
+    pub(crate) fn quota_name(&self) -> Option<String> {
+        const MAX_NAME_BYTES: usize = 256;
+        self.key.as_ref()?;
+        let name = if self.user.is_empty() { serde_json::json!(self.prefixes).to_string() } else { self.user.clone() };
+        if name.len() <= MAX_NAME_BYTES {
+            return Some(name);
+        }
+        Some(format!(
+            "{}..{:032x}",
+            &name[..name.floor_char_boundary(MAX_NAME_BYTES)],
+            xxhash_rust::xxh3::xxh3_128(name.as_bytes())
+        ))
+    }
+
     pub(crate) fn may_write(&self, key: &[u8]) -> bool {
         self.prefixes.write.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
             || self.prefixes.write_keys.iter().any(|own| own.as_bytes() == key)

@@ -171,7 +171,7 @@ impl FeedReader {
     }
 
     /// Returns the partitions that have its keys, or had them before they changed their slot.
-    fn partitions(&self) -> BTreeSet<PartitionId> {
+    pub(crate) fn partitions(&self) -> BTreeSet<PartitionId> {
         let mut partitions = self.node.slots.known().rules().partitions_of_prefix(self.database, &self.prefix);
         partitions.extend(self.cursor.positions.keys());
         partitions

@@ -1,5 +1,6 @@
 //! The flags of JSON documents, and of the devices that sync them.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -9,6 +10,7 @@ use crate::config::MAX_VALUE_BYTES;
 use crate::config::table::{declare_flags, with_table};
 use crate::config::units::SECONDS;
 use crate::config::units::Unit::{Bytes, Count};
+use crate::net::address::resolved;
 
 /// The claim that holds a token's prefixes, unless `--sync-claim` names another.
 pub(crate) const DEFAULT_CLAIM: &str = "dotted";
@@ -43,6 +45,9 @@ pub struct SyncOptions {
     /// of this machine].
     #[arg(long, value_name = "ORIGINS", value_parser = origins)]
     pub sync_origins: Option<String>,
+    /// The address of a listener that serves only devices: /sync, /health and /ready. Point a proxy at this, and not at --http.
+    #[arg(long, value_name = "HOST:PORT", requires = "sync_keys", value_parser = resolved)]
+    pub sync_listen: Option<SocketAddr>,
 }
 });
 

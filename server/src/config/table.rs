@@ -39,7 +39,7 @@ macro_rules! with_table {
                 max_value_bytes: Bytes, "BYTES", 16 << 20, 1..=MAX_VALUE_BYTES;
                 /// The maximum length of a key, channel, consumer group or consumer name, in bytes.
                 max_key_bytes: Bytes, "BYTES", MAX_NAME_BYTES, 1..=MAX_NAME_BYTES;
-                /// Stop a script that runs longer than this many milliseconds, and roll back its writes.
+                /// Stop a script that runs longer than this many milliseconds, and roll back its writes. It also limits a JSON path.
                 lua_time_limit as script_ms: MILLISECONDS, "MS", 5_000, 1..=60_000;
                 /// Record commands that take at least this many microseconds in the slow log. -1: record none.
                 slowlog_log_slower_than as slow_micros: MICROSECONDS, "MICROSECONDS", 10_000, 0..=NEVER;
@@ -104,6 +104,17 @@ macro_rules! with_table {
                 document_horizon: SECONDS, "SECONDS", 30 * 86_400, 0..=3_650 * 86_400;
                 /// The memory for decoded documents, in bytes. The last one used always stays.
                 document_cache_bytes: Bytes, "BYTES", 256 << 20, 0..=1 << 40;
+                /// The connections that one token subject may have to this node; 0 for 1,000, and at most a quarter of
+                /// --maxclients.
+                sync_user_connections: Count, "CONNECTIONS", 0, 0..=1_000_000;
+                /// The number of stored documents that one token subject may have created.
+                sync_user_documents: Count, "DOCUMENTS", 100_000, 1..=1 << 40;
+                /// The stored bytes that one token subject may have uploaded; 0 for 1 GiB, and at most a quarter of
+                /// --maxmemory or --maxdisk.
+                sync_user_bytes: Bytes, "BYTES", 0, 0..=1 << 50;
+                /// The memory that one token subject may take on this node for each of: uploads, downloads, and open documents;
+                /// 0 for an eighth of --maxmemory-clients. It is at least twice --max-document-bytes.
+                sync_user_buffer_bytes: Bytes, "BYTES", 0, 0..=1 << 40;
             }
             $($input)*
         }

@@ -12,6 +12,7 @@ use replica::{PartitionId, View};
 
 use crate::net::tls::certificates::CertificateExpiry;
 use crate::node::Node;
+use crate::node::quotas::UserReport;
 use crate::node::ready::Readiness;
 use crate::os::memory::resident_bytes;
 use crate::telemetry::latency::HistogramCollector;
@@ -176,6 +177,34 @@ fn register_devices(registry: &mut Registry, node: &Node) {
     gauge(registry, "open_documents", "Documents that this node's devices have open", documents as u64);
     let refused = ConstCounter::new(node.sync.devices.refused.load(Ordering::Relaxed));
     registry.register("devices_refused", "Connections of devices that had no valid token", refused);
+    let over_quota = ConstCounter::new(node.sync.devices.over_quota.load(Ordering::Relaxed));
+    registry.register(
+        "devices_over_quota",
+        "Connections, uploads and subscriptions that a quota has refused or ended",
+        over_quota,
+    );
+    gauge(
+        registry,
+        "device_buffer_bytes",
+        "Memory of the uploads and downloads of devices",
+        node.sync.connections.pools.message_bytes(),
+    );
+    let users = node.heaviest_users();
+    let mut by_user = |name: &str, help: &str, value: fn(&UserReport) -> u64| {
+        let family = Family::<Labels<1>, Gauge>::default();
+        for report in &users {
+            family.get_or_create(&[("user", report.user.clone())]).set(value(report) as i64);
+        }
+        registry.register(name, help, family);
+    };
+    by_user("user_connections", "Connections of the heaviest token subjects", |it| it.connections);
+    by_user("user_documents", "Documents that the heaviest token subjects have created through this node", |it| {
+        it.documents
+    });
+    by_user("user_stored_bytes", "Bytes that the heaviest token subjects have stored through this node", |it| {
+        it.stored_bytes
+    });
+    by_user("user_buffer_bytes", "Memory of the heaviest token subjects", |it| it.buffer_bytes);
 }
 
 fn register_health(registry: &mut Registry, node: &Node) {

@@ -108,6 +108,8 @@ pub(super) async fn status(State(app): State<App>) -> Result<Response, Problem> 
         "commands": node.stats.commands(),
         "merges": node.merges.load(Ordering::Relaxed),
         "clients": node.clients.count(),
+        "devices": node.sync.devices.connected.load(Ordering::Relaxed),
+        "heaviest_users": node.heaviest_users(),
         "health": summary["health"],
         "keys": summary["keys"],
         "replicas": view.members.replicas(),

@@ -61,3 +61,7 @@ pub(super) async fn route_not_found() -> Problem {
 pub(super) async fn method_not_supported() -> Problem {
     problem(StatusCode::METHOD_NOT_ALLOWED, "ERR", "method not allowed on this route: see /openapi.json")
 }
+
+pub(super) async fn only_for_devices() -> Problem {
+    problem(StatusCode::NOT_FOUND, "ERR", "no such route: this listener serves devices at /sync")
+}

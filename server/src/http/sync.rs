@@ -5,9 +5,11 @@
 
 mod collection;
 mod connection;
+mod device;
 mod document;
+mod metered;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -24,12 +26,15 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
 use crate::acl::tokens::Grant;
 use crate::error::Error;
-use crate::http::App;
-use crate::http::headers::header_items;
+use crate::http::headers::{header_items, is_forwarded};
 use crate::http::problem::{Problem, problem};
+use crate::http::sync::connection::{TRY_AGAIN_LATER, UNAUTHORIZED, refuse};
+use crate::http::sync::metered::Stream;
+use crate::http::{Accepted, App};
 use crate::node::Node;
 
 pub(super) const PATH: &str = "/sync";
+const FULL: &str = "max number of clients reached";
 /// The buffer between the node and a device in its own process.
 const LOCAL_BUFFER_BYTES: usize = 64 * 1024;
 
@@ -41,11 +46,14 @@ pub(crate) fn serve_local_devices(node: Arc<Node>) -> Result<impl Fn() -> Duplex
     let serve = move || {
         LocalSet::new().block_on(&runtime, async {
             while let Some(stream) = streams.recv().await {
-                tokio::task::spawn_local(connection::serve(
-                    Box::new(stream),
-                    Ok(Grant::unrestricted()),
-                    Arc::clone(&node),
-                ));
+                if let Ok(admitted) = node.admit_device(None) {
+                    tokio::task::spawn_local(connection::serve(
+                        Box::new(stream),
+                        Grant::unrestricted(),
+                        admitted,
+                        Arc::clone(&node),
+                    ));
+                }
             }
         });
     };
@@ -71,10 +79,10 @@ fn is_origin_allowed(origin: &str, node: &Node) -> bool {
     }
 }
 
-async fn authorize(token: Option<&str>, from: IpAddr, node: &Node) -> Result<Grant, String> {
+async fn authorize(token: Option<&str>, is_local: bool, node: &Node) -> Result<Grant, String> {
     if node.options.sync.sync_keys.is_some() {
         node.sync.tokens.verify(token.ok_or("this node needs a token")?, node.clock.now_ms()).await
-    } else if !from.to_canonical().is_loopback() {
+    } else if !is_local {
         Err("without --sync-keys, this node syncs only with devices on its own machine".to_owned())
     } else if !node.acl.is_open() {
         Err("this node has a password, so devices need tokens: start it with --sync-keys".to_owned())
@@ -85,7 +93,7 @@ async fn authorize(token: Option<&str>, from: IpAddr, node: &Node) -> Result<Gra
 
 pub(super) async fn upgrade(
     State(app): State<App>,
-    Extension(from): Extension<SocketAddr>,
+    Extension(socket): Extension<Arc<Accepted>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let headers = request.headers();
@@ -105,9 +113,9 @@ pub(super) async fn upgrade(
     if !app.limit.is_started() || node.pause.is_stopped() || node.drain.has_begun() {
         return Err(problem(StatusCode::SERVICE_UNAVAILABLE, "TRYAGAIN", "this node is not serving: try another"));
     }
-    let Some(permit) = node.clients.try_permit(node.config.max_clients.get()) else {
-        return Err(problem(StatusCode::SERVICE_UNAVAILABLE, "BUSY", "max number of clients reached"));
-    };
+    if node.clients.try_permit(node.max_clients_for_devices()).is_none() {
+        return Err(problem(StatusCode::SERVICE_UNAVAILABLE, "BUSY", FULL));
+    }
     let accepted = [
         (header::CONNECTION, "upgrade".to_owned()),
         (header::UPGRADE, "websocket".to_owned()),
@@ -117,17 +125,38 @@ pub(super) async fn upgrade(
     let token = header_items(headers, header::SEC_WEBSOCKET_PROTOCOL).find_map(|it| it.strip_prefix("bearer."));
     let token = token.map(str::to_owned);
     let node = Arc::clone(node);
+    let is_local = socket.from.ip().to_canonical().is_loopback() && !is_forwarded(headers);
     let upgraded = hyper::upgrade::on(request);
     tokio::task::spawn_local(async move {
         if let Ok(stream) = upgraded.await {
-            let grant = authorize(token.as_deref(), from.ip(), &node).await;
-            let is_authorized = u64::from(grant.is_ok());
-            node.sync.devices.refused.fetch_add(1 - is_authorized, Relaxed);
-            node.sync.devices.connected.fetch_add(is_authorized, Relaxed);
-            connection::serve(Box::new(TokioIo::new(stream)), grant, Arc::clone(&node)).await;
-            node.sync.devices.connected.fetch_sub(is_authorized, Relaxed);
+            let grant = authorize(token.as_deref(), is_local, &node).await;
+            admit(Box::new(TokioIo::new(stream)), grant, socket, node).await;
         }
-        drop(permit);
     });
     Ok((StatusCode::SWITCHING_PROTOCOLS, accepted).into_response())
+}
+
+/// Serves a device, or tells it why not. Until it is admitted it counts for its listener, and takes no client's place.
+async fn admit(stream: Box<dyn Stream>, grant: Result<Grant, String>, socket: Arc<Accepted>, node: Arc<Node>) {
+    let grant = match grant {
+        Ok(grant) => grant,
+        Err(why) => {
+            node.sync.devices.refused.fetch_add(1, Relaxed);
+            return refuse(stream, UNAUTHORIZED, why).await;
+        }
+    };
+    let Some(permit) = node.clients.try_permit(node.max_clients_for_devices()) else {
+        return refuse(stream, TRY_AGAIN_LATER, FULL.to_owned()).await;
+    };
+    let admitted = match node.admit_device(grant.quota_name().as_deref()) {
+        Ok(admitted) => admitted,
+        Err(why) => {
+            drop(permit);
+            return refuse(stream, TRY_AGAIN_LATER, why).await;
+        }
+    };
+    drop(socket);
+    node.sync.devices.connected.fetch_add(1, Relaxed);
+    connection::serve(stream, grant, admitted, Arc::clone(&node)).await;
+    node.sync.devices.connected.fetch_sub(1, Relaxed);
 }

@@ -69,6 +69,13 @@ pub(crate) fn measure(value: &Value) -> (usize, usize) {
     }
 }
 
+/// Estimates what a document takes besides the contents of its parts. Each record repeats the key.
+pub(crate) fn overhead_bytes(key: &[u8], parts: u64) -> u64 {
+    const RECORD_BYTES: u64 = 48;
+    const OTHER_RECORDS: u64 = 4;
+    (parts + OTHER_RECORDS) * (RECORD_BYTES + key.len() as u64)
+}
+
 pub(crate) fn too_large(bytes: usize, limit_bytes: u64) -> Problem {
     ProblemKind::TooLarge.because(format!(
         "a document of {bytes} bytes is over the limit of {limit_bytes} (CONFIG SET max-document-bytes changes it)"

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::timeout;
 
+use crate::clients::devices::UsageNews;
 use crate::clients::feed_watches::FeedNews;
 use crate::clients::pubsub::Topic;
 use crate::clients::rooms::News;
@@ -65,6 +66,8 @@ pub enum PeerFrame {
     Feed(FeedNews),
     /// A comparison of wall clocks. It needs `Capabilities::WALL_CLOCKS`.
     Clock(ClockNews),
+    /// News of what the users of devices store. It needs `Capabilities::QUOTAS`.
+    Usage(UsageNews),
 }
 
 /// The most messages in one frame.

@@ -36,6 +36,7 @@ impl Node {
             // A worker exits only with the process.
             futures_util::future::join_all((0..self.workers()).map(hand_over)).await;
         });
+        self.sync.uploads.save();
         // This write queues behind all pending ones, and is synced.
         self.save_members();
         self.disk.close();

@@ -37,6 +37,7 @@ pub(super) struct Addresses {
     pub(super) tls: Option<SocketAddr>,
     pub(super) http: Option<SocketAddr>,
     pub(super) https: Option<SocketAddr>,
+    pub(super) sync: Option<SocketAddr>,
     pub(super) advertised_client: SocketAddr,
     pub(super) advertised_peer: SocketAddr,
 }
@@ -49,6 +50,7 @@ impl Sockets {
         let http = options.http.map(bind).transpose()?;
         let certificates = Certificates::new(&options.tls)?;
         let tls = options.tls.tls_listen.map(bind).transpose()?;
+        let sync = options.sync.sync_listen.map(bind).transpose()?;
         let https = options.tls.https.map(bind).transpose()?;
         let plain_port = options.has_plain_port().then_some((&plain, false));
         let tls_port = tls.as_ref().filter(|_| options.tls_port.is_some()).map(|listener| (listener, true));
@@ -63,14 +65,17 @@ impl Sockets {
             client: address(&plain)?,
             tls: tls.as_ref().map(address).transpose()?,
             http: http.as_ref().map(address).transpose()?,
+            sync: sync.as_ref().map(address).transpose()?,
             https: https.as_ref().map(address).transpose()?,
             advertised_client,
             advertised_peer,
         };
         clients.extend(options.has_plain_port().then_some((plain, false)));
         clients.extend(tls.map(|listener| (listener, true)));
-        let http = [(http, false), (https, true)].into_iter();
-        let http = http.filter_map(|(listener, uses_tls)| Some(Listener { listener: listener?, uses_tls })).collect();
+        let mut http =
+            Vec::from_iter(http.map(|listener| Listener { listener, uses_tls: false, is_for_devices: false }));
+        http.extend(https.map(|listener| Listener { listener, uses_tls: true, is_for_devices: false }));
+        http.extend(sync.map(|listener| Listener { listener, uses_tls: false, is_for_devices: true }));
         Ok((Self { clients, unix: None, peers, http, addresses }, certificates))
     }
 

@@ -38,6 +38,7 @@ use crate::storage::disk::{Disk, Durability};
 use crate::storage::identity::{self, Identity};
 use crate::storage::losses::Losses;
 use crate::storage::scrub::Scrubs;
+use crate::storage::uploads::Uploads;
 
 /// A node warns at start-up if its disk has less free space.
 const LOW_DISK_BYTES: u64 = 512 * 1024 * 1024;
@@ -127,6 +128,7 @@ impl Node {
     fn assemble(options: ServeOptions, application: Arc<dyn Procedures>, parts: Parts, addresses: Addresses) -> Self {
         let Parts { identity, acl, disk, certificates, peers, membership, storage, slots, tokens, inboxes } = parts;
         let read_budget = ReadBudget::default();
+        let uploads = Uploads::open(disk.clone());
         Self {
             id: identity.node,
             config: Config::new(&options),
@@ -173,6 +175,10 @@ impl Node {
                 documents: Default::default(),
                 rooms: Default::default(),
                 devices: Default::default(),
+                connections: Default::default(),
+                uploads,
+                recounts: Default::default(),
+                address: addresses.sync,
             },
             http_address: addresses.http,
             tls_address: addresses.tls,
@@ -190,6 +196,14 @@ impl Node {
     fn initialize(self: &Arc<Self>) {
         for loss in self.storage.losses.all() {
             tracing::warn!("a loss of data is not acknowledged yet: {loss}");
+        }
+        if self.options.sync.sync_keys.is_some() && self.sync.address.is_none() && self.acl.is_open() {
+            tracing::warn!(
+                "a proxy in front of --http can open every key to its clients, because this node has no password: send devices to --sync-listen"
+            );
+        }
+        if let Some(address) = self.sync.address {
+            tracing::info!("devices sync at ws://{address}/sync");
         }
         self.resize_access_table();
         let has_unused_schedule = self.options.is_in_memory() && !self.options.save.is_empty();

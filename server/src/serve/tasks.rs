@@ -4,6 +4,7 @@
 mod cluster;
 mod credentials;
 mod feeds;
+mod quotas;
 mod slots;
 mod snapshots;
 mod storage;
@@ -78,6 +79,7 @@ pub(super) fn start_threads(node: &Arc<Node>, needs_bootstrap: bool) -> Result<(
     Task::new("file-scrub", node).spawn_thread(storage::scrub_files)?;
     if node.options.sync.sync_keys.is_some() {
         Task::new("sync-keys", node).spawn_thread(credentials::fetch_keys)?;
+        Task::new("quotas", node).spawn_thread(quotas::run)?;
     }
     if node.disk.table_bytes().is_some() {
         Task::new("compaction", node).spawn_thread(storage::compact)?;

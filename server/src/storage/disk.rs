@@ -11,6 +11,7 @@ mod compat;
 pub(crate) mod core_disk;
 mod writer;
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -63,6 +64,9 @@ struct Checkpoint {
     on_stored: Box<dyn FnOnce() + Send>,
 }
 
+/// Keys with their new values; `None` removes one.
+pub(crate) type OwnEdits = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+
 enum Job {
     Batch {
         worker: usize,
@@ -76,9 +80,9 @@ enum Job {
     Checkpoint(usize, Checkpoint),
     /// Syncs the batches before it, without waiting for the interval.
     Sync,
-    Record {
-        key: Vec<u8>,
-        value: Vec<u8>,
+    /// Records of the node's own.
+    Records {
+        edits: OwnEdits,
         done: Option<Sender<()>>,
     },
 }
@@ -135,13 +139,23 @@ impl Disk {
 
     /// Writes one record of the node's own, without waiting.
     pub fn put(&self, key: &[u8], value: Vec<u8>) {
-        self.send(Job::Record { key: key.to_vec(), value, done: None });
+        self.send(Job::Records { edits: [(key.to_vec(), Some(value))].into(), done: None });
     }
 
     /// Writes one record of the node's own and waits until it is on disk.
     pub fn put_and_wait(&self, key: &[u8], value: Vec<u8>) {
+        self.edit_and_wait([(key.to_vec(), Some(value))].into());
+    }
+
+    /// Returns the engine, for reading the node's own records. It lacks the recent changes of keys.
+    pub(crate) fn records(&self) -> &dyn Engine {
+        self.records.as_ref()
+    }
+
+    /// Edits records of the node's own atomically, and waits until they are on disk.
+    pub(crate) fn edit_and_wait(&self, edits: OwnEdits) {
         let (done, wait) = channel();
-        self.send(Job::Record { key: key.to_vec(), value, done: Some(done) });
+        self.send(Job::Records { edits, done: Some(done) });
         let _ = wait.recv();
     }
 

@@ -9,4 +9,6 @@ pub(crate) struct DeviceStats {
     pub(crate) connected: AtomicU64,
     /// The connections that were refused for their token, or for the lack of one.
     pub(crate) refused: AtomicU64,
+    /// The connections, uploads and subscriptions that were refused or ended at a quota.
+    pub(crate) over_quota: AtomicU64,
 }

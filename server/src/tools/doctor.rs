@@ -326,6 +326,12 @@ fn check_listeners(report: &NodeReport, findings: &mut Findings) {
         (_, true, _) => findings
             .ok(format!("{name} requires a password (sent unencrypted, unless clients use --tls-listen or --https)")),
     }
+    if !report.setting("sync-keys").is_empty()
+        && report.setting("sync-listen").is_empty()
+        && !requires_password(&report.address)
+    {
+        findings.warn(format!("{name} has no password, so a proxy in front of --http can open every key to its clients: send devices to --sync-listen"));
+    }
     let peer = report.info("peer_address");
     if ip_of(peer).is_ok_and(|ip| ip.is_unspecified()) {
         findings.warn(format!("{name} advertises the wildcard address {peer} to other nodes: set --advertise"));

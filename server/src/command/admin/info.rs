@@ -210,6 +210,7 @@ fn dotted(node: &Node) -> Lines {
         ("peer_address", own.map_or(String::new(), |own| own.peer_address.to_string())),
         ("http_address", node.http_address.map_or(String::new(), |address| address.to_string())),
         ("tls_address", node.tls_address.map_or(String::new(), |address| address.to_string())),
+        ("sync_address", node.sync.address.map_or(String::new(), |address| address.to_string())),
         ("https_address", node.https_address.map_or(String::new(), |address| address.to_string())),
         ("incarnation", node.incarnation().0.to_string()),
         ("layout_version", view.members.version().to_string()),

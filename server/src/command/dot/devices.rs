@@ -14,9 +14,10 @@ use crate::keyspace::document::{Absence, OpenDocument, absence};
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::error::Done;
+use crate::request::error::{Done, Refused};
 use crate::request::session::Session;
 use crate::resp::Reply;
+use crate::storage::uploads::Usage;
 
 pub(crate) static COMMANDS: &[Command] = &[
     read_on_coordinator(
@@ -29,12 +30,11 @@ pub(crate) static COMMANDS: &[Command] = &[
         run,
     ),
     on_coordinator(
-        "DOT.PUSH",
-        3,
+        "DOT.PUSH", -3,
         WRITE,
         ONE_KEY,
         "dot",
-        "key request: merges the edits of a device into a document. The sync endpoint uses it.",
+        "key request [documents bytes]: merges the edits of a device into a document, within what is left of its quotas. The sync endpoint uses it.",
         run,
     )
     .access(KeyAccess::All(Access::BOTH))
@@ -44,6 +44,9 @@ pub(crate) static COMMANDS: &[Command] = &[
 
 /// The most lives that a device may bring to a document.
 const MAX_NEW_LIVES: usize = 64;
+
+/// The error of a push that does not fit into the room that it was given.
+pub(crate) const OVER_QUOTA: &str = "ERR the upload exceeds a quota";
 
 /// Returns the session on which a node executes the requests of a device.
 ///
@@ -82,11 +85,25 @@ fn refusal(request: &Request<'_>, document: &OpenDocument<'_>, keys: &Keys<'_, '
     }
 }
 
+/// Parses what a push may add, if that is limited.
+fn room_of(arguments: &Arguments<'_>) -> Result<Option<Usage>, Refused> {
+    let amount = |at| arguments.integer(at).map(|amount| amount.max(0) as u64);
+    match arguments.len() {
+        3 => Ok(None),
+        5 => Ok(Some(Usage { documents: amount(3)?, bytes: amount(4)? })),
+        _ => Err(Reply::wrong_number_of_arguments("dot.push").into()),
+    }
+}
+
+/// Replies with the answer for the device. To a push with a room, it adds the document's size before and after.
 fn run(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let request =
         Request::from_bytes(arguments.get(2)).map_err(|why| Reply::error(format!("ERR {}", Problem::from(why))))?;
     let mut document = node.document(arguments.get(1), keys)?;
-    Ok(Reply::bulk(match refusal(&request, &document, keys, node) {
+    let room = room_of(arguments)?;
+    let bytes_before = document.stored_bytes();
+    let mut bytes_after = bytes_before;
+    let answer = Reply::bulk(match refusal(&request, &document, keys, node) {
         Some(refused) => refused,
         None if arguments.is(0, "DOT.PULL") => {
             // A device uploads a document that the cluster has never heard of.
@@ -106,16 +123,34 @@ fn run(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> 
         None if request.deletes() => {
             keys.write(arguments.get(1), &Write::RemoveKey)?;
             keys.note(arguments.get(1), "del");
+            bytes_after = 0;
             Vec::new()
         }
         None => {
             require_documents(node)?;
             let (existed, events) = (document.exists(), keys.events());
-            let answer = document.push(&request, keys)?;
+            if !existed && room.is_some_and(|room| room.documents == 0 || room.bytes == 0) {
+                return Err(Reply::error(OVER_QUOTA).into());
+            }
+            let is_near_quota = room.is_some_and(|room| document.limit_growth(room.bytes));
+            let answer = match document.push(&request, keys)? {
+                Ok(answer) => {
+                    bytes_after = document.stored_bytes();
+                    answer
+                }
+                Err(problem) if is_near_quota && problem.kind == ProblemKind::TooLarge => {
+                    return Err(Reply::error(OVER_QUOTA).into());
+                }
+                Err(problem) => problem.to_answer(),
+            };
             if keys.events() > events {
                 ["new", "json.sync"][usize::from(existed)..].iter().for_each(|it| keys.note(arguments.get(1), it));
             }
             answer
         }
-    }))
+    });
+    if room.is_none() {
+        return Ok(answer);
+    }
+    Ok(Reply::Array(vec![answer, Reply::Integer(bytes_before as i64), Reply::Integer(bytes_after as i64)]))
 }

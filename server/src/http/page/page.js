@@ -235,6 +235,7 @@ async function refresh() {
     members(status);
     zones(status);
     document.dispatchEvent(new CustomEvent("feeds", { detail: status.feeds }));
+    document.dispatchEvent(new CustomEvent("devices", { detail: status }));
     const [verdict, why] = (status.health || "good").split(/: (.*)/s);
     trouble(why ? `Health, as seen by this node: ${why}` : "", true, verdict === "fair");
     if (wasStale) {

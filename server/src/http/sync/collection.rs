@@ -11,14 +11,18 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
+use crate::clients::devices::Pool;
 use crate::command::feed_reader::{FeedReader, is_transient};
-use crate::http::sync::document::{Device, Handle};
+use crate::http::sync::device::{Device, Handle};
 use crate::resp::Reply;
 
 /// The first byte of a collection's messages, in both directions.
 pub(super) const TAG: u8 = 11;
 /// The most keys in one message.
 const PAGE_KEYS: usize = 500;
+/// The memory of an open collection's task, and of its position in each partition.
+const COLLECTION_BYTES: usize = 4 * 1024;
+const POSITION_BYTES: usize = 256;
 
 /// The message that opens a collection.
 #[derive(Deserialize)]
@@ -33,7 +37,9 @@ pub(super) struct OpenCollection(JoinHandle<()>);
 impl OpenCollection {
     pub(super) fn start(device: Rc<Device>, handle: Handle, json: &[u8]) -> Self {
         let follow = serde_json::from_slice(json).map_err(|why| ProblemKind::Invalid.because(why.to_string()));
+        let memory = device.buffer(Pool::Subscriptions, COLLECTION_BYTES + 2 * json.len());
         Self(tokio::task::spawn_local(async move {
+            let _memory = memory;
             let problem = match follow {
                 Ok(follow) => serve(&device, handle, &follow).await,
                 Err(problem) => problem,
@@ -50,7 +56,7 @@ impl Drop for OpenCollection {
 }
 
 async fn send(device: &Device, handle: Handle, message: &Value) {
-    device.send(handle, &[&[TAG], message.to_string().as_bytes()].concat()).await;
+    device.send(handle, vec![[&[TAG], message.to_string().as_bytes()].concat()]).await;
 }
 
 /// Follows the collection until that fails.
@@ -88,13 +94,15 @@ async fn follow(
 ) -> Result<std::convert::Infallible, Reply> {
     let keys = (Namespace::default(), prefix.as_bytes());
     let mut reader = FeedReader::open(keys, from.as_bytes(), true, &device.node).await?;
+    let _memory = device.buffer(Pool::Subscriptions, POSITION_BYTES * reader.partitions().len());
     let (mut is_reset, mut has_caught_up) = (from == "-", false);
     // The last cursor that was sent, and when.
     let mut sent = (String::new(), Instant::now());
     loop {
-        let (permit, grant_of_device) = (device.request_permits.acquire().await, &device.grant);
+        let permits = (device.request_permits.acquire().await, device.turn().await);
+        let grant_of_device = &device.grant;
         let changes = reader.read(PAGE_KEYS, |key| grant_of_device.may_read(key)).await?;
-        drop(permit);
+        drop(permits);
         let is_overdue = sent.1.elapsed() >= reader.cursor_time();
         if !changes.is_empty() || !has_caught_up || (is_overdue && reader.cursor() != sent.0) {
             let keys = |are_documents: bool| -> Vec<&str> {

@@ -1,6 +1,7 @@
 //! The WebSocket of one device. Each binary message is the handle of a document or collection, two bytes, and a message
 //! for that. An empty one is a heartbeat.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use crdt::hub::{Opening, Problem, ProblemKind};
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt as _, StreamExt as _};
 use replica::Capabilities;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::AsyncWriteExt as _;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::{Instant, interval_at, sleep, sleep_until, timeout};
@@ -22,9 +23,12 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 use tokio_tungstenite::tungstenite::{Error, Message};
 
 use crate::acl::tokens::Grant;
+use crate::clients::devices::{Buffer, DeviceConnection, Pool};
 use crate::command::limits::check_name;
 use crate::http::sync::collection::{self, OpenCollection};
-use crate::http::sync::document::{Device, Handle, OpenDocument};
+use crate::http::sync::device::{Device, Handle};
+use crate::http::sync::document::OpenDocument;
+use crate::http::sync::metered::{Metered, Stream};
 use crate::node::Node;
 use crate::node::drain::Stage;
 
@@ -42,62 +46,79 @@ const CLOSING_TIME: Duration = Duration::from_secs(2);
 const FRAME_BYTES: usize = 8 * 1024;
 /// The size for which a message counts once more against the rate.
 const RATE_BYTES: usize = 16 * 1024;
-/// The least limit on a message, which leaves room for a version or digest.
-const MIN_MESSAGE_LIMIT: usize = 1024 * 1024;
+/// The header of a device's ping or pong.
+const CONTROL_HEADER_BYTES: usize = 6;
 
 // The codes of close frames.
 const GOING_AWAY: u16 = 1001;
 const INVALID: u16 = 1002;
 const TOO_LARGE: u16 = 1009;
-const UNAUTHORIZED: u16 = 4001;
-
-pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
+pub(super) const TRY_AGAIN_LATER: u16 = 1013;
+pub(super) const UNAUTHORIZED: u16 = 4001;
 
 type Socket = WebSocketStream<Box<dyn Stream>>;
 /// The code and reason with which to close, unless the connection is gone.
 type CloseReason = Option<(u16, String)>;
 
-pub(super) async fn serve(stream: Box<dyn Stream>, grant: Result<Grant, String>, node: Arc<Node>) {
-    let limit_bytes = (node.config.max_document_bytes.get() as usize + size_of::<Handle>()).max(MIN_MESSAGE_LIMIT);
+pub(super) async fn serve(stream: Box<dyn Stream>, grant: Grant, connection: Arc<DeviceConnection>, node: Arc<Node>) {
+    let limit_bytes = node.max_device_message_bytes() as usize + size_of::<Handle>();
+    let valid_for = Duration::from_millis(grant.expires_ms.saturating_sub(node.clock.now_ms()));
+    let (outbox, outgoing) = channel(MAX_REQUESTS);
+    let draining = node.drain.reached(Stage::Draining);
+    let device = Rc::new(Device { node, grant, connection, outbox, request_permits: Semaphore::new(MAX_REQUESTS) });
+    let unfinished_bytes = Rc::new(Cell::new(0));
+    let stream = Metered::new(stream, Rc::clone(&device), Rc::clone(&unfinished_bytes));
+    let (mut sink, mut source) = socket(Box::new(stream), limit_bytes).await.split();
+    let end = tokio::select! {
+        end = read(&mut source, &device, &unfinished_bytes, limit_bytes) => end,
+        _ = write(&mut sink, outgoing) => None,
+        () = sleep(valid_for) => Some((UNAUTHORIZED, "the token has expired".to_owned())),
+        () = device.node.sync.tokens.wait_until_revoked(&device.grant) => {
+            Some((UNAUTHORIZED, "the token's key has been removed".to_owned()))
+        }
+        () = device.connection.evicted.notified() => {
+            let why = "this user's buffers are over their quota (sync-user-buffer-bytes, maxmemory-clients)";
+            Some((TRY_AGAIN_LATER, why.to_owned()))
+        }
+        () = draining => Some((GOING_AWAY, "the node is shutting down".to_owned())),
+    };
+    if let Ok(socket) = sink.reunite(source) {
+        close(socket, end).await;
+    }
+}
+
+/// Tells a device why it may not connect.
+pub(super) async fn refuse(stream: Box<dyn Stream>, code: u16, why: String) {
+    close(socket(stream, 0).await, Some((code, why))).await;
+}
+
+async fn socket(stream: Box<dyn Stream>, limit_bytes: usize) -> Socket {
     let config = WebSocketConfig::default().read_buffer_size(2_048).write_buffer_size(0);
     let config = config.max_message_size(Some(limit_bytes)).max_frame_size(Some(limit_bytes));
-    let (mut sink, mut source) = Socket::from_raw_socket(stream, Role::Server, Some(config)).await.split();
-    let end = match grant {
-        Err(why) => Some((UNAUTHORIZED, why)),
-        Ok(grant) => {
-            let valid_for = Duration::from_millis(grant.expires_ms.saturating_sub(node.clock.now_ms()));
-            let (outbox, outgoing) = channel(MAX_REQUESTS);
-            let draining = node.drain.reached(Stage::Draining);
-            let device = Rc::new(Device { node, grant, outbox, request_permits: Semaphore::new(MAX_REQUESTS) });
-            tokio::select! {
-                end = read(&mut source, &device, limit_bytes) => end,
-                _ = write(&mut sink, outgoing) => None,
-                () = sleep(valid_for) => Some((UNAUTHORIZED, "the token has expired".to_owned())),
-                () = device.node.sync.tokens.wait_until_revoked(&device.grant) => {
-                    Some((UNAUTHORIZED, "the token's key has been removed".to_owned()))
-                }
-                () = draining => Some((GOING_AWAY, "the node is shutting down".to_owned())),
-            }
-        }
-    };
-    let close =
-        end.map(|(code, why)| CloseFrame { code: code.into(), reason: why[..why.floor_char_boundary(120)].into() });
-    // Closing with unread input would reset the connection, and the device might miss the reason.
+    Socket::from_raw_socket(stream, Role::Server, Some(config)).await
+}
+
+async fn close(mut socket: Socket, reason: CloseReason) {
+    let frame =
+        reason.map(|(code, why)| CloseFrame { code: code.into(), reason: why[..why.floor_char_boundary(120)].into() });
     let _ = timeout(CLOSING_TIME, async {
-        let _ = sink.send(Message::Close(close)).await;
-        while let Some(Ok(_)) = source.next().await {}
+        // If the device has closed first, the answer is queued already.
+        let _ = socket.send(Message::Close(frame)).await;
+        let _ = socket.flush().await;
+        // Closing with unread input would reset the connection, and the device might miss the reason. That input takes no memory.
+        let mut stream = socket.into_inner();
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
     })
     .await;
 }
 
-async fn write(sink: &mut SplitSink<Socket, Message>, mut outgoing: Receiver<Bytes>) -> Result<(), Error> {
+async fn write(sink: &mut SplitSink<Socket, Message>, mut outgoing: Receiver<(Bytes, Buffer)>) -> Result<(), Error> {
     let mut beats = interval_at(Instant::now() + HEARTBEAT_TIME, HEARTBEAT_TIME);
     loop {
-        let mut rest = tokio::select! {
-            Some(message) = outgoing.recv() => message,
-            _ = beats.tick() => sink.send(Message::Ping(Bytes::new())).await.map(|()| Bytes::new())?,
+        let (mut rest, _buffer) = tokio::select! {
+            Some((message, buffer)) = outgoing.recv() => (message, Some(buffer)),
+            _ = beats.tick() => sink.send(Message::Ping(Bytes::new())).await.map(|()| (Bytes::new(), None))?,
         };
         for kind in std::iter::once(Data::Binary).chain(std::iter::repeat(Data::Continue)) {
             let piece = rest.split_to(rest.len().min(FRAME_BYTES));
@@ -109,7 +130,12 @@ async fn write(sink: &mut SplitSink<Socket, Message>, mut outgoing: Receiver<Byt
     }
 }
 
-async fn read(source: &mut SplitStream<Socket>, device: &Rc<Device>, limit_bytes: usize) -> CloseReason {
+async fn read(
+    source: &mut SplitStream<Socket>,
+    device: &Rc<Device>,
+    unfinished_bytes: &Cell<usize>,
+    limit_bytes: usize,
+) -> CloseReason {
     let mut documents = HashMap::<Handle, OpenDocument>::new();
     let mut collections = HashMap::<Handle, OpenCollection>::new();
     let memory = Arc::new(Semaphore::new(limit_bytes));
@@ -123,6 +149,9 @@ async fn read(source: &mut SplitStream<Socket>, device: &Rc<Device>, limit_bytes
             }
             Err(why) => return Some((INVALID, why.to_string())),
         };
+        // A ping may come between the frames of a message.
+        let finished_bytes = if message.is_binary() { usize::MAX } else { CONTROL_HEADER_BYTES + message.len() };
+        unfinished_bytes.update(|bytes| bytes.saturating_sub(finished_bytes));
         let cost = (1 + message.len() / RATE_BYTES) as f64 / device.node.config.sync_rate.get() as f64;
         paid_at = paid_at.max(Instant::now() - Duration::from_secs(1)) + Duration::from_secs_f64(cost);
         let mut message = match message {
@@ -142,19 +171,20 @@ async fn read(source: &mut SplitStream<Socket>, device: &Rc<Device>, limit_bytes
                 match message.split_first() {
                     Some((&collection::TAG, _)) if collections.len() >= MAX_COLLECTIONS => Err(ProblemKind::TooLarge
                         .because(format!("a connection can have {MAX_COLLECTIONS} collections open"))),
-                    Some((&collection::TAG, json)) => {
+                    Some((&collection::TAG, json)) => device.check_subscriptions().map(|()| {
                         collections.insert(handle, OpenCollection::start(Rc::clone(device), handle, json));
-                        Ok(None)
-                    }
-                    _ => Opening::of(&message).and_then(|opening| open(opening, handle, &mut documents, device)),
+                        None
+                    }),
+                    _ => open(&message, handle, &mut documents, device),
                 };
             match opened {
                 Ok(None) => {}
                 Ok(Some(served)) => {
                     let permit = Arc::clone(&memory).acquire_many_owned(message.len() as u32).await.ok()?;
-                    served.deliver(message, permit).await;
+                    let buffer = device.buffer(Pool::Uploads, message.len());
+                    served.deliver((message, permit, buffer)).await;
                 }
-                Err(problem) => device.send(handle, &problem.to_message()).await,
+                Err(problem) => device.send(handle, vec![problem.to_message()]).await,
             }
         }
         if paid_at > Instant::now() {
@@ -165,12 +195,12 @@ async fn read(source: &mut SplitStream<Socket>, device: &Rc<Device>, limit_bytes
 
 /// Opens or closes a document. For any other message, returns the document that it is for.
 fn open<'d>(
-    opening: Option<Opening>,
+    message: &[u8],
     handle: Handle,
     documents: &'d mut HashMap<Handle, OpenDocument>,
     device: &Rc<Device>,
 ) -> Result<Option<&'d OpenDocument>, Problem> {
-    let Some(opening) = opening else {
+    let Some(opening) = Opening::of(message)? else {
         let document = documents.get(&handle);
         return document.map(Some).ok_or_else(|| ProblemKind::Invalid.because("the document is not open"));
     };
@@ -189,7 +219,8 @@ fn open<'d>(
         if documents.len() >= MAX_DOCUMENTS {
             return Err(ProblemKind::TooLarge.because(format!("a connection can have {MAX_DOCUMENTS} documents open")));
         }
-        documents.insert(handle, OpenDocument::start(Rc::clone(device), handle, key, subscription));
+        device.check_subscriptions()?;
+        documents.insert(handle, OpenDocument::start(Rc::clone(device), handle, key, subscription, message.len()));
     }
     Ok(None)
 }

@@ -11,7 +11,7 @@ use replica::{CellKind, Failure, Keys, Read, View, Write};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::config::Config;
-use crate::keyspace::document::{Absence, DEVICES, Document, Limit, absence, failure};
+use crate::keyspace::document::{Absence, DEVICES, Document, Limit, absence, failure, overhead_bytes};
 
 /// The estimated memory of a decoded document: a factor per stored byte, plus a constant.
 const MEMORY_PER_BYTE: usize = 32;
@@ -82,7 +82,17 @@ impl Documents {
         } else if digest == STALE_DIGEST || digest != cached_digest {
             document.load(&keys.read(key, &Read::All)?, |life| absence(life, keys, view) != Absence::Pending)?;
         }
-        Ok(OpenDocument { cache: self, config, has_marks, key, name, document, digest, is_other_type })
+        Ok(OpenDocument {
+            cache: self,
+            config,
+            has_marks,
+            key,
+            name,
+            document,
+            digest,
+            is_other_type,
+            limit_bytes: config.max_document_bytes.get(),
+        })
     }
 }
 
@@ -99,6 +109,8 @@ pub(crate) struct OpenDocument<'a> {
     digest: u64,
     /// Whether the key shows another type.
     pub(crate) is_other_type: bool,
+    /// The size beyond which it may not grow.
+    limit_bytes: u64,
 }
 
 impl Deref for OpenDocument<'_> {
@@ -135,29 +147,45 @@ impl OpenDocument<'_> {
         Ok(())
     }
 
+    /// Returns the size that counts for quotas; 0 if it does not exist.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        if self.exists() { self.bytes() as u64 + overhead_bytes(self.key, self.parts.len() as u64) } else { 0 }
+    }
+
+    /// Lets it grow by no more than this. Returns whether that is stricter than the limit of every document.
+    pub(crate) fn limit_growth(&mut self, bytes: u64) -> bool {
+        self.limit_bytes = self.limit_bytes.min(bytes.saturating_add(self.bytes() as u64));
+        self.limit_bytes < self.config.max_document_bytes.get()
+    }
+
     /// Forgets all removals.
     pub(crate) fn compact(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
         self.write(false, keys, |it, author, keys| it.compact_all(author, u64::MAX, keys).map(|()| Part::Snapshot))?
             .map_err(failure)
     }
 
-    /// Merges and stores a device's upload, and returns the answer. The document takes the lives that it did not know.
-    pub(crate) fn push(&mut self, request: &Request<'_>, keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
+    /// Merges and stores a device's upload, and returns the answer or the problem. The document takes the lives that it did
+    /// not know.
+    pub(crate) fn push(
+        &mut self,
+        request: &Request<'_>,
+        keys: &mut Keys<'_, '_>,
+    ) -> Result<Result<Vec<u8>, Problem>, Failure> {
         if request.lives().is_empty() && !request.creates() {
-            return Ok(ProblemKind::Invalid.because("a device must create a document before it uploads").to_answer());
+            return Ok(Err(ProblemKind::Invalid.because("a device must create a document before it uploads")));
         }
         self.digest = STALE_DIGEST;
         let (part, answer) = match self.document.hub.push(request) {
             Ok(pushed) => pushed,
-            Err(problem) => return Ok(problem.to_answer()),
+            Err(problem) => return Ok(Err(problem)),
         };
         let part = if self.adopt(request.lives()) { Part::Snapshot } else { part };
         let had_devices = std::mem::replace(&mut self.document.has_devices, true);
         let stored = self.write(true, keys, |_, _, _| Ok(part))?;
         self.document.has_devices = had_devices;
         match stored {
-            Ok(()) => self.claim(keys).map(|()| answer),
-            Err(problem) => Ok(problem.to_answer()),
+            Ok(()) => self.claim(keys).map(|()| Ok(answer)),
+            Err(problem) => Ok(Err(problem)),
         }
     }
 
@@ -205,7 +233,7 @@ impl OpenDocument<'_> {
         let resumed = life.map(|life| Author::resume(ActorId(xxh3_64_with_seed(life, salt ^ id)), &self.hub));
         let mut author = known.or(resumed).unwrap_or_default();
         let limit = Limit {
-            bytes: if is_limited { self.config.max_document_bytes.get() } else { u64::MAX },
+            bytes: if is_limited { self.limit_bytes } else { u64::MAX },
             horizon_ms: self.has_marks.then(|| self.config.document_horizon.get() * 1_000),
         };
         self.digest = STALE_DIGEST;

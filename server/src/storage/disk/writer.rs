@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use replica::BatchSeq;
 
 use crate::storage::disk::checkpointer::Checkpointer;
-use crate::storage::disk::{Durability, Job, OnProgress, Progress, exit_on_failure};
+use crate::storage::disk::{Durability, Job, OnProgress, OwnEdits, Progress, exit_on_failure};
 use crate::storage::engine::checkpoint::purge;
 use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::{Engine, EngineError, Sync};
@@ -97,8 +97,8 @@ impl Writer {
                 Job::AtomicBatches(batches) => batches.into_iter().for_each(add),
                 Job::BeginCheckpoint(_) | Job::Checkpoint(..) => checkpoint = Some(job),
                 Job::Sync => is_sync_requested = true,
-                Job::Record { key, value, done } => {
-                    own.insert(key, value);
+                Job::Records { edits, done } => {
+                    own.extend(edits);
                     waiting.extend(done);
                 }
             }
@@ -134,10 +134,10 @@ impl Writer {
         &mut self,
         last_seqs: &BTreeMap<usize, BatchSeq>,
         frames: Vec<Frame>,
-        own: &BTreeMap<Vec<u8>, Vec<u8>>,
+        own: &OwnEdits,
         sync: Sync,
     ) -> Result<(), EngineError> {
-        let mut own = own.iter().map(|(key, value)| (key.as_slice(), Some(value.as_slice())));
+        let mut own = own.iter().map(|(key, value)| (key.as_slice(), value.as_deref()));
         if let Some(checkpointer) = &mut self.checkpointer {
             return checkpointer.append(last_seqs.keys().copied(), frames, &mut own, sync);
         }
@@ -214,7 +214,8 @@ mod tests {
         let (jobs, queue) = channel();
         let mut writer = writer(Arc::clone(&spy) as Arc<dyn Engine>, Durability::Interval);
         drop(jobs);
-        writer.write(Job::Record { key: b"Nmembers".to_vec(), value: b"a, b".to_vec(), done: None }, &queue);
+        writer
+            .write(Job::Records { edits: [(b"Nmembers".to_vec(), Some(b"a, b".to_vec()))].into(), done: None }, &queue);
         writer.sync();
         writer.sync();
         assert_eq!(*spy.syncs.lock().unwrap(), 1, "once, and not again while there is nothing new");

@@ -1,0 +1,16 @@
+// Shows the connected devices and the heaviest users. It uses the functions of page.js, which announces the status.
+/* global by, document, replace, table */
+"use strict";
+
+document.addEventListener("devices", ({ detail: { devices, heaviest_users: users } }) => {
+  by("devices").hidden = devices === 0 && users.length === 0;
+  by("connected").textContent = `${devices.toLocaleString()} connected to this node.${users.length ? " Its heaviest users:" : ""}`;
+  const row = (user) => ({
+    user: user.user,
+    connections: user.connections.toLocaleString(),
+    documents: user.documents.toLocaleString(),
+    "stored-bytes": user.stored_bytes.toLocaleString(),
+    "buffer-bytes": user.buffer_bytes.toLocaleString(),
+  });
+  replace(by("users"), table(users.map(row)));
+});

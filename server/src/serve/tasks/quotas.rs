@@ -1,0 +1,83 @@
+//! The task that saves, shares and corrects the count of [what each subject has stored](crate::storage::uploads).
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use replica::{Answer, CellKind, Namespace, Operation, Read, Request};
+use tokio::time::{Instant, sleep};
+
+use super::{Task, every};
+use crate::clients::devices::UsageNews;
+use crate::keyspace::document;
+use crate::node::Node;
+
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// All subjects' deleted documents are forgotten at this interval.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
+const PAGE_KEYS: usize = 100;
+/// A recount rests this many times as long as it works, because a subject at its quota asks for one again and again.
+const REST_FACTOR: u32 = 9;
+
+pub(super) async fn run(task: Task) {
+    tokio::join!(save(&task), recount_at_quota(&task.node), sweep(&task.node));
+}
+
+async fn save(task: &Task) {
+    let uploads = &task.node.sync.uploads;
+    let mut ticks = every(SAVE_INTERVAL);
+    loop {
+        ticks.tick().await;
+        task.start_round();
+        let totals: Vec<_> = uploads.save().iter().map(|name| (name.clone(), uploads.total(name))).collect();
+        if !totals.is_empty() {
+            task.node.send_usage_news(UsageNews::Totals(totals));
+        }
+        task.finish_round(None);
+    }
+}
+
+async fn recount_at_quota(node: &Node) {
+    loop {
+        sleep(SAVE_INTERVAL).await;
+        let names = std::mem::take(&mut *node.sync.recounts.lock().unwrap_or_else(PoisonError::into_inner));
+        for name in names {
+            recount(&name, &Read::All, node).await;
+        }
+    }
+}
+
+async fn sweep(node: &Node) {
+    loop {
+        sleep(SWEEP_INTERVAL).await;
+        let names: Vec<String> = node.sync.uploads.with_totals(|totals| totals.keys().cloned().collect());
+        for name in names {
+            recount(&name, &Read::Summary, node).await;
+        }
+    }
+}
+
+/// Forgets a subject's shares of deleted documents. If it reads whole keys, it also cuts each share to its document's size.
+async fn recount(name: &str, read: &Read, node: &Node) {
+    let mut from = Vec::new();
+    loop {
+        let began = Instant::now();
+        let keys = node.sync.uploads.keys(name, &from, PAGE_KEYS);
+        let Some(last) = keys.last() else { return };
+        from = [last, &[0][..]].concat();
+        for key in &keys {
+            let stored = Namespace::default().stored(key).into_owned();
+            let request = Request::new(node.slots.partition_of_stored(&stored), stored, Operation::Read(read.clone()));
+            let answer = node.ask(request).await;
+            let Answer::Found(found) = &answer else { continue };
+            let bytes = match read {
+                _ if found.counts.of(CellKind::Document) == 0 => 0,
+                Read::All => {
+                    answer.size_bytes() as u64 + document::overhead_bytes(key, found.counts.of(CellKind::Note))
+                }
+                _ => continue,
+            };
+            node.sync.uploads.update(name, key, &|share| share.within(bytes));
+        }
+        sleep(began.elapsed() * REST_FACTOR).await;
+    }
+}
