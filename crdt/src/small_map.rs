@@ -1,4 +1,4 @@
-//! A sorted map that does not allocate until it has two entries.
+//! A sorted map that does not allocate until it has two entries, and takes no B-tree node until it has many.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -7,11 +7,16 @@ use std::ops::{Bound, RangeBounds};
 
 use crate::btree;
 
+/// A node of a B-tree has room for eleven entries, however few it holds.
+const MAX_FEW: usize = 8;
+
 #[derive(Clone, Debug, Default)]
 pub(crate) enum SmallMap<K, V> {
     #[default]
     None,
     One(K, V),
+    /// Sorted by key.
+    Few(Vec<(K, V)>),
     Many(BTreeMap<K, V>),
 }
 
@@ -20,6 +25,7 @@ impl<K, V> SmallMap<K, V> {
         match self {
             SmallMap::None => 0,
             SmallMap::One(..) => 1,
+            SmallMap::Few(entries) => entries.len(),
             SmallMap::Many(entries) => entries.len(),
         }
     }
@@ -29,6 +35,7 @@ impl<K, V> SmallMap<K, V> {
         match self {
             SmallMap::None => Iter::One(None),
             SmallMap::One(key, value) => Iter::One(Some((key, value))),
+            SmallMap::Few(entries) => Iter::Few(entries.iter()),
             SmallMap::Many(entries) => Iter::Many(entries.iter()),
         }
     }
@@ -39,19 +46,24 @@ impl<K: Ord, V> SmallMap<K, V> {
         match self {
             SmallMap::None => true,
             SmallMap::One(..) => false,
+            SmallMap::Few(entries) => entries.is_empty(),
             SmallMap::Many(entries) => entries.is_empty(),
         }
     }
 
     /// The entries of a range of keys, ascending.
     pub(crate) fn range(&self, keys: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> + '_ {
-        let (one, many) = match self {
-            SmallMap::None => (None, None),
-            SmallMap::One(key, value) => (keys.contains(key).then_some((key, value)), None),
-            SmallMap::Many(_) if is_empty_range(&keys) => (None, None), // `BTreeMap::range` would panic
-            SmallMap::Many(entries) => (None, Some(entries.range(keys))),
+        let (small, many) = match self {
+            // `BTreeMap::range` would panic on an empty range.
+            SmallMap::Many(entries) => (Iter::One(None), (!is_empty_range(&keys)).then(|| entries.range(keys))),
+            SmallMap::Few(entries) => {
+                let before = entries.iter().take_while(|(key, _)| !keys.contains(key)).count();
+                let within = entries[before..].partition_point(|(key, _)| keys.contains(key));
+                (Iter::Few(entries[before..before + within].iter()), None)
+            }
+            _ => (Iter::One(self.iter().find(|(key, _)| keys.contains(key))), None),
         };
-        one.into_iter().chain(many.into_iter().flatten())
+        small.chain(many.into_iter().flatten())
     }
 
     pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
@@ -61,6 +73,9 @@ impl<K: Ord, V> SmallMap<K, V> {
         match self {
             SmallMap::None => None,
             SmallMap::One(only, value) => (only.borrow() == key).then_some(value),
+            SmallMap::Few(entries) => {
+                entries.iter().find(|(own, _)| own.borrow().cmp(key).is_eq()).map(|(_, value)| value)
+            }
             SmallMap::Many(entries) => entries.get(key),
         }
     }
@@ -87,6 +102,14 @@ impl<K: Ord, V> SmallMap<K, V> {
             }
             return;
         }
+        if let SmallMap::Few(entries) = self
+            && let Ok(at) = search(entries, key)
+        {
+            if !change(&mut entries[at].1) {
+                entries.remove(at);
+            }
+            return;
+        }
         let mut value = self.remove(key).unwrap_or_default();
         if change(&mut value) {
             self.insert(key.clone(), value);
@@ -103,6 +126,10 @@ impl<K: Ord, V> SmallMap<K, V> {
             self.insert(key.clone(), V::default());
         }
         match self {
+            SmallMap::Few(entries) => {
+                let at = search(entries, &key).expect("an entry was put in");
+                &mut entries[at].1
+            }
             SmallMap::Many(entries) => entries.entry(key).or_default(),
             SmallMap::One(_, value) => value,
             SmallMap::None => unreachable!("an entry was put in"),
@@ -118,17 +145,19 @@ impl<K: Ord, V> SmallMap<K, V> {
                     *self = SmallMap::None;
                 }
             }
+            SmallMap::Few(entries) => entries.retain_mut(|(key, value)| keep(key, value)),
             SmallMap::Many(entries) => btree::retain(entries, &mut keep),
         }
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> + '_ {
-        let (one, many) = match self {
-            SmallMap::None => (None, None),
-            SmallMap::One(key, value) => (Some((&*key, value)), None),
-            SmallMap::Many(entries) => (None, Some(entries)),
+        let (one, few, many) = match self {
+            SmallMap::None => (None, &mut [][..], None),
+            SmallMap::One(key, value) => (Some((&*key, value)), &mut [][..], None),
+            SmallMap::Few(entries) => (None, &mut entries[..], None),
+            SmallMap::Many(entries) => (None, &mut [][..], Some(entries)),
         };
-        one.into_iter().chain(many.into_iter().flatten())
+        one.into_iter().chain(few.iter_mut().map(|(key, value)| (&*key, value))).chain(many.into_iter().flatten())
     }
 
     pub(crate) fn values(&self) -> impl ExactSizeIterator<Item = &V> + Clone + '_ {
@@ -137,9 +166,8 @@ impl<K: Ord, V> SmallMap<K, V> {
 
     pub(crate) fn last_up_to(&self, key: &K) -> Option<(&K, &V)> {
         match self {
-            SmallMap::None => None,
-            SmallMap::One(only, value) => (only <= key).then_some((only, value)),
             SmallMap::Many(entries) => entries.range(..=key).next_back(),
+            _ => self.iter().rfind(|(own, _)| *own <= key),
         }
     }
 
@@ -147,15 +175,15 @@ impl<K: Ord, V> SmallMap<K, V> {
         match self {
             SmallMap::None => None,
             SmallMap::One(only, value) => (&*only < key).then_some(value),
+            SmallMap::Few(entries) => entries.iter_mut().rfind(|(own, _)| own < key).map(|(_, value)| value),
             SmallMap::Many(entries) => entries.range_mut(..key).next_back().map(|(_, value)| value),
         }
     }
 
     pub(crate) fn first_from(&self, key: &K) -> Option<(&K, &V)> {
         match self {
-            SmallMap::None => None,
-            SmallMap::One(only, value) => (only >= key).then_some((only, value)),
             SmallMap::Many(entries) => entries.range(key..).next(),
+            _ => self.iter().find(|(own, _)| *own >= key),
         }
     }
 
@@ -163,11 +191,23 @@ impl<K: Ord, V> SmallMap<K, V> {
         *self = match std::mem::take(self) {
             SmallMap::None => SmallMap::One(key, value),
             SmallMap::One(only, _) if only == key => SmallMap::One(key, value),
-            SmallMap::One(only, first) => {
-                let mut entries = BTreeMap::new();
-                entries.insert(only, first);
-                entries.insert(key, value);
-                SmallMap::Many(entries)
+            SmallMap::One(only, first) if only < key => SmallMap::Few(vec![(only, first), (key, value)]),
+            SmallMap::One(only, first) => SmallMap::Few(vec![(key, value), (only, first)]),
+            SmallMap::Few(mut entries) => {
+                match search(&entries, &key) {
+                    Ok(at) => entries[at].1 = value,
+                    Err(at) => {
+                        entries.reserve_exact(1);
+                        entries.insert(at, (key, value));
+                    }
+                }
+                if entries.len() <= MAX_FEW {
+                    SmallMap::Few(entries)
+                } else {
+                    let mut many = BTreeMap::new();
+                    many.extend(entries);
+                    SmallMap::Many(many)
+                }
             }
             SmallMap::Many(mut entries) => {
                 entries.insert(key, value);
@@ -182,10 +222,15 @@ impl<K: Ord, V> SmallMap<K, V> {
                 SmallMap::One(_, value) => Some(value),
                 _ => None,
             },
+            SmallMap::Few(entries) => search(entries, key).ok().map(|at| entries.remove(at).1),
             SmallMap::Many(entries) => entries.remove(key),
             _ => None,
         }
     }
+}
+
+fn search<K: Ord, V>(entries: &[(K, V)], key: &K) -> Result<usize, usize> {
+    entries.binary_search_by(|(own, _)| own.cmp(key))
 }
 
 fn is_empty_range<K: Ord>(keys: &impl RangeBounds<K>) -> bool {
@@ -208,11 +253,18 @@ impl<K: Eq, V: Eq> Eq for SmallMap<K, V> {}
 impl<K: Ord, V> FromIterator<(K, V)> for SmallMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         let mut entries = entries.into_iter();
-        match (entries.next(), entries.next()) {
-            (None, _) => SmallMap::None,
-            (Some((key, value)), None) => SmallMap::One(key, value),
-            (Some(first), Some(second)) => SmallMap::Many(btree::collect([first, second].into_iter().chain(entries))),
+        let mut map = SmallMap::None;
+        while let Some((key, value)) = entries.next() {
+            if let SmallMap::Few(few) = &mut map
+                && few.len() == MAX_FEW
+            {
+                few.push((key, value));
+                few.extend(entries);
+                return SmallMap::Many(BTreeMap::from_iter(std::mem::take(few)));
+            }
+            map.insert(key, value);
         }
+        map
     }
 }
 
@@ -220,6 +272,7 @@ impl<K: Ord, V> FromIterator<(K, V)> for SmallMap<K, V> {
 #[derive(Debug)]
 pub(crate) enum Iter<'a, K, V> {
     One(Option<(&'a K, &'a V)>),
+    Few(std::slice::Iter<'a, (K, V)>),
     Many(btree_map::Iter<'a, K, V>),
 }
 
@@ -227,6 +280,7 @@ impl<K, V> Clone for Iter<'_, K, V> {
     fn clone(&self) -> Self {
         match self {
             Iter::One(entry) => Iter::One(*entry),
+            Iter::Few(entries) => Iter::Few(entries.clone()),
             Iter::Many(entries) => Iter::Many(entries.clone()),
         }
     }
@@ -238,6 +292,7 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
     fn next(&mut self) -> Option<Self::Item> {
         match self {
             Iter::One(entry) => entry.take(),
+            Iter::Few(entries) => entries.next().map(|(key, value)| (key, value)),
             Iter::Many(entries) => entries.next(),
         }
     }
@@ -245,6 +300,7 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
     fn size_hint(&self) -> (usize, Option<usize>) {
         let len = match self {
             Iter::One(entry) => usize::from(entry.is_some()),
+            Iter::Few(entries) => entries.len(),
             Iter::Many(entries) => entries.len(),
         };
         (len, Some(len))
@@ -255,6 +311,7 @@ impl<K, V> DoubleEndedIterator for Iter<'_, K, V> {
     fn next_back(&mut self) -> Option<Self::Item> {
         match self {
             Iter::One(entry) => entry.take(),
+            Iter::Few(entries) => entries.next_back().map(|(key, value)| (key, value)),
             Iter::Many(entries) => entries.next_back(),
         }
     }
@@ -270,11 +327,11 @@ mod tests {
     use std::ops::Bound;
 
     quickcheck! {
-        /// Steps on a small domain, so that it often has none, one or two entries.
-        fn small_map_matches_a_btree_map_model(steps: Vec<(u8, u8, u16)>) -> bool {
+        /// Steps on a small domain, so that it takes every form.
+        fn small_map_matches_a_btree_map_model(domain: u8, steps: Vec<(u8, u8, u16)>) -> bool {
             let (mut few, mut model) = (SmallMap::default(), BTreeMap::new());
             for (kind, key, value) in steps {
-                let key = key % 4;
+                let key = key % (3 + domain % 24);
                 match kind % 5 {
                     0 => {
                         few.insert(key, value);

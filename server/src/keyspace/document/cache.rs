@@ -14,7 +14,7 @@ use crate::config::Config;
 use crate::keyspace::document::{Absence, DEVICES, Document, Limit, absence, failure, overhead_bytes};
 
 /// The estimated memory of a decoded document: a factor per stored byte, plus a constant.
-const MEMORY_PER_BYTE: usize = 32;
+const MEMORY_PER_BYTE: usize = 20;
 const EMPTY_BYTES: usize = 1_024;
 /// The number of keys for which the node remembers its last change.
 const MAX_AUTHORS: usize = 100_000;
