@@ -10,7 +10,7 @@ use crate::support::{Process, dotted_path, sibling_values, stdout_of, three_node
 const PAGE: &str = include_str!("../../../docs/how-to.md");
 
 /// Returns the code block in this language of the section with this heading.
-fn block(heading: &str, language: &str) -> &'static str {
+pub(crate) fn block(heading: &str, language: &str) -> &'static str {
     let (_, rest) = PAGE.split_once(&format!("\n## {heading}\n")).expect("the page has the section");
     let section = rest.split("\n## ").next().unwrap_or_default();
     let opening = format!("{language}\n");

@@ -23,3 +23,16 @@ pub(crate) fn values_of<'r>(reply: &'r str, field: &str) -> Vec<&'r str> {
 pub(crate) fn sibling_values(reply: &str) -> Vec<&str> {
     values_of(reply, "value")
 }
+
+/// Returns the value of an `Authorization` header for a user whose password is `secret`.
+pub(crate) fn basic(user: &str) -> String {
+    use base64::Engine as _;
+    format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(format!("{user}:secret")))
+}
+
+/// Connects as a user whose password is `secret`.
+pub(crate) fn logged_in(node: &Process, user: &str) -> Client {
+    let mut client = node.client();
+    assert_eq!(client.call(&["AUTH", user, "secret"]), "OK");
+    client
+}

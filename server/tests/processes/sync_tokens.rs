@@ -16,9 +16,9 @@ use crate::device_sync::{HTTP, TIMEOUT, close_reason, connect, open, until, unti
 use crate::support::{Process, dotted, error_of, in_memory, stdout_of};
 use crate::test_ca::Authority;
 
-const SECRET: &str = "0123456789abcdef0123456789abcdef";
+pub(crate) const SECRET: &str = "0123456789abcdef0123456789abcdef";
 
-fn token(keys: &Path, flags: &[&str]) -> String {
+pub(crate) fn token(keys: &Path, flags: &[&str]) -> String {
     stdout_of(&dotted(&[&["token", "--sync-keys", keys.to_str().expect("a path in UTF-8")], flags].concat()))
         .trim()
         .to_owned()
@@ -50,7 +50,7 @@ impl Issuer {
     }
 }
 
-fn serve_with_keys(data: &Path, keys: &str, more: &[&str]) -> Process {
+pub(crate) fn serve_with_keys(data: &Path, keys: &str, more: &[&str]) -> Process {
     let file = data.join("keys");
     std::fs::write(&file, keys).unwrap();
     in_memory(&[&HTTP[..], &["--sync-keys", file.to_str().unwrap()], more].concat())
@@ -158,6 +158,10 @@ fn a_token_for_another_audience_or_issuer_is_refused() {
         (json!({"aud": "shop", "iss": "https://id"}), "--sync-audience"),
         (json!({"aud": "é".repeat(200), "iss": "https://id"}), "--sync-audience"),
         (json!({"iss": "https://id"}), "--sync-audience"),
+        (json!({"client_id": "app", "iss": "https://id"}), ""),
+        (json!({"azp": "web", "iss": "https://id"}), ""),
+        (json!({"client_id": "shop", "azp": "app", "iss": "https://id"}), "--sync-audience"),
+        (json!({"aud": "shop", "azp": "app", "iss": "https://id"}), "--sync-audience"),
         (json!({"aud": "app", "iss": "https://id/"}), "--sync-issuer"),
         (json!({"aud": "app"}), "--sync-issuer"),
     ] {
@@ -236,6 +240,7 @@ fn sync_rules_substitute_the_subject_and_sync_claim_selects_a_nested_claim() {
     let node = serve_with_keys(data.path(), &issuer.public().to_string(), &flags);
     for (at, (claims, allowed, forbidden)) in [
         (json!({"sub": "ann"}), "user:ann:list", "user:anna:list"),
+        (json!({"https://app.example/meta": {"sync": {"write_keys": ["note:1"]}}}), "note:1", "note:10"),
         (json!({"sub": "ann:x"}), "user:ann%3Ax:list", "user:ann:x:list"),
         (json!({"https://app.example/meta": {"sync": {"write": ["team:"]}}}), "team:list", "k"),
     ]
@@ -264,4 +269,24 @@ fn a_refused_device_asks_for_a_new_token() {
     until_failed(&shared, ProblemKind::Forbidden);
     *current.lock().unwrap() = issuer.sign(json!({"dotted": {"read": ["shared"]}}));
     until(|| shared.value() == 7);
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn fetched_keys_outlast_a_restart_during_an_outage_and_doctor_reports_it() {
+    let data = tempfile::tempdir().unwrap();
+    let issuer = Issuer::new("one");
+    let published = Arc::new(Mutex::new(json!({"keys": [issuer.public()]}).to_string()));
+    let address = publish(Arc::clone(&published));
+    let serve = |keys: &str| Process::serve(data.path(), &[HTTP, ["--sync-keys", keys]].concat());
+    assert_eq!(refusal_of(&serve(&address), &issuer.sign(json!({}))), "");
+
+    *published.lock().unwrap() = "<html>".to_owned();
+    let node = serve(&address);
+    assert_eq!(refusal_of(&node, &issuer.sign(json!({}))), "");
+    until(|| {
+        String::from_utf8_lossy(&dotted(&["doctor", "--node", &node.address]).stdout).contains("cannot fetch the keys")
+    });
+    drop(node);
+    assert_ne!(refusal_of(&serve(&format!("{address}?another")), &issuer.sign(json!({}))), "");
 }

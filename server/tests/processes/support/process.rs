@@ -79,6 +79,15 @@ impl Process {
         peak.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") / 1024
     }
 
+    /// Sets its soft limit of open files; `None` is the hard limit.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn limit_files(&self, files: Option<u64>) {
+        use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+        let maximum = getrlimit(Resource::Nofile).maximum;
+        prlimit(Some(Pid::from_child(&self.child)), Resource::Nofile, Rlimit { current: files.or(maximum), maximum })
+            .expect("it runs");
+    }
+
     /// What it has logged.
     pub(crate) fn log(&self) -> String {
         self.log.lock().expect("nobody panics with it").clone()

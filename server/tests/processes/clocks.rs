@@ -1,0 +1,91 @@
+//! One wrong clock destroys nothing. A preloaded library shifts the clock of one process.
+#![cfg(target_os = "linux")]
+#![expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::support::{Process, dotted, stdout_of, three_nodes, until_synced, values_of};
+
+const LIBRARY: &str = r#"
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <stdlib.h>
+#include <time.h>
+#include <unistd.h>
+
+int clock_gettime(clockid_t id, struct timespec *time) {
+    static int (*real)(clockid_t, struct timespec *);
+    if (!real) real = dlsym(RTLD_NEXT, "clock_gettime");
+    int failed = real(id, time);
+    char seconds[32] = {0};
+    if (id == CLOCK_REALTIME && readlink(getenv("SHIFT_LINK"), seconds, 31) > 0) time->tv_sec += atol(seconds);
+    return failed;
+}
+"#;
+
+/// The shift is the target of a link, which can be replaced atomically.
+fn shift(data: &Path, seconds: i64) {
+    std::os::unix::fs::symlink(seconds.to_string(), data.join("next")).unwrap();
+    std::fs::rename(data.join("next"), data.join("shift")).unwrap();
+}
+
+fn assert_right_times(nodes: &[&Process], round: &str) {
+    for (at, node) in nodes.iter().enumerate() {
+        let mut client = node.client();
+        for number in 0..20 {
+            let key = format!("{round}:{at}:{number}");
+            client.until(&format!("SET {key} 1 EX 3600"), |reply| reply == "OK");
+            for reader in nodes {
+                for key in [&key, &format!("first:0:{number}")] {
+                    let ttl = reader.client().until(&format!("TTL {key}"), |reply| reply.parse::<i64>().is_ok());
+                    assert!((3_400..3_603).contains(&ttl.parse().unwrap()), "{round}: {key} has the TTL {ttl}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn node_with_a_wrong_clock_uses_the_time_of_its_peers_and_health_says_so() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path();
+    std::fs::write(data.join("shift.c"), LIBRARY).unwrap();
+    stdout_of(
+        &Command::new("cc")
+            .args(["-shared", "-fPIC", "-o", "shift.so", "shift.c", "-ldl"])
+            .current_dir(data)
+            .output()
+            .unwrap(),
+    );
+    let [a, mut b, mut c] = three_nodes(data);
+    assert_right_times(&[&a, &b, &c], "first");
+    let health_says = |node: &Process, words: &str| {
+        node.client().until("DOT.STATUS", |it| values_of(it, "health")[0].contains(words))
+    };
+
+    c.kill();
+    shift(data, 7_200);
+    let [library, link] = ["shift.so", "shift"].map(|name| data.join(name).display().to_string());
+    let c = Process::try_serve_with(
+        &data.join("c"),
+        &["--join", &a.peer_address()],
+        &[("LD_PRELOAD", &library), ("SHIFT_LINK", &link)],
+    )
+    .unwrap();
+    until_synced(&[&a, &b, &c]);
+    assert_right_times(&[&a, &b, &c], "started-ahead");
+    health_says(&a, "the clock of c is 7200 s ahead");
+    assert!(String::from_utf8_lossy(&dotted(&["doctor", "--node", &a.address]).stdout).contains("the clock of c"));
+    shift(data, 0);
+    health_says(&c, "good");
+
+    shift(data, -7_200);
+    assert_right_times(&[&a, &b, &c], "set-back");
+    health_says(&c, "the clock of c is 7200 s behind");
+    b.kill();
+    shift(data, 86_400);
+    health_says(&a, "the clock of c is 86400 s ahead");
+    assert_right_times(&[&a, &c], "one-down");
+}
