@@ -35,10 +35,12 @@ pub(crate) enum FeedCall {
     Trim { feed: ByteString, retention_s: u64, checked: Context },
     /// Removes some entries of the feeds that have ended, and returns whether there were any.
     RemoveEnded,
-    /// As `Trim`, to make room: it waits for no replica. This and the next calls need `Capabilities::FEED_LIMITS`.
-    Shrink { feed: ByteString, age_ms: u64, checked: Context },
-    /// Estimates the size of the deletions in all feeds.
-    DeletionBytes,
+    /// As `Trim`, to make room: it waits for no replica. It answers as `CountDeletions` does, without sizes. This and the next
+    /// calls need `Capabilities::FEED_LIMITS`.
+    Shrink { feed: ByteString, before_ms: u64, checked: Context },
+    /// Returns the dots counted by now, whether there are more, and
+    /// the sizes of the deletions, by the number of bits of their age at `now_ms`.
+    CountDeletions { feed: ByteString, now_ms: u64, counted: Context },
     /// Returns the partition's base of cursors, if it has this id.
     LoadBase(u64),
     /// Stores a base of cursors, unless the partition's last one is still in use. Returns whether it did.
@@ -61,7 +63,7 @@ impl FeedCall {
         };
         match self {
             Self::Shrink { .. } => at_coordinator(Operation::Write(Write::Call(call))),
-            Self::DeletionBytes => at_coordinator(Operation::Read(Read::Call(call))),
+            Self::CountDeletions { .. } => at_coordinator(Operation::Read(Read::Call(call))),
             Self::Read { .. } | Self::Clock | Self::LoadBase(_) => {
                 Request { quorum: repairing(None), ..Request::new(partition, "", Operation::Read(Read::Call(call))) }
             }
@@ -110,14 +112,18 @@ pub(super) fn execute(call: &[u8], keys: &mut Keys<'_, '_>, node: &Node) -> Done
                 feeds.get(prefix).is_some() || (prefix == BASE && !feeds.all.is_empty())
             })?)
         }
-        FeedCall::Shrink { feed, age_ms, mut checked } => {
-            let before_ms = if age_ms == 0 { u64::MAX } else { keys.now_ms().saturating_sub(age_ms) };
+        FeedCall::Shrink { feed, before_ms, mut checked } => {
             let has_more = keys.shrink_feed(&feed.0, before_ms, &mut checked)?;
-            encode(&(checked, has_more))
+            encode(&(checked, has_more, Vec::<u64>::new()))
         }
-        FeedCall::DeletionBytes => {
-            let prefixes = node.feeds.known.borrow().prefixes();
-            encode(&prefixes.iter().map(|prefix| keys.feed_deletion_bytes(prefix)).sum::<Result<u64, _>>()?)
+        FeedCall::CountDeletions { feed, now_ms, mut counted } => {
+            let mut sizes: Vec<u64> = Vec::new();
+            let has_more = keys.count_feed_deletions(&feed.0, &mut counted, &mut |at_ms, bytes| {
+                let bits = (u64::BITS - now_ms.saturating_sub(at_ms).leading_zeros()) as usize;
+                sizes.resize(sizes.len().max(bits + 1), 0);
+                sizes[bits] += bytes;
+            })?;
+            encode(&(counted, has_more, sizes))
         }
         FeedCall::LoadBase(id) => encode(&stored_bases(keys)?.into_iter().find(|base| base.id == id)),
         FeedCall::StoreBase(base) => {

@@ -6,6 +6,7 @@
 
 mod feeds;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
@@ -32,13 +33,12 @@ const MIN_LARGE_SAMPLES: usize = 5;
 const PARTITIONS_AT_ONCE: usize = 32;
 
 /// Evicts until the node is below its limits, or nothing more can be evicted. Returns whether it is below them.
-pub(super) async fn make_room(node: &Node, feeds: &mut FeedShrinker) -> bool {
+pub(super) async fn make_room(node: &Arc<Node>, feeds: &mut FeedShrinker) -> bool {
     let mut has_evicted = true;
     while has_evicted && node.share_to_evict() > 0.0 && node.may_make_room() {
-        has_evicted = feeds.shrink_if_large(node).await;
-        if !has_evicted && node.config.eviction() != EvictionPolicy::Noeviction {
-            has_evicted = evict_round(node).await || feeds.remove_all_deletions(node).await;
-        }
+        feeds.keep_pace(node).await;
+        let may_evict = node.config.eviction() != EvictionPolicy::Noeviction;
+        has_evicted = (may_evict && evict_round(node).await) || feeds.shrink_now(may_evict, node).await;
         node.memory.is_eviction_stuck.store(!has_evicted && node.is_over_limit(), Ordering::Relaxed);
         node.memory.eviction_done.notify_waiters();
     }

@@ -172,12 +172,12 @@ fn user_is_told_only_of_keys_that_it_may_read_and_no_client_sees_the_hidden_key(
 
 #[test]
 #[ignore = "long: needs an optimized server"]
-fn evicted_keys_are_reported_and_their_entries_stay() {
+fn evicted_keys_are_reported_and_their_entries_stay_while_there_is_room() {
     let node = in_memory(&[]);
     let (mut client, mut consumer) = (node.client(), Consumer::new("n:"));
-    client.run_all("DOT.BUCKET SET n: FEED 1h; SET n:a 1");
+    client.run_all("DOT.BUCKET SET n: FEED 1h; SETRANGE n:a 2000000 1");
     consumer.read(&mut client);
-    client.run("CONFIG SET maxmemory-policy allkeys-lru maxmemory 1");
+    client.run("CONFIG SET maxmemory-policy allkeys-lru maxmemory 2mb");
     until(|| node.client().run_all("SET push 1; EXISTS n:a").ends_with("; 0"));
     assert_eq!(consumer.read(&mut client), "-a");
 }

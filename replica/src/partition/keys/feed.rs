@@ -22,9 +22,9 @@ type VisitEntry<'v> = dyn FnMut(Dot, &[u8]) -> Result<bool, StoreError> + 'v;
 /// One call looks at no more entries than this, and at no more bytes of their names.
 const MAX_ENTRIES: usize = 2_048;
 const MAX_NAME_BYTES: usize = 512 * 1024;
-/// The size of an entry and its index record besides their names, and the number of names that an estimate looks at.
+/// The size of an entry and its index record besides their names.
 const ENTRY_BYTES: u64 = 150;
-const SAMPLED_ENTRIES: usize = 8;
+
 const VALUE_NOTE: &[u8] = b"value";
 
 /// The progress of a reader in the feed of one partition. It means the same on every replica.
@@ -171,31 +171,34 @@ impl Keys<'_, '_> {
         self.remove_deletions(prefix, before_ms, checked, |_, _| true)
     }
 
-    /// Estimates the size of the entries of deleted keys in a feed. It takes every key here for one of the feed. O(1).
+    /// Visits the time and the size of each entry of a deleted key. `counted` has the dots that earlier calls have looked at.
+    /// Returns whether another call has more to do.
     ///
     /// # Errors
     /// As [`Keys::read`].
-    pub fn feed_deletion_bytes(&self, prefix: &[u8]) -> Result<u64, StoreError> {
+    pub fn count_feed_deletions(
+        &self,
+        prefix: &[u8],
+        counted: &mut Context,
+        visit: &mut dyn FnMut(u64, u64),
+    ) -> Result<bool, StoreError> {
         let hidden_key = feed::key_of(prefix);
-        let partition = self.partitions.current();
-        let summary = partition.read_metered(
-            self.txn,
-            &hidden_key,
-            &Read::Summary,
-            &MemoryMeter::new(usize::MAX),
-            self.now_ms(),
-        )?;
-        // One note is the floor.
-        let deletions = summary.counts.of(CellKind::Note).saturating_sub(partition.live_keys() + 1);
-        if deletions == 0 {
-            return Ok(0);
+        let mut room = Room::default();
+        for (first, last) in self.clock().minus(counted).stretches() {
+            let stopped_at = self.visit_entries(&hidden_key, (first, last), &mut room, &mut |dot, key| {
+                if self.kind_here(key)?.is_none()
+                    && let Some(entry) = self.entry(&hidden_key, key)?.get(&dot)
+                {
+                    visit(entry.at.millis(), ENTRY_BYTES + 2 * key.len() as u64);
+                }
+                Ok(true)
+            })?;
+            counted.insert_stretch(&first, &stopped_at.unwrap_or(last));
+            if room.is_spent() {
+                break;
+            }
         }
-        let mut sizes = Vec::new();
-        partition.walk(self.txn, &hidden_key, CellKind::Note, Start::First, &mut |name, _| {
-            sizes.push(ENTRY_BYTES + 2 * name.len() as u64);
-            if sizes.len() < SAMPLED_ENTRIES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        })?;
-        Ok(deletions * sizes.iter().sum::<u64>() / sizes.len().max(1) as u64)
+        Ok(room.is_spent())
     }
 
     /// Returns the values that [`Self::put_feed_value`] has stored under a name. Concurrent writes leave several.

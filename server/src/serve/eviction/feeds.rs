@@ -1,11 +1,17 @@
 //! Removes the oldest deletions from change feeds while a node is over its limit. Each evicted key leaves one behind, so they
 //! would otherwise take all the room. A reader that has not passed them gets `RESET`.
+//!
+//! A round counts only the new entries. Once their sum is large it counts all again, because keys may have come back. That
+//! takes long in a large feed, so rounds run beside eviction.
 
+use std::cell::RefCell;
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
-use replica::{Capabilities, Context, PartitionId};
+use replica::{ByteString, Capabilities, Context, PartitionId};
+use tokio::task::{JoinHandle, spawn_local};
 
 use crate::command::feed_calls::{FeedCall, send};
 use crate::node::Node;
@@ -13,89 +19,127 @@ use crate::serve::eviction::PARTITIONS_AT_ONCE;
 
 /// Deletions may take one part in this many of the limit. They are then cut to half of that.
 const LIMIT_SHARE: u64 = 8;
-/// They are measured again after this time, or once one in `EVICTED_SHARE` keys has been evicted.
-const MEASURE_INTERVAL: Duration = Duration::from_secs(2);
+/// A round is due after this time, or once one in `EVICTED_SHARE` keys, and at least `MIN_EVICTED`, have been evicted.
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 const EVICTED_SHARE: u64 = 8;
-/// The age from which deletions go is divided by this until enough have gone. Below the least age, all go.
-const AGE_FACTOR: u64 = 4;
-const MIN_AGE_MS: u64 = 50;
+const MIN_EVICTED: u64 = 64;
+
+/// The dots that calls have looked at, by the feed's id and the partition.
+type Progress = HashMap<(Option<u64>, PartitionId), Context>;
+/// The bytes of deletions, by the number of bits of their age in milliseconds.
+type Sizes = [u64; u64::BITS as usize];
+
+#[derive(Default)]
+struct Deletions {
+    counted: Progress,
+    counted_bytes: u64,
+    /// The entries that were removed, or whose keys exist.
+    checked: Progress,
+}
 
 #[derive(Default)]
 pub(in crate::serve) struct FeedShrinker {
-    /// The time of the last measurement that found little, and the count of evicted keys then.
-    measured: Option<(Instant, u64)>,
-    /// The time before which the last round has removed all deletions.
-    removed_until_ms: u64,
-    /// The dots that have been checked, by the feed's id and the partition.
-    checked: HashMap<(Option<u64>, PartitionId), Context>,
-}
-
-/// Returns the partitions in which this node can shrink feeds.
-fn partitions(node: &Node) -> Vec<PartitionId> {
-    if node.feeds.known.borrow().all.is_empty() || !node.peers.all_have(Capabilities::FEED_LIMITS) {
-        return Vec::new();
-    }
-    let view = node.view();
-    PartitionId::all().filter(|partition| view.replicas(*partition).contains(node.id)).collect()
-}
-
-async fn deletion_bytes(node: &Node) -> u64 {
-    let calls = stream::iter(partitions(node)).map(|it| send::<u64>(FeedCall::DeletionBytes.to_request(it), node));
-    calls.buffer_unordered(PARTITIONS_AT_ONCE).fold(0, async |sum, bytes| sum + bytes.unwrap_or(0)).await
+    /// A running round has these.
+    deletions: Deletions,
+    round: Option<JoinHandle<Deletions>>,
+    /// The start of the last round, and the count of evicted keys then.
+    started: Option<(Instant, u64)>,
 }
 
 impl FeedShrinker {
-    /// Removes old deletions if they exceed their share. Returns whether it did.
-    pub(super) async fn shrink_if_large(&mut self, node: &Node) -> bool {
-        let evicted = node.stats.evicted_keys();
-        if let Some((at, evicted_then)) = self.measured
-            && at.elapsed() < MEASURE_INTERVAL
-            && evicted.abs_diff(evicted_then) <= node.memory.keys() / EVICTED_SHARE
-        {
-            return false;
+    /// Starts a round if one is due. If eviction has got far ahead of the last one, it first waits for that.
+    pub(super) async fn keep_pace(&mut self, node: &Arc<Node>) {
+        if let Some((started_at, evicted)) = self.started {
+            let is_behind =
+                node.stats.evicted_keys().abs_diff(evicted) > (node.memory.keys() / EVICTED_SHARE).max(MIN_EVICTED);
+            let is_idle =
+                self.round.as_ref().is_none_or(JoinHandle::is_finished) && started_at.elapsed() > ROUND_INTERVAL;
+            if !is_behind && !is_idle {
+                return;
+            }
         }
-        let share = node.data_limit().unwrap_or(u64::MAX) / LIMIT_SHARE;
-        let before = deletion_bytes(node).await;
-        let retention_s = node.feeds.known.borrow().all.iter().map(|feed| feed.retention_s).max().unwrap_or(0);
-        let mut age_ms = node.clock.now_ms().saturating_sub(self.removed_until_ms).min(retention_s * 1_000).max(1);
-        let mut bytes = before;
-        while before > share && bytes > share / 2 && age_ms > 0 {
-            age_ms = if age_ms < MIN_AGE_MS { 0 } else { age_ms / AGE_FACTOR };
-            self.remove_deletions(age_ms, node).await;
-            bytes = deletion_bytes(node).await;
-        }
-        self.measured = (bytes >= before).then(|| (Instant::now(), evicted));
-        bytes < before
+        self.finish().await;
+        self.start(false, node);
     }
 
-    /// The last resort of a cache that has no key to evict. Returns whether it has made room.
-    pub(super) async fn remove_all_deletions(&mut self, node: &Node) -> bool {
-        if !node.is_over_limit() {
-            return false;
-        }
+    /// Runs a round for a node that has no key to evict. Returns whether that has made room.
+    pub(super) async fn shrink_now(&mut self, may_remove_all: bool, node: &Arc<Node>) -> bool {
         let before = node.memory.stored_bytes();
-        self.remove_deletions(0, node).await;
+        self.finish().await;
+        if node.is_over_limit() {
+            self.start(may_remove_all, node);
+            self.finish().await;
+        }
         node.memory.stored_bytes() < before
     }
 
-    async fn remove_deletions(&mut self, age_ms: u64, node: &Node) {
-        self.removed_until_ms = node.clock.now_ms().saturating_sub(age_ms);
-        let feeds = node.feeds.known.borrow().all.clone();
-        let earlier = std::mem::take(&mut self.checked);
-        for feed in &feeds {
-            let shrink = async |partition| {
-                let mut checked = earlier.get(&(feed.id, partition)).cloned().unwrap_or_default();
-                let mut has_more = true;
-                while has_more {
-                    let call = FeedCall::Shrink { feed: feed.prefix.clone().into(), age_ms, checked: checked.clone() };
-                    // A partition that fails is tried the next time.
-                    let Ok(progress) = send(call.to_request(partition), node).await else { break };
-                    (checked, has_more) = progress;
-                }
-                ((feed.id, partition), checked)
-            };
-            let calls = stream::iter(partitions(node)).map(&shrink).buffer_unordered(PARTITIONS_AT_ONCE);
-            self.checked.extend(calls.collect::<Vec<_>>().await);
+    fn start(&mut self, removes_all: bool, node: &Arc<Node>) {
+        self.started = Some((Instant::now(), node.stats.evicted_keys()));
+        if !node.feeds.known.borrow().all.is_empty() && node.peers.all_have(Capabilities::FEED_LIMITS) {
+            let max_bytes = if removes_all { 0 } else { node.data_limit().unwrap_or(u64::MAX) / LIMIT_SHARE };
+            self.round = Some(spawn_local(std::mem::take(&mut self.deletions).shrink(max_bytes, Arc::clone(node))));
         }
     }
+
+    async fn finish(&mut self) {
+        if let Some(round) = self.round.take() {
+            self.deletions = round.await.unwrap_or_default();
+        }
+    }
+}
+
+impl Deletions {
+    async fn shrink(mut self, max_bytes: u64, node: Arc<Node>) -> Self {
+        let now_ms = node.clock.now_ms();
+        let count = |feed, counted| FeedCall::CountDeletions { feed, now_ms, counted };
+        self.counted_bytes += in_all_feeds(&mut self.counted, &count, &node).await.iter().sum::<u64>();
+        if self.counted_bytes <= max_bytes {
+            return self;
+        }
+        self.counted = self.checked.clone();
+        self.counted_bytes = 0;
+        for (bits, bytes) in in_all_feeds(&mut self.counted, &count, &node).await.into_iter().enumerate() {
+            if self.counted_bytes + bytes > max_bytes / 2 {
+                let before_ms = if bits == 0 { u64::MAX } else { (now_ms + 1).saturating_sub(1 << (bits - 1)) };
+                in_all_feeds(&mut self.checked, &|feed, checked| FeedCall::Shrink { feed, before_ms, checked }, &node)
+                    .await;
+                // The next round counts what is left, also in a partition that has failed.
+                self.counted = self.checked.clone();
+                self.counted_bytes = 0;
+                break;
+            }
+            self.counted_bytes += bytes;
+        }
+        self
+    }
+}
+
+/// Repeats a call to the end of each feed, in each partition of this node. Returns the sum of the sizes in the answers.
+async fn in_all_feeds(progress: &mut Progress, call: &dyn Fn(ByteString, Context) -> FeedCall, node: &Node) -> Sizes {
+    let feeds = node.feeds.known.borrow().all.clone();
+    let view = node.view();
+    let earlier = std::mem::take(progress);
+    let sums = RefCell::new([0; u64::BITS as usize]);
+    for feed in &feeds {
+        let in_partition = async |partition| {
+            let mut done = earlier.get(&(feed.id, partition)).cloned().unwrap_or_default();
+            let mut has_more = true;
+            while has_more {
+                // A partition that fails goes on in the next round.
+                let Ok(answer) = send(call(feed.prefix.clone().into(), done.clone()).to_request(partition), node).await
+                else {
+                    break;
+                };
+                let sizes: Vec<u64>;
+                (done, has_more, sizes) = answer;
+                sums.borrow_mut().iter_mut().zip(sizes).for_each(|(sum, bytes)| *sum += bytes);
+            }
+            ((feed.id, partition), done)
+        };
+        let partitions = PartitionId::all().filter(|partition| view.replicas(*partition).contains(node.id));
+        progress.extend(
+            stream::iter(partitions).map(&in_partition).buffer_unordered(PARTITIONS_AT_ONCE).collect::<Vec<_>>().await,
+        );
+    }
+    sums.into_inner()
 }

@@ -72,7 +72,7 @@ async fn recount(name: &str, read: &Read, node: &Node) {
             let bytes = match read {
                 _ if found.counts.of(CellKind::Document) == 0 => 0,
                 Read::All => {
-                    answer.size_bytes() as u64 + document::overhead_bytes(key, found.counts.of(CellKind::Note))
+                    answer.size_bytes() as u64 + document::overhead_bytes(key, found.of(CellKind::Note).count() as u64)
                 }
                 _ => continue,
             };
