@@ -114,12 +114,14 @@ pub(crate) fn absence(life: &[u8], keys: &Keys<'_, '_>, view: &View) -> Absence 
 #[derive(Clone, Copy)]
 struct Limit {
     bytes: u64,
+    /// The size that the writer's quota allows. Unlike `bytes` it causes no compaction, which would affect other writers.
+    quota_bytes: u64,
     /// `None` while a node does not know marks.
     horizon_ms: Option<u64>,
 }
 
 impl Limit {
-    const NONE: Self = Self { bytes: u64::MAX, horizon_ms: None };
+    const NONE: Self = Self { bytes: u64::MAX, quota_bytes: u64::MAX, horizon_ms: None };
 }
 
 /// A live part.
@@ -232,7 +234,9 @@ impl Document {
         };
         let mut written = match part {
             Part::None => None,
-            Part::Changes(changes) if self.has_room_for(changes.len(), limit.bytes) => Some((0, changes)),
+            Part::Changes(changes) if self.has_room_for(changes.len(), limit.bytes.min(limit.quota_bytes)) => {
+                Some((0, changes))
+            }
             _ => Some((SNAPSHOT, self.hub.snapshot())),
         };
         let room = limit.bytes.max(self.bytes() as u64);
@@ -242,6 +246,11 @@ impl Document {
             if snapshot.len() as u64 > room {
                 return Ok(Err(too_large(snapshot.len(), limit.bytes)));
             }
+        }
+        if let Some((_, part)) = &written
+            && part.len() as u64 > limit.quota_bytes
+        {
+            return Ok(Err(too_large(part.len(), limit.quota_bytes)));
         }
         if self.anchors.is_empty() {
             self.create_anchor(key, keys)?;

@@ -187,3 +187,36 @@ fn slow_downloads_unfinished_uploads_and_open_documents_keep_to_their_buffers() 
             .any(|_| String::from_utf8_lossy(&socket.read().unwrap().into_data()).contains("sync-user-buffer-bytes"))
     );
 }
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn subject_at_its_quota_does_not_displace_the_offline_edits_of_another() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path();
+    let node = serve_with_keys(data, SECRET, &["--sync-user-bytes", "100000"]);
+    let [ann, bob] = ["ann", "bob"].map(|user| device(data, &node, user));
+    write(&ann, "own", 90_000).wait_synced(TIMEOUT).unwrap();
+    let his = bob.document("shared").unwrap();
+    his.edit(|it| it.key("text").set_text("ac")).unwrap();
+    for _ in 0..50 {
+        his.edit(|it| it.key("text").text().insert(2, "xy").and_then(|()| it.key("text").text().remove(3..4))).unwrap();
+    }
+    his.wait_synced(TIMEOUT).unwrap();
+    bob.set_online(false);
+    until(|| his.status() == Status::Offline);
+    his.edit(|it| it.key("text").text().insert(1, "b")).unwrap();
+
+    node.client().run("CONFIG SET sync-user-bytes 80000");
+    let hers = ann.document("shared").unwrap();
+    hers.wait_synced(TIMEOUT).unwrap();
+    for number in 0.. {
+        hers.edit(|it| it.key(number.to_string()).set(random_text(100))).unwrap();
+        until(|| hers.unsent() == 0 || matches!(hers.status(), Status::Failed(_)));
+        if hers.unsent() > 0 {
+            break;
+        }
+    }
+    bob.set_online(true);
+    his.wait_synced(TIMEOUT).unwrap();
+    assert!(node.client().run("JSON.GET shared .text").starts_with("\"abcx"));
+}

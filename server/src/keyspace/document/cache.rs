@@ -91,7 +91,7 @@ impl Documents {
             document,
             digest,
             is_other_type,
-            limit_bytes: config.max_document_bytes.get(),
+            quota_bytes: u64::MAX,
         })
     }
 }
@@ -109,8 +109,8 @@ pub(crate) struct OpenDocument<'a> {
     digest: u64,
     /// Whether the key shows another type.
     pub(crate) is_other_type: bool,
-    /// The size beyond which it may not grow.
-    limit_bytes: u64,
+    /// The size that its writer's quota allows.
+    quota_bytes: u64,
 }
 
 impl Deref for OpenDocument<'_> {
@@ -154,8 +154,8 @@ impl OpenDocument<'_> {
 
     /// Lets it grow by no more than this. Returns whether that is stricter than the limit of every document.
     pub(crate) fn limit_growth(&mut self, bytes: u64) -> bool {
-        self.limit_bytes = self.limit_bytes.min(bytes.saturating_add(self.bytes() as u64));
-        self.limit_bytes < self.config.max_document_bytes.get()
+        self.quota_bytes = bytes.saturating_add(self.bytes() as u64);
+        self.quota_bytes < self.config.max_document_bytes.get()
     }
 
     /// Forgets all removals.
@@ -233,7 +233,8 @@ impl OpenDocument<'_> {
         let resumed = life.map(|life| Author::resume(ActorId(xxh3_64_with_seed(life, salt ^ id)), &self.hub));
         let mut author = known.or(resumed).unwrap_or_default();
         let limit = Limit {
-            bytes: if is_limited { self.limit_bytes } else { u64::MAX },
+            bytes: if is_limited { self.config.max_document_bytes.get() } else { u64::MAX },
+            quota_bytes: self.quota_bytes,
             horizon_ms: self.has_marks.then(|| self.config.document_horizon.get() * 1_000),
         };
         self.digest = STALE_DIGEST;
