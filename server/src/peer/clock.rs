@@ -173,6 +173,14 @@ impl Clock {
         });
     }
 
+    /// Takes the reading of a peer that has dialled this node, which may count it as reachable before it has dialled back. The
+    /// age of such a reading is unknown, so only a node that has just started and has heard no other takes it.
+    pub(crate) fn hear_first(&self, peer: NodeId, reading: Reading) {
+        if self.with(|state, _| !state.own.is_established && !state.has_voters) {
+            self.hear(peer, self.monotonic_ms(), reading);
+        }
+    }
+
     /// Forgets old readings, and votes again.
     pub(crate) fn review(&self, is_standalone: bool) {
         let oldest_ms = self.monotonic_ms() - READING_LIFETIME_MS;

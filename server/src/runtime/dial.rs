@@ -199,7 +199,7 @@ pub(super) async fn dial(address: SocketAddr, node: &Node, lane: Lane) -> Result
             lane,
         };
         let mut out = [MAGIC.as_slice(), &[FORMAT]].concat();
-        out.extend(encode(&hello));
+        out.extend(encode(&(hello, node.clock.reading())));
         let asked_ms = node.clock.monotonic_ms();
         stream.write_all(&out).await?;
         stream.flush().await?;

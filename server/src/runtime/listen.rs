@@ -111,7 +111,7 @@ async fn handshake(stream: TcpStream, node: &Node) -> std::io::Result<Option<Acc
         Some(tls) => tls.accept(stream).await?,
         None => (Box::new(stream), None),
     };
-    let hello = read_hello(&mut stream).await?;
+    let (hello, appended) = read_hello(&mut stream).await?;
     let is_trusted = tls.as_ref().is_some_and(|tls| tls.is_mutual) || node.options.unprotected;
     let remote_refusal = (!is_trusted && !from.to_canonical().is_loopback()).then(|| {
         "this node accepts other machines only with mutual TLS (--peer-tls-cert), or if started with --unprotected"
@@ -146,6 +146,9 @@ async fn handshake(stream: TcpStream, node: &Node) -> std::io::Result<Option<Acc
         let _ = stream.shutdown().await;
         return Err(invalid(format!("node {} at {}: {why}", hello.node, hello.peer_address)));
     }
+    if let Ok(reading) = postcard::from_bytes(&appended) {
+        node.clock.hear_first(hello.node, reading);
+    }
     let sequence = Sequence::new(salt, hello.capabilities);
     Ok(Some((stream, hello, sequence)))
 }
@@ -172,11 +175,11 @@ async fn unreachable_refusal(node: &Node, hello: &Hello) -> Option<String> {
     ))
 }
 
-async fn read_hello(stream: &mut Box<dyn Duplex>) -> std::io::Result<Hello> {
+async fn read_hello(stream: &mut Box<dyn Duplex>) -> std::io::Result<(Hello, Vec<u8>)> {
     let mut head = [0; MAGIC.len() + 1];
     stream.read_exact(&mut head).await?;
     match head.split_last() {
-        Some((version, magic)) if magic == MAGIC && *version == FORMAT => Ok(read_handshake(stream).await?.0),
+        Some((version, magic)) if magic == MAGIC && *version == FORMAT => read_handshake(stream).await,
         Some((version, magic)) if magic == MAGIC => Err(invalid(format!(
             "it uses handshake format {version}, this node format {FORMAT}: their releases are incompatible"
         ))),
