@@ -1,4 +1,4 @@
-//! What each token subject has stored through this node, for its quotas. These are records of the node's own.
+//! The uploads of each token subject through this node, for its quotas. These records are local to the node.
 //!
 //! ```text
 //! N/user/   xxh3-128(subject)       version:1 postcard(subject, its total Usage)

@@ -92,6 +92,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "bytes",
             "kernel",
             "cell error small_map",
+            "btree",
         ],
     ),
 ];
