@@ -4,6 +4,7 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Instant;
 
 use crate::support::{Process, dotted, stdout_of, three_nodes, until_synced, values_of};
 
@@ -30,7 +31,7 @@ fn shift(data: &Path, seconds: i64) {
     std::fs::rename(data.join("next"), data.join("shift")).unwrap();
 }
 
-fn assert_right_times(nodes: &[&Process], round: &str) {
+fn assert_right_times(nodes: &[&Process], round: &str, began: Instant) {
     for (at, node) in nodes.iter().enumerate() {
         let mut client = node.client();
         for number in 0..20 {
@@ -39,8 +40,8 @@ fn assert_right_times(nodes: &[&Process], round: &str) {
             for reader in nodes {
                 for key in [&key, &format!("first:0:{number}")] {
                     let ttl = reader.client().until(&format!("TTL {key}"), |reply| reply.parse::<i64>().is_ok());
-                    // Every shift is longer than the TTL, so the test may take its time.
-                    assert!((1..3_603).contains(&ttl.parse().unwrap()), "{round}: {key} has the TTL {ttl}");
+                    let lowest = 3_595 - began.elapsed().as_secs().cast_signed();
+                    assert!((lowest..3_603).contains(&ttl.parse().unwrap()), "{round}: {key} has the TTL {ttl}");
                 }
             }
         }
@@ -60,8 +61,9 @@ fn node_with_a_wrong_clock_uses_the_time_of_its_peers_and_health_says_so() {
             .output()
             .unwrap(),
     );
+    let began = Instant::now();
     let [a, mut b, mut c] = three_nodes(data);
-    assert_right_times(&[&a, &b, &c], "first");
+    assert_right_times(&[&a, &b, &c], "first", began);
     let health_says = |node: &Process, words: &str| {
         node.client().until("DOT.STATUS", |it| values_of(it, "health")[0].contains(words))
     };
@@ -76,17 +78,17 @@ fn node_with_a_wrong_clock_uses_the_time_of_its_peers_and_health_says_so() {
     )
     .unwrap();
     until_synced(&[&a, &b, &c]);
-    assert_right_times(&[&a, &b, &c], "started-ahead");
+    assert_right_times(&[&a, &b, &c], "started-ahead", began);
     health_says(&a, "the clock of c is 7200 s ahead");
     assert!(String::from_utf8_lossy(&dotted(&["doctor", "--node", &a.address]).stdout).contains("the clock of c"));
     shift(data, 0);
     health_says(&c, "good");
 
     shift(data, -7_200);
-    assert_right_times(&[&a, &b, &c], "set-back");
+    assert_right_times(&[&a, &b, &c], "set-back", began);
     health_says(&c, "the clock of c is 7200 s behind");
     b.kill();
     shift(data, 86_400);
     health_says(&a, "the clock of c is 86400 s ahead");
-    assert_right_times(&[&a, &c], "one-down");
+    assert_right_times(&[&a, &c], "one-down", began);
 }
