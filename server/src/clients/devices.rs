@@ -57,9 +57,9 @@ pub(crate) struct Subject {
     /// Bounds the requests in flight, whose answers have no known size yet.
     pub(crate) request_permits: Semaphore,
     download_sent: Notify,
-    /// What the subject has stored through the other nodes.
+    /// The subject's storage usage on the other nodes.
     pub(crate) elsewhere: Mutex<BTreeMap<NodeId, Usage>>,
-    /// What its pushes in flight may add.
+    /// The storage reserved for the subject's pushes in flight.
     pub(crate) reserved: Mutex<Usage>,
 }
 

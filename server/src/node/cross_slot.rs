@@ -28,7 +28,7 @@ struct Recorded {
 #[derive(Debug, Default)]
 pub(crate) struct CrossSlotUse {
     recorded: RwLock<Recorded>,
-    /// What commands of this node have needed that could not wait for it, by the names of their users.
+    /// The slot moves requested by this node's commands that could not wait, by user name.
     wanted: Mutex<BTreeMap<String, Need>>,
 }
 

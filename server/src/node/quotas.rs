@@ -27,7 +27,7 @@ const MIN_MESSAGE_BYTES: u64 = 1 << 20;
 /// The number of subjects that are shown for each quota.
 const HEAVIEST: usize = 5;
 
-/// What a subject uses of this node.
+/// A subject's resource usage on this node.
 #[derive(Serialize)]
 pub(crate) struct UserReport {
     pub(crate) user: String,

@@ -22,7 +22,7 @@ pub(super) struct Metered {
     unfinished_bytes: Rc<Cell<usize>>,
     /// The WebSocket's buffer, which stays as large as its largest message.
     buffer: Buffer,
-    /// What is read after that is discarded.
+    /// Input that arrives after the shutdown is discarded.
     is_shut_down: bool,
 }
 

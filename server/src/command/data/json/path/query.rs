@@ -86,7 +86,7 @@ struct Selection<'j> {
     visited: HashSet<*const Json>,
 }
 
-/// What a filter needs to know of the values that a path selects.
+/// A summary of the values that a path selects, for evaluating a filter.
 #[derive(Clone, Copy)]
 struct Summary<'j> {
     count: usize,
