@@ -148,3 +148,13 @@ fn mutated_paths_with_edge_values_leave_the_node_serving() {
     }
     assert!(!node.log().contains("panicked"), "{}", node.log());
 }
+
+#[test]
+fn match_takes_its_pattern_as_written() {
+    let node = crate::support::in_memory(&[]);
+    let mut client = node.client();
+    client.run(r#"JSON.SET all $ ["a","ab","b"]"#);
+    for (pattern, found) in [("(?x)a#note", r#"["a"]"#), ("a|ab", r#"["a","ab"]"#), ("a)(b", "[]")] {
+        assert_eq!(client.call(&["JSON.GET", "all", &format!("$[?match(@,'{pattern}')]")]), found);
+    }
+}

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::command::data::json::meter::Meter;
 use crate::command::data::json::path::Place;
-use crate::command::data::json::path::regex::Regex;
+use crate::command::data::json::path::regex::{Extent, Regex};
 use crate::resp::Reply;
 
 /// One evaluation keeps up to this many compiled patterns, and no more once they have this size.
@@ -98,7 +98,7 @@ struct Summary<'j> {
 pub(super) struct Query<'j, 'm> {
     root: &'j Json,
     meter: &'m Meter,
-    regexes: HashMap<String, Option<Regex>>,
+    regexes: HashMap<(String, Extent), Option<Regex>>,
     /// The results of the paths from the root, which are the same for every tested value.
     absolute_paths: HashMap<*const Term, Summary<'j>>,
 }
@@ -231,7 +231,7 @@ impl<'j, 'm> Query<'j, 'm> {
             Test::Compare(left, operator, right) => {
                 match (self.value(left, json)?, *operator, self.value(right, json)?) {
                     (Some(Value::String(text)), "=~", Some(Value::String(pattern))) => {
-                        self.is_match(&text, &pattern)?
+                        self.is_match(&text, pattern, Extent::Anywhere)?
                     }
                     (_, "=~", _) => false,
                     (left, operator, right) => compare(left.as_ref(), operator, right.as_ref()),
@@ -249,15 +249,16 @@ impl<'j, 'm> Query<'j, 'm> {
         Ok(false)
     }
 
-    fn is_match(&mut self, text: &str, pattern: &str) -> Result<bool, Reply> {
-        if !self.regexes.contains_key(pattern) {
+    fn is_match(&mut self, text: &str, pattern: String, extent: Extent) -> Result<bool, Reply> {
+        let entry = (pattern, extent);
+        if !self.regexes.contains_key(&entry) {
             let bytes: usize = self.regexes.values().flatten().map(Regex::compiled_bytes).sum();
             if self.regexes.len() >= MAX_REGEXES || bytes > MAX_REGEXES_BYTES {
                 self.regexes.clear();
             }
-            self.regexes.insert(pattern.to_owned(), Regex::new(pattern)?);
+            self.regexes.insert(entry.clone(), Regex::new(&entry.0, extent)?);
         }
-        match self.regexes.get_mut(pattern) {
+        match self.regexes.get_mut(&entry) {
             Some(Some(regex)) => regex.is_match(text, self.meter),
             _ => Ok(false),
         }
@@ -287,8 +288,8 @@ impl<'j, 'm> Query<'j, 'm> {
             Term::Call(name @ ("match" | "search"), arguments) => {
                 let Some(Value::String(text)) = self.value(&arguments[0], json)? else { return Ok(None) };
                 let Some(Value::String(pattern)) = self.value(&arguments[1], json)? else { return Ok(None) };
-                let pattern = if *name == "match" { format!("^(?:{pattern})$") } else { pattern };
-                Some(self.is_match(&text, &pattern)?.into())
+                let extent = if *name == "match" { Extent::Whole } else { Extent::Anywhere };
+                Some(self.is_match(&text, pattern, extent)?.into())
             }
             Term::Call(_, arguments) => self.value(&arguments[0], json)?,
         })

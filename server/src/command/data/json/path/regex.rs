@@ -7,6 +7,7 @@ use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson::pikevm::PikeVM;
 use regex_automata::nfa::thompson::{NFA, WhichCaptures};
 use regex_syntax::ast::ErrorKind;
+use regex_syntax::hir::{Hir, Look};
 
 use crate::command::data::json::meter::Meter;
 use crate::resp::Reply;
@@ -18,6 +19,13 @@ const MAX_COMPILED_BYTES: usize = 16 * 1024 * 1024;
 const CHECK_BYTES: usize = 64;
 /// The limit on states times bytes, for a search that cannot be interrupted.
 const MAX_STEPS: usize = 100_000_000;
+
+/// The part of a text that a pattern must match.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Extent {
+    Anywhere,
+    Whole,
+}
 
 pub(super) struct Regex {
     dfa: DFA,
@@ -41,7 +49,7 @@ fn is_malformed(kind: &ErrorKind) -> bool {
 
 impl Regex {
     /// Compiles a pattern. Returns `None` for a malformed one, which matches nothing (RFC 9535, 2.4.6).
-    pub(super) fn new(pattern: &str) -> Result<Option<Self>, Reply> {
+    pub(super) fn new(pattern: &str, extent: Extent) -> Result<Option<Self>, Reply> {
         if pattern.len() > MAX_PATTERN_BYTES {
             return Err(refused(format!("it is longer than {MAX_PATTERN_BYTES} bytes")));
         }
@@ -54,6 +62,11 @@ impl Regex {
             }
             Err(regex_syntax::Error::Translate(why)) => return Err(refused(why.kind())),
             Err(why) => return Err(refused(why)),
+        };
+        // Anchors in the pattern's text could fall into a comment, or balance its brackets.
+        let parsed = match extent {
+            Extent::Anywhere => parsed,
+            Extent::Whole => Hir::concat(vec![Hir::look(Look::Start), parsed, Hir::look(Look::End)]),
         };
         let config = NFA::config().nfa_size_limit(Some(MAX_COMPILED_BYTES)).which_captures(WhichCaptures::Implicit);
         let nfa = NFA::compiler().configure(config).build_from_hir(&parsed).map_err(refused)?;
