@@ -20,9 +20,9 @@ pub(super) struct Rules {
 
 /// Returns the character after the subject of a rule, if it has a subject.
 fn separator_of(rule: &str) -> Result<Option<char>, String> {
-    let Some((_, tail)) = rule.split_once(SUBJECT) else {
-        return check_hash_tags(rule).map(|()| None);
-    };
+    // A hash tag around the subject differs for each user.
+    check_hash_tags(&rule.replace(SUBJECT, "each"))?;
+    let Some((_, tail)) = rule.split_once(SUBJECT) else { return Ok(None) };
     match tail.chars().next() {
         _ if tail.contains(SUBJECT) => Err(format!("it has {SUBJECT} twice")),
         Some(separator) if separator.is_ascii_punctuation() && separator != '%' => Ok(Some(separator)),
@@ -153,6 +153,7 @@ mod tests {
             (&["user:{sub}x"], "must follow"),
             (&["{sub}:{sub}:"], "twice"),
             (&["user:{email}:"], "only placeholder"),
+            (&["{tenant}:{sub}:"], "only placeholder"),
             (&["user:{ SUB }:"], "only placeholder"),
             (&["user:{user_id}:"], "only placeholder"),
             (&["user:{sub}:", "{sub}:"], "fitting name"),
