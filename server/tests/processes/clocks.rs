@@ -31,6 +31,21 @@ fn shift(data: &Path, seconds: i64) {
     std::fs::rename(data.join("next"), data.join("shift")).unwrap();
 }
 
+/// Starts the node `c` with a clock that is two hours ahead.
+fn serve_ahead(data: &Path, flags: &[&str]) -> Process {
+    std::fs::write(data.join("shift.c"), LIBRARY).unwrap();
+    stdout_of(
+        &Command::new("cc")
+            .args(["-shared", "-fPIC", "-o", "shift.so", "shift.c", "-ldl"])
+            .current_dir(data)
+            .output()
+            .unwrap(),
+    );
+    shift(data, 7_200);
+    let [library, link] = ["shift.so", "shift"].map(|name| data.join(name).display().to_string());
+    Process::try_serve_with(&data.join("c"), flags, &[("LD_PRELOAD", &library), ("SHIFT_LINK", &link)]).unwrap()
+}
+
 fn assert_right_times(nodes: &[&Process], round: &str, began: Instant) {
     for (at, node) in nodes.iter().enumerate() {
         let mut client = node.client();
@@ -53,14 +68,6 @@ fn assert_right_times(nodes: &[&Process], round: &str, began: Instant) {
 fn node_with_a_wrong_clock_uses_the_time_of_its_peers_and_health_says_so() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path();
-    std::fs::write(data.join("shift.c"), LIBRARY).unwrap();
-    stdout_of(
-        &Command::new("cc")
-            .args(["-shared", "-fPIC", "-o", "shift.so", "shift.c", "-ldl"])
-            .current_dir(data)
-            .output()
-            .unwrap(),
-    );
     let began = Instant::now();
     let [a, mut b, mut c] = three_nodes(data);
     assert_right_times(&[&a, &b, &c], "first", began);
@@ -69,14 +76,7 @@ fn node_with_a_wrong_clock_uses_the_time_of_its_peers_and_health_says_so() {
     };
 
     c.kill();
-    shift(data, 7_200);
-    let [library, link] = ["shift.so", "shift"].map(|name| data.join(name).display().to_string());
-    let c = Process::try_serve_with(
-        &data.join("c"),
-        &["--join", &a.peer_address()],
-        &[("LD_PRELOAD", &library), ("SHIFT_LINK", &link)],
-    )
-    .unwrap();
+    let c = serve_ahead(data, &["--join", &a.peer_address()]);
     until_synced(&[&a, &b, &c]);
     assert_right_times(&[&a, &b, &c], "started-ahead", began);
     health_says(&a, "the clock of c is 7200 s ahead");
@@ -91,4 +91,22 @@ fn node_with_a_wrong_clock_uses_the_time_of_its_peers_and_health_says_so() {
     shift(data, 86_400);
     health_says(&a, "the clock of c is 86400 s ahead");
     assert_right_times(&[&a, &c], "one-down", began);
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn node_that_starts_first_with_a_wrong_clock_expires_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path();
+    let nodes = three_nodes(data);
+    let keys: Vec<String> = (0..1_000).map(|number| format!("k{number}")).collect();
+    nodes[0].client().pipeline(&keys.iter().map(|key| vec!["SET", key, "1", "EX", "1800"]).collect::<Vec<_>>());
+    until_synced(&nodes.each_ref());
+    drop(nodes);
+
+    let c = serve_ahead(data, &[]);
+    let [a, b] = ["a", "b"].map(|name| Process::serve(&data.join(name), &["--join", &c.peer_address()]));
+    until_synced(&[&a, &b, &c]);
+    assert_eq!(c.client().info("expired_keys"), "0");
+    assert_eq!(a.client().run(&format!("EXISTS {}", keys.join(" "))), "1000");
 }
