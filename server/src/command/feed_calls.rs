@@ -45,6 +45,8 @@ pub(crate) enum FeedCall {
     LoadBase(u64),
     /// Stores a base of cursors, unless the partition's last one is still in use. Returns whether it did.
     StoreBase(StoredBase),
+    /// Returns whether any feed has an entry for the key with this stored name.
+    HasEntry(ByteString),
 }
 
 /// Returns the quorum of a read that leaves so many owners, or a majority, with all that it shows.
@@ -63,7 +65,7 @@ impl FeedCall {
         };
         match self {
             Self::Shrink { .. } => at_coordinator(Operation::Write(Write::Call(call))),
-            Self::CountDeletions { .. } => at_coordinator(Operation::Read(Read::Call(call))),
+            Self::CountDeletions { .. } | Self::HasEntry(_) => at_coordinator(Operation::Read(Read::Call(call))),
             Self::Read { .. } | Self::Clock | Self::LoadBase(_) => {
                 Request { quorum: repairing(None), ..Request::new(partition, "", Operation::Read(Read::Call(call))) }
             }
@@ -124,6 +126,13 @@ pub(super) fn execute(call: &[u8], keys: &mut Keys<'_, '_>, node: &Node) -> Done
                 sizes[bits] += bytes;
             })?;
             encode(&(counted, has_more, sizes))
+        }
+        FeedCall::HasEntry(stored) => {
+            let mut has_entry = false;
+            for feed in node.feeds.known.borrow().covering(Namespace::split(&stored.0).1) {
+                has_entry |= keys.has_feed_entry(&feed.prefix, &stored.0)?;
+            }
+            encode(&has_entry)
         }
         FeedCall::LoadBase(id) => encode(&stored_bases(keys)?.into_iter().find(|base| base.id == id)),
         FeedCall::StoreBase(base) => {

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::clients::devices::{DeviceConnection, Pool, Pools, Subject, UsageNews};
 use crate::cold;
+use crate::keyspace::document;
 use crate::node::Node;
 use crate::os::file_limit;
 use crate::peer::PeerFrame;
@@ -120,6 +121,11 @@ impl Node {
             bytes => bytes,
         };
         Usage { documents: self.config.sync_user_documents.get(), bytes }
+    }
+
+    /// Estimates what the deletion of a key leaves in change feeds. It counts as stored until it is trimmed.
+    pub(crate) fn deletion_bytes(&self, key: &[u8]) -> u64 {
+        self.feeds.known.borrow().covering(key).count() as u64 * document::overhead_bytes(key, 0)
     }
 
     /// Has every node measure a subject's documents again. A node does not see the backend delete or shrink them.

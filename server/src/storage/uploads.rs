@@ -44,6 +44,11 @@ impl Usage {
         }
     }
 
+    /// Returns a share of a deleted document, of which this many bytes stay in change feeds.
+    pub(crate) fn after_deletion(self, bytes: u64) -> Self {
+        Self { documents: 0, bytes: self.bytes.min(bytes) }
+    }
+
     /// Returns a share of a document once that has this size. Nothing is left of it if the size is 0.
     pub(crate) fn within(self, document_bytes: u64) -> Self {
         if document_bytes == 0 {

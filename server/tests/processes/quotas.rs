@@ -220,3 +220,27 @@ fn subject_at_its_quota_does_not_displace_the_offline_edits_of_another() {
     his.wait_synced(TIMEOUT).unwrap();
     assert!(node.client().run("JSON.GET shared .text").starts_with("\"abcx"));
 }
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn deletions_count_while_a_feed_keeps_them() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path();
+    let node = serve_with_keys(data, SECRET, &["--sync-user-bytes", "10000"]);
+    node.client().run("DOT.BUCKET SET k FEED 1h");
+    let ann = device(data, &node, "ann");
+    let refused = (0..20).find_map(|number| {
+        let document = write(&ann, &format!("k{number:0300}"), 1);
+        until(|| matches!(document.status(), Status::Failed(_)) || document.unsent() == 0);
+        if document.unsent() > 0 {
+            return Some(document);
+        }
+        document.delete().unwrap();
+        until(|| document.status() == Status::Deleted);
+        None
+    });
+    let refused = refused.expect("the deletions fill the quota");
+    until_refused(&refused, "sync-user-bytes");
+    node.client().run("DOT.BUCKET SET k FEED 1s");
+    until(|| refused.status() == Status::Synced);
+}

@@ -171,6 +171,14 @@ impl Keys<'_, '_> {
         self.remove_deletions(prefix, before_ms, checked, |_, _| true)
     }
 
+    /// Returns whether a feed has an entry for a key, which may have been deleted.
+    ///
+    /// # Errors
+    /// As [`Keys::read`].
+    pub fn has_feed_entry(&self, prefix: &[u8], stored_name: &[u8]) -> Result<bool, StoreError> {
+        Ok(!self.entry(&feed::key_of(prefix), stored_name)?.is_empty())
+    }
+
     /// Visits the time and the size of each entry of a deleted key. `counted` has the dots that earlier calls have looked at.
     /// Returns whether another call has more to do.
     ///

@@ -13,12 +13,13 @@ use tokio::sync::mpsc::Sender;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 
 use crate::acl::tokens::Grant;
-use crate::clients::devices::{Buffer, DeviceConnection, Pool};
+use crate::clients::devices::{Buffer, DeviceConnection, Pool, UsageNews};
 use crate::command::dispatch;
 use crate::command::dot::devices::{OVER_QUOTA, device_session};
 use crate::command::rounds::Caller;
 use crate::node::Node;
 use crate::node::budget::Budget;
+use crate::peer::PeerFrame;
 use crate::request::arguments::Arguments;
 use crate::resp::Reply;
 use crate::storage::uploads::Usage;
@@ -143,10 +144,13 @@ impl Device {
         let view = self.node.view();
         let mut used =
             self.node.sync.uploads.total(name).plus(*subject.reserved.lock().unwrap_or_else(PoisonError::into_inner));
-        for (peer, total) in &*subject.elsewhere.lock().unwrap_or_else(PoisonError::into_inner) {
-            // A node that is down cannot tell that the subject has made room.
-            if view.alive.contains(peer) {
-                used = used.plus(*total);
+        let elsewhere = subject.elsewhere.lock().unwrap_or_else(PoisonError::into_inner);
+        // A node that is down cannot tell that the subject has made room.
+        for peer in view.alive.iter().filter(|peer| **peer != self.node.id) {
+            match elsewhere.get(peer) {
+                Some(total) => used = used.plus(*total),
+                // It was down when the subject connected.
+                None => self.node.peers.send(*peer, &PeerFrame::Usage(UsageNews::Ask(name.to_owned()))),
             }
         }
         self.node.storage_quota().minus(used)
@@ -170,6 +174,9 @@ impl Device {
                     return answer_in(Reply::Null);
                 };
                 node.sync.uploads.update(name, key, &|share| {
+                    if after == 0 {
+                        return share.after_deletion(node.deletion_bytes(key));
+                    }
                     let documents = share.documents + u64::from(before == 0);
                     Usage { documents, bytes: share.bytes.saturating_add_signed(after - before) }.within(after as u64)
                 });

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Task, every};
 use crate::clients::devices::UsageNews;
+use crate::command::feed_calls::{self, FeedCall};
 use crate::keyspace::document;
 use crate::node::Node;
 
@@ -66,17 +67,24 @@ async fn recount(name: &str, read: &Read, node: &Node) {
         from = [last, &[0][..]].concat();
         for key in &keys {
             let stored = Namespace::default().stored(key).into_owned();
-            let request = Request::new(node.slots.partition_of_stored(&stored), stored, Operation::Read(read.clone()));
+            let partition = node.slots.partition_of_stored(&stored);
+            let request = Request::new(partition, stored.clone(), Operation::Read(read.clone()));
             let answer = node.ask(request).await;
             let Answer::Found(found) = &answer else { continue };
-            let bytes = match read {
-                _ if found.counts.of(CellKind::Document) == 0 => 0,
-                Read::All => {
-                    answer.size_bytes() as u64 + document::overhead_bytes(key, found.of(CellKind::Note).count() as u64)
+            if found.counts.of(CellKind::Document) == 0 {
+                let mut bytes = node.deletion_bytes(key);
+                if bytes > 0
+                    && feed_calls::send(FeedCall::HasEntry(stored.into()).to_request(partition), node).await
+                        == Ok(false)
+                {
+                    bytes = 0;
                 }
-                _ => continue,
-            };
-            node.sync.uploads.update(name, key, &|share| share.within(bytes));
+                node.sync.uploads.update(name, key, &|share| share.after_deletion(bytes));
+            } else if *read == Read::All {
+                let bytes =
+                    answer.size_bytes() as u64 + document::overhead_bytes(key, found.of(CellKind::Note).count() as u64);
+                node.sync.uploads.update(name, key, &|share| share.within(bytes));
+            }
         }
         sleep(began.elapsed() * REST_FACTOR).await;
     }
