@@ -110,3 +110,21 @@ fn node_that_starts_first_with_a_wrong_clock_expires_nothing() {
     assert_eq!(c.client().info("expired_keys"), "0");
     assert_eq!(a.client().run(&format!("EXISTS {}", keys.join(" "))), "1000");
 }
+
+/// A peer may count as reachable before this node's own handshake with it has ended.
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn starting_node_takes_the_time_of_a_peer_that_it_has_not_dialled() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path();
+    for mut node in three_nodes(data) {
+        node.terminate();
+        node.wait();
+    }
+    let c = serve_ahead(data, &[]);
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    let a = Process::serve(&data.join("a"), &["--join", &c.peer_address(), "--peer-advertise", &address]);
+    let seconds = |reply: &str| reply.lines().next().unwrap().parse::<u64>().unwrap();
+    c.client().until("TIME", |time| seconds(time).abs_diff(seconds(&a.client().run("TIME"))) < 60);
+}
