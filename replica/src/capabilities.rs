@@ -97,8 +97,12 @@ impl Capabilities {
     pub const FEED_LIMITS: Self = Self(8_589_934_592);
     /// Its application counts what the users of devices store.
     pub const QUOTAS: Self = Self(17_179_869_184);
+    /// Takes part in [terms](crate::Procedures::needs_term), and forwards requests around a broken link.
+    pub const TERMS: Self = Self(34_359_738_368);
+    /// Its application stores and renames across slots atomically, and shares its subscribers and blocked clients.
+    pub const ONE_SERVER: Self = Self(68_719_476_736);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::QUOTAS.with_earlier();
+    pub const OURS: Self = Self::ONE_SERVER.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 
@@ -126,6 +130,9 @@ impl Message {
     pub fn understood(&self, theirs: Capabilities) -> Option<Cow<'_, Self>> {
         if let Message::Bundle(_) = self {
             return theirs.has(Capabilities::BUNDLES).then_some(Cow::Borrowed(self));
+        }
+        if let Message::Term(..) | Message::Detour(..) = self {
+            return theirs.has(Capabilities::TERMS).then_some(Cow::Borrowed(self));
         }
         if !theirs.has(Capabilities::CAUSAL_ORDER)
             && let Some(message) = self.without_needs()
@@ -252,6 +259,7 @@ impl Gossip {
         match self {
             Gossip::Decided(..) => theirs.has(Capabilities::DECISIONS),
             Gossip::Echo { .. } => theirs.has(Capabilities::QUIET),
+            Gossip::Probe(_) => theirs.has(Capabilities::TERMS),
             _ => true,
         }
     }

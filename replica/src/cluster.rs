@@ -9,6 +9,7 @@ mod gossip;
 pub(crate) mod interface;
 mod liveness;
 mod metadata;
+mod probes;
 mod staging;
 mod zones;
 
@@ -37,6 +38,7 @@ pub struct Cluster {
     members: Members,
     /// The nodes that this one has heard from, until their connection is lost.
     peer_links: BTreeMap<NodeId, PeerLink>,
+    probes: probes::Probes,
     detector: Box<dyn Detector>,
     /// Tracks this node's own stalls, which lengthen its failure detection timeouts.
     local_health: Health,
@@ -78,6 +80,7 @@ impl Cluster {
             join_incarnation,
             members,
             peer_links: BTreeMap::new(),
+            probes: probes::Probes::default(),
             detector,
             local_health: Health::new(),
             view,
@@ -232,6 +235,7 @@ impl Cluster {
         let hears_us = |node: &NodeId| self.peer_links.get(node).is_some_and(|link| link.peer_hears_us);
         let is_alive = |node: &NodeId| *node == self.me || (hears_us(node) && self.is_receiving_from(*node, now_ms));
         let alive: BTreeSet<NodeId> = self.members.current().map(|(node, _)| *node).filter(is_alive).collect();
+        let detours = self.update_detours(&alive, now_ms, out);
         if std::mem::take(&mut self.has_member_changes) {
             let watched: Vec<_> = self.members.current().map(|(node, member)| (*node, member.incarnation)).collect();
             self.run_detector(out, |detector, out| detector.watch(&mut watched.into_iter(), now_ms, out));
@@ -242,9 +246,10 @@ impl Cluster {
             self.choose_neighbours();
         } else if alive != self.view.alive {
             self.view = Arc::new(self.view.with_alive(alive));
-        } else {
+        } else if detours == self.view.detours {
             return;
         }
+        Arc::make_mut(&mut self.view).detours = detours;
         out.push(ClusterAction::View(Arc::clone(&self.view)));
     }
 }

@@ -121,6 +121,9 @@ pub struct Core {
     parked_requests: BTreeMap<PartitionId, Vec<QueuedRequest>>,
     /// Quorum reads that have found this replica behind, and wait for it to catch up.
     lagging_reads: BTreeMap<PartitionId, Vec<LaggingRead>>,
+    terms: coordinate::Terms,
+    /// Whether the node is about to stop, and leaves coordination to the next owner.
+    is_leaving: bool,
     /// The deltas and pages that wait for earlier writes.
     waiting: WaitingPieces,
     /// Reads that are answered only once read repair has brought their result to a quorum.
@@ -185,7 +188,12 @@ impl Core {
         let rank_budget = IndexBudget::default();
         let mut previous_owners = PreviousOwners::default();
         let mut unreplicated = BTreeMap::new();
+        let mut terms = coordinate::Terms::default();
         for id in share {
+            // An unreadable promise is a lost one, which the other owners make up for.
+            if let Ok(Some(stored)) = store.get(&record::promised_term(id)) {
+                terms.voter.note_term(id, record::decode(&stored).unwrap_or(0));
+            }
             if let Some(stored) = store.get(&record::previous_owners(id))? {
                 previous_owners.load(id, &stored)?;
             }
@@ -217,6 +225,8 @@ impl Core {
             ordering_queues: BTreeMap::new(),
             parked_requests: BTreeMap::new(),
             lagging_reads: BTreeMap::new(),
+            terms,
+            is_leaving: false,
             waiting: WaitingPieces::default(),
             pending_write_backs: BTreeMap::new(),
             next_ticket,
@@ -283,6 +293,18 @@ impl Core {
     pub fn set_feeds(&mut self, prefixes: &[Vec<u8>]) {
         let hidden_keys = prefixes.iter().map(|prefix| feed::key_of(prefix)).collect();
         self.partitions.iter_mut().for_each(|partition| partition.set_feeds(&hidden_keys));
+    }
+
+    /// Forwards all further reads and writes to the next owner. A node that is about to stop calls this before it tells the others,
+    /// so that it executes nothing beside its successor.
+    pub fn stop_coordinating(&mut self) {
+        self.is_leaving = true;
+    }
+
+    /// Returns whether a request still waits for other nodes.
+    #[must_use]
+    pub fn has_requests_in_flight(&self) -> bool {
+        !self.pending_requests.is_empty() || !self.queue.is_empty()
     }
 
     /// Handles one event and appends the resulting actions to `out`. It is a [turn](Core::turn) of that one event.

@@ -9,6 +9,7 @@
 //! each node's view as soon as that node learns of it.
 
 mod decided;
+pub(crate) mod detours;
 mod members;
 mod zones;
 
@@ -271,6 +272,7 @@ pub struct View {
     /// The replicas of each partition, by its number. Equal lists are shared.
     replicas: Arc<[Arc<Replicas>]>,
     zones: Zones,
+    pub(crate) detours: detours::Detours,
 }
 
 impl View {
@@ -316,7 +318,7 @@ impl View {
         let replicas = PartitionId::all().map(place).map(shared).collect();
         let start = members.layouts.digest() ^ u64::from(members.replicas);
         let placement = current.iter().fold(start, |digest, node| mix(digest ^ hash_of(node.0.as_bytes())));
-        Self { me, members, alive, placement, replicas, zones: Zones::default() }
+        Self { me, members, alive, placement, replicas, zones: Zones::default(), detours: detours::Detours::new() }
     }
 
     /// Returns a view with the same owners and another set of live nodes.

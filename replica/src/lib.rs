@@ -97,7 +97,7 @@ pub use application::{Application, Ask, Next, Service, Step};
 #[doc(hidden)]
 pub use capabilities::Capabilities;
 #[doc(hidden)]
-pub use cluster::interface::{ClusterAction, Gossip};
+pub use cluster::interface::{ClusterAction, Gossip, Probe};
 #[doc(hidden)]
 pub use cluster::{Cluster, FULL_MESH_NODES, SILENCE_MS};
 #[doc(hidden)]
@@ -134,7 +134,7 @@ pub use layout::{
 #[doc(hidden)]
 pub use message::{
     Bundle, Change, ClockNote, Compared, Comparison, Cursor, Delivery, KeyState, Message, MissingKeys, Page,
-    StatedCell, StreamedRange, Ticket,
+    StatedCell, StreamedRange, TermMessage, Ticket,
 };
 #[doc(hidden)]
 pub use model::namespace::Namespace;

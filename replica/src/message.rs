@@ -2,6 +2,7 @@
 
 mod bundle;
 pub(crate) mod claims;
+pub(crate) mod term;
 
 use std::collections::BTreeMap;
 
@@ -18,6 +19,7 @@ use crate::residual::Residual;
 
 pub use bundle::Bundle;
 pub(crate) use claims::{IncarnationLimit, LastEvent};
+pub use term::TermMessage;
 
 /// A correlation id that matches a reply to its request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -81,9 +83,10 @@ impl Message {
             _ => true,
         };
         match self {
-            Message::Forward(_, request) | Message::ForwardRead(_, request, _) | Message::ForwardWrite(_, request) => {
-                of_request(request)
-            }
+            Message::Forward(_, request)
+            | Message::ForwardRead(_, request, _)
+            | Message::ForwardWrite(_, request)
+            | Message::Detour(_, request) => of_request(request),
             Message::Delta(.., changes)
             | Message::DeltaFor(.., changes)
             | Message::DeltaWritten(.., changes)
@@ -105,7 +108,10 @@ impl Message {
     /// Returns whether this is a forwarded request, which needs an answer.
     #[must_use]
     pub fn is_request(&self) -> bool {
-        matches!(self, Message::Forward(..) | Message::ForwardRead(..) | Message::ForwardWrite(..))
+        matches!(
+            self,
+            Message::Forward(..) | Message::ForwardRead(..) | Message::ForwardWrite(..) | Message::Detour(..)
+        )
     }
 
     /// Returns the changes of a delta. Other messages have none.
@@ -133,9 +139,10 @@ impl Message {
     #[must_use]
     pub fn timeout_ms(&self) -> Option<u64> {
         match self {
-            Message::Forward(_, request) | Message::ForwardRead(_, request, _) | Message::ForwardWrite(_, request) => {
-                request.timeout_ms.map(u64::from)
-            }
+            Message::Forward(_, request)
+            | Message::ForwardRead(_, request, _)
+            | Message::ForwardWrite(_, request)
+            | Message::Detour(_, request) => request.timeout_ms.map(u64::from),
             Message::Bundle(bundle) => bundle.timeout_ms.map(u64::from),
             _ => None,
         }
@@ -144,8 +151,10 @@ impl Message {
     /// Subtracts queueing time from the request's timeout. Returns `None` if no time is left.
     #[must_use]
     pub fn after(mut self, waited_ms: u64) -> Option<Self> {
-        if let Message::Forward(_, request) | Message::ForwardRead(_, request, _) | Message::ForwardWrite(_, request) =
-            &mut self
+        if let Message::Forward(_, request)
+        | Message::ForwardRead(_, request, _)
+        | Message::ForwardWrite(_, request)
+        | Message::Detour(_, request) = &mut self
             && let Some(timeout_ms) = &mut request.timeout_ms
         {
             let left_ms = u64::from(*timeout_ms).checked_sub(waited_ms).filter(|left_ms| *left_ms > 0)?;
@@ -275,6 +284,10 @@ pub enum Message {
     PageWithNeeds(PartitionId, Page, Context),
     /// Many small messages. A core sends it only to the nodes named in [`Turn::use_bundles`](crate::Turn::use_bundles).
     Bundle(Bundle),
+    /// A step of a term.
+    Term(PartitionId, Box<TermMessage>),
+    /// Asks the receiver to forward a request to a coordinator that the sender cannot reach.
+    Detour(Ticket, Request),
 }
 
 /// The action that a [`Message::OrderedDelta`] asks of its receiver, besides applying it.
@@ -454,9 +467,10 @@ impl Message {
     #[must_use]
     pub fn partition(&self) -> PartitionId {
         match self {
-            Message::Forward(_, request) | Message::ForwardRead(_, request, _) | Message::ForwardWrite(_, request) => {
-                request.partition
-            }
+            Message::Forward(_, request)
+            | Message::ForwardRead(_, request, _)
+            | Message::ForwardWrite(_, request)
+            | Message::Detour(_, request) => request.partition,
             Message::Bundle(bundle) => bundle.partition,
             Message::Forwarded(_, partition, _)
             | Message::ForwardedBy(_, _, partition, _)
@@ -481,6 +495,7 @@ impl Message {
             | Message::Pull(partition, _)
             | Message::Missing(partition, _)
             | Message::MustStream(partition)
+            | Message::Term(partition, _)
             | Message::Unreadable(partition)
             | Message::WhoMayOwn(partition)
             | Message::MayOwn(partition, ..)

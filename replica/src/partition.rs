@@ -60,6 +60,7 @@ mod ttl;
 mod verify;
 mod waiting;
 mod walk;
+mod watches;
 mod write;
 mod write_elision;
 
@@ -155,6 +156,8 @@ pub(crate) struct Partition {
     log: DotLog,
     /// Records and events that were found unreadable or lost, until they are repaired.
     pub(crate) damage: Damage,
+    /// The latest term of any value that was stored since the start.
+    pub(crate) latest_term: u64,
     /// The state of garbage collection.
     pub(crate) cleanup: Cleanup,
     /// An always empty context, for code that must return a reference to one.
@@ -229,6 +232,7 @@ impl Partition {
             lag_samples: LagSamples::default(),
             log: DotLog::default(),
             damage: Damage::default(),
+            latest_term: 0,
             empty_context: Context::new(),
         };
         partition.load_waiting(&txn)?;
@@ -299,6 +303,7 @@ impl Partition {
     /// Ages caches and lag samples by one round.
     pub(crate) fn age(&mut self, now_ms: u64) {
         self.caches.rank_indexes.get_mut().age();
+        self.caches.watches.age();
         self.lag_samples.sample(&self.meta.clock, now_ms);
     }
 

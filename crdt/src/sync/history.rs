@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, VecDeque};
 use causal::{Actor, ActorBytes, DecodeError, MAX_COUNTER, Reader, Reason};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::btree;
 use crate::bytes::{put_counted, put_varint};
 use crate::{Delta, Patch, StoreBytes, SyncError};
 

@@ -34,6 +34,25 @@ pub enum Gossip {
         /// The digest of the sender's member list and metadata.
         digest: u64,
     },
+    /// A step in the search for a way around a broken link.
+    Probe(Probe),
+}
+
+/// The content of a [`Gossip::Probe`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Probe(pub(super) ProbeBody);
+
+/// In each, `lacks` lists the members that the first sender cannot reach.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum ProbeBody {
+    /// Asks the receiver to pass a probe on to these members.
+    Ask { lacks: Vec<NodeId> },
+    /// Answers that, and tells a new peer that the sender takes part.
+    Report { lacks: Vec<NodeId> },
+    /// A probe, or its answer, that the sender passes on.
+    Passed { from: NodeId, lacks: Vec<NodeId>, is_answer: bool },
+    /// An answer that the receiver is to pass on.
+    Answer { to: NodeId, lacks: Vec<NodeId> },
 }
 
 impl Gossip {

@@ -13,7 +13,7 @@ use crate::id::{NodeId, PartitionId};
 /// Up to this many members, every node watches all others.
 pub const FULL_MESH_NODES: usize = 16;
 /// The silence after which a node is skipped although others hear it: the link has failed.
-const LINK_SILENCE_MS: u64 = 2_500;
+pub(super) const LINK_SILENCE_MS: u64 = 2_500;
 
 /// The state of the link to another node, in both directions.
 #[derive(Clone, Copy, Debug)]
@@ -86,6 +86,7 @@ impl Cluster {
         let stretch_percent = self.local_health.timeout_percent();
         self.run_detector(out, |detector, out| detector.tick(now_ms, stretch_percent, out));
         self.publish(now_ms, out);
+        self.repeat_probes(now_ms, out);
         self.commit_equal_shares(now_ms, out);
         let digest = self.digest();
         for (node, _) in self.members.current().filter(|(node, _)| **node != self.me && self.watches(**node)) {

@@ -10,6 +10,7 @@ use crate::core::moves::bootstraps_without_majority;
 use crate::core::{ANSWER_TIMEOUT_MS, Action, Core, Step};
 use crate::id::{Actor, Incarnation, NodeId, PartitionId};
 use crate::layout::View;
+use crate::layout::detours::Detour;
 use crate::message::{ClockNote, Message, MissingKeys, Page};
 use crate::partition::{Backlog, Partition, Receiver};
 
@@ -344,10 +345,16 @@ impl Core {
         let is_holder = |node: &&NodeId| **node != me && (replicas.contains(**node) || replicas.former.contains(node));
         if view.alive.iter().filter(is_holder).all(|node| local.has_caught_up_with(node)) {
             let reachable = replicas.serving.iter().filter(|node| view.alive.contains(node)).count();
-            local.catch_up.may_be_stale &= reachable < usize::from(replicas.majority());
+            // A member that has not heard of this node's return still turns to the next owner.
+            let is_known = view.detours.values().all(|detour| *detour != Detour::Unknown);
+            let takes_over = local.catch_up.may_be_stale && is_known && reachable >= usize::from(replicas.majority());
+            local.catch_up.may_be_stale &= !takes_over;
             local.catch_up.has_skipped_layout = false;
             // Right after a start, live owners have not reported yet.
             local.catch_up.resumed_at_ms.take_if(|since_ms| reachable > 1 || now_ms > *since_ms + 2 * SILENCE_MS);
+            if takes_over {
+                self.take_over(view, partition, now_ms);
+            }
         }
     }
 }

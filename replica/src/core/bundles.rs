@@ -160,7 +160,11 @@ impl Bundles {
             }
         }
         let has_other = owners.alive & 1 << owners.own != 0 && owners.alive.count_ones() > 1;
-        (has_other && replicas.is_settled() && view.stand_ins(partition).is_empty()).then_some(owners)
+        (has_other
+            && replicas.is_settled()
+            && view.stand_ins(partition).is_empty()
+            && view.detour(partition.into()).is_none())
+        .then_some(owners)
     }
 }
 

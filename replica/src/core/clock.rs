@@ -25,6 +25,7 @@ impl Core {
             is_blind: false,
             allows_per_value_ttls: self.settings.labels_ttls,
             expiry_sweep: None,
+            term: None,
         }
     }
 

@@ -10,6 +10,7 @@ mod read;
 mod retry;
 mod route;
 mod session;
+mod terms;
 mod write;
 
 use std::borrow::Cow;
@@ -35,6 +36,7 @@ pub(super) use hedge::Hedges;
 pub(super) use in_place::OrderingQueue;
 pub(super) use lagging::LaggingRead;
 pub(super) use session::{QueuedRequest, WriteBack};
+pub(super) use terms::Terms;
 pub(super) use write::CALL_BYTES_PER_RECORD;
 
 /// A request that waits for other nodes.
@@ -96,6 +98,8 @@ struct Task {
     required_quorum: QuorumCounts,
     timeout_ms: u64,
     has_session: bool,
+    /// Whether it is acknowledged by the votes of a term.
+    is_in_term: bool,
     /// Whether the answer may reveal dots and contexts, or only values.
     exposure: Exposure,
     /// For a forwarded request: the forwarding node, and whether it has read its own copy or counts the acks.
@@ -189,6 +193,8 @@ impl Core {
             Operation::Write(_) | Operation::Read(_) => request.quorum.need(replicas.majority()),
             _ => QuorumCounts::ANY_NODE,
         };
+        let term_quorum = self.term_quorum(&request);
+        let need = term_quorum.unwrap_or(need);
         let owners = replicas.owners_with_lost();
         if need.max_count() > owners.max(1) {
             return step.out.push(origin.fail(Failure::TooManyOwners { owners }));
@@ -208,6 +214,7 @@ impl Core {
             required_quorum: need,
             timeout_ms,
             has_session,
+            is_in_term: term_quorum.is_some(),
             exposure,
             forwarder,
             placement_digest,
@@ -216,6 +223,10 @@ impl Core {
         if !is_plain && let Some(failure) = self.unreachable_quorum(&view, task, &request) {
             return step.out.push(origin.fail(failure));
         }
+        if task.is_in_term && !self.is_readable_owner(partition) {
+            return self.fail_or_forward(step, origin, request, self.no_quorum(partition, need, Vec::new(), false));
+        }
+        let Some(request) = self.await_term(step, task, request) else { return };
         if exposure == Exposure::Events
             && let Some(local) = self.partitions.get(partition)
         {
@@ -499,8 +510,10 @@ impl Core {
             Awaited::Forwarded { to, read, .. } => {
                 Failure::NoQuorum { needed: 1, answered: Vec::new(), silent: vec![to], may_take_effect: read.is_none() }
             }
-            Awaited::Write(_) => {
-                let mut failure = self.no_quorum(partition, need, receipt.all().into_vec(), true);
+            Awaited::Write(written) => {
+                // In a term, a call that has changed nothing waits too.
+                let may_take_effect = !need.is_strict || !written.own.context.is_empty();
+                let mut failure = self.no_quorum(partition, need, receipt.all().into_vec(), may_take_effect);
                 if let Failure::NoQuorum { silent, .. } = &mut failure {
                     silent.retain(|node| bootstrap_acks.iter().all(|(held, _)| held != node));
                 }

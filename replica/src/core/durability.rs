@@ -70,11 +70,15 @@ impl Core {
     /// Sends a page once the partition's state is on disk. The receiver's writes may wait for it, so the flush is urgent.
     pub(super) fn send_page(&mut self, step: &mut Step<'_>, partition: PartitionId, to: NodeId, page: Page) {
         let needs = self.partitions.get(partition).map(Partition::own_needs).unwrap_or_default();
-        self.wants_flush |= self.last_batch_of(partition) > self.flushed_batch;
+        self.request_flush(partition);
         self.emit_when_on_disk(step, partition, Action::Send(to, page.message(partition, needs)));
     }
 
-    /// Returns whether, since the last call, a transfer between replicas has begun to wait for a flush. A shell that
+    pub(super) fn request_flush(&mut self, partition: PartitionId) {
+        self.wants_flush |= self.last_batch_of(partition) > self.flushed_batch;
+    }
+
+    /// Returns whether, since the last call, a transfer or a term has begun to wait for a flush. A shell that
     /// flushes only from time to time should then flush at once.
     pub fn take_flush_request(&mut self) -> bool {
         std::mem::take(&mut self.wants_flush)

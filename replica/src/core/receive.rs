@@ -60,6 +60,8 @@ impl Core {
                     self.on_forward(step, from, ticket, request, Some(ForwarderRole::CountsAcks));
                 }
             }
+            Message::Term(_, message) => self.on_term_message(step, from, partition, *message),
+            Message::Detour(ticket, request) => self.on_detour(step, from, ticket, request),
             Message::Bundle(bundle) => {
                 let mut items = bundle.items();
                 while let Some(message) = self.receive_items(step, (from, &mut items), 0, &mut |_, _, _| true) {

@@ -17,6 +17,7 @@ impl Core {
             if serving.len() > 1 && serving.contains(&self.me.node) {
                 local.catch_up.may_be_stale = true;
                 local.catch_up.resumed_at_ms = Some(now_ms);
+                self.terms.end(local.id);
                 local.peers.values_mut().for_each(|peer| peer.has_fresh_report = false);
             }
         }
@@ -57,6 +58,9 @@ impl Core {
             let replicas = view.replicas(partition);
             if were != Some(replicas) || replicas.all().any(|node| liveness_changed.contains(&node)) {
                 self.partitions_to_sync.insert(partition);
+                self.terms.end(partition);
+            } else if before.as_ref().is_some_and(|before| before.placement != view.placement) {
+                self.terms.end(partition);
             }
             let serves = replicas.serving.contains(&me);
             if serves && were.is_some_and(|were| !were.contains(me)) {

@@ -105,7 +105,10 @@ impl Message {
     /// Returns whether the message refers to events beyond the limit. O(message size).
     pub(crate) fn exceeds(&self, limit: &impl Limit) -> bool {
         match self {
-            Message::Forward(_, request) | Message::ForwardRead(_, request, _) | Message::ForwardWrite(_, request) => {
+            Message::Forward(_, request)
+            | Message::ForwardRead(_, request, _)
+            | Message::ForwardWrite(_, request)
+            | Message::Detour(_, request) => {
                 // A session clock needs no check: it is only waited for, and never stored.
                 matches!(&request.operation, Operation::Write(write) if write.exceeds(limit))
             }
@@ -156,6 +159,7 @@ impl Message {
             | Message::InspectStored(..)
             | Message::Close(..)
             | Message::MustStream(..)
+            | Message::Term(..)
             | Message::Unreadable(..)
             | Message::WhoMayOwn(..)
             | Message::MayOwn(..)

@@ -217,6 +217,9 @@ impl Partition {
             self.index_residual(txn, &open.key, Some(&cell.id), &cell.state.residual);
         }
         self.checksums.cell_summary.add(open.key_hash, &cell.state.live, &self.meta.clock);
+        for term in cell.state.live.iter().filter_map(|(dot, entry)| crdt::rules::Label::term(dot, entry)) {
+            self.latest_term = self.latest_term.max(term);
+        }
         let digest = place::cell_digest(&cell.id, &cell.state.live);
         open.record.digest ^= cell.old_digest ^ digest;
         if cell.id.kind == CellKind::Value {

@@ -19,10 +19,13 @@ use crate::operation::{Failure, Read, Write};
 use crate::partition::Partition;
 use crate::partition::expiry::{Expired, Ttls, hide_field, is_expiry_record};
 use crate::partition::meter::MemoryMeter;
-use crate::partition::open::OpenKey;
+use crate::partition::open::{OpenCell, OpenKey};
 use crate::partition::pending::{PendingWrite, Put, Sweep, WriteEnv};
 use crate::record::{self, KeyHash};
 use crate::store::Txn;
+
+/// The largest hash that may be a lock.
+const MAX_RENEWED_FIELDS: u64 = 4;
 
 /// A time by which every TTL has passed.
 const END_OF_TIME_MS: u64 = u64::MAX - 1;
@@ -177,6 +180,42 @@ impl Partition {
         outcome.map(|()| (evicted, pending.changes))
     }
 
+    /// Writes a string or a small hash again, when a term gives it a new TTL. A lock then survives the failed command of an earlier
+    /// term that found it expired.
+    pub(super) fn renew(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        pending: &mut PendingWrite,
+    ) -> Result<(), StoreError> {
+        if !open.record.has_ttl || open.record.cell_count > MAX_RENEWED_FIELDS + 1 {
+            return Ok(());
+        }
+        for id in
+            self.cell_ids(txn, open)?.into_iter().filter(|id| matches!(id.kind, CellKind::Value | CellKind::Field))
+        {
+            let mut cell = self.load_cell(txn, open, id.clone())?;
+            if id.kind == CellKind::Field && cell.old_expiry_ms.is_some() {
+                // A TTL of the key does not renew a field that has its own.
+            } else if cell.state.live.iter().any(|(dot, entry)| number::is_increment(dot, entry)) {
+                // Concurrent rewrites of a counter would cancel each other's increments.
+                self.add_zero(txn, open, &mut cell, pending);
+                self.store_cell(txn, open, cell);
+            } else {
+                self.rewrite_cell(txn, open, id, pending)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives this actor's run of increments a new dot.
+    fn add_zero(&mut self, txn: &mut Txn<'_>, open: &mut OpenKey, cell: &mut OpenCell, pending: &mut PendingWrite) {
+        if let Some((tally, replaced)) = reading::tallies(&cell.state.live).increment(&self.mint(), Decimal::default())
+        {
+            self.change_open(txn, open, cell, Some(Content::Tally(tally)), replaced.into_iter().collect(), pending);
+        }
+    }
+
     /// Rewrites a cell's visible values under new dots. Each sibling keeps its time, its merge rule and its TTL.
     ///
     /// Only its actor can write a run of increments again, so those of other actors become part of the value. This actor's
@@ -209,32 +248,28 @@ impl Partition {
         let counted_at = shown.iter().filter(|(dot, it)| number::is_increment(dot, it)).map(|(_, it)| it.at).max();
         let field_ttls = Ttls::of_field(shown);
         let mut expiring = Vec::new();
-        for sibling in reading::siblings(shown).iter().rev() {
+        for (rank, sibling) in reading::siblings(shown).iter().enumerate().rev() {
             let Some(entry) = shown.get(sibling.dot) else { continue };
             let dot = self.mint();
             let mut content = self.content(&cell, &seen, &Put::Value(&sibling.value), &[]);
             if let Some(content @ Content::Value { .. }) = &mut content {
                 let rules = [Label::Blind, Label::Greatest, Label::Least];
                 rules.iter().filter(|it| it.is_on(sibling.dot, entry)).for_each(|it| it.attach(&dot, content));
+                // Only the winner gets the current term.
+                if let Some(term) = Label::term(sibling.dot, entry)
+                    && (rank > 0 || pending.env.term.is_none())
+                {
+                    Label::Term(term).attach(&dot, content);
+                }
             }
             let changed_at = counted_at.filter(|_| number::is_base(sibling.dot, entry));
             pending.env.timestamp = sibling.at.max(changed_at.unwrap_or_default());
             self.change_open(txn, open, &mut cell, content, seen.clone(), pending);
             expiring.extend(field_ttls.as_ref().and_then(|it| it.sibling_ms(shown, sibling.dot)).map(|ms| (dot, ms)));
         }
-        if let Some(at) = run_at
-            && let Some((tally, replaced)) =
-                reading::tallies(&cell.state.live).increment(&self.mint(), Decimal::default())
-        {
+        if let Some(at) = run_at {
             pending.env.timestamp = at;
-            self.change_open(
-                txn,
-                open,
-                &mut cell,
-                Some(Content::Tally(tally)),
-                replaced.into_iter().collect(),
-                pending,
-            );
+            self.add_zero(txn, open, &mut cell, pending);
         }
         pending.env.timestamp = now;
         self.store_cell(txn, open, cell);

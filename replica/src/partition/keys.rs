@@ -295,6 +295,27 @@ impl<'a, 's> Keys<'a, 's> {
         self.partitions.current().read_digest(self.txn, &self.locate(key)?, &Read::All)
     }
 
+    /// Makes the [version](Keys::version) of a key exact for the next five minutes, for the writes of this node.
+    ///
+    /// # Errors
+    /// As [`Keys::read`].
+    pub fn watch(&mut self, key: &[u8]) -> Result<(), StoreError> {
+        if self.read(key, &Read::Summary)?.kind.is_some_and(|kind| CellKind::COLLECTIONS.contains(&kind)) {
+            let (digest, key) = (self.digest(key)?, self.locate(key)?);
+            self.partitions.current_mut().caches.watches.add(&key, digest);
+        }
+        Ok(())
+    }
+
+    /// As [`Keys::digest`]. While the key is [watched](Keys::watch), every change gives it a new version, and adding a member that it has is no change.
+    ///
+    /// # Errors
+    /// As [`Keys::read`].
+    pub fn version(&self, key: &[u8]) -> Result<u64, StoreError> {
+        let (digest, key) = (self.digest(key)?, self.locate(key)?);
+        Ok(if digest == 0 { 0 } else { self.partitions.current().caches.watches.version(&key, digest) })
+    }
+
     /// Changes a key.
     ///
     /// # Errors

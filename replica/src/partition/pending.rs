@@ -1,5 +1,7 @@
 //! A write in progress: its circumstances, and the events and notes that it has produced so far.
 
+use std::num::NonZeroU64;
+
 use crdt::{Content, Hlc, Tallies};
 
 use crate::id::{Dot, Entry, PartitionId};
@@ -33,12 +35,20 @@ pub(crate) struct WriteEnv {
     pub(crate) allows_per_value_ttls: bool,
     /// Set for active expiry, whose [`Write::RemoveKey`] removes only what has expired by `wall_ms`.
     pub(crate) expiry_sweep: Option<Sweep>,
+    /// The term with which its values are labelled.
+    pub(crate) term: Option<NonZeroU64>,
 }
 
 impl WriteEnv {
     /// For work that mints no event, and to which nothing has expired.
-    pub(super) const TIMELESS: Self =
-        Self { timestamp: Hlc(0), wall_ms: 0, is_blind: false, allows_per_value_ttls: true, expiry_sweep: None };
+    pub(super) const TIMELESS: Self = Self {
+        timestamp: Hlc(0),
+        wall_ms: 0,
+        is_blind: false,
+        allows_per_value_ttls: true,
+        expiry_sweep: None,
+        term: None,
+    };
 }
 
 /// The condition that lets a sweep remove expired entries.
@@ -121,7 +131,7 @@ impl PendingWrite {
     /// Returns whether it is an ordinary write, of which nobody takes notes.
     #[inline]
     pub(super) fn is_plain(&self) -> bool {
-        !self.notes.are_enabled() && !self.env.is_blind && self.env.expiry_sweep.is_none()
+        !self.notes.are_enabled() && !self.env.is_blind && self.env.expiry_sweep.is_none() && self.env.term.is_none()
     }
 
     /// Records that an unobserved event stands for a write that repeats it.

@@ -60,6 +60,26 @@ pub trait Procedures: fmt::Debug + Send + Sync {
         false
     }
 
+    /// Returns whether a call does no harm even if its first execution shows long after its second. It is then also retried when its
+    /// coordinator is merely silent.
+    fn is_harmless_twice(&self, call: &[u8]) -> bool {
+        let _ = call;
+        false
+    }
+
+    /// Returns whether an idempotent write must not be retried all the same, because its key may be a lock.
+    fn forbids_retry(&self, request: &crate::operation::Request) -> bool {
+        let _ = request;
+        false
+    }
+
+    /// Returns whether a call with a [strict](crate::QuorumKind::Strict) quorum is executed in a *term*. Of two such calls on a
+    /// partition that are acknowledged, one has seen the other. Every node needs [`Capabilities::TERMS`](crate::Capabilities::TERMS).
+    fn needs_term(&self, call: &[u8]) -> bool {
+        let _ = call;
+        false
+    }
+
     /// Returns whether a call is right whatever its keys hold. Only such a call runs on an owner whose copy has a part of
     /// a write, which it has only if too many writes have waited during a transfer, or after damage.
     fn is_blind(&self, call: &[u8]) -> bool {

@@ -14,6 +14,7 @@ use crate::partition::lost::LostDots;
 use crate::partition::page_size::LastPage;
 use crate::partition::rank_index::RankIndexes;
 use crate::partition::waiting::InboundStream;
+use crate::partition::watches::Watches;
 
 /// The last report from another replica.
 #[derive(Clone, Debug, Default)]
@@ -110,6 +111,7 @@ pub(super) struct Caches {
     pub(super) due_fields: RefCell<DueFields>,
     /// Whether none, part or all of each large key has expired.
     pub(super) expiry_states: RefCell<ExpiryCache>,
+    pub(super) watches: Watches,
 }
 
 /// Records and events that were found unreadable or lost, until they are repaired.

@@ -149,7 +149,8 @@ impl Partition {
         }
         if has_passed {
             self.drop_key_ttls(txn, open, pending)?;
-            if sweep != Some(Sweep::AllOwnersSeen) && !self.is_alone() {
+            // A write in a term may fail, and its marker would then end a key that a later term has renewed.
+            if sweep != Some(Sweep::AllOwnersSeen) && !self.is_alone() && pending.env.term.is_none() {
                 self.replace_ttls(
                     txn,
                     open,

@@ -119,6 +119,7 @@ impl Partition {
         let wanted = target.kind();
         let mut open = OpenKey::absent(key);
         self.load_key(txn, &mut open, Digest::Wanted)??;
+        let version = self.caches.watches.begin_write(key, open.record.digest);
         if !open.is_stored && wanted.is_some_and(|kind| kind != CellKind::Value) {
             txn.assume_empty(&record::cells(self.id, key));
         }
@@ -152,7 +153,11 @@ impl Partition {
             // Nothing changed, so nothing is stored.
             return Ok(());
         }
+        let kept_version = version.filter(|_| self.caches.watches.repeats() == pending.changes.len() - events);
         self.after_write(txn, &mut open, &before, pending)?;
+        if version.is_some() {
+            self.caches.watches.end_write(key, open.record.digest, kept_version, self.minted());
+        }
         if scores < EAGER_INDEX_SCORES && open.record.live_cells_by_kind.of(CellKind::Score) >= EAGER_INDEX_SCORES {
             self.with_rank_index(txn, key, CellKind::Score, |_| ())?;
         }
@@ -170,6 +175,9 @@ impl Partition {
         match write {
             Write::Set(value) => self.set(txn, open, value, pending)?,
             Write::Put(CellKind::Deadline, cells) if cells.iter().all(|(name, _)| name.0.is_empty()) => {
+                if pending.env.term.is_some() {
+                    self.renew(txn, open, pending)?;
+                }
                 cells.iter().try_for_each(|(_, text)| self.set_ttl(txn, open, &text.0, pending))?;
             }
             Write::Put(kind, cells) => {
@@ -504,7 +512,18 @@ impl Partition {
         seen: Context,
         pending: &mut PendingWrite,
     ) {
-        let entry = content.map(|content| Entry { at: pending.env.timestamp, content });
+        let mut entry = content.map(|content| Entry { at: pending.env.timestamp, content });
+        if let Some(entry) = &mut entry {
+            self.caches.watches.note_write(&cell.id, &cell.state.live, &entry.content);
+            let is_register = matches!(cell.id.kind, CellKind::Value | CellKind::Field | CellKind::Score);
+            if let Some(term) = pending.env.term
+                && is_register
+                && matches!(entry.content, Content::Value { .. })
+                && Label::term(&self.mint(), entry).is_none()
+            {
+                Label::Term(term.get()).attach(&self.mint(), &mut entry.content);
+            }
+        }
         let place = Place::Cell(open.key.clone(), cell.id.clone());
         let change = Change { place, dot: self.mint(), entry, seen };
         self.apply_to_cell(txn, open, cell, &change);

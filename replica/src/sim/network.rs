@@ -88,7 +88,9 @@ impl World<'_> {
             return self.count(Fault::Loss);
         }
         // No transport duplicates a forwarded request: it travels on one connection.
-        let is_forward = |message: &Message| matches!(message, Message::Forward(..) | Message::ForwardWrite(..));
+        let is_forward = |message: &Message| {
+            matches!(message, Message::Forward(..) | Message::ForwardWrite(..) | Message::Detour(..))
+        };
         let sender = self.nodes[from].id;
         let can_duplicate =
             !matches!(&packet, Packet::Core(message) if unbundled(sender, message).iter().any(is_forward));

@@ -265,7 +265,10 @@ impl World<'_> {
                 self.nodes[n].pending_clears.insert(*id);
                 true
             }
-            Event::Peer(_, Message::Forward(_, request) | Message::ForwardWrite(_, request)) if clears(request) => {
+            Event::Peer(
+                _,
+                Message::Forward(_, request) | Message::ForwardWrite(_, request) | Message::Detour(_, request),
+            ) if clears(request) => {
                 let until_ms = &mut self.nodes[n].forwarded_clear_until_ms;
                 *until_ms = (self.now_ms + request.timeout_ms.map_or(0, u64::from)).max(*until_ms);
                 true

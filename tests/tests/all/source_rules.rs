@@ -78,7 +78,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "clear expiry increment",
             "cursor damaged expiry_index pending removal write_elision",
             "feed_index open walk",
-            "actor_table_recovery lag log lost meta meter needs noted page_size rank_index reach replay retire stability target waiting",
+            "actor_table_recovery lag log lost meta meter needs noted page_size rank_index reach replay retire stability target waiting watches",
         ],
     ),
     (

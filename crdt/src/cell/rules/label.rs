@@ -40,6 +40,8 @@ pub enum Label<A> {
     /// the field's own cell, and its [`Label::ValueTtl`]s name the values that it applies to. With [`Label::KeptTtl`] or
     /// [`Label::Expired`], the entry is that instead; a release that knows neither on a field takes it for a TTL.
     FieldTtl(Option<u64>),
+    /// A value that a coordinator wrote in this term. It never shows beside a value of a later term.
+    Term(u64),
 }
 
 const TAGS: u64 = 16;
@@ -62,6 +64,7 @@ impl<A: Actor> Label<A> {
             Label::Origin(value) => (9, value, 0),
             Label::KeyTtl => (6, own, 0),
             Label::KeptTtl => (7, own, 0),
+            Label::Term(term) => (11, own, i64::try_from(*term).unwrap_or(i64::MAX)),
             Label::FieldTtl(ms) => (10, own, ms.map_or(0, |ms| i64::try_from(ms).unwrap_or(i64::MAX).max(1))),
             Label::Expired(before) => (8, own, i64::try_from(before.0).unwrap_or(i64::MAX)),
         };
@@ -85,6 +88,7 @@ impl<A: Actor> Label<A> {
                 4 => Label::Addend,
                 6 => Label::KeyTtl,
                 7 => Label::KeptTtl,
+                11 => Label::Term(u64::try_from(mark.total.whole()).ok()?),
                 8 => Label::Expired(Hlc(u64::try_from(mark.total.whole()).ok()?)),
                 10 => Label::FieldTtl(u64::try_from(mark.total.whole()).ok().filter(|ms| *ms > 0)),
                 _ => return None,
@@ -96,6 +100,11 @@ impl<A: Actor> Label<A> {
     #[must_use]
     pub fn origin(dot: &Dot<A>, entry: &Entry<A>) -> Option<Dot<A>> {
         Self::all(dot, entry).find_map(|label| if let Label::Origin(origin) = label { Some(origin) } else { None })
+    }
+
+    /// Returns the number in the entry's [`Label::Term`], if it has one.
+    pub fn term(dot: &Dot<A>, entry: &Entry<A>) -> Option<u64> {
+        Self::all(dot, entry).find_map(|label| if let Label::Term(term) = label { Some(term) } else { None })
     }
 
     /// Returns the time in the entry's [`Label::FieldTtl`], if it has that label.

@@ -46,7 +46,7 @@ pub fn tallies<A: Actor>(cell: &Cell<A>) -> Tallies<A> {
 
 /// Returns the distinct concurrent values, with the deterministic winner first. O(n log n).
 ///
-/// The later value wins, by clock and then by dot. A value labelled [`Label::Greatest`] or [`Label::Least`] comes last
+/// The later value wins, by clock and then by dot. A value labelled [`Label::Greatest`], [`Label::Least`] or [`Label::Term`] comes last
 /// if another with the same label beats it. Increments add to every [base](number::is_base); without a base they form a
 /// value of their own. A [blind](Label::Blind) value precedes the values last written or incremented before it.
 #[must_use]
@@ -66,7 +66,10 @@ pub fn siblings<A: Actor>(cell: &Cell<A>) -> Vec<Sibling<'_, A>> {
         (has(it, Label::Greatest) && parse_float(&it.value) < greatest)
             || (has(it, Label::Least) && parse_float(&it.value) > least)
     };
-    found.sort_by_cached_key(|it| (is_beaten(it), Reverse((it.at, it.dot))));
+    let term_of = |it: &Sibling<'_, A>| Label::term(it.dot, cell.get(it.dot)?);
+    let last_term = found.iter().filter_map(term_of).max();
+    let is_of_earlier_term = |it: &Sibling<'_, A>| term_of(it).is_some_and(|term| Some(term) < last_term);
+    found.sort_by_cached_key(|it| (is_of_earlier_term(it), is_beaten(it), Reverse((it.at, it.dot))));
     let (blind, sighted): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| has(it, Label::Blind));
     let (mut all, mut blind) = (Vec::with_capacity(cell.len()), blind.into_iter().peekable());
     for (changed_at, sibling) in counted(cell, sighted) {

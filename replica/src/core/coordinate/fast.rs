@@ -74,6 +74,8 @@ impl Core {
     #[inline]
     pub(in crate::core) fn is_current(&self, partition: PartitionId) -> bool {
         !self.needs_incarnation
+            && !self.is_leaving
+            && !self.terms.holds_requests(partition.into())
             && !self.jobs.is_busy(partition)
             && self.can_be_read_now(partition)
             && self.partitions.get(partition).is_some_and(|local| !local.catch_up.may_be_stale)
@@ -189,6 +191,7 @@ impl Core {
             required_quorum: QuorumCounts { nodes: needed, ..QuorumCounts::ANY_NODE },
             timeout_ms,
             has_session: false,
+            is_in_term: false,
             exposure: Exposure::Events,
             forwarder,
             placement_digest: self.view.as_ref().map_or(0, |view| view.placement),

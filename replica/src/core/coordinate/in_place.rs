@@ -33,6 +33,8 @@ pub(in crate::core) struct OrderingQueue {
     /// Requests forwarded to a previous or unreachable coordinator that may still answer, and until when to wait.
     old_route_requests: Vec<(Ticket, u64)>,
     queued_requests: Vec<QueuedRequest>,
+    /// Whether this node has caught up and will coordinate, so that the requests of other nodes wait too.
+    is_taking_over: bool,
 }
 
 impl Core {
@@ -168,9 +170,9 @@ impl Core {
     pub(in crate::core) fn await_old_routes(&mut self, step: &Step<'_>, before: &View, view: &View) {
         for (ticket, pending) in &self.pending_requests {
             let Awaited::Forwarded { to, read, .. } = &pending.awaited else { continue };
-            let first = view.first_hop(pending.route());
+            let first = view.next_hop(pending.route());
             let is_old_route =
-                first != before.first_hop(pending.route()) && first != Some(*to) && view.alive.contains(to);
+                first != before.next_hop(pending.route()) && first != Some(*to) && view.alive.contains(to);
             if is_old_route && read.as_ref().is_none_or(|read| matches!(read.operation, Operation::Read(_))) {
                 self.ordering_queues
                     .entry(pending.route())
@@ -179,6 +181,23 @@ impl Core {
                     .push((*ticket, step.now.mono_ms));
             }
         }
+    }
+
+    /// Makes requests wait for the writes that this node has left to a later owner while it caught up.
+    pub(in crate::core) fn take_over(&mut self, view: &View, partition: PartitionId, now_ms: u64) {
+        let later_owners = || view.replicas(partition).serving.iter().skip_while(|node| **node != view.me);
+        for (ticket, pending) in self.pending_requests.iter().filter(|(_, pending)| pending.partition == partition) {
+            if matches!(&pending.awaited, Awaited::Forwarded { to, read: None, .. } if later_owners().any(|node| node == to))
+            {
+                let queue = self.ordering_queues.entry(pending.route()).or_default();
+                queue.old_route_requests.push((*ticket, now_ms));
+                queue.is_taking_over = true;
+            }
+        }
+    }
+
+    pub(super) fn is_taking_over(&self, route: Route) -> bool {
+        self.ordering_queues.get(&route).is_some_and(|queue| queue.is_taking_over)
     }
 
     /// Puts earlier requests at the front of their queues.
@@ -191,6 +210,9 @@ impl Core {
     /// Queues a request that earlier reads must not see, or that follows a queued one. Otherwise returns it.
     pub(super) fn queue_or_admit(&mut self, step: &Step<'_>, origin: Origin, request: Request) -> Option<Request> {
         let deadline_ms = step.now.mono_ms.saturating_add(self.timeout_ms(&request));
+        if self.view.as_ref().is_some_and(|view| view.awaits_probes(request.route())) {
+            self.ordering_queues.entry(request.route()).or_default();
+        }
         let Some(queue) = self.ordering_queues.get_mut(&request.route()) else { return Some(request) };
         let waits = match request.operation {
             Operation::Write(_) => true,
@@ -212,24 +234,27 @@ impl Core {
         let now_ms = step.now.mono_ms;
         let routes_of =
             |partition| (Included(Route::from(partition)), Included(Route { partition, locality: Locality::Zone }));
-        let drained = self.ordering_queues.extract_if(only.map_or((Unbounded, Unbounded), routes_of), |_, queue| {
-            timed_out.extend(queue.queued_requests.extract_if(.., |parked| parked.deadline_ms <= now_ms));
-            queue.reads_in_flight.retain(|ticket| self.pending_requests.contains_key(ticket));
-            queue.old_route_requests.retain(|(ticket, until_ms)| {
-                match self.pending_requests.get(ticket).map(|pending| &pending.awaited) {
-                    // It times out at a tick, and its retry then goes first.
-                    Some(Awaited::Forwarded { .. }) => true,
-                    // It is now waiting for its quorum.
-                    Some(_) => *until_ms > now_ms,
-                    None => false,
+        let drained =
+            self.ordering_queues.extract_if(only.map_or((Unbounded, Unbounded), routes_of), |route, queue| {
+                timed_out.extend(queue.queued_requests.extract_if(.., |parked| parked.deadline_ms <= now_ms));
+                queue.reads_in_flight.retain(|ticket| self.pending_requests.contains_key(ticket));
+                queue.old_route_requests.retain(|(ticket, until_ms)| {
+                    match self.pending_requests.get(ticket).map(|pending| &pending.awaited) {
+                        // It times out at a tick, and its retry then goes first.
+                        Some(Awaited::Forwarded { .. }) => true,
+                        // It is now waiting for its quorum.
+                        Some(_) => *until_ms > now_ms,
+                        None => false,
+                    }
+                });
+                let is_drained = queue.reads_in_flight.is_empty()
+                    && queue.old_route_requests.is_empty()
+                    && !self.view.as_ref().is_some_and(|view| view.awaits_probes(*route));
+                if is_drained {
+                    ready.append(&mut queue.queued_requests);
                 }
+                is_drained
             });
-            let is_drained = queue.reads_in_flight.is_empty() && queue.old_route_requests.is_empty();
-            if is_drained {
-                ready.append(&mut queue.queued_requests);
-            }
-            is_drained
-        });
         drained.for_each(drop);
         for QueuedRequest { origin, request, .. } in timed_out {
             let need = request.quorum.need(1);

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use crate::core::coordinate::{QueuedRequest, Task};
 use crate::core::{Core, Origin, Step};
 use crate::operation::{Exposure, Failure, Found, Operation, Request};
-use crate::partition::WriteOp;
+use crate::partition::{WriteEnv, WriteOp};
 
 impl Core {
     /// Starts a write that has spent its budget again as a job.
     pub(super) fn write_as_job(&mut self, step: &Step<'_>, task: Task, request: Request) {
-        let env = self.env(step.now);
+        let env = WriteEnv { term: self.terms.label(task), ..self.env(step.now) };
         let procedures = Arc::clone(&self.procedures);
         let started_ms = step.now.mono_ms;
         let others = self.write_recipients(task).len();

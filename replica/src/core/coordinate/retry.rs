@@ -24,6 +24,8 @@ impl Core {
         let is_only_copy = |view: &Arc<View>| view.replicas_on(request.route()).serving.len() == 1;
         let can_retry = match (self.settings.repeats_writes, write) {
             (RetryPolicy::Never, _) => false,
+            (_, Write::Call(call)) if self.procedures.is_harmless_twice(&call.0) => return RetryPolicy::IfGone,
+            _ if self.procedures.forbids_retry(request) => false,
             // A large delta may reach that node's disk before it is sent.
             (RetryPolicy::IfEnded, _) if write.size_bytes() as u64 >= LARGE_DELTA_BYTES => false,
             // So may a delta that waits for a batch to another zone.
@@ -78,7 +80,12 @@ impl Core {
         }
         match pending.awaited {
             Awaited::Forwarded { read: Some(request), .. } | Awaited::Forwarded { write: Some(request), .. } => {
-                let request = with_time_left(step, *request, deadline_ms);
+                let has_default_timeout = self.timeout_ms(&request) == self.settings.timeout_ms;
+                let mut request = with_time_left(step, *request, deadline_ms);
+                // Noticing a silent node takes most of the default timeout. The first retry gets time of its own.
+                if has_default_timeout && matches!(origin, Origin::Client(_)) {
+                    request.timeout_ms = request.timeout_ms.max(u32::try_from(self.settings.timeout_ms / 4 * 3).ok());
+                }
                 if let (Origin::Client(id), Operation::Write(_)) = (origin, &request.operation) {
                     self.retried_writes.insert(id);
                 }

@@ -5,6 +5,7 @@ use crate::core::coordinate::{Awaited, ForwarderRole, PendingRequest, Task};
 use crate::core::{Action, Core, Event, Origin, RequestId, RetryPolicy, Step, TICK_MS};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
+use crate::layout::detours::Detour;
 use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Failure, Operation, Request};
 use crate::quorum::{Locality, Part, QuorumCounts, Route};
@@ -41,6 +42,10 @@ impl Core {
         let serves = view.replicas(partition).serving.contains(&self.me.node);
         // Reads go where writes go, so that a client's pipelined commands on one key take effect in their order.
         let is_keyed = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
+        if is_keyed && let Some(Detour::Through(peer, _)) = view.detour(route) {
+            self.forward_as(step, origin, *peer, request, true);
+            return;
+        }
         let coordinator = if is_keyed { view.first_hop(route) } else { view.coordinator_for(partition, locality) };
         let substitute =
             coordinator.filter(|to| *to == self.me.node).and_then(|_| self.substitute_coordinator(&request));
@@ -80,6 +85,16 @@ impl Core {
         }
     }
 
+    /// Forwards a request to the coordinator that its sender cannot reach.
+    pub(in crate::core) fn on_detour(&mut self, step: &mut Step<'_>, from: NodeId, ticket: Ticket, request: Request) {
+        match self.view.as_ref().and_then(|view| view.first_hop(request.route())) {
+            Some(to) if to != self.me.node => {
+                _ = self.forward(step, Origin::Node(from, ticket, request.partition), to, request)
+            }
+            _ => self.on_forward(step, from, ticket, request, None),
+        }
+    }
+
     /// Handles a forwarded request. An owner coordinates or refuses it, and forwards it again only to a node that knows
     /// more of the partition. A stand-in coordinates if no owner is reachable. Any other node relays the request to the
     /// node that it would ask itself.
@@ -104,7 +119,11 @@ impl Core {
         let is_keyed = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
         // Relayed requests are kept in order like those of local clients.
         let is_relay = self.role_of(self.me.node, partition) == Part::StandIn;
-        let request = if is_relay { self.queue_or_admit(step, origin, request) } else { Some(request) };
+        let request = if is_relay || self.is_taking_over(route) {
+            self.queue_or_admit(step, origin, request)
+        } else {
+            Some(request)
+        };
         let Some(request) = request else { return };
         let coordinates = self.view.as_ref().is_some_and(|view| {
             view.replicas(partition).serving.contains(&self.me.node)
@@ -133,7 +152,7 @@ impl Core {
         }
     }
 
-    /// Returns the node that coordinates while this one is catching up: the next reachable owner. The last owner
+    /// Returns the node that coordinates while this one is catching up or leaving: the next reachable owner. The last owner
     /// coordinates regardless. After an absence reads go there too, to stay behind the writes. A full stand-in sends
     /// everything to the next stand-in, so that a small write cannot overtake a refused one.
     fn substitute_coordinator(&self, request: &Request) -> Option<NodeId> {
@@ -142,10 +161,11 @@ impl Core {
         // In an isolated zone all owners count as absent until the netsplit heals. Only a resumed one is stale.
         let is_cut_off =
             |view: &View| route.locality != Locality::Cluster && !view.has_majority(route.partition, Locality::Cluster);
-        let was_away = local.is_some_and(|local| {
-            local.catch_up.may_be_stale
-                && (local.catch_up.resumed_at_ms.is_some() || !self.view.as_deref().is_some_and(is_cut_off))
-        });
+        let was_away = self.is_leaving
+            || local.is_some_and(|local| {
+                local.catch_up.may_be_stale
+                    && (local.catch_up.resumed_at_ms.is_some() || !self.view.as_deref().is_some_and(is_cut_off))
+            });
         let is_current = match request.operation {
             Operation::Read(_) if route.locality == Locality::Cluster => !was_away,
             Operation::Write(_) | Operation::Read(_) => !was_away && self.can_be_read(route.partition),
@@ -181,7 +201,19 @@ impl Core {
         self.next_owner(route, after).or_else(|| owners.find(is_elsewhere).copied())
     }
 
-    pub(super) fn forward(&mut self, step: &mut Step<'_>, origin: Origin, to: NodeId, mut request: Request) -> Ticket {
+    pub(super) fn forward(&mut self, step: &mut Step<'_>, origin: Origin, to: NodeId, request: Request) -> Ticket {
+        self.forward_as(step, origin, to, request, false)
+    }
+
+    /// On a detour this node takes no part in the quorum, as it has no link to the coordinator.
+    fn forward_as(
+        &mut self,
+        step: &mut Step<'_>,
+        origin: Origin,
+        to: NodeId,
+        mut request: Request,
+        is_detour: bool,
+    ) -> Ticket {
         // The coordinator times out first and names the silent nodes, unless this node counts the acknowledgements.
         let timeout_ms = self.timeout_ms(&request);
         request.timeout_ms = u32::try_from(timeout_ms).ok();
@@ -189,7 +221,7 @@ impl Core {
         let awaited = self.await_forwarded(origin, to, &request);
         let timeout_ms = timeout_ms.saturating_add(slack_ms(timeout_ms));
         let partition = request.partition;
-        let counted = if is_read { None } else { self.forwarder_quorum(&request) };
+        let counted = if is_read || is_detour { None } else { self.forwarder_quorum(&request) };
         let need = counted.unwrap_or(QuorumCounts { locality: request.quorum.locality, ..QuorumCounts::ANY_NODE });
         let placement_digest = self.view.as_ref().map_or(0, |view| view.placement);
         let has_session = false;
@@ -201,6 +233,7 @@ impl Core {
             required_quorum: need,
             timeout_ms,
             has_session,
+            is_in_term: false,
             exposure,
             forwarder,
             placement_digest,
@@ -209,12 +242,13 @@ impl Core {
         if !is_read {
             self.last_write_forwarded[usize::from(partition.number())] = ticket;
         }
-        let own = self.own_digest(step, &request);
+        let own = if is_detour { None } else { self.own_digest(step, &request) };
         // The reply will be about as large.
         let reservation = own.map(|(_, bytes)| self.read_budget.reserve(bytes));
         self.pending_requests.insert(ticket, PendingRequest { reservation, ..task.into_pending(step, awaited) });
         let message = match own {
             Some((digest, _)) => Message::ForwardRead(ticket, request, digest),
+            None if is_detour => Message::Detour(ticket, request),
             None if counted.is_some() => Message::ForwardWrite(ticket, request),
             None => Message::Forward(ticket, request),
         };

@@ -18,7 +18,7 @@ use crate::operation::{Answer, Failure, Found, Operation, Request};
 use crate::quorum::{AckLevel, Holder, Part, QuorumCounts, QuorumState, Receipt, Route};
 
 /// The time after which a waiting request lets another node be asked. It exceeds a round trip between continents.
-const PULL_TIMEOUT_MS: u64 = 5 * TICK_MS;
+pub(super) const PULL_TIMEOUT_MS: u64 = 5 * TICK_MS;
 
 /// A request that waits for this node to catch up with its session, or for earlier reads.
 #[derive(Debug)]
@@ -97,6 +97,9 @@ impl Core {
 
     /// Resumes the partition's waiting requests that can proceed now.
     pub(in crate::core) fn resume_waiters(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+        if !self.terms.is_idle() {
+            self.resume_terms(step, partition);
+        }
         if !self.lagging_reads.is_empty() {
             self.resume_lagging_reads(step, partition);
         }
@@ -122,6 +125,7 @@ impl Core {
 
     /// Fails the requests that have timed out, and requests peer clocks again for the rest.
     pub(in crate::core) fn resume_all_waiters(&mut self, step: &mut Step<'_>) {
+        self.restart_waiting_for_terms(step);
         for partition in self.partitions_with_waiters() {
             if self.is_in_step(partition) {
                 self.wait_for_step(step, partition);
@@ -158,6 +162,7 @@ impl Core {
 
     /// Routes all parked requests again, since their coordinator may have changed.
     pub(in crate::core) fn reroute_waiters(&mut self, step: &mut Step<'_>) {
+        self.restart_waiting_for_terms(step);
         for parked in std::mem::take(&mut self.parked_requests).into_values().flatten() {
             self.dispatch(step, parked);
         }

@@ -53,7 +53,11 @@ impl Core {
             self.refused_hint_count += 1;
             return Err(Failure::StandInFull { limit_bytes });
         }
-        let env = WriteEnv { is_blind: !self.is_readable_owner(task.partition), ..self.env(step.now) };
+        let env = WriteEnv {
+            is_blind: !self.is_readable_owner(task.partition),
+            term: self.terms.label(task),
+            ..self.env(step.now)
+        };
         let procedures = Arc::clone(&self.procedures);
         let op = WriteOp { write, env, procedures: procedures.as_ref() };
         let may_be_job = !env.is_blind && !matches!(write, Write::Call(call) if !procedures.may_become_job(&call.0));
@@ -120,6 +124,15 @@ impl Core {
         let declined_by = others.iter().copied().filter(|node| !need.is_strict && !is_reachable(node)).collect();
         if !changes.is_empty() && !others.iter().any(is_reachable) {
             self.record_sole_write(partition);
+        }
+        if task.is_in_term {
+            let last_event = changes.last().map(|change| change.dot);
+            let all = copies.into_iter().chain(std::iter::repeat_n(changes, others.len()));
+            for (node, changes) in others.into_iter().zip(all).filter(|_| last_event.is_some()) {
+                step.out.push(Action::Send(node, delta(Delivery::UNACKNOWLEDGED, changes)));
+            }
+            self.collect_votes(step, task, written, last_event);
+            return Ok(());
         }
         // Previous owners that may still be serving get no delta, but a strict write waits for them.
         let is_alone = others.is_empty() && (!need.is_strict || self.previous_owners_on(task.route()).is_empty());

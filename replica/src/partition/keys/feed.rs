@@ -10,7 +10,7 @@ use crate::error::StoreError;
 use crate::id::{Actor, Cell, Dot};
 use crate::model::feed;
 use crate::model::place::{CellId, CellKind, PlaceRef};
-use crate::operation::{ByteString, Failure, Read, Write};
+use crate::operation::{ByteString, Failure, Found, Read, Write};
 use crate::partition::keys::Keys;
 use crate::partition::meter::MemoryMeter;
 use crate::partition::walk::Start;
@@ -229,10 +229,25 @@ impl Keys<'_, '_> {
     /// # Errors
     /// As [`Keys::write`].
     pub fn put_feed_value(&mut self, name: &[u8], value: &[u8]) -> Result<(), Failure> {
-        let write = Write::Put(CellKind::Note, vec![(VALUE_NOTE.into(), value.into())]);
+        self.write_hidden(name, &Write::Put(CellKind::Note, vec![(VALUE_NOTE.into(), value.into())]))
+    }
+
+    /// Writes [notes](CellKind::Note) to a key that no client sees and that is never evicted. Its name is as in [`Self::put_feed_value`].
+    ///
+    /// # Errors
+    /// As [`Keys::write`].
+    pub fn write_hidden(&mut self, name: &[u8], write: &Write) -> Result<(), Failure> {
         let mut own = self.begin_write()?;
-        self.partitions.current_mut().write_any_key(self.txn, &feed::key_of(name), &write, &mut own)?;
+        self.partitions.current_mut().write_any_key(self.txn, &feed::key_of(name), write, &mut own)?;
         self.end_write(own)
+    }
+
+    /// Reads what [`Self::write_hidden`] has written.
+    ///
+    /// # Errors
+    /// As [`Keys::read`].
+    pub fn read_hidden(&self, name: &[u8], read: &Read) -> Result<Found, StoreError> {
+        self.partitions.current().read_metered(self.txn, &feed::key_of(name), read, &self.memory_meter, self.now_ms())
     }
 
     fn remove_deletions(

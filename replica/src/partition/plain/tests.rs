@@ -187,6 +187,7 @@ fn plain_keys_get_the_records_events_and_results_of_the_general_code() {
                 (0..rng.usize(1..4)).map(|_| (KEYS[rng.usize(..4) / 3], random_op(rng, usual, now_ms))).collect();
             let (is_direct, is_observed) = (is_alone && rng.bool(), rng.u8(..4) == 0);
             let env = WriteEnv {
+                term: None,
                 timestamp,
                 wall_ms: now_ms,
                 is_blind: false,

@@ -75,6 +75,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
         pending: &'w mut PendingWrite,
     ) -> Result<Option<Self>, StoreError> {
         let is_plain = pending.is_plain()
+            && !partition.caches.watches.has(key)
             && partition.waiting.floor.is_none()
             && partition.meta.residual.is_empty()
             && partition.open_plain(txn, open, key, pending.now_ms())?;

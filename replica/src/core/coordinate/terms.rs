@@ -1,0 +1,266 @@
+//! Terms: of two acknowledged calls that [need one](crate::Procedures::needs_term), one has seen the other.
+//!
+//! A coordinator begins a term by asking the owners for promises. It executes once it has caught up with the clocks of a write
+//! quorum of them, and asks only those for votes. An owner votes while its promise is its last one ([`votes`]). Any two quorums
+//! share an owner, and that has put the earlier call into the clock of its promise for the later one.
+//!
+//! A call without enough votes fails, but its write merges like any other. It does not displace an acknowledged one, because values
+//! are labelled with the number of their term, and a renewed TTL writes them again. (Model: `tests/tests/models/terms.rs`.)
+
+mod votes;
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+
+use self::votes::Voter;
+use crate::context::Context;
+use crate::core::coordinate::session::PULL_TIMEOUT_MS;
+use crate::core::coordinate::{Awaited, PendingRequest, QueuedRequest, Task};
+use crate::core::{Action, Core, Origin, Step};
+use crate::id::{Dot, NodeId, PartitionId};
+use crate::message::Message;
+use crate::message::term::{Ballot, Promise, TermBody, TermMessage};
+use crate::operation::{Operation, Request, Write, Written};
+use crate::quorum::{AckLevel, Holder, Locality, Part, Quorum, QuorumCounts, QuorumKind, QuorumState, Receipt, Route};
+
+/// The time after which an owner is asked again for a promise.
+const PREPARE_AGAIN_MS: u64 = 100;
+
+/// A term that this node has begun.
+#[derive(Debug)]
+struct Term {
+    number: u64,
+    promises: BTreeMap<NodeId, Promise>,
+    next_prepare_ms: u64,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::core) struct Terms {
+    own: BTreeMap<Route, Term>,
+    /// The calls that wait for promises, and the requests that must not overtake them.
+    waiting: BTreeMap<Route, Vec<QueuedRequest>>,
+    pub(in crate::core) voter: Voter,
+}
+
+impl Terms {
+    #[inline]
+    pub(super) fn holds_requests(&self, route: Route) -> bool {
+        !self.waiting.is_empty() && self.waiting.contains_key(&route)
+    }
+
+    #[inline]
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting.is_empty() && self.voter.is_idle()
+    }
+
+    /// Ends this node's terms of a partition. The next call begins another.
+    pub(in crate::core) fn end(&mut self, partition: PartitionId) {
+        for route in routes_of(partition) {
+            self.own.remove(&route);
+        }
+    }
+
+    /// Returns the label of a task's values. Those of a zone have none, because the terms of zones run side by side.
+    pub(super) fn label(&self, task: Task) -> Option<NonZeroU64> {
+        let is_labelled = task.is_in_term && task.required_quorum.locality == Locality::Cluster;
+        NonZeroU64::new(self.own.get(&task.route()).filter(|_| is_labelled)?.number)
+    }
+}
+
+fn routes_of(partition: PartitionId) -> [Route; 2] {
+    [Locality::Cluster, Locality::Zone].map(|locality| Route { partition, locality })
+}
+
+fn send(to: NodeId, route: Route, body: TermBody) -> Action {
+    let message = TermMessage { is_in_zone: route.locality == Locality::Zone, body };
+    Action::Send(to, Message::Term(route.partition, Box::new(message)))
+}
+
+impl Core {
+    /// Returns the quorum of a request that needs a term: at least a majority.
+    pub(super) fn term_quorum(&self, request: &Request) -> Option<QuorumCounts> {
+        let Operation::Write(Write::Call(call)) = &request.operation else { return None };
+        if request.quorum.kind != QuorumKind::Strict || self.is_only_node || !self.procedures.needs_term(&call.0) {
+            return None;
+        }
+        let majority = self.view.as_ref()?.replicas_on(request.route()).majority_with_lost();
+        Some(Quorum { nodes: request.quorum.nodes.max(Some(majority)), ..request.quorum }.need(majority))
+    }
+
+    /// Returns this node's term, unless it has stored a value of a later one. Its writes could replace that value, and would rank below it.
+    fn current_term(&self, route: Route) -> Option<&Term> {
+        let latest = self.partitions.get(route.partition)?.latest_term;
+        self.terms.own.get(&route).filter(|term| term.number >= latest || route.locality == Locality::Zone)
+    }
+
+    /// Iterates over the other replicas whose votes count for a call that is executed now.
+    fn voters(&self, route: Route) -> impl Iterator<Item = (NodeId, &Promise)> {
+        let promises = self.current_term(route).into_iter().flat_map(|term| &term.promises);
+        let clock = self.clock(route.partition);
+        promises
+            .map(|(node, promise)| (*node, promise))
+            .filter(move |(_, promise)| clock.is_some_and(|clock| clock.has_all_of(&promise.clock)))
+    }
+
+    fn has_promises(&self, route: Route, need: QuorumCounts) -> bool {
+        let Some(view) = self.view.as_ref().filter(|_| self.current_term(route).is_some()) else { return false };
+        let replicas = view.replicas_on(route);
+        let mut owners = Receipt::read_by(self.me.node);
+        let mut bootstrapping = Vec::new();
+        for (node, _) in self.voters(route) {
+            if replicas.serving.contains(&node) {
+                owners.record(Holder { node, part: Part::Owner, medium: AckLevel::Memory });
+            } else {
+                bootstrapping.push(node);
+            }
+        }
+        let need = QuorumCounts { on_disk: 0, ..need };
+        let known_nodes = (&view.alive, &*self.previous_owners_on(route));
+        replicas.verdict_of_write(need, &owners, &bootstrapping, &self.candidates(route), known_nodes)
+            == QuorumState::Reached
+    }
+
+    /// Returns a request that can be executed now, and otherwise keeps it until a term has begun.
+    pub(super) fn await_term(&mut self, step: &mut Step<'_>, task: Task, request: Request) -> Option<Request> {
+        let route = task.route();
+        let is_keyed = matches!(request.operation, Operation::Read(_) | Operation::Write(_));
+        let mut waits = is_keyed && self.terms.holds_requests(route);
+        if task.is_in_term && !waits {
+            self.prepare(step, route);
+            waits = !self.has_promises(route, task.required_quorum);
+        }
+        if !waits {
+            return Some(request);
+        }
+        let deadline_ms = step.now.mono_ms.saturating_add(task.timeout_ms);
+        self.terms.waiting.entry(route).or_default().push(QueuedRequest { origin: task.origin, request, deadline_ms });
+        None
+    }
+
+    /// Begins a term unless this node has one, and asks for the promises and events that it lacks.
+    fn prepare(&mut self, step: &mut Step<'_>, route: Route) {
+        if self.current_term(route).is_none() {
+            // The time keeps the numbers rising where all owners are new.
+            let number = step.now.wall_ms.max(self.latest_term(route.partition).saturating_add(1));
+            self.give_promise(step, route, self.me.node, number);
+            self.terms.own.insert(route, Term { number, promises: BTreeMap::new(), next_prepare_ms: 0 });
+        }
+        let (Some(view), Some(term)) = (&self.view, self.terms.own.get_mut(&route)) else { return };
+        if step.now.mono_ms < term.next_prepare_ms {
+            return;
+        }
+        term.next_prepare_ms = step.now.mono_ms + PREPARE_AGAIN_MS;
+        let number = term.number;
+        let others = view.replicas_on(route).all().filter(|node| *node != self.me.node && view.alive.contains(node));
+        let clocks: Vec<_> = others.map(|node| (node, term.promises.get(&node).map(|it| it.clock.clone()))).collect();
+        for (node, clock) in clocks {
+            match clock {
+                Some(clock) => self.pull_if_lacking(step, route.partition, node, &clock),
+                None => self.send_after_promise(step, route.partition, send(node, route, TermBody::Prepare(number))),
+            }
+        }
+    }
+
+    fn pull_if_lacking(&mut self, step: &mut Step<'_>, partition: PartitionId, from: NodeId, clock: &Context) {
+        let Some(local) = self.partitions.get_mut(partition).filter(|local| !local.clock().has_all_of(clock)) else {
+            return;
+        };
+        if !local.is_far_behind() {
+            local.time_out_pull(step.now.mono_ms, PULL_TIMEOUT_MS);
+        }
+        if local.can_pull() && local.cluster.is_replica {
+            self.pull(step, partition, from);
+        }
+    }
+
+    pub(in crate::core) fn on_term_message(
+        &mut self,
+        step: &mut Step<'_>,
+        from: NodeId,
+        partition: PartitionId,
+        message: TermMessage,
+    ) {
+        let route = Route { partition, locality: if message.is_in_zone { Locality::Zone } else { Locality::Cluster } };
+        match message.body {
+            TermBody::Prepare(term) => self.on_prepare(step, from, route, term),
+            TermBody::Promise(promise) => self.on_promise(step, from, route, promise),
+            TermBody::Refuse { term, latest } => {
+                self.terms.voter.note_term(partition, latest);
+                if self.terms.own.get(&route).is_some_and(|own| own.number == term) {
+                    self.terms.own.remove(&route);
+                }
+            }
+            TermBody::Ballot(ballot) => self.on_ballot(step, from, route, ballot),
+            TermBody::Revoked { ticket, promise } => {
+                if self.terms.own.get(&route).and_then(|own| own.promises.get(&from)).is_some_and(|it| it.id == promise)
+                {
+                    self.terms.own.remove(&route);
+                }
+                self.on_declined(step, from, ticket);
+            }
+        }
+    }
+
+    fn on_promise(&mut self, step: &mut Step<'_>, from: NodeId, route: Route, promise: Promise) {
+        let (Some(view), Some(term)) = (&self.view, self.terms.own.get_mut(&route)) else { return };
+        // Under another layout, or without its copy, an owner may lack what it has voted for.
+        let has_its_votes = promise.placement == view.placement
+            && (promise.is_serving || !view.replicas_on(route).serving.contains(&from));
+        if promise.term == term.number && has_its_votes && !term.promises.contains_key(&from) {
+            let clock = promise.clock.clone();
+            term.promises.insert(from, promise);
+            self.pull_if_lacking(step, route.partition, from, &clock);
+        }
+    }
+
+    /// Asks for the votes on a call whose delta, if it has one, ends with this event and has been sent.
+    pub(super) fn collect_votes(&mut self, step: &mut Step<'_>, task: Task, written: Written, last_event: Option<Dot>) {
+        let route = task.route();
+        let ticket = self.new_ticket();
+        let mut declined_by = self.write_recipients(task).into_vec();
+        for (node, promise) in self.voters(route) {
+            // A reply that changes nothing may still show a write that only this node has.
+            let needs = match (last_event, self.clock(route.partition)) {
+                (None, Some(clock)) if promise.is_serving => clock.clone(),
+                _ => last_event.into_iter().collect(),
+            };
+            step.out.push(send(node, route, TermBody::Ballot(Ballot { ticket, promise: promise.id, needs })));
+            declined_by.retain(|other| *other != node);
+        }
+        let reservation = self.read_budget.reserve_if_large(written.said.0.len());
+        let pending = task.into_pending(step, Awaited::Write(Box::new(written)));
+        self.pending_requests.insert(ticket, PendingRequest { reservation, declined_by, ..pending });
+        self.vote(step, route.partition, self.me.node, ticket);
+    }
+
+    /// Casts the votes and starts the requests that can proceed now.
+    pub(super) fn resume_terms(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+        for route in routes_of(partition) {
+            self.decide_ballots(step, route);
+            let Some(first) = self.terms.waiting.get(&route).and_then(|waiting| waiting.first()) else { continue };
+            if self.term_quorum(&first.request).is_none_or(|need| self.has_promises(route, need)) {
+                for queued in self.terms.waiting.remove(&route).unwrap_or_default() {
+                    self.dispatch(step, queued);
+                }
+            }
+        }
+    }
+
+    /// Fails the waiting requests that have timed out, and routes the others again, which asks again for what they lack.
+    pub(super) fn restart_waiting_for_terms(&mut self, step: &mut Step<'_>) {
+        self.watch_ballots(step);
+        for queued in std::mem::take(&mut self.terms.waiting).into_values().flatten() {
+            if queued.deadline_ms > step.now.mono_ms {
+                self.dispatch(step, queued);
+            } else {
+                self.fail_without_term(step, queued.origin, &queued.request);
+            }
+        }
+    }
+
+    fn fail_without_term(&self, step: &mut Step<'_>, origin: Origin, request: &Request) {
+        let need = self.term_quorum(request).unwrap_or(request.quorum.need(1));
+        let answered = [self.me.node].into_iter().chain(self.voters(request.route()).map(|(node, _)| node));
+        step.out.push(origin.fail(self.no_quorum(request.partition, need, answered.collect(), false)));
+    }
+}

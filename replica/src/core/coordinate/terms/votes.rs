@@ -1,0 +1,139 @@
+//! An owner's side of terms: it gives promises, and votes for the calls of the coordinator that has its last one.
+
+use std::collections::BTreeMap;
+
+use crate::core::coordinate::terms::send;
+use crate::core::replicate::Ack;
+use crate::core::{Action, Core, Step, TICK_MS};
+use crate::id::{NodeId, PartitionId};
+use crate::message::Ticket;
+use crate::message::term::{Ballot, Promise, TermBody};
+use crate::quorum::{AckLevel, Route};
+use crate::record;
+
+/// The time for which a ballot waits for its events. A large write takes long to arrive.
+const BALLOT_LIFETIME_MS: u64 = 30_000;
+/// The most ballots that wait on one route. More are not voted on.
+const MAX_BALLOTS: usize = 1_024;
+
+#[derive(Clone, Copy, Debug)]
+struct Given {
+    to: NodeId,
+    term: u64,
+    id: Ticket,
+}
+
+#[derive(Debug)]
+struct WaitingBallot {
+    from: NodeId,
+    ballot: Ballot,
+    since_ms: u64,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::core) struct Voter {
+    /// A restart ends these, so a node that has lost its disk votes under no earlier promise.
+    given: BTreeMap<Route, Given>,
+    /// The latest term that was promised here, also before a restart, or that another node has named.
+    latest_terms: BTreeMap<PartitionId, u64>,
+    ballots: BTreeMap<Route, Vec<WaitingBallot>>,
+}
+
+impl Voter {
+    pub(super) fn is_idle(&self) -> bool {
+        self.ballots.is_empty()
+    }
+
+    pub(in crate::core) fn note_term(&mut self, partition: PartitionId, term: u64) {
+        let latest = self.latest_terms.entry(partition).or_default();
+        *latest = term.max(*latest);
+    }
+}
+
+impl Core {
+    pub(super) fn latest_term(&self, partition: PartitionId) -> u64 {
+        let of_values = self.partitions.get(partition).map_or(0, |local| local.latest_term);
+        self.terms.voter.latest_terms.get(&partition).map_or(of_values, |term| of_values.max(*term))
+    }
+
+    /// Promises a term to a node, which may be this one. Returns the promise's id.
+    pub(super) fn give_promise(&mut self, step: &mut Step<'_>, route: Route, to: NodeId, term: u64) -> Ticket {
+        // The same coordinator's calls in flight still get their votes.
+        let kept = self.terms.voter.given.get(&route).filter(|given| given.to == to).map(|given| given.id);
+        let id = kept.unwrap_or_else(|| self.new_ticket());
+        self.terms.own.remove(&route);
+        self.terms.voter.given.insert(route, Given { to, term, id });
+        self.terms.voter.note_term(route.partition, term);
+        self.transact_or_warn(step, route.partition, |_, txn| {
+            txn.put(&record::promised_term(route.partition), &record::encode(&term));
+            Ok(())
+        });
+        id
+    }
+
+    /// Sends a message once this node's promise is on disk.
+    pub(super) fn send_after_promise(&mut self, step: &mut Step<'_>, partition: PartitionId, message: Action) {
+        self.request_flush(partition);
+        self.emit_when_on_disk(step, partition, message);
+    }
+
+    pub(super) fn on_prepare(&mut self, step: &mut Step<'_>, from: NodeId, route: Route, term: u64) {
+        let partition = route.partition;
+        if !self.is_replica(partition) {
+            return;
+        }
+        let latest = self.latest_term(partition);
+        let id = match self.terms.voter.given.get(&route) {
+            Some(given) if (given.to, given.term) == (from, term) => given.id,
+            _ if term > latest => self.give_promise(step, route, from, term),
+            _ => return step.out.push(send(from, route, TermBody::Refuse { term, latest })),
+        };
+        let (Some(view), Some(clock)) = (&self.view, self.clock(partition)) else { return };
+        let is_serving = self.is_readable_owner(partition);
+        let promise = Promise { term, id, clock: clock.clone(), is_serving, placement: view.placement };
+        self.send_after_promise(step, partition, send(from, route, TermBody::Promise(promise)));
+    }
+
+    pub(super) fn on_ballot(&mut self, step: &mut Step<'_>, from: NodeId, route: Route, ballot: Ballot) {
+        self.decide(step, route, WaitingBallot { from, ballot, since_ms: step.now.mono_ms });
+    }
+
+    fn decide(&mut self, step: &mut Step<'_>, route: Route, waiting: WaitingBallot) {
+        let WaitingBallot { from, ballot: Ballot { ticket, promise, ref needs }, since_ms } = waiting;
+        let holds = self.terms.voter.given.get(&route).is_some_and(|given| (given.to, given.id) == (from, promise));
+        if !holds {
+            step.out.push(send(from, route, TermBody::Revoked { ticket, promise }));
+        } else if self.clock(route.partition).is_some_and(|clock| clock.has_all_of(needs)) {
+            self.vote(step, route.partition, from, ticket);
+        } else if step.now.mono_ms < since_ms + BALLOT_LIFETIME_MS {
+            let ballots = self.terms.voter.ballots.entry(route).or_default();
+            ballots.extend((ballots.len() < MAX_BALLOTS).then_some(waiting));
+        }
+    }
+
+    /// Votes once the partition is on disk, whatever the node's durability: a later promise must show the write after a crash too.
+    pub(super) fn vote(&mut self, step: &mut Step<'_>, partition: PartitionId, to: NodeId, ticket: Ticket) {
+        self.request_flush(partition);
+        self.acknowledge_write(step, partition, Ack { to, ticket, level: AckLevel::Disk });
+    }
+
+    pub(super) fn decide_ballots(&mut self, step: &mut Step<'_>, route: Route) {
+        for waiting in self.terms.voter.ballots.remove(&route).unwrap_or_default() {
+            self.decide(step, route, waiting);
+        }
+    }
+
+    /// Pulls the events of the ballots that have waited for a tick.
+    pub(super) fn watch_ballots(&mut self, step: &mut Step<'_>) {
+        for route in self.terms.voter.ballots.keys().copied().collect::<Vec<_>>() {
+            self.decide_ballots(step, route);
+            let Some(oldest) = self.terms.voter.ballots.get(&route).and_then(|ballots| ballots.first()) else {
+                continue;
+            };
+            if step.now.mono_ms >= oldest.since_ms + TICK_MS && !self.jobs.is_busy(route.partition) {
+                let (from, needs) = (oldest.from, oldest.ballot.needs.clone());
+                self.pull_if_lacking(step, route.partition, from, &needs);
+            }
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The versions of watched collections.
+//!
+//! A key's digest is no exact version. It changes when a member is added again, which needs a new dot to win against a
+//! concurrent removal. And it is as before once a new member is removed. A key that is not listed here, or whose last write came
+//! from another node, has its digest as its version. That can only make a watcher try again.
+
+use std::collections::BTreeMap;
+
+use crdt::{Content, reading};
+
+use crate::digest::{hash_of, mix};
+use crate::id::{Actor, Cell};
+use crate::model::place::{CellId, CellKind};
+
+/// The most keys of one partition, and the rounds of a second for which each stays after its last watch.
+const MAX_KEYS: usize = 1_024;
+const LIFETIME_ROUNDS: u16 = 300;
+
+#[derive(Clone, Copy, Debug)]
+struct Watch {
+    /// The version holds while the key has this digest.
+    digest: u64,
+    version: u64,
+    rounds_left: u16,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Watches {
+    by_key_hash: BTreeMap<u64, Watch>,
+    /// The events of the current write that have changed nothing that a read shows.
+    repeats: usize,
+}
+
+impl Watches {
+    #[inline]
+    pub(super) fn has(&self, key: &[u8]) -> bool {
+        !self.by_key_hash.is_empty() && self.by_key_hash.contains_key(&hash_of(key))
+    }
+
+    pub(super) fn version(&self, key: &[u8], digest: u64) -> u64 {
+        let watch = self.by_key_hash.get(&hash_of(key)).filter(|watch| watch.digest == digest);
+        watch.map_or(digest, |watch| watch.version)
+    }
+
+    pub(super) fn add(&mut self, key: &[u8], digest: u64) {
+        if self.by_key_hash.len() < MAX_KEYS || self.has(key) {
+            let version = self.version(key, digest);
+            self.by_key_hash.insert(hash_of(key), Watch { digest, version, rounds_left: LIFETIME_ROUNDS });
+        }
+    }
+
+    /// Returns the version of a key that is about to be written, if it is watched.
+    pub(super) fn begin_write(&mut self, key: &[u8], digest: u64) -> Option<u64> {
+        self.repeats = 0;
+        self.has(key).then(|| self.version(key, digest))
+    }
+
+    pub(super) fn note_write(&mut self, id: &CellId, before: &Cell, content: &Content<Actor>) {
+        let is_repeat = match content {
+            _ if self.by_key_hash.is_empty() => false,
+            Content::Member => reading::is_present(before),
+            Content::Value { bytes, .. } => {
+                id.kind == CellKind::Score && reading::winner(before).as_deref() == Some(bytes)
+            }
+            _ => false,
+        };
+        self.repeats += usize::from(is_repeat);
+    }
+
+    pub(super) fn repeats(&self) -> usize {
+        self.repeats
+    }
+
+    /// Gives a written key its kept version, or else a new one that derives from the counter of the write's last dot.
+    pub(super) fn end_write(&mut self, key: &[u8], digest: u64, kept_version: Option<u64>, counter: u64) {
+        if let Some(watch) = self.by_key_hash.get_mut(&hash_of(key)) {
+            watch.digest = digest;
+            watch.version = kept_version.unwrap_or(digest ^ mix(counter));
+        }
+    }
+
+    pub(super) fn age(&mut self) {
+        self.by_key_hash.retain(|_, watch| {
+            watch.rounds_left -= 1;
+            watch.rounds_left > 0
+        });
+    }
+}
