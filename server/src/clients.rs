@@ -4,6 +4,7 @@ pub mod admission;
 pub mod blocked;
 pub(crate) mod devices;
 pub(crate) mod feed_watches;
+pub(crate) mod interests;
 pub mod monitors;
 pub mod notifications;
 pub mod pause;

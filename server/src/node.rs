@@ -8,6 +8,7 @@ pub(crate) mod failover;
 pub mod faults;
 pub(crate) mod feeds;
 pub(crate) mod holdings;
+pub(crate) mod interests;
 pub mod mailbox;
 pub(crate) mod membership;
 pub(crate) mod memory;
@@ -38,6 +39,7 @@ use crate::acl::tokens::Verifier;
 use crate::clients::Clients;
 use crate::clients::blocked::WaitingClients;
 use crate::clients::devices::Devices;
+use crate::clients::interests::Interests;
 use crate::clients::monitors::Monitors;
 use crate::clients::notifications::Notifications;
 use crate::clients::pause::Pause;
@@ -157,6 +159,8 @@ pub struct Node {
     pub(crate) searches: SearchCache,
     pub(crate) cross_slot: CrossSlotUse,
     pub(crate) slot_moves: slot_moves::SlotMoves,
+    /// Set when it coordinates a step of a rename between slots, which leaves records to clean up.
+    pub(crate) has_renamed: AtomicBool,
 
     // Clients
     /// Users and permissions.
@@ -175,6 +179,7 @@ pub struct Node {
     #[doc(hidden)]
     pub waiting_clients: WaitingClients,
     pub(crate) absent_watches: AbsentWatches,
+    pub(crate) interests: Interests,
     pub(crate) master_names: failover::MasterNames,
     /// Pub/sub subscriptions.
     #[doc(hidden)]
@@ -271,7 +276,20 @@ impl Node {
     /// Returns whether a conditional command may have to read from other nodes first.
     #[must_use]
     pub fn asks_first(&self) -> bool {
-        self.config.conditional_quorum.get() > 0 || self.membership.has_orphan_partitions.load(Ordering::Relaxed)
+        (self.config.conditional_quorum.get() > 0 && !self.peers.all_have(Capabilities::TERMS))
+            || self.membership.has_orphan_partitions.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the conditional commands on a key need a majority of its owners.
+    #[inline]
+    pub(crate) fn has_conditional_quorum(&self, key: &[u8]) -> bool {
+        (self.config.conditional_quorum.get() > 0 || self.buckets.is_conditional(key)) && !self.is_standalone()
+    }
+
+    /// Returns whether any key may have a conditional quorum.
+    #[inline]
+    pub(crate) fn uses_conditional_quorum(&self) -> bool {
+        self.config.conditional_quorum.get() > 0 || self.buckets.has_conditional.load(Ordering::Relaxed)
     }
 
     /// Opens the document of a key, which may not exist.

@@ -234,6 +234,7 @@ impl Peers {
             },
             PeerFrame::Room(_) if !link.requests.capabilities().has(Capabilities::DOCUMENTS) => return,
             PeerFrame::Feed(_) if !link.requests.capabilities().has(Capabilities::FEEDS) => return,
+            PeerFrame::Interests(_) if !link.requests.capabilities().has(Capabilities::ONE_SERVER) => return,
             PeerFrame::Usage(_) if !link.requests.capabilities().has(Capabilities::QUOTAS) => return,
             PeerFrame::Clock(_) if !link.requests.capabilities().has(Capabilities::WALL_CLOCKS) => return,
             _ => encode(frame),

@@ -18,8 +18,8 @@ pub(crate) fn command(line: &str) -> Command {
     let mut command = Command::new(words.next().unwrap_or_default());
     let own = ["target/tools/python/bin", "target/tools/node_modules/.bin"].map(in_root);
     let system: Vec<PathBuf> = std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect();
-    // Last, as it also has a link named redis-server.
-    let path = own.into_iter().chain(system).chain([in_root("target/tools/valkey/bin")]);
+    // Last, as they also have a program named redis-server.
+    let path = own.into_iter().chain(system).chain(["target/tools/valkey/bin", "target/tools/redis/bin"].map(in_root));
     command.envs(std::env::join_paths(path).map(|path| ("PATH", path)));
     // What `cargo run` sets for this program would make build scripts that read it run again.
     for (name, _) in std::env::vars_os() {

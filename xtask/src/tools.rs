@@ -29,6 +29,12 @@ pub(crate) fn install_for_tests() -> Outcome {
             .arg(in_root("target/tools/valkey")))
         .map_err(|why| format!("{why}\nInstall micromamba, or put valkey-server 9 on the PATH."))?;
     }
+    if !succeeds("redis-server-8 --version") {
+        run(command("micromamba create --quiet --yes --channel conda-forge redis-server=8.8 --prefix")
+            .arg(in_root("target/tools/redis")))
+        .map_err(|why| format!("{why}\nInstall micromamba, or put Redis 8.8 on the PATH as redis-server-8."))?;
+        std::os::unix::fs::symlink("redis-server", in_root("target/tools/redis/bin/redis-server-8"))?;
+    }
     Ok(())
 }
 

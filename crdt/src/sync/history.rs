@@ -69,7 +69,7 @@ impl<A: Actor> Version<A> {
     #[cfg(feature = "hub")]
     pub(crate) fn only(&self, is_wanted: impl Fn(&A) -> bool) -> Self {
         let wanted = self.0.iter().filter(|(actor, _)| is_wanted(actor));
-        Self(btree::collect(wanted.map(|(actor, head)| (actor.clone(), *head))))
+        Self(crate::btree::collect(wanted.map(|(actor, head)| (actor.clone(), *head))))
     }
 
     #[cfg(feature = "hub")]

@@ -131,6 +131,8 @@ struct Tables {
     channels: HashMap<Vec<u8>, Vec<Subscriber>>,
     patterns: HashMap<Vec<u8>, Vec<Subscriber>>,
     shards: HashMap<Vec<u8>, Vec<Subscriber>>,
+    /// The names whose subscribers have changed since the other nodes were told.
+    changed: Vec<(Topic, Vec<u8>)>,
 }
 
 /// The kind of a subscription.
@@ -155,11 +157,15 @@ impl PubSub {
     }
 
     pub(crate) fn subscribe(&self, topic: Topic, name: &[u8], subscriber: &Subscriber) {
-        self.with(|tables| tables.of(topic).entry(name.to_vec()).or_default().push(subscriber.clone()));
+        self.with(|tables| {
+            tables.changed.push((topic, name.to_vec()));
+            tables.of(topic).entry(name.to_vec()).or_default().push(subscriber.clone());
+        });
     }
 
     pub(crate) fn unsubscribe(&self, topic: Topic, name: &[u8], id: u64) {
         self.with(|tables| {
+            tables.changed.push((topic, name.to_vec()));
             let table = tables.of(topic);
             if let Some(subscribers) = table.get_mut(name) {
                 subscribers.retain(|subscriber| subscriber.id != id);
@@ -174,12 +180,26 @@ impl PubSub {
     pub(crate) fn forget(&self, id: u64) {
         self.with(|tables| {
             for topic in [Topic::Channel, Topic::Pattern, Topic::Shard] {
-                tables.of(topic).retain(|_, subscribers| {
-                    subscribers.retain(|subscriber| subscriber.id != id);
+                let mut changed = Vec::new();
+                tables.of(topic).retain(|name, subscribers| {
+                    changed.extend(
+                        subscribers.extract_if(.., |subscriber| subscriber.id == id).map(|_| (topic, name.clone())),
+                    );
                     !subscribers.is_empty()
                 });
+                tables.changed.append(&mut changed);
             }
         });
+    }
+
+    /// Takes the names whose subscribers have changed, with their numbers.
+    pub(crate) fn take_changes(&self) -> Vec<(Topic, Vec<u8>, usize)> {
+        self.with(|tables| {
+            let changed = std::mem::take(&mut tables.changed).into_iter();
+            changed
+                .map(|(topic, name)| (topic, name.clone(), tables.of(topic).get(&name).map_or(0, Vec::len)))
+                .collect()
+        })
     }
 
     /// Returns the subscriptions of these connections.

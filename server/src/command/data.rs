@@ -1,8 +1,9 @@
 //! The Redis commands on keys, one module for each type.
 
 pub(super) mod bits;
-pub(super) mod blocking;
+pub(crate) mod blocking;
 pub(super) mod cells;
+mod comparisons;
 pub(super) mod copies;
 pub(super) mod expiry;
 pub(super) mod field_expiry;
@@ -14,9 +15,11 @@ pub(super) mod key_pages;
 pub(super) mod keys;
 pub(super) mod lcs;
 pub(super) mod lists;
+pub(crate) mod renames;
 mod scan;
 pub(super) mod sets;
 pub(super) mod sorted;
 pub(super) mod sorting;
+pub(crate) mod stores;
 pub(super) mod streams;
 pub(super) mod strings;

@@ -6,6 +6,7 @@ use replica::Keys;
 
 use crate::clients::pause::Paused;
 use crate::command::admin::tracking;
+use crate::command::data::{blocking, stores};
 use crate::command::dot::modes;
 use crate::command::execute::execute_resolved;
 use crate::command::limits::check_name;
@@ -147,7 +148,14 @@ pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut 
         Handler::OnKeys(run) => run(arguments, Via::Session(session), node),
 
         Handler::OnConnection(run) => run(arguments, session, node),
-        Handler::OnCoordinator(_) => call_resolved(command, arguments, session, node),
+        Handler::OnCoordinator(_) => {
+            if session.has_found_key_empty
+                && let Some(reply) = blocking::reply_to_empty(command, arguments)
+            {
+                return reply.into();
+            }
+            call_resolved(command, arguments, session, node)
+        }
         Handler::ReadOnCoordinator(_) => {
             let (position, ..) = command.keys.fixed();
             forward_read(arguments.get(position as usize), arguments, session, node)
@@ -165,7 +173,7 @@ pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut 
     if let Some(step) = as_one_call(command, arguments, session, node) {
         return step;
     }
-    one_state::join_step(run(session), node)
+    one_state::join_step(stores::in_one_step(run(session), command, arguments, session, node), node)
 }
 
 /// Returns whether a command can have keys in several slots.
@@ -229,13 +237,18 @@ pub(crate) struct SimpleCommand {
 pub(crate) fn simple_command(arguments: &Arguments<'_>) -> Option<SimpleCommand> {
     let command =
         registry::find(arguments.get(0)).filter(|it| !matches!(it.keys, KeySpec::Inner | KeySpec::Scripted))?;
-    Some(SimpleCommand { writes: command.has(Flags::WRITE), is_in_turn: command.has(Flags::IN_TURN) })
+    Some(SimpleCommand {
+        writes: command.has(Flags::WRITE),
+        is_in_turn: command.has(Flags::IN_TURN.and(Flags::PUBLISHES)),
+    })
 }
 
 /// Returns whether the command must wait until the connection's earlier commands are answered.
 #[must_use]
 pub fn is_in_turn(arguments: &Arguments<'_>) -> bool {
-    let flagged = |arguments: &Arguments<'_>| find(arguments.get(0)).is_some_and(|command| command.has(Flags::IN_TURN));
+    let flagged = |arguments: &Arguments<'_>| {
+        find(arguments.get(0)).is_some_and(|command| command.has(Flags::IN_TURN.and(Flags::PUBLISHES)))
+    };
     flagged(arguments) || options::inner(arguments).is_some_and(|inner| flagged(&inner))
 }
 

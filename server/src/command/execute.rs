@@ -42,7 +42,7 @@ pub(super) fn execute_command(
 }
 
 /// Returns a session for a command that is part of a call.
-fn session_of_call(arguments: &Arguments<'_>, keys: &Keys<'_, '_>) -> Session {
+pub(super) fn session_of_call(arguments: &Arguments<'_>, keys: &Keys<'_, '_>) -> Session {
     let session = Session { database: keys.namespace().unwrap_or_default(), ..Session::without_connection() };
     match arguments.restricted_user() {
         Some(caller) => Session { user: Arc::clone(caller), ..session },

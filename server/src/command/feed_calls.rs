@@ -7,6 +7,7 @@ use replica::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::command::data::renames;
 use crate::keyspace::feeds::short_cursor::StoredBase;
 use crate::keyspace::slots::protocol::encode;
 use crate::node::Node;
@@ -111,7 +112,9 @@ pub(super) fn execute(call: &[u8], keys: &mut Keys<'_, '_>, node: &Node) -> Done
         FeedCall::RemoveEnded => {
             let feeds = node.feeds.known.borrow().clone();
             encode(&keys.remove_ended_feed(&|prefix| {
-                feeds.get(prefix).is_some() || (prefix == BASE && !feeds.all.is_empty())
+                feeds.get(prefix).is_some()
+                    || prefix == renames::HIDDEN_KEY
+                    || (prefix == BASE && !feeds.all.is_empty())
             })?)
         }
         FeedCall::Shrink { feed, before_ms, mut checked } => {

@@ -1,6 +1,8 @@
 //! Executes the requests of a command with several keys in one partition as a single call. Its reads then see one state,
 //! and its writes are one write on every replica.
 
+use std::collections::BTreeMap;
+
 use replica::{
     Answer, ByteString, Capabilities, Exposure, Failure, Found, Keys, Observed, Operation, Part, PartitionId, Quorum,
     QuorumKind, Read, Request, Write, Written,
@@ -16,46 +18,89 @@ type Answers = Vec<(Answer, ByteString)>;
 
 /// Returns the step with its requests [joined](join).
 pub(super) fn join_step(step: Step, node: &Node) -> Step {
-    let Step::Ask(requests, finish) = step else { return step };
-    match join(requests, node) {
-        (requests, None) => Step::Ask(requests, finish),
-        (call, joined) => Step::Ask(call, Box::new(move |answers, node| finish(split(answers, joined, node), node))),
+    match step {
+        Step::Ask(requests, finish) if requests.len() > 1 => {
+            let (requests, joined) = join(requests, node);
+            Step::Ask(requests, Box::new(move |answers, node| finish(split(answers, joined, node), node)))
+        }
+        other => other,
     }
 }
 
-/// The requests that a call stands for.
-#[derive(Clone, Copy)]
-pub(super) struct Joined {
-    partition: PartitionId,
-    count: usize,
+/// The requests that each of the sent ones stands for.
+#[derive(Default)]
+pub(super) struct Joined(Vec<Sent>);
+
+enum Sent {
+    /// The request with this index.
+    Alone(usize),
+    Call(PartitionId, Vec<usize>),
 }
 
-/// Replaces several requests with one call, if they are all reads or all writes of one partition. Pass their answers to
-/// [`split`].
-pub(super) fn join(requests: Vec<Request>, node: &Node) -> (Vec<Request>, Option<Joined>) {
-    let Some(first) = requests.first().filter(|_| requests.len() > 1) else { return (requests, None) };
-    let partition = first.partition;
-    // Without an owner there is no one state, and a stand-in decides key by key whether it can answer.
-    let is_read = |request: &Request| matches!(request.operation, Operation::Read(_));
-    let are_reads = || requests.iter().all(is_read) && node.sees_owner(partition);
-    let are_writes = requests.iter().all(|it| matches!(&it.operation, Operation::Write(write) if !write.clears()));
-    if requests.iter().any(|it| it.partition != partition || it.session.is_some() || CrossSlot::matches(&it.operation))
-        || !(are_writes || are_reads())
-        || !node.peers.all_have(Capabilities::CAUSAL_ORDER)
-    {
-        return (requests, None);
+/// Replaces the requests of each partition with one call. Pass the answers to [`split`].
+pub(super) fn join(requests: Vec<Request>, node: &Node) -> (Vec<Request>, Joined) {
+    join_with(requests, false, node)
+}
+
+/// As [`join`], for reads that only a coordinator may answer. A write that follows them goes to a node that has just responded.
+pub(super) fn join_at_coordinators(reads: Vec<Request>, node: &Node) -> (Vec<Request>, Joined) {
+    join_with(reads, true, node)
+}
+
+fn join_with(requests: Vec<Request>, at_coordinators: bool, node: &Node) -> (Vec<Request>, Joined) {
+    let mut groups: Vec<(Vec<usize>, Vec<Request>)> = Vec::new();
+    let mut group_of = foldhash::HashMap::default();
+    for (index, request) in requests.into_iter().enumerate() {
+        let group = *group_of.entry(request.partition).or_insert(groups.len());
+        if group == groups.len() {
+            groups.push((Vec::with_capacity(1), Vec::with_capacity(1)));
+        }
+        groups[group].0.push(index);
+        groups[group].1.push(request);
     }
-    let joined = Joined { partition, count: requests.len() };
+    let (mut sent, mut joined) = (Vec::with_capacity(groups.len()), Joined::default());
+    for (indexes, requests) in groups {
+        if (requests.len() > 1 || at_coordinators) && can_join(&requests, node) {
+            joined.0.push(Sent::Call(requests[0].partition, indexes));
+            sent.push(one_call(requests, at_coordinators, node));
+        } else {
+            joined.0.extend(indexes.into_iter().map(Sent::Alone));
+            sent.extend(requests);
+        }
+    }
+    (sent, joined)
+}
+
+fn can_join(requests: &[Request], node: &Node) -> bool {
+    let fits = |request: &Request| match &request.operation {
+        // Without an owner there is no one state, and a stand-in decides key by key whether it can answer.
+        Operation::Read(_) => node.sees_owner(request.partition),
+        Operation::Write(write) => !write.clears() && !CrossSlot::matches(&request.operation),
+        _ => false,
+    };
+    requests.iter().all(|it| fits(it) && it.session.is_none() && call::joined_keys(&it.operation).is_none())
+        && node.peers.all_have(Capabilities::CAUSAL_ORDER)
+}
+
+fn one_call(requests: Vec<Request>, at_coordinator: bool, node: &Node) -> Request {
+    let Request { partition, timeout_ms, quorum, .. } = requests[0];
     let majority = node.view().replicas(partition).majority();
-    let quorum = requests.iter().fold(first.quorum, |quorum, request| stronger(quorum, request.quorum, majority));
+    let quorum = requests.iter().fold(quorum, |quorum, request| stronger(quorum, request.quorum, majority));
     let shows_events = requests.iter().any(|request| request.tells == Exposure::Events);
     let tells = if shows_events { Exposure::Events } else { Exposure::Values };
-    let timeout_ms = first.timeout_ms;
+    let writes = at_coordinator || requests.iter().any(|it| matches!(it.operation, Operation::Write(_)));
+    let is_in_term = requests
+        .iter()
+        .any(|it| matches!(&it.operation, Operation::Write(Write::Call(call)) if call::is_in_term(&call.0)));
     let (keys, operations) = requests.into_iter().map(|request| (ByteString(request.key), request.operation)).unzip();
     let call = Call::Requests(keys, operations).encode();
-    let operation = if are_writes { Operation::Write(Write::Call(call)) } else { Operation::Read(Read::Call(call)) };
+    let operation = if writes { Operation::Write(Write::Call(call)) } else { Operation::Read(Read::Call(call)) };
     // A call without a key is compared with the other replicas by its partition's clock.
-    (vec![Request { quorum, timeout_ms, tells, ..Request::new(partition, "", operation) }], Some(joined))
+    let mut request = Request { quorum, timeout_ms, tells, ..Request::new(partition, "", operation) };
+    if is_in_term {
+        call::put_in_term(&mut request);
+    }
+    request
 }
 
 /// Returns a quorum that satisfies both, in the locality of the first. They differ if the keys are in different buckets.
@@ -72,12 +117,27 @@ fn stronger(one: Quorum, other: Quorum, majority: u8) -> Quorum {
 }
 
 /// Returns the answers to the requests that were joined, each with the receipt of the call.
-pub(super) fn split(mut answers: Vec<Answer>, joined: Option<Joined>, node: &Node) -> Vec<Answer> {
-    let Some(Joined { partition, count }) = joined else { return answers };
-    let (said, receipt, own) = match answers.pop() {
-        Some(Answer::Found(found)) => (found.said, found.receipt, Observed::default()),
-        Some(Answer::Written(written)) => (written.said, written.receipt, written.own),
-        other => return vec![other.unwrap_or(Answer::Failed(Failure::NotUnderstood)); count],
+pub(super) fn split(answers: Vec<Answer>, joined: Joined, node: &Node) -> Vec<Answer> {
+    if joined.0.iter().enumerate().all(|(at, sent)| matches!(sent, Sent::Alone(index) if *index == at)) {
+        return answers;
+    }
+    let mut by_index = BTreeMap::new();
+    for (sent, answer) in joined.0.into_iter().zip(answers) {
+        match sent {
+            Sent::Alone(index) => _ = by_index.insert(index, answer),
+            Sent::Call(partition, indexes) => {
+                by_index.extend(indexes.iter().copied().zip(split_call(answer, partition, indexes.len(), node)))
+            }
+        }
+    }
+    by_index.into_values().collect()
+}
+
+fn split_call(answer: Answer, partition: PartitionId, count: usize, node: &Node) -> Vec<Answer> {
+    let (said, receipt, own) = match answer {
+        Answer::Found(found) => (found.said, found.receipt, Observed::default()),
+        Answer::Written(written) => (written.said, written.receipt, written.own),
+        other => return vec![other; count],
     };
     let is_blind = receipt.nodes(Part::Owner).next().is_none();
     let restore = |(answer, said)| match answer {

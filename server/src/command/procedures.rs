@@ -15,7 +15,7 @@ use replica::{
 
 use crate::acl::{Rights, User};
 use crate::clients::notifications::Notifications;
-use crate::command::data::{key_pages, sorted};
+use crate::command::data::{key_pages, renames, sorted, stores, streams};
 use crate::command::execute::execute_command;
 use crate::command::map_reduce::{self, Job};
 use crate::command::{events, eviction, feed_calls, one_state, slot_calls};
@@ -76,6 +76,23 @@ impl Procedures for Commands {
 
     fn may_be_repeated(&self, call: &[u8]) -> bool {
         Call::decode_inner(call).is_some_and(|call| call.is_idempotent())
+    }
+
+    fn is_harmless_twice(&self, call: &[u8]) -> bool {
+        Call::decode_inner(call).is_some_and(|call| call.is_harmless_twice())
+    }
+
+    /// A removal that executes twice could free a lock that another client took in between.
+    fn forbids_retry(&self, request: &Request) -> bool {
+        let is_in_term = matches!(&request.operation, Operation::Write(Write::Call(call)) if call::is_in_term(&call.0));
+        is_in_term
+            || self.node().is_ok_and(|node| {
+                call::names_of(request).any(|name| node.has_conditional_quorum(Namespace::split(name).1))
+            })
+    }
+
+    fn needs_term(&self, call: &[u8]) -> bool {
+        call::is_in_term(call)
     }
 
     fn is_blind(&self, call: &[u8]) -> bool {
@@ -168,6 +185,7 @@ fn execute(
         Call::Command(command) => execute_command(&Arguments::kept(command).on_behalf_of(caller), keys, node),
         Call::Transaction { watched, commands } => transact((watched, commands), caller, keys, node),
         Call::Watch(key) => {
+            within(None, keys, |keys| keys.watch(&key.0))?;
             let digest = watch_digest(&key.0, keys, node)?;
             Ok(Reply::Integer(digest.unwrap_or_else(|| node.absent_watches.watch(&key.0, node.now_ms())) as i64))
         }
@@ -186,6 +204,11 @@ fn execute(
         Call::Sample(count, policy) => within(None, keys, |keys| eviction::sample(*count, policy, keys, node)),
         Call::Flush(database) => flush(*database, keys),
         Call::ConfirmBucket(prefix, bits) => confirm_bucket(&prefix.0, *bits, keys, node),
+        Call::WithSources(command, sources) => stores::execute(&Arguments::kept(command), &sources.0, keys, node),
+        Call::Rename(call) => within(None, keys, |keys| renames::execute(&call.0, keys, node)).map_err(as_failure),
+        Call::HasUnread(key, group) => {
+            Ok(Reply::Integer(streams::groups::has_unread(&key.0, &group.0, keys, node)?.into()))
+        }
         Call::Requests(..) => Err(Failure::NotUnderstood),
     }
 }
@@ -200,7 +223,7 @@ fn as_failure(refused: Refused) -> Failure {
 
 /// Returns the digest of the key with this stored name, unless it is absent.
 fn watch_digest(name: &[u8], keys: &mut Keys<'_, '_>, node: &Node) -> Result<Option<u64>, Failure> {
-    let digest = within(None, keys, |keys| keys.digest(name))?;
+    let digest = within(None, keys, |keys| keys.version(name))?;
     let moved_to = node.slots.if_moved(name, keys.partition()).map_or(0, |partition| u64::from(partition.number()) + 1);
     Ok((digest != 0).then_some(digest ^ moved_to))
 }

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use replica::{
-    Answer, Applied, ByteString, CellKind, Context, Exposure, Failure, Found, Keys, Namespace, Operation, Part,
-    PartitionId, Quorum, QuorumKind, Read, Request, Write,
+    Answer, Applied, ByteString, Capabilities, CellId, CellKind, Context, Exposure, Failure, Found, Keys, Namespace,
+    Operation, Part, PartitionId, Quorum, QuorumKind, Read, Request, Write,
 };
 
 use crate::command::direct;
@@ -232,11 +232,36 @@ pub(super) fn call_on_stored(
     let short = Short::Call(options.last_write.clone());
     let read_quorum = pre_read_quorum(options.scope.quorums, node, Namespace::split(name).1);
     // The common path: without a preliminary read, the keys need not be copied.
-    if node.config.conditional_quorum.get() == 0 && read_quorum.is_none() && node.sees_owner(request.partition) {
+    let needs_no_read = read_quorum.is_none() && node.sees_owner(request.partition);
+    if needs_no_read && !node.uses_conditional_quorum() {
+        return Step::Short(Box::new(request), short);
+    }
+    let keys = names();
+    if needs_no_read && !any_has_conditional_quorum(&keys, node) {
         return Step::Short(Box::new(request), short);
     }
     let finish = short.into_finish(&request);
-    send_conditional(vec![Conditional { request, keys: names(), read_quorum }], node, finish)
+    send_conditional(vec![Conditional { request, keys, read_quorum }], node, finish)
+}
+
+fn any_has_conditional_quorum(names: &[Vec<u8>], node: &Node) -> bool {
+    names.iter().any(|name| node.has_conditional_quorum(Namespace::split(name).1))
+}
+
+/// Makes a call run in a term if any of the keys with these stored names has a conditional quorum. Returns whether it did.
+pub(super) fn use_term(request: &mut Request, names: &[Vec<u8>], node: &Node) -> bool {
+    let is_used = any_has_conditional_quorum(names, node) && node.peers.all_have(Capabilities::TERMS);
+    if is_used {
+        call::put_in_term(request);
+    }
+    is_used
+}
+
+/// As [`use_term`], for a call on its request's own key.
+pub(super) fn with_term(mut request: Request, node: &Node) -> Request {
+    let names = [request.key.clone()];
+    use_term(&mut request, &names, node);
+    request
 }
 
 /// Returns the quorum with which a conditional command first reads its keys, if the client or a bucket chose one.
@@ -258,8 +283,8 @@ pub(super) struct Conditional {
 
 /// Sends conditional requests, after any reads that they need.
 ///
-/// By default they use the coordinator's copy. With `conditional-quorum` they use the merged state of a majority of
-/// owners, and fail without one. If no owner is reachable, a key that is not found may still exist, so they fail.
+/// By default they use the coordinator's copy. With a conditional quorum they run in a term, or beside a node without terms
+/// first read from a majority of the owners. If no owner is reachable, a key that is not found may still exist, so they fail.
 pub(super) fn send_conditional(calls: Vec<Conditional>, node: &Node, finish: Finish) -> Step {
     let mut requests = Vec::with_capacity(calls.len());
     let mut pre_reads = Vec::new();
@@ -304,7 +329,12 @@ pub(super) fn no_owner(partition: PartitionId, node: &Node) -> Answer {
 fn build_pre_reads(request: &mut Request, keys: &[Vec<u8>], reads: Option<Quorum>, node: &Node) -> Vec<Request> {
     let partition = request.partition;
     let locality = request.quorum.locality;
-    let needs_majority = node.config.conditional_quorum.get() > 0;
+    if use_term(request, keys, node) {
+        // The coordinator has caught up with every owner that votes.
+        request.quorum.owners = request.quorum.owners.max(reads.and_then(|reads| reads.nodes.max(reads.owners)));
+        return Vec::new();
+    }
+    let needs_majority = any_has_conditional_quorum(keys, node);
     let quorum = if needs_majority {
         // The write quorum must be at least a majority of owners, or the next conditional read could miss it.
         request.quorum.owners = request.quorum.owners.max(request.quorum.nodes.take());
@@ -375,6 +405,16 @@ pub(super) fn per_partition_r1(session: &Session, node: &Node, operation: &Opera
     let mut requests = per_partition(session, node, operation);
     requests.iter_mut().for_each(|request| request.quorum.nodes = Some(1));
     requests
+}
+
+/// Adds to a number of the command's key, and replies with the sum. With a conditional quorum no two replies are the same.
+#[inline]
+pub(super) fn add_integer(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>, cell: CellId, by: i64) -> Step {
+    let key = arguments.get(1);
+    match via {
+        Via::Session(session) if node.has_conditional_quorum(key) => call(arguments, session, node),
+        via => write(via, node, key, Write::Increment(cell, by), |written| Reply::Integer(written.number.unwrap_or(0))),
+    }
 }
 
 /// Writes a key, for a reply that exposes no dots.

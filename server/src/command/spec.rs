@@ -228,6 +228,15 @@ impl Command {
         Ok(keys)
     }
 
+    /// Returns the key in which the command stores what it computes from others.
+    pub(super) fn stored_key<'a>(&self, arguments: &Arguments<'a>) -> Option<&'a [u8]> {
+        if self.has(Flags::STORES) {
+            Some(arguments.get(self.keys.fixed().0 as usize))
+        } else {
+            (self.destination)(arguments)
+        }
+    }
+
     /// Returns whether the command concerns the client's own node rather than keys.
     pub(super) fn is_node_local(&self) -> bool {
         self.keys == NO_KEYS && !self.has(Flags::ANYWHERE.and(Flags::ALL_KEYS))
@@ -333,6 +342,7 @@ pub(super) const fn storing(
     run: OnConnection,
 ) -> Command {
     on_connection(name, arity, WRITE_IN_TURN, keys, group, summary, run)
+        .with(Flags::STORES)
         .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ))
 }
 
@@ -414,7 +424,7 @@ pub(super) fn keyless_error(command: &Command) -> Reply {
 }
 
 /// The Redis version that the server reports to clients.
-pub(crate) const REDIS_VERSION: &str = "7.2.4";
+pub(crate) const REDIS_VERSION: &str = "7.4.0";
 
 /// [`REDIS_VERSION`] with one byte for each part.
-pub(crate) const REDIS_VERSION_NUMBER: u32 = 0x0007_0204;
+pub(crate) const REDIS_VERSION_NUMBER: u32 = 0x0007_0400;

@@ -18,7 +18,7 @@ use crate::command::direct;
 use crate::command::limits::check_name;
 use crate::command::procedures::transact;
 use crate::command::reach::unnamed_keys;
-use crate::command::requests::{OneSlotCall, RequestOptions, call_on_stored, request, with_script_timeout};
+use crate::command::requests::{OneSlotCall, RequestOptions, call_on_stored, request, with_script_timeout, with_term};
 use crate::command::scripting::prepare_for_exec;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::flags::Flags;
@@ -240,8 +240,8 @@ fn send(
     let are_together = node.slots.are_stored_together(&names);
     let is_multi_slot = !are_together || !need.is_empty();
     let is_cross_slot_call = node.spans_slots() && (is_multi_slot || has_script);
-    // `WATCH` guards only its own slot, so it rules out a split.
-    if is_multi_slot && !is_cross_slot_call && watched.is_empty() && !has_move {
+    // `WATCH` guards only its own slot, and a script may use any key. Both rule out a split.
+    if is_multi_slot && !is_cross_slot_call && watched.is_empty() && !has_move && !has_script {
         let may_split = node.config.cross_slot.get() > 0;
         match may_split.then(|| cross_slot::exec(&commands, session, node)) {
             None => return Reply::cross_slot().into(),
@@ -255,7 +255,7 @@ fn send(
     let Some(watched) = watched.known() else {
         return Reply::error("EXECABORT Transaction discarded: a watched key could not be read.").into();
     };
-    if is_cross_slot_call && is_multi_slot && (has_move || !watched.is_empty()) {
+    if is_cross_slot_call && is_multi_slot && (has_move || has_script || !watched.is_empty()) {
         need.iter().for_each(|set| node.note_need(&session.user, set.clone()));
         node.note_needed_keys(&session.user, names.iter().map(|name| Namespace::split(name)));
     } else if is_cross_slot_call && !are_together {
@@ -317,9 +317,12 @@ fn watch(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
     }
     let keys: Vec<&[u8]> = arguments.skip(1).collect();
     let stored = |key: &[u8]| ByteString::from(session.database.stored(key));
-    let to_request = |key: &&[u8]| request(session, node, key, Operation::Write(Call::Watch(stored(key)).to_write()));
+    let to_request = |key: &&[u8]| {
+        with_term(request(session, node, key, Operation::Write(Call::Watch(stored(key)).to_write())), node)
+    };
     let requests = keys.iter().map(to_request).collect();
     let keys: Vec<ByteString> = keys.into_iter().map(stored).collect();
+    session.watches_in_term |= arguments.skip(1).any(|key| node.has_conditional_quorum(key));
     let watched = Rc::clone(&session.watched);
     let client = Arc::clone(&session.client);
     Step::ask_all(requests, move |answers, node| {

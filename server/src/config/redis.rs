@@ -34,7 +34,7 @@ const IGNORED: &str = "
     min-io-threads-avoid-copy-reply min-replicas-max-lag min-slaves-max-lag min-string-size-avoid-copy-reply* mptcp
     no-appendfsync-on-rewrite oom-score-adj* pidfile prefetch-batch-max-size primaryauth primaryuser proc-title-template
     propagation-error-behavior proto-max-bulk-len rdb* rdma-* repl-* replica-* sanitize-dump-payload server-cpulist
-    server_cpulist set-max-* set-proc-title shutdown-* slave-* slot-migration-* slowlog-entry-* slowlog-max-len
+    server_cpulist set-max-* set-proc-title shutdown-* slave-* slot-migration-* slowlog-entry-*
     socket-mark-id stop-writes-on-bgsave-error stream-idmp-* stream-node-* supervised syslog-* tcp-backlog tcp-keepalive
     tls-auto-reload-interval tls-dh-params-file tls-prefer-server-ciphers tls-session-* use-exit-on-panic watchdog-period
     zset-max-*";

@@ -16,8 +16,8 @@ macro_rules! with_table {
                 write_quorum: Count, "NODES", 0, 0..=9;
                 /// 1: only owners count towards a quorum. 0: stand-ins count too (sloppy quorum).
                 strict_quorum: Switch, "0|1", 0, 0..=1;
-                /// 1: conditional commands (SET NX, scripts, transactions) first read from a majority of owners, and
-                /// fail without one. 0: they use the coordinator's copy.
+                /// 1: conditional commands (SET NX, pops, INCR, scripts, transactions) need a majority of the owners, so a
+                /// lock has one holder. 0: they use the coordinator's copy, except in CONDITIONAL buckets.
                 conditional_quorum: Switch, "0|1", 0, 0..=1;
                 /// Resend a forwarded plain write to the next owner if its coordinator fails. 0: never. 1: if the
                 /// coordinator's process has exited. 2: also if it is unresponsive or cut off, although it may come
@@ -85,13 +85,18 @@ macro_rules! with_table {
                 auto_slots: Switch, "0|1", 1, 0..=1;
                 /// The maximum size, in bytes, of the keys that --auto-slots gathers for one command.
                 auto_slot_max_bytes: Bytes, "BYTES", 256 << 20, 0..=1 << 40;
-                /// 1: as in Redis Cluster, this node has its own notify-keyspace-events, and only its subscribers hear
-                /// of the writes that it coordinates. 0: the cluster has one setting.
+                /// 1: as in Redis Cluster, this node has its own notify-keyspace-events, only its subscribers hear of the
+                /// writes that it coordinates, and PUBSUB counts only them. 0: the cluster acts as one server.
                 notify_local: Switch, "0|1", 0, 0..=1;
                 /// A new HyperLogLog also counts by the hash function of releases before 0.3, so that it unites with
                 /// theirs. It is then not in Redis' format. 0: never. 1: if such a release has created the cluster. 2:
                 /// always.
                 hll_earlier_hash: Count, "0|1|2", 1, 0..=2;
+                /// 1: the connection is closed in place of a NOQUORUM reply, for clients that reconnect but exit at an
+                /// unknown error. 0: the reply is sent.
+                close_on_noquorum: Switch, "0|1", 0, 0..=1;
+                /// The maximum number of entries in SLOWLOG.
+                slowlog_max_len: Count, "ENTRIES", 128, 0..=i64::MAX as u64;
             }
             sync {
                 /// The number of messages that one device may send each second. A message counts once more for each 16

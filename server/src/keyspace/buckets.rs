@@ -22,6 +22,7 @@ const VERSION: u8 = 1;
 const ZONE: u8 = 1;
 const NO_LOCALITY: u8 = 2;
 const EVICTABLE: u8 = 4;
+const CONDITIONAL: u8 = 8;
 
 /// One bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +43,9 @@ pub struct Buckets {
     all: RwLock<Arc<[Bucket]>>,
     /// The prefixes of those whose documents may be evicted although devices sync them.
     evictable: RwLock<Vec<Vec<u8>>>,
+    /// The prefixes of those that have a conditional quorum.
+    conditional: RwLock<Vec<Vec<u8>>>,
+    pub(crate) has_conditional: AtomicBool,
 }
 
 impl Buckets {
@@ -62,6 +66,18 @@ impl Buckets {
         !evictable.is_empty() && self.of(key).is_some_and(|bucket| evictable.contains(&bucket.prefix))
     }
 
+    /// Returns whether a key is in a bucket with a conditional quorum, even if a longer prefix has other settings.
+    #[inline]
+    pub(crate) fn is_conditional(&self, key: &[u8]) -> bool {
+        self.has_conditional.load(Ordering::Relaxed)
+            && self
+                .conditional
+                .read()
+                .unwrap_or_else(PoisonError::into_inner)
+                .iter()
+                .any(|prefix| key.starts_with(prefix))
+    }
+
     /// Fills the unset options from the key's bucket. Costs one atomic load while there are no buckets.
     #[must_use]
     pub fn fill_in(&self, chosen: Quorums, key: &[u8]) -> Quorums {
@@ -78,6 +94,10 @@ impl Buckets {
         let all: Vec<_> = decisions.iter().filter_map(|(name, values)| decode_bucket(name, values)).collect();
         let evictable = all.iter().filter(|(_, extras)| extras.is_evictable).map(|(bucket, _)| bucket.prefix.clone());
         *self.evictable.write().unwrap_or_else(PoisonError::into_inner) = evictable.collect();
+        let conditional: Vec<_> =
+            all.iter().filter(|(_, extras)| extras.is_conditional).map(|(bucket, _)| bucket.prefix.clone()).collect();
+        self.has_conditional.store(!conditional.is_empty(), Ordering::Relaxed);
+        *self.conditional.write().unwrap_or_else(PoisonError::into_inner) = conditional;
         let mut all: Vec<Bucket> = all.into_iter().map(|(bucket, _)| bucket).collect();
         cold::sort_by(&mut all, &|one, other| other.prefix.len().cmp(&one.prefix.len()));
         self.has_buckets.store(!all.is_empty(), Ordering::Relaxed);
@@ -105,6 +125,7 @@ pub fn encode(quorums: &Quorums) -> Vec<u8> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Extras {
     pub(crate) is_evictable: bool,
+    pub(crate) is_conditional: bool,
     /// The retention of its feed, if it has one.
     pub(crate) feed_s: Option<u64>,
 }
@@ -114,7 +135,12 @@ pub(crate) fn encode_with(quorums: &Quorums, extras: Extras) -> Vec<u8> {
     let mut bytes = encode(quorums);
     if extras != Extras::default() {
         let locality = bytes.pop_if(|_| quorums.locality.is_some());
-        bytes.push(locality.unwrap_or(NO_LOCALITY) | if extras.is_evictable { EVICTABLE } else { 0 });
+        let bit = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
+        bytes.push(
+            locality.unwrap_or(NO_LOCALITY)
+                | bit(extras.is_evictable, EVICTABLE)
+                | bit(extras.is_conditional, CONDITIONAL),
+        );
         bytes.extend(extras.feed_s.into_iter().flat_map(u64::to_le_bytes));
     }
     bytes
@@ -135,7 +161,7 @@ fn decode_bucket<'v>(name: &[u8], values: impl Iterator<Item = &'v [u8]>) -> Opt
             let (&bits, rest) = rest.split_first().unwrap_or((&NO_LOCALITY, &[]));
             let locality = if bits & ZONE > 0 { Locality::Zone } else { Locality::Cluster };
             let feed_s = rest.first_chunk().copied().map(u64::from_le_bytes);
-            let extras = Extras { is_evictable: bits & EVICTABLE > 0, feed_s };
+            let extras = Extras { is_evictable: bits & EVICTABLE > 0, is_conditional: bits & CONDITIONAL > 0, feed_s };
             Some((Quorums { locality: (bits & NO_LOCALITY == 0).then_some(locality), ..quorums }, extras))
         }
         // Written by a later release.
@@ -145,6 +171,7 @@ fn decode_bucket<'v>(name: &[u8], values: impl Iterator<Item = &'v [u8]>) -> Opt
     let quorums = settings.iter().map(|(quorums, _)| *quorums).reduce(strictest)?;
     let extras = Extras {
         is_evictable: settings.iter().all(|(_, extras)| extras.is_evictable),
+        is_conditional: settings.iter().any(|(_, extras)| extras.is_conditional),
         feed_s: settings.iter().filter_map(|(_, extras)| extras.feed_s).max(),
     };
     Some((Bucket { prefix, quorums, siblings: settings.len() }, extras))

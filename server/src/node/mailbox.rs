@@ -70,6 +70,8 @@ pub enum ToWorker {
     Reincarnate(Incarnation),
     /// The node is shutting down: stop, submit all writes to the disk and checkpoint them, then signal.
     HandOver(oneshot::Sender<()>),
+    /// The node is about to stop: leave coordination to the next owners, and signal once the last deltas are sent.
+    StopCoordinating(oneshot::Sender<()>),
     /// One of many requests of a command that runs outside a worker's turn.
     AskWithin {
         /// The request.

@@ -103,8 +103,10 @@ impl Node {
         for action in actions {
             match action {
                 // Do not undo the notice that this node is leaving.
-                ClusterAction::Send(_, Gossip::Beat { hears_you: true, .. } | Gossip::Echo { .. })
-                    if self.drain.is_leaving() => {}
+                ClusterAction::Send(
+                    _,
+                    Gossip::Beat { hears_you: true, .. } | Gossip::Echo { .. } | Gossip::Probe(_),
+                ) if self.drain.is_leaving() => {}
                 ClusterAction::Send(to, gossip) => self.peers.send(to, &PeerFrame::Gossip(gossip)),
                 ClusterAction::Connect(node, address) => self.peers.connect(node, address, self.now_ms()),
                 ClusterAction::View(view) => {

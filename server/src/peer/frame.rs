@@ -20,6 +20,7 @@ use tokio::time::timeout;
 
 use crate::clients::devices::UsageNews;
 use crate::clients::feed_watches::FeedNews;
+use crate::clients::interests::InterestNews;
 use crate::clients::pubsub::Topic;
 use crate::clients::rooms::News;
 use crate::peer::SILENCE_TIMEOUT;
@@ -68,6 +69,8 @@ pub enum PeerFrame {
     Clock(ClockNews),
     /// News of what the users of devices store. It needs `Capabilities::QUOTAS`.
     Usage(UsageNews),
+    /// News of subscribers and blocked clients. It needs `Capabilities::ONE_SERVER`.
+    Interests(InterestNews),
 }
 
 /// The most messages in one frame.

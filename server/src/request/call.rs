@@ -1,6 +1,8 @@
 //! The wire form of a command or transaction that executes on its keys' coordinator.
 
-use replica::{ByteString, CellId, KeyHash, Namespace, Observed, Operation, PartitionId, Read, Request, Write};
+use replica::{
+    ByteString, CellId, KeyHash, Namespace, Observed, Operation, PartitionId, QuorumKind, Read, Request, Write,
+};
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 
@@ -63,6 +65,12 @@ pub enum Call {
     Conflicts(KeyHash, u32),
     /// An encoded call on a change feed.
     Feed(ByteString),
+    /// A command that stores its result, with its encoded sources of other slots. This and the next calls need `Capabilities::ONE_SERVER`.
+    WithSources(Vec<ByteString>, ByteString),
+    /// An encoded step of a rename between slots.
+    Rename(ByteString),
+    /// Returns 0 if a stream has nothing new for a consumer group.
+    HasUnread(ByteString, ByteString),
 }
 
 /// The first byte of a [`Call::Requests`].
@@ -82,9 +90,24 @@ pub(crate) fn names_of(request: &Request) -> impl Iterator<Item = &[u8]> {
     own.into_iter().chain(joined.into_iter().flatten())
 }
 
-/// The first bytes of the two envelopes around an encoded call. No [`Call`] starts with them.
+/// The first bytes of the envelopes around an encoded call. No [`Call`] starts with them.
 const IN_DATABASE: u8 = 0x7f;
 const CROSS_SLOT: u8 = 0x7e;
+const IN_TERM: u8 = 0x7d;
+
+/// Makes the call of a request run in a [term](replica::Procedures::needs_term).
+pub(crate) fn put_in_term(request: &mut Request) {
+    if let Operation::Write(Write::Call(call)) = &mut request.operation
+        && !is_in_term(&call.0)
+    {
+        call.0.insert(0, IN_TERM);
+        request.quorum.kind = QuorumKind::Strict;
+    }
+}
+
+pub(crate) fn is_in_term(call: &[u8]) -> bool {
+    call.first() == Some(&IN_TERM)
+}
 
 /// Makes an encoded call refer to the keys of a database. Calls of database 0 have no envelope.
 pub(crate) fn in_database(database: Namespace, call: &mut ByteString) {
@@ -96,6 +119,7 @@ pub(crate) fn in_database(database: Namespace, call: &mut ByteString) {
 /// Takes the envelopes off an encoded call, and returns its database too.
 pub(crate) fn strip_envelopes(call: &[u8]) -> (Namespace, &[u8]) {
     let call = CrossSlot::decode(call).map_or(call, |across| across.call);
+    let call = call.strip_prefix(&[IN_TERM]).unwrap_or(call);
     let named = call.strip_prefix(&[IN_DATABASE]).and_then(<[u8]>::split_first);
     named.and_then(|(number, call)| Some((Namespace::new(*number)?, call))).unwrap_or((Namespace::default(), call))
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use replica::{ByteString, Context, Dot, Namespace, PartitionId, Receipt};
+use replica::{ByteString, Context, Dot, Namespace, PartitionId, QuorumKind, Receipt};
 
 use crate::acl::User;
 use crate::clients::Client;
@@ -69,6 +69,12 @@ pub struct Session {
     pub(crate) database: Namespace,
     /// Whether its commands count as uses of their keys: `CLIENT NO-TOUCH` is off.
     pub(crate) touches_keys: bool,
+    /// Whether it watches a key with a conditional quorum. Its reads must then show all that `WATCH` has seen.
+    pub(crate) watches_in_term: bool,
+    /// Whether the current command's key was empty when the command had its turn behind the blocked clients.
+    pub(crate) has_found_key_empty: bool,
+    /// Whether its subscriptions have changed, and the other nodes must know that before it does.
+    pub(crate) has_new_subscriptions: bool,
     /// The number of the current command in the command statistics.
     pub(crate) stats_index: Option<u16>,
     /// The rest of the current command. The caller must run it when the command's step has its reply.
@@ -273,6 +279,9 @@ impl Session {
             replies: Replies::On,
             database: Namespace::default(),
             touches_keys: true,
+            watches_in_term: false,
+            has_found_key_empty: false,
+            has_new_subscriptions: false,
             stats_index: None,
             continuation: None,
             direct: None,
@@ -282,7 +291,11 @@ impl Session {
 
     #[inline]
     pub(crate) fn scope(&self) -> Scope {
-        Scope { quorums: self.quorums, database: self.database }
+        let mut quorums = self.quorums;
+        if self.watches_in_term {
+            quorums.kind = Some(QuorumKind::Strict);
+        }
+        Scope { quorums, database: self.database }
     }
 
     pub(crate) fn select(&mut self, database: Namespace) {
@@ -301,6 +314,7 @@ impl Session {
     /// Stops watching keys, and returns those that were watched.
     pub(crate) fn unwatch(&mut self) -> Rc<Watched> {
         self.client.note_watched(0);
+        self.watches_in_term = false;
         std::mem::take(&mut self.watched)
     }
 

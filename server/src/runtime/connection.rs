@@ -25,6 +25,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::acl::User;
 use crate::clients::admission::Admission;
 use crate::clients::pubsub::{Delivery, Messages};
+use crate::command::data::blocking;
 use crate::command::{dispatch, holding, scripting};
 use crate::net::arrival::{self, Accepted, Connected};
 use crate::net::tls::TLS_TIMEOUT;
@@ -120,6 +121,7 @@ async fn serve_session(
     }
     node.clients.leave(id);
     node.pubsub.forget(id);
+    node.share_subscriptions();
     node.monitors.forget(id);
     node.tracking.leave(id);
 }
@@ -162,6 +164,8 @@ struct Connection {
     is_delayed: Cell<bool>,
     /// The reply to a command that has waited too long for a slot move, and the number of commands before it.
     move_timeout: Rc<Cell<Option<(u64, Reply)>>>,
+    /// Set when the next command has had its turn behind blocked clients: whether its first key was empty then.
+    turn_in_line: Rc<Cell<Option<bool>>>,
     /// The digests of the scripts that it has run in a cluster.
     known_scripts: Vec<u64>,
     /// A command was executed since the last turn ended.
@@ -200,6 +204,7 @@ impl Connection {
             unfinished: None,
             is_delayed: Cell::new(false),
             move_timeout: Rc::default(),
+            turn_in_line: Rc::default(),
             known_scripts: Vec::new(),
             has_executed: false,
             is_closing: false,
@@ -216,6 +221,9 @@ impl Connection {
                 // replies leave together.
                 tokio::task::yield_now().await;
                 self.worker.end_turn();
+            }
+            if std::mem::take(&mut self.session.has_new_subscriptions) {
+                self.node.wait_until_subscriptions_are_shared().await;
             }
             if self.direct.awaits_flush() {
                 // The rest of a pipeline shares the flush.
@@ -244,7 +252,8 @@ impl Connection {
             // Replies that completed during the write are still to be sent.
             let is_all_sent = self.outbox.ready_bytes() == 0;
             let expects_no_reply = self.outbox.in_flight() == 0 || self.outbox.is_blocked();
-            if self.is_closing && is_all_sent && self.unfinished.is_none() && expects_no_reply {
+            let has_ended = self.is_closing && self.unfinished.is_none() && expects_no_reply;
+            if is_all_sent && (has_ended || self.outbox.is_cut_off()) {
                 return stream.shutdown().await;
             }
             let can_start = self.can_start();
@@ -394,6 +403,7 @@ impl Connection {
     fn run_commands(&mut self) {
         // If its own replies woke it, it would run again before the other connections.
         self.outbox.waker.take();
+        self.outbox.closes_on_no_quorum.set(self.node.config.close_on_noquorum.get() > 0);
         let began = Instant::now();
         self.outbox.ended_at.set(Some(began));
         let ends_at = began + TURN_TIME;
@@ -402,6 +412,8 @@ impl Connection {
             match self.scanner.scan(&self.input[self.consumed..]) {
                 Ok(Scan::Incomplete { .. }) => break,
                 Ok(Scan::Command { len }) => {
+                    let turn_in_line = self.turn_in_line.take();
+                    self.session.has_found_key_empty = turn_in_line == Some(true);
                     let arguments = Arguments::new(&self.scanner, &self.input[self.consumed..]);
                     let is_held_up = |paused| dispatch::is_held_up(&arguments, &self.session, paused);
                     if self.node.pause.holds().is_some_and(is_held_up) {
@@ -424,6 +436,9 @@ impl Connection {
                     {
                         let node = Arc::clone(&self.node);
                         self.wait_for(async move { node.memory.wait_for_checkpoint().await });
+                        break;
+                    }
+                    if self.node.interests.has_pops() && turn_in_line.is_none() && self.waits_in_line(&arguments) {
                         break;
                     }
                     if self.outbox.in_flight() > 0 {
@@ -472,6 +487,22 @@ impl Connection {
         self.wait_for(
             async move { refusal.set(node.pass(&footprint, timeout_ms).await.err().map(|it| (commands, it))) },
         );
+        true
+    }
+
+    /// Returns whether a command waits, because it could see or take elements that belong to blocked clients.
+    fn waits_in_line(&self, arguments: &Arguments<'_>) -> bool {
+        let probes = blocking::probes_of_lines(arguments, &self.session, &self.node);
+        if probes.is_empty() {
+            return false;
+        }
+        self.outbox.runs_alone.set(true);
+        if self.outbox.in_flight() == 0 {
+            let (node, turn) = (Arc::clone(&self.node), Rc::clone(&self.turn_in_line));
+            let may_skip =
+                self.session.seen.is_none() && probes[0].key == *self.session.database.stored(arguments.get(1));
+            self.wait_for(async move { turn.set(Some(blocking::wait_for_turn(probes, &node).await && may_skip)) });
+        }
         true
     }
 

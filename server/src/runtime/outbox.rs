@@ -57,6 +57,9 @@ pub struct Outbox {
     has_reads: Cell<bool>,
     /// When the last command ended. The next of a pipeline starts then, which saves a reading of the clock.
     pub(super) ended_at: Cell<Option<Instant>>,
+    pub(super) closes_on_no_quorum: Cell<bool>,
+    /// The first slot whose reply is withheld, because the connection closes there.
+    cut_slot: Cell<Option<u64>>,
 }
 
 impl Outbox {
@@ -93,6 +96,10 @@ impl Outbox {
 
     /// Stores a command's replies. Those at the head of the queue become ready to write.
     pub fn fill(&self, slot: SlotId, protocol: Protocol, replies: &[Reply]) {
+        if self.closes_on_no_quorum.get() && replies.iter().any(lacks_quorum) {
+            self.cut_slot.set(Some(self.cut_slot.get().map_or(slot.0, |cut| cut.min(slot.0))));
+            return self.wake();
+        }
         self.fill_with(slot, |out| replies.iter().for_each(|reply| reply.encode(protocol, out)));
     }
 
@@ -150,6 +157,11 @@ impl Outbox {
         self.wake();
     }
 
+    /// Returns whether all replies before a withheld one are ready.
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.cut_slot.get() == Some(self.first_slot.get())
+    }
+
     pub(super) fn is_blocked(&self) -> bool {
         self.blocked_task.borrow().is_some()
     }
@@ -197,6 +209,7 @@ impl Outbox {
         let in_flight = self.in_flight();
         let expected_bytes = in_flight * self.reply_size_estimate();
         !self.is_blocked()
+            && self.cut_slot.get().is_none()
             && (in_flight == 0 || (!self.runs_alone.get() && expected_bytes < MAX_UNSENT_BYTES))
             && in_flight < MAX_PIPELINE
             && self.ready_bytes() + self.out_of_order_bytes.get() < MAX_UNSENT_BYTES
@@ -231,6 +244,12 @@ impl Outbox {
             Poll::Pending
         })
     }
+}
+
+/// Returns whether a reply, or a part of a transaction's, is `NOQUORUM`.
+fn lacks_quorum(reply: &Reply) -> bool {
+    let is_refusal = |reply: &Reply| matches!(reply, Reply::Error(why) if why.starts_with("NOQUORUM"));
+    is_refusal(reply) || matches!(reply, Reply::Array(all) if all.iter().any(is_refusal))
 }
 
 #[cfg(test)]

@@ -70,6 +70,7 @@ pub(crate) async fn run(node: &Arc<Node>) {
     if left > 0 {
         tracing::warn!(connections = left, took_ms, "some connections did not finish within --drain-ms");
     }
+    stop_coordinating(node).await;
     node.drain.stage.send_replace(Stage::Leaving);
     // Repeat it: a busy peer may miss a single notice.
     for _ in 0..LEAVE_NOTICES {
@@ -78,6 +79,22 @@ pub(crate) async fn run(node: &Arc<Node>) {
         }
         tokio::time::sleep(Duration::from_millis(LAST_WORDS_MS / 2) / LEAVE_NOTICES).await;
     }
+    stop_coordinating(node).await;
+}
+
+/// Has the workers forward all requests to the next owners, and briefly waits for those in flight.
+async fn stop_coordinating(node: &Node) {
+    let stop = |worker| {
+        let (done, stopped) = oneshot::channel();
+        node.send_to_worker(worker, ToWorker::StopCoordinating(done));
+        stopped
+    };
+    // Under load some request is always in flight.
+    let _ = tokio::time::timeout(
+        Duration::from_millis(LAST_WORDS_MS / 2),
+        futures_util::future::join_all((0..node.workers()).map(stop)),
+    )
+    .await;
 }
 
 /// Tells the peers that this node no longer hears them. Returns whether it is alone.

@@ -166,6 +166,8 @@ impl Node {
             next_client: AtomicU64::new(1),
             pause: Default::default(),
             waiting_clients: Default::default(),
+            interests: Default::default(),
+            has_renamed: Default::default(),
             pubsub: Default::default(),
             notifications: Arc::new(Notifications::new(options.notify_keyspace_events)),
             tracking: Default::default(),

@@ -5,6 +5,7 @@ mod cluster;
 mod credentials;
 mod feeds;
 mod quotas;
+mod renames;
 mod slots;
 mod snapshots;
 mod storage;
@@ -60,6 +61,8 @@ pub(super) fn start_on_worker(node: &Arc<Node>) {
     spawn_local(cluster::send_heartbeats(Task::new("heartbeat", node)));
     spawn_local(cluster::announce_partitions(Task::new("announce-partitions", node)));
     spawn_local(cluster::compare_clocks(Task::new("clocks", node)));
+    spawn_local(cluster::announce_interests(Task::new("interests", node)));
+    spawn_local(renames::run(Task::new("renames", node)));
     spawn_local(storage::evict(Task::new("eviction", node)));
     spawn_local(cluster::renew_rooms(Task::new("devices", node)));
     if node.certificates.has_files() {

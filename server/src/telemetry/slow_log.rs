@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::os::clock::wall;
 use crate::resp::Reply;
 
-/// The maximum number of entries.
+/// The default limit on entries.
 const MAX_ENTRIES: usize = 128;
 /// The limits at which a command is truncated.
 const MAX_ARGUMENTS: usize = 32;
@@ -31,6 +31,18 @@ impl SlowLog {
 
     /// Records a slow command.
     pub fn note(&self, duration: Duration, command: &[Vec<u8>], address: &str, client_name: String) {
+        self.note_within(MAX_ENTRIES, duration, command, address, client_name);
+    }
+
+    /// As [`Self::note`], in a log of this length.
+    pub(crate) fn note_within(
+        &self,
+        entries: usize,
+        duration: Duration,
+        command: &[Vec<u8>],
+        address: &str,
+        client_name: String,
+    ) {
         let truncate = |argument: &Vec<u8>| argument[..argument.len().min(MAX_ARGUMENT_BYTES)].to_vec();
         let command = Reply::array(command.iter().take(MAX_ARGUMENTS).map(truncate));
         let micros = Reply::Integer(duration.as_micros() as i64);
@@ -39,7 +51,7 @@ impl SlowLog {
             let at_s = Reply::Integer(wall().as_secs() as i64);
             log.entries.push_front([id, at_s, micros, command, Reply::copied(address.as_bytes()), client_name.into()]);
             log.next_id += 1;
-            log.entries.truncate(MAX_ENTRIES);
+            log.entries.truncate(entries);
         });
     }
 

@@ -8,6 +8,7 @@
 
 mod acl;
 mod blocking;
+mod concurrent;
 mod random;
 mod routes;
 

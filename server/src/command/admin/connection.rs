@@ -176,6 +176,7 @@ fn auth(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
 
 fn reset(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     node.pubsub.forget(session.id);
+    node.share_subscriptions();
     node.monitors.forget(session.id);
     tracking::disable(session, node);
     session.reset(node);

@@ -1,6 +1,5 @@
 //! Subscribing and publishing.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::clients::pubsub::Topic;
@@ -41,7 +40,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["pubsub", "fast", ANYWHERE],
         NO_KEYS,
         "pubsub",
-        "Sends a message to a channel's subscribers on all nodes, and returns their number on this node.",
+        "Sends a message to a channel's subscribers on all nodes, and returns their number.",
         publish,
     )
     .with(Flags::PUBLISHES),
@@ -58,7 +57,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["pubsub", "fast", ANYWHERE],
         ONE_KEY,
         "pubsub",
-        "Sends a message to a shard channel's subscribers on all nodes, and returns their number on this node.",
+        "Sends a message to a shard channel's subscribers on all nodes, and returns their number.",
         spublish,
     )
     .with(Flags::PUBLISHES),
@@ -68,7 +67,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["pubsub"],
         NO_KEYS,
         "pubsub",
-        "Describes this node's subscriptions: CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS, SHARDNUMSUB.",
+        "Describes the cluster's subscriptions: CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS, SHARDNUMSUB.",
         pubsub,
     )
     .with(Flags::DESCRIBES_NODE)
@@ -77,21 +76,20 @@ pub(crate) static COMMANDS: &[Command] = &[
 
 fn pubsub(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
     let sub = arguments.keyword(1);
-    let channels = node.pubsub.channels(if sub.starts_with("SHARD") { Topic::Shard } else { Topic::Channel });
+    let channels = node.subscriptions(if sub.starts_with("SHARD") { Topic::Shard } else { Topic::Channel });
     let reply = match (sub.as_str(), arguments.len()) {
         ("CHANNELS" | "SHARDCHANNELS", 2 | 3) => {
             if let Err(refused) = check_pattern(arguments.get(2)) {
                 return refused.into();
             }
             let matches = |name: &[u8]| arguments.len() == 2 || glob::matches(arguments.get(2), name);
-            Reply::array(channels.into_iter().map(|(name, _)| name).filter(|name| matches(name)))
+            Reply::array(channels.into_keys().filter(|name| matches(name)))
         }
         ("NUMSUB" | "SHARDNUMSUB", _) => {
-            let counts: HashMap<Vec<u8>, usize> = channels.into_iter().collect();
-            let count = |name: &[u8]| counts.get(name).copied().unwrap_or(0);
+            let count = |name: &[u8]| channels.get(name).copied().unwrap_or(0);
             Reply::Array(arguments.skip(2).flat_map(|name| [Reply::copied(name), Reply::count(count(name))]).collect())
         }
-        ("NUMPAT", 2) => Reply::count(node.pubsub.patterns()),
+        ("NUMPAT", 2) => Reply::count(node.subscriptions(Topic::Pattern).len()),
         ("CHANNELS" | "SHARDCHANNELS", _) => subcommands::wrong_arity(arguments),
         _ => subcommands::unknown(arguments),
     };
@@ -140,6 +138,8 @@ fn subscribe_to(arguments: &Arguments<'_>, session: &mut Session, node: &Node, t
     });
     let replies = replies.collect();
     session.publish_state();
+    node.share_subscriptions();
+    session.has_new_subscriptions = !node.is_standalone();
     Step::Replies(replies)
 }
 
@@ -165,6 +165,8 @@ fn unsubscribe_from(arguments: &Arguments<'_>, session: &mut Session, node: &Nod
     });
     let replies = replies.collect();
     session.publish_state();
+    node.share_subscriptions();
+    session.has_new_subscriptions = !node.is_standalone();
     Step::Replies(replies)
 }
 
@@ -194,5 +196,7 @@ fn publish_to(arguments: &Arguments<'_>, node: &Arc<Node>, topic: Topic) -> Step
     if let Err(refused) = check_name(node, channel) {
         return refused.into();
     }
-    crate::node::publish::publish(node, topic, channel, payload).map_or_else(|refused| refused, Reply::count).into()
+    crate::node::publish::publish(node, topic, channel, payload)
+        .map_or_else(|refused| refused, |here| Reply::count(here + node.receivers_elsewhere(topic, channel)))
+        .into()
 }

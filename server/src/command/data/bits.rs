@@ -34,14 +34,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     on_keys("GETBIT", 3, READ_FAST, ONE_KEY, GROUP, "Returns one bit.", getbit),
     on_keys("BITCOUNT", -2, READ, ONE_KEY, GROUP, "Returns the number of set bits.", bitcount),
     on_keys("BITPOS", -3, READ, ONE_KEY, GROUP, "Returns the offset of the first 1 or 0 bit.", bitpos),
-    storing(
-        "BITOP",
-        -4,
-        KeySpec::Fixed(2, -1, 1),
-        GROUP,
-        "Combines strings bit by bit and stores the result; not atomic.",
-        bitop,
-    ),
+    storing("BITOP", -4, KeySpec::Fixed(2, -1, 1), GROUP, "Combines strings bit by bit and stores the result.", bitop),
     on_coordinator("BITFIELD", -2, WRITE, ONE_KEY, GROUP, "Reads and writes integers at bit offsets.", bitfield)
         .with(Flags::READS_STRING)
         .access(KeyAccess::ByArguments(access::of_bitfield))
@@ -186,13 +179,44 @@ fn bitpos(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     }
 }
 
+/// The bits that the sources of `BITOP` have in one byte.
+#[derive(Default)]
+struct Bits {
+    in_first: u8,
+    in_others: u8,
+    in_any: u8,
+    in_several: u8,
+    in_odd_number: u8,
+    lacking_in_any: u8,
+}
+
+impl Bits {
+    /// Adds the byte of a key that is named this many times.
+    fn add(&mut self, byte: u8, times: usize, is_first: bool) {
+        let only_if = |condition: bool| if condition { byte } else { 0 };
+        self.in_first |= only_if(is_first);
+        self.in_others |= only_if(!is_first || times > 1);
+        self.in_several |= (self.in_any & byte) | only_if(times > 1);
+        self.in_any |= byte;
+        self.in_odd_number ^= only_if(times % 2 == 1);
+        self.lacking_in_any |= !byte;
+    }
+}
+
 fn bitop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let operation = arguments.keyword(1);
-    let fold: fn(u8, u8) -> u8 = match operation.as_str() {
-        "AND" => |x, y| x & y,
-        "OR" => |x, y| x | y,
-        "XOR" => |x, y| x ^ y,
-        "NOT" if arguments.len() == 4 => |_, y| !y,
+    let combine: fn(&Bits) -> u8 = match operation.as_str() {
+        "AND" => |bits| !bits.lacking_in_any,
+        "OR" => |bits| bits.in_any,
+        "XOR" => |bits| bits.in_odd_number,
+        "ONE" => |bits| bits.in_any & !bits.in_several,
+        "DIFF" | "DIFF1" | "ANDOR" if arguments.len() < 5 => {
+            return Reply::error(format!("ERR BITOP {operation} must be called with at least two source keys.")).into();
+        }
+        "DIFF" => |bits| bits.in_first & !bits.in_others,
+        "DIFF1" => |bits| !bits.in_first & bits.in_others,
+        "ANDOR" => |bits| bits.in_first & bits.in_others,
+        "NOT" if arguments.len() == 4 => |bits| !bits.in_first,
         "NOT" => return Reply::error("ERR BITOP NOT must be called with a single source key.").into(),
         _ => return Reply::syntax_error().into(),
     };
@@ -200,15 +224,16 @@ fn bitop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
         return refused.into();
     }
     let read = |key| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()])));
-    // Each key is read and combined once, however often it is named. In XOR an even number of times cancels out.
-    let mut distinct = BTreeMap::<&[u8], bool>::new();
+    // Each key is read and combined once, however often it is named.
+    let mut distinct = BTreeMap::<&[u8], usize>::new();
     for key in arguments.skip(3) {
-        distinct.entry(key).and_modify(|counts| *counts ^= operation == "XOR").or_insert(true);
+        *distinct.entry(key).or_default() += 1;
     }
     if distinct.len() > MAX_BITOP_KEYS {
         return Reply::error(format!("ERR BITOP takes up to {MAX_BITOP_KEYS} different keys")).into();
     }
-    let (requests, counts): (_, Vec<bool>) = distinct.into_iter().map(|(key, counts)| (read(key), counts)).unzip();
+    let (requests, uses): (_, Vec<(usize, bool)>) =
+        distinct.into_iter().map(|(key, times)| (read(key), (times, key == arguments.get(3)))).unzip();
     let to = arguments.get(2).to_vec();
     let options = RequestOptions::of(session);
     try_ask(requests, move |answers, node| {
@@ -218,11 +243,12 @@ fn bitop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
         let values = found_in(&answers).map(|found| winner(found, &CellId::value()).unwrap_or_default());
         let values: Vec<Vec<u8>> = values.collect();
         let len = values.iter().map(Vec::len).max().unwrap_or(0);
-        let values: Vec<&Vec<u8>> = values.iter().zip(counts).filter_map(|(it, counts)| counts.then_some(it)).collect();
         let result = (0..len).map(|index| {
-            let mut bytes = values.iter().map(|value| value.get(index).copied().unwrap_or(0));
-            let first = bytes.next().unwrap_or(0);
-            if operation == "NOT" { fold(0, first) } else { bytes.fold(first, fold) }
+            let mut bits = Bits::default();
+            for (value, (times, is_first)) in values.iter().zip(&uses) {
+                bits.add(value.get(index).copied().unwrap_or(0), *times, *is_first);
+            }
+            combine(&bits)
         });
         let result: Vec<u8> = result.collect();
         // An empty result removes the key.

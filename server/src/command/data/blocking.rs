@@ -1,7 +1,9 @@
 //! Blocking pops and moves.
 //!
 //! A blocked command retries when one of its keys changes on this node. It also polls, because this node may not own
-//! the keys. Each node serves its longest-waiting client first.
+//! the keys. The longest-waiting client of the cluster is served first. A failure that has changed nothing does not end the wait.
+
+mod line;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +11,12 @@ use std::time::Duration;
 use replica::{Answer, ByteString, CellKind, Failure, Namespace, Operation, Read, Request};
 use tokio::time::{Instant, timeout_at};
 
+pub(crate) use self::line::{probes_of_lines, wait_for_turn};
 use crate::acl::User;
 use crate::clients::blocked::Waiting;
 use crate::command::limits::check_name;
-use crate::command::requests::{Conditional, ask, call, request, send_conditional, with_cross_slot};
+use crate::command::one_state::{self, Joined};
+use crate::command::requests::{Conditional, ask, call, request, send_conditional, use_term, with_cross_slot};
 use crate::command::slot_moves::gather;
 use crate::command::spec::COUNTED;
 use crate::command::spec::KeyList;
@@ -27,6 +31,8 @@ use crate::request::session::{LastWrite, Session};
 use crate::request::session_clock::Seen;
 use crate::request::slot_call::cross_slot_error;
 use crate::resp::{Reply, parse_integer};
+
+pub(crate) use line::reply_to_empty;
 
 /// The polling interval of a blocked command.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -77,7 +83,10 @@ impl Attempt {
 
     /// Returns its request, for the slots that its keys have now.
     fn to_request(&self, node: &Node) -> Request {
-        let request = rerouted(&self.request, node);
+        let mut request = rerouted(&self.request, node);
+        if node.uses_conditional_quorum() {
+            use_term(&mut request, &self.names(), node);
+        }
         let names = self.destination.as_ref().map(|_| self.names());
         match names.filter(|names| !node.slots.are_stored_together(names)) {
             Some(names) => with_cross_slot(request, &names, true, node),
@@ -123,6 +132,76 @@ impl Attempt {
     }
 }
 
+/// A command that pops from the first of its keys that has an element.
+struct Pop {
+    attempts: Vec<Attempt>,
+    /// The command itself, which is atomic while its keys are in one slot. It has the index after the attempts.
+    whole: Option<Attempt>,
+    can_block: bool,
+}
+
+impl Pop {
+    fn attempt(&self, index: usize) -> &Attempt {
+        self.attempts.get(index).or(self.whole.as_ref()).expect("the index is one that `choose` gave")
+    }
+
+    fn probes(&self, node: &Node) -> Vec<Request> {
+        self.attempts.iter().map(|attempt| rerouted(&attempt.probe, node)).collect()
+    }
+
+    /// Returns the indexes of the attempts to make, the first one last. `has_turn` takes the number of a key's elements.
+    fn choose(&self, found: &[Answer], node: &Node, mut has_turn: impl FnMut(&Attempt, usize) -> bool) -> Vec<usize> {
+        let mut chosen = Vec::new();
+        let mut may_take_any = true;
+        for (index, (attempt, found)) in self.attempts.iter().zip(found).enumerate().rev() {
+            let is_promising = !(self.can_block && is_unanswered(found))
+                && attempt.need(node).is_none()
+                && attempt.is_promising(found, |elements| has_turn(attempt, elements));
+            chosen.extend(is_promising.then_some(index));
+            may_take_any &= matches!(found, Answer::Found(found) if found.kind.is_none_or(|kind| is_promising && kind == attempt.kind));
+        }
+        let names = || self.attempts.iter().flat_map(Attempt::names).collect::<Vec<_>>();
+        if self.whole.is_some() && may_take_any && !chosen.is_empty() && node.slots.are_stored_together(&names()) {
+            vec![self.attempts.len()]
+        } else {
+            chosen
+        }
+    }
+}
+
+/// Returns whether a request has failed for lack of nodes.
+pub(crate) fn is_unanswered(answer: &Answer) -> bool {
+    matches!(answer, Answer::Failed(Failure::NoQuorum { .. } | Failure::NotAnOwner))
+}
+
+/// Returns whether a blocked command can go on waiting after this failure.
+pub(crate) fn can_be_repeated(answer: &Answer) -> bool {
+    is_unanswered(answer) && !matches!(answer, Answer::Failed(Failure::NoQuorum { may_take_effect: true, .. }))
+}
+
+/// Returns the requests for some probes. In a cluster the coordinators answer them, so that no pop goes to a frozen node.
+fn join_probes(probes: Vec<Request>, node: &Node) -> (Vec<Request>, Joined) {
+    let has_own_quorum = |probe: &Request| probe.quorum.nodes > Some(1) || probe.quorum.owners.is_some();
+    if node.is_standalone() || probes.iter().any(has_own_quorum) {
+        return one_state::join(probes, node);
+    }
+    let (mut requests, joined) = one_state::join_at_coordinators(probes, node);
+    for request in requests.iter_mut().filter(|_| node.uses_conditional_quorum()) {
+        let names: Vec<Vec<u8>> = call::names_of(request).map(<[u8]>::to_vec).collect();
+        use_term(request, &names, node);
+    }
+    (requests, joined)
+}
+
+async fn ask_probes(probes: Vec<Request>, seen: Option<&Seen>, node: &Node) -> Vec<Answer> {
+    let (requests, joined) = join_probes(probes, node);
+    one_state::split(
+        futures_util::future::join_all(requests.into_iter().map(|request| Seen::ask(seen, node, request))).await,
+        joined,
+        node,
+    )
+}
+
 /// `BLPOP key .. timeout` and the like: one command per key, in their order.
 pub(crate) fn block_on_pop(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, command: &str) -> Step {
     let last = arguments.len() - 1;
@@ -131,7 +210,7 @@ pub(crate) fn block_on_pop(arguments: &Arguments<'_>, session: &Session, node: &
         reply_key: Some(key.to_vec()),
         ..Attempt::new(&[command.as_bytes(), key], key, session, node)
     };
-    begin(keys.iter().copied().map(attempt).collect(), arguments.get(last), &keys, session, node)
+    begin(keys.iter().copied().map(attempt).collect(), Some(arguments), arguments.get(last), &keys, session, node)
 }
 
 /// The keywords for the first and the last end of a collection, such as `LEFT` and `RIGHT`.
@@ -179,7 +258,9 @@ pub(crate) fn multi_pop(ends: Ends, arguments: &Arguments<'_>, session: &Session
     }
     let command: Vec<&[u8]> = arguments.skip(0).collect();
     let attempts = attempts_per_key(&command, &keys, session, node);
-    try_next((0..attempts.len()).rev().collect(), attempts, node, |_, _| Reply::NullArray.into())
+    try_next((0..attempts.len()).rev().collect(), Pop { attempts, whole: None, can_block: false }, node, |_, _| {
+        Reply::NullArray.into()
+    })
 }
 
 /// `BLMPOP` and `BZMPOP`: runs the command `name` on the first non-empty key, or blocks.
@@ -197,7 +278,7 @@ pub(crate) fn block_on_multi_pop(
         Err(refused) => return refused.into_step(node),
     };
     // Try each key separately, even within a slot: one key of the wrong type must not hide the others.
-    begin(attempts_per_key(&command, &keys, session, node), arguments.get(1), &keys, session, node)
+    begin(attempts_per_key(&command, &keys, session, node), Some(arguments), arguments.get(1), &keys, session, node)
 }
 
 /// Splits `name numkeys key .. end [COUNT n]` into one command for each key.
@@ -226,10 +307,17 @@ pub(crate) fn block_on_move(command: &[&[u8]], timeout: &[u8], session: &Session
     if node.spans_slots() && !node.slots.are_together_in(session.database, keys.iter().copied()) {
         node.note_needed_keys(&session.user, keys.iter().map(|key| (session.database, *key)));
     }
-    begin(vec![attempt], timeout, &keys[..1], session, node)
+    begin(vec![attempt], None, timeout, &keys[..1], session, node)
 }
 
-fn begin(attempts: Vec<Attempt>, timeout: &[u8], keys: &[&[u8]], session: &Session, node: &Arc<Node>) -> Step {
+fn begin(
+    attempts: Vec<Attempt>,
+    command: Option<&Arguments<'_>>,
+    timeout: &[u8],
+    keys: &[&[u8]],
+    session: &Session,
+    node: &Arc<Node>,
+) -> Step {
     debug_assert_eq!(attempts.len(), keys.len(), "each key has one attempt");
     let seconds = match parse_float(timeout) {
         Some(seconds) if seconds < 0.0 => return Reply::error("ERR timeout is negative").into(),
@@ -241,65 +329,76 @@ fn begin(attempts: Vec<Attempt>, timeout: &[u8], keys: &[&[u8]], session: &Sessi
         return refused.into();
     }
     let deadline = (seconds > 0.0).then(|| Instant::now() + Duration::from_secs_f64(seconds));
+    // Inside a call the attempts are atomic already. A term is chosen by the first key.
+    let has_one_quorum =
+        keys.iter().all(|key| node.has_conditional_quorum(key) == node.has_conditional_quorum(keys[0]));
+    let whole = command
+        .filter(|_| keys.len() > 1 && session.has_connection() && has_one_quorum)
+        .map(|command| Attempt::new(&command.skip(0).collect::<Vec<_>>(), keys[0], session, node));
     let keys: Vec<Vec<u8>> = keys.iter().map(|key| session.database.stored(key).into_owned()).collect();
     // Commands do not block inside a transaction.
     let can_block = session.has_connection();
     let seen = session.seen.clone();
     let client = session.id;
     let user = Arc::clone(&session.user);
-    // Check all keys in one round.
-    let probes = attempts.iter().map(|attempt| attempt.probe.clone()).collect();
-    let wait_or_nil = move |attempts: Vec<Attempt>, node: &Arc<Node>| match can_block {
+    let pop = Pop { attempts, whole, can_block };
+    let (probes, joined) =
+        if can_block { join_probes(pop.probes(node), node) } else { (pop.probes(node), Joined::default()) };
+    let wait_or_nil = move |pop: Pop, node: &Arc<Node>| match can_block {
         true => {
             let node = Arc::clone(node);
-            Step::Wait(Box::pin(
-                async move { wait(attempts, (&keys, client), &user, deadline, &node, seen.as_ref()).await },
-            ))
+            Step::Wait(Box::pin(async move { wait(pop, (&keys, client), &user, deadline, &node, seen.as_ref()).await }))
         }
-        false if attempts.iter().any(|attempt| attempt.destination.is_some()) => Reply::Null.into(),
+        false if pop.attempts.iter().any(|attempt| attempt.destination.is_some()) => Reply::Null.into(),
         false => Reply::NullArray.into(),
     };
-    ask(probes, move |found, node| {
-        let is_promising = |index: &usize| {
-            let attempt @ Attempt { probe, kind, .. } = &attempts[*index];
-            let has_turn = |elements| !can_block || node.waiting_clients.leave_one(&probe.key, *kind, elements);
-            attempt.need(node).is_none() && attempt.is_promising(&found[*index], has_turn)
+    ask(probes, move |answers, node| {
+        let has_turn = |Attempt { probe, kind, .. }: &Attempt, elements: usize| {
+            !can_block
+                || node.waiting_clients.leave_one(
+                    &probe.key,
+                    *kind,
+                    elements.saturating_sub(node.yield_to_peers(&probe.key, *kind, u64::MAX)),
+                )
         };
-        let promising = (0..found.len()).rev().filter(is_promising).collect();
-        try_next(promising, attempts, node, wait_or_nil)
+        try_next(pop.choose(&one_state::split(answers, joined, node), node, has_turn), pop, node, wait_or_nil)
     })
 }
 
 /// Makes the attempts at these indexes in turn, last index first, without blocking.
 fn try_next(
-    mut promising: Vec<usize>,
-    attempts: Vec<Attempt>,
+    mut chosen: Vec<usize>,
+    pop: Pop,
     node: &Node,
-    otherwise: impl FnOnce(Vec<Attempt>, &Arc<Node>) -> Step + 'static,
+    otherwise: impl FnOnce(Pop, &Arc<Node>) -> Step + 'static,
 ) -> Step {
-    let Some(index) = promising.pop() else {
-        return ask(Vec::new(), move |_, node| otherwise(attempts, node));
+    let Some(index) = chosen.pop() else {
+        return ask(Vec::new(), move |_, node| otherwise(pop, node));
     };
-    let tried = &attempts[index];
-    let keys = vec![tried.probe.key.clone()];
-    let conditional = Conditional { request: tried.to_request(node), keys, read_quorum: None };
+    let tried = pop.attempt(index);
+    let conditional =
+        Conditional { request: tried.to_request(node), keys: vec![tried.probe.key.clone()], read_quorum: None };
     let finish: Finish = Box::new(move |answers, node| {
-        let reply = answers.first().and_then(|answer| attempts[index].reply_to(answer, node));
-        reply.map_or_else(|| try_next(promising, attempts, node, otherwise), Step::Reply)
+        let answer = answers.first().filter(|answer| !(pop.can_block && can_be_repeated(answer)));
+        let reply = answer.and_then(|answer| pop.attempt(index).reply_to(answer, node));
+        reply.map_or_else(|| try_next(chosen, pop, node, otherwise), Step::Reply)
     });
     send_conditional(vec![conditional], node, finish)
 }
 
 async fn wait(
-    attempts: Vec<Attempt>,
+    pop: Pop,
     (keys, client): (&[Vec<u8>], u64),
     user: &User,
     deadline: Option<Instant>,
     node: &Arc<Node>,
     seen: Option<&Seen>,
 ) -> Reply {
-    let waiting = node.waiting_clients.enter(keys, client, attempts.first().map(|attempt| attempt.kind));
+    let attempts = &pop.attempts;
+    let place = node.enter_lines(keys, attempts[0].kind);
+    let waiting = node.waiting_clients.enter(keys, client, Some(attempts[0].kind));
     let footprint = Footprint::Keys(attempts.iter().flat_map(Attempt::names).collect());
+    let mut yields_since: Option<Instant> = None;
     loop {
         if let Some(need) = attempts.iter().find_map(|attempt| attempt.need(node)) {
             if let Err(refused) = gather(&need, user, Namespace::split(&keys[0]).0, &mut Vec::new(), node).await {
@@ -312,27 +411,45 @@ async fn wait(
             Ok(pass) => pass,
             Err(refused) => return refused,
         };
-        let probes: Vec<_> = attempts.iter().map(|it| Seen::ask(seen, node, rerouted(&it.probe, node))).collect();
-        let mut found = Vec::with_capacity(probes.len());
-        for probe in probes {
-            found.push(probe.await);
-        }
-        for (attempt, found) in attempts.iter().zip(&found) {
-            if !attempt.is_promising(found, |elements| waiting.has_turn(&attempt.probe.key, elements)) {
-                continue;
-            }
+        let found = ask_probes(pop.probes(node), seen, node).await;
+        let mut failure = found.iter().find(|answer| is_unanswered(answer)).cloned();
+        let is_patient = yields_since.is_none_or(|since| since.elapsed() < line::PATIENCE);
+        let mut yields = false;
+        let chosen = pop.choose(&found, node, |Attempt { probe, kind, .. }, elements| {
+            let ahead = if is_patient { node.yield_to_peers(&probe.key, *kind, place.number) } else { 0 };
+            yields |= ahead > 0;
+            waiting.has_turn(&probe.key, elements.saturating_sub(ahead))
+        });
+        yields_since = yields.then(|| yields_since.unwrap_or_else(Instant::now));
+        for index in chosen.into_iter().rev() {
+            let attempt = pop.attempt(index);
             let answer = Seen::ask(seen, node, attempt.to_request(node)).await;
             match attempt.reply_to(&answer, node) {
+                Some(_) if can_be_repeated(&answer) => failure = Some(answer),
                 // Keep waiting if the source has the wrong type, since it may change. A wrong destination is an error.
-                Some(reply) if reply == Reply::wrong_type() && !attempt.has_valid_source(found) => {}
+                Some(reply)
+                    if reply == Reply::wrong_type()
+                        && !found.get(index).is_some_and(|found| attempt.has_valid_source(found)) => {}
                 Some(reply) => return reply,
                 None => {}
             }
         }
         drop(pass);
-        if let Some(reply) = pause(&waiting, deadline, poll_interval(keys, node), Reply::NullArray).await {
+        let interval = if yields || failure.is_some() { POLL_INTERVAL } else { poll_interval(keys, node) };
+        if let Some(reply) = pause(&waiting, deadline, interval, reply_at_timeout(failure, node)).await {
             return reply;
         }
+    }
+}
+
+/// Returns nil, unless the last attempt has failed: the key may not be empty.
+pub(crate) fn reply_at_timeout(failure: Option<Answer>, node: &Node) -> Reply {
+    match failure {
+        Some(Answer::Failed(Failure::NoQuorum { needed, answered, silent, .. })) => {
+            refusal(&Answer::Failed(Failure::NoQuorum { needed, answered, silent, may_take_effect: false }), node)
+        }
+        Some(other) => refusal(&other, node),
+        None => Reply::NullArray,
     }
 }
 

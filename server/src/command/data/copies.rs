@@ -4,9 +4,10 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use replica::{Answer, CellKind, Found, Keys, Namespace, Observed, Operation, Read, Write};
+use replica::{Answer, Capabilities, CellKind, Found, Keys, Namespace, Observed, Operation, Read, Write};
 
 use crate::acl::Access;
+use crate::command::data::renames;
 use crate::command::limits::{check_cells_of, check_name};
 use crate::command::reach::reach_key;
 use crate::command::requests::{RequestOptions, call, call_across, call_on, call_on_stored, read, request};
@@ -177,7 +178,8 @@ fn copy_of(arguments: &Arguments<'_>, source: Namespace, node: &Node) -> Result<
     if copy.database.is_none() && arguments.get(1) == arguments.get(2) { Err(same_key()) } else { Ok(copy) }
 }
 
-/// Renames or copies a key: in one batch within a slot, and otherwise as a separate read, write and removal.
+/// Renames or copies a key: in one batch within a slot. Otherwise a copy is a read and a write, and a rename uses [`renames`].
+/// Beside a node without those, it is a copy and a removal.
 fn transfer(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>, transfer: Transfer) -> Step {
     let is_between_databases = transfer.is_move && transfer.database.is_some();
     let from = arguments.get(1);
@@ -200,6 +202,15 @@ fn transfer(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>, transfer:
     }
     if let Err(refused) = check_name(node, from).and_then(|()| check_name(node, to)) {
         return refused.into();
+    }
+    if transfer.is_move && !node.is_standalone() && node.peers.all_have(Capabilities::ONE_SERVER) {
+        return renames::start(names, transfer.conditions.absent_only, session, node).map_reply(
+            move |reply| match reply {
+                Reply::Integer(1) => (transfer.done_reply)(),
+                Reply::Null => (transfer.missing_reply)(),
+                other => other,
+            },
+        );
     }
     let options = RequestOptions::of(session);
     let from_key = from.to_vec();

@@ -43,14 +43,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     on_keys("GEODIST", -4, READ, ONE_KEY, GROUP, "Returns the distance between two members.", distance),
     on_keys("GEOHASH", -2, READ, ONE_KEY, GROUP, "Returns the geohashes of members.", hashes),
     on_connection("GEOSEARCH", -7, READ, ONE_KEY, GROUP, "Returns the members within a circle or box.", search),
-    storing(
-        "GEOSEARCHSTORE",
-        -8,
-        TWO_KEYS,
-        GROUP,
-        "Stores the members within a circle or box; not atomic.",
-        search_and_store,
-    ),
+    storing("GEOSEARCHSTORE", -8, TWO_KEYS, GROUP, "Stores the members within a circle or box.", search_and_store),
     radius_row("GEORADIUS", -6, "Returns or stores the members within a circle.", radius)
         .destination(access::stored_by_radius::<6>),
     on_connection("GEORADIUS_RO", -6, READ, ONE_KEY, GROUP, "Returns the members within a circle.", radius_ro),

@@ -14,7 +14,7 @@ use crate::command::data::sets::{
 };
 use crate::command::data::strings::add_float;
 use crate::command::limits::{check_cells, check_member, check_value};
-use crate::command::requests::{read_kind, read_value, write};
+use crate::command::requests::{add_integer, read_kind, read_value, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
@@ -188,11 +188,10 @@ fn hincrby(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
         return refused.into();
     }
     let Some(by) = parse_integer(arguments.get(3)) else { return Reply::not_an_integer().into() };
-    let increment = Write::Increment(CellId::field(arguments.get(2)), by);
+
     let not_a_number =
         |reply| if reply == Reply::not_an_integer() { Reply::error("ERR hash value is not an integer") } else { reply };
-    write(via, node, arguments.get(1), increment, |written| Reply::Integer(written.number.unwrap_or(0)))
-        .map_reply(not_a_number)
+    add_integer(arguments, via, node, CellId::field(arguments.get(2)), by).map_reply(not_a_number)
 }
 
 fn hincrbyfloat(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {

@@ -51,16 +51,9 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Estimates the number of distinct elements in the union of the keys.",
         pfcount,
     ),
-    on_connection(
-        "PFMERGE",
-        -2,
-        WRITE_IN_TURN,
-        ALL_KEYS,
-        GROUP,
-        "Merges HyperLogLogs into the first key; not atomic.",
-        pfmerge,
-    )
-    .access(KeyAccess::FirstAndRest(Access::BOTH, Access::READ)),
+    on_connection("PFMERGE", -2, WRITE_IN_TURN, ALL_KEYS, GROUP, "Merges HyperLogLogs into the first key.", pfmerge)
+        .with(Flags::STORES)
+        .access(KeyAccess::FirstAndRest(Access::BOTH, Access::READ)),
     on_coordinator(
         "DOT.PFJOIN",
         3,

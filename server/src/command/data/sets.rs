@@ -64,16 +64,9 @@ pub(crate) static COMMANDS: &[Command] = &[
     on_connection("SUNION", -2, READ, ALL_KEYS, GROUP, "Returns the union of sets.", sunion),
     on_connection("SDIFF", -2, READ, ALL_KEYS, GROUP, "Returns the members that only the first set has.", sdiff),
     on_connection("SINTERCARD", -3, READ, COUNTED, GROUP, "Returns the size of an intersection of sets.", sintercard),
-    storing("SINTERSTORE", -3, ALL_KEYS, GROUP, "Stores the intersection of sets; not atomic.", sinterstore),
-    storing("SUNIONSTORE", -3, ALL_KEYS, GROUP, "Stores the union of sets; not atomic.", sunionstore),
-    storing(
-        "SDIFFSTORE",
-        -3,
-        ALL_KEYS,
-        GROUP,
-        "Stores the members that only the first set has; not atomic.",
-        sdiffstore,
-    ),
+    storing("SINTERSTORE", -3, ALL_KEYS, GROUP, "Stores the intersection of sets.", sinterstore),
+    storing("SUNIONSTORE", -3, ALL_KEYS, GROUP, "Stores the union of sets.", sunionstore),
+    storing("SDIFFSTORE", -3, ALL_KEYS, GROUP, "Stores the members that only the first set has.", sdiffstore),
 ];
 
 /// Replies with the number of cells that a write has added or removed.

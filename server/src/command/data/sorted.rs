@@ -106,7 +106,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     query("ZREVRANGEBYSCORE", -4, READ, "Returns members by score, highest first.", zrevrangebyscore),
     query("ZRANGEBYLEX", -4, READ, "Returns members by name.", zrangebylex),
     query("ZREVRANGEBYLEX", -4, READ, "Returns members by name, last first.", zrevrangebylex),
-    storing("ZRANGESTORE", -5, TWO_KEYS, GROUP, "Stores a range of members; not atomic.", zrangestore),
+    storing("ZRANGESTORE", -5, TWO_KEYS, GROUP, "Stores a range of members.", zrangestore),
     on_coordinator("ZREMRANGEBYRANK", 4, REMOVE, ONE_KEY, GROUP, "Removes members by rank.", zremrangebyrank)
         .notifies(Events::IfPositive("zremrangebyrank")),
     on_coordinator("ZREMRANGEBYSCORE", 4, REMOVE, ONE_KEY, GROUP, "Removes members by score.", zremrangebyscore)
@@ -130,16 +130,9 @@ pub(crate) static COMMANDS: &[Command] = &[
     combining("ZINTER", "Returns an intersection, with combined scores.", algebra::zinter),
     combining("ZDIFF", "Returns the members that only the first set has.", algebra::zdiff),
     combining("ZINTERCARD", "Returns the size of an intersection.", algebra::zintercard),
-    storing("ZUNIONSTORE", -4, STORE_KEYS, GROUP, "Stores the union of sorted sets; not atomic.", zunionstore),
-    storing("ZINTERSTORE", -4, STORE_KEYS, GROUP, "Stores the intersection of sorted sets; not atomic.", zinterstore),
-    storing(
-        "ZDIFFSTORE",
-        -4,
-        STORE_KEYS,
-        GROUP,
-        "Stores the members that only the first sorted set has; not atomic.",
-        zdiffstore,
-    ),
+    storing("ZUNIONSTORE", -4, STORE_KEYS, GROUP, "Stores the union of sorted sets.", zunionstore),
+    storing("ZINTERSTORE", -4, STORE_KEYS, GROUP, "Stores the intersection of sorted sets.", zinterstore),
+    storing("ZDIFFSTORE", -4, STORE_KEYS, GROUP, "Stores the members that only the first sorted set has.", zdiffstore),
 ];
 
 /// A member and its score.

@@ -30,7 +30,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE_IN_TURN,
         ONE_KEY,
         "generic",
-        "Sorts a list, set or sorted set, and returns or stores the result; not atomic in a cluster.",
+        "Sorts a list, set or sorted set, and returns or stores the result.",
         sort,
     )
     .with(Flags::MOVABLE_KEYS)

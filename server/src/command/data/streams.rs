@@ -6,6 +6,7 @@
 pub(crate) mod groups;
 pub(crate) mod info;
 pub(crate) mod pending;
+mod references;
 mod writes;
 
 use std::ops::ControlFlow;
@@ -13,11 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crdt::reading;
+use futures_util::future::join_all;
 use replica::{Answer, CellKind, CellState, Context, Exposure, Found, Keys, Operation, Read, Request, Start};
 use tokio::time::Instant;
 
 use crate::acl::Access;
-use crate::command::data::blocking::{parse_timeout_ms, pause, poll_interval};
+use crate::command::data::blocking::{
+    POLL_INTERVAL, can_be_repeated, is_unanswered, parse_timeout_ms, pause, poll_interval, reply_at_timeout,
+};
 use crate::command::data::streams::writes::{xadd, xdel, xsetid, xtrim};
 use crate::command::limits::check_name;
 use crate::command::one_state;
@@ -36,6 +40,7 @@ use crate::keyspace::stream::state::{self, Stream};
 use crate::keyspace::stream::{EntryId, unpack};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::call::decode_reply;
 use crate::request::error::{Refused, refusal, refusal_of};
 use crate::request::flow::Step;
 use crate::request::session::{Scope, Session};
@@ -64,6 +69,26 @@ pub(crate) static COMMANDS: &[Command] = &[
         .notifies(Events::IfPositive("xtrim")),
     on_coordinator("XDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes entries by id.", xdel)
         .notifies(Events::IfPositive("xdel")),
+    on_coordinator(
+        "XDELEX",
+        -5,
+        REMOVE_FAST,
+        ONE_KEY,
+        GROUP,
+        "Removes entries by id, as KEEPREF, DELREF or ACKED says.",
+        references::xdelex,
+    )
+    .notifies(Events::Own),
+    on_coordinator(
+        "XACKDEL",
+        -6,
+        REMOVE_FAST,
+        ONE_KEY,
+        GROUP,
+        "Acknowledges pending entries, and removes them as XDELEX does.",
+        references::xackdel,
+    )
+    .notifies(Events::Own),
     on_coordinator("XSETID", -3, WRITE_FAST, ONE_KEY, GROUP, "Sets a stream's last id and counters.", xsetid)
         .notifies(Events::Always("xsetid")),
     on_keys("XLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of entries.", xlen)
@@ -352,6 +377,11 @@ trait BlockingRead: Sized + 'static {
     /// Returns the requests for one attempt.
     fn requests(&self, node: &Node) -> Vec<Request>;
 
+    /// Returns calls that change nothing, and that all give 0 if an attempt would find no entry.
+    fn probes(&self, _: &Node) -> Vec<Request> {
+        Vec::new()
+    }
+
     /// Extracts the entries of each stream from the answers, or an error reply.
     fn take(&mut self, answers: &[Answer], node: &Node) -> Result<Vec<(Reply, Reply)>, Reply>;
 }
@@ -377,15 +407,31 @@ fn begin_for(
 ) -> Step {
     let deadline = block_ms.filter(|ms| *ms > 0).map(|ms| Instant::now() + Duration::from_millis(ms));
     let can_block = block_ms.is_some() && client > 0;
-    ask(reading.requests(node), move |answers, node| match reading.take(&answers, node) {
-        Err(refused) => refused.into(),
-        Ok(read) if !read.is_empty() => Reply::Keyed(read).into(),
-        Ok(_) if can_block => {
-            let node = Arc::clone(node);
-            Step::Wait(Box::pin(async move { wait(reading, deadline, (client, seen.as_ref()), &node).await }))
+    let probes = if can_block { reading.probes(node) } else { Vec::new() };
+    let block = move |reading, node: &Arc<Node>| {
+        let node = Arc::clone(node);
+        Step::Wait(Box::pin(async move { wait(reading, deadline, (client, seen.as_ref()), &node).await }))
+    };
+    let attempt = move |probed: Vec<Answer>, node: &Arc<Node>| {
+        if probed.iter().any(is_unanswered) {
+            return block(reading, node);
         }
-        Ok(_) => Reply::NullArray.into(),
-    })
+        let step = ask(reading.requests(node), move |answers, node| match reading.take(&answers, node) {
+            Err(_) if can_block && repeatable_failure(&answers).is_some() => block(reading, node),
+            Err(refused) => refused.into(),
+            Ok(read) if !read.is_empty() => Reply::Keyed(read).into(),
+            Ok(_) if can_block => block(reading, node),
+            Ok(_) => Reply::NullArray.into(),
+        });
+        if client > 0 { one_state::join_step(step, node) } else { step }
+    };
+    if probes.is_empty() { attempt(Vec::new(), node) } else { ask(probes, attempt) }
+}
+
+/// Returns a failure among the answers, if none of them may have changed anything.
+fn repeatable_failure(answers: &[Answer]) -> Option<Answer> {
+    let failures = || answers.iter().filter(|answer| matches!(answer, Answer::Failed(_)));
+    failures().next().filter(|_| failures().all(can_be_repeated)).cloned()
 }
 
 /// A stream and an id, as they were given.
@@ -462,19 +508,27 @@ async fn wait(
             Ok(pass) => pass,
             Err(refused) => return refused,
         };
-        let (requests, joined) = one_state::join(reading.requests(node), node);
-        let polls: Vec<_> = requests.into_iter().map(|request| Seen::ask(seen, node, request)).collect();
-        let mut answers = Vec::with_capacity(polls.len());
-        for answer in polls {
-            answers.push(answer.await);
+        let ask_all =
+            |requests: Vec<Request>| join_all(requests.into_iter().map(|request| Seen::ask(seen, node, request)));
+        let probed = ask_all(reading.probes(node)).await;
+        let mut failure = probed.iter().find(|answer| is_unanswered(answer)).cloned();
+        let has_nothing = |answer: &Answer| {
+            is_unanswered(answer)
+                || matches!(answer, Answer::Written(written) if decode_reply(&written.said.0) == Reply::Integer(0))
+        };
+        if probed.is_empty() || !probed.iter().all(has_nothing) {
+            let (requests, joined) = one_state::join(reading.requests(node), node);
+            let answers = one_state::split(ask_all(requests).await, joined, node);
+            failure = repeatable_failure(&answers);
+            match reading.take(&answers, node) {
+                Err(refused) if failure.is_none() => return refused,
+                Ok(read) if !read.is_empty() => return Reply::Keyed(read),
+                _ => {}
+            }
         }
         drop(pass);
-        match reading.take(&one_state::split(answers, joined, node), node) {
-            Err(refused) => return refused,
-            Ok(read) if !read.is_empty() => return Reply::Keyed(read),
-            Ok(_) => {}
-        }
-        if let Some(reply) = pause(&waiting, deadline, poll_interval(&keys, node), Reply::NullArray).await {
+        let interval = if failure.is_some() { POLL_INTERVAL } else { poll_interval(&keys, node) };
+        if let Some(reply) = pause(&waiting, deadline, interval, reply_at_timeout(failure, node)).await {
             return reply;
         }
     }

@@ -8,9 +8,10 @@ use crdt::rules::number;
 use replica::{Answer, ByteString, Capabilities, CellId, CellKind, Keys, Operation, Read, Write};
 
 use crate::acl::Access;
+use crate::command::data::comparisons::{Comparison, delex, digest_of};
 use crate::command::data::expiry::{ExpiryUnit, expiry_of, put_expiry, remove_expiry};
 use crate::command::limits::{check_name, check_value};
-use crate::command::requests::{ask_each, call, names_if_missed, notify_misses, read_value, write};
+use crate::command::requests::{add_integer, ask_each, call, names_if_missed, notify_misses, read_value, write};
 use crate::command::spec::access;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
@@ -113,6 +114,18 @@ pub(crate) static COMMANDS: &[Command] = &[
     )
     .with(Flags::READS_STRING)
     .access(KeyAccess::All(Access::BOTH)),
+    on_coordinator(
+        "DELEX",
+        -2,
+        REMOVE_FAST,
+        ONE_KEY,
+        GROUP,
+        "Removes a key, if its value meets IFEQ, IFNE, IFDEQ or IFDNE.",
+        delex,
+    )
+    .with(Flags::READS_STRING)
+    .access(KeyAccess::All(Access::BOTH)),
+    on_keys("DIGEST", 2, READ_FAST, ONE_KEY, GROUP, "Returns the XXH3 digest of a value.", digest),
     on_keys("STRLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the length of a value.", strlen)
         .access(KeyAccess::All(Access::NONE)),
     on_coordinator("APPEND", 3, WRITE_FAST, ONE_KEY, GROUP, "Appends to the coordinator's value.", append)
@@ -155,6 +168,10 @@ fn get(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     with_value(arguments, via, node, Reply::from)
 }
 
+fn digest(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
+    with_value(arguments, via, node, |value| value.map_or(Reply::Null, |value| Reply::bulk(digest_of(&value))))
+}
+
 fn strlen(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
     with_value(arguments, via, node, |value| Reply::count(value.map_or(0, |value| value.len())))
 }
@@ -187,8 +204,7 @@ struct SetOptions {
     present_only: bool,
     returns_old: bool,
     keeps_ttl: bool,
-    /// The position of the value that `IFEQ` expects.
-    ifeq_arg: Option<usize>,
+    comparison: Option<Comparison>,
     /// The kind of expiry time, and the position of its argument.
     expiry_arg: Option<(ExpiryUnit, usize)>,
 }
@@ -198,13 +214,13 @@ impl SetOptions {
         let mut options = Self::default();
         while at < arguments.len() {
             let word = arguments.short_keyword(at);
-            let is_conditional = options.absent_only || options.present_only || options.ifeq_arg.is_some();
+            let is_conditional = options.absent_only || options.present_only || options.comparison.is_some();
             match word.as_str() {
-                "NX" if !options.present_only && options.ifeq_arg.is_none() => options.absent_only = true,
-                "XX" if !options.absent_only && options.ifeq_arg.is_none() => options.present_only = true,
-                "IFEQ" if !is_conditional && at + 1 < arguments.len() => {
+                "NX" if !options.present_only && options.comparison.is_none() => options.absent_only = true,
+                "XX" if !options.absent_only && options.comparison.is_none() => options.present_only = true,
+                "IFEQ" | "IFNE" | "IFDEQ" | "IFDNE" if !is_conditional => {
+                    options.comparison = Some(Comparison::at(arguments, at).ok_or_else(Reply::syntax_error)?);
                     at += 1;
-                    options.ifeq_arg = Some(at);
                 }
                 "GET" => options.returns_old = true,
                 "KEEPTTL" if options.expiry_arg.is_none() => options.keeps_ttl = true,
@@ -243,9 +259,11 @@ pub(crate) fn set_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, 
     let (key, value) = (arguments.get(1), arguments.get(2));
     let options = SetOptions::parse(arguments, 3)?;
     let expiry_ms = options.expiry_ms(arguments, keys.now_ms(), "set")?;
-    let before = if options.returns_old || options.ifeq_arg.is_some() { string(keys, key)? } else { None };
-    let is_refused =
-        options.refuses(keys, key)? || options.ifeq_arg.is_some_and(|at| before.as_deref() != Some(arguments.get(at)));
+    let before = if options.returns_old || options.comparison.is_some() { string(keys, key)? } else { None };
+    let is_refused = match options.comparison {
+        Some(comparison) => !comparison.holds(before.as_deref(), arguments)?,
+        None => options.refuses(keys, key)?,
+    };
     if !is_refused {
         options.set(keys, key, value, expiry_ms)?;
     }
@@ -259,7 +277,7 @@ pub(crate) fn set_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, 
 fn msetex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let key_names = COUNTED_PAIRS.of(arguments)?;
     let options = SetOptions::parse(arguments, 2 + 2 * key_names.len())?;
-    if options.returns_old || options.ifeq_arg.is_some() {
+    if options.returns_old || options.comparison.is_some() {
         return Err(Reply::syntax_error().into());
     }
     let expiry_ms = options.expiry_ms(arguments, keys.now_ms(), "msetex")?;
@@ -489,8 +507,8 @@ fn decrby(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
 
 fn add(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>, by: Option<i64>) -> Step {
     let Some(by) = by else { return Reply::not_an_integer().into() };
-    let increment = Write::Increment(CellId::value(), by);
-    write(via, node, arguments.get(1), increment, |written| Reply::Integer(written.number.unwrap_or(0)))
+
+    add_integer(arguments, via, node, CellId::value(), by)
 }
 
 fn incrbyfloat(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {

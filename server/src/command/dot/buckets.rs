@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
-use replica::{ByteString, Capabilities, MAX_DECISION_NAME_BYTES, QuorumKind, Undecided};
+use replica::{ByteString, Capabilities, Locality, MAX_DECISION_NAME_BYTES, QuorumKind, Undecided};
 
 use crate::acl::User;
 use crate::cold;
@@ -32,7 +32,7 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin", IN_TURN],
     NO_KEYS,
     "dot",
-    "SET prefix [ONESLOT] [EVICTABLE] [FEED duration] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms]; GET key; LIST; DEL prefix: manages the default quorums of keys with a prefix, whether they share a slot, and their change feed.",
+    "SET prefix [ONESLOT] [CONDITIONAL] [EVICTABLE] [FEED duration] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms]; GET key; LIST; DEL prefix: manages the default quorums of keys with a prefix, whether they share a slot, and their change feed.",
     run,
 ).subcommands(subcommands::DOT_BUCKET)];
 
@@ -40,7 +40,7 @@ pub(super) const MAX_PREFIX_BYTES: usize = 249;
 /// The longest retention of a feed: ten years.
 const MAX_RETENTION_S: u64 = 3_650 * 86_400;
 
-const USAGE: &str = "ERR DOT.BUCKET SET prefix [ONESLOT] [EVICTABLE] [FEED duration] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms] | \
+const USAGE: &str = "ERR DOT.BUCKET SET prefix [ONESLOT] [CONDITIONAL] [EVICTABLE] [FEED duration] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms] | \
                      GET key | LIST | DEL prefix";
 
 fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -68,17 +68,18 @@ fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
 
 fn set(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Result<Step, Reply> {
     // Parse as the options of `DOT.WITH`, with the prefix in place of the command name.
-    const SWITCHES: [&str; 2] = ["ONESLOT", "EVICTABLE"];
+    const SWITCHES: [&str; 3] = ["ONESLOT", "CONDITIONAL", "EVICTABLE"];
     let feed_at = (3..arguments.len()).find(|at| arguments.is(*at, "FEED"));
     let is_of_feed = |at: usize| feed_at.is_some_and(|feed_at| at == feed_at || at == feed_at + 1);
     let is_option = |at: &usize| *at == 2 || !(is_of_feed(*at) || SWITCHES.iter().any(|it| arguments.is(*at, it)));
     let options: Vec<ByteString> = (2..arguments.len()).filter(is_option).map(|at| arguments.get(at).into()).collect();
-    let [is_one_slot, is_evictable] = SWITCHES.map(|switch| (3..arguments.len()).any(|at| arguments.is(at, switch)));
+    let [is_one_slot, is_conditional, is_evictable] =
+        SWITCHES.map(|switch| (3..arguments.len()).any(|at| arguments.is(at, switch)));
     let feed_s = feed_at
         .map(|at| parse_retention(if at + 1 < arguments.len() { arguments.get(at + 1) } else { &[] }))
         .transpose()?;
     let options = Arguments::kept(&options);
-    let WithOptions { quorums, wants_receipt: receipt, inner_index: inner } = with_options(&options)?;
+    let WithOptions { mut quorums, wants_receipt: receipt, inner_index: inner } = with_options(&options)?;
     if receipt || inner < options.len() {
         return Err(Reply::error(USAGE));
     }
@@ -96,6 +97,11 @@ fn set(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Result
     if quorums.locality.is_some() {
         node.require(Capabilities::ZONES, "has no LOCALITY")?;
     }
+    if is_conditional {
+        node.require(Capabilities::TERMS, "has no CONDITIONAL")?;
+        // Each zone would grant a lock of its own.
+        quorums.locality.get_or_insert(Locality::Cluster);
+    }
     if is_evictable {
         node.require(Capabilities::SLOT_MOVES, "has no EVICTABLE")?;
     }
@@ -112,7 +118,7 @@ fn set(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Result
             return Err(Reply::error(format!("ERR the limit of {MAX_FEEDS} feeds is reached")));
         }
     }
-    let settings = (quorums, Extras { is_evictable, feed_s });
+    let settings = (quorums, Extras { is_evictable, is_conditional, feed_s });
     if is_one_slot {
         return Ok(with_slot(prefix, Some(settings), session, node));
     }
@@ -228,6 +234,7 @@ fn describe(bucket: &Bucket, node: &Node) -> Reply {
     settings.extend(locality.map(|it| (text("LOCALITY"), text(zones::name_of(it)))));
     settings.extend(node.slots.bucket(&bucket.prefix).is_one_slot.then(|| (text("ONESLOT"), Reply::Integer(1))));
     settings.extend(node.buckets.is_evictable(&bucket.prefix).then(|| (text("EVICTABLE"), Reply::Integer(1))));
+    settings.extend(node.buckets.is_conditional(&bucket.prefix).then(|| (text("CONDITIONAL"), Reply::Integer(1))));
     let retention_s = node.feeds.known.borrow().get(&bucket.prefix).map(|feed| feed.retention_s);
     settings.extend(retention_s.map(|seconds| (text("FEED"), Reply::Integer(seconds as i64))));
     named([

@@ -49,7 +49,10 @@ pub(crate) fn strings_read(command: &Command, arguments: &Arguments<'_>, session
     let read_by = |command: &Command, arguments: &Arguments<'_>| {
         let is_read = match command.name {
             _ if command.has(Flags::READS_STRING) => true,
-            "SET" => (3..arguments.len()).any(|at| arguments.is(at, "GET") || arguments.is(at, "IFEQ")),
+            "SET" => (3..arguments.len()).any(|at| {
+                arguments.is(at, "GET")
+                    || ["IFEQ", "IFNE", "IFDEQ", "IFDNE"].iter().any(|option| arguments.is(at, option))
+            }),
             // A script may read any of its keys.
             _ if command.group == "scripting" => true,
             _ => command.has(Flags::READ_ONLY) && ["string", "bitmap"].contains(&command.group),

@@ -46,10 +46,18 @@ fn not_found() -> Reply {
     Reply::error("ERR Function not found")
 }
 
-/// Finds a function, and the index of its library.
+/// Finds a function, and the index of its library. Case matters only among names that differ in nothing else.
 fn find(libraries: &[Library], name: &[u8]) -> Option<(usize, Function)> {
-    let functions = |library: &Library| library.functions.iter().find(|it| it.name.as_bytes() == name).cloned();
-    libraries.iter().enumerate().find_map(|(at, library)| Some((at, functions(library)?)))
+    let all = || {
+        libraries
+            .iter()
+            .enumerate()
+            .flat_map(|(at, library)| library.functions.iter().map(move |function| (at, function)))
+    };
+    let exact = all().find(|(_, it)| it.name.as_bytes() == name);
+    exact
+        .or_else(|| all().find(|(_, it)| it.name.as_bytes().eq_ignore_ascii_case(name)))
+        .map(|(at, function)| (at, function.clone()))
 }
 
 /// Returns the length of the source of a function's library.

@@ -22,22 +22,24 @@ local function plain(why)
     return why
 end
 -- Lua's own pcall puts its status before all the results, and the stack may have no room for it.
-function pcall(what, ...)
+local function protected(convert, what, ...)
     if depth >= 100 then error_('pcall is nested more than 100 deep', 0) end
     depth = depth + 1
     local given, count = pack(...)
     local ok, why = pcall_(function() given, count = pack(what(unpack_(given, 1, count))) end)
     depth = depth - 1
     if ok then return finish(true, unpack_(given, 1, count)) end
-    return finish(false, plain(why))
+    return finish(false, convert(why))
 end
-local caught = pcall
+function pcall(...) return protected(plain, ...) end
+-- A handler gets a table as it was raised.
+local function as_raised(why) return type_(why) == 'table' and why or plain(why) end
 function xpcall(what, handle)
     local function handled(ok, ...)
         if ok then return true, ... end
         return false, (handle((...)))
     end
-    return handled(caught(what))
+    return handled(protected(as_raised, what))
 end
 function unpack(list, from, to)
     from, to = flatten(list, from, to)
@@ -190,15 +192,29 @@ local function compile(text, name)
     return finish(chunk, plain(why))
 end
 os = {clock = clock}
--- A script's seed lasts only for its run.
-local random, randomseed, next_seed = math.random, math.randomseed, nil
+-- A script's seed lasts only for its run. It gives the numbers of POSIX's lrand48, as in Redis: the state is two halves of 24 bits.
+local random, HALF, high, low = math.random, 16777216, nil, nil
+local function whole(number, name)
+    number = tonumber_(number)
+    if not number then error_('bad argument to \'' .. name .. '\' (number expected)', 3) end
+    if number - number ~= 0 then return 0 end
+    return number < 0 and ceil(number) or floor(number)
+end
 function math.randomseed(seed)
-    next_seed = next_seed or random(2147483646)
-    return randomseed(seed)
+    seed = whole(seed, 'randomseed') % 4294967296
+    high, low = floor(seed / 256), seed % 256 * 65536 + 0x330e
 end
-local function reset()
-    if next_seed then randomseed(next_seed) end
-    depth, next_seed = 0, nil
+function math.random(...)
+    -- This also checks the arguments.
+    local unseeded, first, last = random(...), ...
+    if not high then return unseeded end
+    local product = low * 0xece66d + 11
+    high, low = (high * 0xece66d + low * 0x5de + floor(product / HALF)) % HALF, product % HALF
+    local fraction = (high * 128 + floor(low / 131072)) % 2147483647 / 2147483647
+    if not first then return fraction end
+    first, last = last and whole(first, 'random') or 1, whole(last or first, 'random')
+    return floor(fraction * (last - first + 1)) + first
 end
+local function reset() depth, high = 0, nil end
 return few, {hidden = hidden, read_only_error = READ_ONLY, plain = plain, pack = pack, reset = reset, pcall = pcall_,
     compile = compile, setfenv = setfenv}

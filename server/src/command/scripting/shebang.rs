@@ -13,7 +13,7 @@ pub(super) fn header(source: &[u8]) -> Result<(String, &[u8]), Reply> {
     let (line, rest) = rest.split_at(end);
     let line = String::from_utf8_lossy(line).into_owned();
     match line.split_whitespace().next() {
-        Some("lua") => Ok((line, rest)),
+        Some(engine) if engine.eq_ignore_ascii_case("lua") => Ok((line, rest)),
         engine => {
             Err(Reply::error(format!("ERR Unexpected engine in script shebang: #!{}", engine.unwrap_or_default())))
         }

@@ -55,7 +55,8 @@ pub(super) fn accesses(command: &Command, arguments: &Arguments<'_>) -> (Access,
 
 /// `SET` reads its key only with the option `GET` or `IFEQ`.
 pub(crate) fn of_set(arguments: &Arguments<'_>) -> Access {
-    let reads = (3..arguments.len()).any(|at| arguments.is(at, "GET") || arguments.is(at, "IFEQ"));
+    let reads = (3..arguments.len())
+        .any(|at| ["GET", "IFEQ", "IFNE", "IFDEQ", "IFDNE"].iter().any(|option| arguments.is(at, option)));
     if reads { Access::BOTH } else { Access::WRITE }
 }
 

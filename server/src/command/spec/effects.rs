@@ -2,6 +2,7 @@
 
 use replica::{ByteString, Operation, Write};
 
+use crate::command::spec::KeySpec;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::find;
 use crate::request::arguments::Arguments;
@@ -16,6 +17,32 @@ impl Call {
         }
     }
 
+    /// Decodes a call inside a [`Call::Requests`]. Those do not nest.
+    fn joined(call: &ByteString) -> Option<Self> {
+        Self::decode_inner(&call.0).filter(|call| !matches!(call, Call::Requests(..) | Call::OnBehalfOf { .. }))
+    }
+
+    /// Returns whether the call only reads, or sets TTLs. A first execution that shows late then brings no value back.
+    pub(crate) fn is_harmless_twice(&self) -> bool {
+        let is_harmless = |words: &Vec<ByteString>| {
+            is_plain(words, Flags::SETS_TTL)
+                || words
+                    .first()
+                    .and_then(|name| find(&name.0))
+                    .is_some_and(|command| command.has(Flags::READ_ONLY) && command.keys != KeySpec::Scripted)
+        };
+        match self {
+            Call::Watch(_) | Call::HasUnread(..) => true,
+            Call::Command(words) => is_harmless(words),
+            Call::Transaction { watched, commands } => watched.is_empty() && commands.iter().all(is_harmless),
+            Call::Requests(_, operations) => operations.iter().all(|it| match it {
+                Operation::Write(Write::Call(call)) => Self::joined(call).is_some_and(|call| call.is_harmless_twice()),
+                other => matches!(other, Operation::Read(_)),
+            }),
+            _ => false,
+        }
+    }
+
     /// Returns whether the call is idempotent, and so safe to retry.
     pub(crate) fn is_idempotent(&self) -> bool {
         match self {
@@ -23,9 +50,11 @@ impl Call {
             Call::Transaction { watched, commands } => {
                 watched.is_empty() && commands.iter().all(|words| is_plain(words, Flags::IDEMPOTENT))
             }
-            Call::Requests(_, operations) => {
-                operations.iter().all(|it| matches!(it, Operation::Write(write) if write.may_be_repeated()))
-            }
+            Call::Requests(_, operations) => operations.iter().all(|it| match it {
+                Operation::Write(Write::Call(call)) => Self::joined(call).is_some_and(|call| call.is_idempotent()),
+                Operation::Write(write) => write.may_be_repeated(),
+                _ => false,
+            }),
             _ => false,
         }
     }
@@ -36,9 +65,10 @@ impl Call {
             Call::Command(words) => are_all_blind(std::slice::from_ref(words)),
             Call::Transaction { watched, commands } => watched.is_empty() && are_all_blind(commands),
             Call::OnBehalfOf { call, .. } => is_blind(&Write::Call(call.clone())),
-            Call::Requests(_, operations) => {
-                operations.iter().all(|it| matches!(it, Operation::Write(write) if !matches!(write, Write::Call(_))))
-            }
+            Call::Requests(_, operations) => operations.iter().all(|it| match it {
+                Operation::Write(Write::Call(call)) => Self::joined(call).is_some_and(|call| call.is_blind()),
+                other => matches!(other, Operation::Write(_)),
+            }),
             _ => false,
         }
     }
@@ -62,10 +92,10 @@ pub(crate) fn adds_data(operation: &Operation) -> bool {
         Write::Call(call) => match Call::decode_inner(&call.0) {
             Some(Call::Command(words)) => any_adds_data(&[words]),
             Some(Call::Transaction { commands, .. }) => any_adds_data(&commands),
-            Some(Call::Requests(_, operations)) => {
-                operations.iter().any(|it| !matches!(it, Operation::Write(Write::Call(_))) && adds_data(it))
-            }
-            call => matches!(call, Some(Call::Store(..) | Call::StoreAs(..))),
+            Some(Call::Requests(_, operations)) => operations.iter().any(|it| {
+                !matches!(it, Operation::Write(Write::Call(call)) if Call::joined(call).is_none()) && adds_data(it)
+            }),
+            call => matches!(call, Some(Call::Store(..) | Call::StoreAs(..) | Call::WithSources(..))),
         },
         Set(_) | Put(..) | PutObserved(..) | PutIfCurrent(..) | Add(_) | Increment(..) | IncrementBy(..) => true,
         _ => false,
@@ -100,7 +130,8 @@ fn entry_id(mut words: &[ByteString]) -> Option<&[u8]> {
 }
 
 /// Options that make a command depend on the current value, or reveal it.
-const CONDITIONS: [&str; 9] = ["IFEQ", "NX", "XX", "GT", "LT", "CH", "GET", "INCR", "NOMKSTREAM"];
+const CONDITIONS: [&str; 12] =
+    ["IFEQ", "IFNE", "IFDEQ", "IFDNE", "NX", "XX", "GT", "LT", "CH", "GET", "INCR", "NOMKSTREAM"];
 
 /// Whether the command has this flag, and none of the options that make it conditional.
 fn is_plain(words: &[ByteString], flag: Flags) -> bool {

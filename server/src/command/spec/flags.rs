@@ -78,6 +78,8 @@ impl Flags {
     pub(crate) const NO_TOUCH: Self = Self(1 << 22);
     /// It describes the node that runs it and changes nothing, so a script may call it.
     pub(crate) const DESCRIBES_NODE: Self = Self(1 << 23);
+    /// It reads its keys, and stores a result in the first.
+    pub(crate) const STORES: Self = Self(1 << 24);
 
     /// The bits of these names. An unknown name fails the build.
     pub(super) const fn named(names: &[&str]) -> Self {

@@ -1,54 +1,98 @@
-//! Transactions whose keys are in several slots.
+//! Transactions whose keys are in several slots. Many clients send one where they only need a pipeline, as redis-py does by default.
 //!
-//! The commands of each partition form one atomic batch, and the batches are independent. A command whose own keys span
-//! partitions (`MSET`, `RENAME`, `FLUSHDB`) runs alone, after the commands before it.
+//! All that a transaction does in one partition is one atomic batch. A command whose own keys span partitions adds its requests to
+//! their batches, and a batch that stores a result waits for those of its sources. This file plans the batches, and [`run`] sends them.
 //!
-//! This exists because many clients send a transaction where they only need a pipeline, as redis-py does by default.
+//! A partition has a second batch only if a result comes back to it, or around a command that must run alone.
 
-use std::collections::{BTreeMap, VecDeque};
+mod run;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use replica::{Answer, ByteString, Namespace, Operation, PartitionId, Request};
+use replica::{Answer, ByteString, Namespace, PartitionId, Request};
 
 use crate::acl::User;
+use crate::command::data::stores;
 use crate::command::limits::check_name;
 use crate::command::reach::unnamed_keys;
-use crate::command::requests::{Conditional, pre_read_quorum, record_last_write, request_at, send_conditional};
-use crate::command::spec::registry::find;
-use crate::command::spec::registry::reentry;
+use crate::command::requests::RequestOptions;
+use crate::command::spec::flags::Flags;
+use crate::command::spec::registry::{find, reentry};
+use crate::command::spec::{Command, Handler};
 use crate::command::transactions::selected_database;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::call::{self, Call};
-use crate::request::error::refusal;
 use crate::request::flow::{Finish, Step};
-use crate::request::session::{LastWrite, Session};
-use crate::request::slot_call::need_in;
+use crate::request::session::Session;
+use crate::request::via::Via;
 use crate::resp::Reply;
 
-/// The maximum number of commands whose own keys span partitions. They run one after the other.
+/// The maximum number of commands whose own keys span partitions.
 const MAX_SPANNING: usize = 1_024;
 
-/// Commands that run concurrently, with their positions in the transaction.
-enum Stage {
-    /// One batch for each partition, with the positions of its replies.
-    Batches(Vec<(Conditional, Positions)>),
-    /// One command whose keys span partitions.
-    Spanning(usize, Step),
+/// Consecutive commands on the keys of one partition.
+struct Commands {
+    /// The stored names of their keys.
+    names: Vec<Vec<u8>>,
+    /// The database after the last.
+    database: Namespace,
+    /// The position of each in the transaction; `None` for a `SELECT` that was added.
+    positions: Vec<Option<usize>>,
+    words: Vec<Vec<ByteString>>,
 }
 
-/// The position of each command of a batch in the transaction; `None` for a `SELECT` that the batch has added.
-type Positions = Vec<Option<usize>>;
+enum Item {
+    Commands(Commands),
+    /// A request in the current round of the command at this position.
+    Request {
+        position: usize,
+        index: usize,
+    },
+}
 
-/// Commands on keys of one partition.
-#[derive(Default)]
-struct Batch {
-    /// The stored names of its keys.
-    keys: Vec<Vec<u8>>,
-    /// The database at its end, unless it is the connection's.
-    database: Option<Namespace>,
-    positions: Positions,
-    commands: Vec<Vec<ByteString>>,
+enum Work {
+    Batch(PartitionId, Vec<Item>),
+    /// The command at this position, whose every round depends on the last.
+    Alone(usize, Step),
+}
+
+struct Part {
+    /// `None` once it has started.
+    work: Option<Work>,
+    /// The parts that must end first.
+    after: BTreeSet<usize>,
+}
+
+/// The requests that a command has in batches.
+struct Round {
+    requests: Vec<Option<Request>>,
+    answers: BTreeMap<usize, Answer>,
+    finish: Finish,
+}
+
+impl Round {
+    fn new(requests: Vec<Request>, finish: Finish) -> Self {
+        Self { requests: requests.into_iter().map(Some).collect(), answers: BTreeMap::new(), finish }
+    }
+}
+
+struct Plan {
+    parts: Vec<Part>,
+    /// The last part that uses each partition, and the last that uses all.
+    last_parts: BTreeMap<PartitionId, usize>,
+    last_of_all: Option<usize>,
+    /// By the position of their commands.
+    rounds: BTreeMap<usize, Round>,
+    /// The commands whose next write has a place in a batch.
+    storing: BTreeSet<usize>,
+    /// The commands that can go on now.
+    steps: Vec<(usize, Step)>,
+    /// They run last, so that a message follows all writes.
+    publishing: Vec<(usize, &'static Command, Vec<ByteString>)>,
+    replies: Vec<Reply>,
+    options: RequestOptions,
+    user: Arc<User>,
 }
 
 /// Executes a transaction whose keys are in several slots.
@@ -56,22 +100,33 @@ struct Batch {
 /// # Errors
 /// A reply that refuses the whole transaction; nothing was changed.
 pub(crate) fn exec(commands: &[Vec<ByteString>], session: &mut Session, node: &Arc<Node>) -> Result<Step, Reply> {
-    let count = commands.len();
+    let mut plan = Plan {
+        parts: Vec::new(),
+        last_parts: BTreeMap::new(),
+        last_of_all: None,
+        rounds: BTreeMap::new(),
+        storing: BTreeSet::new(),
+        steps: Vec::new(),
+        publishing: Vec::new(),
+        replies: vec![Reply::Null; commands.len()],
+        options: RequestOptions::of(session),
+        user: Arc::clone(&session.user),
+    };
     let mut spanning = 0;
     let mut database = session.database;
-    let mut stages = VecDeque::new();
-    let mut batches = BTreeMap::<PartitionId, Batch>::new();
-    for (index, words) in commands.iter().enumerate() {
+    for (position, words) in commands.iter().enumerate() {
         let arguments = Arguments::kept(words);
-        let command = find(arguments.get(0));
+        let Some(command) = find(arguments.get(0)) else { continue };
         // The command itself reports bad arguments, when its batch runs.
-        let keys = command.and_then(|command| command.keys_in(&arguments).ok()).unwrap_or_default();
+        let keys = command.keys_in(&arguments).unwrap_or_default();
         keys.iter().try_for_each(|key| check_name(node, key))?;
-        let at = keys.first().map(|key| node.slots.partition_in(database, key));
-        if let Some(command) = command.filter(|command| {
-            keys.iter().any(|key| Some(node.slots.partition_in(database, key)) != at)
-                || unnamed_keys(command, &arguments, database, node).is_some()
-        }) {
+        let partitions: BTreeSet<PartitionId> = keys.iter().map(|key| node.slots.partition_in(database, key)).collect();
+        if command.has(Flags::PUBLISHES) {
+            plan.publishing.push((position, command, words.clone()));
+        } else if let Some(selected) = selected_database(command, &arguments, node) {
+            database = selected;
+            plan.replies[position] = Reply::ok();
+        } else if partitions.len() > 1 || unnamed_keys(command, &arguments, database, node).is_some() {
             spanning += 1;
             if spanning > MAX_SPANNING {
                 return Err(Reply::error(format!(
@@ -81,93 +136,142 @@ pub(crate) fn exec(commands: &[Vec<ByteString>], session: &mut Session, node: &A
             // Commands do not block inside a transaction.
             let id = std::mem::take(&mut session.id);
             let selected = std::mem::replace(&mut session.database, database);
-            let step = (reentry().start)(command, &arguments, session, node);
+            let added = plan.add_spanning(position, (command, &arguments), &partitions, session, node);
             session.id = id;
             session.database = selected;
-            match &step {
-                // Refuse an unsupported command before anything has run.
-                Step::Reply(Reply::Error(why)) if why.starts_with("CROSSSLOT") => return Err(Reply::cross_slot()),
-                Step::Wait(_) | Step::Replies(_) => return Err(Reply::cross_slot()),
-                // Any other error affects only its own command, as in Redis.
-                _ => {}
+            added?;
+        } else {
+            // A keyless command joins any batch.
+            let partition = partitions.first().or(plan.last_parts.keys().next()).copied();
+            let batch = plan.commands_in(partition.unwrap_or_else(|| node.slots.partition_of(b"")), database);
+            batch.names.extend(keys.into_iter().map(|key| database.stored(key).into_owned()));
+            batch.positions.push(Some(position));
+            batch.words.push(words.clone());
+        }
+    }
+    Ok(plan.advance(node))
+}
+
+impl Plan {
+    fn add_part(&mut self, work: Work, partitions: &BTreeSet<PartitionId>) -> usize {
+        let part = self.parts.len();
+        let before = partitions.iter().filter_map(|partition| self.last_parts.insert(*partition, part));
+        self.parts.push(Part { work: Some(work), after: before.chain(self.last_of_all).collect() });
+        part
+    }
+
+    fn new_batch(&mut self, partition: PartitionId) -> usize {
+        self.add_part(Work::Batch(partition, Vec::new()), &[partition].into())
+    }
+
+    /// Returns the batch that takes the next item of a partition.
+    fn batch(&mut self, partition: PartitionId) -> usize {
+        match self.last_parts.get(&partition) {
+            Some(part) if matches!(self.parts[*part].work, Some(Work::Batch(..))) => *part,
+            _ => self.new_batch(partition),
+        }
+    }
+
+    fn items(&mut self, batch: usize) -> &mut Vec<Item> {
+        let Some(Work::Batch(_, items)) = &mut self.parts[batch].work else { unreachable!("the part is a batch") };
+        items
+    }
+
+    /// Returns the last commands of a partition's batch, which end in this database.
+    fn commands_in(&mut self, partition: PartitionId, database: Namespace) -> &mut Commands {
+        let (batch, first_database) = (self.batch(partition), self.options.scope.database);
+        let items = self.items(batch);
+        if !matches!(items.last(), Some(Item::Commands(_))) {
+            items.push(Item::Commands(Commands {
+                names: Vec::new(),
+                database: first_database,
+                positions: Vec::new(),
+                words: Vec::new(),
+            }));
+        }
+        let Some(Item::Commands(commands)) = items.last_mut() else { unreachable!("it was just added") };
+        if std::mem::replace(&mut commands.database, database) != database {
+            commands.positions.push(None);
+            commands.words.push(vec!["SELECT".into(), database.to_string().into()]);
+        }
+        commands
+    }
+
+    /// Returns whether any of these parts is `other`, or waits for it.
+    fn any_needs(&self, parts: &BTreeSet<usize>, other: usize) -> bool {
+        let mut found = parts.clone();
+        let mut next: Vec<usize> = parts.iter().copied().collect();
+        while let Some(part) = next.pop() {
+            next.extend(self.parts[part].after.iter().filter(|before| found.insert(**before)));
+        }
+        found.contains(&other)
+    }
+
+    fn add_spanning(
+        &mut self,
+        position: usize,
+        (command, arguments): (&Command, &Arguments<'_>),
+        partitions: &BTreeSet<PartitionId>,
+        session: &mut Session,
+        node: &Arc<Node>,
+    ) -> Result<(), Reply> {
+        let is_between_databases = command.name == "COPY" && arguments.len() > 4;
+        let uses_any_key = is_between_databases || unnamed_keys(command, arguments, session.database, node).is_some();
+        let destination = match command.name {
+            "COPY" | "RENAME" => Some(arguments.get(2)),
+            _ => command.stored_key(arguments),
+        };
+        let has_more_rounds = destination.is_none() && command.has(Flags::WRITE) && command.has(Flags::IN_TURN);
+        let is_alone = uses_any_key || has_more_rounds;
+        let step = match command.handler {
+            Handler::OnKeys(run) if !is_alone => run(arguments, Via::Session(session), node),
+            Handler::OnConnection(run) if !is_alone => {
+                stores::in_one_step(run(arguments, session, node), command, arguments, session, node)
             }
-            stages.push_back(Stage::of(std::mem::take(&mut batches), session, node));
-            stages.push_back(Stage::Spanning(index, step));
-            continue;
+            _ => (reentry().start)(command, arguments, session, node),
+        };
+        match step.expanded() {
+            // Refuse an unsupported command before anything has run.
+            Step::Reply(Reply::Error(why)) if why.starts_with("CROSSSLOT") => return Err(Reply::cross_slot()),
+            Step::Wait(_) | Step::Replies(_) => return Err(Reply::cross_slot()),
+            // Any other error affects only its own command, as in Redis.
+            Step::Reply(reply) => self.replies[position] = reply,
+            // A rename that first reads, for a read quorum or on an earlier release, takes its key in a later round.
+            step if command.name == "RENAME" && step.asks_only(|it| matches!(it, replica::Operation::Read(_))) => {
+                _ = self.add_part(Work::Alone(position, step), partitions)
+            }
+            Step::Ask(requests, finish) if !is_alone && !requests.is_empty() => {
+                self.add_round(
+                    position,
+                    requests,
+                    finish,
+                    destination.map(|key| node.slots.partition_in(session.database, key)),
+                );
+            }
+            step if uses_any_key => {
+                let all = self.last_parts.keys().copied().collect();
+                self.last_of_all = Some(self.add_part(Work::Alone(position, step), &all));
+            }
+            step => _ = self.add_part(Work::Alone(position, step), partitions),
         }
-        // A keyless command joins any batch.
-        let at = at.or_else(|| batches.keys().next().copied()).unwrap_or_else(|| node.slots.partition_of(b""));
-        let batch = batches.entry(at).or_default();
-        if batch.database.unwrap_or(session.database) != database {
-            batch.positions.push(None);
-            batch.commands.push(vec!["SELECT".into(), database.to_string().into()]);
-        }
-        database = command.and_then(|it| selected_database(it, &arguments, node)).unwrap_or(database);
-        batch.database = Some(database);
-        batch.keys.extend(keys.into_iter().map(|key| database.stored(key).into_owned()));
-        batch.positions.push(Some(index));
-        batch.commands.push(words.clone());
+        Ok(())
     }
-    stages.push_back(Stage::of(batches, session, node));
-    Ok(run_stages(stages, vec![Reply::Null; count], session.last_write.clone(), Arc::clone(&session.user), node))
-}
 
-impl Stage {
-    fn of(batches: BTreeMap<PartitionId, Batch>, session: &Session, node: &Node) -> Self {
-        let calls = batches.into_iter().map(|(partition, Batch { keys, positions, commands, .. })| {
-            debug_assert_eq!(positions.len(), commands.len(), "each command of a batch has a position");
-            let call = Call::Transaction { watched: Vec::new(), commands }.on_behalf_of(&session.user);
-            let name = keys.first().map_or(&b""[..], Vec::as_slice);
-            let plain = request_at(name, session.scope(), Operation::Write(call.to_write()), node);
-            let read_quorum = pre_read_quorum(session.quorums, node, Namespace::split(name).1);
-            (Conditional { request: Request { partition, ..plain }, keys, read_quorum }, positions)
-        });
-        let mut batches: Vec<(Conditional, Positions)> = calls.collect();
-        // Keep receipts in the order of the commands.
-        batches.sort_by_key(|(_, positions)| positions.iter().flatten().next().copied());
-        Stage::Batches(batches)
-    }
-}
-
-fn run_stages(
-    mut stages: VecDeque<Stage>,
-    mut replies: Vec<Reply>,
-    last: LastWrite,
-    user: Arc<User>,
-    node: &Node,
-) -> Step {
-    match stages.pop_front() {
-        None => Reply::Array(replies).into(),
-        Some(Stage::Spanning(index, step)) => step.then(move |reply, node| {
-            replies[index] = reply;
-            run_stages(stages, replies, last, user, node)
-        }),
-        Some(Stage::Batches(batches)) => {
-            let (requests, positions): (Vec<_>, Vec<Positions>) = batches.into_iter().unzip();
-            let keys: Vec<_> = requests.iter().map(|it| it.request.key.clone()).collect();
-            let finish: Finish = Box::new(move |answers, node| {
-                // The other batches have run, so the transaction cannot start again.
-                for (name, need) in keys.iter().zip(&answers).filter_map(|(name, it)| Some((name, need_in(it)?))) {
-                    node.want(&user, need.into_iter().chain(node.need_of(std::slice::from_ref(name))).collect());
-                }
-                record_last_write(&last, keys, &answers);
-                for (positions, answer) in positions.iter().zip(answers) {
-                    let result = match answer {
-                        Answer::Written(written) => call::decode_reply(&written.said.0),
-                        other => refusal(&other, node),
-                    };
-                    match result {
-                        Reply::Array(all) if all.len() == positions.len() => {
-                            let placed = positions.iter().zip(all).filter_map(|(at, reply)| Some(((*at)?, reply)));
-                            placed.for_each(|(at, reply)| replies[at] = reply);
-                        }
-                        // The whole batch failed.
-                        other => positions.iter().flatten().for_each(|at| replies[*at] = other.clone()),
-                    }
-                }
-                run_stages(stages, replies, last, user, node)
-            });
-            send_conditional(requests, node, finish)
+    fn add_round(&mut self, position: usize, requests: Vec<Request>, finish: Finish, destination: Option<PartitionId>) {
+        let mut sources = BTreeSet::new();
+        for (index, request) in requests.iter().enumerate() {
+            let batch = self.batch(request.partition);
+            self.items(batch).push(Item::Request { position, index });
+            sources.insert(batch);
         }
+        self.rounds.insert(position, Round::new(requests, finish));
+        let Some(destination) = destination else { return };
+        let mut batch = self.batch(destination);
+        if self.any_needs(&sources, batch) {
+            batch = self.new_batch(destination);
+        }
+        self.parts[batch].after.extend(sources);
+        self.items(batch).push(Item::Request { position, index: 0 });
+        self.storing.insert(position);
     }
 }

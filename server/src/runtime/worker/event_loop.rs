@@ -148,10 +148,23 @@ impl WorkerRef {
                 worker.shards.lock(worker.index).is_stopped = true;
                 tokio::task::spawn_local(self.clone().hand_over(done));
             }
+            ToWorker::StopCoordinating(done) => {
+                worker.shards.lock(worker.index).core.stop_coordinating();
+                tokio::task::spawn_local(self.clone().finish_requests(done));
+            }
             ToWorker::Drain(done) => drop(tokio::task::spawn_local(self.clone().drain(done))),
             ToWorker::Feeds(prefixes) => worker.shards.lock(worker.index).core.set_feeds(&prefixes),
             ToWorker::Reincarnate(incarnation) => worker.handle(Event::Reincarnate(incarnation)),
         }
+    }
+
+    async fn finish_requests(self, done: oneshot::Sender<()>) {
+        while self.with_shard(|shard| shard.core.has_requests_in_flight()) && !done.is_closed() {
+            tokio::time::sleep(DRAIN_POLL_TIME).await;
+        }
+        self.end_turn();
+        // The caller may have given up.
+        self.0.borrow().node.peers.after_sending(move || _ = done.send(()));
     }
 
     async fn drain(self, done: oneshot::Sender<Vec<(PartitionId, Context)>>) {

@@ -219,7 +219,13 @@ impl Ended {
         node.latencies.note(family, took);
         if node.config.slow_micros.get() <= took.as_micros() as u64 {
             let words: Vec<Vec<u8>> = what().splitn(2, |byte| *byte == b' ').map(<[u8]>::to_vec).collect();
-            node.slow_log.note(took, &words, &client.address, client.name());
+            node.slow_log.note_within(
+                node.config.slowlog_max_len.get() as usize,
+                took,
+                &words,
+                &client.address,
+                client.name(),
+            );
         }
         if let [Reply::Error(text)] = replies {
             node.stats.count_error(text);

@@ -52,6 +52,7 @@ impl Worker {
     fn refuse_forwarded(&self, from: NodeId, message: &Message, delay: TransitDelay) -> bool {
         let (Message::Forward(ticket, request)
         | Message::ForwardWrite(ticket, request)
+        | Message::Detour(ticket, request)
         | Message::ForwardRead(ticket, request, _)) = message
         else {
             return false;

@@ -52,7 +52,7 @@ pub(super) fn settings(node: &Node) -> Settings {
     Settings {
         durability,
         timeout_ms: node.config.timeout_ms.get(),
-        repeats_writes: retry_policy(node.config.retry_writes.get(), node.config.conditional_quorum.get() > 0),
+        repeats_writes: retry_policy(node.config.retry_writes.get()),
         stand_in_bytes: node.config.stand_in_bytes.get() / node.workers() as u64,
         log_bytes: node.config.log_max_bytes.get() / node.workers() as u64,
         request_bytes: budget::limit(node),
@@ -67,24 +67,10 @@ pub(super) fn settings(node: &Node) -> Settings {
     }
 }
 
-/// Maps `retry-writes` to a policy. A removal that executes twice could free a lock that another client took in
-/// between.
-fn retry_policy(retry_writes: u64, has_conditional_quorum: bool) -> RetryPolicy {
+fn retry_policy(retry_writes: u64) -> RetryPolicy {
     match retry_writes {
-        1 if !has_conditional_quorum => RetryPolicy::IfEnded,
-        2 if !has_conditional_quorum => RetryPolicy::IfGone,
-        _ => RetryPolicy::Never,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn conditional_quorum_disables_write_retries() {
-        let without_quorum = [0, 1, 2].map(|setting| retry_policy(setting, false));
-        assert_eq!(without_quorum, [RetryPolicy::Never, RetryPolicy::IfEnded, RetryPolicy::IfGone]);
-        assert_eq!([0, 1, 2].map(|setting| retry_policy(setting, true)), [RetryPolicy::Never; 3]);
+        0 => RetryPolicy::Never,
+        1 => RetryPolicy::IfEnded,
+        _ => RetryPolicy::IfGone,
     }
 }

@@ -100,3 +100,13 @@ pub(super) async fn compare_clocks(task: Task) {
         task.finish_round(problem);
     }
 }
+
+pub(super) async fn announce_interests(task: Task) {
+    let mut ticks = every(Duration::from_millis(500));
+    loop {
+        ticks.tick().await;
+        task.start_round();
+        task.node.announce_interests();
+        task.finish_round(None);
+    }
+}

@@ -149,8 +149,8 @@ impl<'c> Source<'c> {
         let buckets = items(&answers[1]).iter().filter_map(|bucket| {
             let mut command = argv([&b"DOT.BUCKET"[..], b"SET", bytes(named(bucket, "prefix")?)]);
             for [name, value] in items(named(bucket, "settings")?).as_chunks().0 {
-                let is_switch =
-                    [&b"STRICT"[..], b"SLOPPY", b"MONOTONIC", b"ONESLOT", b"EVICTABLE"].contains(&bytes(name));
+                let is_switch = [&b"STRICT"[..], b"SLOPPY", b"MONOTONIC", b"ONESLOT", b"EVICTABLE", b"CONDITIONAL"]
+                    .contains(&bytes(name));
                 command.push(bytes(name).to_vec());
                 command.extend((!is_switch).then(|| text(value).into_bytes()));
             }

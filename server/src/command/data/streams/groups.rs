@@ -5,7 +5,9 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use replica::{Answer, ByteString, CellId, CellKind, Context, Keys, Operation, Read, Request};
+use replica::{
+    Answer, ByteString, Capabilities, CellId, CellKind, Context, Keys, Operation, Read, Request, StoreError,
+};
 
 use crate::acl::Access;
 use crate::command::data::blocking::parse_timeout_ms;
@@ -14,7 +16,7 @@ use crate::command::data::streams::{
     streams_after,
 };
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_name};
-use crate::command::requests::request_with;
+use crate::command::requests::{request_with, with_term};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
@@ -313,9 +315,24 @@ impl BlockingRead for Reader {
     fn requests(&self, node: &Node) -> Vec<Request> {
         let request = |stream: &(ByteString, Option<EntryId>)| {
             let call = Call::Command(self.options.command_for(stream, self.is_blocked));
-            request_with(self.scope, node, &stream.0.0, Operation::Write(call.to_write()))
+            with_term(request_with(self.scope, node, &stream.0.0, Operation::Write(call.to_write())), node)
         };
         self.options.streams.iter().map(request).collect()
+    }
+
+    /// A delivery that is sent to a frozen coordinator has an unknown outcome, but a probe can be repeated.
+    fn probes(&self, node: &Node) -> Vec<Request> {
+        if node.is_standalone()
+            || !node.peers.all_have(Capabilities::ONE_SERVER)
+            || self.options.streams.iter().any(|(_, id)| id.is_some())
+        {
+            return Vec::new();
+        }
+        let probe = |(key, _): &(ByteString, Option<EntryId>)| {
+            let call = Call::HasUnread(key.clone(), self.options.group.clone());
+            with_term(request_with(self.scope, node, &key.0, Operation::Write(call.to_write())), node)
+        };
+        self.options.streams.iter().map(probe).collect()
     }
 
     fn take(&mut self, answers: &[Answer], node: &Node) -> Result<Vec<(Reply, Reply)>, Reply> {
@@ -365,7 +382,7 @@ fn xreadgroup(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step
     // Deliver nothing if any stream lacks the group.
     let client = (session.id, session.seen.clone());
     reader.check_groups(node).then(move |found, node| match found {
-        Reply::Error(_) => found.into(),
+        Reply::Error(ref why) if block_ms.is_none() || !why.starts_with("NOQUORUM") => found.into(),
         _ => begin_for(client, reader, block_ms, node),
     })
 }
@@ -396,6 +413,19 @@ fn xreadgroup_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>,
         }
     }
     Ok(if read.is_empty() { Reply::NullArray } else { Reply::Keyed(read) })
+}
+
+/// Returns whether a blocked `XREADGROUP` would get an entry, or an error.
+pub(crate) fn has_unread(key: &[u8], name: &[u8], keys: &Keys<'_, '_>, node: &Node) -> Result<bool, StoreError> {
+    let Some(marks) = Group { key, name }.marks(keys)?.filter(|_| check_kind(keys, key).is_ok()) else {
+        return Ok(true);
+    };
+    let mut has_entry = false;
+    marks.walk_unread(key, keys, &node.searches, &mut |_, _| {
+        has_entry = true;
+        ControlFlow::Break(())
+    })?;
+    Ok(has_entry)
 }
 
 /// Gives a consumer the next unread entries.

@@ -8,6 +8,7 @@ use replica::{ByteString, Capabilities, CellId, CellKind, Keys, Read, Start, Wri
 use serde_bytes::Bytes;
 use smallvec::SmallVec;
 
+use crate::command::data::streams::references::{Policy, References};
 use crate::command::data::streams::{invalid_id, keeps_state, stream};
 use crate::command::limits::check_value;
 use crate::keyspace::stream::state::{self, State, Stream};
@@ -108,19 +109,32 @@ fn trim(
     key: &[u8],
     stream: &Stream,
     (strategy, limit): (Trim, u64),
+    policy: Policy,
     node: &Node,
 ) -> Result<u64, Refused> {
     let surplus = match strategy {
         Trim::MaxLen(max_len) => stream.length.saturating_sub(max_len),
         Trim::MinId(least) => count_before(keys, key, stream.length, (least, limit))?,
     };
-    let count = surplus.min(limit);
+    let mut count = surplus.min(limit);
+    let mut released = None;
+    if count > 0 && policy != Policy::KeepRef {
+        // Later entries make up for those that must stay.
+        let candidates =
+            if matches!(strategy, Trim::MaxLen(_)) && policy == Policy::Acked { stream.length } else { surplus };
+        count =
+            released.insert(References::of(key, policy, keys)?.release_first(count, candidates, keys)?).len() as u64;
+    }
     if count == 0 {
         return Ok(0);
     }
     // The state comes first: without a cell the key would lose its TTL.
     if keeps_state(node) {
         State { removed: stream.state.removed.saturating_add(count), ..stream.state }.write(key, keys)?;
+    }
+    if let Some(names) = released {
+        keys.apply(key, &Write::Remove(CellKind::Entry, names))?;
+        return Ok(count);
     }
     let left = stream.length.saturating_sub(count);
     if is_bulk_trim(stream.length, left) {
@@ -173,6 +187,7 @@ pub(super) fn xadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Ar
     let mut at = 2;
     let mut mkstream = true;
     let mut trimming = None;
+    let mut policy = None;
     while at < arguments.len() {
         if arguments.is(at, "NOMKSTREAM") {
             mkstream = false;
@@ -185,6 +200,11 @@ pub(super) fn xadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Ar
             let (strategy, limit, next) = trim_options(arguments, at)?;
             trimming = Some((strategy, limit));
             at = next;
+        } else if policy.is_none()
+            && let Some(given) = Policy::at(arguments, at)
+        {
+            policy = Some(given);
+            at += 1;
         } else {
             break;
         }
@@ -225,36 +245,59 @@ pub(super) fn xadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Ar
     if let Some(trimming) = trimming {
         stream.length += 1;
         stream.state.last = id;
-        trim(keys, key, &stream, trimming, node)?;
+        trim(keys, key, &stream, trimming, policy.unwrap_or_default(), node)?;
     }
     Ok(Reply::bulk(id.text()))
 }
 
 pub(super) fn xtrim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    if !arguments.is(2, "MAXLEN") && !arguments.is(2, "MINID") {
+    let leading = Policy::at(arguments, 2);
+    let at = 2 + usize::from(leading.is_some());
+    if !arguments.is(at, "MAXLEN") && !arguments.is(at, "MINID") {
         return Err(Reply::syntax_error().into());
     }
-    let (strategy, limit, next) = trim_options(arguments, 2)?;
-    if next < arguments.len() {
+    let (strategy, limit, next) = trim_options(arguments, at)?;
+    let trailing = Policy::at(arguments, next).filter(|_| leading.is_none());
+    if next + usize::from(trailing.is_some()) < arguments.len() {
         return Err(Reply::syntax_error().into());
     }
     let stream = stream(keys, arguments.get(1))?;
-    Ok(Reply::Integer(trim(keys, arguments.get(1), &stream, (strategy, limit), node)? as i64))
+    Ok(Reply::Integer(trim(
+        keys,
+        arguments.get(1),
+        &stream,
+        (strategy, limit),
+        leading.or(trailing).unwrap_or_default(),
+        node,
+    )? as i64))
 }
 
 pub(super) fn xdel(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let key = arguments.get(1);
-    let Stream { exists: true, state, .. } = stream(keys, key)? else { return Ok(Reply::Integer(0)) };
-    let cell = |id| EntryId::parse(id, 0).map(|id| CellId { kind: CellKind::Entry, name: id.name().0 });
-    let cells: Option<BTreeSet<CellId>> = arguments.skip(2).map(cell).collect();
-    let found = keys.read(key, &Read::Cells(cells.ok_or_else(invalid_id)?.into_iter().collect()))?;
+    let ids: Option<Vec<EntryId>> = arguments.skip(2).map(|id| EntryId::parse(id, 0)).collect();
+    if ids.is_none() && stream(keys, key)?.exists {
+        return Err(invalid_id().into());
+    }
+    Ok(Reply::count(remove_entries(key, &ids.unwrap_or_default(), keys, node)?))
+}
+
+/// Removes entries by id, and returns how many there were.
+pub(super) fn remove_entries(
+    key: &[u8],
+    ids: &[EntryId],
+    keys: &mut Keys<'_, '_>,
+    node: &Node,
+) -> Result<usize, Refused> {
+    let Stream { exists: true, state, .. } = stream(keys, key)? else { return Ok(0) };
+    let cells: BTreeSet<CellId> = ids.iter().map(|id| CellId { kind: CellKind::Entry, name: id.name().0 }).collect();
+    let found = keys.read(key, &Read::Cells(cells.into_iter().collect()))?;
     let ids: Vec<EntryId> = found.of(CellKind::Entry).filter_map(|(name, _)| EntryId::from_name(name)).collect();
-    let Some(max_deleted) = ids.iter().max().map(|id| state.max_deleted.max(*id)) else { return Ok(Reply::Integer(0)) };
+    let Some(max_deleted) = ids.iter().max().map(|id| state.max_deleted.max(*id)) else { return Ok(0) };
     if keeps_state(node) {
         State { removed: state.removed.saturating_add(ids.len() as u64), max_deleted, ..state }.write(key, keys)?;
     }
     keys.apply(key, &Write::Remove(CellKind::Entry, ids.iter().map(|id| id.name()).collect()))?;
-    Ok(Reply::count(ids.len()))
+    Ok(ids.len())
 }
 
 /// `XSETID key id [ENTRIESADDED n] [MAXDELETEDID id]`

@@ -1,0 +1,88 @@
+//! Keeps other commands behind the clients that are blocked on their keys.
+//!
+//! Redis serves those in the same step as the push. Here they pop for themselves, so that no element goes to a client of a failed node.
+
+use std::time::Duration;
+
+use replica::{Answer, Operation, Read, Request};
+use tokio::time::{Instant, timeout_at};
+
+use crate::command::data::blocking::{ask_probes, rerouted};
+use crate::command::requests::request;
+use crate::command::spec::Command;
+use crate::command::spec::flags::Flags;
+use crate::command::spec::registry::resolve;
+use crate::keyspace::slots::Footprint;
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::options;
+use crate::request::session::Session;
+use crate::resp::{Reply, parse_integer};
+
+/// The longest time for which elements are left to clients that do not take them.
+pub(super) const PATIENCE: Duration = Duration::from_millis(500);
+
+/// Returns a read of each key of a command for which clients are blocked. Pushes, scripts and blocking commands have none.
+pub(crate) fn probes_of_lines(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Vec<Request> {
+    let mut keys = Vec::new();
+    let mut add = |arguments: &Arguments<'_>, exempt: Flags| {
+        let Ok(command) = resolve(arguments) else { return };
+        if matches!(command.group, "list" | "sorted-set" | "generic") && !command.has(exempt) {
+            let named = command.keys_in(arguments).unwrap_or_default().into_iter();
+            keys.extend(named.filter(|key| node.has_line(&session.database.stored(key))).map(<[u8]>::to_vec));
+        }
+    };
+    let arguments = options::inner(arguments).unwrap_or(*arguments);
+    match &session.transaction {
+        _ if !session.is_authenticated => {}
+        Some(queued) if arguments.is(0, "EXEC") => {
+            queued.commands.iter().for_each(|words| add(&Arguments::kept(words), Flags::BLIND_WRITE))
+        }
+        Some(_) => {}
+        None => add(&arguments, Flags::BLIND_WRITE.and(Flags::BLOCKING)),
+    }
+    keys.dedup();
+    keys.iter().map(|key| request(session, node, key, Operation::Read(Read::Summary))).collect()
+}
+
+/// Waits until each key is empty, or the clients that are blocked on it now have left. Returns whether the first is empty.
+pub(crate) async fn wait_for_turn(probes: Vec<Request>, node: &Node) -> bool {
+    let place = node.next_place();
+    let deadline = Instant::now() + PATIENCE;
+    let footprint = Footprint::Keys(probes.iter().map(|probe| probe.key.clone()).collect());
+    let is_owed = |(probe, answer): (&Request, &Answer)| {
+        let Answer::Found(replica::Found { kind: Some(kind), .. }) = answer else { return false };
+        let is_owed_here =
+            node.interests.tables().own.places(&probe.key, *kind).next().is_some_and(|first| first < place);
+        if is_owed_here {
+            node.waiting_clients.wake_keys([probe.key.as_slice()].into_iter(), false);
+        }
+        node.yield_to_peers(&probe.key, *kind, place) > 0 || is_owed_here
+    };
+    loop {
+        let changed = node.interests.changed.notified();
+        let Ok(pass) = node.pass(&footprint, None).await else { return false };
+        let answers = ask_probes(probes.iter().map(|probe| rerouted(probe, node)).collect(), None, node).await;
+        drop(pass);
+        if !probes.iter().zip(&answers).any(is_owed)
+            || Instant::now() >= deadline
+            || timeout_at(deadline, changed).await.is_err()
+        {
+            return matches!(answers.first(), Some(Answer::Found(found)) if found.kind.is_none());
+        }
+    }
+}
+
+/// Returns the reply of a valid pop that has found its key empty. It is not executed, since a new element would be a blocked client's.
+pub(crate) fn reply_to_empty(command: &Command, arguments: &Arguments<'_>) -> Option<Reply> {
+    let has_count = arguments.len() == 3 && parse_integer(arguments.get(2)) > Some(0);
+    let is_end = |at| arguments.is(at, "LEFT") || arguments.is(at, "RIGHT");
+    match command.name {
+        "LPOP" | "RPOP" if arguments.len() == 2 => Some(Reply::Null),
+        "LPOP" | "RPOP" if has_count => Some(Reply::NullArray),
+        "ZPOPMIN" | "ZPOPMAX" if arguments.len() == 2 || has_count => Some(Reply::Array(Vec::new())),
+        "RPOPLPUSH" => Some(Reply::Null),
+        "LMOVE" if is_end(3) && is_end(4) => Some(Reply::Null),
+        _ => None,
+    }
+}

@@ -1,0 +1,220 @@
+//! Without a fault, the commands of concurrent clients at any nodes are explained by some order on one Redis.
+//!
+//! The links between the nodes are delayed, so that a command with two steps leaves room for another.
+
+mod trial;
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use self::trial::{LIBRARY, Script, Slots, Trial, Unit, Words, groups, split};
+use super::{connect, sorted};
+use crate::support::{Client, Process, Redis, Value, chained_nodes, in_memory, request, until_synced};
+
+const DELAY_MS: u64 = 3;
+/// The trials that run at once. Each has its own keys and its own judge.
+const LANES: usize = 6;
+
+/// The commands on keys that no template has, with the reason.
+const NOT_DRAWN: &[(&str, &str)] = &[
+    ("TTL PTTL HTTL HPTTL XINFO", "the reply depends on the time"),
+    ("DUMP RESTORE OBJECT MEMORY JSON.DEBUG JSON.COMPACT JSON.SIBLINGS", "it shows or takes a server's own encoding"),
+    ("WATCH FCALL", "the generator adds it"),
+    ("EVAL EVALSHA EVAL_RO EVALSHA_RO FCALL_RO", "it takes the route of FCALL"),
+    ("SSUBSCRIBE SUNSUBSCRIBE SPUBLISH", "its key is a channel"),
+];
+
+/// Commands without keys concern a node or all partitions, and `DOT.*` has no counterpart in Redis.
+#[test]
+fn every_command_on_keys_has_a_template_or_a_reason() {
+    let groups = groups();
+    let drawn = groups.iter().flat_map(|group| &group.templates).filter_map(|it| it.text.split(' ').next());
+    let known: Vec<&str> = drawn.chain(NOT_DRAWN.iter().flat_map(|(names, _)| names.split(' '))).collect();
+    for row in in_memory(&[]).client().call_frame(&["COMMAND"]).items() {
+        let [name, _, flags, first_key, ..] = row.items() else { panic!("{row}") };
+        let name = name.text().to_uppercase();
+        let has_keys = first_key.text() != "0" || flags.text().contains("movablekeys");
+        assert!(!has_keys || name.starts_with("DOT.") || known.contains(&name.as_str()), "{name} needs a template");
+    }
+}
+
+/// Sorts sets and maps, and cuts errors to their codes.
+fn normalized(reply: &Value) -> Value {
+    match reply {
+        Value::Line('-', text) => Value::Line('-', text.split(' ').next().unwrap().to_owned()),
+        Value::Aggregate('~' | '%', _) => sorted(reply),
+        Value::Aggregate(kind, items) => Value::Aggregate(*kind, items.iter().map(normalized).collect()),
+        other => other.clone(),
+    }
+}
+
+fn send(client: &mut Client, commands: &[Words]) {
+    client.send(&commands.iter().flat_map(|words| request(words)).collect::<Vec<u8>>());
+}
+
+fn call_all(client: &mut Client, commands: &[Words]) -> Vec<Value> {
+    send(client, commands);
+    commands.iter().map(|_| normalized(&client.receive())).collect()
+}
+
+/// Returns the reply to each unit.
+fn play(script: &Script, client: &mut Client) -> Vec<Value> {
+    if script.is_pipelined {
+        send(client, &script.units.iter().flat_map(|unit| unit.commands.clone()).collect::<Vec<_>>());
+    }
+    let mut replies = Vec::new();
+    for unit in &script.units {
+        if !script.is_pipelined {
+            send(client, &unit.commands);
+        }
+        let mut all: Vec<Value> = unit.commands.iter().map(|_| client.receive()).collect();
+        replies.push(normalized(&all.pop().unwrap()));
+    }
+    replies
+}
+
+/// Returns whether the judge gives this reply. Inside a transaction its commands do not block.
+fn agrees(judge: &mut Client, unit: &Unit, ours: &Value) -> bool {
+    let theirs = match &unit.commands[..] {
+        [command] if command[0] != "WATCH" => {
+            call_all(judge, &[split("MULTI"), command.clone(), split("EXEC")])[2].items()[0].clone()
+        }
+        commands => call_all(judge, commands).pop().unwrap(),
+    };
+    if unit.is_unordered { sorted(&theirs) == sorted(ours) } else { theirs == *ours }
+}
+
+/// A trial with the cluster's replies.
+struct History<'t> {
+    trial: &'t Trial,
+    replies: Vec<Vec<Value>>,
+    data: Vec<Value>,
+}
+
+impl History<'_> {
+    /// Returns whether an order that begins with the units of these clients gives the same replies and data.
+    fn is_explained(&self, order: &[usize], judge: &mut [Client]) -> bool {
+        judge.iter_mut().for_each(|client| _ = client.call_frame(&["UNWATCH"]));
+        call_all(&mut judge[0], &[&[split("FLUSHALL")], &self.trial.setup[..]].concat());
+        let mut done = vec![0; self.replies.len()];
+        for &client in order {
+            let unit = &self.trial.clients[client].units[done[client]];
+            if !agrees(&mut judge[client], unit, &self.replies[client][done[client]]) {
+                return false;
+            }
+            done[client] += 1;
+        }
+        let next: Vec<usize> = (0..done.len()).filter(|client| done[*client] < self.replies[*client].len()).collect();
+        if next.is_empty() {
+            return call_all(&mut judge[0], &self.trial.reads) == self.data;
+        }
+        next.into_iter().any(|client| self.is_explained(&[order, &[client]].concat(), judge))
+    }
+
+    fn describe(&self) -> String {
+        let line = |commands: &[Words]| commands.iter().map(|words| words.join(" ")).collect::<Vec<_>>().join("; ");
+        let mut text = format!("after {}\n", line(&self.trial.setup));
+        for (client, (script, replies)) in self.trial.clients.iter().zip(&self.replies).enumerate() {
+            for (unit, reply) in script.units.iter().zip(replies) {
+                let how = if script.is_pipelined { ", pipelined" } else { "" };
+                writeln!(text, "  client {client}{how}: {} => {reply}", line(&unit.commands)).unwrap();
+            }
+        }
+        text + "  leaves " + &self.data.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
+    }
+}
+
+fn run<'t>(trial: &'t Trial, nodes: &[Process], rng: &mut fastrand::Rng) -> History<'t> {
+    let mut clients: Vec<Client> =
+        trial.clients.iter().map(|_| connect(&rng.choice(nodes).unwrap().address, 3)).collect();
+    call_all(&mut clients[0], &trial.setup);
+    let replies = std::thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for (script, client) in trial.clients.iter().zip(&mut clients) {
+            let wait = Duration::from_micros(rng.u64(..3_000 * DELAY_MS));
+            threads.push(scope.spawn(move || {
+                std::thread::sleep(wait);
+                play(script, client)
+            }));
+        }
+        threads.into_iter().map(|thread| thread.join().unwrap()).collect()
+    });
+    History { trial, replies, data: call_all(&mut clients[0], &trial.reads) }
+}
+
+/// Runs trials, each with whether it needs JSON. Returns the histories that no order explains.
+fn unexplained(trials: &[(Trial, bool)], nodes: &[Process]) -> Vec<String> {
+    let data = tempfile::tempdir().unwrap();
+    let (redis, single) = (Redis::start_with_password("redis-server-8", data.path(), None), in_memory(&[]));
+    let mut judges = [&redis.address, &single.address].map(|address| [(); 3].map(|()| connect(address, 3)));
+    judges.iter_mut().for_each(|judge| _ = judge[0].call_frame(&["FUNCTION", "LOAD", LIBRARY]));
+    let mut rng = fastrand::Rng::with_seed(0);
+    let mut found = Vec::new();
+    for (trial, needs_json) in trials {
+        let history = run(trial, nodes, &mut rng);
+        if !history.is_explained(&[], &mut judges[usize::from(*needs_json)]) {
+            found.push(history.describe());
+        }
+    }
+    found
+}
+
+fn check<const N: usize>(names: [&str; N], flags: &[&str], rounds: &[Slots]) {
+    let data = tempfile::tempdir().unwrap();
+    let flags = [&["--durability", "interval", "--timeout-ms", "10000"], flags].concat();
+    let nodes = chained_nodes(data.path(), names, |_| flags.clone());
+    until_synced(&nodes.each_ref());
+    nodes[0].client().call(&["FUNCTION", "LOAD", LIBRARY]);
+    nodes.iter().for_each(|node| _ = node.client().until("FUNCTION LIST", |list| list.contains("trial")));
+    nodes[0].client().run(&format!("DOT.FAULT DELAY {DELAY_MS}"));
+    let (mut seed, mut found) = (N as u64 * 1_000_000, Vec::new());
+    for &slots in rounds {
+        let mut trials = Vec::new();
+        for group in &groups() {
+            for &template in
+                group.templates.iter().filter(|it| slots == Slots::One || it.gathers == (slots == Slots::Gathered))
+            {
+                let repeats = match slots {
+                    Slots::Gathered => 1,
+                    _ if template.text.matches(" K").count() > 1 => seeds::range(8).count(),
+                    _ => seeds::range(1).count(),
+                };
+                for _ in 0..repeats {
+                    seed += 1;
+                    trials.push((Trial::new(seed, group, template, slots), group.fill.starts_with("JSON")));
+                }
+            }
+        }
+        let lanes = if slots == Slots::Gathered { 1 } else { LANES };
+        std::thread::scope(|scope| {
+            let threads: Vec<_> = trials
+                .chunks(trials.len().div_ceil(lanes))
+                .map(|lane| scope.spawn(|| unexplained(lane, &nodes)))
+                .collect();
+            found.extend(threads.into_iter().flat_map(|thread| thread.join().unwrap()));
+        });
+        assert!(
+            slots == Slots::Gathered || nodes[0].client().info("gathered").is_empty(),
+            "a plain command has moved keys"
+        );
+    }
+    assert!(found.is_empty(), "{} histories have no order:\n{}", found.len(), found.join("\n"));
+}
+
+#[test]
+#[ignore = "needs redis-server-8"]
+fn three_nodes_answer_as_one_redis() {
+    check(["a", "b", "c"], &[], &[Slots::One, Slots::Several, Slots::Gathered]);
+}
+
+#[test]
+#[ignore = "needs redis-server-8"]
+fn five_nodes_answer_as_one_redis() {
+    check(["a", "b", "c", "d", "e"], &[], &[Slots::One, Slots::Several]);
+}
+
+#[test]
+#[ignore = "needs redis-server-8"]
+fn four_nodes_with_terms_answer_as_one_redis() {
+    check(["a", "b", "c", "d"], &["--conditional-quorum", "1"], &[Slots::One, Slots::Several]);
+}
