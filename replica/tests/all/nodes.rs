@@ -22,6 +22,7 @@ mod siblings;
 mod single_node_reads;
 mod stand_ins;
 mod support;
+mod terms;
 mod trims;
 mod write_elision;
 mod zones;

@@ -6,7 +6,7 @@
 mod redis_rs;
 use std::process::Command;
 
-use crate::support::{Process, stdout_of, three_nodes};
+use crate::support::{Process, Restartable, stdout_of, three_nodes};
 
 fn run_on_one_and_three_nodes(program: &str, script: &str) {
     let data = tempfile::tempdir().expect("a directory");
@@ -142,4 +142,49 @@ fn redis_py_json_commands_work() {
 #[ignore = "needs node-redis"]
 fn node_redis_json_commands_work() {
     run_on_one_and_three_nodes("node", "node_redis_json.js");
+}
+
+#[test]
+#[ignore = "needs Celery, RQ, BullMQ and redis-py"]
+fn queues_and_a_lock_outlive_a_frozen_node_and_a_rolling_restart() {
+    const PROGRAMS: [(&str, &str, &str); 4] = [
+        ("python3", "jobs_under_faults.py", "celery"),
+        ("python3", "jobs_under_faults.py", "rq"),
+        ("python3", "jobs_under_faults.py", "lock"),
+        ("node", "jobs_under_faults.js", "bullmq"),
+    ];
+    let mut cluster = Restartable::start(&["--conditional-quorum", "1", "--close-on-noquorum", "1"]);
+    assert_eq!(cluster.nodes[0].client().run("DOT.SLOTS GATHER ALL"), "OK");
+    let signals = tempfile::tempdir().expect("a directory");
+    let directory = signals.path().to_str().expect("a name in UTF-8");
+    let port = &port(&cluster.nodes[0]).to_owned();
+    std::thread::scope(|scope| {
+        let programs =
+            PROGRAMS.map(|(program, script, name)| scope.spawn(move || run(program, script, &[port, directory, name])));
+        let wait_for_jobs = || {
+            for (.., name) in PROGRAMS {
+                let done = || std::fs::read_to_string(signals.path().join(name)).unwrap_or_default().lines().count();
+                let before = done();
+                while done() < before + 3 && !programs.iter().any(|program| program.is_finished()) {
+                    std::thread::sleep(std::time::Duration::from_millis(50));
+                }
+            }
+        };
+        for at in 0..3 {
+            wait_for_jobs();
+            cluster.freeze(at, std::time::Duration::from_secs(4));
+        }
+        for at in 0..3 {
+            wait_for_jobs();
+            cluster.restart(at);
+        }
+        wait_for_jobs();
+        std::fs::write(signals.path().join("stop"), "").expect("it writes");
+    });
+}
+
+#[test]
+#[ignore = "needs redis-py"]
+fn redis_py_caches_on_the_client() {
+    run_on_one_and_three_nodes("python3", "redis_py_cache.py");
 }

@@ -131,8 +131,9 @@ fn flushed_clients(dotted: &Process, redis: &Redis, protocol: u8) -> [Client; 2]
     })
 }
 
-fn check_script(script: &str) {
-    let (dotted, _data, redis) = start_both();
+fn check_script(program: &str, script: &str) {
+    let data = tempfile::tempdir().unwrap();
+    let (dotted, redis) = (in_memory(&[]), Redis::start_with_password(program, data.path(), None));
     for protocol in [2, 3] {
         let [mut ours, mut theirs] = flushed_clients(&dotted, &redis, protocol);
         let differences = run_script(script, &mut ours, &mut theirs);
@@ -146,13 +147,19 @@ macro_rules! scripts {
             #[test]
             #[ignore = "needs redis-server"]
             fn $name() {
-                check_script(include_str!(concat!("conformance/", stringify!($name), ".txt")));
+                check_script("redis-server", include_str!(concat!("conformance/", stringify!($name), ".txt")));
             }
         )*
     };
 }
 
 scripts! { scripting functions strings keys hashes sets geo sorted_sets lists streams groups bits transactions connection acl tracking }
+
+#[test]
+#[ignore = "needs redis-server-8"]
+fn commands_of_redis_8() {
+    check_script("redis-server-8", include_str!("conformance/redis_8.txt"));
+}
 
 /// What a subscriber hears until this marker comes by.
 fn messages_until(subscriber: &mut Client, marker: &str) -> Vec<Value> {

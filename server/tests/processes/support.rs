@@ -6,7 +6,7 @@ mod ports;
 mod process;
 mod redis_server;
 
-pub(crate) use self::cluster::{chained_nodes, three_nodes, three_nodes_with, until_synced};
+pub(crate) use self::cluster::{Restartable, chained_nodes, three_nodes, three_nodes_with, until_synced};
 pub(crate) use self::http::{Http, Response};
 pub(crate) use self::ports::three_free_ports;
 pub(crate) use self::process::{Process, dotted, dotted_path, dotted_with, error_of, in_memory, stdout_of};

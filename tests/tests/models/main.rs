@@ -11,6 +11,7 @@ mod moves;
 mod removals;
 mod retired_incarnations;
 mod stand_ins;
+mod terms;
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;

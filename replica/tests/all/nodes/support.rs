@@ -37,6 +37,7 @@ pub(crate) struct Nodes {
     /// New node to replaced node.
     replaces: BTreeMap<NodeId, NodeId>,
     zones: BTreeMap<NodeId, String>,
+    procedures: Arc<dyn Procedures>,
     settings: Settings,
     /// Shared by all nodes.
     pub(crate) read_budget: ReadBudget,
@@ -93,6 +94,7 @@ impl Nodes {
             bootstrapped: (0..3.min(order.len())).collect(),
             replaces: BTreeMap::new(),
             zones: BTreeMap::new(),
+            procedures,
             settings,
             read_budget,
             now_ms: 0,
@@ -214,7 +216,7 @@ impl Nodes {
         incarnation.0 += 1;
         let (actor, node) = (Actor { node: self.nodes[at].id, incarnation: *incarnation }, &mut self.nodes[at]);
         (node.last_written, node.last_flushed) = (BatchSeq(0), BatchSeq(0));
-        node.core = node.disk.open(actor, self.settings, partition());
+        node.core = node.disk.open(actor, self.settings, partition()).with_procedures(Arc::clone(&self.procedures));
         self.up(&self.up.clone());
     }
 

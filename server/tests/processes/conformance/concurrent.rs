@@ -77,7 +77,9 @@ fn play(script: &Script, client: &mut Client) -> Vec<Value> {
 fn agrees(judge: &mut Client, unit: &Unit, ours: &Value) -> bool {
     let theirs = match &unit.commands[..] {
         [command] if command[0] != "WATCH" => {
-            call_all(judge, &[split("MULTI"), command.clone(), split("EXEC")])[2].items()[0].clone()
+            let replies = call_all(judge, &[split("MULTI"), command.clone(), split("EXEC")]);
+            assert!(!replies[2].is_error(), "the judge refuses {command:?}: {}", replies[1]);
+            replies[2].items()[0].clone()
         }
         commands => call_all(judge, commands).pop().unwrap(),
     };

@@ -62,3 +62,53 @@ pub(crate) fn until_synced(nodes: &[&Process]) {
         }
     }
 }
+
+/// Three nodes `a`, `b`, `c` that keep their addresses across restarts.
+pub(crate) struct Restartable {
+    pub(crate) nodes: [Process; 3],
+    flags: &'static [&'static str],
+    data: tempfile::TempDir,
+}
+
+impl Restartable {
+    const NAMES: [&str; 3] = ["a", "b", "c"];
+
+    pub(crate) fn start(flags: &'static [&'static str]) -> Self {
+        let data = tempfile::tempdir().expect("a directory");
+        let first = super::three_free_ports();
+        let addresses = [0, 1, 2].map(|at| format!("127.0.0.1:{}", first + at));
+        let nodes = chained_nodes(data.path(), Self::NAMES, |name| {
+            let at = Self::NAMES.iter().position(|it| *it == name).expect("one of the names");
+            [&["--listen", &addresses[at]], flags].concat()
+        });
+        until_synced(&nodes.each_ref());
+        Self { nodes, flags, data }
+    }
+
+    pub(crate) fn addresses(&self) -> [String; 3] {
+        self.nodes.each_ref().map(|node| node.address.clone())
+    }
+
+    pub(crate) fn freeze(&self, at: usize, time: Duration) {
+        self.nodes[at].signal("STOP");
+        std::thread::sleep(time);
+        self.nodes[at].signal("CONT");
+        self.until_all_are_alive();
+    }
+
+    pub(crate) fn restart(&mut self, at: usize) {
+        self.nodes[at].terminate();
+        assert!(self.nodes[at].wait().success());
+        let own = ["--name", Self::NAMES[at], "--workers", "1", "--listen", &self.nodes[at].address];
+        self.nodes[at] = Process::serve(&self.data.path().join(Self::NAMES[at]), &[&own, self.flags].concat());
+        self.until_all_are_alive();
+    }
+
+    fn until_all_are_alive(&self) {
+        for node in &self.nodes {
+            node.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 3);
+        }
+        // Clients get some work done between two faults.
+        std::thread::sleep(Duration::from_secs(1));
+    }
+}

@@ -3,6 +3,7 @@
 //!
 //! `cargo run --release -p dotted-tests --bin mutants`; with words, those whose names contain one of them.
 
+mod terms;
 mod bundles;
 mod causal_order;
 mod routes;
@@ -394,7 +395,7 @@ const MUTANTS: &[Mutant] = &[
 ];
 
 fn all() -> impl Iterator<Item = &'static Mutant> {
-    [MUTANTS, rules::RULES, causal_order::RULES, bundles::RULES, routes::RULES].into_iter().flatten()
+    [MUTANTS, rules::RULES, causal_order::RULES, bundles::RULES, routes::RULES, terms::RULES].into_iter().flatten()
 }
 
 fn main() -> ExitCode {

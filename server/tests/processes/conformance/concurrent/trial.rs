@@ -25,6 +25,16 @@ pub(super) struct Template {
     pub(super) gathers: bool,
 }
 
+impl Template {
+    fn asks_slots_in_turn(self) -> bool {
+        self.text.contains(" K K") && (self.text.contains("POP") || self.text.starts_with("RENAMENX"))
+    }
+
+    fn passes_a_value(self) -> bool {
+        ["STORE", "BITOP", "PFMERGE", "COPY", "RENAME"].iter().any(|name| self.text.contains(name))
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Group {
     pub(super) fill: &'static str,
@@ -85,7 +95,7 @@ impl Generator<'_> {
     fn fill(&mut self, template: &str, key: Option<&str>) -> Words {
         let mut words = split(template);
         for word in &mut words {
-            self.last_number += u32::from(word == "V" || word == "N");
+            self.last_number += u32::from(word == "V" || word == "N" || word == "E");
             *word = match word.as_str() {
                 "K" => {
                     let index = if self.rng.bool() { 0 } else { self.rng.usize(..self.keys.len()) };
@@ -94,6 +104,7 @@ impl Generator<'_> {
                 "F" => self.rng.char('a'..='c').to_string(),
                 "V" => format!("v{}", self.last_number),
                 "N" => self.last_number.to_string(),
+                "E" => format!("3-{}", self.last_number),
                 "T" => format!("410244480{}000", self.rng.u8(..3)),
                 "I" => format!("{}-1", self.rng.u8(1..3)),
                 _ => continue,
@@ -116,6 +127,16 @@ impl Generator<'_> {
         }
         let other = self.template();
         let mut commands = vec![command, self.fill(other.text, None)];
+        if self.slots == Slots::Several {
+            // A slot's part is in two steps if it needs another slot's reply to its own first step.
+            let shared = self.keys[0].clone();
+            if template.asks_slots_in_turn() {
+                commands[0] = self.fill(template.text, Some(&shared));
+            }
+            if other.asks_slots_in_turn() || (template.passes_a_value() && other.passes_a_value()) {
+                commands[1] = self.fill(other.text, Some(&shared));
+            }
+        }
         self.rng.shuffle(&mut commands);
         let has_script =
             self.slots != Slots::Several && self.rng.bool() && !commands.concat().contains(&"BLOCK".to_owned());
