@@ -316,9 +316,9 @@ impl Partition {
                 let count = open.record.live_cells_by_kind.of(*kind);
                 self.select_at(txn, key, *kind, count, index_range(count, *from, *to), ids)
             }
-            // Avoid scanning past tombstones only to find nothing.
+            // Avoid scanning past tombstones only to find nothing. Notes are not counted.
             Read::After { kind, .. } | Read::Before { kind, .. } | Read::Within { kind, .. }
-                if open.record.live_cells_by_kind.of(*kind) == 0 =>
+                if *kind != CellKind::Note && open.record.live_cells_by_kind.of(*kind) == 0 =>
             {
                 Ok(())
             }

@@ -79,7 +79,7 @@ impl Procedures for Commands {
     }
 
     fn is_harmless_twice(&self, call: &[u8]) -> bool {
-        Call::decode_inner(call).is_some_and(|call| call.is_harmless_twice())
+        Call::decode_inner(call).is_some_and(|inner| inner.is_harmless_twice(call::is_in_term(call)))
     }
 
     /// A removal that executes twice could free a lock that another client took in between.

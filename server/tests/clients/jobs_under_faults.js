@@ -22,7 +22,10 @@ async function main() {
   const expected = new Map();
   for (let n = 0; !fs.existsSync(`${directory}/stop`); n += 1) {
     const child = { name: 'child', queueName: '{children}', data: { n } };
-    await producer.add({ name: 'parent', queueName: '{parents}', data: { n }, children: [child, child] });
+    const add = () => producer.add({ name: 'parent', queueName: '{parents}', data: { n }, children: [child, child] })
+      // ioredis does not send a transaction again.
+      .catch((error) => (error.name === 'AbortError' ? add() : Promise.reject(error)));
+    await add();
     expected.set(n, 2 * n);
     await sleep(300);
   }

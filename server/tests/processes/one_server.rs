@@ -73,7 +73,7 @@ fn blocked_commands_outlive_a_frozen_node() {
 
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn renames_of_a_killed_node_are_completed_once() {
+fn renames_of_a_killed_node_are_completed_once_or_undone() {
     let data = tempfile::tempdir().expect("a directory");
     let [mut a, b, _c] = three_nodes(data.path());
     let mut reader = b.client();
@@ -89,9 +89,17 @@ fn renames_of_a_killed_node_are_completed_once() {
     }
     a.kill();
     reader.run("DOT.FAULT HEAL");
-    for number in 0..clients.len() {
+    reader.until("DOT.LAYOUT SHOW", |shown| shown.contains("alive\n0"));
+    let rewritten = (1..clients.len()).step_by(2);
+    for number in rewritten.clone() {
+        reader.until(&format!("SET to{number} later"), |reply| reply == "OK");
+    }
+    for number in (0..clients.len()).step_by(2) {
         reader.until(&format!("EXISTS from{number} to{number}"), |count| count == "1");
         let both = ["from", "to"].map(|name| reader.run(&format!("LRANGE {name}{number} 0 -1")));
         assert_eq!(both.concat(), "x\ny");
+    }
+    for number in rewritten {
+        assert_eq!(reader.run(&format!("GET to{number}")), "later");
     }
 }

@@ -35,10 +35,14 @@ fn attempt(client: &mut Client, workload: &str, round: usize) -> std::io::Result
 
 /// Lets clients of all nodes compete during the faults.
 fn assert_nothing_is_given_twice(addresses: &[String; 3], faults: impl FnOnce()) {
-    let fill = "for n = 1, 2000 do redis.call(ARGV[1], KEYS[1], unpack(ARGV[2] and {'*', 'n', n} or {n})) end";
+    let fill = "for n = ARGV[1] * 100, ARGV[1] * 100 + 99 do redis.call(ARGV[2], KEYS[1], unpack(ARGV[3] and {'*', 'n', n} or {n})) end";
     let mut client = Client::connect(&addresses[0]).panicking_on_errors();
-    for arguments in [&["c:list", "RPUSH"][..], &["c:blocking", "RPUSH"], &["c:stream", "XADD", "fields"]] {
-        client.call(&[&["DOT.WITH", "TIMEOUT", "30000", "EVAL", fill, "1"], arguments].concat());
+    for hundred in (0..10).map(|hundred| hundred.to_string()) {
+        for (key, arguments) in
+            [("c:list", &["RPUSH"][..]), ("c:blocking", &["RPUSH"]), ("c:stream", &["XADD", "fields"])]
+        {
+            client.call(&[&["DOT.WITH", "TIMEOUT", "15000", "EVAL", fill, "1", key, &hundred], arguments].concat());
+        }
     }
     client.run("XGROUP CREATE c:stream g 0");
     let (is_over, start) = (AtomicBool::new(false), Instant::now());

@@ -64,7 +64,7 @@ struct Call {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct State {
-    nodes: [Node; 4],
+    nodes: [Node; 5],
     calls: Vec<Call>,
     terms: u8,
     crashes: u8,
@@ -91,6 +91,8 @@ struct Terms {
     terms: u8,
     crashes: u8,
     moves: bool,
+    /// Whether there are five owners, of which the last two only vote.
+    has_five: bool,
 }
 
 impl State {
@@ -108,21 +110,23 @@ impl State {
     fn latest_written(&self, at: usize) -> u8 {
         members(self.nodes[at].seen).map(|call| self.calls[call].term).max().unwrap_or(0)
     }
-
-    fn replicas(&self) -> Bits {
-        let leaving = Bits::from(!self.has_moved && !self.has_lost_disk) << LEAVING;
-        let joining = Bits::from(self.nodes[JOINING].knows_move) << JOINING;
-        0b11 | leaving | joining
-    }
 }
 
 impl Terms {
+    fn replicas(&self, state: &State) -> Bits {
+        let leaving = Bits::from(!state.has_moved && !state.has_lost_disk) << LEAVING;
+        let joining = Bits::from(state.nodes[JOINING].knows_move) << JOINING;
+        if self.has_five { 0b1_1111 } else { 0b11 | leaving | joining }
+    }
+
     fn has(&self, guard: Guard) -> bool {
         self.without != Some(guard)
     }
 
     fn is_quorum(&self, state: &State, at: usize, nodes: Bits) -> bool {
-        if !state.nodes[at].knows_move {
+        if self.has_five {
+            nodes == 0b1_1000 | 1 << at
+        } else if !state.nodes[at].knows_move {
             (nodes & 0b0111).count_ones() >= 2
         } else if state.has_moved || !self.has(Guard::QuorumOfBothLayouts) {
             (nodes & 0b1011).count_ones() >= 2
@@ -190,12 +194,12 @@ impl Terms {
 
     fn actions_of(&self, state: &State, at: usize, actions: &mut Vec<Action>) {
         let node = state.nodes[at];
-        let may_coordinate = (at != JOINING || state.has_moved) && state.calls.len() < self.calls;
+        let may_coordinate = (at < JOINING || state.has_moved) && state.calls.len() < self.calls;
         if may_coordinate && state.terms < self.terms {
             let agrees =
-                |other: usize| has(state.replicas(), other) && state.nodes[other].knows_move == node.knows_move;
+                |other: usize| has(self.replicas(state), other) && state.nodes[other].knows_move == node.knows_move;
             let quorums =
-                (0..16).filter(|it| has(*it, at) && members(*it).all(agrees) && self.is_quorum(state, at, *it));
+                (0..32).filter(|it| has(*it, at) && members(*it).all(agrees) && self.is_quorum(state, at, *it));
             actions.extend(quorums.map(|quorum| Action::Begin { at, quorum }));
         }
         let is_current = |term: u8| term >= state.latest_written(at) || !self.has(Guard::LaterWriteEndsTerm);
@@ -211,7 +215,7 @@ impl Terms {
         actions.extend(open.map(|call| Action::Vote { at, call }));
         // After the last call, the properties consider every merge.
         if state.calls.len() < self.calls {
-            actions.extend(members(state.replicas()).map(|from| Action::Merge { from, to: at }));
+            actions.extend(members(self.replicas(state)).map(|from| Action::Merge { from, to: at }));
             actions.extend((state.crashes < self.crashes).then_some(Action::Crash(at)));
         }
         actions.extend((self.moves && !node.knows_move).then_some(Action::LearnOfMove(at)));
@@ -239,12 +243,13 @@ impl Model for Terms {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        for at in members(state.replicas()) {
+        for at in members(self.replicas(state)) {
             self.actions_of(state, at, actions);
         }
         if self.moves && !state.has_moved {
             actions.push(Action::LoseDisk);
-            actions.extend(members(state.replicas()).all(|at| state.nodes[at].knows_move).then_some(Action::EndMove));
+            actions
+                .extend(members(self.replicas(state)).all(|at| state.nodes[at].knows_move).then_some(Action::EndMove));
         }
     }
 
@@ -312,12 +317,14 @@ impl Model for Terms {
     }
 }
 
-const STEADY: Terms = Terms { without: None, calls: 3, terms: 3, crashes: 1, moves: false };
+const STEADY: Terms = Terms { without: None, calls: 3, terms: 3, crashes: 1, moves: false, has_five: false };
+const FIVE: Terms = Terms { crashes: 0, has_five: true, ..STEADY };
 const MOVING: Terms = Terms { calls: 2, moves: true, ..STEADY };
 
 #[test]
 fn terms_hold_under_lost_votes_and_a_crash() {
     assert_holds(STEADY);
+    assert_holds(FIVE);
 }
 
 #[test]
@@ -334,7 +341,7 @@ fn every_guard_is_needed() {
         (STEADY, Guard::LaterTermShows, NOT_DISPLACED),
         (STEADY, Guard::RenewalWrites, NOT_DISPLACED),
         (STEADY, Guard::PromiseOnDisk, NOT_DISPLACED),
-        (STEADY, Guard::LaterWriteEndsTerm, NOT_DISPLACED),
+        (FIVE, Guard::LaterWriteEndsTerm, NOT_DISPLACED),
         (MOVING, Guard::QuorumOfBothLayouts, ORDERED),
         (MOVING, Guard::NumbersOutlastMoves, NOT_DISPLACED),
     ] {

@@ -117,6 +117,7 @@ fn deposed_coordinator_gets_no_votes_even_for_a_call_that_writes_nothing() {
 fn failed_write_displaces_neither_a_grant_nor_a_renewal() {
     for (acknowledged, holder) in [("second", "second"), ("renew", "first")] {
         let mut nodes = granted();
+        assert!(call(&mut nodes, 0, "renew").is_some());
         nodes.up(&[1, 2]);
         assert!(call(&mut nodes, 1, acknowledged).is_some());
         nodes.sleep(10);

@@ -119,6 +119,7 @@ impl Delivery {
             dump: dump.to_vec().into(),
             goes_back,
             until_ms: self.until_ms,
+            is_recovery: self.is_recovery,
         };
         self.call_on(self.parcel.recipient(goes_back), &call, node).then(move |reply, node| match reply {
             Reply::Integer(0) => self.deliver(dump, true, node),
@@ -126,7 +127,7 @@ impl Delivery {
             Reply::Integer(_) => call_at(self.parcel.partition, &RenameCall::Drop(self.parcel.id), self.is_recovery)
                 .map_reply(move |_| Reply::Integer((!goes_back).into())),
             Reply::Error(why) => Reply::error(format!(
-                "{}; the key is kept, and the cluster will complete the command",
+                "{}; the key is kept, and the cluster will complete or undo the command",
                 why.trim_end_matches("; nothing was changed")
             ))
             .into(),

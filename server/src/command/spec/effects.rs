@@ -23,9 +23,10 @@ impl Call {
     }
 
     /// Returns whether the call only reads, or sets TTLs. A first execution that shows late then brings no value back.
-    pub(crate) fn is_harmless_twice(&self) -> bool {
+    /// In a term, a new TTL writes the value again.
+    pub(crate) fn is_harmless_twice(&self, is_in_term: bool) -> bool {
         let is_harmless = |words: &Vec<ByteString>| {
-            is_plain(words, Flags::SETS_TTL)
+            (!is_in_term && is_plain(words, Flags::SETS_TTL))
                 || words
                     .first()
                     .and_then(|name| find(&name.0))
@@ -36,7 +37,9 @@ impl Call {
             Call::Command(words) => is_harmless(words),
             Call::Transaction { watched, commands } => watched.is_empty() && commands.iter().all(is_harmless),
             Call::Requests(_, operations) => operations.iter().all(|it| match it {
-                Operation::Write(Write::Call(call)) => Self::joined(call).is_some_and(|call| call.is_harmless_twice()),
+                Operation::Write(Write::Call(call)) => {
+                    Self::joined(call).is_some_and(|call| call.is_harmless_twice(is_in_term))
+                }
                 other => matches!(other, Operation::Read(_)),
             }),
             _ => false,
@@ -123,8 +126,10 @@ pub(crate) fn are_all_blind(commands: &[Vec<ByteString>]) -> bool {
 /// Returns the id among the words that follow the key of an `XADD`.
 fn entry_id(mut words: &[ByteString]) -> Option<&[u8]> {
     let is = |word: &ByteString, names: &[&str]| names.iter().any(|name| word.0.eq_ignore_ascii_case(name.as_bytes()));
-    while is(words.first()?, &["MAXLEN", "MINID", "LIMIT"]) {
-        words = words.get(2 + usize::from(is(words.get(1)?, &["~", "="]))..)?;
+    while is(words.first()?, &["MAXLEN", "MINID", "LIMIT", "KEEPREF", "DELREF"]) {
+        let operands =
+            if is(&words[0], &["KEEPREF", "DELREF"]) { 0 } else { 1 + usize::from(is(words.get(1)?, &["~", "="])) };
+        words = words.get(1 + operands..)?;
     }
     Some(&words[0].0)
 }

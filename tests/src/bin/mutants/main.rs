@@ -3,11 +3,11 @@
 //!
 //! `cargo run --release -p dotted-tests --bin mutants`; with words, those whose names contain one of them.
 
-mod terms;
 mod bundles;
 mod causal_order;
 mod routes;
 mod rules;
+mod terms;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};

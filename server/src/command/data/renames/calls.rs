@@ -40,6 +40,10 @@ impl ParcelId {
         Self((u128::from(now_ms) << 64 | u128::from(uuid::Uuid::new_v4().as_u64_pair().1)).to_be_bytes())
     }
 
+    fn time_ms(self) -> u64 {
+        (u128::from_be_bytes(self.0) >> 64) as u64
+    }
+
     fn name(self, kind: u8, suffix: &[u8]) -> ByteString {
         [&[kind][..], &self.0, suffix].concat().into()
     }
@@ -80,6 +84,7 @@ pub(super) enum RenameCall {
         dump: ByteString,
         goes_back: bool,
         until_ms: u64,
+        is_recovery: bool,
     },
     Drop(ParcelId),
     /// Returns [`Leftovers`].
@@ -147,7 +152,10 @@ pub(crate) fn execute(call: &[u8], keys: &mut Keys<'_, '_>, node: &Node) -> Done
         RenameCall::Deliver { until_ms, .. } if keys.now_ms() > until_ms => {
             Ok(Reply::error("TRYAGAIN the rename has taken too long"))
         }
-        RenameCall::Deliver { parcel, dump, goes_back, .. } => {
+        RenameCall::Deliver { mut parcel, dump, goes_back, is_recovery, .. } => {
+            // A late delivery must not replace what clients have written since, so the rename is undone instead.
+            parcel.absent_only |=
+                is_recovery && !goes_back && is_written_since(&parcel.to.0, parcel.id.time_ms(), keys)?;
             deliver(&parcel, &decode(&dump.0)?, goes_back, keys, node)
         }
         RenameCall::Drop(id) => {
@@ -185,6 +193,10 @@ fn take(parcel: &Parcel, keys: &mut Keys<'_, '_>, node: &Node) -> Done {
     keys.write_hidden(HIDDEN_KEY, &Write::Put(CellKind::Note, notes))?;
     node.has_renamed.store(true, Relaxed);
     Ok(Reply::bulk(dump))
+}
+
+fn is_written_since(key: &[u8], time_ms: u64, keys: &Keys<'_, '_>) -> Result<bool, Failure> {
+    Ok(keys.read(key, &Read::All)?.cells.iter().any(|(_, cell)| reading::latest(&cell.live).millis() >= time_ms))
 }
 
 fn deliver(parcel: &Parcel, dump: &Dump, goes_back: bool, keys: &mut Keys<'_, '_>, node: &Node) -> Done {

@@ -17,7 +17,15 @@ pub(super) fn merge(dump: &Dump, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<
         Contents::Set(members) => members.iter().try_for_each(|member| put(CellKind::Member, member, &empty)),
         Contents::Hash(fields) => fields.iter().try_for_each(|(name, value)| put(CellKind::Field, name, value)),
         Contents::ExpiringHash(fields) => {
-            fields.iter().try_for_each(|(name, value, _)| put(CellKind::Field, name, value))
+            for (name, value, expiry_ms) in fields {
+                let id = CellId { kind: CellKind::Field, name: name.0.clone() };
+                let is_absent = keys.read(key, &Read::Cells(vec![id.clone()]))?.of(CellKind::Field).next().is_none();
+                put_below(key, &id, value, keys)?;
+                if is_absent && expiry_ms.is_some() {
+                    keys.expire_field(key, &name.0, *expiry_ms)?;
+                }
+            }
+            Ok(())
         }
         Contents::Sorted(members) => {
             members.iter().try_for_each(|(name, score)| put(CellKind::Score, name, &score_text(*score)))
