@@ -3,7 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use replica::{Cluster, ClusterAction, Gossip, HEARTBEAT_MS, Incarnation, Member, Members, NodeId, PartitionSet};
+use replica::{
+    Action, Actor, Cluster, ClusterAction, Event, Gossip, HEARTBEAT_MS, Incarnation, Member, Members, Message, NodeId,
+    Now, Operation, PartitionId, PartitionSet, Request, RequestId, Settings, Write,
+};
+
+use crate::disk::Disk;
 
 const NODES: usize = 5;
 const LOSS_PERCENT: u64 = 10;
@@ -26,6 +31,8 @@ struct Network {
     next_seq: u64,
     /// Each node is paused until this time; its inputs wait meanwhile.
     stopped_until_ms: [u64; NODES],
+    /// The senders and receivers whose messages are lost.
+    broken_links: Vec<(usize, usize)>,
 }
 
 impl Network {
@@ -38,7 +45,8 @@ impl Network {
         let cluster = |n| Cluster::new(id(n), member(n), Some(members.clone()), 3);
         let clusters = (0..NODES).map(cluster).collect();
         let (events, rng) = (BTreeMap::new(), fastrand::Rng::with_seed(seed));
-        let mut network = Self { clusters, events, rng, next_seq: 0, stopped_until_ms: [0; NODES] };
+        let mut network =
+            Self { clusters, events, rng, next_seq: 0, stopped_until_ms: [0; NODES], broken_links: Vec::new() };
         for n in 0..NODES {
             let at_ms = network.rng.u64(0..HEARTBEAT_MS);
             network.schedule(at_ms, n, Input::Tick);
@@ -59,6 +67,7 @@ impl Network {
             if let ClusterAction::Send(to, gossip) = action
                 && self.rng.u64(0..100) >= LOSS_PERCENT
                 && let Some(to) = (0..NODES).find(|n| id(*n) == to)
+                && !self.broken_links.contains(&(from, to))
             {
                 let at_ms = now_ms + self.rng.u64(1..30);
                 self.schedule(at_ms, to, Input::Arrives(id(from), gossip));
@@ -142,4 +151,31 @@ fn silent_node_failure_is_detected_by_all_within_three_seconds_in_99_percent_of_
     let at = |percent: usize| took_ms[took_ms.len() * percent / 100];
     println!("noticed by all after {} ms in half of the cases, {} ms in 99 of 100", at(50), at(99));
     assert!(at(99) <= 3_000, "{took_ms:?}");
+}
+
+#[test]
+fn write_takes_a_detour_to_a_coordinator_that_only_its_own_node_has_lost() {
+    for links in [vec![(0, 1)], vec![(0, 1), (1, 0)]] {
+        let mut network = Network::new(1);
+        while network.step(10_000).is_some() {}
+        network.broken_links = links;
+        while network.step(20_000).is_some() {}
+        assert!(!network.sees_alive(1, 0));
+        let view = network.clusters[1].view().clone();
+        let partition =
+            PartitionId::all().find(|it| view.replicas(*it).serving[..2] == [id(0), id(1)]).expect("one of many");
+        let (mut disk, mut actions) = (Disk::default(), Vec::new());
+        let mut core = disk.open(Actor { node: id(1), incarnation: Incarnation(1) }, Settings::default(), partition);
+        let mut turn = core.turn(Now { mono_ms: 20_000, wall_ms: 1_767_225_600_000 }, &disk.store, &mut actions);
+        turn.handle(Event::View(view));
+        turn.handle(Event::Client(
+            RequestId(1),
+            Request::new(partition, "k", Operation::Write(Write::Set(Vec::new()))),
+        ));
+        drop(turn);
+        assert!(
+            actions.iter().any(|it| matches!(it, Action::Send(to, Message::Detour(..)) if *to != id(0))),
+            "{actions:?}"
+        );
+    }
 }

@@ -42,7 +42,6 @@ def finish(count, failed_pops=(), restore=lambda: None):
         restore()
         time.sleep(0.5)
     print(f"{FRAMEWORK}: {count - len(missing)} of {count} jobs have run", flush=True)
-    open("/tmp/m/jobs","a").write(f"{FRAMEWORK} {count} {missing} {failed_pops}\n")
     os._exit(0)
 
 

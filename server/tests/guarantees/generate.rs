@@ -19,7 +19,7 @@ const FAMILIES: [Family; 10] = [
          GETDEL @; GETEX @ PX $t; GETEX @ PERSIST; MSET @ $v % $v; MSETNX @ $v % $v; APPEND @ x; APPEND @ y; SETRANGE @ 1 z; \
          SETBIT @ $n 1; BITFIELD @ SET u8 0 7$n; BITOP OR @ @ %; DOT.SET @ - $v; DOT.SET @ - $v PX $t; DOT.DEL @ <context>; \
          DOT.RESOLVE @ LWW; DOT.RESOLVE @ BITOR; DOT.IMPORT @ string \"\" one two; RESTORE @ $t <dump> REPLACE; INCR @; \
-         SET @ $v IFEQ $v; DELIFEQ @ $v; MSETEX 2 @ $v % $v PX $t",
+         SET @ $v IFEQ $v; DELIFEQ @ $v; DELEX @ IFEQ $v; MSETEX 2 @ $v % $v PX $t",
         "GET @; DOT.GET @; MGET @ %",
     ),
     Family(
@@ -55,6 +55,7 @@ const FAMILIES: [Family; 10] = [
     Family(
         "x",
         "XADD @ $i f $m; XADD @ $i f $m; XADD @ $i f $m; XADD @ $i f $m; XDEL @ $i; XTRIM @ MAXLEN 1; XSETID @ $i; \
+         XDELEX @ IDS 1 $i; XACKDEL @ g IDS 1 $i; \
          XGROUP CREATE @ g 0 MKSTREAM; \
          XGROUP CREATE @ g $ MKSTREAM; XGROUP SETID @ g 0; XGROUP DESTROY @ g; XGROUP CREATECONSUMER @ g c; \
          XGROUP DELCONSUMER @ g c; XREADGROUP GROUP g c COUNT 1 STREAMS @ >; XREADGROUP GROUP g c COUNT 1 STREAMS @ >; \

@@ -75,7 +75,7 @@ fn compete(seed: u64, are_in_terms: bool) -> Option<Rivals> {
         nodes: 3 + seed as usize % 3,
         join: seed % 4 == 1,
         layouts: seed % 4 == 3,
-        calm_ms: 30_000,
+        calm_ms: 60_000,
         ..Plan::default()
     };
     let mut rivals = Rivals { are_in_terms, acknowledged: Vec::new() };

@@ -257,8 +257,9 @@ impl Side<'_> {
             ["GET", key] => or_nil(self.string(key)?),
             ["SET", key, _, "NX"] if self.exists(key) => one("nil"),
             ["SET", key, _, "IFEQ", old] if self.string(key)?.as_deref() != Some(old) => one("nil"),
-            ["DELIFEQ", key, old] if self.string(key)?.as_deref() != Some(old) => one(0),
-            ["DELIFEQ", key, _] => (self.delete(key), one(1)).1,
+            ["DELEX", key, ..] if self.string(key) == Err("WRONGTYPE") => Err("ERR"),
+            ["DELIFEQ", key, old] | ["DELEX", key, "IFEQ", old] if self.string(key)?.as_deref() != Some(old) => one(0),
+            ["DELIFEQ", key, _] | ["DELEX", key, "IFEQ", _] => (self.delete(key), one(1)).1,
             ["MSETEX", "2", x, of_x, y, of_y, "PX", time] => {
                 let ttl = Some(self.after(time, 1));
                 self.set(x, of_x, ttl).and(self.set(y, of_y, ttl)).and(one(1))
@@ -616,6 +617,13 @@ impl Side<'_> {
                     return Err("ERR");
                 }
                 (self.put(key, Type::Stream, &entry(id), value), one(id)).1
+            }
+            ["XDELEX", .., id] if !ids.contains(&entry(id)) => one(-1),
+            ["XDELEX", .., id] => self.stream(&["XDEL", key, id]),
+            ["XACKDEL", .., id] if group.is_none() || !pending.contains(&entry(id)) => one(-1),
+            ["XACKDEL", .., id] => {
+                self.stream(&["XACK", key, "g", id])?;
+                self.stream(&["XDEL", key, id]).and(one(1))
             }
             ["XDEL", _, id] if !ids.contains(&entry(id)) => one(0),
             ["XDEL", _, id] => {
