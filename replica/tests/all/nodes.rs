@@ -5,6 +5,7 @@ mod causal_order;
 mod clock_skew;
 mod expiry;
 mod forwarding;
+mod handover;
 mod hedged_reads;
 mod large_keys;
 mod map_reduce;

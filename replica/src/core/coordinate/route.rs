@@ -133,7 +133,8 @@ impl Core {
         });
         let next_hop = || self.view.as_ref()?.first_hop(route).filter(|to| ![from, self.me.node].contains(to));
         let relays = is_keyed && !coordinates && self.timeout_ms(&request) > 0;
-        if let Some(to) = self.substitute_coordinator(&request).or_else(|| relays.then(next_hop)?) {
+        let skipped = self.skipped_owner(route, from).filter(|_| is_keyed && self.timeout_ms(&request) > 0);
+        if let Some(to) = skipped.or_else(|| self.substitute_coordinator(&request)).or_else(|| relays.then(next_hop)?) {
             // The shrinking timeout ends a loop between two nodes that rank the owners differently.
             let timeout_ms = u32::try_from(self.timeout_ms(&request) * 3 / 4).ok();
             self.forward(step, origin, to, Request { timeout_ms, ..request });
@@ -143,6 +144,15 @@ impl Core {
         } else {
             step.out.push(origin.fail(Failure::NotAnOwner));
         }
+    }
+
+    /// Returns a reachable owner that ranks between the sender and this node, where the sender is the coordinator. One that has just
+    /// started meets the owners one by one, and would otherwise have two deputies.
+    fn skipped_owner(&self, route: Route, from: NodeId) -> Option<NodeId> {
+        let view = self.view.as_ref()?;
+        let mut reachable = view.replicas_on(route).serving.iter().copied().filter(|node| view.alive.contains(node));
+        reachable.next().filter(|first| *first == from)?;
+        reachable.next().filter(|_| reachable.any(|node| node == self.me.node))
     }
 
     /// In a cluster of one zone, the two localities are the same.
