@@ -210,7 +210,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "the keys of a command are separate requests",
         file: "server/src/command/one_state.rs",
-        guard: "requests.len() > 1",
+        guard: "requests.len() > 1 || at_coordinators",
         replacement: "false",
         args: GUARANTEES,
     },

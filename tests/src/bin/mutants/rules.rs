@@ -36,7 +36,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "an expiry is not remembered",
         file: "replica/src/partition/ttl.rs",
-        guard: "if sweep != Some(Sweep::AllOwnersSeen) && !self.is_alone() {",
+        guard: "if sweep != Some(Sweep::AllOwnersSeen) && !self.is_alone() && pending.env.term.is_none() {",
         replacement: "if false {",
         args: GUARANTEES,
     },
@@ -71,8 +71,8 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "the later ZADD GT shows",
         file: "crdt/src/cell/rules/reading.rs",
-        guard: "(is_beaten(it), Reverse((it.at, it.dot)))",
-        replacement: "(is_beaten(it) && false, Reverse((it.at, it.dot)))",
+        guard: "is_beaten(it), Reverse((it.at, it.dot)))",
+        replacement: "is_beaten(it) && false, Reverse((it.at, it.dot)))",
         args: GUARANTEES,
     },
     Mutant {
