@@ -101,8 +101,10 @@ impl Capabilities {
     pub const TERMS: Self = Self(34_359_738_368);
     /// Its application stores and renames across slots atomically, and shares its subscribers and blocked clients.
     pub const ONE_SERVER: Self = Self(68_719_476_736);
+    /// Moves keys between slots while it serves them, and with a majority of the nodes.
+    pub const LIVE_MOVES: Self = Self(137_438_953_472);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::ONE_SERVER.with_earlier();
+    pub const OURS: Self = Self::LIVE_MOVES.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 

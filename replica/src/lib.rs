@@ -153,8 +153,8 @@ pub use pack::bundle::Items;
 pub use partition::procedure::{Mapped, NoProcedures, Procedures};
 #[doc(hidden)]
 pub use partition::{
-    Applied, Evictable, Evicted, EvictionCandidate, FeedChange, FeedGap, FeedPage, FeedPosition, Keys, Locate,
-    MergeNote, Noted, Replay, Start, VisitCell, VisitValues, WriteNote, introduce_anew,
+    Applied, Cargo, CargoCell, Evictable, Evicted, EvictionCandidate, FeedChange, FeedGap, FeedPage, FeedPosition,
+    Keys, Locate, MergeNote, Noted, Replay, Start, VisitCell, VisitValues, WriteNote, introduce_anew,
 };
 #[doc(hidden)]
 pub use placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Move, Owners, Plan, Role, plan};

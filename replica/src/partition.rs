@@ -12,6 +12,7 @@
 //! Data Stores* (2015) and *DottedDB* (2017), extended with deltas, removals that mint a dot, and streams.
 
 mod actor_table_recovery;
+mod cargo;
 mod cells;
 mod clear;
 mod cursor;
@@ -65,6 +66,7 @@ mod write;
 mod write_elision;
 
 pub use actor_table_recovery::introduce_anew;
+pub use cargo::{Cargo, CargoCell};
 pub use eviction::{Evictable, Evicted, EvictionCandidate};
 pub(crate) use execute::{SpanOutcome, WriteOp};
 pub(crate) use inspect::KeyView;

@@ -168,6 +168,20 @@ impl<'a> Changes<'a> {
         self.iter().filter_map(|change| record::client_key(change.key))
     }
 
+    /// Iterates over the user keys whose records are stored, with their partitions.
+    pub fn stored_keys(self) -> impl Iterator<Item = (PartitionId, &'a [u8])> {
+        let puts = self.iter().filter(|change| change.value.is_some());
+        puts.filter_map(|change| {
+            record::client_key(change.key).and_then(|key| Some((record::partition_of_record(change.key)?, key)))
+        })
+    }
+
+    /// Returns the size of the records.
+    #[must_use]
+    pub fn size_bytes(self) -> usize {
+        self.0.len()
+    }
+
     /// Iterates over the user keys whose records are written, if any change is a write rather than upkeep.
     pub fn written_keys(self) -> impl Iterator<Item = &'a [u8]> {
         let has_events = self.iter().any(|change| change.events.first() == Some(&DOT));

@@ -56,6 +56,8 @@ mod transactions;
 pub use dispatch::{ends_with_client, find, is_held_up, is_in_turn};
 #[doc(hidden)]
 pub use dot::devices::device_session;
+#[doc(hidden)]
+pub use slot_moves::transfer::{Mover, Transport};
 pub use spec::{Command, KeySpec};
 
 #[doc(hidden)]

@@ -34,6 +34,12 @@ impl RecordCursor {
         Self { prefix, page: Vec::new().into_iter(), next_page_from: Some(Vec::new()), page_bytes: FIRST_PAGE_BYTES }
     }
 
+    /// Starts after the record with this path, if one is given.
+    pub(super) fn after(prefix: Vec<u8>, path: Option<Vec<u8>>) -> Self {
+        let from = path.map_or_else(Vec::new, |path| [&path[..], &[0]].concat());
+        Self { next_page_from: Some(from), ..Self::new(prefix) }
+    }
+
     pub(super) fn next(&mut self, txn: &Txn<'_>) -> Result<Option<Record>, StoreError> {
         if self.page.len() == 0
             && let Some(from) = self.next_page_from.take()

@@ -2,6 +2,7 @@
 
 mod bulk;
 pub(super) mod feed;
+mod moving;
 mod plain;
 
 use std::borrow::Cow;

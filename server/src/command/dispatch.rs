@@ -60,10 +60,15 @@ pub(crate) async fn begin_outside_moves(
     session: &mut Session,
     node: &Arc<Node>,
 ) -> (Step, Option<Pass>) {
-    let footprint = holding::footprint(arguments, session, node);
-    match node.pass(&footprint, holding::timeout_ms(arguments, session)).await {
-        Ok(pass) => (begin(arguments, session, node), Some(pass)),
-        Err(refused) => (refused.into(), None),
+    loop {
+        // The footprint depends on the rules.
+        let version = node.slots.version();
+        let footprint = holding::footprint(arguments, session, node);
+        match node.pass(&footprint, holding::timeout_ms(arguments, session)).await {
+            Ok(_) if version != node.slots.version() => {}
+            Ok(pass) => return (begin(arguments, session, node), Some(pass)),
+            Err(refused) => return (refused.into(), None),
+        }
     }
 }
 

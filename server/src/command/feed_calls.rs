@@ -11,6 +11,7 @@ use crate::command::data::renames;
 use crate::keyspace::feeds::short_cursor::StoredBase;
 use crate::keyspace::slots::protocol::encode;
 use crate::node::Node;
+use crate::node::slot_moves;
 use crate::request::call::{self, Call};
 use crate::request::error::{Done, refusal};
 use crate::resp::Reply;
@@ -113,7 +114,7 @@ pub(super) fn execute(call: &[u8], keys: &mut Keys<'_, '_>, node: &Node) -> Done
             let feeds = node.feeds.known.borrow().clone();
             encode(&keys.remove_ended_feed(&|prefix| {
                 feeds.get(prefix).is_some()
-                    || prefix == renames::HIDDEN_KEY
+                    || [renames::HIDDEN_KEY, slot_moves::HIDDEN_KEY].contains(&prefix)
                     || (prefix == BASE && !feeds.all.is_empty())
             })?)
         }

@@ -16,6 +16,7 @@ use crate::acl::{Access, User};
 use crate::clients::feed_watches::{Heard, Stamp};
 use crate::command::feed_calls::{self, FeedCall, repairing};
 use crate::command::feed_reader::bases::Base;
+use crate::command::slot_moves::fetch::fetch;
 use crate::keyspace::feeds::cursor::{Cursor, Header};
 use crate::keyspace::feeds::short_cursor::ShortCursor;
 use crate::keyspace::feeds::{Feed, Feeds};
@@ -172,7 +173,11 @@ impl FeedReader {
 
     /// Returns the partitions that have its keys, or had them before they changed their slot.
     pub(crate) fn partitions(&self) -> BTreeSet<PartitionId> {
-        let mut partitions = self.node.slots.known().rules().partitions_of_prefix(self.database, &self.prefix);
+        let known = self.node.slots.known();
+        let mut partitions = known.rules().partitions_of_prefix(self.database, &self.prefix);
+        partitions.extend(
+            known.former_rules().iter().flat_map(|former| former.partitions_of_prefix(self.database, &self.prefix)),
+        );
         partitions.extend(self.cursor.positions.keys());
         partitions
     }
@@ -216,7 +221,7 @@ impl FeedReader {
     ) -> Result<Vec<Change>, Reply> {
         self.has_failed = true;
         self.check_feed()?;
-        let _pass = self.node.pass(&Footprint::AnyKey, None).await?;
+        let _pass = self.node.pass(&Footprint::AnyKey(Vec::new()), None).await?;
         self.add_pending();
         let give_up_at = Instant::now() + Duration::from_millis(self.node.config.timeout_ms.get());
         let (mut batch, mut failed, mut width) = (Batch { count, ..Batch::default() }, Vec::new(), FIRST_WAVE);
@@ -272,10 +277,15 @@ impl FeedReader {
             _ => reset("the cursor has missed a flush, or a deletion that is past the feed's retention or was trimmed to make room"),
         })?;
         // A key that has changed its slot leaves entries behind, and only its own partition knows whether it exists.
-        for change in &mut page.changes {
-            let home = node.slots.partition_of_stored(&change.key.0);
-            if home != partition {
-                let request = Request::new(home, change.key.0.clone(), Operation::Read(Read::Summary));
+        for change in page.changes.iter_mut().filter(|change| change.kind.is_none()) {
+            let name = &change.key.0;
+            let home = node.slots.partition_of_stored(name);
+            let former_homes = node.slots.known().former_homes(name);
+            if former_homes.iter().any(|former| *former != partition) {
+                fetch(std::slice::from_ref(name), node).await.map_err(|why| Reply::error(format!("TRYAGAIN {why}")))?;
+            }
+            if home != partition || !former_homes.is_empty() {
+                let request = Request::new(home, name.clone(), Operation::Read(Read::Summary));
                 match node.ask(Request { quorum: repairing(None), ..request }).await {
                     Answer::Found(found) => change.kind = found.kind,
                     other => return Err(refusal(&other, node)),

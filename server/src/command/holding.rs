@@ -1,7 +1,8 @@
-//! Finds the keys of a command that has not started, so that it can wait while they move between slots.
+//! Finds the keys of a command that has not started, so that they can be fetched while they move between slots.
 
-use replica::Namespace;
+use replica::{ByteString, Namespace};
 
+use crate::command::reach::keys_of;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{find, resolve};
 use crate::command::spec::{Command, KeySpec};
@@ -11,45 +12,54 @@ use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::options::{inner, with_options};
 use crate::request::session::Session;
-use crate::resp::Reply;
+use crate::resp::{Reply, Scan, Scanner};
 
 /// Returns the keys that a command may use at once. One that is queued uses none.
 pub(crate) fn footprint(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Footprint {
     let arguments = inner(arguments).unwrap_or(*arguments);
-    let mut footprint = Footprint::Keys(Vec::new());
-    match &session.transaction {
-        Some(transaction) if arguments.is(0, "EXEC") => {
-            footprint = Footprint::Keys(session.watched.keys());
-            let mut database = session.database;
-            for queued in transaction.commands.iter().map(|words| Arguments::kept(words)) {
-                let Ok(command) = resolve(&queued) else { continue };
-                database = selected_database(command, &queued, node).unwrap_or(database);
-                add(&mut footprint, command, &queued, database, node);
+    match (&session.transaction, resolve(&arguments)) {
+        (Some(transaction), _) if arguments.is(0, "EXEC") => footprint_of_exec(&transaction.commands, session, node),
+        (None, Ok(command)) => match command.name {
+            "DBSIZE" | "RANDOMKEY" | "FLUSHDB" | "FLUSHALL" => Footprint::AnyKey(Vec::new()),
+            "SCAN" | "KEYS" | "DOT.CONFLICTS" if node.slots.known().scan_order().is_some() => {
+                Footprint::AnyKey(Vec::new())
             }
-        }
-        Some(_) => {}
-        None => {
-            resolve(&arguments).into_iter().for_each(|it| add(&mut footprint, it, &arguments, session.database, node))
-        }
+            "DOT.KEYS" | "DOT.CONFLICTS" => Footprint::AllAtHome,
+            _ => keys_of(command, &arguments, session.database, node),
+        },
+        _ => Footprint::Keys(Vec::new()),
     }
-    footprint
 }
 
-fn add(footprint: &mut Footprint, command: &Command, arguments: &Arguments<'_>, database: Namespace, node: &Node) {
-    // Elsewhere, a script that meets a closed key is rolled back and sent again.
-    let is_script = command.keys == KeySpec::Scripted && (node.is_standalone() || node.slots.are_one_in(database));
-    let has_other_keys = matches!(command.name, "SORT" | "SORT_RO" | "MOVE" | "COPY" | "DOT.KEYS" | "DOT.CONFLICTS");
-    match footprint {
-        _ if command.name == "DBSIZE" => *footprint = Footprint::Count,
-        Footprint::Keys(_) if is_script || has_other_keys || command.has(Flags::ALL_KEYS) => {
-            *footprint = Footprint::AnyKey
+fn footprint_of_exec(commands: &[Vec<ByteString>], session: &Session, node: &Node) -> Footprint {
+    let mut names = session.watched.keys();
+    let mut has_others = false;
+    let mut database = session.database;
+    for queued in commands.iter().map(|words| Arguments::kept(words)) {
+        let Ok(command) = resolve(&queued) else { continue };
+        database = selected_database(command, &queued, node).unwrap_or(database);
+        let footprint = keys_of(command, &queued, database, node);
+        names.extend_from_slice(footprint.names());
+        match footprint {
+            Footprint::Keys(_) => {}
+            Footprint::AnyKey(_) => has_others = true,
+            Footprint::AllAtHome => return footprint,
         }
-        Footprint::Keys(names) if command.group != "pubsub" => {
-            let keys = command.keys_in(arguments).unwrap_or_default();
-            names.extend(keys.into_iter().map(|key| database.stored(key).into_owned()));
-        }
-        _ => {}
     }
+    if has_others { Footprint::AnyKey(names) } else { Footprint::Keys(names) }
+}
+
+/// Returns the keys of the next few commands of a pipeline, so that they are fetched together.
+pub(crate) fn keys_ahead(mut input: &[u8], session: &Session, node: &Node) -> Vec<Vec<u8>> {
+    const COMMANDS: usize = 15;
+    let mut scanner = Scanner::default();
+    let mut names = Vec::new();
+    for _ in 0..COMMANDS {
+        let Ok(Scan::Command { len }) = scanner.scan(input) else { break };
+        names.extend_from_slice(footprint(&Arguments::new(&scanner, input), session, node).names());
+        input = &input[len..];
+    }
+    names
 }
 
 /// Returns the timeout that the client has chosen for a command.

@@ -75,9 +75,9 @@ pub(crate) fn map(
     node: &Arc<Node>,
 ) -> Result<Mapped, Failure> {
     let (Job { pattern, what }, wanted) = Job::decode(job)?;
-    let is_at_home = node.slots.is_at_home(key, keys.partition());
+    let is_leftover = node.slots.is_leftover(key, keys.partition());
     let (database, key) = Namespace::split(key);
-    if !is_at_home || database != wanted || pattern.is_some_and(|pattern| !glob::matches(&pattern.0, key)) {
+    if is_leftover || database != wanted || pattern.is_some_and(|pattern| !glob::matches(&pattern.0, key)) {
         return Ok(Mapped::new());
     }
     match what {

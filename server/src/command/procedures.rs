@@ -18,6 +18,7 @@ use crate::clients::notifications::Notifications;
 use crate::command::data::{key_pages, renames, sorted, stores, streams};
 use crate::command::execute::execute_command;
 use crate::command::map_reduce::{self, Job};
+use crate::command::slot_moves;
 use crate::command::{events, eviction, feed_calls, one_state, slot_calls};
 use crate::keyspace::dump::Dump;
 use crate::keyspace::slots::Footprint;
@@ -209,6 +210,7 @@ fn execute(
         Call::HasUnread(key, group) => {
             Ok(Reply::Integer(streams::groups::has_unread(&key.0, &group.0, keys, node)?.into()))
         }
+        Call::Transfer(call) => within(None, keys, |keys| slot_moves::calls::execute(&call.0, keys, node)),
         Call::Requests(..) => Err(Failure::NotUnderstood),
     }
 }
@@ -359,9 +361,9 @@ impl Node {
             }
             let Some((id, answer)) = in_flight.next().await else { break };
             // Keys that have changed their partition may have been missed, or visited twice.
-            let is_held = self.slots.known().holds(&Footprint::AnyKey);
+            let is_held = self.slots.known().holds(&Footprint::AllAtHome);
             if is_held || self.slots.version() != version {
-                self.pass(&Footprint::AnyKey, None).await.map_err(|_| Failure::NotAnOwner)?;
+                self.pass(&Footprint::AllAtHome, None).await.map_err(|_| Failure::NotAnOwner)?;
                 in_flight.clear();
                 (sweep, version) = start();
                 continue;

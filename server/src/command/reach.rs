@@ -1,9 +1,11 @@
 //! Checks that a call can reach the keys that its commands use.
 
-use replica::{Keys, Namespace};
+use replica::{Failure, Keys, Namespace};
 
 use crate::command::spec::Command;
+use crate::command::spec::KeySpec;
 use crate::command::spec::flags::Flags;
+use crate::keyspace::slots::Footprint;
 use crate::keyspace::slots::rules::KeySet;
 use crate::node::Node;
 use crate::node::cross_slot::Need;
@@ -14,14 +16,55 @@ use crate::request::slot_call::{cross_slot_error, needing};
 /// Checks on the coordinator that a call can use a key.
 #[inline]
 pub(super) fn reach_key(database: Namespace, key: &[u8], keys: &Keys<'_, '_>, node: &Node) -> Result<(), Refused> {
-    if node.slots.is_closed((database, key)) {
-        return Err(Refused::Abort(needing(&Need::new())));
-    }
     if keys.has_all_partitions() || node.slots.partition_in(database, key) == keys.partition() {
         return Ok(());
     }
     // If the key is in the common slot, the call must go there.
     Err(unmet(&[node.slots.set_for(database, key).unwrap_or_else(|| node.slots.prefix_for(key))].into(), keys, node))
+}
+
+/// Rolls a script back if its next command may use keys that are in transit. They are fetched, and its sender tries again.
+#[cold]
+pub(super) fn check_arrived(footprint: &Footprint, node: &Node) -> Result<(), Failure> {
+    // When a node returns with more keys, senders are not prepared for that, and its writes are concurrent anyway.
+    if !node.slots.is_in_transit() || node.slots.known().state.search.is_some() {
+        return Ok(());
+    }
+    let missing: Vec<Vec<u8>> = footprint.names().iter().filter(|name| node.may_be_in_transit(name)).cloned().collect();
+    if missing.is_empty() && !matches!(footprint, Footprint::AllAtHome) {
+        return Ok(());
+    }
+    node.slot_moves.arrivals.want(missing);
+    Err(needing(&Need::new()))
+}
+
+/// Returns the keys that a command uses, as far as it matters during a move.
+pub(super) fn keys_of(command: &Command, arguments: &Arguments<'_>, database: Namespace, node: &Node) -> Footprint {
+    let is_sort = matches!(command.name, "SORT" | "SORT_RO");
+    if command.has(Flags::ALL_KEYS)
+        || (is_sort && arguments.skip(2).any(|pattern| may_match_moving_keys(pattern, database, node)))
+    {
+        return Footprint::AllAtHome;
+    }
+    let keys =
+        if command.group == "pubsub" { Default::default() } else { command.keys_in(arguments).unwrap_or_default() };
+    let mut names: Vec<Vec<u8>> = keys.iter().map(|key| database.stored(key).into_owned()).collect();
+    if matches!(command.name, "MOVE" | "COPY")
+        && let Some(key) = keys.last()
+    {
+        let others = (2..arguments.len()).filter_map(|at| arguments.database(at, node).ok());
+        names.extend(others.map(|other| other.stored(key).into_owned()));
+    }
+    if is_sort || command.keys == KeySpec::Scripted { Footprint::AnyKey(names) } else { Footprint::Keys(names) }
+}
+
+/// Returns whether an argument of `SORT` may be a pattern of keys that are in transit. Any element can bring a tag into a name.
+fn may_match_moving_keys(pattern: &[u8], database: Namespace, node: &Node) -> bool {
+    let Some(star) = memchr::memchr(b'*', pattern) else { return false };
+    let known = node.slots.known();
+    let homes = known.rules().partitions_of_prefix(database, &pattern[..star]);
+    homes.len() > 1
+        || known.former_rules().iter().any(|former| former.partitions_of_prefix(database, &pattern[..star]) != homes)
 }
 
 /// Refuses a command that needs keys of other slots. If they can be gathered, its whole call is rolled back for that.

@@ -194,14 +194,18 @@ pub(super) fn call_resolved(command: &Command, arguments: &Arguments<'_>, sessio
     let permitted = arguments.on_behalf_of(session.restricted_user().filter(|_| is_script));
     let work = |keys: &mut Keys<'_, '_>| execute_resolved(command, &permitted, keys, node);
     let may_write = command.has(Flags::WRITE);
-    if let Some(reply) = direct::call(direct::Call { keys: &keys, is_cross_slot, may_write }, session, node, work) {
+    // During a move, a script may have to wait for keys and start again.
+    let may_restart = is_script && node.slots.is_moving();
+    if !may_restart
+        && let Some(reply) = direct::call(direct::Call { keys: &keys, is_cross_slot, may_write }, session, node, work)
+    {
         return reply.into();
     }
     let encoded = match permitted.restricted_user() {
         Some(user) => Call::Command(arguments.to_kept()).on_behalf_of(user).encode(),
         None => encode_command(arguments),
     };
-    if may_leave_slot {
+    if may_leave_slot || may_restart {
         let (names, encode) = (stored_names(&keys, session.database), Box::new(move |_: &_| encoded.clone()));
         let (need, watched) = Default::default();
         return OneSlotCall { names, need, watched, encode, may_write, has_script: is_script }.send(session, node);

@@ -213,6 +213,12 @@ fn eval_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node:
     let count = usize::try_from(arguments.integer(2)?).unwrap_or(0);
     let key_names: SmallVec<[&[u8]; 16]> = (3..3 + count).map(|at| arguments.get(at)).collect();
     let argv: SmallVec<[&[u8]; 16]> = arguments.skip(3 + count).collect();
+    if node.slots.is_in_transit() {
+        // The sender has fetched them.
+        let names: Vec<_> =
+            key_names.iter().map(|key| keys.namespace().unwrap_or_default().stored(key).into_owned()).collect();
+        node.slot_moves.arrivals.add(node.slots.known().state.period(), &names);
+    }
     let limit = Duration::from_millis(node.config.script_ms.get());
     let source = arguments.get(1);
     let (header, _) = shebang::header(source)?;

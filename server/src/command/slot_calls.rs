@@ -1,10 +1,10 @@
-//! Executes the calls of a slot move on a partition's coordinator. They notify no keyspace events.
+//! Executes the calls that survey a slot move, and those of release 0.3.0, on a partition's coordinator. They notify no keyspace events.
 
 use replica::{ByteString, CellKind, KeyHash, Keys, Write};
 
 use crate::command::data::cells;
 use crate::command::data::expiry::put_expiry;
-use crate::keyspace::slots::protocol::{Ballot, Outcome, encode};
+use crate::keyspace::slots::protocol::{Ballot, encode};
 use crate::node::Node;
 use crate::request::error::{Done, Refused};
 use crate::request::slot_call::{Page, SlotCall};
@@ -28,7 +28,7 @@ pub(super) fn execute(call: &[u8], keys: &mut Keys<'_, '_>, node: &Node) -> Done
             encode(&(page.into_iter().map(|(name, _)| name).filter(leaves).collect::<Vec<_>>(), next))
         }
         SlotCall::Export(names, after) => encode(&export(&names, after, keys, node)?),
-        SlotCall::Import(ballot, pages) => import(ballot, pages, keys, node).map(|()| Vec::new())?,
+        SlotCall::Import(..) => return Err(superseded()),
         SlotCall::Sweep(ballot, from) => encode(&sweep(ballot, from, keys, node)?),
     };
     keys.take_notes();
@@ -60,38 +60,13 @@ fn superseded() -> Refused {
     Reply::error("ERR a coordinator knows another state of the move").into()
 }
 
-fn import(ballot: Ballot, pages: Vec<(ByteString, Page)>, keys: &mut Keys<'_, '_>, node: &Node) -> Result<(), Refused> {
-    let is_open = {
-        let state = &node.slots.known().state;
-        state.proposal(ballot).is_some_and(|proposal| state.outcome(proposal) == Outcome::Open)
-    };
-    if !is_open {
-        return Err(superseded());
-    }
-    for (name, page) in pages {
-        let held_bytes = keys.charged_bytes();
-        page.cells.into_iter().try_for_each(|cell| cells::import(&name.0, cell, keys, node))?;
-        if let Some(at_ms) = page.expires_ms.filter(|_| !page.has_more) {
-            put_expiry(keys, &name.0, at_ms)?;
-        }
-        keys.set_charged_bytes(held_bytes)?;
-    }
-    Ok(())
-}
-
 fn sweep(ballot: Ballot, from: KeyHash, keys: &mut Keys<'_, '_>, node: &Node) -> Result<Option<KeyHash>, Refused> {
     let (mut page, next) = keys.page_with_notes(from, PAGE_KEYS)?;
-    {
-        let known = node.slots.known();
-        let state = &known.state;
-        // The driver sweeps before it copies. Once it is prepared, the copies must stay until the move is decided.
-        let is_copied = |proposal| state.is_undecided(proposal) && state.is_copied(proposal);
-        if state.proposals.last().is_none_or(|last| last.ballot != ballot) || state.proposals.iter().any(is_copied) {
-            return Err(superseded());
-        }
-        let is_moved = |name: &[u8]| state.proposals.iter().any(|proposal| proposal.change.moves(name));
-        page.retain(|(name, _)| known.rules().partition(&name.0) != keys.partition() && is_moved(&name.0));
+    let state = node.slots.known().two_phase.clone();
+    if state.unswept() != Some(ballot) || state.proposals.iter().any(|proposal| state.is_undecided(proposal)) {
+        return Err(superseded());
     }
+    page.retain(|(name, _)| node.slots.is_leftover(&name.0, keys.partition()));
     for (name, _) in page {
         keys.apply(&name.0, &Write::RemoveKey)?;
         if keys.events() > SWEEP_EVENTS {

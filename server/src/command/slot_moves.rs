@@ -1,26 +1,44 @@
-//! Changes the slot rules: proposes the move of the keys, and waits for its outcome. [`copy`] has the driver's work.
+//! Changes the slot rules: checks and proposes a change, and waits for its keys. [`transfer`] moves them.
 
-pub(crate) mod copy;
+pub(crate) mod calls;
+pub(crate) mod fetch;
+mod groups;
+mod ledger;
+pub(crate) mod leftovers;
+mod loans;
+pub(crate) mod search;
+mod survey;
+pub(crate) mod transfer;
+pub(crate) mod watched;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::{Capabilities, Namespace};
-use tokio::time::{Instant, sleep};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use replica::{Answer, Capabilities, Context, Namespace, Operation, PartitionId, Quorum, Read, Request};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::acl::{Access, User};
+use crate::command::slot_moves::transfer::{REQUEST_TIMEOUT_MS, reachable_owners, text_of};
 use crate::keyspace::slots::Footprint;
-use crate::keyspace::slots::protocol::{self, Ballot, Outcome, State};
+use crate::keyspace::slots::protocol::{self, State};
 use crate::keyspace::slots::rules::{Change, KeySet, MAX_AUTOMATIC_PREFIXES, Origin, Rules};
 use crate::node::Node;
 use crate::node::cross_slot::{NOT_WRITABLE, Need, may_move};
 use crate::node::slot_moves::{Digests, roster};
+use crate::request::error::refusal;
 use crate::request::slot_call::cross_slot_error;
 use crate::resp::Reply;
 
-/// The time for which a move waits for an unreachable node, or is tried again after an abort.
+/// The time for which a change waits for a majority.
 const PATIENCE: Duration = Duration::from_secs(5);
-const MIN_ATTEMPTS: usize = 3;
+/// The time for which the first proposal may hold commands, and the last. It doubles in between, so that a long command delays the move
+/// rather than other commands.
+const FIRST_HOLD_MS: u32 = 50;
+const LAST_HOLD_MS: u32 = 15_000;
+/// The time for which a command waits for all keys of the move that it has caused. After that it fetches its own.
+const GATHER_WAIT: Duration = Duration::from_secs(1);
+const HAND_OVERS_AT_ONCE: usize = 64;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The time for which keys that were too large are not measured again.
 const SIZE_VALIDITY: Duration = Duration::from_secs(60);
@@ -28,6 +46,8 @@ const SIZE_VALIDITY: Duration = Duration::from_secs(60);
 /// The reason why the rules were not changed.
 pub(crate) enum Unmoved {
     TooLarge,
+    /// Nodes that it needs do not answer, for this reason.
+    Unreachable(String),
     /// The reply to an operator.
     Failed(Reply),
 }
@@ -40,6 +60,7 @@ impl Unmoved {
     pub(crate) fn into_reply(self) -> Reply {
         match self {
             Self::TooLarge => Reply::error("ERR the keys are larger than auto-slot-max-bytes"),
+            Self::Unreachable(why) => Self::because("NOQUORUM", why).into_reply(),
             Self::Failed(reply) => reply,
         }
     }
@@ -54,18 +75,11 @@ pub(crate) struct Edit<'e> {
     pub(crate) max_bytes: Option<u64>,
 }
 
-/// Gathers the keys that a command on this database needs, unless the settings forbid that. Renews the digests of the
-/// watched keys that have not changed.
+/// Gathers the keys that a command on this database needs, unless the settings forbid that.
 ///
 /// # Errors
 /// The reply to the command.
-pub(crate) async fn gather(
-    need: &Need,
-    user: &User,
-    database: Namespace,
-    watched: &mut Digests,
-    node: &Arc<Node>,
-) -> Result<(), Reply> {
+pub(crate) async fn gather(need: &Need, user: &User, database: Namespace, node: &Arc<Node>) -> Result<(), Reply> {
     if let Some(objection) = node.objection_for(user, need) {
         return Err(cross_slot_error(need, objection));
     }
@@ -88,115 +102,164 @@ pub(crate) async fn gather(
     }
     let description = format!("GATHER {}, for a cross-slot command (auto-slots)", KeySet::arguments(need));
     let edit = Edit { apply: &apply, user, description, max_bytes: Some(node.config.auto_slot_max_bytes.get()) };
-    change(&edit, watched, node).await.map_err(|unmoved| match unmoved {
+    commit(&edit, node).await.map_err(|unmoved| match unmoved {
         Unmoved::TooLarge => cross_slot_error(need, "they are larger than auto-slot-max-bytes"),
         Unmoved::Failed(Reply::Error(why)) => {
             cross_slot_error(need, why.split_once(' ').map_or(why.as_str(), |(_, why)| why))
         }
+        Unmoved::Unreachable(why) => cross_slot_error(need, &why),
         Unmoved::Failed(other) => other,
-    })
+    })?;
+    // A script would otherwise start again for each key that it has not declared.
+    let _ = timeout(GATHER_WAIT, node.pass(&Footprint::AllAtHome, None)).await;
+    Ok(())
 }
 
-/// Changes the rules, and returns once the keys are served in their new slots. If the future is dropped, a move that has
-/// begun goes on.
-pub(crate) async fn change(edit: &Edit<'_>, watched: &mut Digests, node: &Arc<Node>) -> Result<(), Unmoved> {
-    let mut deadline = Instant::now() + PATIENCE;
-    let mut too_large = node.slot_moves.proposer.lock().await;
-    let mut attempts = 0;
-    loop {
-        drop(node.pass(&Footprint::AnyKey, None).await.map_err(Unmoved::Failed)?);
+/// Changes the rules, and returns once all keys are in their new slots. If the future is dropped, a move that has begun goes on.
+pub(crate) async fn change(edit: &Edit<'_>, node: &Arc<Node>) -> Result<(), Unmoved> {
+    commit(edit, node).await?;
+    if node.pass(&Footprint::AllAtHome, None).await.is_err() {
+        let why = "NOQUORUM the rules have changed, and the remaining keys move when more nodes are reachable (DOT.SLOTS STATUS)";
+        return Err(Unmoved::Failed(Reply::error(why)));
+    }
+    if edit.change(node).is_some() {
+        return Err(Unmoved::Failed(Reply::error("TRYAGAIN another change of the slot rules has undone this one")));
+    }
+    Ok(())
+}
+
+impl Edit<'_> {
+    /// Returns what it changes in the rules that are in force.
+    fn change(&self, node: &Node) -> Option<Change> {
         let from = node.slots.known().rules().clone();
         let mut to = from.clone();
-        (edit.apply)(&mut to);
-        if to == from {
-            return Ok(());
+        (self.apply)(&mut to);
+        (to != from).then_some(Change { from, to })
+    }
+}
+
+/// Returns once the changed rules are in force.
+async fn commit(edit: &Edit<'_>, node: &Arc<Node>) -> Result<(), Unmoved> {
+    let mut too_large = node.slot_moves.proposer.lock().await;
+    let mut failing_since = None;
+    let mut checked = None;
+    let mut hold_ms = FIRST_HOLD_MS;
+    loop {
+        // Proposals hold commands, so this also waits for the outcome of the last one.
+        drop(node.pass(&Footprint::AnyKey(Vec::new()), None).await.map_err(Unmoved::Failed)?);
+        let Some(change) = edit.change(node) else { return Ok(()) };
+        node.require(Capabilities::LIVE_MOVES, "moves keys between slots in another way").map_err(Unmoved::Failed)?;
+        let mut outcome = check_nodes(node);
+        if outcome.is_ok() && checked.as_ref() != Some(&change) {
+            outcome = check_keys(&change, edit, &mut too_large, node).await;
         }
-        node.require(Capabilities::SLOT_MOVES, "cannot move keys between slots").map_err(Unmoved::Failed)?;
-        let view = node.view();
-        let roster = roster(&view);
-        let absent = roster.members.difference(&roster.alive).next();
-        if let Some(absent) = absent.filter(|_| Instant::now() > deadline) {
-            let why = format!("{} is unreachable, and keys move only while all nodes are up", view.name(*absent));
-            return Err(Unmoved::because("NOQUORUM", why));
-        }
-        if absent.is_some() || node.slots.known().state.unswept().is_some() {
-            sleep(RETRY_DELAY / 10).await;
-            continue;
-        }
-        let change = Change { from, to };
-        check_rights(&change, edit.user, node).await?;
-        if let Some(max_bytes) = edit.max_bytes {
-            if too_large.as_ref().is_some_and(|(rules, limit, at)| {
-                (rules, *limit) == (&change.to, max_bytes) && at.elapsed() < SIZE_VALIDITY
-            }) {
-                return Err(Unmoved::TooLarge);
+        match outcome {
+            Err(Unmoved::Unreachable(_)) if failing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE => {
+                sleep(RETRY_DELAY).await;
+                continue;
             }
-            match copy::is_larger(&change, max_bytes, node).await {
-                Ok(true) => {
-                    tracing::warn!("not done, as the keys are larger than auto-slot-max-bytes: {}", edit.description);
-                    *too_large = Some((change.to, max_bytes, Instant::now()));
-                    return Err(Unmoved::TooLarge);
-                }
-                Ok(false) => {}
-                Err(why) if Instant::now() > deadline => return Err(Unmoved::because("TRYAGAIN", why)),
-                Err(_) => {
-                    sleep(RETRY_DELAY).await;
-                    continue;
-                }
+            outcome => outcome?,
+        }
+        if checked.replace(change.clone()).as_ref() == Some(&change) {
+            if hold_ms > LAST_HOLD_MS {
+                return Err(Unmoved::because("TRYAGAIN", "the commands in flight at a node have not ended"));
             }
+            sleep(Duration::from_millis(fastrand::u32(hold_ms..2 * hold_ms).into())).await;
+            hold_ms *= 2;
         }
-        let Some(ballot) = propose(change, &edit.description, watched, node)? else { continue };
-        let began = Instant::now();
-        let Err(why) = outcome(ballot, node).await else {
-            *watched = node.slot_moves.with_own(Option::take).map(|(_, renewed)| renewed).unwrap_or_default();
-            return node.pass(&Footprint::AnyKey, None).await.map(drop).map_err(Unmoved::Failed);
-        };
-        attempts += 1;
-        if attempts >= MIN_ATTEMPTS && Instant::now() > deadline {
-            return Err(Unmoved::because("TRYAGAIN", format!("the move was aborted: {why}")));
-        }
-        deadline += began.elapsed().saturating_sub(RETRY_DELAY * 10);
-        sleep(RETRY_DELAY + RETRY_DELAY.mul_f64(fastrand::f64())).await;
+        propose(change, &edit.description, hold_ms, node)?;
     }
 }
 
 /// Proposes a change, unless another node has just done so.
-fn propose(change: Change, description: &str, watched: &Digests, node: &Arc<Node>) -> Result<Option<Ballot>, Unmoved> {
-    let mut proposed = Ok(None);
+fn propose(change: Change, description: &str, hold_ms: u32, node: &Arc<Node>) -> Result<(), Unmoved> {
+    let mut outcome = Ok(());
     node.with_cluster(|cluster, _, out| {
         let state = State::of(cluster.decisions());
-        if state.unswept().is_none() && *node.slots.known().rules() == change.from {
-            let proposal = state.propose(&roster(cluster.view()), change, description.to_owned());
-            node.slot_moves.with_own(|own| *own = Some((proposal.ballot, watched.clone())));
-            let decided = cluster.decide(protocol::PROPOSAL, Some(&protocol::encode(&proposal)), out);
-            proposed = decided.map(|()| Some(proposal.ballot)).map_err(|why| Unmoved::because("ERR", why));
+        if state.open_proposal().is_none() && *node.slots.known().rules() == change.from {
+            let proposal = state.propose(node.id, change, description.to_owned(), hold_ms);
+            outcome = cluster.decide(protocol::PROPOSAL, Some(&protocol::encode(&proposal)), out);
         }
     });
-    proposed
+    outcome.map_err(|why| Unmoved::because("ERR", why))
 }
 
-/// Waits until a move is committed.
-///
-/// # Errors
-/// Why it was aborted, or that it waits for an unreachable node.
-async fn outcome(ballot: Ballot, node: &Node) -> Result<(), String> {
-    let mut changes = node.slot_moves.changes.subscribe();
-    loop {
-        {
-            let known = node.slots.known();
-            let state = &known.state;
-            if state.committed.as_ref().is_some_and(|committed| committed.ballot == ballot) {
-                return Ok(());
-            }
-            if known.awaited.is_some() || state.proposal(ballot).is_none_or(|it| state.outcome(it) == Outcome::Aborted)
-            {
-                let failure = state.votes_on(ballot).find_map(|vote| vote.failure.clone());
-                return Err(failure.unwrap_or_else(|| "a node is unreachable, or has proposed another".to_owned()));
-            }
-        }
-        // The sender lives as long as the node.
-        let _ = changes.changed().await;
+fn check_nodes(node: &Node) -> Result<(), Unmoved> {
+    let view = node.view();
+    let roster = roster(&view);
+    let need = if !roster.has_majority() {
+        "keys move only while most nodes are up"
+    } else if PartitionId::all().any(|partition| reachable_owners(partition, &view) == 0) {
+        "some keys have no other owner"
+    } else if node.slots.known().two_phase.unswept().is_some() {
+        "a move from before the upgrade has not ended"
+    } else {
+        return Ok(());
+    };
+    Err(Unmoved::Unreachable(match roster.members.difference(&roster.alive).next() {
+        Some(absent) => format!("{} is unreachable, and {need}", view.name(*absent)),
+        None => need.to_owned(),
+    }))
+}
+
+/// `too_large` has the last rules that exceeded a size limit, that limit, and the time.
+async fn check_keys(
+    change: &Change,
+    edit: &Edit<'_>,
+    too_large: &mut Option<(Rules, u64, Instant)>,
+    node: &Node,
+) -> Result<(), Unmoved> {
+    check_rights(change, edit.user, node).await?;
+    check_room(change, node).await?;
+    let Some(max_bytes) = edit.max_bytes else { return Ok(()) };
+    if too_large
+        .as_ref()
+        .is_some_and(|(rules, limit, at)| (rules, *limit) == (&change.to, max_bytes) && at.elapsed() < SIZE_VALIDITY)
+    {
+        return Err(Unmoved::TooLarge);
     }
+    if survey::is_larger(change, max_bytes, node).await.map_err(Unmoved::Unreachable)? {
+        tracing::warn!("not done, as the keys are larger than auto-slot-max-bytes: {}", edit.description);
+        *too_large = Some((change.to.clone(), max_bytes, Instant::now()));
+        return Err(Unmoved::TooLarge);
+    }
+    Ok(())
+}
+
+/// Refuses to gather more keys than the owners of one slot have room for, if they are as full as this node.
+async fn check_room(change: &Change, node: &Node) -> Result<(), Unmoved> {
+    let view = node.view();
+    let members = view.members.current().count() as u64;
+    let other_members = members.saturating_sub(view.members.replicas().into());
+    let gathers = !change.to.common_partitions_beyond(&change.from).is_empty();
+    let Some(free_bytes) = node.free_bytes().filter(|_| gathers && other_members > 0) else { return Ok(()) };
+    // An owner has its share of them already.
+    let max_bytes = (free_bytes / other_members).saturating_mul(members);
+    if survey::is_larger(change, max_bytes, node).await.map_err(Unmoved::Unreachable)? {
+        return Err(Unmoved::because(
+            "OOM",
+            "the owners of one slot have no room for these keys within maxmemory or maxdisk",
+        ));
+    }
+    Ok(())
+}
+
+/// Has the coordinators fetch the writes that this node holds for them.
+pub(crate) async fn hand_over(clocks: Vec<(PartitionId, Context)>, node: &Node) -> Result<(), String> {
+    let demand = async |(partition, clock)| {
+        let request = Request::new(partition, "", Operation::Read(Read::Summary));
+        let request = Request {
+            quorum: Quorum::strict(1),
+            session: Some(Box::new(clock)),
+            timeout_ms: Some(REQUEST_TIMEOUT_MS),
+            ..request
+        };
+        match node.ask(request).await {
+            Answer::Found(_) => Ok(()),
+            other => Err(text_of(refusal(&other, node))),
+        }
+    };
+    stream::iter(clocks).map(Ok).try_for_each_concurrent(HAND_OVERS_AT_ONCE, &demand).await
 }
 
 /// Refuses a change that moves a key which the user may not write. A prefix also takes the keys that have it in their tag.
@@ -204,9 +267,9 @@ async fn check_rights(change: &Change, user: &User, node: &Node) -> Result<(), U
     if may_move(user, &KeySet::All) {
         return Ok(());
     }
-    match copy::moves_any(change, &|key| !user.may_access(key, Access::WRITE), node).await {
+    match survey::moves_any(change, &|key| !user.may_access(key, Access::WRITE), node).await {
         Ok(false) => Ok(()),
         Ok(true) => Err(Unmoved::because("NOPERM", NOT_WRITABLE)),
-        Err(why) => Err(Unmoved::because("TRYAGAIN", why)),
+        Err(why) => Err(Unmoved::Unreachable(why)),
     }
 }

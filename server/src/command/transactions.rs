@@ -264,12 +264,14 @@ fn send(
     let work = |keys: &mut Keys<'_, '_>| transact((&watched, &commands), session.restricted_user(), keys, node);
     let has_one_database = names.iter().all(|name| Namespace::split(name).0 == session.database);
     let in_place = direct::Call { keys: &keys, is_cross_slot: is_cross_slot_call, may_write: true };
+    let may_restart = has_script && node.slots.is_moving();
     if (has_one_database || is_cross_slot_call || node.slots.are_one())
+        && !may_restart
         && let Some(reply) = direct::call(in_place, session, node, work)
     {
         return reply.into();
     }
-    if is_multi_slot || (has_script && !node.slots.are_one()) {
+    if is_multi_slot || may_restart || (has_script && !node.slots.are_one()) {
         let user = Arc::clone(&session.user);
         let encode = Box::new(move |watched: &Digests| {
             Call::Transaction { watched: watched.clone(), commands: commands.clone() }.on_behalf_of(&user).encode()

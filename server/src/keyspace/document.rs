@@ -18,7 +18,7 @@ mod value;
 
 use crdt::hub::{Author, Hub, Lives, Part, Problem, ProblemKind};
 use crdt::{Json, reading};
-use replica::{ByteString, CellId, CellKind, Dot, Failure, Found, Keys, PartitionId, Read, View, Write};
+use replica::{ByteString, CellId, CellKind, Dot, Failure, Found, Keys, NodeId, PartitionId, Read, View, Write};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -108,6 +108,12 @@ pub(crate) fn absence(life: &[u8], keys: &Keys<'_, '_>, view: &View) -> Absence 
         Some(creator) if creator.incarnation != dot.actor.incarnation && is_whole() => Absence::Unknown,
         Some(_) => Absence::Pending,
     }
+}
+
+/// Returns the node that has created a life in another partition.
+pub(crate) fn creator_elsewhere(life: &[u8], keys: &Keys<'_, '_>) -> Option<NodeId> {
+    let (partition, dot) = postcard::from_bytes::<(PartitionId, Dot)>(life).ok()?;
+    (partition != keys.partition()).then_some(dot.actor.node)
 }
 
 /// The bounds within which a write must stay.

@@ -1,11 +1,13 @@
 //! Maps keys to slots and partitions. As in Redis Cluster, the slot is a hash of the key or of its `{tag}`. Rules can put
 //! a prefix, a database or all keys into one slot, so that a command, script or transaction can take any of them.
 //!
-//! While the rules change, the keys that move are *held* at their clients' nodes and *closed* at their coordinators.
+//! [`protocol`] describes how the rules change.
 
+mod known;
 pub(crate) mod legacy;
 pub(crate) mod protocol;
 pub(crate) mod rules;
+pub(crate) mod two_phase;
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use replica::{Capabilities, Decisions, Namespace, NodeId, Operation, PARTITIONS, PartitionId, Request};
 
+pub(crate) use known::{Footprint, Known};
 use legacy::BucketSlot;
 use protocol::{Ballot, Roster, State};
 use rules::{Change, KeySet, ONLY_SLOT, Origin, Rules, keyslot, prefix_of};
@@ -23,9 +26,6 @@ const ONE_SLOT_BIT: Capabilities = Capabilities(1 << 48);
 
 /// The handshake bit that announces other rules.
 const RULES_BIT: Capabilities = Capabilities(1 << 49);
-
-/// The longest time for which the keys of a decided move stay held, until the other nodes have heard of the outcome.
-const OUTCOME_WAIT: Duration = Duration::from_secs(2);
 
 /// Returns whether the cluster of a node with these capabilities has one-slot buckets, or has moved keys.
 pub(crate) fn peer_has_rules(theirs: Capabilities) -> bool {
@@ -37,80 +37,13 @@ pub(crate) fn peer_is_one_slot(theirs: Capabilities) -> bool {
     theirs.has(ONE_SLOT_BIT)
 }
 
-/// The keys that a command may use.
-#[derive(Clone, Debug)]
-pub(crate) enum Footprint {
-    /// Those with these stored names.
-    Keys(Vec<Vec<u8>>),
-    AnyKey,
-    /// It counts keys, and cannot tell those that a move has left behind.
-    Count,
-}
-
-/// A node's knowledge of the rules, and of the moves that change them.
-#[derive(Debug, Default)]
-pub(crate) struct Known {
-    pub(crate) state: State,
-    /// The rules before the first move.
-    base: Rules,
-    /// The buckets that a node without slot moves has closed to writes.
-    closed_buckets: Vec<Vec<u8>>,
-    held: Vec<Change>,
-    closed: Vec<Change>,
-    /// The last proposal, and since when it is decided.
-    decided: Option<(Ballot, Instant)>,
-    /// Whether keys that a move has left behind are being removed.
-    is_sweeping: bool,
-    /// The unreachable node without which a move cannot end.
-    pub(crate) awaited: Option<NodeId>,
-}
-
-impl Known {
-    #[inline]
-    pub(crate) fn rules(&self) -> &Rules {
-        self.state.committed.as_ref().map_or(&self.base, |committed| &committed.rules)
-    }
-
-    pub(crate) fn holds(&self, footprint: &Footprint) -> bool {
-        match footprint {
-            Footprint::Keys(names) => self.held.iter().any(|change| names.iter().any(|name| change.moves(name))),
-            Footprint::AnyKey => !self.held.is_empty(),
-            Footprint::Count => !self.held.is_empty() || self.is_sweeping,
-        }
-    }
-
-    fn apply(&mut self, decisions: &Decisions, roster: &Roster) {
-        let state = State::of(decisions);
-        let buckets = || BucketSlot::all(decisions);
-        self.base.buckets = buckets().filter(|(_, it)| it.is_one_slot).map(|(prefix, _)| prefix).collect();
-        let closed_buckets = buckets().filter(|(_, it)| it.is_closed && state.committed.is_none());
-        self.closed_buckets = closed_buckets.map(|(prefix, _)| prefix).collect();
-        if legacy::has_one_slot(decisions) {
-            self.base.gather(&KeySet::All, Origin::Operator);
-        }
-        let decided = state.proposals.last().filter(|last| !state.is_undecided(last)).map(|last| last.ballot);
-        let since = self.decided.filter(|(ballot, _)| Some(*ballot) == decided).map(|(_, since)| since);
-        self.decided = decided.map(|ballot| (ballot, since.unwrap_or_else(Instant::now)));
-        let awaits_others = since.is_none_or(|since| since.elapsed() < OUTCOME_WAIT);
-        let held = state.proposals.iter().filter(|proposal| {
-            state.is_undecided(proposal) || state.lagging(proposal, roster).any(|it| awaits_others || *it == roster.me)
-        });
-        self.held = held.map(|proposal| proposal.change.clone()).collect();
-        let closed = state.proposals.iter().filter(|proposal| state.is_closed(proposal));
-        self.closed = closed.map(|proposal| proposal.change.clone()).collect();
-        self.is_sweeping = state.unswept().is_some() && roster.alive == roster.members;
-        self.awaited = state.awaited(roster);
-        self.state = state;
-    }
-}
-
 /// The mapping of keys to slots.
 #[derive(Debug)]
 pub struct Slots {
     is_one_slot: AtomicBool,
     /// Whether requests must be checked: a key may be in another slot than its sender thinks, or be closed.
     has_rules: AtomicBool,
-    /// Whether any [`Footprint`] is held.
+    /// Whether commands must be checked for keys that are held or in transit.
     is_moving: AtomicBool,
     known: RwLock<Known>,
 }
@@ -132,15 +65,16 @@ impl Slots {
         let known = &mut *self.known.write().unwrap_or_else(PoisonError::into_inner);
         known.apply(decisions, roster);
         let has_buckets = !known.base.buckets.is_empty() || !known.closed_buckets.is_empty();
-        let has_moves = known.state.committed.is_some() || known.state.unswept().is_some() || !known.held.is_empty();
+        let has_moves =
+            known.state.committed.is_some() || known.two_phase.unswept().is_some() || !known.held.is_empty();
         self.has_rules.store(has_buckets || has_moves, Ordering::SeqCst);
         self.is_one_slot.store(known.rules().gathering(&KeySet::All).is_some(), Ordering::SeqCst);
-        self.is_moving.store(known.holds(&Footprint::Count), Ordering::SeqCst);
+        self.is_moving.store(known.is_moving(), Ordering::SeqCst);
     }
 
     /// Returns what is known, unless no key has a rule of its own. Costs one atomic load then.
     #[inline]
-    fn if_ruled(&self) -> Option<RwLockReadGuard<'_, Known>> {
+    pub(crate) fn if_ruled(&self) -> Option<RwLockReadGuard<'_, Known>> {
         self.has_rules.load(Ordering::Acquire).then(|| self.known())
     }
 
@@ -163,6 +97,10 @@ impl Slots {
         self.is_moving.load(Ordering::Acquire)
     }
 
+    pub(crate) fn is_in_transit(&self) -> bool {
+        self.is_moving() && self.known().is_in_transit
+    }
+
     /// Returns the number of committed moves.
     pub(crate) fn version(&self) -> u64 {
         self.if_ruled().map_or(0, |known| known.state.version())
@@ -182,7 +120,8 @@ impl Slots {
     /// Returns why a node with these capabilities cannot be a peer.
     pub(crate) fn refusal_of_peer(&self, theirs: Capabilities) -> Option<String> {
         let why = "keys of this cluster have changed their slots, and a node of an earlier release would not find them: upgrade it";
-        (self.version() > 0 && !theirs.has(Capabilities::SLOT_MOVES)).then(|| why.to_owned())
+        let needed = if self.is_in_transit() { Capabilities::LIVE_MOVES } else { Capabilities::SLOT_MOVES };
+        (self.version() > 0 && !theirs.has(needed)).then(|| why.to_owned())
     }
 
     /// The slot of a key of database 0.
@@ -216,10 +155,12 @@ impl Slots {
         self.partition_in(database, key)
     }
 
-    /// Returns whether a key that was found in a partition belongs there. A move leaves copies elsewhere for a while.
-    pub(crate) fn is_at_home(&self, name: &[u8], partition: PartitionId) -> bool {
-        self.if_ruled().is_none_or(|known| {
-            known.rules().partition(name) == partition || !known.state.proposals.iter().any(|it| it.change.moves(name))
+    /// Returns whether a key that was found in a partition is a mere copy, which a [move of release 0.3.0](two_phase) has left.
+    pub(crate) fn is_leftover(&self, name: &[u8], partition: PartitionId) -> bool {
+        self.if_ruled().is_some_and(|known| {
+            known.two_phase.unswept().is_some()
+                && known.rules().partition(name) != partition
+                && known.two_phase.proposals.iter().any(|it| it.change.moves(name))
         })
     }
 
@@ -242,12 +183,6 @@ impl Slots {
 
     pub(crate) fn prefix_for(&self, key: &[u8]) -> KeySet {
         KeySet::Prefix(prefix_of(self.known().rules().hashed(key)).into())
-    }
-
-    /// Returns whether requests on a key are refused, because it is changing its partition.
-    #[inline]
-    pub(crate) fn is_closed(&self, (database, key): (Namespace, &[u8])) -> bool {
-        self.is_moving() && self.known().closed.iter().any(|change| change.moves(&database.stored(key)))
     }
 
     /// Returns whether a node without slot moves has closed a key's bucket to writes.
@@ -280,21 +215,19 @@ impl Slots {
     pub(crate) fn refuses_key(&self, partition: PartitionId, name: &[u8], is_write: bool) -> bool {
         self.if_ruled().is_some_and(|known| {
             let is_in_bucket = |prefix: &Vec<u8>| Namespace::split(name).1.starts_with(prefix);
-            known.rules().partition(name) != partition
-                || known.closed.iter().any(|change| change.moves(name))
-                || (is_write && known.closed_buckets.iter().any(is_in_bucket))
+            known.rules().partition(name) != partition || (is_write && known.closed_buckets.iter().any(is_in_bucket))
         })
     }
 
     /// Returns the number of partitions that can hold keys. They are numbered from 0.
     #[must_use]
     pub fn partitions(&self) -> u16 {
-        if self.are_one() { 1 } else { PARTITIONS }
+        if self.are_one() && !self.is_in_transit() { 1 } else { PARTITIONS }
     }
 
     /// As [`Slots::partitions`], for the keys of one database.
     pub(crate) fn partitions_in(&self, database: Namespace) -> u16 {
-        if self.are_one_in(database) { 1 } else { PARTITIONS }
+        if self.are_one_in(database) && !self.is_in_transit() { 1 } else { PARTITIONS }
     }
 
     /// Returns whether these keys of database 0 are in one slot.

@@ -86,7 +86,7 @@ impl Node {
         let stands_for = |recorded: &KeySet, set| recorded.includes(set) || matches!(recorded, KeySet::Database(_));
         if self.config.auto_slots.get() == 0 {
             Some("auto-slots is off")
-        } else if !self.peers.all_have(Capabilities::SLOT_MOVES) {
+        } else if !self.peers.all_have(Capabilities::LIVE_MOVES) {
             Some("a node runs an earlier release, which must be upgraded first")
         } else if !has_all_keys && !need.iter().all(|set| recorded.need.iter().any(|it| stands_for(it, set))) {
             Some("the cluster has more nodes than replicas, and one slot uses only some of them")

@@ -23,6 +23,11 @@ const MAX_CHECKPOINT_WAIT: Duration = Duration::from_secs(1);
 /// Eviction goes on to one part in this many below the limit, so that not every write waits for it.
 const SLACK_DIVISOR: u64 = 64;
 
+/// The keys that a slot move has stored and not yet removed take at most this many times its largest batch, besides the notes that it keeps in
+/// each partition.
+const TRANSIT_BATCHES: u64 = 16;
+const TRANSIT_NOTE_BYTES: u64 = 1 << 20;
+
 /// The table of key use has one counter for this many bytes of the limit, within these bounds.
 const BYTES_PER_COUNTER: u64 = 64;
 const COUNTERS: std::ops::RangeInclusive<u64> = 1 << 16..=1 << 26;
@@ -49,6 +54,8 @@ pub(crate) struct Memory {
     by_worker: Box<[WorkerUsage]>,
     /// Whether all records stay in the table. Its spare room then counts too, because no other limit bounds it.
     is_in_memory: bool,
+    /// The bytes that do not count towards a limit while keys move between slots.
+    transit_bytes: AtomicU64,
     /// Whether the last round of eviction found nothing to evict.
     pub(crate) is_eviction_stuck: AtomicBool,
     /// Notified when a limit may be exceeded, and when eviction has made room or given up.
@@ -105,6 +112,7 @@ impl Memory {
         Self {
             by_worker,
             is_in_memory,
+            transit_bytes: AtomicU64::new(0),
             is_eviction_stuck,
             eviction_needed,
             eviction_done,
@@ -143,6 +151,15 @@ impl Memory {
     pub(crate) fn note(&self, worker: usize, usage: Usage) {
         self.by_worker[worker].bytes.store(usage.bytes, Relaxed);
         self.by_worker[worker].records.store(usage.records, Relaxed);
+    }
+
+    /// Makes room for the copies of a slot move that has stored a batch of this size.
+    pub(crate) fn note_transit(&self, batch_bytes: u64) {
+        self.transit_bytes.fetch_max(TRANSIT_NOTE_BYTES + TRANSIT_BATCHES * batch_bytes, Relaxed);
+    }
+
+    pub(crate) fn end_transit(&self) {
+        self.transit_bytes.store(0, Relaxed);
     }
 
     /// Records the number of a worker's keys.
@@ -196,14 +213,26 @@ impl Node {
 
     /// Returns the share of the keys that is beyond a limit, less one part in `slack` of it; 0 if none is.
     fn excess(&self, slack: u64) -> f64 {
+        let transit_bytes = self.memory.transit_bytes.load(Relaxed);
         let beyond = |limit: u64, used: u64, of_keys: u64| match limit {
             0 => 0.0,
-            _ => used.saturating_sub(limit - limit / slack) as f64 / of_keys.max(1) as f64,
+            _ => {
+                used.saturating_sub(transit_bytes).saturating_sub(limit - limit / slack) as f64 / of_keys.max(1) as f64
+            }
         };
         let memory = &self.memory;
         let stored = self.memory.stored_bytes();
         let of_memory = beyond(self.config.max_memory.get(), memory.used_bytes(), memory.dataset_bytes());
         of_memory.max(beyond(self.config.max_disk.get(), stored, stored))
+    }
+
+    /// Returns the bytes that can be added before a limit is reached, if one is set.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        let limits = [
+            (self.config.max_memory.get(), self.memory.used_bytes()),
+            (self.config.max_disk.get(), self.memory.stored_bytes()),
+        ];
+        limits.into_iter().filter(|(limit, _)| *limit > 0).map(|(limit, used)| limit.saturating_sub(used)).min()
     }
 
     /// Returns whether the keys exceed a limit.

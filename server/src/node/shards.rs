@@ -31,6 +31,7 @@ impl Shard {
             return false;
         }
         node.wake(changes);
+        node.note_strays(changes);
         node.tracking.note_keys(changes.keys(), writer);
         node.memory.note(worker, self.core.usage());
         true

@@ -1,4 +1,7 @@
-//! A node's part in moving keys between slots: its votes, and holding back the commands on those keys.
+//! A node's part in moving keys between slots: its reports, the commands in flight, and the keys that are known to have arrived.
+
+mod arrivals;
+mod strays;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,8 +11,10 @@ use replica::{ByteString, Context, Decisions, PartitionId, Undecided, View};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use self::arrivals::Arrivals;
+use self::strays::Strays;
 use crate::cold;
-use crate::keyspace::slots::protocol::{self, Ballot, Roster, Vote};
+use crate::keyspace::slots::protocol::{self, Ballot, Progress, Report, Roster, State};
 use crate::keyspace::slots::rules::Rules;
 use crate::keyspace::slots::{Footprint, legacy};
 use crate::node::Node;
@@ -18,6 +23,9 @@ use crate::resp::Reply;
 use crate::storage::disk;
 use crate::storage::engine::EngineError;
 use crate::storage::identity::{self, DECISIONS};
+
+/// The hidden key in which a partition records the keys that it receives.
+pub(crate) const HIDDEN_KEY: &[u8] = b"\xff\0moves";
 
 /// How often a drain checks for the commands that it waits for.
 pub(crate) const DRAIN_POLL_TIME: Duration = Duration::from_millis(1);
@@ -34,11 +42,19 @@ pub(crate) struct SlotMoves {
     /// Held by the one command that proposes a move. It keeps the last rules that exceeded a size limit, that limit, and the
     /// time.
     pub(crate) proposer: tokio::sync::Mutex<Option<(Rules, u64, Instant)>>,
-    /// The last proposal of this process, and the keys that its client watches. The copy renews their digests.
-    own: Mutex<Option<(Ballot, Digests)>>,
+    pub(crate) arrivals: Arrivals,
+    pub(crate) strays: Strays,
+    /// This node's work under the rules with this ballot.
+    progress: Mutex<(Option<Ballot>, Progress)>,
 }
 
 impl SlotMoves {
+    pub(crate) fn new(has_application: bool) -> Self {
+        let mut moves = Self::default();
+        moves.strays.has_application = has_application;
+        moves
+    }
+
     fn passes(&self) -> MutexGuard<'_, Vec<Pass>> {
         self.passes.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -57,12 +73,18 @@ impl SlotMoves {
         passes.extract_if(..earlier, |pass| Arc::strong_count(&pass.0) == 1).count() == earlier
     }
 
-    pub(crate) fn with_own<T>(&self, work: impl FnOnce(&mut Option<(Ballot, Digests)>) -> T) -> T {
-        work(&mut self.own.lock().unwrap_or_else(PoisonError::into_inner))
+    /// Updates this node's progress under the rules with this ballot, and returns it.
+    pub(crate) fn progress(&self, rules: Option<Ballot>, update: impl FnOnce(&mut Progress)) -> Progress {
+        let (ballot, progress) = &mut *self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        if std::mem::replace(ballot, rules) != rules {
+            *progress = Progress::default();
+        }
+        update(progress);
+        *progress
     }
 }
 
-/// No move of the keys that it was given for closes them while it exists. A connection's commands need none, because its
+/// The keys that it was given for keep their slots while it exists. A connection's commands need none, because its
 /// worker counts them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pass(Arc<()>);
@@ -76,9 +98,17 @@ pub(crate) fn roster(view: &View) -> Roster {
 impl Node {
     /// Applies the slot rules and moves of the cluster metadata, and keeps the rules in the data directory.
     pub(super) fn apply_slots(&self, decisions: &Decisions) {
-        let version = self.slots.version();
-        self.slots.apply(decisions, &roster(&self.view()));
-        let committed = self.slots.known().state.committed.clone().filter(|it| it.version != version);
+        let ballot = self.slots.known().state.ballot();
+        let was_in_transit = self.slots.is_in_transit();
+        let roster = roster(&self.view());
+        self.slots.apply(decisions, &roster);
+        let state = self.slots.known().state.clone();
+        if was_in_transit && !self.slots.is_in_transit() {
+            let Progress { keys, bytes, .. } = state.progress();
+            tracing::info!(keys, bytes, "keys have moved between slots: {}", state.history.description);
+        }
+        self.slot_moves.arrivals.renew(state.period(), &roster);
+        let committed = state.committed.filter(|it| Some(it.ballot) != ballot).map(|it| (it, state.history));
         if let Some(node_file) = self.storage.node_file.as_ref().filter(|_| !self.is_yet_to_join()) {
             let kept = match &committed {
                 Some(committed) => node_file.keep_slot_rules(&protocol::encode(committed)),
@@ -94,26 +124,44 @@ impl Node {
         self.slot_moves.changes.send_replace(());
     }
 
-    /// Applies what depends on the time since a move was decided.
+    /// Applies what depends on the time since a commit or a search.
     pub(crate) fn refresh_slots(&self) {
         self.cluster(|cluster| self.apply_slots(cluster.decisions()));
     }
 
-    /// Casts a vote. It is on disk before any node, this one included, acts on it.
-    pub(crate) fn vote(self: &Arc<Self>, vote: &Vote) -> Result<(), Undecided> {
+    /// Updates this node's report, and gossips it if it has changed.
+    pub(crate) fn report_on_slots(self: &Arc<Self>, update: impl FnOnce(&mut Report)) -> Result<(), String> {
         let mut outcome = Ok(());
         self.with_cluster(|cluster, _, out| {
-            outcome = cluster.declare(protocol::VOTES, Some(&protocol::encode(vote)), out);
-            self.disk.put_and_wait(DECISIONS, identity::encode(cluster.decisions()));
+            let state = State::of(cluster.decisions());
+            let last = state.reports.get(&self.id).cloned().unwrap_or_default();
+            let progress = self.slot_moves.progress(state.ballot(), |_| {});
+            let mut report = Report { applied: state.ballot(), progress, ..last.clone() };
+            update(&mut report);
+            if report != last {
+                outcome = cluster.declare(protocol::REPORTS, Some(&protocol::encode(&report)), out);
+            }
         });
-        outcome
+        outcome.map_err(|why| why.to_string())
+    }
+
+    /// Returns whether a command needs a [pass](Node::pass) before it starts.
+    pub(crate) fn must_wait_for_move(&self, footprint: &Footprint) -> bool {
+        let is_held = self.slots.known().holds(footprint);
+        is_held || footprint.names().iter().any(|name| self.may_be_in_transit(name))
+    }
+
+    /// Returns whether the key with this stored name may be outside its partition.
+    pub(crate) fn may_be_in_transit(&self, name: &[u8]) -> bool {
+        let known = self.slots.known();
+        !known.former_homes(name).is_empty() && !self.slot_moves.arrivals.has(known.state.period(), name)
     }
 
     /// Waits until no move holds these keys.
     ///
     /// # Errors
     /// The client's own timeout has passed, or the move has waited for an unreachable node for `timeout-ms`.
-    pub(crate) async fn pass(&self, footprint: &Footprint, timeout_ms: Option<u32>) -> Result<Pass, Reply> {
+    pub(crate) async fn wait_while_held(&self, footprint: &Footprint, timeout_ms: Option<u32>) -> Result<Pass, Reply> {
         let mut changes = self.slot_moves.changes.subscribe();
         let own_deadline = timeout_ms.map(|ms| Instant::now() + Duration::from_millis(ms.into()));
         let mut stalled_deadline = None;

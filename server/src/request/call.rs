@@ -71,6 +71,8 @@ pub enum Call {
     Rename(ByteString),
     /// Returns 0 if a stream has nothing new for a consumer group.
     HasUnread(ByteString, ByteString),
+    /// An encoded step of a transfer of keys between partitions. It needs `Capabilities::LIVE_MOVES`.
+    Transfer(ByteString),
 }
 
 /// The first byte of a [`Call::Requests`].

@@ -1,4 +1,4 @@
-//! The calls with which keys are moved between slots, and the failure of a call that needs such a move.
+//! The calls that survey the keys of a move between slots, and the failure of a call that needs such a move.
 
 use replica::{Answer, ByteString, CellKind, Failure, KeyHash};
 use serde::{Deserialize, Serialize};
@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::keyspace::slots::protocol::{Ballot, encode};
 use crate::keyspace::slots::rules::{Change, KeySet};
 use crate::node::cross_slot::Need;
+use crate::request::call::Call;
 use crate::resp::Reply;
 
 /// One cell of a key with all its siblings, without dots.
@@ -43,11 +44,17 @@ pub(crate) enum SlotCall {
     /// Returns a [`Page`] for each of the first few keys. The first key starts after the given cell, and only the last
     /// page can have more.
     Export(Vec<ByteString>, Option<(CellKind, ByteString)>),
-    /// Appends pages to keys, if the move is still open. A key gets its expiry time with its last page.
+    /// Appends pages to keys. Only release 0.3.0 executes it.
     Import(Ballot, Vec<(ByteString, Page)>),
-    /// Removes the keys of a page that a move has left outside their partition, unless a later move has begun. Returns
+    /// Removes the keys of a page that a move of 0.3.0 has left outside their partition, unless a later move has begun. Returns
     /// where the next page begins.
     Sweep(Ballot, KeyHash),
+}
+
+impl SlotCall {
+    pub(crate) fn encode(&self) -> ByteString {
+        Call::Slots(encode(self).into()).encode()
+    }
 }
 
 /// Returns the error for keys of several slots, with the command that gathers them.

@@ -27,6 +27,7 @@ use crate::clients::admission::Admission;
 use crate::clients::pubsub::{Delivery, Messages};
 use crate::command::data::blocking;
 use crate::command::{dispatch, holding, scripting};
+use crate::keyspace::slots::Footprint;
 use crate::net::arrival::{self, Accepted, Connected};
 use crate::net::tls::TLS_TIMEOUT;
 use crate::node::Node;
@@ -467,9 +468,9 @@ impl Connection {
     #[cold]
     fn is_held_by_move(&mut self, len: usize) -> bool {
         let arguments = Arguments::new(&self.scanner, &self.input[self.consumed..]);
-        let footprint = holding::footprint(&arguments, &self.session, &self.node);
+        let mut footprint = holding::footprint(&arguments, &self.session, &self.node);
         let refused = self.move_timeout.take().filter(|(commands, _)| *commands == self.session.client.commands());
-        if !self.node.slots.known().holds(&footprint) {
+        if !self.node.must_wait_for_move(&footprint) {
             return false;
         }
         if let Some((_, refused)) = refused {
@@ -482,6 +483,9 @@ impl Connection {
             return true;
         }
         let timeout_ms = holding::timeout_ms(&arguments, &self.session);
+        if let Footprint::Keys(names) | Footprint::AnyKey(names) = &mut footprint {
+            names.extend(holding::keys_ahead(&self.input[self.consumed + len..], &self.session, &self.node));
+        }
         let (node, refusal, commands) =
             (Arc::clone(&self.node), Rc::clone(&self.move_timeout), self.session.client.commands());
         self.wait_for(
@@ -528,8 +532,12 @@ impl Connection {
         self.outbox.runs_alone.set(runs_alone || is_long || reads_first || self.session.tracking.is_some());
     }
 
-    /// Returns the digest of a script that this connection has not run yet, if it may need keys of other slots.
+    /// Returns the digest of a script that this connection has not run yet, if it may need keys of other slots. During a
+    /// move, any script may.
     fn new_script(&self, arguments: &Arguments<'_>) -> Option<u64> {
+        if self.node.slots.is_moving() {
+            return holding::script_digest(arguments);
+        }
         if self.node.is_standalone() || self.node.slots.are_one() {
             return None;
         }

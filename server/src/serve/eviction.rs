@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::command::eviction;
 use crate::config::EvictionPolicy;
+use crate::keyspace::slots::Footprint;
 use crate::node::Node;
 use crate::node::mailbox::{ToWorker, worker_of};
 
@@ -83,8 +84,19 @@ async fn evict_round(node: &Node) -> bool {
 
 /// Has the workers evict these keys, and returns how many they removed.
 async fn evict(keys: impl Iterator<Item = (PartitionId, Vec<u8>)>, node: &Node) -> usize {
+    let keys: Vec<_> = keys.collect();
+    // A key that is evicted in transit could be left with a part of its cells, so it is brought home first.
+    let Ok(_pass) = node.pass(&Footprint::Keys(keys.iter().map(|(_, name)| name.clone()).collect()), None).await else {
+        return 0;
+    };
     let mut by_worker = vec![Vec::new(); node.workers()];
-    keys.for_each(|key| by_worker[worker_of(key.0, node.workers())].push(key));
+    for (found_in, name) in keys {
+        let home = node.slots.partition_of_stored(&name);
+        if home != found_in && node.slots.is_moving() {
+            by_worker[worker_of(home, node.workers())].push((home, name.clone()));
+        }
+        by_worker[worker_of(found_in, node.workers())].push((found_in, name));
+    }
     let pending = by_worker.into_iter().enumerate().filter(|(_, keys)| !keys.is_empty()).map(|(worker, keys)| {
         let (done, evicted) = oneshot::channel();
         node.send_to_worker(worker, ToWorker::Evict(keys, done));

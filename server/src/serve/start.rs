@@ -23,6 +23,7 @@ use crate::node::mailbox::ToWorker;
 use crate::node::membership::Membership;
 use crate::node::memory::Memory;
 use crate::node::shards::{AbortOnPanic, Shards};
+use crate::node::slot_moves::SlotMoves;
 use crate::node::snapshots::Snapshots;
 use crate::node::{DeviceSync, Node, Running, Storage, WorkerHandle};
 use crate::peer::Peers;
@@ -63,7 +64,7 @@ impl Node {
     /// # Errors
     /// An [`Error`] that says why the node cannot start.
     pub fn start(options: ServeOptions) -> Result<Running, Error> {
-        Self::start_with(options, Arc::new(NoProcedures))
+        Self::start_node(options, None)
     }
 
     /// Starts a node with an application's procedures, for [`Node::call`] and [`Node::sweep`]. Every node of the
@@ -72,6 +73,10 @@ impl Node {
     /// # Errors
     /// As [`Node::start`].
     pub fn start_with(options: ServeOptions, application: Arc<dyn Procedures>) -> Result<Running, Error> {
+        Self::start_node(options, Some(application))
+    }
+
+    fn start_node(options: ServeOptions, application: Option<Arc<dyn Procedures>>) -> Result<Running, Error> {
         let options = options.resolved()?;
         let name = options.name.as_deref().map(check_label).transpose();
         let name = name.map_err(|why| Error::Setting("--name".to_owned(), why))?;
@@ -125,14 +130,20 @@ impl Node {
         Ok(Running { node, client_address: addresses.client })
     }
 
-    fn assemble(options: ServeOptions, application: Arc<dyn Procedures>, parts: Parts, addresses: Addresses) -> Self {
+    fn assemble(
+        options: ServeOptions,
+        application: Option<Arc<dyn Procedures>>,
+        parts: Parts,
+        addresses: Addresses,
+    ) -> Self {
         let Parts { identity, acl, disk, certificates, peers, membership, storage, slots, tokens, inboxes } = parts;
         let read_budget = ReadBudget::default();
         let uploads = Uploads::open(disk.clone());
         Self {
             id: identity.node,
             config: Config::new(&options),
-            application,
+            slot_moves: SlotMoves::new(application.is_some()),
+            application: application.unwrap_or_else(|| Arc::new(NoProcedures)),
             started: Instant::now(),
             stop: Default::default(),
             drain: Default::default(),
@@ -156,7 +167,6 @@ impl Node {
             last_given: Default::default(),
             searches: Default::default(),
             cross_slot: Default::default(),
-            slot_moves: Default::default(),
             absent_watches: Default::default(),
             master_names: Default::default(),
             snapshots: Snapshots::new(&options),

@@ -72,7 +72,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "execute held reduced release transfer",
             "procedure stream sync verify",
             "keys merge",
-            "eviction feed field_expiry field_index inspect trim ttl write",
+            "cargo eviction feed field_expiry field_index inspect trim ttl write",
             "plain",
             "cells",
             "clear expiry increment",

@@ -16,6 +16,7 @@ use crate::command::requests::per_partition_r1;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::all;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, REDIS_VERSION, on_connection};
+use crate::keyspace::slots::Footprint;
 use crate::node::Node;
 use crate::os::memory::resident_bytes;
 use crate::peer::Versions;
@@ -217,7 +218,7 @@ fn dotted(node: &Node) -> Lines {
         ("replicas", view.members.replicas.to_string()),
         ("one_slot", u8::from(node.slots.are_one()).to_string()),
         ("gathered", node.slots.describe_gathered()),
-        ("slot_move_in_progress", u8::from(node.slots.is_moving()).to_string()),
+        ("slot_move_in_progress", u8::from(node.slots.known().holds(&Footprint::AllAtHome)).to_string()),
         ("cross_slot_prefixes", node.cross_slot_prefixes().join(",")),
         ("members", view.members.current().count().to_string()),
         ("alive", alive.join(",")),

@@ -401,7 +401,7 @@ async fn wait(
     let mut yields_since: Option<Instant> = None;
     loop {
         if let Some(need) = attempts.iter().find_map(|attempt| attempt.need(node)) {
-            if let Err(refused) = gather(&need, user, Namespace::split(&keys[0]).0, &mut Vec::new(), node).await {
+            if let Err(refused) = gather(&need, user, Namespace::split(&keys[0]).0, node).await {
                 return refused;
             }
             continue;

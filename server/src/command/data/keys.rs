@@ -2,18 +2,22 @@
 
 mod scan;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use replica::{
-    Answer, ByteString, Capabilities, CellKind, KeyHash, Namespace, Operation, PartitionId, Read, Request, Write,
+    Answer, ByteString, Capabilities, CellKind, Found, KeyHash, Namespace, Operation, PartitionId, Read, Request, Write,
 };
 
 use crate::acl::Access;
 use crate::command::limits::{check_name, check_pattern};
+use crate::command::requests::found_in;
 use crate::command::requests::{
     ask, ask_each, names_if_missed, notify_misses, partition_request, per_partition, per_partition_of_database, read,
     try_ask,
 };
+use crate::command::rounds::Caller;
+use crate::command::slot_moves::calls::count_operation;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
@@ -22,9 +26,11 @@ use crate::command::spec::{
 };
 use crate::glob;
 use crate::keyspace::merge_report::type_name;
+use crate::keyspace::slots::Footprint;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
+use crate::request::call::decode_reply;
 use crate::request::call::{Call, CrossSlot};
 use crate::request::error::{first_refusal, refusal};
 use crate::request::flow::{LARGE_CELLS, Step};
@@ -124,6 +130,12 @@ fn kind(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
 
 fn dbsize(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let database = session.database;
+    if node.slots.is_in_transit() {
+        return try_ask(per_partition(session, node, &count_operation(database, node)), |answers, _| {
+            let count = |found: &Found| if let Reply::Integer(keys) = decode_reply(&found.said.0) { keys } else { 0 };
+            Reply::Integer(found_in(&answers).map(count).sum::<i64>().max(0)).into()
+        });
+    }
     Step::ask_all(per_partition_of_database(session, node, &census(false, node)), move |answers, node| {
         let keys: u64 = answers.iter().map(|answer| key_count_in(database, answer)).sum();
         first_refusal(&answers, node).unwrap_or(Reply::Integer(keys as i64))
@@ -147,7 +159,7 @@ fn keys_in(
 ) -> impl Iterator<Item = (Vec<u8>, CellKind)> {
     page.into_iter().filter_map(move |(ByteString(mut name), kind)| {
         let (of, key) = Namespace::split(&name);
-        let is_wanted = of == database && node.slots.is_at_home(&name, partition);
+        let is_wanted = of == database && !node.slots.is_leftover(&name, partition);
         name.drain(..name.len() - key.len());
         is_wanted.then_some((name, kind))
     })
@@ -158,13 +170,22 @@ fn keys_like(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>)
         return refused.into();
     }
     let first = Operation::Scan { from: KeyHash(0), count_keys: MAX_PAGE_KEYS, conflicts_only: false };
-    let listing = Listing {
+    let mut listing = Listing {
         database: session.database,
         pattern: arguments.get(1).to_vec(),
         pending_pages: per_partition_of_database(session, node, &first),
         matches: Vec::new(),
         budget: Budget::of(node),
+        moving_keys: None,
     };
+    if node.slots.is_in_transit()
+        && let Some(order) = node.slots.known().scan_order()
+    {
+        let template = listing.pending_pages[0].clone();
+        listing.pending_pages =
+            order.into_iter().rev().map(|partition| Request { partition, ..template.clone() }).collect();
+        listing.moving_keys = Some(HashSet::new());
+    }
     listing.step(node)
 }
 
@@ -177,6 +198,8 @@ struct Listing {
     /// The matches of each page. One growing vector would be copied on the worker.
     matches: Vec<Vec<Reply>>,
     budget: Budget,
+    /// During a move, the hashes of the matches. The pages are then read one by one, and a key can be in two of them.
+    moving_keys: Option<HashSet<u128>>,
 }
 
 impl Listing {
@@ -185,7 +208,8 @@ impl Listing {
             let is_long = self.matches.iter().map(Vec::len).sum::<usize>() > LARGE_CELLS;
             return Step::compute_reply(is_long, node, || Reply::Array(self.matches.into_iter().flatten().collect()));
         }
-        let pages = self.pending_pages.split_off(self.pending_pages.len().saturating_sub(PAGES_PER_ROUND));
+        let at_once = if self.moving_keys.is_some() { 1 } else { PAGES_PER_ROUND };
+        let pages = self.pending_pages.split_off(self.pending_pages.len().saturating_sub(at_once));
         ask(pages.clone(), move |answers, node| {
             let taken = pages.into_iter().zip(answers).try_for_each(|(page, answer)| self.add(page, answer, node));
             taken.map_or_else(Step::Reply, |()| self.step(node))
@@ -196,6 +220,9 @@ impl Listing {
         let Answer::Page(keys, next, _) = answer else { return Err(refusal(&answer, node)) };
         let matching =
             keys_in((self.database, page.partition), keys, node).filter(|(key, _)| glob::matches(&self.pattern, key));
+        let matching = matching.filter(|(key, _)| {
+            self.moving_keys.as_mut().is_none_or(|seen| seen.insert(xxhash_rust::xxh3::xxh3_128(key)))
+        });
         self.matches.push(self.budget.collect(matching.map(|(key, _)| Reply::bulk(key)), Reply::size_bytes)?);
         let rest = next.map(|from| Operation::Scan { from, count_keys: MAX_PAGE_KEYS, conflicts_only: false });
         self.pending_pages.extend(rest.map(|operation| Request { operation, ..page }));
@@ -289,14 +316,32 @@ fn flush(write: Write, arguments: &Arguments<'_>, session: &Session, node: &Arc<
     }
     node.tracking.begin_flush();
     let guard = FlushGuard(Arc::clone(node));
-    let step = match node.spans_slots() {
-        true => clear_atomically(&write, session, node),
-        false if matches!(write, Write::ClearNamespace(_)) => {
-            clear(per_partition_of_database(session, node, &Operation::Write(write)), 1)
+    let clear_all = || {
+        let operation = Operation::Write(write.clone());
+        match node.spans_slots() {
+            true => clear_atomically(&write, session, node),
+            false if matches!(write, Write::ClearNamespace(_)) => {
+                clear(per_partition_of_database(session, node, &operation), 1)
+            }
+            false => clear(per_partition(session, node, &operation), 1),
         }
-        false => clear(per_partition(session, node, &Operation::Write(write)), 1),
     };
+    let step = if node.slots.is_in_transit() { clear_twice(clear_all(), clear_all(), node) } else { clear_all() };
     step.at_the_end(|| drop(guard))
+}
+
+/// Clears during a move. A batch that is under way can arrive after the first time, but then the move has nothing left to do.
+fn clear_twice(first: Step, second: Step, node: &Arc<Node>) -> Step {
+    let node = Arc::clone(node);
+    Step::Wait(Box::pin(async move {
+        let reply = first.run_to_reply(Caller::default(), Budget::of(&node), &node).await;
+        if reply.is_error() {
+            return reply;
+        }
+        // A move that cannot go on delivers nothing.
+        let pass = node.pass(&Footprint::AllAtHome, None).await.ok();
+        second.run_to_reply(Caller { pass, ..Caller::default() }, Budget::of(&node), &node).await
+    }))
 }
 
 /// Clears all partitions of a single node in one batch, so that a crash keeps all keys or none.

@@ -172,7 +172,7 @@ async fn set_slot(prefix: &[u8], is_one: bool, user: &User, node: &Arc<Node>) ->
     let name = KeySet::Prefix(prefix.into());
     let description = format!("the bucket with the {name} {} its own slot", if is_one { "gets" } else { "gives up" });
     let edit = Edit { apply: &apply, user, description, max_bytes: None };
-    slot_moves::change(&edit, &mut Vec::new(), node).await.map_err(Unmoved::into_reply)
+    slot_moves::change(&edit, node).await.map_err(Unmoved::into_reply)
 }
 
 /// Sets or removes a bucket. On return the change is on this node's disk, and on its way to every reachable node.

@@ -10,7 +10,7 @@ use crate::command::limits::require_documents;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::{Command, ONE_KEY, READ, WRITE, on_coordinator, read_on_coordinator};
-use crate::keyspace::document::{Absence, OpenDocument, absence};
+use crate::keyspace::document::{Absence, OpenDocument, absence, creator_elsewhere};
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -71,7 +71,20 @@ pub fn device_session(key: &[u8], is_push: bool, node: &Node) -> Session {
 /// Returns the answer to a device whose document is not the one that the key holds.
 fn refusal(request: &Request<'_>, document: &OpenDocument<'_>, keys: &Keys<'_, '_>, node: &Node) -> Option<Vec<u8>> {
     let absent = request.lives().difference(&document.lives);
-    let absent: Vec<Absence> = absent.map(|life| absence(life, keys, &node.view())).collect();
+    let view = node.view();
+    // A node that has missed a slot move may still have the document in its former partition.
+    let is_unsearched = |creator| {
+        view.members.current().any(|(member, _)| *member == creator)
+            && node.slots.known().state.has_unsearched(&[creator].into())
+    };
+    let reason = |life: &Vec<u8>| {
+        if creator_elsewhere(life, keys).is_some_and(is_unsearched) {
+            Absence::Pending
+        } else {
+            absence(life, keys, &view)
+        }
+    };
+    let absent: Vec<Absence> = absent.map(reason).collect();
     if absent.contains(&Absence::Deleted) {
         Some(Request::deleted())
     } else if absent.len() > MAX_NEW_LIVES {

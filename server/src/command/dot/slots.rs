@@ -8,9 +8,11 @@ use crate::command::slot_moves::{self, Edit};
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::keyspace::slots::Known;
-use crate::keyspace::slots::protocol::{Outcome, Progress, Proposal, Stage};
+use crate::keyspace::slots::protocol::{Ballot, Progress};
 use crate::keyspace::slots::rules::{KeySet, Origin, Rules};
+use crate::keyspace::slots::two_phase::{self, Outcome};
 use crate::node::Node;
+use crate::node::slot_moves::roster;
 use crate::request::arguments::Arguments;
 use crate::request::flow::Step;
 use crate::request::session::Session;
@@ -22,7 +24,7 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin", IN_TURN],
     NO_KEYS,
     "dot",
-    "GATHER | SPREAD [ALL] [DATABASE n] [PREFIX p ..]; STATUS: moves existing keys into one slot or back, or shows the rules and the last move.",
+    "GATHER [AUTOMATIC] | SPREAD [ALL] [DATABASE n] [PREFIX p ..]; STATUS: moves existing keys into one slot or back, or shows the rules and the last move.",
     run,
 )
 .subcommands(subcommands::DOT_SLOTS)];
@@ -35,15 +37,18 @@ const MAX_RULES: usize = 256;
 fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     match (arguments.keyword(1).as_str(), arguments.len()) {
         ("STATUS", 2) => Ok(status(node).into()),
-        ("GATHER", 3..) => sets(arguments, node).and_then(|sets| gather(sets, session, node)),
-        ("SPREAD", 3..) => sets(arguments, node).and_then(|sets| spread(sets, session, node)),
+        ("GATHER", 4..) if arguments.is(2, "AUTOMATIC") => {
+            sets(arguments, 3, node).and_then(|sets| gather(sets, Origin::Automatic, session, node))
+        }
+        ("GATHER", 3..) => sets(arguments, 2, node).and_then(|sets| gather(sets, Origin::Operator, session, node)),
+        ("SPREAD", 3..) => sets(arguments, 2, node).and_then(|sets| spread(sets, session, node)),
         _ => Err(Reply::error(USAGE)),
     }
     .unwrap_or_else(Step::Reply)
 }
 
-fn sets(arguments: &Arguments<'_>, node: &Node) -> Result<Vec<KeySet>, Reply> {
-    let (mut sets, mut at) = (Vec::new(), 2);
+fn sets(arguments: &Arguments<'_>, mut at: usize, node: &Node) -> Result<Vec<KeySet>, Reply> {
+    let mut sets = Vec::new();
     while at < arguments.len() {
         match (arguments.keyword(at).as_str(), arguments.len() - at) {
             ("ALL", _) => sets.push(KeySet::All),
@@ -63,13 +68,13 @@ fn sets(arguments: &Arguments<'_>, node: &Node) -> Result<Vec<KeySet>, Reply> {
     Ok(sets)
 }
 
-fn gather(sets: Vec<KeySet>, session: &Session, node: &Arc<Node>) -> Result<Step, Reply> {
+fn gather(sets: Vec<KeySet>, origin: Origin, session: &Session, node: &Arc<Node>) -> Result<Step, Reply> {
     let is_wide = sets.iter().all(|set| !matches!(set, KeySet::Prefix(_)));
     if !is_wide && node.slots.known().rules().gathered.len() + sets.len() > MAX_RULES {
         return Err(Reply::error(format!("ERR at most {MAX_RULES} prefixes can be gathered: use shorter ones")));
     }
     let description = format!("GATHER {}", KeySet::arguments(&sets));
-    Ok(change(description, session, node, move |rules| sets.iter().for_each(|set| rules.gather(set, Origin::Operator))))
+    Ok(change(description, session, node, move |rules| sets.iter().for_each(|set| rules.gather(set, origin))))
 }
 
 fn spread(sets: Vec<KeySet>, session: &Session, node: &Arc<Node>) -> Result<Step, Reply> {
@@ -88,12 +93,8 @@ fn change(description: String, session: &Session, node: &Arc<Node>, apply: impl 
     let node = Arc::clone(node);
     let user = Arc::clone(&session.user);
     Step::Wait(Box::pin(async move {
-        let changed = slot_moves::change(
-            &Edit { apply: &apply, user: &user, description, max_bytes: None },
-            &mut Vec::new(),
-            &node,
-        )
-        .await;
+        let changed =
+            slot_moves::change(&Edit { apply: &apply, user: &user, description, max_bytes: None }, &node).await;
         changed.map_or_else(slot_moves::Unmoved::into_reply, |()| Reply::ok())
     }))
 }
@@ -113,32 +114,83 @@ fn status(node: &Node) -> Reply {
         ("version", Reply::Integer(known.state.version() as i64)),
         ("gathered", Reply::Array(gathered.collect())),
         ("buckets", Reply::array(known.rules().buckets.iter().cloned())),
-        ("move", known.state.proposals.last().map_or(Reply::Null, |last| describe_move(last, &known, node))),
+        ("move", describe_move(&known, node).unwrap_or(Reply::Null)),
     ])
 }
 
-fn describe_move(proposal: &Proposal, known: &Known, node: &Node) -> Reply {
-    let (state, ballot) = (&known.state, proposal.ballot);
-    let stage = match (state.outcome(proposal), state.common_stage(proposal)) {
-        (Outcome::Aborted, _) => "aborted",
-        (Outcome::Committed, _) if state.unswept().is_some() => "removing old copies",
-        (Outcome::Committed, _) => "done",
-        _ if state.is_copied(proposal) => "committing",
-        (_, None | Some(Stage::Drained)) => "draining",
-        _ => "copying",
-    };
-    let driver = state.votes.get(&ballot.driver).filter(|vote| vote.ballot == ballot);
-    let Progress { partitions, keys, bytes } = driver.map(|vote| vote.progress).unwrap_or_default();
+fn describe_move(known: &Known, node: &Node) -> Option<Reply> {
+    let state = &known.state;
     let view = node.view();
-    named([
-        ("change", text(proposal.description.as_str())),
-        ("driver", text(view.name(ballot.driver))),
-        ("state", text(stage)),
-        ("partitions", Reply::count(proposal.change.sources().len())),
-        ("partitions-done", Reply::Integer(partitions as i64)),
-        ("keys", Reply::Integer(keys as i64)),
-        ("bytes", Reply::Integer(bytes as i64)),
+    let roster = roster(&view);
+    let shown = match state.proposal().filter(|proposal| !proposal.is_withdrawn || !known.is_in_transit) {
+        Some(proposal) => {
+            let stage = if proposal.is_withdrawn { "aborted" } else { "draining" };
+            let failure = proposal
+                .is_withdrawn
+                .then(|| "a node was unreachable, or its commands in flight have not ended in time".to_owned());
+            Move {
+                failure,
+                ..Move::new(&proposal.description, proposal.ballot, stage, proposal.change.sources().len())
+            }
+        }
+        None if state.history.former.is_empty() => earlier_move(&known.two_phase)?,
+        None => {
+            let stage = match state.lagging(&roster) {
+                _ if !known.is_in_transit => "done",
+                Some(_) => "committing",
+                None => "copying",
+            };
+            let searcher = roster.alive.first().and_then(|searcher| state.reports.get(searcher));
+            let failure = searcher.filter(|_| known.is_in_transit).and_then(|report| report.failure.clone());
+            Move {
+                progress: state.progress(),
+                failure,
+                ..Move::new(&state.history.description, state.ballot()?, stage, known.sources().len())
+            }
+        }
+    };
+    let absent = state.search.iter().flat_map(|search| search.absent.intersection(&roster.members));
+    Some(named([
+        ("change", text(shown.change)),
+        ("driver", text(view.name(shown.ballot.driver))),
+        ("state", text(shown.stage)),
+        ("partitions", Reply::count(shown.partitions)),
+        ("partitions-done", Reply::Integer(shown.progress.partitions as i64)),
+        ("keys", Reply::Integer(shown.progress.keys as i64)),
+        ("bytes", Reply::Integer(shown.progress.bytes as i64)),
         ("waits-for", known.awaited.map_or(Reply::Null, |other| text(view.name(other)))),
-        ("failure", state.votes_on(ballot).find_map(|vote| vote.failure.clone()).map_or(Reply::Null, text)),
-    ])
+        ("failure", shown.failure.map_or(Reply::Null, text)),
+        ("missed-by", Reply::Array(absent.map(|other| text(view.name(*other))).collect())),
+    ]))
+}
+
+struct Move<'k> {
+    change: &'k str,
+    ballot: Ballot,
+    stage: &'static str,
+    partitions: usize,
+    progress: Progress,
+    failure: Option<String>,
+}
+
+impl<'k> Move<'k> {
+    fn new(change: &'k str, ballot: Ballot, stage: &'static str, partitions: usize) -> Self {
+        Self { change, ballot, stage, partitions, progress: Progress::default(), failure: None }
+    }
+}
+
+/// Describes the last move of release 0.3.0.
+fn earlier_move(state: &two_phase::State) -> Option<Move<'_>> {
+    let proposal = state.proposals.last()?;
+    let stage = match state.outcome(proposal) {
+        Outcome::Aborted => "aborted",
+        Outcome::Committed if state.unswept().is_some() => "removing old copies",
+        Outcome::Committed => "done",
+        Outcome::Open | Outcome::Agreed => "committing",
+    };
+    Some(Move {
+        progress: state.votes.get(&proposal.ballot.driver).map(|vote| vote.progress).unwrap_or_default(),
+        failure: state.votes_on(proposal.ballot).find_map(|vote| vote.failure.clone()),
+        ..Move::new(&proposal.description, proposal.ballot, stage, proposal.change.sources().len())
+    })
 }

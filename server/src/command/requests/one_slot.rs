@@ -9,6 +9,7 @@ use crate::clients::Client;
 use crate::command::requests::{RequestOptions, call_across, call_on_stored, with_script_timeout};
 use crate::command::rounds::Caller;
 use crate::command::slot_moves::gather;
+use crate::command::slot_moves::watched::Watched;
 use crate::keyspace::slots::Footprint;
 use crate::node::Node;
 use crate::node::budget::Budget;
@@ -21,7 +22,8 @@ use crate::request::session_clock::Seen;
 use crate::request::slot_call::{cross_slot_error, need_in};
 use crate::resp::Reply;
 
-/// A script reveals its undeclared keys one by one. After this many moves, its whole database is in one slot.
+/// A script reveals its undeclared keys one by one. After this many moves, its whole database is in one slot. After this many keys
+/// in transit, it waits for the end of the move.
 const MAX_ATTEMPTS: usize = 64;
 
 /// What a call is, apart from its sender.
@@ -86,14 +88,14 @@ impl OneSlotCall {
             return cross_slot_error(&all, objection).into();
         }
         match &sender.client {
-            None => cross_slot_error(&all, "this command cannot wait").into(),
+            None if !all.is_empty() => cross_slot_error(&all, "this command cannot wait").into(),
             // It must not be executed after commands that came later.
             Some((client, commands)) if client.commands() != *commands => {
                 node.want(&sender.user, all);
                 Reply::error("TRYAGAIN the keys of this pipelined script are moving to one slot; nothing was changed")
                     .into()
             }
-            Some(_) => {
+            _ => {
                 let node = Arc::clone(node);
                 Step::Wait(Box::pin(
                     async move { self.run(need, &sender, &node).await.unwrap_or_else(|refused| refused) },
@@ -113,17 +115,28 @@ impl OneSlotCall {
         let Sender { options, seen, .. } = sender;
         let database = self.names.first().map_or(options.scope.database, |name| Namespace::split(name).0);
         let timeout_ms = options.scope.quorums.timeout_ms;
-        for _ in 0..MAX_ATTEMPTS {
+        for attempt in 0..2 * MAX_ATTEMPTS {
+            let mut watched = None;
             let all = self.with_declared(std::mem::take(&mut need), node);
             if !all.is_empty() {
-                let gathering = gather(&all, &sender.user, database, &mut self.watched, node);
+                let pass = node.pass(&Footprint::Keys(self.names.clone()), timeout_ms).await?;
+                watched = Some(Watched::read(&self.watched, node).await);
+                drop(pass);
+                let gathering = gather(&all, &sender.user, database, node);
                 let limit =
                     timeout_ms.map_or(std::time::Duration::MAX, |ms| std::time::Duration::from_millis(ms.into()));
                 let too_late = |_| Reply::error("TRYAGAIN the keys are moving to one slot; nothing was changed");
                 tokio::time::timeout(limit, gathering).await.map_err(too_late)??;
             }
-            let footprint = if self.has_script { Footprint::AnyKey } else { Footprint::Keys(self.names.clone()) };
+            let footprint = if attempt >= MAX_ATTEMPTS || !self.need.is_empty() {
+                Footprint::AllAtHome
+            } else {
+                Footprint::AnyKey(self.names.clone())
+            };
             let _pass = node.pass(&footprint, timeout_ms).await?;
+            if let Some(watched) = watched {
+                watched.renew(&mut self.watched, node).await;
+            }
             let step = match self.first_step(options, node) {
                 Ok(step) if self.has_script => with_script_timeout(step, node),
                 Ok(step) => step,

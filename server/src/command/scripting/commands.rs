@@ -12,7 +12,7 @@ use crate::command::authorize::{self, check_in_script};
 use crate::command::execute::execute_resolved;
 use crate::command::limits::check_value;
 use crate::command::monitoring;
-use crate::command::reach::unnamed_keys;
+use crate::command::reach::{check_arrived, keys_of, unnamed_keys};
 use crate::command::scripting::called::CallStats;
 use crate::command::scripting::errors::message;
 use crate::command::scripting::limits::{self, Stop};
@@ -168,7 +168,11 @@ impl<'r, 'a, 's> Commands<'r, 'a, 's> {
         }
         // The reply moves into the interpreter, whose own limit counts it from then on.
         let held_bytes = keys.charged_bytes();
-        let reply = execute_resolved(command, arguments, keys, node);
+        let mut arrived = Ok(());
+        if node.slots.is_moving() {
+            arrived = check_arrived(&keys_of(command, arguments, keys.namespace().unwrap_or_default(), node), node);
+        }
+        let reply = arrived.and_then(|()| execute_resolved(command, arguments, keys, node));
         let reply = reply.and_then(|reply| Ok(keys.set_charged_bytes(held_bytes).map(|()| reply)?));
         let has_failed = reply.as_ref().is_ok_and(Reply::is_error);
         self.called.record(command.stats_index_for(arguments), started.elapsed(), has_failed);

@@ -1,8 +1,11 @@
-//! The agreement on a change of the slot rules: a two-phase commit of all members, in the gossiped cluster metadata.
+//! Changes the slot rules in the gossiped cluster metadata, with any majority of the nodes.
 //!
-//! One node, the *driver*, proposes the change. Each member then votes its way through the [stages](Stage). The change is
-//! committed once all are prepared, and any member that is not yet prepared can abort it. A vote is on disk before it
-//! is sent, and gossip carries the whole metadata, so a node that sees a vote also sees all that its voter had seen.
+//! 1. A *driver* proposes the change. Each node holds back the commands on its keys, and reports when none is in flight.
+//! 2. When all reachable nodes have, the driver commits the rules. The commands go on once those nodes have applied them.
+//! 3. The keys are now *in transit*. A command first fetches its own, and one node searches for the rest.
+//!
+//! No data depends on this agreement, because a key outside its partition is brought home whenever it is found. It only keeps
+//! commands under the old rules from running beside those under the new.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,19 +13,18 @@ use replica::{Actor, Decisions, NodeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::cold;
 use crate::keyspace::slots::rules::{Change, Rules};
 
 /// The names in the cluster metadata. They sort early, because on overflow the greatest names are dropped first.
 pub(crate) const RULES: &[u8] = b"all-slot-rules";
-pub(crate) const PROPOSAL: &[u8] = b"all-slot-move";
-pub(crate) const VOTES: &[u8] = b"all-slot-votes";
-pub(crate) const SWEPT: &[u8] = b"all-slot-swept";
+pub(crate) const PROPOSAL: &[u8] = b"all-slot-change";
+pub(crate) const REPORTS: &[u8] = b"all-slot-reports";
+pub(crate) const SEARCH: &[u8] = b"all-slot-search";
 
 /// The identity of a proposal. Of concurrent proposals, the greatest is pursued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Ballot {
-    round: u64,
+    pub(super) round: u64,
     pub(crate) driver: NodeId,
 }
 
@@ -35,37 +37,28 @@ pub(crate) struct Committed {
     pub(crate) rules: Rules,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Proposal {
-    pub(crate) ballot: Ballot,
-    /// The version of the rules that it changes.
-    base_version: u64,
-    /// The members when it was made.
-    electors: BTreeSet<NodeId>,
-    pub(crate) change: Change,
-    /// The change in words.
+/// The way to the rules in force. It is encoded after [`Committed`], where release 0.3.0 ignores it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct History {
+    /// The earlier rules under which keys may still be stored, the oldest first.
+    pub(crate) former: Vec<Rules>,
+    /// The last change in words.
     pub(crate) description: String,
 }
 
-impl Proposal {
-    pub(crate) fn to_committed(&self) -> Committed {
-        Committed { ballot: self.ballot, version: self.base_version.saturating_add(1), rules: self.change.to.clone() }
-    }
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Proposal {
+    pub(crate) ballot: Ballot,
+    /// The ballot of the rules that it changes.
+    base: Option<Ballot>,
+    pub(crate) change: Change,
+    pub(crate) description: String,
+    /// The time for which it may hold commands.
+    pub(crate) hold_ms: u32,
+    pub(crate) is_withdrawn: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Stage {
-    /// The node holds back commands on the moving keys, and has none in flight.
-    Drained,
-    /// It refuses requests on them, and their coordinators have all writes that it holds as a stand-in.
-    Closed,
-    /// The driver has copied the keys, and this node has its copies on disk. It can no longer abort.
-    Prepared,
-    /// It has applied the outcome. Without a commit, that is an abort.
-    Ended,
-}
-
-/// The work that the driver has done.
+/// The work that a node has done for a move.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
     pub(crate) partitions: u64,
@@ -73,34 +66,38 @@ pub(crate) struct Progress {
     pub(crate) bytes: u64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Vote {
-    pub(crate) ballot: Ballot,
-    pub(crate) stage: Stage,
-    /// The electors that were removed while this one was prepared. It ignores their votes from now on.
-    pub(crate) departed: BTreeSet<NodeId>,
+/// What a node declares.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Report {
+    /// The proposal on whose keys it has no command in flight.
+    pub(crate) drained: Option<Ballot>,
+    /// The rules that it uses.
+    pub(crate) applied: Option<Ballot>,
     pub(crate) progress: Progress,
-    /// Why this node has aborted the move.
+    /// Why its last search has failed.
     pub(crate) failure: Option<String>,
 }
 
-impl Vote {
-    pub(crate) fn new(ballot: Ballot, stage: Stage) -> Self {
-        Self { ballot, stage, departed: BTreeSet::new(), progress: Progress::default(), failure: None }
-    }
+/// A search that has brought all keys home.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Search {
+    version: u64,
+    ballot: Ballot,
+    /// The number of searches under these rules.
+    count: u64,
+    /// The members that none of them has reached. When one returns, keys are in transit again.
+    pub(crate) absent: BTreeSet<NodeId>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    Open,
-    /// All electors are prepared, and any node may write the new rules.
-    Agreed,
-    Committed,
-    Aborted,
+/// Identifies a time in which keys are in transit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Period {
+    pub(crate) rules: Option<Ballot>,
+    pub(crate) finished_searches: u64,
 }
 
-/// A node and the others, as it sees them.
-#[derive(Clone, Debug)]
+/// A node and the members, as it sees them.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Roster {
     pub(crate) me: NodeId,
     pub(crate) members: BTreeSet<NodeId>,
@@ -108,30 +105,37 @@ pub(crate) struct Roster {
     pub(crate) alive: BTreeSet<NodeId>,
 }
 
+impl Roster {
+    pub(crate) fn has_majority(&self) -> bool {
+        2 * self.alive.len() > self.members.len()
+    }
+}
+
 /// What a node must do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Duty {
-    /// Do the work of this stage, and vote. The driver prepares by copying the keys.
-    Reach(Proposal, Stage),
-    Vote(Vote),
-    /// Abort, because this node is unreachable, or is not both a member and an elector.
-    AbortFor(Ballot, NodeId),
-    Commit(Committed),
-    /// Remove the keys that moves have left in other partitions than their own.
-    Sweep(Ballot),
+    ReportRules,
+    /// Wait for the commands in flight, and report that.
+    Drain(Ballot),
+    Commit(Committed, History),
+    Withdraw(Proposal),
+    /// Bring all keys home, and record that.
+    Search(Search),
 }
 
 /// The protocol's part of the cluster metadata.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
     pub(crate) committed: Option<Committed>,
-    /// The last proposal, or several concurrent ones by ascending ballot.
-    pub(crate) proposals: Vec<Proposal>,
-    pub(crate) votes: BTreeMap<NodeId, Vote>,
-    swept: Option<Ballot>,
+    pub(crate) history: History,
+    /// The last proposal, or several concurrent ones.
+    proposals: Vec<Proposal>,
+    pub(crate) reports: BTreeMap<NodeId, Report>,
+    /// The last search under the rules in force.
+    pub(crate) search: Option<Search>,
 }
 
-fn values<T: DeserializeOwned>(decisions: &Decisions, name: &[u8]) -> Vec<T> {
+pub(super) fn values<T: DeserializeOwned>(decisions: &Decisions, name: &[u8]) -> Vec<T> {
     decisions.of(name).filter_map(|value| postcard::from_bytes(value).ok()).collect()
 }
 
@@ -150,140 +154,136 @@ pub(crate) fn restore_rules(kept: &[u8], decisions: &mut Decisions, by: Actor) {
 
 impl State {
     pub(crate) fn of(decisions: &Decisions) -> Self {
-        let mut proposals: Vec<Proposal> = values(decisions, PROPOSAL);
-        cold::sort_by(&mut proposals, &|one, other| one.ballot.cmp(&other.ballot));
-        let votes = decisions.declared(VOTES).filter_map(|(node, vote)| Some((node, postcard::from_bytes(vote).ok()?)));
-        let mut votes: Vec<(NodeId, Vote)> = votes.collect();
-        // A node that has lost its disk may have two votes.
-        cold::sort_by(&mut votes, &|one, other| (one.1.ballot, one.1.stage).cmp(&(other.1.ballot, other.1.stage)));
-        Self {
-            committed: values::<Committed>(decisions, RULES).into_iter().max_by_key(|it| (it.version, it.ballot)),
-            proposals,
-            votes: votes.into_iter().collect(),
-            swept: values(decisions, SWEPT).into_iter().max(),
+        let search: Option<Search> = values(decisions, SEARCH).into_iter().max();
+        let is_searched = |commit: &Committed| search.as_ref().is_some_and(|search| search.ballot == commit.ballot);
+        let commits: Vec<(Committed, &[u8])> =
+            decisions.of(RULES).filter_map(|value| postcard::take_from_bytes(value).ok()).collect();
+        let mut state = Self::default();
+        // A driver that is cut off as it commits may have a rival. Only a commit that a search has followed was acknowledged.
+        if let Some((winner, history)) = commits.iter().max_by_key(|(it, _)| (it.version, is_searched(it), it.ballot)) {
+            state.committed = Some(winner.clone());
+            state.history = postcard::from_bytes(history).unwrap_or_default();
+            state.search = search.clone().filter(|_| is_searched(winner));
+            let rivals = commits.iter().filter(|(rival, history)| rival.ballot != winner.ballot && !history.is_empty());
+            state.history.former.extend(rivals.map(|(rival, _)| rival.rules.clone()));
         }
+        state.proposals = values(decisions, PROPOSAL);
+        for (node, report) in decisions.declared(REPORTS) {
+            let Ok(report) = postcard::from_bytes::<Report>(report) else { continue };
+            // A node that has lost its disk may have two.
+            if state
+                .reports
+                .get(&node)
+                .is_none_or(|known| (known.applied, known.drained) < (report.applied, report.drained))
+            {
+                state.reports.insert(node, report);
+            }
+        }
+        state
     }
 
     pub(crate) fn version(&self) -> u64 {
         self.committed.as_ref().map_or(0, |committed| committed.version)
     }
 
-    /// Returns a new proposal. All earlier ones must have ended.
-    pub(crate) fn propose(&self, roster: &Roster, change: Change, description: String) -> Proposal {
-        debug_assert!(self.proposals.iter().all(|it| !self.is_undecided(it)), "a proposal erases the earlier ones");
-        let ballots = self.proposals.iter().map(|it| it.ballot).chain(self.votes.values().map(|it| it.ballot));
-        let ballots = ballots.chain(self.committed.as_ref().map(|it| it.ballot));
-        let ballot = Ballot { round: ballots.map(|it| it.round).max().unwrap_or(0) + 1, driver: roster.me };
-        Proposal { ballot, base_version: self.version(), electors: roster.members.clone(), change, description }
+    /// Returns the ballot of the rules in force.
+    pub(crate) fn ballot(&self) -> Option<Ballot> {
+        self.committed.as_ref().map(|committed| committed.ballot)
     }
 
-    pub(crate) fn proposal(&self, ballot: Ballot) -> Option<&Proposal> {
-        self.proposals.iter().find(|proposal| proposal.ballot == ballot)
+    pub(crate) fn period(&self) -> Period {
+        Period { rules: self.ballot(), finished_searches: self.search.as_ref().map_or(0, |search| search.count) }
     }
 
-    /// Returns a node's stage in a proposal. A vote for a later one ends it.
-    pub(crate) fn stage_of(&self, node: &NodeId, proposal: &Proposal) -> Option<Stage> {
-        let vote = self.votes.get(node).filter(|vote| vote.ballot >= proposal.ballot)?;
-        Some(if vote.ballot == proposal.ballot { vote.stage } else { Stage::Ended })
-    }
-
-    /// Returns the stage that all electors have reached.
-    pub(crate) fn common_stage(&self, proposal: &Proposal) -> Option<Stage> {
-        proposal.electors.iter().map(|node| self.stage_of(node, proposal)).min().flatten()
-    }
-
-    pub(crate) fn votes_on(&self, ballot: Ballot) -> impl Iterator<Item = &Vote> {
-        self.votes.values().filter(move |vote| vote.ballot == ballot)
-    }
-
-    fn departed(&self, ballot: Ballot) -> BTreeSet<NodeId> {
-        self.votes_on(ballot).flat_map(|vote| &vote.departed).copied().collect()
-    }
-
-    pub(crate) fn outcome(&self, proposal: &Proposal) -> Outcome {
-        let departed = self.departed(proposal.ballot);
-        let counted = || proposal.electors.difference(&departed);
-        let is_at = |node, stage| self.stage_of(node, proposal) == Some(stage);
-        if self.committed.as_ref().is_some_and(|committed| committed.ballot == proposal.ballot) {
-            Outcome::Committed
-        } else if self.version() != proposal.base_version || counted().any(|node| is_at(node, Stage::Ended)) {
-            Outcome::Aborted
-        } else if counted().all(|node| is_at(node, Stage::Prepared) && self.votes[node].departed == departed) {
-            Outcome::Agreed
-        } else {
-            Outcome::Open
+    /// Returns the work that all nodes have reported under the rules in force.
+    pub(crate) fn progress(&self) -> Progress {
+        let mut total = Progress::default();
+        for Report { progress, .. } in self.reports.values().filter(|report| report.applied == self.ballot()) {
+            total.partitions = total.partitions.max(progress.partitions);
+            total.keys = total.keys.saturating_add(progress.keys);
+            total.bytes = total.bytes.saturating_add(progress.bytes);
         }
+        total
     }
 
-    pub(crate) fn is_undecided(&self, proposal: &Proposal) -> bool {
-        matches!(self.outcome(proposal), Outcome::Open | Outcome::Agreed)
+    /// Returns the last proposal to change the rules in force.
+    pub(crate) fn proposal(&self) -> Option<&Proposal> {
+        self.proposals.iter().filter(|it| it.base == self.ballot()).max_by_key(|it| (it.ballot, it.is_withdrawn))
     }
 
-    pub(crate) fn is_copied(&self, proposal: &Proposal) -> bool {
-        self.stage_of(&proposal.ballot.driver, proposal) == Some(Stage::Prepared)
+    pub(crate) fn open_proposal(&self) -> Option<&Proposal> {
+        self.proposal().filter(|proposal| !proposal.is_withdrawn)
     }
 
-    /// Returns whether coordinators refuse requests on the keys that a proposal moves.
-    pub(crate) fn is_closed(&self, proposal: &Proposal) -> bool {
-        self.is_undecided(proposal) && self.common_stage(proposal).is_some()
+    /// Iterates over the changes that may still be committed. The driver of a lesser proposal may not have heard of the greatest.
+    pub(crate) fn open_changes(&self) -> impl Iterator<Item = &Change> {
+        self.proposals.iter().filter(|_| self.open_proposal().is_some()).map(|proposal| &proposal.change)
     }
 
-    /// Iterates over the reachable electors that have not applied the outcome of a proposal.
-    pub(crate) fn lagging<'s>(&'s self, of: &'s Proposal, roster: &'s Roster) -> impl Iterator<Item = &'s NodeId> {
-        of.electors.intersection(&roster.alive).filter(|node| self.stage_of(node, of) != Some(Stage::Ended))
+    pub(crate) fn propose(&self, driver: NodeId, change: Change, description: String, hold_ms: u32) -> Proposal {
+        let last = self.proposals.iter().map(|proposal| proposal.ballot).max().max(self.ballot());
+        let ballot = Ballot { round: last.map_or(1, |last| last.round.saturating_add(1)), driver };
+        Proposal { ballot, base: self.ballot(), change, description, hold_ms, is_withdrawn: false }
     }
 
-    /// Returns an unreachable elector that an undecided proposal waits for.
-    pub(crate) fn awaited(&self, roster: &Roster) -> Option<NodeId> {
-        let undecided = self.proposals.iter().filter(|proposal| self.is_undecided(proposal));
-        undecided.flat_map(|proposal| proposal.electors.difference(&roster.alive)).next().copied()
+    /// Returns a reachable node that has not drained for a proposal.
+    pub(crate) fn undrained(&self, ballot: Ballot, roster: &Roster) -> Option<NodeId> {
+        roster.alive.iter().copied().find(|node| self.reports.get(node).is_none_or(|it| it.drained != Some(ballot)))
     }
 
-    /// Returns the last ballot, unless the keys that it has left behind are removed.
-    pub(crate) fn unswept(&self) -> Option<Ballot> {
-        self.proposals.last().map(|proposal| proposal.ballot).filter(|last| Some(*last) > self.swept)
+    /// Returns a reachable node that does not use the rules in force.
+    pub(crate) fn lagging(&self, roster: &Roster) -> Option<NodeId> {
+        roster.alive.iter().copied().find(|node| !self.has_applied(*node))
+    }
+
+    fn has_applied(&self, node: NodeId) -> bool {
+        self.history.former.is_empty() || self.reports.get(&node).is_some_and(|report| report.applied == self.ballot())
+    }
+
+    /// Returns whether any of these nodes may have keys where former rules have put them.
+    pub(crate) fn has_unsearched(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        !self.history.former.is_empty() && self.search.as_ref().is_none_or(|search| !search.absent.is_disjoint(nodes))
     }
 
     pub(crate) fn next_duty(&self, roster: &Roster) -> Option<Duty> {
-        if let Some(agreed) = self.proposals.iter().find(|proposal| self.outcome(proposal) == Outcome::Agreed) {
-            return Some(Duty::Commit(agreed.to_committed()));
+        if !self.has_applied(roster.me) {
+            return Some(Duty::ReportRules);
         }
-        let prepared = self.votes.get(&roster.me).filter(|own| own.stage == Stage::Prepared);
-        if let Some(own) = prepared
-            && let Some(proposal) = self.proposal(own.ballot).filter(|proposal| self.is_undecided(proposal))
-        {
-            let mut departed = self.departed(own.ballot);
-            departed.extend(proposal.electors.difference(&roster.members));
-            return (departed != own.departed).then(|| Duty::Vote(Vote { departed, ..own.clone() }));
+        if let Some(proposal) = self.open_proposal() {
+            return self.duty_in(proposal, roster);
         }
-        let own = self.proposals.iter().rfind(|proposal| proposal.electors.contains(&roster.me));
-        match own.map(|proposal| (proposal, self.stage_of(&roster.me, proposal))) {
-            Some((proposal, stage)) if stage != Some(Stage::Ended) => self.duty_in(proposal, stage, roster),
-            _ => {
-                let has_ended = |it: &Proposal| !self.is_undecided(it) && self.lagging(it, roster).next().is_none();
-                let may_sweep = roster.alive.first() == Some(&roster.me) && self.proposals.iter().all(has_ended);
-                self.unswept().filter(|_| may_sweep).map(Duty::Sweep)
-            }
+        let is_searcher = roster.has_majority() && roster.alive.first() == Some(&roster.me);
+        if !is_searcher || !self.has_unsearched(&roster.alive) || self.lagging(roster).is_some() {
+            return None;
         }
+        let mut absent = &roster.members - &roster.alive;
+        absent.retain(|node| self.has_unsearched(&[*node].into()));
+        let count = self.period().finished_searches.saturating_add(1);
+        Some(Duty::Search(Search { version: self.version(), ballot: self.ballot()?, count, absent }))
     }
 
-    fn duty_in(&self, proposal: &Proposal, own: Option<Stage>, roster: &Roster) -> Option<Duty> {
+    fn duty_in(&self, proposal: &Proposal, roster: &Roster) -> Option<Duty> {
         let ballot = proposal.ballot;
-        if !self.is_undecided(proposal) {
-            return Some(Duty::Vote(Vote::new(ballot, Stage::Ended)));
+        if !roster.has_majority() || !roster.alive.contains(&ballot.driver) {
+            return Some(Duty::Withdraw(proposal.clone()));
         }
-        let mut absent = proposal.electors.difference(&roster.alive);
-        if let Some(node) = absent.next().or_else(|| roster.members.difference(&proposal.electors).next()) {
-            return Some(Duty::AbortFor(ballot, *node));
+        if self.reports.get(&roster.me).is_none_or(|own| own.drained != Some(ballot)) {
+            return Some(Duty::Drain(ballot));
         }
-        let next = match own {
-            None => Stage::Drained,
-            Some(_) if self.common_stage(proposal) < own => return None,
-            Some(Stage::Drained) => Stage::Closed,
-            Some(_) if ballot.driver == roster.me || self.is_copied(proposal) => Stage::Prepared,
-            Some(_) => return None,
-        };
-        Some(Duty::Reach(proposal.clone(), next))
+        if ballot.driver != roster.me || self.undrained(ballot, roster).is_some() {
+            return None;
+        }
+        let mut former = self.history.former.clone();
+        if !self.has_unsearched(&roster.alive) {
+            // An absent node normally has the oldest rules. If not, its keys are found as they arrive.
+            former.truncate(self.has_unsearched(&roster.members).into());
+        }
+        if !former.contains(&proposal.change.from) {
+            former.push(proposal.change.from.clone());
+        }
+        let committed =
+            Committed { ballot, version: self.version().saturating_add(1), rules: proposal.change.to.clone() };
+        Some(Duty::Commit(committed, History { former, description: proposal.description.clone() }))
     }
 }
 

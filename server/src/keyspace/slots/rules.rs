@@ -157,7 +157,8 @@ impl Rules {
     }
 
     pub(crate) fn gather(&mut self, set: &KeySet, origin: Origin) {
-        if self.gathering(set).is_none() {
+        // An operator adopts an automatic rule.
+        if self.gathering(set).is_none() || (origin == Origin::Operator && self.gathered.contains_key(set)) {
             self.gathered.insert(set.clone(), origin);
         }
     }
@@ -167,6 +168,19 @@ impl Rules {
         let has_all_of_other =
             other.buckets.is_subset(&self.buckets) && other.gathered.keys().all(|set| self.gathering(set).is_some());
         if has_all_of_other { self.common_partitions() } else { PartitionId::all().collect() }
+    }
+
+    /// Returns whether both put every key into the same slot.
+    pub(crate) fn maps_like(&self, other: &Self) -> bool {
+        self.common_partitions_beyond(other).is_empty() && other.common_partitions_beyond(self).is_empty()
+    }
+
+    /// Returns the partitions that get keys by a rule which `other` lacks.
+    pub(crate) fn common_partitions_beyond(&self, other: &Self) -> BTreeSet<PartitionId> {
+        let mut beyond = Self { buckets: &self.buckets - &other.buckets, gathered: self.gathered.clone() };
+        // A bucket can be gathered too.
+        beyond.gathered.retain(|set, _| other.gathering(set).is_none() || !beyond.buckets.is_empty());
+        beyond.common_partitions()
     }
 
     /// Returns the partitions of the buckets and of the gathered keys.

@@ -128,7 +128,7 @@ fn note_name(table: u8, group: &[u8], rest: &[u8]) -> Vec<u8> {
     [&[table][..], &(group.len() as u32).to_be_bytes(), group, rest].concat()
 }
 
-fn progress_name(group: &[u8]) -> Vec<u8> {
+pub(crate) fn progress_name(group: &[u8]) -> Vec<u8> {
     [b"g", group].concat()
 }
 

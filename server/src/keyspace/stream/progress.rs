@@ -8,7 +8,7 @@
 //! ```
 //! An earlier release reads only the first part, and writes only that: it covers everything up to its id.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::ControlFlow;
 use std::sync::{Mutex, PoisonError};
@@ -120,6 +120,41 @@ impl Marks {
     /// The note for a copy of the stream, given its unread entries up to the last id, in their order.
     pub(crate) fn note_for_copy(&self, late: Vec<EntryId>) -> ByteString {
         note(self.last, &[Mark { last: self.last, seen: None, unread: late }], self.entries_read)
+    }
+
+    /// Decodes a note that is in no cell.
+    pub(crate) fn of_note(note: &[u8]) -> Option<Self> {
+        let marks = marks_in(note);
+        Some(Self {
+            last: marks.iter().map(|mark| mark.last).max()?,
+            entries_read: entries_read_in(note),
+            marks,
+            dots: Vec::new(),
+        })
+    }
+
+    /// Returns whether it means something else in another partition.
+    pub(crate) fn has_dots(&self) -> bool {
+        !matches!(&self.marks[..], [Mark { seen: None, .. }])
+    }
+
+    /// As [`Marks::note_for_copy`]. If the note is one already, its entries need not be there.
+    pub(crate) fn note_without_dots(
+        &self,
+        key: &[u8],
+        keys: &Keys<'_, '_>,
+        searches: &SearchCache,
+    ) -> Result<ByteString, StoreError> {
+        if !self.has_dots() {
+            return Ok(note(self.last, &self.marks, self.entries_read));
+        }
+        Ok(self.note_for_copy(self.late_entries(key, keys, searches)?))
+    }
+
+    /// The note for a merge of two copies, which has read all entries up to an id but these.
+    pub(crate) fn note_of_merge(last: EntryId, unread: Vec<EntryId>) -> ByteString {
+        let unread: BTreeSet<EntryId> = unread.into_iter().filter(|id| *id <= last).collect();
+        note(last, &[Mark { last, seen: None, unread: unread.into_iter().collect() }], EntriesRead::Derived)
     }
 
     /// Ties the note of a copy to the entries that were just written, so that it covers no concurrent ones.

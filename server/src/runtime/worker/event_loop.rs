@@ -315,10 +315,7 @@ impl Worker {
             if self.node.share_to_evict() == 0.0 {
                 break;
             }
-            // A key that is evicted during its copy would be left with a part of its cells.
-            if self.node.slots.is_closed(Namespace::split(&key)) {
-                continue;
-            }
+
             let mut shard = self.shards.lock(self.index);
             let Shard { core, disk, .. } = &mut *shard;
             let evictable = self.node.config.eviction().evictable();

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Task;
 use crate::command::feed_calls::{FeedCall, repairing, send};
-use crate::command::slot_moves::copy::hand_over;
+use crate::command::slot_moves::hand_over;
 use crate::keyspace::feeds::{self, Feed, Feeds, Ids};
 use crate::node::Node;
 use crate::node::slot_moves::roster;

@@ -10,6 +10,7 @@ use super::{Task, every};
 use crate::clients::devices::UsageNews;
 use crate::command::feed_calls::{self, FeedCall};
 use crate::keyspace::document;
+use crate::keyspace::slots::Footprint;
 use crate::node::Node;
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,6 +68,7 @@ async fn recount(name: &str, read: &Read, node: &Node) {
         from = [last, &[0][..]].concat();
         for key in &keys {
             let stored = Namespace::default().stored(key).into_owned();
+            let Ok(_pass) = node.pass(&Footprint::Keys(vec![stored.clone()]), None).await else { continue };
             let partition = node.slots.partition_of_stored(&stored);
             let request = Request::new(partition, stored.clone(), Operation::Read(read.clone()));
             let answer = node.ask(request).await;

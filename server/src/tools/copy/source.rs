@@ -156,11 +156,11 @@ impl<'c> Source<'c> {
             }
             Some(command)
         });
-        // An automatic rule is made again when a command needs it.
-        let is_chosen = |rule: &&OwnedFrame| number_in(rule, "automatic") == 0;
-        let rules = items_in(&answers[2], "gathered").iter().filter(is_chosen).map(|rule| {
+        // The narrower rules come first, because a rule is not added beneath a wider one.
+        let rules = items_in(&answers[2], "gathered").iter().rev().map(|rule| {
+            let origin = (number_in(rule, "automatic") != 0).then_some(&b"AUTOMATIC"[..]);
             let words = ["keys", "name"].into_iter().filter_map(|name| named(rule, name)).map(bytes);
-            argv([&b"DOT.SLOTS"[..], b"GATHER"].into_iter().chain(words.filter(|word| !word.is_empty())))
+            argv([&b"DOT.SLOTS"[..], b"GATHER"].into_iter().chain(origin).chain(words.filter(|word| !word.is_empty())))
         });
         // `--one-slot` is a choice for a cluster, not for its data.
         let rules = rules.filter(|_| number_in(&answers[2], "version") > 0);

@@ -1,5 +1,6 @@
 //! `SCAN`, and the other commands that list keys by a cursor.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use replica::{
@@ -46,6 +47,10 @@ struct KeyScan {
     /// The cursor that the client has sent, without its version.
     first_cursor: u64,
     version_bits: u64,
+    /// The order of the partitions, if the scan began during a move. The cursor and `partitions` then hold indexes into it.
+    order: Option<Vec<PartitionId>>,
+    /// The partitions that lose or gain keys by a rule, during that move.
+    common_partitions: BTreeSet<PartitionId>,
     database: Namespace,
     /// The partitions that remain to be scanned, the next one last.
     partitions: Vec<PartitionId>,
@@ -87,7 +92,14 @@ impl KeyScan {
     fn parse(arguments: &Arguments<'_>, filter: KeyFilter, session: &Session, node: &Node) -> Result<Self, Reply> {
         let from = std::str::from_utf8(arguments.get(1)).ok().and_then(|text| text.parse().ok());
         let cursor = from.filter(|at| partition_at(*at).is_some()).ok_or_else(|| Reply::error("ERR invalid cursor"))?;
-        let version_bits = version_bits(node);
+        let moving_bits = 1 + (version_bits(node) + VERSION_MASK / 2) % VERSION_MASK;
+        let has_order = match cursor & VERSION_MASK {
+            _ if filter == KeyFilter::All || version_bits(node) == 0 => false,
+            bits if bits == version_bits(node) => false,
+            bits => bits == moving_bits || node.slots.is_in_transit(),
+        };
+        let order = if has_order { node.slots.known().scan_order() } else { None };
+        let version_bits = if order.is_some() { moving_bits } else { version_bits(node) };
         let cursor = match cursor {
             _ if version_bits == 0 => cursor,
             _ if cursor == 0 || cursor & VERSION_MASK == version_bits => cursor & !VERSION_MASK,
@@ -98,17 +110,20 @@ impl KeyScan {
             // Keys may have moved to where the scan has been. `SCAN` may repeat keys, but must not miss one.
             _ => 0,
         };
-        let all = PartitionId::all().take(node.slots.partitions_in(session.database).into());
+        let all =
+            PartitionId::all().take(order.as_ref().map_or(node.slots.partitions_in(session.database).into(), Vec::len));
         let mut partitions: Vec<_> = all.filter(|partition| Some(*partition) >= partition_at(cursor)).collect();
         partitions.reverse();
         let mut scan = Self {
             cursor,
             first_cursor: cursor,
             version_bits,
+            order,
+            common_partitions: if has_order { node.slots.known().common_partitions() } else { BTreeSet::new() },
             database: session.database,
             uncounted: partitions.len(),
             partitions,
-            may_skip: filter != KeyFilter::All && node.peers.all_have(Capabilities::NAMESPACES),
+            may_skip: filter != KeyFilter::All && !has_order && node.peers.all_have(Capabilities::NAMESPACES),
             opens_documents: node.peers.all_have(Capabilities::SLOT_MOVES),
             own_keys: 0,
             foreign_keys: 0,
@@ -147,7 +162,7 @@ impl KeyScan {
         if self.is_sparse() && counted == 0 {
             return self.skip_empty(at_once, template);
         }
-        let taken = if self.is_sparse() { 1 } else { at_once };
+        let taken = if self.is_sparse() { 1 } else { at_once.min(self.independent_partitions()) };
         let ids: Vec<PartitionId> = self.partitions.iter().rev().take(taken).copied().collect();
         let requests = ids.iter().map(|partition| {
             let is_begun = Some(*partition) == partition_at(self.cursor);
@@ -159,7 +174,7 @@ impl KeyScan {
                 KeyFilter::Conflicts if self.opens_documents => key_pages::conflicts_operation(from, count_keys),
                 filter => Operation::Scan { from, count_keys, conflicts_only: filter == KeyFilter::Conflicts },
             };
-            Request { partition: *partition, operation, ..template.clone() }
+            Request { partition: self.partition(*partition), operation, ..template.clone() }
         });
         let requests = requests.collect();
         ask(requests, move |answers, node| {
@@ -173,7 +188,7 @@ impl KeyScan {
                     },
                     other => return refusal(&other, node).into(),
                 };
-                self.add(*partition, keys, node);
+                self.add(self.partition(*partition), keys, node);
                 is_within_partition = next.is_some();
                 self.cursor = match next {
                     Some(KeyHash(hash)) => u64::from(partition.number()) << POSITION_BITS | hash >> KeyHash::PAGE_BITS,
@@ -197,6 +212,17 @@ impl KeyScan {
             }
             self.step(if is_within_partition { at_once } else { (at_once * 2).min(PARTITIONS.into()) }, template)
         })
+    }
+
+    fn partition(&self, index: PartitionId) -> PartitionId {
+        self.order.as_ref().map_or(index, |order| order[usize::from(index.number())])
+    }
+
+    /// Returns how many of the next partitions can be read at once. A key that moves between two of them could be missed.
+    fn independent_partitions(&self) -> usize {
+        let spread =
+            self.partitions.iter().rev().take_while(|index| !self.common_partitions.contains(&self.partition(**index)));
+        if self.order.is_some() { spread.count().max(1) } else { usize::MAX }
     }
 
     /// Returns whether most keys so far are of other databases.

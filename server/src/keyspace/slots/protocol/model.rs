@@ -1,10 +1,11 @@
-//! Runs the protocol under random gossip, suspicions, concurrent proposals, a join and a removal.
+//! Runs the protocol under random gossip, concurrent proposals, suspicions and a dead node.
 
 use replica::{Cluster, Incarnation, Member, PartitionSet};
 
 use super::*;
+use crate::keyspace::slots::rules::{KeySet, Origin};
 
-const NODES: usize = 4;
+const NODES: usize = 3;
 
 fn id(node: usize) -> NodeId {
     NodeId(uuid::Uuid::from_u128(node as u128 + 1))
@@ -13,29 +14,20 @@ fn id(node: usize) -> NodeId {
 struct Model {
     metadata: Vec<Decisions>,
     rosters: Vec<Roster>,
-    /// The nodes that have not been removed.
-    running: Vec<usize>,
-    copied: BTreeSet<Ballot>,
-    committed: BTreeMap<u64, Ballot>,
-    /// The proposals that a running node has taken for aborted, so that it has served their keys in the old slots again.
-    reopened: BTreeSet<(Ballot, usize)>,
+    has_faults: bool,
+    commits: Vec<Committed>,
 }
 
 impl Model {
-    fn new() -> Self {
-        // The last node joins later, so at first only it knows of itself.
-        let roster = |node| {
-            let members: BTreeSet<NodeId> = (0..NODES - 1).chain([node]).map(id).collect();
-            Roster { me: id(node), alive: members.clone(), members }
-        };
-        Self {
-            metadata: vec![Decisions::default(); NODES],
-            rosters: (0..NODES).map(roster).collect(),
-            running: (0..NODES).collect(),
-            copied: BTreeSet::new(),
-            committed: BTreeMap::new(),
-            reopened: BTreeSet::new(),
-        }
+    fn new(has_faults: bool) -> Self {
+        let members: BTreeSet<NodeId> = (0..NODES).map(id).collect();
+        let rosters =
+            (0..NODES).map(|node| Roster { me: id(node), alive: members.clone(), members: members.clone() }).collect();
+        Self { metadata: vec![Decisions::default(); NODES], rosters, has_faults, commits: Vec::new() }
+    }
+
+    fn state(&self, node: usize) -> State {
+        State::of(&self.metadata[node])
     }
 
     fn decide(&mut self, node: usize, name: &[u8], value: &impl Serialize) {
@@ -43,11 +35,12 @@ impl Model {
         self.metadata[node].decide(actor, name, Some(&encode(value))).unwrap();
     }
 
-    fn vote(&mut self, node: usize, vote: &Vote) {
+    fn report(&mut self, node: usize, drained: Option<Ballot>) {
+        let report = Report { drained, applied: self.state(node).ballot(), ..Report::default() };
         let address = "127.0.0.1:1".parse().unwrap();
         let member = Member::starting(String::new(), address, address, Incarnation(1), PartitionSet::all());
         let mut cluster = Cluster::new(id(node), member, None, 3).with_decisions(self.metadata[node].clone());
-        cluster.declare(VOTES, Some(&encode(vote)), &mut Vec::new()).unwrap();
+        cluster.declare(REPORTS, Some(&encode(&report)), &mut Vec::new()).unwrap();
         self.metadata[node] = cluster.decisions().clone();
     }
 
@@ -56,101 +49,77 @@ impl Model {
         self.metadata[to].merge(&sent);
     }
 
-    fn propose(&mut self, node: usize) {
-        let state = State::of(&self.metadata[node]);
-        if state.proposals.iter().all(|proposal| !state.is_undecided(proposal)) {
-            let change = Change { from: Rules::default(), to: Rules::default() };
-            self.decide(node, PROPOSAL, &state.propose(&self.rosters[node], change, String::new()));
+    fn propose(&mut self, node: usize, prefix: u8) {
+        let state = self.state(node);
+        let from = state.committed.clone().map(|committed| committed.rules).unwrap_or_default();
+        let mut to = from.clone();
+        to.gather(&KeySet::Prefix([prefix].into()), Origin::Operator);
+        if state.open_proposal().is_none() {
+            self.decide(node, PROPOSAL, &state.propose(id(node), Change { from, to }, String::new(), 0));
         }
     }
 
     fn step(&mut self, node: usize) {
-        let state = State::of(&self.metadata[node]);
-        match state.next_duty(&self.rosters[node]) {
-            Some(Duty::Reach(proposal, stage)) => {
-                if stage == Stage::Prepared && proposal.ballot.driver == id(node) {
-                    assert!(state.common_stage(&proposal) >= Some(Stage::Closed), "a copy began before all had closed");
-                    self.copied.insert(proposal.ballot);
-                }
-                self.vote(node, &Vote::new(proposal.ballot, stage));
+        match self.state(node).next_duty(&self.rosters[node]) {
+            Some(Duty::ReportRules) => self.report(node, None),
+            Some(Duty::Drain(ballot)) => self.report(node, Some(ballot)),
+            Some(Duty::Commit(committed, history)) => {
+                assert!(self.rosters[node].has_majority());
+                let holds = |node| self.state(node).open_changes().any(|change| change.to == committed.rules);
+                assert!(self.has_faults || (0..NODES).all(holds), "a node still serves the keys under the old rules");
+                assert!(self.has_faults || self.commits.iter().all(|other| other.version < committed.version));
+                self.decide(node, RULES, &(&committed, history));
+                self.commits.push(committed);
             }
-            Some(Duty::Vote(vote)) => {
-                let proposal = state.proposal(vote.ballot).unwrap();
-                if vote.stage == Stage::Ended && state.version() == proposal.base_version {
-                    self.reopened.insert((vote.ballot, node));
-                }
-                self.vote(node, &vote);
-            }
-            Some(Duty::AbortFor(ballot, _)) => {
-                self.reopened.insert((ballot, node));
-                self.vote(node, &Vote::new(ballot, Stage::Ended));
-            }
-            Some(Duty::Commit(committed)) => {
-                assert!(self.copied.contains(&committed.ballot), "a move was committed without its copy");
-                let known = *self.committed.entry(committed.version).or_insert(committed.ballot);
-                assert_eq!(known, committed.ballot, "two changes of the same rules were committed");
-                self.decide(node, RULES, &committed);
-            }
-            Some(Duty::Sweep(ballot)) => self.decide(node, SWEPT, &ballot),
+            Some(Duty::Withdraw(proposal)) => self.decide(node, PROPOSAL, &Proposal { is_withdrawn: true, ..proposal }),
+            Some(Duty::Search(search)) => self.decide(node, SEARCH, &search),
             None => {}
         }
     }
 
-    fn run(&mut self, rng: &mut fastrand::Rng) {
-        let suspicions = rng.usize(..3);
-        for _ in 0..300 {
-            let node = *rng.choice(&self.running).unwrap();
-            let other = rng.usize(..NODES);
-            match rng.usize(..200) {
-                0..5 => self.propose(node),
-                5 if self.running.len() == NODES && rng.bool() => self.running.retain(|it| *it != 1),
-                6..12 => self.learn_members(node),
-                chance if chance < 12 + suspicions && other != node => _ = self.rosters[node].alive.remove(&id(other)),
-                chance if chance < 110 => self.gossip(other, node),
-                _ => self.step(node),
-            }
+    /// Lets these nodes work until they agree, hold no command and have no key in transit.
+    fn settle(&mut self, nodes: &[usize]) -> State {
+        let alive: BTreeSet<NodeId> = nodes.iter().copied().map(id).collect();
+        for &node in nodes.iter().cycle().take(8 * NODES) {
+            self.rosters[node].alive.clone_from(&alive);
+            self.step(node);
+            nodes.iter().for_each(|other| self.gossip(node, *other));
         }
-    }
-
-    fn learn_members(&mut self, node: usize) {
-        let members: BTreeSet<NodeId> = self.running.iter().copied().map(id).collect();
-        self.rosters[node] = Roster { me: id(node), alive: members.clone(), members };
-    }
-
-    fn settle(&mut self) {
-        for _ in 0..12 {
-            for node in self.running.clone() {
-                self.learn_members(node);
-                self.running.clone().into_iter().for_each(|other| self.gossip(other, node));
-                self.step(node);
-            }
+        for state in nodes.iter().map(|node| self.state(*node)) {
+            assert!(state.open_proposal().is_none() && !state.has_unsearched(&alive), "{state:?}");
+            assert_eq!(state.committed, self.state(nodes[0]).committed);
         }
+        self.state(nodes[0])
     }
 }
 
 #[test]
-fn move_is_committed_or_aborted_everywhere_and_always_ends() {
+fn any_majority_ends_every_move_and_begins_the_next() {
     let mut commits = 0;
-    for seed in seeds::range(400) {
-        let mut model = Model::new();
-        model.run(&mut fastrand::Rng::with_seed(seed));
-        model.settle();
-        for (ballot, node) in &model.reopened {
-            let is_committed = model.committed.values().any(|committed| committed == ballot);
-            assert!(
-                !is_committed || !model.running.contains(node),
-                "seed {seed}: node {node} aborted a committed move"
-            );
+    for seed in 0..60 {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut model = Model::new(seed % 2 == 1);
+        for turn in 0..rng.u8(20..200) {
+            let (node, other) = (rng.usize(..NODES), rng.usize(..NODES));
+            match rng.u8(..12) {
+                0 | 1 => model.propose(node, turn),
+                2 if model.has_faults && node != other => {
+                    model.rosters[node].alive = &model.rosters[node].alive ^ &[id(other)].into()
+                }
+                ..7 => model.gossip(node, other),
+                _ => model.step(node),
+            }
         }
-        for node in &model.running {
-            let state = State::of(&model.metadata[*node]);
-            assert!(state.proposals.iter().all(|it| !state.is_undecided(it)), "seed {seed}: a move never ends");
-            assert_eq!(state.unswept(), None, "seed {seed}");
-            assert_eq!(state.version(), model.committed.len() as u64, "seed {seed}");
-        }
-        commits += model.committed.len();
+        commits += model.commits.len();
+        model.has_faults = true;
+        let dead = rng.usize(..NODES);
+        let rest: Vec<usize> = (0..NODES).filter(|node| *node != dead).collect();
+        let before = model.settle(&rest);
+        model.propose(rest[0], u8::MAX);
+        let after = model.settle(&rest);
+        assert_eq!(after.version(), before.version() + 1, "seed {seed}");
+        assert!(after.has_unsearched(&[id(dead)].into()), "seed {seed}");
+        assert_eq!(model.settle(&[0, 1, 2]).committed, after.committed, "seed {seed}: an acknowledged change was lost");
     }
-    if seeds::are_full() {
-        assert!(commits > 100, "only {commits} moves were committed");
-    }
+    assert!(commits > 30);
 }

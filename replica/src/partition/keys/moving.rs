@@ -1,0 +1,127 @@
+//! The reads and writes of a call that moves keys between partitions. They see entries as they are stored, expired or not.
+
+use crate::context::Context;
+use crate::error::StoreError;
+use crate::model::feed;
+use crate::model::place::CellId;
+use crate::operation::{ByteString, Failure, Observed};
+use crate::partition::Partition;
+use crate::partition::cargo::Cargo;
+use crate::partition::cursor::RecordCursor;
+use crate::partition::keys::Keys;
+use crate::partition::open::OpenKey;
+use crate::partition::pending::{PendingWrite, Put};
+use crate::record::{self, CellState};
+use crate::store::Txn;
+
+#[doc(hidden)]
+impl Keys<'_, '_> {
+    /// Returns the number of the call's [term](crate::Procedures::needs_term).
+    #[must_use]
+    pub fn term(&self) -> Option<u64> {
+        self.pending_write.env.term.map(u64::from)
+    }
+
+    /// Looks at the `count` stored keys that follow a name. Returns those that pass a test and have anything to export, and the last
+    /// one that it has looked at, if more may follow.
+    pub fn exportable_keys(
+        &self,
+        after: Option<&[u8]>,
+        count: usize,
+        test: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<(Vec<ByteString>, Option<ByteString>), StoreError> {
+        let partition = self.partitions.current();
+        let start = after.map(|name| record::hashed_key_record(partition.id, OpenKey::absent(name).hashed()));
+        let mut records = RecordCursor::after(record::keys(partition.id), start);
+        let mut names = Vec::new();
+        let mut remaining = count;
+        while let Some((path, stored)) = records.next(self.txn)? {
+            let name = record::key_in(&path)?;
+            if !feed::is_hidden(name) && test(name) && self.has_cargo(&partition.open_record(path.clone(), &stored)?)? {
+                names.push(name.into());
+            }
+            // A long key or value counts as several.
+            remaining = remaining.saturating_sub(1 + (path.len() + stored.len()) / 1_024);
+            if remaining == 0 {
+                return Ok((names, Some(name.into())));
+            }
+        }
+        Ok((names, None))
+    }
+
+    fn open_stored(&self, key: &[u8]) -> Result<OpenKey, StoreError> {
+        let key = self.locate(key)?;
+        self.partitions.current().open(self.txn, &key)
+    }
+
+    fn has_cargo(&self, open: &OpenKey) -> Result<bool, StoreError> {
+        Ok(open.was_present
+            || !self.partitions.current().export(self.txn, open, None, 0, self.now_ms())?.cells.is_empty())
+    }
+
+    /// Returns whether a key has anything to export.
+    pub fn is_exportable(&self, key: &[u8]) -> Result<bool, StoreError> {
+        self.has_cargo(&self.open_stored(key)?)
+    }
+
+    /// Returns the entries of a cell.
+    pub fn stored_cell(&self, key: &[u8], id: &CellId) -> Result<CellState, StoreError> {
+        let open = self.open_stored(key)?;
+        Ok(self.partitions.current().load_cell(self.txn, &open, id.clone())?.state)
+    }
+
+    /// Returns the page of a key that follows a cell. It ends at the first cell that takes it to `max_bytes`.
+    pub fn export(&self, key: &[u8], after: Option<&CellId>, max_bytes: usize) -> Result<Cargo, StoreError> {
+        let open = self.open_stored(key)?;
+        self.partitions.current().export(self.txn, &open, after, max_bytes, self.now_ms())
+    }
+
+    /// Adds the entries of a page to a key, as concurrent writes. Returns their dots.
+    pub fn import(&mut self, key: &[u8], cargo: &Cargo) -> Result<Context, Failure> {
+        self.change_stored(key, |partition, txn, open, own| partition.import(txn, open, cargo, own))
+    }
+
+    /// Removes the entries with these dots, which an import has added to a cell.
+    pub fn undo_import(&mut self, key: &[u8], id: &CellId, dots: &Context) -> Result<(), Failure> {
+        self.change_stored(key, |partition, txn, open, own| partition.undo_import(txn, open, id, dots, own)).map(drop)
+    }
+
+    /// Replaces a note with one that has this timestamp.
+    pub fn put_note(&mut self, key: &[u8], id: &CellId, value: &[u8], at: crdt::Hlc) -> Result<(), Failure> {
+        let put = |partition: &mut Partition, txn: &mut Txn<'_>, open: &mut OpenKey, own: &mut PendingWrite| {
+            let now = std::mem::replace(&mut own.env.timestamp, at);
+            partition.put(txn, open, partition.load_cell(txn, open, id.clone())?, &Put::Value(value), own);
+            own.env.timestamp = now;
+            Ok(())
+        };
+        self.change_stored(key, put).map(drop)
+    }
+
+    /// Applies [`Cargo::removals`]. What is left of the key is exactly what the export has not seen.
+    pub fn remove_exported(&mut self, key: &[u8], removals: &[(CellId, Observed)]) -> Result<(), Failure> {
+        let remove = |partition: &mut Partition, txn: &mut Txn<'_>, open: &mut OpenKey, own: &mut PendingWrite| {
+            for (id, observed) in removals {
+                let cell = partition.load_cell(txn, open, id.clone())?;
+                let reset = partition.content(&cell, &observed.context, &Put::Nothing, &observed.seen);
+                partition.change(txn, open, cell, reset, observed.context.clone(), own);
+            }
+            Ok(())
+        };
+        self.change_stored(key, remove).map(drop)
+    }
+
+    /// Changes a key without the upkeep of its TTLs. Returns the dots of the events.
+    fn change_stored(
+        &mut self,
+        key: &[u8],
+        change: impl FnOnce(&mut Partition, &mut Txn<'_>, &mut OpenKey, &mut PendingWrite) -> Result<(), StoreError>,
+    ) -> Result<Context, Failure> {
+        let mut own = self.begin_write()?;
+        let mut open = self.open_stored(key)?;
+        let partition = self.partitions.current_mut();
+        change(partition, self.txn, &mut open, &mut own)?;
+        partition.close(self.txn, open);
+        let dots = own.changes.iter().map(|change| change.dot).collect();
+        self.end_write(own).map(|()| dots)
+    }
+}

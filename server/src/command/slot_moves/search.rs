@@ -1,0 +1,91 @@
+//! Searches partitions for the keys that belong elsewhere, and brings them home.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use replica::{ByteString, PartitionId};
+use tokio::sync::Semaphore;
+
+use crate::command::slot_moves::ledger::Scope;
+use crate::command::slot_moves::transfer::{Failed, Mover};
+use crate::node::Node;
+
+/// The number of partitions that are searched at once, and of transfers. Those of a gather all go to one worker, which also serves clients.
+const SEARCHES_AT_ONCE: usize = 8;
+const TRANSFERS_AT_ONCE: usize = 2;
+/// The size of the names that are collected before they are moved, so that each of a thousand targets gets a batch.
+const LISTED_BYTES: usize = 4 << 20;
+const NAME_BYTES: usize = 32;
+
+pub(crate) async fn for_each<I, F: Future<Output = Result<(), Failed>>>(
+    all: impl IntoIterator<Item = I>,
+    work: impl FnMut(I) -> F,
+) -> Result<(), Failed> {
+    stream::iter(all).map(Ok).try_for_each_concurrent(SEARCHES_AT_ONCE, work).await
+}
+
+pub(crate) struct Searcher<'n> {
+    mover: Mover<'n, &'n Node>,
+    transfers: Semaphore,
+}
+
+impl<'n> Searcher<'n> {
+    pub(crate) fn new(node: &'n Node) -> Self {
+        Self { mover: Mover::new(node, node), transfers: Semaphore::new(TRANSFERS_AT_ONCE) }
+    }
+
+    /// Brings home all keys that former rules have put elsewhere.
+    pub(crate) async fn search_all(&self) -> Result<(), Failed> {
+        let Mover { node, period, .. } = self.mover;
+        let sources = node.slots.known().sources();
+        // A transfer under former rules must be finished or void before its keys take another way.
+        let former = node.slots.known().state.history.former.clone();
+        let mut earlier_targets: BTreeSet<_> = former.iter().flat_map(|rules| rules.common_partitions()).collect();
+        earlier_targets.extend(former.windows(2).flat_map(|rules| rules[1].partitions_unlike(&rules[0])));
+        for_each(&earlier_targets & &sources, |partition| self.mover.settle(partition, Scope::ALL)).await?;
+
+        node.slot_moves.progress(period.rules, |progress| progress.partitions = 0);
+        let search = async |partition| {
+            self.search(partition).await?;
+            node.slot_moves.progress(period.rules, |progress| progress.partitions += 1);
+            Ok(())
+        };
+        for_each(sources, &search).await
+    }
+
+    /// Brings home the strays that any reachable replica of a partition has.
+    pub(crate) async fn search(&self, source: PartitionId) -> Result<(), Failed> {
+        let events = self.mover.events(source).await?;
+        let mut by_target = BTreeMap::<PartitionId, Vec<ByteString>>::new();
+        let mut bytes = 0;
+        let mut after = None;
+        let mut has_more = !events.is_empty();
+        while has_more {
+            let names;
+            (names, after) = self.mover.list(source, after, &events).await?;
+            has_more = after.is_some();
+            for name in names {
+                bytes += NAME_BYTES + name.0.len();
+                by_target.entry(self.mover.node.slots.partition_of_stored(&name.0)).or_default().push(name);
+            }
+            if bytes >= LISTED_BYTES || !has_more {
+                // The rules may have changed since the listing.
+                by_target.remove(&source);
+                for_each(std::mem::take(&mut by_target), |(target, names)| self.transfer(source, target, names))
+                    .await?;
+                bytes = 0;
+            }
+        }
+        Ok(())
+    }
+
+    async fn transfer(&self, source: PartitionId, target: PartitionId, names: Vec<ByteString>) -> Result<(), Failed> {
+        let _permit = self.transfers.acquire().await;
+        self.mover.transfer(source, target, &names).await
+    }
+
+    /// See [`Mover::repair`].
+    pub(crate) async fn repair(&self, partition: PartitionId) -> Result<(), Failed> {
+        self.mover.repair(partition, |name| self.mover.node.slots.partition_of_stored(name) == partition).await
+    }
+}

@@ -1,0 +1,154 @@
+//! A node's knowledge of the slot rules, and of the keys that are changing their partition.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use replica::{Decisions, NodeId, PartitionId};
+
+use crate::keyspace::slots::legacy::{self, BucketSlot};
+use crate::keyspace::slots::protocol::{Roster, State};
+use crate::keyspace::slots::rules::{Change, KeySet, Origin, Rules};
+use crate::keyspace::slots::two_phase;
+
+/// The time within which the other nodes are taken to hear of a commit, or of the end of a search.
+const GOSSIP_TIME: Duration = Duration::from_secs(2);
+
+/// The keys that a command may use.
+#[derive(Clone, Debug)]
+pub(crate) enum Footprint {
+    /// Those with these stored names.
+    Keys(Vec<Vec<u8>>),
+    /// Those, and any others. It can deal with others that are in transit.
+    AnyKey(Vec<Vec<u8>>),
+    /// Any keys, and each must be in its own partition.
+    AllAtHome,
+}
+
+impl Footprint {
+    pub(crate) fn names(&self) -> &[Vec<u8>] {
+        match self {
+            Self::Keys(names) | Self::AnyKey(names) => names,
+            Self::AllAtHome => &[],
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Known {
+    pub(crate) state: State,
+    pub(crate) two_phase: two_phase::State,
+    /// The rules before the first move.
+    pub(super) base: Rules,
+    /// The buckets that a node without slot moves has closed to writes.
+    pub(super) closed_buckets: Vec<Vec<u8>>,
+    /// The changes whose keys are held.
+    pub(super) held: Vec<Change>,
+    committed_at: Option<Instant>,
+    pub(crate) is_in_transit: bool,
+    transit_ended_at: Option<Instant>,
+    /// An unreachable node, if a move cannot go on with those that are left.
+    pub(crate) awaited: Option<NodeId>,
+}
+
+impl Known {
+    pub(crate) fn rules(&self) -> &Rules {
+        self.state.committed.as_ref().map_or(&self.base, |committed| &committed.rules)
+    }
+
+    /// Returns the other rules under which keys may be stored now.
+    pub(crate) fn former_rules(&self) -> &[Rules] {
+        if self.is_in_transit { &self.state.history.former } else { &[] }
+    }
+
+    /// Returns the other partitions in which the key with this stored name may be now.
+    pub(crate) fn former_homes(&self, name: &[u8]) -> BTreeSet<PartitionId> {
+        let home = self.rules().partition(name);
+        self.former_rules().iter().map(|rules| rules.partition(name)).filter(|former| *former != home).collect()
+    }
+
+    /// Returns the partitions that the last moves take keys from.
+    pub(crate) fn sources(&self) -> BTreeSet<PartitionId> {
+        let former = self.state.history.former.iter().filter(|former| !former.maps_like(self.rules()));
+        former.flat_map(|former| former.partitions_unlike(self.rules())).collect()
+    }
+
+    /// Returns the partitions of buckets and gathered keys, before and after the last moves.
+    pub(crate) fn common_partitions(&self) -> BTreeSet<PartitionId> {
+        self.state.history.former.iter().chain([self.rules()]).flat_map(Rules::common_partitions).collect()
+    }
+
+    /// Returns whether any rules that are still known have put a key into a partition.
+    pub(crate) fn was_home(&self, name: &[u8], partition: PartitionId) -> bool {
+        let earlier = self.two_phase.proposals.iter().map(|proposal| &proposal.change.from);
+        self.state
+            .history
+            .former
+            .iter()
+            .chain(earlier)
+            .chain([&self.base])
+            .any(|rules| rules.partition(name) == partition)
+    }
+
+    /// Returns all partitions in an order in which the last moves take keys only forward, so that a scan misses none. There is no
+    /// such order while a slot both loses and gains keys.
+    pub(crate) fn scan_order(&self) -> Option<Vec<PartitionId>> {
+        let former = || self.state.history.former.iter();
+        let losing: BTreeSet<_> = former().flat_map(|former| former.common_partitions_beyond(self.rules())).collect();
+        let gaining: BTreeSet<_> = former().flat_map(|former| self.rules().common_partitions_beyond(former)).collect();
+        let others = PartitionId::all().filter(|partition| !losing.contains(partition) && !gaining.contains(partition));
+        losing
+            .is_disjoint(&gaining)
+            .then(|| losing.iter().rev().copied().chain(others).chain(gaining.iter().copied()).collect())
+    }
+
+    /// Returns whether a command must wait for the other nodes.
+    pub(crate) fn holds(&self, footprint: &Footprint) -> bool {
+        match footprint {
+            Footprint::Keys(names) => self.held.iter().any(|change| names.iter().any(|name| change.moves(name))),
+            Footprint::AnyKey(_) => !self.held.is_empty(),
+            Footprint::AllAtHome => !self.held.is_empty() || self.is_in_transit,
+        }
+    }
+
+    /// Returns whether this node or another may know of a move.
+    pub(super) fn is_moving(&self) -> bool {
+        self.holds(&Footprint::AllAtHome) || self.transit_ended_at.is_some_and(|at| at.elapsed() < GOSSIP_TIME)
+    }
+
+    pub(super) fn apply(&mut self, decisions: &Decisions, roster: &Roster) {
+        let state = State::of(decisions);
+        let buckets = || BucketSlot::all(decisions);
+        self.base.buckets = buckets().filter(|(_, it)| it.is_one_slot).map(|(prefix, _)| prefix).collect();
+        let closed_buckets = buckets().filter(|(_, it)| it.is_closed && state.committed.is_none());
+        self.closed_buckets = closed_buckets.map(|(prefix, _)| prefix).collect();
+        if legacy::has_one_slot(decisions) {
+            self.base.gather(&KeySet::All, Origin::Operator);
+        }
+        if state.ballot() != self.state.ballot() {
+            self.committed_at = Some(Instant::now());
+        }
+        let is_in_transit = state.has_unsearched(&roster.alive);
+        if self.is_in_transit && !is_in_transit {
+            self.transit_ended_at = Some(Instant::now());
+        }
+        self.is_in_transit = is_in_transit;
+        self.state = state;
+        self.two_phase = two_phase::State::of(decisions);
+
+        let undecided = self.two_phase.proposals.iter().filter(|proposal| self.two_phase.is_undecided(proposal));
+        let mut held: Vec<Change> = undecided.map(|proposal| proposal.change.clone()).collect();
+        let has_failed =
+            roster.alive.first().and_then(|node| self.state.reports.get(node)).is_some_and(|it| it.failure.is_some());
+        let is_stalled = !held.is_empty() || (is_in_transit && (has_failed || !roster.has_majority()));
+        self.awaited = roster.members.difference(&roster.alive).next().copied().filter(|_| is_stalled);
+
+        held.extend(self.state.open_changes().cloned());
+        // A coordinator that still has the old rules would refuse the commands.
+        if self.state.lagging(roster).is_some() && self.committed_at.is_some_and(|at| at.elapsed() < GOSSIP_TIME) {
+            held.extend(
+                self.former_rules().iter().map(|former| Change { from: former.clone(), to: self.rules().clone() }),
+            );
+        }
+        self.held = held;
+    }
+}
