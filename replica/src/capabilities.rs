@@ -103,8 +103,10 @@ impl Capabilities {
     pub const ONE_SERVER: Self = Self(68_719_476_736);
     /// Moves keys between slots while it serves them, and with a majority of the nodes.
     pub const LIVE_MOVES: Self = Self(137_438_953_472);
+    /// Freezes partitions for a save.
+    pub const SNAPSHOTS: Self = Self(274_877_906_944);
     /// All capabilities of this build.
-    pub const OURS: Self = Self::LIVE_MOVES.with_earlier();
+    pub const OURS: Self = Self::SNAPSHOTS.with_earlier();
     /// The capabilities of release 0.1.0, which every node has.
     pub(crate) const UNIVERSAL: Self = Self::FORMERS.with_earlier();
 

@@ -72,6 +72,7 @@ pub(crate) use execute::{SpanOutcome, WriteOp};
 pub(crate) use inspect::KeyView;
 pub use keys::Keys;
 pub use keys::feed::{FeedChange, FeedGap, FeedPage, FeedPosition};
+pub use keys::frozen::Frozen;
 pub use merge::MergeNote;
 pub(crate) use merge::Merged;
 pub use noted::{Noted, WriteNote};

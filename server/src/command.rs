@@ -49,6 +49,7 @@ pub(crate) mod rounds;
 pub(crate) mod scripting;
 mod slot_calls;
 pub(crate) mod slot_moves;
+mod snapshot_calls;
 pub(crate) mod spec;
 pub(crate) mod table;
 mod transactions;

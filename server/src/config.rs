@@ -237,6 +237,9 @@ pub struct ServeOptions {
     /// The name of the RDB file in the data directory. SAVE and BGSAVE write it, and a new node loads it.
     #[arg(long, default_value = "dump.rdb", value_name = "NAME", value_parser = save::file_name)]
     pub dbfilename: String,
+    /// The server that will load the RDB file: redis or valkey, with its version unless it is current, as in redis-7.2.
+    #[arg(long, value_name = "SERVER")]
+    pub rdb_target: Option<save::RdbTarget>,
     /// The keys to evict when the node is over --maxmemory or --maxdisk.
     #[arg(long, value_enum, ignore_case = true, default_value_t = EvictionPolicy::Noeviction)]
     pub maxmemory_policy: EvictionPolicy,

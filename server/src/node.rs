@@ -7,6 +7,7 @@ pub mod drain;
 pub(crate) mod failover;
 pub mod faults;
 pub(crate) mod feeds;
+pub(crate) mod frozen;
 pub(crate) mod holdings;
 pub(crate) mod interests;
 pub mod mailbox;
@@ -121,6 +122,7 @@ pub struct Node {
     pub disk: Disk,
     pub(crate) storage: Storage,
     pub(crate) snapshots: tokio::sync::watch::Sender<snapshots::Snapshots>,
+    pub(crate) frozen: frozen::FrozenPartitions,
     /// Set until the data of a Redis is loaded.
     pub(crate) is_loading: AtomicBool,
     pub(crate) memory: Memory,

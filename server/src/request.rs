@@ -10,6 +10,7 @@ pub mod session;
 pub mod session_clock;
 pub(crate) mod short;
 pub(crate) mod slot_call;
+pub(crate) mod snapshot;
 pub(crate) mod values;
 pub(crate) mod via;
 

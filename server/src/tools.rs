@@ -16,6 +16,7 @@ mod membership;
 pub(crate) mod own;
 mod progress;
 mod scrub;
+mod slots;
 mod status;
 mod table;
 mod tls;

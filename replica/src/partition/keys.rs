@@ -2,6 +2,7 @@
 
 mod bulk;
 pub(super) mod feed;
+pub(super) mod frozen;
 mod moving;
 mod plain;
 

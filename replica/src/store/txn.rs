@@ -67,6 +67,11 @@ impl<'s> Txn<'s> {
         self.table_of(&[0, high, low])
     }
 
+    /// Returns a snapshot of the records of a partition that are in memory.
+    pub(crate) fn fork(&self, partition: PartitionId) -> Table {
+        self.table_of_partition(partition).borrow().fork(&[partition])
+    }
+
     /// Limits the records that it may read or edit from now on, or lifts the limit.
     pub(crate) fn set_budget(&mut self, records: Option<u64>) {
         self.records_left.set(records.unwrap_or(u64::MAX));

@@ -14,6 +14,7 @@ pub(super) mod loss;
 pub(crate) mod modes;
 mod slot_buckets;
 pub(super) mod slots;
+pub(crate) mod snapshot;
 pub(super) mod status;
 pub(crate) mod with;
 

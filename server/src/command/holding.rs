@@ -1,11 +1,10 @@
 //! Finds the keys of a command that has not started, so that they can be fetched while they move between slots.
 
-use replica::{ByteString, Namespace};
+use replica::ByteString;
 
 use crate::command::reach::keys_of;
-use crate::command::spec::flags::Flags;
+use crate::command::spec::KeySpec;
 use crate::command::spec::registry::{find, resolve};
-use crate::command::spec::{Command, KeySpec};
 use crate::command::transactions::{abort_exec, selected_database};
 use crate::keyspace::slots::Footprint;
 use crate::node::Node;

@@ -18,8 +18,7 @@ use crate::clients::notifications::Notifications;
 use crate::command::data::{key_pages, renames, sorted, stores, streams};
 use crate::command::execute::execute_command;
 use crate::command::map_reduce::{self, Job};
-use crate::command::slot_moves;
-use crate::command::{events, eviction, feed_calls, one_state, slot_calls};
+use crate::command::{events, eviction, feed_calls, one_state, slot_calls, slot_moves, snapshot_calls};
 use crate::keyspace::dump::Dump;
 use crate::keyspace::slots::Footprint;
 use crate::node::Node;
@@ -211,6 +210,7 @@ fn execute(
             Ok(Reply::Integer(streams::groups::has_unread(&key.0, &group.0, keys, node)?.into()))
         }
         Call::Transfer(call) => within(None, keys, |keys| slot_moves::calls::execute(&call.0, keys, node)),
+        Call::Snapshot(call) => snapshot_calls::execute(&call.0, keys, node),
         Call::Requests(..) => Err(Failure::NotUnderstood),
     }
 }

@@ -3,7 +3,6 @@
 use replica::{ByteString, CellKind, KeyHash, Keys, Write};
 
 use crate::command::data::cells;
-use crate::command::data::expiry::put_expiry;
 use crate::keyspace::slots::protocol::{Ballot, encode};
 use crate::node::Node;
 use crate::request::error::{Done, Refused};

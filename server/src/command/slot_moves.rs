@@ -25,7 +25,7 @@ use crate::keyspace::slots::protocol::{self, State};
 use crate::keyspace::slots::rules::{Change, KeySet, MAX_AUTOMATIC_PREFIXES, Origin, Rules};
 use crate::node::Node;
 use crate::node::cross_slot::{NOT_WRITABLE, Need, may_move};
-use crate::node::slot_moves::{Digests, roster};
+use crate::node::slot_moves::roster;
 use crate::request::error::refusal;
 use crate::request::slot_call::cross_slot_error;
 use crate::resp::Reply;

@@ -9,7 +9,8 @@ use crate::command::data::{
     streams, strings,
 };
 use crate::command::dot::{
-    anti_entropy, buckets, causal, changes, coverage, devices, export, faults, layout, loss, slots, status, with,
+    anti_entropy, buckets, causal, changes, coverage, devices, export, faults, layout, loss, slots, snapshot, status,
+    with,
 };
 use crate::command::spec::Command;
 use crate::command::spec::categories::{categories, categories_of_sub};
@@ -65,6 +66,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
         buckets::COMMANDS,
         changes::COMMANDS,
         slots::COMMANDS,
+        snapshot::COMMANDS,
         wait::COMMANDS,
         monitor::COMMANDS,
     ]

@@ -1,4 +1,4 @@
-//! The settings of RDB files: Redis' `save` and `dbfilename`.
+//! The settings of RDB files: Redis' `save` and `dbfilename`, and `rdb-target`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -43,4 +43,44 @@ pub(super) fn accumulate(earlier: Option<&str>, value: &str) -> String {
 pub(crate) fn file_name(text: &str) -> Result<String, String> {
     let is_name = !text.contains(['/', '\0']) && !["", ".", ".."].contains(&text);
     is_name.then(|| text.to_owned()).ok_or_else(|| "dbfilename can't be a path, just a filename".to_owned())
+}
+
+/// The server that will load an RDB file: `redis` or `valkey`, and its version unless it is current, as in `redis-7.2`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RdbTarget {
+    pub(crate) is_valkey: bool,
+    version: Option<(u16, u16)>,
+}
+
+impl RdbTarget {
+    /// Returns whether it is at least this version of Redis, or this one of Valkey.
+    pub(crate) fn is_at_least(self, redis: (u16, u16), valkey: (u16, u16)) -> bool {
+        self.version.is_none_or(|version| version >= if self.is_valkey { valkey } else { redis })
+    }
+}
+
+impl FromStr for RdbTarget {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let invalid = || "expected redis or valkey, alone or with a version from 5 on, as in redis-7.2".to_owned();
+        let text = text.trim().to_ascii_lowercase();
+        let mut parts = text.split(['-', '.']);
+        let server = parts.next().filter(|server| ["redis", "valkey"].contains(server)).ok_or_else(invalid)?;
+        let numbers: Vec<u16> = parts.map(str::parse).collect::<Result<_, _>>().map_err(|_| invalid())?;
+        let version = match numbers[..] {
+            [] => None,
+            [major @ (5..)] => Some((major, 0)),
+            [major @ (5..), minor] | [major @ (5..), minor, _] => Some((major, minor)),
+            _ => return Err(invalid()),
+        };
+        Ok(Self { is_valkey: server == "valkey", version })
+    }
+}
+
+impl fmt::Display for RdbTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.is_valkey { "valkey" } else { "redis" })?;
+        self.version.map_or(Ok(()), |(major, minor)| write!(f, "-{major}.{minor}"))
+    }
 }

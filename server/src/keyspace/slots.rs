@@ -12,14 +12,13 @@ pub(crate) mod two_phase;
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
-use std::time::{Duration, Instant};
 
-use replica::{Capabilities, Decisions, Namespace, NodeId, Operation, PARTITIONS, PartitionId, Request};
+use replica::{Capabilities, Decisions, Namespace, Operation, PARTITIONS, PartitionId, Request};
 
 pub(crate) use known::{Footprint, Known};
 use legacy::BucketSlot;
-use protocol::{Ballot, Roster, State};
-use rules::{Change, KeySet, ONLY_SLOT, Origin, Rules, keyslot, prefix_of};
+use protocol::Roster;
+use rules::{KeySet, ONLY_SLOT, Origin, keyslot, prefix_of};
 
 /// The handshake bit that announces one-slot mode. No capability of the replication layer uses it.
 const ONE_SLOT_BIT: Capabilities = Capabilities(1 << 48);

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use replica::{ByteString, Context, Decisions, PartitionId, Undecided, View};
+use replica::{ByteString, Context, Decisions, PartitionId, View};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -22,7 +22,6 @@ use crate::node::mailbox::ToWorker;
 use crate::resp::Reply;
 use crate::storage::disk;
 use crate::storage::engine::EngineError;
-use crate::storage::identity::{self, DECISIONS};
 
 /// The hidden key in which a partition records the keys that it receives.
 pub(crate) const HIDDEN_KEY: &[u8] = b"\xff\0moves";

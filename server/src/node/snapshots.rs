@@ -3,13 +3,16 @@
 use tokio::sync::watch;
 
 use crate::config::ServeOptions;
-use crate::config::save::SavePoints;
+use crate::config::save::{RdbTarget, SavePoints};
 use crate::os::clock::wall_ms;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshots {
     pub(crate) file_name: String,
     pub(crate) schedule: SavePoints,
+    pub(crate) target: Option<RdbTarget>,
+    /// Whether the running save has its snapshot.
+    pub(crate) is_frozen: bool,
     /// Whether a save has been asked for, and has not ended.
     pub(crate) is_running: bool,
     /// The number of saves that have ended, and the error of the last.
@@ -27,6 +30,8 @@ impl Snapshots {
         watch::Sender::new(Self {
             file_name: options.dbfilename.clone(),
             schedule: options.save.clone(),
+            target: options.rdb_target,
+            is_frozen: false,
             is_running: false,
             ended: 0,
             error: None,

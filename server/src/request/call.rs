@@ -73,6 +73,8 @@ pub enum Call {
     HasUnread(ByteString, ByteString),
     /// An encoded step of a transfer of keys between partitions. It needs `Capabilities::LIVE_MOVES`.
     Transfer(ByteString),
+    /// An encoded call on a snapshot. It needs `Capabilities::SNAPSHOTS`.
+    Snapshot(ByteString),
 }
 
 /// The first byte of a [`Call::Requests`].

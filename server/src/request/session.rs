@@ -18,6 +18,7 @@ use crate::node::Node;
 use crate::request::direct::Direct;
 use crate::request::flow::Step;
 use crate::request::session_clock::Seen;
+use crate::request::snapshot::Snapshot;
 use crate::resp::{Protocol, Reply};
 use crate::telemetry::latency::Family;
 
@@ -75,6 +76,8 @@ pub struct Session {
     pub(crate) has_found_key_empty: bool,
     /// Whether its subscriptions have changed, and the other nodes must know that before it does.
     pub(crate) has_new_subscriptions: bool,
+    /// Its `DOT.SNAPSHOT`, which is set once that has opened.
+    pub(crate) snapshot: Option<Rc<std::cell::OnceCell<Snapshot>>>,
     /// The number of the current command in the command statistics.
     pub(crate) stats_index: Option<u16>,
     /// The rest of the current command. The caller must run it when the command's step has its reply.
@@ -282,6 +285,7 @@ impl Session {
             watches_in_term: false,
             has_found_key_empty: false,
             has_new_subscriptions: false,
+            snapshot: None,
             stats_index: None,
             continuation: None,
             direct: None,

@@ -169,6 +169,7 @@ impl Node {
             cross_slot: Default::default(),
             absent_watches: Default::default(),
             master_names: Default::default(),
+            frozen: Default::default(),
             snapshots: Snapshots::new(&options),
             is_loading: false.into(),
             acl,

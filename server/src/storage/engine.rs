@@ -25,6 +25,7 @@ mod memory;
 mod redb;
 pub(crate) mod repair;
 mod salvage;
+mod snapshot;
 pub(crate) mod store;
 mod unreadable;
 
@@ -240,6 +241,14 @@ pub trait Engine: Send + std::marker::Sync {
     /// As [`Engine::write`].
     fn flush(&self) -> Result<(), EngineError> {
         Ok(())
+    }
+
+    /// Returns the records as they are now. Writes go on, and the space of what they replace is freed when it is dropped.
+    ///
+    /// # Errors
+    /// If the engine has no snapshots.
+    fn snapshot(&self) -> Result<Box<dyn Engine>, EngineError> {
+        Err(EngineError::Failed("this engine has no snapshots".to_owned()))
     }
 
     /// Returns whether damage was found, which the next open repairs.

@@ -1,7 +1,8 @@
 //! `dotted backup` and `dotted restore`: saves keys as a file of commands that recreate them.
 //!
 //! A backup is a sequence of RESP commands, which `redis-cli --pipe` accepts. It ends with a trailer that any server
-//! can execute: `ECHO "dotted-backup <version> <keys> <CRC32 of all preceding bytes, hexadecimal>"`. The version is 6
+//! can execute: `ECHO "dotted-backup <version> <keys> <CRC32 of all preceding bytes, hexadecimal>"`. The version is 7
+//! if the file has an automatic slot rule or a field whose siblings have different TTLs, else 6
 //! if the file has an [optional command](OPTIONAL) or a slot rule, else 5 if it has a `SELECT`, a document, the state of a stream or the TTL of a field, else 4 if it has a `DOT.IMPORT`,
 //! else 3 if it has functions or buckets, else 2 if it has consumer groups, else 1.
 //!
@@ -15,10 +16,13 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use redis_protocol::resp2::decode::decode;
 
+use crate::command::dot::export::FIELD_TTL;
+use crate::config::save::RdbTarget;
 use crate::error::Error;
-use crate::keyspace::rdb::output::{FIELD_TTL_VERSION, OLDEST_VERSION};
+use crate::keyspace::rdb::output::{Dialect, FIELD_TTL_VERSION, OLDEST_VERSION};
 use crate::os::files;
 use crate::request::error::SLOTS_MOVED;
+use crate::request::snapshot::SNAPSHOT_LOST;
 use crate::tools::client::{Argv, Client, ServerOptions, argv, encode, info_field, number, select, strings, text};
 use crate::tools::copy::{
     KEYS_PROGRESS, OnExisting, Outcome, SEND_BYTES, Selection, ServerSink, Sink, copy, key_of, write_rdb,
@@ -51,9 +55,12 @@ pub struct BackupOptions {
     /// Back up only keys that match this pattern.
     #[arg(long, value_name = "PATTERN")]
     matching: Option<String>,
-    /// The format of the file [default: commands, or rdb with --rdb-version].
+    /// The format of the file [default: commands, or rdb with --rdb-target or --rdb-version].
     #[arg(long, value_enum)]
     format: Option<Format>,
+    /// The server that will load the RDB file: redis or valkey, with its version unless it is current, as in redis-7.2.
+    #[arg(long, value_name = "SERVER", conflicts_with = "rdb_version")]
+    rdb_target: Option<RdbTarget>,
     /// The RDB version: 9 for Redis 5 and 6, 10 for Redis 7 and Valkey, 12 for Redis 7.4 [default: 10, or 12 if a hash has
     /// TTLs of fields].
     #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u16).range(i64::from(OLDEST_VERSION)..=i64::from(FIELD_TTL_VERSION)))]
@@ -91,13 +98,16 @@ pub fn backup(options: &BackupOptions) -> Result<(), Error> {
         database_syntax: "the address with /",
         pattern: options.matching.as_deref(),
     };
-    let mut outcome = restart_after_slot_moves(|| match (options.format, options.rdb_version) {
+    let rdb_flag = options.rdb_version.map(|_| "--rdb-version").or(options.rdb_target.map(|_| "--rdb-target"));
+    let dialect = options.rdb_version.map_or(Dialect::of_target(options.rdb_target), Dialect::of_version);
+    let mut outcome = with_restarts(|| match (options.format, rdb_flag) {
         (None | Some(Format::Commands), None) => write_commands(&mut from, selection, &options.file),
-        (Some(Format::Commands), Some(_)) => {
-            Err(Error::Setting("--rdb-version".to_owned(), "it is only for --format rdb".to_owned()))
+        (Some(Format::Commands), Some(flag)) => {
+            Err(Error::Setting(flag.to_owned(), "it is only for --format rdb".to_owned()))
         }
-        (_, version) => write_rdb(&mut from, selection, (&options.file, version)),
+        _ => write_rdb(&mut from, selection, &options.file, dialect, &|| {}),
     })?;
+    outcome.caveats.report(true)?;
     outcome.print_summary("saved");
     note_other_masters(&mut from, &mut outcome.losses);
     if let Some(why) = unreachable_majority(&mut from) {
@@ -106,13 +116,13 @@ pub fn backup(options: &BackupOptions) -> Result<(), Error> {
     outcome.losses.report(options.accept_losses)
 }
 
-/// Writes a file again if keys have moved between slots during its scan, as it must have each key once.
-pub(super) fn restart_after_slot_moves(mut write: impl FnMut() -> Result<Outcome, Error>) -> Result<Outcome, Error> {
+/// Writes a file again if its snapshot is lost, or if it has none and keys have moved between slots.
+pub(super) fn with_restarts(mut write: impl FnMut() -> Result<Outcome, Error>) -> Result<Outcome, Error> {
     const RESTARTS: usize = 5;
     for _ in 0..RESTARTS {
         match write() {
-            Err(Error::Answer { why, .. }) if why.starts_with(SLOTS_MOVED) => {
-                tracing::info!("keys have moved between slots, so the backup starts again");
+            Err(Error::Answer { why, .. }) if why.starts_with(SLOTS_MOVED) || why.starts_with(SNAPSHOT_LOST) => {
+                tracing::info!("the backup starts again: {why}");
             }
             result => return result,
         }
@@ -233,7 +243,7 @@ fn read_backup(path: &Path, visit: &mut dyn FnMut(Argv) -> Result<(), Error>) ->
             if command.len() == 2 && command[0] == b"ECHO" {
                 let trailer = String::from_utf8_lossy(&command[1]).into_owned();
                 let mut rest = trailer.strip_prefix(TRAILER).unwrap_or_default().split_whitespace();
-                let version = rest.next().filter(|version| ["1", "2", "3", "4", "5", "6"].contains(version));
+                let version = rest.next().filter(|version| ["1", "2", "3", "4", "5", "6", "7"].contains(version));
                 let version = version.ok_or_else(|| invalid("its trailer has an unsupported version"))?;
                 let keys = rest.next().and_then(|keys| keys.parse().ok()).unwrap_or(0);
                 if trailer != format!("{TRAILER} {version} {keys} {:08x}", checksum.finalize()) {
@@ -290,6 +300,8 @@ impl Sink for FileSink {
 
     fn put(&mut self, command: Argv) -> Result<(), Error> {
         self.version = self.version.max(match command[0].as_slice() {
+            b"DOT.SLOTS" if command[2] == b"AUTOMATIC" => 7,
+            b"DOT.IMPORT" if command.len() > 5 && command[2] == FIELD_TTL.as_bytes() => 7,
             b"EVAL" | b"DOT.SLOTS" => 6,
             b"SELECT" | b"XSETID" | b"HPEXPIREAT" => 5,
             b"DOT.IMPORT" if command.get(2).is_some_and(|kind| kind == b"json") => 5,

@@ -1,12 +1,13 @@
 //! Reads the keys of a running server as commands that recreate them, for [another server](super::import) or [a
 //! file](super::backup).
 //!
-//! The server keeps serving meanwhile, so a copy is not a snapshot: a write made during it may be included or not.
+//! A Dotted cluster is read from a snapshot. Of another server, a write made during the copy may be included or not.
 
 mod cells;
 mod dumps;
 mod groups;
 mod losses;
+mod pages;
 mod scan;
 mod server;
 mod snapshot;
@@ -57,6 +58,8 @@ pub(super) struct Outcome {
     pub(super) skipped_existing: u64,
     pub(super) overwritten: u64,
     pub(super) losses: Losses,
+    /// What only some servers will load.
+    pub(super) caveats: Losses,
     /// The database in which the replication stream after a snapshot starts.
     pub(super) stream_database: u32,
 }
@@ -147,10 +150,22 @@ pub(super) fn copy(from: &mut Client, selection: Selection<'_>, to: &mut dyn Sin
         source.keyless_commands(&mut outcome.losses)?.into_iter().try_for_each(|command| to.put_keyless(command))?;
     }
     // `INFO` does not count the empty streams of an earlier release.
+    let pages = source.pages.take();
+    let counted = match &pages {
+        Some(pages) => pages.databases(source.from)?,
+        None => databases(source.from)?,
+    };
     let all: std::collections::BTreeSet<u32> =
-        databases(source.from)?.into_iter().chain([selection.only_database.unwrap_or(0)]).collect();
+        counted.into_iter().chain([selection.only_database.unwrap_or(0)]).collect();
     for database in all {
-        if selection.enter(database, to, &mut outcome.losses)? {
+        if !selection.enter(database, to, &mut outcome.losses)? {
+            continue;
+        }
+        if let Some(pages) = &pages {
+            pages.visit_keys(source.from, database, selection.pattern, &mut |from, batch| {
+                cells::copy(from, pages, batch, to, &mut outcome)
+            })?;
+        } else {
             source.select(database)?;
             copy_database(&mut source, to, &mut outcome)?;
         }

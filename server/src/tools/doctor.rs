@@ -13,6 +13,7 @@ use crate::error::Error;
 use crate::tools::client::{Address, Client, ServerOptions, field, info_field, items, items_in, number_in, text};
 use crate::tools::cluster::{Member, layout_of, members, nodes, total, unreachable_nodes};
 use crate::tools::layout::is_automatic;
+use crate::tools::slots;
 use crate::tools::status::losses_of;
 use crate::tools::table::print;
 
@@ -99,6 +100,9 @@ pub fn doctor(options: &DoctorOptions) -> Result<(), Error> {
     check_contact(&all, &reports, &mut findings);
     check_versions(&reports, &mut findings);
     check_layout(&layout, &mut findings);
+    for finding in slots::findings(&mut client, all.len()) {
+        if finding.needs_attention { findings.warn(finding.text) } else { findings.ok(finding.text) }
+    }
     check_entropy(&reports, &mut findings);
     for report in &reports {
         check_listeners(report, &mut findings);

@@ -220,7 +220,7 @@ pub(super) fn format_plan(plan: &OwnedFrame) -> String {
 }
 
 /// Formats a size for display. `unknown` stands for a size that some node has not reported.
-fn format_size(of: &OwnedFrame, name: &str, unknown: &str) -> String {
+pub(super) fn format_size(of: &OwnedFrame, name: &str, unknown: &str) -> String {
     match named(of, name) {
         Some(OwnedFrame::Integer(bytes)) => indicatif::BinaryBytes(bytes.unsigned_abs()).to_string(),
         _ => unknown.to_owned(),

@@ -6,11 +6,12 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use crate::error::Error;
+use crate::keyspace::rdb::output::Dialect;
 use crate::keyspace::rdb::{Item, Snapshot, Unreadable};
 use crate::node::Node;
 use crate::node::mailbox::ToWorker;
 use crate::os::files;
-use crate::tools::backup::{restart_after_slot_moves, unreachable_majority};
+use crate::tools::backup::{unreachable_majority, with_restarts};
 use crate::tools::client::Client;
 use crate::tools::copy::{OnExisting, Selection, ServerSink, copy_snapshot, display_key, write_rdb};
 
@@ -65,7 +66,10 @@ pub(crate) fn save(node: &Node, path: &Path) -> Result<(u64, Vec<String>), Error
         files::rename_durably(path, &kept).map_err(|why| Error::File(kept.clone(), why))?;
         tracing::warn!("this node has not loaded or saved {}, which is kept as {}", path.display(), kept.display());
     }
-    let outcome = restart_after_slot_moves(|| write_rdb(&mut client, EVERYTHING, (path, None)))?;
+    let dialect = Dialect::of_target(node.snapshots.borrow().target);
+    let on_frozen = || node.snapshots.send_modify(|state| state.is_frozen = true);
+    let outcome = with_restarts(|| write_rdb(&mut client, EVERYTHING, path, dialect, &on_frozen))?;
+    outcome.caveats.lines().for_each(|caveat| tracing::warn!("{caveat}"));
     remember(node, path)?;
     Ok((outcome.copied, outcome.losses.lines().collect()))
 }

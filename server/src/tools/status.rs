@@ -10,6 +10,7 @@ use crate::error::Error;
 use crate::tools::client::{Client, ServerOptions, argv_of, field, info_field, items, number_in, text};
 use crate::tools::cluster::{is_alive, nodes, total, unreachable_nodes};
 use crate::tools::layout::node_cells;
+use crate::tools::slots;
 use crate::tools::table::{Table, print};
 
 /// The flags of `dotted status`.
@@ -56,6 +57,9 @@ pub fn status(options: &StatusOptions) -> Result<(), Error> {
     let [info, layout, entropy] = &answers[..] else { unreachable!("every command has a reply") };
     let report = Report { info: text(info), layout, entropy };
     report.print();
+    for finding in slots::findings(&mut client, nodes(layout).len()) {
+        print(format_args!("{}\n", finding.text));
+    }
     let faults = report.faults(&mut client)?;
     if faults.is_empty() { Ok(()) } else { Err(Error::NotWell(faults.join("; "))) }
 }

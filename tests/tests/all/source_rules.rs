@@ -34,7 +34,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "admin",
             "transactions",
             "feed_reader procedures",
-            "feed_calls map_reduce slot_calls",
+            "feed_calls map_reduce slot_calls snapshot_calls",
             "scripting",
             "data",
             "monitoring eviction one_state",

@@ -86,6 +86,21 @@ impl Keys<'_, '_> {
         self.change_stored(key, |partition, txn, open, own| partition.undo_import(txn, open, id, dots, own)).map(drop)
     }
 
+    /// Makes one sibling of a hash field expire at a time.
+    pub fn expire_sibling(&mut self, key: &[u8], field: &[u8], dot: crate::id::Dot, at_ms: u64) -> Result<(), Failure> {
+        let expire = |partition: &mut Partition, txn: &mut Txn<'_>, open: &mut OpenKey, own: &mut PendingWrite| {
+            partition.set_ttl_of_values(
+                txn,
+                open,
+                partition.load_cell(txn, open, CellId::field(field))?,
+                (&[dot], at_ms),
+                own,
+            );
+            Ok(())
+        };
+        self.change_stored(key, expire).map(drop)
+    }
+
     /// Replaces a note with one that has this timestamp.
     pub fn put_note(&mut self, key: &[u8], id: &CellId, value: &[u8], at: crdt::Hlc) -> Result<(), Failure> {
         let put = |partition: &mut Partition, txn: &mut Txn<'_>, open: &mut OpenKey, own: &mut PendingWrite| {

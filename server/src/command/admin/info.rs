@@ -217,6 +217,7 @@ fn dotted(node: &Node) -> Lines {
         ("layout_version", view.members.version().to_string()),
         ("replicas", view.members.replicas.to_string()),
         ("one_slot", u8::from(node.slots.are_one()).to_string()),
+        ("open_snapshots", node.frozen.count().to_string()),
         ("gathered", node.slots.describe_gathered()),
         ("slot_move_in_progress", u8::from(node.slots.known().holds(&Footprint::AllAtHome)).to_string()),
         ("cross_slot_prefixes", node.cross_slot_prefixes().join(",")),

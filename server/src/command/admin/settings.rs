@@ -82,6 +82,7 @@ fn config_get(arguments: &Arguments<'_>, node: &Node) -> Reply {
         (NOTIFY, node.notifications.flags().to_string()),
         ("port", node.options.listen.port().to_string()),
         ("dbfilename", node.snapshots.borrow().file_name.clone()),
+        ("rdb-target", node.snapshots.borrow().target.map(|target| target.to_string()).unwrap_or_default()),
         ("save", node.snapshots.borrow().schedule.to_string()),
         ("zone", node.view().zone(node.id).to_owned()),
     ];
@@ -113,6 +114,7 @@ enum Change<'n> {
     Locality(Locality),
     Schedule(SavePoints),
     FileName(String),
+    RdbTarget(Option<save::RdbTarget>),
     Ignored(String, String),
 }
 
@@ -144,6 +146,7 @@ impl<'n> Change<'n> {
             // A client must not be able to name another file of the data directory.
             "dbfilename" if !value.ends_with(".rdb") => Err(refusal(name, "the name must end in .rdb")),
             "dbfilename" => save::file_name(value).map(Self::FileName),
+            "rdb-target" => (!value.is_empty()).then(|| value.parse()).transpose().map(Self::RdbTarget),
             "appendonly" => boolean(value).ok_or("argument must be 'yes' or 'no'".to_owned()).and_then(|is_wanted| {
                 ignored(!is_wanted || !node.options.is_in_memory(), "this node was started without a data directory")
             }),
@@ -182,6 +185,7 @@ fn config_set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Reply {
             Change::Notifications(flags) => node.choose_notifications(flags),
             Change::Schedule(points) => node.snapshots.send_modify(|state| state.schedule = points),
             Change::FileName(name) => node.snapshots.send_modify(|state| state.file_name = name),
+            Change::RdbTarget(target) => node.snapshots.send_modify(|state| state.target = target),
             Change::Policy(policy) => node.config.set_eviction(policy),
             Change::Locality(locality) => node.config.set_locality(locality),
             Change::Ignored(name, value) => node.config.ignore([(name, value)]),

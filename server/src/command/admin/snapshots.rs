@@ -67,5 +67,18 @@ fn bgsave(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step 
     if arguments.len() > 2 || arguments.len() == 2 && !arguments.is(1, "SCHEDULE") {
         return Reply::syntax_error().into();
     }
-    begin(node).map_or_else(|refused| refused, |()| Reply::status("Background saving started")).into()
+    let mut changes = node.snapshots.subscribe();
+    let ended = changes.borrow().ended;
+    if let Err(refused) = begin(node) {
+        return refused.into();
+    }
+    // A save waits for the end of a slot move, which can take long.
+    if node.slots.is_in_transit() {
+        return Reply::status("Background saving scheduled").into();
+    }
+    Step::Wait(Box::pin(async move {
+        // As in Redis, the file has no write that follows the reply. The sender lives as long as the node.
+        let _ = changes.wait_for(|state| state.is_frozen || state.ended > ended).await;
+        Reply::status("Background saving started")
+    }))
 }

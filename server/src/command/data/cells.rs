@@ -1,4 +1,4 @@
-//! Reads and writes every cell of a key with all its siblings, for backups and for moves between slots.
+//! Reads and writes every cell of a key with all its siblings, for backups.
 //!
 //! Redis commands show the winning sibling of the type that a key shows, and no stream that has groups but no entries.
 //! These functions show and write the rest as well. Dots are not exported: imported values get new ones.
@@ -7,10 +7,11 @@ use std::ops::ControlFlow;
 
 use crdt::reading;
 use crdt::rules::Ttls;
-use replica::{ByteString, Capabilities, CellId, CellKind, Found, Keys, Position, Read, Start};
+use replica::{ByteString, Capabilities, CellId, CellKind, Failure, Found, Keys, Position, Read, Start};
 
 use crate::command::limits::{check_member, require_documents};
 use crate::keyspace::document;
+use crate::keyspace::document::Documents;
 use crate::keyspace::stream::state::{self, Stream};
 use crate::keyspace::stream::{self, group};
 use crate::node::Node;
@@ -42,7 +43,18 @@ pub(crate) fn export(
     after: Option<(CellKind, &[u8])>,
     keys: &mut Keys<'_, '_>,
     node: &Node,
-) -> Result<Page, Refused> {
+) -> Result<Page, Failure> {
+    export_with(key, after, keys, node, &node.sync.documents)
+}
+
+/// As [`export`], with this cache of documents.
+pub(crate) fn export_with(
+    key: &[u8],
+    after: Option<(CellKind, &[u8])>,
+    keys: &mut Keys<'_, '_>,
+    node: &Node,
+    documents: &Documents,
+) -> Result<Page, Failure> {
     let found = keys.read(key, &Read::Cells(vec![CellId::value()]))?;
     let mut cells = Vec::new();
     let mut bytes = 0;
@@ -51,7 +63,10 @@ pub(crate) fn export(
     let ttls = sibling_ttls(&found);
     let rank = |kind| KINDS.iter().position(|(other, _)| *other == kind);
     let has_document = found.counts.of(CellKind::Document) > 0;
-    let exported = has_document.then(|| node.document(key, keys)).transpose()?.map(|it| it.export());
+    let exported = has_document
+        .then(|| documents.open(key, keys, &node.view(), (&node.config, false)))
+        .transpose()?
+        .map(|it| it.export());
     for (kind, _) in KINDS {
         let start = match after {
             Some((last, name)) if last == kind => Start::After(name),
@@ -79,17 +94,12 @@ pub(crate) fn export(
                 None if kind == CellKind::Deadline => ttls.clone().unwrap_or_default(),
                 None => reading::siblings(&cell.live).into_iter().rev().map(|it| it.value.into_owned()).collect(),
             };
-            let field_ms = latest_field_ms(cell).filter(|_| kind == CellKind::Field);
+            let field_ttls = field_ttls(cell).filter(|_| kind == CellKind::Field);
             let values = values.into_iter().map(ByteString).collect();
             let cell = Cell { kind, is_field_ttl: false, name: name.into(), values };
             bytes += cell.size_bytes();
             cells.push(cell);
-            cells.extend(field_ms.map(|at_ms| Cell {
-                kind,
-                is_field_ttl: true,
-                name: name.into(),
-                values: vec![at_ms.to_string().into()],
-            }));
+            cells.extend(field_ttls.map(|values| Cell { kind, is_field_ttl: true, name: name.into(), values }));
             is_full = cells.len() >= PAGE_CELLS || bytes >= PAGE_BYTES;
             if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
@@ -122,12 +132,30 @@ fn sibling_ttls(found: &Found) -> Option<Vec<Vec<u8>>> {
     times.iter().any(|ms| *ms != found.deadline_ms).then(|| times.iter().map(text).collect())
 }
 
-/// Returns the time by which all siblings of a hash field have expired.
-fn latest_field_ms(cell: &replica::CellState) -> Option<u64> {
+/// Returns the expiry time of a hash field. If those of its siblings differ, it returns each, the winner last; 0 for none.
+fn field_ttls(cell: &replica::CellState) -> Option<Vec<ByteString>> {
     let ttls = Ttls::of_field(&cell.live)?;
-    reading::siblings(&cell.live)
-        .iter()
-        .try_fold(0, |latest, it| Some(ttls.sibling_ms(&cell.live, it.dot)?.max(latest)))
+    let siblings = reading::siblings(&cell.live);
+    let mut times: Vec<u64> =
+        siblings.iter().rev().map(|it| ttls.sibling_ms(&cell.live, it.dot).unwrap_or(0)).collect();
+    if times.iter().all(|ms| *ms == times[0]) {
+        times.truncate(1);
+    }
+    times.iter().any(|ms| *ms > 0).then(|| times.iter().map(|ms| ms.to_string().into()).collect())
+}
+
+/// Sets the expiry times that [`field_ttls`] gave.
+fn import_field_ttls(key: &[u8], field: &[u8], times: &[ByteString], keys: &mut Keys<'_, '_>) -> Result<(), Refused> {
+    let times: Option<Vec<u64>> = times.iter().map(|time| u64::try_from(parse_integer(&time.0)?).ok()).collect();
+    let times = times.filter(|times| !times.is_empty()).ok_or_else(invalid_cell)?;
+    if let [at_ms] = times[..] {
+        return Ok(keys.expire_field(key, field, Some(at_ms))?);
+    }
+    let cell = keys.stored_cell(key, &CellId::field(field))?;
+    for (sibling, at_ms) in reading::siblings(&cell.live).iter().rev().zip(times).filter(|(_, at_ms)| *at_ms > 0) {
+        keys.expire_sibling(key, field, *sibling.dot, at_ms)?;
+    }
+    Ok(())
 }
 
 /// Sets the expiry times that [`sibling_ttls`] gave.
@@ -144,7 +172,7 @@ fn import_ttls(key: &[u8], times: &[ByteString], keys: &mut Keys<'_, '_>) -> Res
 }
 
 /// Returns whether the key has notes, which hold its consumer groups.
-fn has_notes(key: &[u8], keys: &Keys<'_, '_>) -> Result<bool, Refused> {
+fn has_notes(key: &[u8], keys: &Keys<'_, '_>) -> Result<bool, Failure> {
     let Some(name) = keys.outermost(key, CellKind::Note, Start::First)? else { return Ok(false) };
     let first = Read::Cells(vec![CellId { kind: CellKind::Note, name }]);
     Ok(keys.read(key, &first)?.of(CellKind::Note).next().is_some())
@@ -160,8 +188,7 @@ pub(crate) fn import(key: &[u8], cell: Cell, keys: &mut Keys<'_, '_>, node: &Nod
     let first = values.first().map_or(&[][..], |value| &value.0);
     if is_field_ttl {
         node.require(Capabilities::FIELD_TTLS, "has no TTLs of fields")?;
-        let at_ms = parse_integer(first).and_then(|ms| u64::try_from(ms).ok()).ok_or_else(invalid_cell)?;
-        return Ok(keys.expire_field(key, &name, Some(at_ms))?);
+        return import_field_ttls(key, &name, &values, keys);
     }
     if kind == CellKind::Entry && name == state::NAME {
         node.require(Capabilities::STREAM_STATE, "keeps no state of streams")?;

@@ -15,10 +15,10 @@ use crate::request::arguments::Arguments;
 use crate::request::error::Done;
 use crate::request::flow::Step;
 use crate::request::session::Session;
-use crate::request::slot_call::Cell;
+use crate::request::slot_call::{Cell, Page};
 use crate::resp::Reply;
 
-/// The type of the cell that follows a hash field with a TTL. Its value is the expiry time.
+/// The type of the cell that follows a hash field with a TTL. Its value is the expiry time, or that of each sibling.
 pub(crate) const FIELD_TTL: &str = "field-ttl";
 
 pub(crate) static COMMANDS: &[Command] = &[
@@ -59,7 +59,7 @@ pub(crate) fn kind_named(name: &[u8]) -> Option<CellKind> {
     all.find(|(_, known)| name.eq_ignore_ascii_case(known.as_bytes())).map(|(kind, _)| kind)
 }
 
-fn kind_at(arguments: &Arguments<'_>, at: usize) -> Result<CellKind, Reply> {
+pub(super) fn kind_at(arguments: &Arguments<'_>, at: usize) -> Result<CellKind, Reply> {
     let why = "ERR the type must be one of string, set, hash, zset, list, stream, groups, json, ttls and field-ttl";
     kind_named(arguments.get(at)).ok_or_else(|| Reply::error(why))
 }
@@ -81,16 +81,19 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
         4 => Some((kind_at(arguments, 2)?, arguments.get(3))),
         _ => return Err(Reply::syntax_error().into()),
     };
-    let page = cells::export(arguments.get(1), after, keys, node)?;
+    Ok(describe_page(cells::export(arguments.get(1), after, keys, node)?))
+}
+
+pub(super) fn describe_page(page: Page) -> Reply {
     let describe = |Cell { kind, is_field_ttl, name, values }| {
         let kind = KINDS.iter().find(|(known, _)| *known == kind && !is_field_ttl).map_or(FIELD_TTL, |(_, name)| name);
         Reply::array([kind.into(), name].into_iter().chain(values).map(|ByteString(bytes)| bytes))
     };
-    Ok(named([
+    named([
         ("more", Reply::Integer(page.has_more.into())),
         ("expires", page.expires_ms.map(|at_ms| i64::try_from(at_ms).unwrap_or(i64::MAX)).into()),
         ("cells", Reply::Array(page.cells.into_iter().map(describe).collect())),
-    ]))
+    ])
 }
 
 fn import(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use replica::{Answer, Operation, PartitionId, Request};
+
 use crate::command::dot::buckets::MAX_PREFIX_BYTES;
 use crate::command::dot::{named, text};
 use crate::command::slot_moves::{self, Edit};
@@ -24,12 +26,12 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin", IN_TURN],
     NO_KEYS,
     "dot",
-    "GATHER [AUTOMATIC] | SPREAD [ALL] [DATABASE n] [PREFIX p ..]; STATUS: moves existing keys into one slot or back, or shows the rules and the last move.",
+    "GATHER [AUTOMATIC] | SPREAD [ALL] [DATABASE n] [PREFIX p ..]; STATUS; SIZES: moves existing keys into one slot or back, or shows the rules, the last move and the size of such slots.",
     run,
 )
 .subcommands(subcommands::DOT_SLOTS)];
 
-const USAGE: &str = "ERR DOT.SLOTS GATHER | SPREAD [ALL] [DATABASE n] [PREFIX p ..], or STATUS";
+const USAGE: &str = "ERR DOT.SLOTS GATHER | SPREAD [ALL] [DATABASE n] [PREFIX p ..], STATUS or SIZES";
 
 /// Every request searches the rules for its key.
 const MAX_RULES: usize = 256;
@@ -37,6 +39,7 @@ const MAX_RULES: usize = 256;
 fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     match (arguments.keyword(1).as_str(), arguments.len()) {
         ("STATUS", 2) => Ok(status(node).into()),
+        ("SIZES", 2) => Ok(sizes(node)),
         ("GATHER", 4..) if arguments.is(2, "AUTOMATIC") => {
             sets(arguments, 3, node).and_then(|sets| gather(sets, Origin::Automatic, session, node))
         }
@@ -97,6 +100,31 @@ fn change(description: String, session: &Session, node: &Arc<Node>, apply: impl 
             slot_moves::change(&Edit { apply: &apply, user: &user, description, max_bytes: None }, &node).await;
         changed.map_or_else(slot_moves::Unmoved::into_reply, |()| Reply::ok())
     }))
+}
+
+/// Describes the partitions that hold gathered keys and one-slot buckets. A size that is not known is nil.
+fn sizes(node: &Node) -> Step {
+    let partitions = node.slots.known().rules().common_partitions();
+    let ask = |partition: &PartitionId| {
+        [Operation::Count, Operation::Weigh].map(|operation| Request::new(*partition, "", operation))
+    };
+    Step::ask_all(partitions.iter().flat_map(ask).collect(), move |answers, node| {
+        let view = node.view();
+        let size = |answer: &Answer| match answer {
+            Answer::Count(size, _) | Answer::Weighed(Some(size)) => Reply::Integer(*size as i64),
+            _ => Reply::Null,
+        };
+        let describe = |(partition, [keys, bytes]): (PartitionId, &[Answer; 2])| {
+            let owners = view.replicas(partition).serving.iter().map(|owner| text(view.name(*owner)));
+            named([
+                ("partition", Reply::Integer(partition.number().into())),
+                ("keys", size(keys)),
+                ("bytes", size(bytes)),
+                ("owners", Reply::Array(owners.collect())),
+            ])
+        };
+        Reply::Array(partitions.into_iter().zip(answers.as_chunks().0).map(describe).collect())
+    })
 }
 
 fn status(node: &Node) -> Reply {

@@ -64,7 +64,7 @@ pub(super) fn text_of(reply: Reply) -> Failed {
 }
 
 /// Decodes the result of a call.
-pub(super) fn result_of<R: DeserializeOwned>(answer: Answer, node: &Node) -> Result<R, Failed> {
+pub(crate) fn result_of<R: DeserializeOwned>(answer: Answer, node: &Node) -> Result<R, Failed> {
     let reply = match answer {
         Answer::Found(found) => decode_reply(&found.said.0),
         Answer::Written(written) => decode_reply(&written.said.0),

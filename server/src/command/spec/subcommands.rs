@@ -182,8 +182,13 @@ pub(crate) const DOT_BUCKET: &[Subcommand] = &[
     sub("SET", -4, ADMIN, NO_KEYS),
     HELP,
 ];
-pub(crate) const DOT_SLOTS: &[Subcommand] =
-    &[sub("GATHER", -3, ADMIN, NO_KEYS), sub("SPREAD", -3, ADMIN, NO_KEYS), sub("STATUS", 2, ADMIN, NO_KEYS), HELP];
+pub(crate) const DOT_SLOTS: &[Subcommand] = &[
+    sub("GATHER", -3, ADMIN, NO_KEYS),
+    sub("SIZES", 2, ADMIN, NO_KEYS),
+    sub("SPREAD", -3, ADMIN, NO_KEYS),
+    sub("STATUS", 2, ADMIN, NO_KEYS),
+    HELP,
+];
 pub(crate) const DOT_LOSS: &[Subcommand] = &[sub("ACK", 2, ADMIN, NO_KEYS), sub("LIST", 2, ADMIN, NO_KEYS), HELP];
 pub(crate) const DOT_FAULT: &[Subcommand] = &[
     sub("CUT", -3, ADMIN, NO_KEYS),

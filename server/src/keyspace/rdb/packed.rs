@@ -111,8 +111,8 @@ pub(super) fn listpack(input: &mut Input<impl Read>) -> Parsed<Vec<ByteString>> 
             first @ 0xf1..=0xf4 => signed(rest, [2, 3, 4, 8][usize::from(first - 0xf1)])?,
             _ => return None,
         };
-        // An item ends with its length, seven bits in each byte. Redis takes one byte more than needed for the greatest
-        // length of each size, and Valkey does not; that byte is 0.
+        // An item ends with its length, seven bits in each byte. Older servers take one byte more than needed for the
+        // greatest length of each size; that byte is 0.
         let length = before - rest.len();
         let padding = usize::from(rest.first() == Some(&0));
         rest.split_off(..padding + (length.ilog2() / 7) as usize + 1).map(|_| item)

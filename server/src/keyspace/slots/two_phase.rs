@@ -5,13 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use replica::{Actor, Decisions, NodeId};
-use serde::de::DeserializeOwned;
+use replica::{Decisions, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::cold;
 use crate::keyspace::slots::protocol::{Ballot, Committed, Progress, RULES, Roster, values};
-use crate::keyspace::slots::rules::{Change, Rules};
+use crate::keyspace::slots::rules::Change;
 
 /// The names in the cluster metadata.
 pub(crate) const PROPOSAL: &[u8] = b"all-slot-move";

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use replica::{Context, Event, Evicted, Message, Namespace, PartitionId, Settings, TICK_MS};
+use replica::{Context, Event, Evicted, Message, PartitionId, Settings, TICK_MS};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;

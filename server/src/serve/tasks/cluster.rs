@@ -37,6 +37,7 @@ pub(super) async fn renew_rooms(task: Task) {
         task.start_round();
         task.node.renew_rooms();
         task.node.renew_feed_watches();
+        task.node.frozen.release_unused();
         task.finish_round(None);
     }
 }

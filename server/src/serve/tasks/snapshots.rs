@@ -48,6 +48,7 @@ pub(super) async fn run(task: Task) {
         task.finish_round(saved.clone().err());
         node.snapshots.send_modify(|state| {
             (state.is_running, state.ended, state.error) = (false, state.ended + 1, saved.clone().err());
+            state.is_frozen = false;
             if let Ok((_, losses)) = saved {
                 (state.saved_at_s, state.writes, state.losses) = (wall_ms() / 1_000, writes, losses);
             }

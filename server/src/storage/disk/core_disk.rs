@@ -8,9 +8,9 @@ use replica::{BatchSeq, Core};
 
 use crate::storage::disk::appender::Appender;
 use crate::storage::disk::{Checkpoint, Disk, Job, Piece};
-use crate::storage::engine::Engine;
 use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::store::EngineStore;
+use crate::storage::engine::{Engine, EngineError};
 
 /// A checkpoint begins when dirty records take this part of the table's limit, within these bounds.
 const DIRTY_DIVISOR: usize = 6;
@@ -60,6 +60,15 @@ pub(crate) struct CoreDisk {
 }
 
 impl Disk {
+    /// Returns the store of the cores as it is now. Without a log they never change it.
+    pub(crate) fn snapshot(&self) -> Result<Stored, EngineError> {
+        Ok(EngineStore::new(if self.log.is_some() {
+            self.records.snapshot()?.into()
+        } else {
+            Arc::clone(&self.records)
+        }))
+    }
+
     /// Creates the disk of a worker's core, which must use a log.
     pub(crate) fn for_core(&self, worker: usize, wake: Wake) -> CoreDisk {
         CoreDisk {

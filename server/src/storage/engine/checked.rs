@@ -110,6 +110,15 @@ impl Checked {
 }
 
 impl Engine for Checked {
+    fn snapshot(&self) -> Result<Box<dyn Engine>, EngineError> {
+        Ok(Box::new(Self {
+            raw: self.raw.snapshot()?,
+            ledger: Arc::clone(&self.ledger),
+            folder: self.folder.clone(),
+            next_info: Mutex::default(),
+        }))
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
         let Some(mut record) = self.raw.get(key).map_err(|error| self.flag_damage(error))? else { return Ok(None) };
         let len = envelope::unseal(key, &record).ok_or_else(|| self.checksum_error(key))?.len();

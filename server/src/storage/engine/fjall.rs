@@ -12,16 +12,20 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{MutexGuard, Weak};
 use std::time::Duration;
 
+use fjall::Readable as _;
 use fjall::compaction::Leveled;
 use fjall::config::PartitioningPolicy;
 use fjall::{AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions};
 
 use crate::cold;
 use crate::os::file_limit::{self, retry_while_exhausted};
+use crate::storage::engine::Direction;
 use crate::storage::engine::fjall::manifest::Manifest;
 use crate::storage::engine::high_water::Entry;
+use crate::storage::engine::snapshot::{ReadOnly, Reads};
 use crate::storage::engine::{
     Edits, Engine, EngineError, KeyRange, Sync, VisitRecord, is_system_error, missing_records,
 };
@@ -61,7 +65,7 @@ fn cache_bytes(has_large: bool, limit_bytes: u64) -> u64 {
 
 pub(super) struct Fjall {
     /// `None` if reopening failed.
-    tree: RwLock<Option<Tree>>,
+    tree: Arc<RwLock<Option<Tree>>>,
     folder: PathBuf,
     has_large: AtomicBool,
     cache_limit_bytes: AtomicU64,
@@ -73,6 +77,8 @@ struct Tree {
     database: Database,
     records: Keyspace,
     cache_bytes: u64,
+    /// The oldest first.
+    snapshots: Mutex<Vec<Weak<fjall::Snapshot>>>,
 }
 
 impl Tree {
@@ -93,14 +99,14 @@ impl Tree {
                 .index_block_partitioning_policy(PartitioningPolicy::new([false, false, true]))
         };
         let records = database.keyspace("records", options).map_err(open_error)?;
-        Ok(Self { database, records, cache_bytes })
+        Ok(Self { database, records, cache_bytes, snapshots: Mutex::default() })
     }
 
     /// Writes sorted edits as a table, and returns whether they had a large value.
     fn ingest(&self, edits: &mut Edits<'_>) -> fjall::Result<bool> {
         while self.records.tree.l0_run_count() >= MAX_L0_RUNS {
             // It does nothing while fjall's own thread compacts the same tables.
-            self.records.tree.compact(Arc::new(Leveled::default()), self.database.seqno())?;
+            self.records.tree.compact(Arc::new(Leveled::default()), self.oldest_read())?;
             std::thread::sleep(Duration::from_millis(1));
         }
         let mut table = self.records.start_ingestion()?;
@@ -116,16 +122,31 @@ impl Tree {
         self.delete_replaced_tables().map(|()| has_large)
     }
 
-    /// fjall keeps them for snapshots, which are not used here. A running scan keeps its own tables.
+    fn open_snapshots(&self) -> MutexGuard<'_, Vec<Weak<fjall::Snapshot>>> {
+        let mut all = self.snapshots.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|snapshot| snapshot.strong_count() > 0);
+        all
+    }
+
+    /// Returns the least sequence number at which a present or later snapshot reads.
+    fn oldest_read(&self) -> u64 {
+        self.open_snapshots()
+            .iter()
+            .find_map(Weak::upgrade)
+            .map_or_else(|| self.database.snapshot().seqno(), |oldest| oldest.seqno())
+    }
+
+    /// Deletes those that no snapshot needs, which fjall would keep for longer. A running scan keeps its own tables.
     fn delete_replaced_tables(&self) -> fjall::Result<()> {
-        Ok(self.records.tree.get_version_history_lock().maintenance(self.records.path(), u64::MAX)?)
+        let oldest_read = self.oldest_read();
+        Ok(self.records.tree.get_version_history_lock().maintenance(self.records.path(), oldest_read)?)
     }
 }
 
 impl Fjall {
     pub(super) fn open(path: &Path) -> Result<Self, EngineError> {
         let has_large = path.join(LARGE_MARKER).exists();
-        let tree = RwLock::new(Some(Tree::open(path, cache_bytes(has_large, u64::MAX))?));
+        let tree = Arc::new(RwLock::new(Some(Tree::open(path, cache_bytes(has_large, u64::MAX))?)));
         let has_large = AtomicBool::new(has_large);
         Ok(Self {
             tree,
@@ -143,9 +164,12 @@ impl Fjall {
         }
     }
 
-    /// Opens the tree anew, with another size of its cache.
+    /// Opens the tree anew, with another size of its cache, unless it has a snapshot.
     fn reopen(&self, cache_bytes: u64) -> Result<(), EngineError> {
         let mut tree = self.tree.write().unwrap_or_else(PoisonError::into_inner);
+        if tree.as_ref().is_some_and(|tree| !tree.open_snapshots().is_empty()) {
+            return Ok(());
+        }
         // Close the old tree first.
         drop(tree.take());
         *tree = Some(retry_while_exhausted(|| Tree::open(&self.folder, cache_bytes))?);
@@ -230,7 +254,38 @@ fn visit_all(items: impl Iterator<Item = fjall::Guard>, visit: &mut VisitRecord<
     Ok(())
 }
 
+struct Snapshot {
+    tree: Arc<RwLock<Option<Tree>>>,
+    instant: Arc<fjall::Snapshot>,
+}
+
+impl Snapshot {
+    fn records(&self) -> Keyspace {
+        let tree = self.tree.read().unwrap_or_else(PoisonError::into_inner);
+        tree.as_ref().expect("a tree with a snapshot stays open").records.clone()
+    }
+}
+
+impl Reads for Snapshot {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
+        Ok(self.instant.get(&self.records(), key).map_err(engine_error)?.map(|value| value.to_vec()))
+    }
+
+    fn walk(&self, range: KeyRange<'_>, direction: Direction, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
+        visit_all(direction.arrange(self.instant.range::<&[u8], _>(&self.records(), range)), visit)
+    }
+}
+
 impl Engine for Fjall {
+    fn snapshot(&self) -> Result<Box<dyn Engine>, EngineError> {
+        self.on_tree(|tree| {
+            let mut open = tree.open_snapshots();
+            let instant = Arc::new(tree.database.snapshot());
+            open.push(Arc::downgrade(&instant));
+            Ok(Box::new(ReadOnly(Snapshot { tree: Arc::clone(&self.tree), instant })) as Box<dyn Engine>)
+        })
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
         let found = self.on_tree(|tree| tree.records.get(key).map_err(engine_error))?;
         Ok(found.map(|value| value.to_vec()))
@@ -283,7 +338,7 @@ impl Engine for Fjall {
     fn compact(&self) -> Result<(), EngineError> {
         let _compacting = self.compacting.lock().unwrap_or_else(PoisonError::into_inner);
         self.on_tree(|tree| {
-            let compacted = tree.records.tree.major_compact(TABLE_BYTES, tree.database.seqno());
+            let compacted = tree.records.tree.major_compact(TABLE_BYTES, tree.oldest_read());
             compacted.map_err(Into::into).and_then(|()| tree.delete_replaced_tables()).map_err(engine_error)
         })
     }

@@ -21,6 +21,7 @@ use crate::storage::engine::high_water::Ledger;
 use crate::storage::engine::log::format::Frame;
 use crate::storage::engine::log::{Log, Pin, delete_before};
 use crate::storage::engine::long_keys::LongKeys;
+use crate::storage::engine::snapshot::{ReadOnly, Reads};
 use crate::storage::engine::store::EngineStore;
 use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, scan_span};
 use crate::storage::generation::{self, Direction, Generation, Span};
@@ -222,6 +223,28 @@ impl Logged {
         Ok((log.last_unpinned(), frozen))
     }
 
+    fn layers(&self) -> Layers {
+        Layers {
+            recent: self.recent.read().unwrap_or_else(PoisonError::into_inner).clone(),
+            tables: Arc::clone(&self.tables),
+        }
+    }
+}
+
+/// The recent changes at one instant, above the engine.
+struct Layers {
+    recent: [Arc<Generation>; 2],
+    tables: Arc<dyn Engine>,
+}
+
+impl Reads for Layers {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
+        match self.recent.iter().find_map(|generation| generation.get(key)) {
+            Some(known) => Ok(known.map(<[u8]>::to_vec)),
+            None => self.tables.get(key),
+        }
+    }
+
     fn walk(&self, range: KeyRange<'_>, direction: Direction, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
         let after = |key: &[u8]| [key, &[0]].concat();
         let from = match range.0 {
@@ -234,13 +257,19 @@ impl Logged {
             Excluded(end) => Some(end.to_vec()),
             Unbounded => None,
         };
-        let [latest, frozen] = self.recent.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let [latest, frozen] = &self.recent;
         let below = |span: Span<'_>, visit: &mut VisitRecord<'_>| scan_span(&*self.tables, span, direction, visit);
-        generation::scan(&[&latest, &frozen], (&from, end.as_deref()), direction, &below, visit)
+        generation::scan(&[latest, frozen], (&from, end.as_deref()), direction, &below, visit)
     }
 }
 
 impl Engine for Logged {
+    fn snapshot(&self) -> Result<Box<dyn Engine>, EngineError> {
+        // Under the lock, so that no checkpoint ends in between.
+        let recent = self.recent.read().unwrap_or_else(PoisonError::into_inner);
+        Ok(Box::new(ReadOnly(Layers { recent: recent.clone(), tables: self.tables.snapshot()?.into() })))
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
         let recent = self.recent.read().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = recent.iter().find_map(|generation| generation.get(key)) {
@@ -251,11 +280,11 @@ impl Engine for Logged {
     }
 
     fn scan(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        self.walk(range, Direction::Ascending, visit)
+        self.layers().walk(range, Direction::Ascending, visit)
     }
 
     fn scan_back(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        self.walk(range, Direction::Descending, visit)
+        self.layers().walk(range, Direction::Descending, visit)
     }
 
     fn write(&self, edits: &mut Edits<'_>, sync: Sync) -> Result<(), EngineError> {

@@ -114,6 +114,10 @@ impl LongKeys {
 }
 
 impl Engine for LongKeys {
+    fn snapshot(&self) -> Result<Box<dyn Engine>, EngineError> {
+        Ok(Box::new(Self(self.0.snapshot()?.into())))
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
         let Some((_, tail)) = split(key) else { return self.0.get(key) };
         let Some(stored) = self.0.get(&stored_key(key))? else { return Ok(None) };

@@ -17,6 +17,7 @@ use redb::{
 };
 
 use crate::storage::engine::redb::pages::Pages;
+use crate::storage::engine::snapshot::{ReadOnly, Reads};
 use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, is_system_error};
 use crate::storage::generation::Direction::{self, Ascending, Descending};
 
@@ -89,18 +90,23 @@ impl Redb {
     }
 }
 
+/// The records as of a read transaction, which it keeps open.
+type Records = redb::ReadOnlyTable<&'static [u8], &'static [u8]>;
+
 impl<D: ReadableDatabase> Redb<D> {
-    fn read(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
-        let txn = self.database.begin_read().map_err(engine_error)?;
-        let records = txn.open_table(RECORDS).map_err(engine_error)?;
-        let found = records.get(key).map_err(engine_error)?;
+    fn records(&self) -> Result<Records, EngineError> {
+        self.database.begin_read().map_err(engine_error)?.open_table(RECORDS).map_err(engine_error)
+    }
+}
+
+impl Reads for Records {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
+        let found = redb::ReadableTable::get(self, key).map_err(engine_error)?;
         Ok(found.map(|value| value.value().to_vec()))
     }
 
     fn walk(&self, range: KeyRange<'_>, direction: Direction, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        let txn = self.database.begin_read().map_err(engine_error)?;
-        let records = txn.open_table(RECORDS).map_err(engine_error)?;
-        for item in direction.arrange(records.range::<&[u8]>(range).map_err(engine_error)?) {
+        for item in direction.arrange(self.range::<&[u8]>(range).map_err(engine_error)?) {
             let (key, value) = item.map_err(engine_error)?;
             if visit(key.value(), value.value()).is_break() {
                 break;
@@ -111,16 +117,20 @@ impl<D: ReadableDatabase> Redb<D> {
 }
 
 impl Engine for Redb {
+    fn snapshot(&self) -> Result<Box<dyn Engine>, EngineError> {
+        Ok(Box::new(ReadOnly(self.records()?)))
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
-        self.read(key)
+        Reads::get(&self.records()?, key)
     }
 
     fn scan(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        self.walk(range, Ascending, visit)
+        self.records()?.walk(range, Ascending, visit)
     }
 
     fn scan_back(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        self.walk(range, Descending, visit)
+        self.records()?.walk(range, Descending, visit)
     }
 
     fn write(&self, edits: &mut Edits<'_>, sync: Sync) -> Result<(), EngineError> {
@@ -189,15 +199,19 @@ fn without_catching<T>(visit: impl FnOnce() -> T) -> T {
 
 impl Engine for Redb<ReadOnlyDatabase> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
-        catching_panics(|| self.read(key))
+        catching_panics(|| Reads::get(&self.records()?, key))
     }
 
     fn scan(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        catching_panics(|| self.walk(range, Ascending, &mut |key, record| without_catching(|| visit(key, record))))
+        catching_panics(|| {
+            self.records()?.walk(range, Ascending, &mut |key, record| without_catching(|| visit(key, record)))
+        })
     }
 
     fn scan_back(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        catching_panics(|| self.walk(range, Descending, &mut |key, record| without_catching(|| visit(key, record))))
+        catching_panics(|| {
+            self.records()?.walk(range, Descending, &mut |key, record| without_catching(|| visit(key, record)))
+        })
     }
 
     fn write(&self, _: &mut Edits<'_>, _: Sync) -> Result<(), EngineError> {

@@ -1,4 +1,4 @@
-//! Reads keys from a Dotted node with `DOT.EXPORT`, which shows every sibling and every type.
+//! Turns the pages of a Dotted node, which show every sibling and every type, into commands.
 //!
 //! A cell with one value becomes a plain Redis command, so a backup without conflicts or documents also loads
 //! into a Redis. Everything else becomes `DOT.IMPORT`.
@@ -11,22 +11,27 @@ use crate::command::dot::export::{FIELD_TTL, kind_named};
 use crate::error::Error;
 use crate::keyspace::stream::state::{self, State};
 use crate::keyspace::stream::{self, EntryId};
-use crate::tools::client::{Argv, Client, argv, bytes, items, items_in, named, number, number_in, strings};
+use crate::tools::client::{Argv, Client, argv, named, number, strings};
 use crate::tools::copy::dumps::{expire_field, stream_state};
+use crate::tools::copy::pages::{Batch, Pages, cells, has_more};
 use crate::tools::copy::{Outcome, Sink, groups};
 
 /// The most siblings that one `DOT.SET` takes.
 const SET_SIBLINGS: usize = 4_096;
 
 /// Copies these keys.
-pub(super) fn copy(from: &mut Client, keys: &[&[u8]], to: &mut dyn Sink, outcome: &mut Outcome) -> Result<(), Error> {
-    let first_pages = from.pipeline(&keys.iter().map(|key| argv([&b"DOT.EXPORT"[..], key])).collect::<Vec<_>>())?;
-    // A key without cells was removed after it was listed.
-    let (keys, pages): (Vec<&[u8]>, Vec<OwnedFrame>) =
-        keys.iter().copied().zip(first_pages).filter(|(_, page)| !cells(page).is_empty()).unzip();
-    for ((key, page), is_wanted) in keys.iter().zip(pages).zip(to.should_copy(&keys)?) {
+pub(super) fn copy(
+    from: &mut Client,
+    pages: &Pages,
+    batch: &Batch<'_>,
+    to: &mut dyn Sink,
+    outcome: &mut Outcome,
+) -> Result<(), Error> {
+    let (keys, first_pages): (Vec<&[u8]>, Vec<&OwnedFrame>) =
+        batch.iter().copied().filter(|(key, _)| !to.reserves(key)).unzip();
+    for ((key, page), is_wanted) in keys.iter().zip(first_pages).zip(to.should_copy(&keys)?) {
         if is_wanted {
-            copy_key(from, key, page, to)?;
+            copy_key(from, pages, key, page, to)?;
             outcome.copied += 1;
         } else {
             outcome.skipped_existing += 1;
@@ -35,32 +40,29 @@ pub(super) fn copy(from: &mut Client, keys: &[&[u8]], to: &mut dyn Sink, outcome
     Ok(())
 }
 
-fn cells(page: &OwnedFrame) -> &[OwnedFrame] {
-    items_in(page, "cells")
-}
-
-fn has_more(page: &OwnedFrame) -> bool {
-    number_in(page, "more") > 0
-}
-
-fn copy_key(from: &mut Client, key: &[u8], mut page: OwnedFrame, to: &mut dyn Sink) -> Result<(), Error> {
-    let expires_ms = named(&page, "expires").map(number).filter(|at_ms| *at_ms > 0);
-    let mut key_writer = KeyWriter { key, visible_kind: None, has_groups: false, length: 0, last_id: None };
-    let mut commands = key_writer.commands(from, &page)?;
-    let is_in_parts = commands.len() > 1 || has_more(&page);
-    if is_in_parts {
-        to.mark_unfinished(key, true)?;
-    }
-    loop {
-        for command in commands {
-            let is_optional = key_writer.is_optional(&command);
-            if is_optional { to.put_optional(command) } else { to.put(command) }?;
+fn copy_key(from: &mut Client, pages: &Pages, key: &[u8], first: &OwnedFrame, to: &mut dyn Sink) -> Result<(), Error> {
+    let mut key_writer = KeyWriter { key, visible_kind: None, length: 0, last_id: None };
+    let mut is_in_parts = false;
+    let mut has_groups = false;
+    pages.visit_pages(from, key, first, &mut |from, page| {
+        let commands = key_writer.commands(from, page)?;
+        if (commands.len() > 1 || has_more(page)) && !std::mem::replace(&mut is_in_parts, true) {
+            to.mark_unfinished(key, true)?;
         }
-        let Some([kind, name, ..]) = cells(&page).last().map(items).filter(|_| has_more(&page)) else { break };
-        page = from.call(&argv([&b"DOT.EXPORT"[..], key, bytes(kind), bytes(name)]))?;
-        commands = key_writer.commands(from, &page)?;
-    }
-    if let Some(at_ms) = expires_ms {
+        for command in commands {
+            if !key_writer.is_optional(&command) {
+                to.put(command)?;
+                continue;
+            }
+            // For a Redis. On Dotted the notes that follow replace what these commands write.
+            if command[2] == b"groups" && !std::mem::replace(&mut has_groups, true) {
+                groups::put_redis_commands(from, pages, key, to)?;
+            }
+            to.put_optional(command)?;
+        }
+        Ok(())
+    })?;
+    if let Some(at_ms) = named(first, "expires").map(number).filter(|at_ms| *at_ms > 0) {
         to.put(argv([&b"PEXPIREAT"[..], key, at_ms.to_string().as_bytes()]))?;
     }
     if is_in_parts { to.mark_unfinished(key, false) } else { Ok(()) }
@@ -71,7 +73,6 @@ struct KeyWriter<'k> {
     key: &'k [u8],
     /// The first kind exported, which the key shows. Redis commands would refuse the others.
     visible_kind: Option<CellKind>,
-    has_groups: bool,
     /// The number of stream entries so far, and the id of the last.
     length: u64,
     last_id: Option<EntryId>,
@@ -125,12 +126,7 @@ impl KeyWriter<'_> {
                 }
                 _ => {}
             }
-            if kind == CellKind::Note && !std::mem::replace(&mut self.has_groups, true) {
-                // For a Redis. On Dotted the notes that follow replace what these commands write.
-                if is_visible || self.visible_kind == Some(CellKind::Entry) {
-                    commands.extend(groups::redis_commands(from, self.key)?);
-                }
-            }
+
             match (self.plain_command(kind, cell[1], &cell[2..]).filter(|_| is_visible), commands.last_mut()) {
                 (Some(mut command), Some(last)) if last[0] == command[0] && kind != CellKind::Entry => {
                     last.extend(command.split_off(2));

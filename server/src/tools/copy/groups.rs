@@ -1,12 +1,16 @@
-//! Reads the consumer groups of a stream with Redis commands.
+//! Reads the consumer groups of a stream, and recreates them with Redis commands.
+
+use std::collections::BTreeSet;
 
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::error::Error;
 use crate::keyspace::stream::EntryId;
-use crate::keyspace::stream::group::{Activity, Delivery, Notes};
+use crate::keyspace::stream::group::{Activity, Delivery, Note, Notes, latest_note};
 use crate::os::clock::wall_ms;
-use crate::tools::client::{Argv, Client, argv, argv_of, bytes, items, named, number};
+use crate::tools::client::{Argv, Client, argv, argv_of, bytes, items, named, number, strings};
+use crate::tools::copy::Sink;
+use crate::tools::copy::pages::{Pages, cells};
 
 /// The number of pending entries read per page.
 const PAGE_ENTRIES: usize = 1_000;
@@ -28,9 +32,46 @@ pub(super) fn read(from: &mut Client, key: &[u8]) -> Result<Vec<Group>, Error> {
     items(&listed).iter().map(|group| Group::read(from, key, group)).collect()
 }
 
-/// The Redis commands that recreate the groups of a stream.
-pub(super) fn redis_commands(from: &mut Client, key: &[u8]) -> Result<Vec<Argv>, Error> {
-    Ok(read(from, key)?.iter().flat_map(|group| group.commands(key)).collect())
+/// Writes the Redis commands that recreate the groups of a Dotted stream. Its notes are read twice, because consumers precede their group.
+pub(super) fn put_redis_commands(from: &mut Client, pages: &Pages, key: &[u8], to: &mut dyn Sink) -> Result<(), Error> {
+    let first = pages.page_after(from, key, b"groups", b"")?;
+    let mut created = BTreeSet::new();
+    for is_first_pass in [true, false] {
+        pages.visit_pages(from, key, &first, &mut |_, page| {
+            for cell in cells(page) {
+                let cell: Vec<&[u8]> = strings(cell).collect();
+                let [b"groups", name, values @ ..] = &cell[..] else { continue };
+                let value = latest_note(argv(values.iter().copied())).unwrap_or_default();
+                let Some((group, note)) = Note::decode(name, &value) else { continue };
+                match note {
+                    Note::Progress { last, read, .. } if created.insert(group.to_vec()) => {
+                        to.put(create(key, group, last, read))?
+                    }
+                    _ if is_first_pass || !created.contains(group) => {}
+                    Note::Progress { .. } => {}
+                    Note::Consumer(consumer, _) => to.put(create_consumer(key, group, consumer))?,
+                    Note::Pending(id, delivery) => to.put(claim(key, group, id, &delivery))?,
+                }
+            }
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
+
+fn create(key: &[u8], group: &[u8], last: EntryId, read: Option<u64>) -> Argv {
+    let mut create = argv([&b"XGROUP"[..], b"CREATE", key, group, last.to_string().as_bytes(), b"MKSTREAM"]);
+    create.extend(read.filter(|read| *read > 0).into_iter().flat_map(|read| argv_of(&format!("ENTRIESREAD {read}"))));
+    create
+}
+
+fn create_consumer(key: &[u8], group: &[u8], consumer: &[u8]) -> Argv {
+    argv([&b"XGROUP"[..], b"CREATECONSUMER", key, group, consumer])
+}
+
+fn claim(key: &[u8], group: &[u8], id: EntryId, Delivery { at_ms, times, consumer }: &Delivery) -> Argv {
+    let claim = argv([&b"XCLAIM"[..], key, group, &consumer.0]);
+    [claim, argv_of(&format!("0 {id} TIME {at_ms} RETRYCOUNT {times} FORCE JUSTID"))].concat()
 }
 
 fn id_in(frame: Option<&OwnedFrame>) -> EntryId {
@@ -74,16 +115,10 @@ impl Group {
 
     /// The Redis commands that recreate it, but for the idle times of consumers and pending entries that were deleted.
     pub(super) fn commands(&self, key: &[u8]) -> Vec<Argv> {
-        let mut create =
-            argv([&b"XGROUP"[..], b"CREATE", key, &self.name, self.last_delivered.to_string().as_bytes(), b"MKSTREAM"]);
-        create.extend(self.read.into_iter().flat_map(|read| [b"ENTRIESREAD".to_vec(), read.to_string().into_bytes()]));
-        let consumer =
-            |(name, _): &(Vec<u8>, Activity)| argv([&b"XGROUP"[..], b"CREATECONSUMER", key, &self.name, name]);
-        let claim = |(id, Delivery { at_ms, times, consumer }): &(EntryId, Delivery)| {
-            let claim = argv([&b"XCLAIM"[..], key, &self.name, &consumer.0]);
-            [claim, argv_of(&format!("0 {id} TIME {at_ms} RETRYCOUNT {times} FORCE JUSTID"))].concat()
-        };
-        [create].into_iter().chain(self.consumers.iter().map(consumer)).chain(self.pending.iter().map(claim)).collect()
+        let mut commands = vec![create(key, &self.name, self.last_delivered, self.read.map(i64::unsigned_abs))];
+        commands.extend(self.consumers.iter().map(|(name, _)| create_consumer(key, &self.name, name)));
+        commands.extend(self.pending.iter().map(|(id, delivery)| claim(key, &self.name, *id, delivery)));
+        commands
     }
 
     /// The `DOT.IMPORT` commands for what [`Group::commands`] cannot write. `exists` tests for an entry.

@@ -13,7 +13,8 @@ use crate::tools::client::{
     Argv, Client, argv, argv_of, bytes, items, items_in, named, number, number_in, strings, text,
 };
 use crate::tools::copy::dumps::{expire_field, stream_state};
-use crate::tools::copy::{Losses, Outcome, PART_BYTES, Scan, Sink, cells, display_key, groups};
+use crate::tools::copy::pages::Pages;
+use crate::tools::copy::{Losses, Outcome, PART_BYTES, Scan, Sink, display_key, groups};
 
 /// The number of members, fields, elements or entries copied per page.
 const PAGE_ITEMS: &[u8] = b"1000";
@@ -31,8 +32,8 @@ const KEYLESS_LOSS: &str = "functions, buckets or slot rules not copied";
 pub(super) struct Source<'c> {
     pub(super) from: &'c mut Client,
     pattern: Option<&'c str>,
-    /// Whether it supports `DOT.KEYS` and `DOT.EXPORT`.
-    exports_cells: bool,
+    /// Its cells, if it can export them.
+    pub(super) pages: Option<Pages>,
     /// Whether it reports exact expiry times (`PEXPIRETIME`, Redis 7).
     has_expiry_times: bool,
     /// Whether its hash fields can expire (`HPTTL`, Redis 7.4).
@@ -59,15 +60,15 @@ impl<'c> Source<'c> {
         let is_known = |refusal: Option<String>| refusal.is_none_or(|why| !why.starts_with("ERR unknown command"));
         let has_expiry_times = is_known(from.refusal_of("PEXPIRETIME")?);
         let has_field_ttls = is_known(from.refusal_of("HPTTL")?);
-        let refusal = if is_dotted { from.refusal_of("DOT.KEYS 0 COUNT 1")? } else { None };
+        let pages = is_dotted.then(|| Pages::open(from)).transpose()?;
         let mut conflicts = HashSet::new();
-        if let Some(why) = &refusal {
+        if let Some(Err(why)) = &pages {
             losses.add(EMPTY_STREAM_LOSS, why.clone());
             conflicts = keys_in_conflict(from, pattern)?;
         }
-        let exports_cells = is_dotted && refusal.is_none();
+        let pages = pages.and_then(Result::ok);
         let copied_once = HashSet::new();
-        Ok(Self { from, pattern, exports_cells, has_expiry_times, has_field_ttls, conflicts, copied_once })
+        Ok(Self { from, pattern, pages, has_expiry_times, has_field_ttls, conflicts, copied_once })
     }
 
     pub(super) fn select(&mut self, database: u32) -> Result<(), Error> {
@@ -79,13 +80,10 @@ impl<'c> Source<'c> {
     pub(super) fn scan_keys(&self) -> Scan {
         let mut options = argv_of("COUNT 1000");
         options.extend(self.pattern.iter().flat_map(|pattern| [b"MATCH".to_vec(), pattern.as_bytes().to_vec()]));
-        Scan::new(argv_of(if self.exports_cells { "DOT.KEYS" } else { "SCAN" }), options)
+        Scan::new(argv_of("SCAN"), options)
     }
 
     pub(super) fn copy(&mut self, keys: &[&[u8]], to: &mut dyn Sink, outcome: &mut Outcome) -> Result<(), Error> {
-        if self.exports_cells {
-            return cells::copy(self.from, keys, to, outcome);
-        }
         let found = self.describe_keys(keys, outcome)?;
         let names: Vec<&[u8]> = found.iter().map(|found| found.key).collect();
         let are_wanted = to.should_copy(&names)?;

@@ -1,10 +1,11 @@
 //! Writes a stream with its consumer groups.
 
 use std::collections::BTreeMap;
+use std::io::{self, Write};
 
 use replica::ByteString;
 
-use crate::keyspace::rdb::output::Output;
+use crate::keyspace::rdb::output::{Dialect, Element, Output, Spool};
 use crate::keyspace::rdb::stream::SAME_FIELDS;
 use crate::keyspace::stream::group::{self, Delivery, Note};
 use crate::keyspace::stream::state::{self, State};
@@ -14,12 +15,20 @@ use crate::keyspace::stream::{EntryId, unpack};
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4_096;
 
+/// The greatest lengths of an item that fit two, three and four groups of seven bits.
+const AMBIGUOUS_LENGTHS: [usize; 3] = [(1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1];
+/// The most ids of pending entries that are in memory, to be sorted by consumer.
+const BUFFERED_IDS: u64 = if cfg!(test) { 4 } else { 1 << 18 };
+
 type Entry = (EntryId, Vec<ByteString>);
 
 #[derive(Default)]
 struct Listpack {
     items: Vec<u8>,
     count: usize,
+    pads_lengths: bool,
+    /// Whether that has made a difference.
+    has_ambiguous_length: bool,
 }
 
 impl Listpack {
@@ -28,7 +37,9 @@ impl Listpack {
         self.items.extend(head.iter().chain(body));
         self.count += 1;
         let length = head.len() + body.len();
-        let groups = 1 + [128, 16_383, 2_097_151, 268_435_455].iter().filter(|from| length >= **from).count();
+        let is_ambiguous = AMBIGUOUS_LENGTHS.contains(&length);
+        self.has_ambiguous_length |= is_ambiguous;
+        let groups = 1 + length.ilog2() as usize / 7 + usize::from(is_ambiguous && self.pads_lengths);
         let group = |at: usize| (length >> (7 * at) & 127) as u8 | if at + 1 < groups { 128 } else { 0 };
         self.items.extend((0..groups).rev().map(group));
     }
@@ -56,10 +67,10 @@ impl Listpack {
 }
 
 /// Encodes entries relative to the first, whose field names the others may share.
-fn node(entries: &[Entry]) -> Vec<u8> {
+fn node(entries: &[Entry], pads_lengths: bool) -> Listpack {
     let (base, first) = &entries[0];
     let names = || first.iter().step_by(2);
-    let mut pack = Listpack::default();
+    let mut pack = Listpack { pads_lengths, ..Listpack::default() };
     [entries.len(), 0, first.len() / 2].into_iter().for_each(|count| pack.number(count as i64));
     names().for_each(|name| pack.text(name));
     pack.number(0);
@@ -77,86 +88,191 @@ fn node(entries: &[Entry]) -> Vec<u8> {
         }
         pack.number((pack.count - before) as i64);
     }
-    pack.into_bytes()
+    pack
+}
+
+/// Divides entries into nodes.
+#[derive(Default)]
+struct Nodes {
+    entries: Vec<Entry>,
+    bytes: usize,
+}
+
+impl Nodes {
+    /// Adds an element if it is an entry, and returns the node that it fills.
+    fn push(&mut self, Element { name, value, .. }: &Element) -> Option<Vec<Entry>> {
+        self.entries.push(EntryId::from_name(&name.0).zip(unpack(&value.0))?);
+        self.bytes += value.0.len();
+        (self.entries.len() >= NODE_ENTRIES || self.bytes >= NODE_BYTES).then(|| std::mem::take(self).entries)
+    }
+}
+
+#[derive(Default)]
+struct Consumer {
+    seen_ms: u64,
+    pending: u64,
 }
 
 #[derive(Default)]
 struct Group {
     /// The last delivered id, and the number of entries read.
     progress: Option<(EntryId, Option<u64>)>,
-    /// The last time that each consumer was seen, and its pending entries.
-    consumers: BTreeMap<Vec<u8>, (u64, Vec<EntryId>)>,
-    pending: BTreeMap<EntryId, Delivery>,
+    consumers: BTreeMap<Vec<u8>, Consumer>,
+    /// The number of its pending entries, which follow each other from this offset on.
+    pending: u64,
+    pending_offset: u64,
 }
 
-fn id(id: EntryId, out: &mut Output) {
-    out.length(id.ms);
-    out.length(id.seq);
+/// What a first pass finds of a stream.
+#[derive(Default)]
+struct Outline {
+    nodes: u64,
+    length: u64,
+    first_id: Option<EntryId>,
+    last_id: Option<EntryId>,
+    state: Option<State>,
+    groups: BTreeMap<Vec<u8>, Group>,
 }
 
-/// Writes the cells of [`Contents::Stream`](crate::keyspace::dump::Contents::Stream).
-pub(super) fn write(cells: &[(ByteString, ByteString)], with_counters: bool, out: &mut Output) {
-    let (mut nodes, mut node_bytes) = (Vec::<Vec<Entry>>::new(), 0);
-    let mut state = State::NONE;
-    let mut groups = BTreeMap::<&[u8], Group>::new();
-    for (ByteString(name), ByteString(value)) in cells {
-        if let Some(entry) = EntryId::from_name(name).zip(unpack(value)) {
-            match nodes.last_mut().filter(|last| last.len() < NODE_ENTRIES && node_bytes < NODE_BYTES) {
-                Some(last) => last.push(entry),
-                None => {
-                    nodes.push(vec![entry]);
-                    node_bytes = 0;
-                }
+fn note_of(Element { name, value, .. }: &Element) -> Option<(&[u8], Note<'_>)> {
+    Note::decode(group::note_beside_entries(&name.0)?, &value.0)
+}
+
+impl Outline {
+    fn of(elements: &Spool) -> io::Result<Self> {
+        let mut outline = Self::default();
+        let mut nodes = Nodes::default();
+        elements.visit(0, elements.count, &mut |offset, element| {
+            if element.name.0 == state::NAME {
+                outline.state = State::decode(&element.value.0);
+            } else if let Some((name, note)) = note_of(&element) {
+                outline.groups.entry(name.to_vec()).or_default().add(note, offset);
+            } else if let Some(node) = nodes.push(&element) {
+                outline.add_node(&node);
             }
-            node_bytes += value.len();
-        } else if name == state::NAME {
-            state = State::decode(value).unwrap_or(state);
-        } else if let Some((name, note)) = group::note_beside_entries(name).and_then(|name| Note::decode(name, value)) {
-            let group = groups.entry(name).or_default();
-            match note {
-                Note::Progress { last, read, .. } => group.progress = Some((last, read)),
-                Note::Consumer(consumer, seen_ms) => group.consumers.entry(consumer.to_vec()).or_default().0 = seen_ms,
-                Note::Pending(id, delivery) => {
-                    group
-                        .consumers
-                        .entry(delivery.consumer.0.clone())
-                        .or_insert((delivery.at_ms, Vec::new()))
-                        .1
-                        .push(id);
-                    group.pending.insert(id, delivery);
+            Ok(())
+        })?;
+        outline.add_node(&nodes.entries);
+        outline.groups.retain(|_, group| group.progress.is_some());
+        Ok(outline)
+    }
+
+    fn add_node(&mut self, entries: &[Entry]) {
+        let Some((last_id, _)) = entries.last() else { return };
+        self.nodes += 1;
+        self.length += entries.len() as u64;
+        self.first_id.get_or_insert(entries[0].0);
+        self.last_id = Some(*last_id);
+    }
+}
+
+impl Group {
+    fn add(&mut self, note: Note<'_>, offset: u64) {
+        match note {
+            Note::Progress { last, read, .. } => self.progress = Some((last, read)),
+            Note::Consumer(name, seen_ms) => self.consumers.entry(name.to_vec()).or_default().seen_ms = seen_ms,
+            Note::Pending(_, Delivery { consumer, at_ms, .. }) => {
+                self.consumers.entry(consumer.0).or_insert(Consumer { seen_ms: at_ms, pending: 0 }).pending += 1;
+                if self.pending == 0 {
+                    self.pending_offset = offset;
                 }
+                self.pending += 1;
             }
         }
     }
-    out.repeated(nodes.iter(), |out, entries| {
-        out.string(&entries[0].0.name().0);
-        out.string(&node(entries));
-    });
-    let ids = || nodes.iter().flatten().map(|(id, _)| *id);
-    let length = ids().count() as u64;
-    out.length(length);
-    id(ids().next_back().map_or(state.last, |top| top.max(state.last)), out);
-    if with_counters {
-        id(ids().next().unwrap_or(EntryId::MIN), out);
-        id(state.max_deleted, out);
-        out.length(length.saturating_add(state.removed));
+
+    fn visit_pending(
+        &self,
+        elements: &Spool,
+        visit: &mut dyn FnMut(EntryId, Delivery) -> io::Result<()>,
+    ) -> io::Result<()> {
+        elements.visit(self.pending_offset, self.pending, &mut |_, element| match note_of(&element) {
+            Some((_, Note::Pending(id, delivery))) => visit(id, delivery),
+            _ => Err(io::Error::other("a pending entry of a stream cannot be decoded")),
+        })
     }
-    let groups: Vec<_> = groups.into_iter().filter_map(|(name, group)| Some((name, group.progress?, group))).collect();
-    out.repeated(groups.into_iter(), |out, (name, (last, read), group)| {
-        out.string(name);
-        id(last, out);
-        if with_counters {
-            out.length(read.unwrap_or(u64::MAX));
+
+    /// Each pass over the pending entries writes those of one consumer, and keeps those of the next few.
+    fn write_consumers(&self, elements: &Spool, out: &mut dyn Write) -> io::Result<()> {
+        out.length(self.consumers.len() as u64)?;
+        let mut buffered = BTreeMap::<&[u8], Vec<u8>>::new();
+        let mut remaining = self.consumers.iter();
+        while let Some((name, consumer)) = remaining.next() {
+            out.string(name)?;
+            out.u64_le(consumer.seen_ms)?;
+            out.length(consumer.pending)?;
+            if let Some(ids) = buffered.remove(&name[..]) {
+                out.write_all(&ids)?;
+                continue;
+            }
+            let mut count = 0;
+            for (next_name, next) in remaining.clone() {
+                count += next.pending;
+                if count > BUFFERED_IDS {
+                    break;
+                }
+                buffered.insert(next_name, Vec::new());
+            }
+            self.visit_pending(elements, &mut |id, delivery| match buffered.get_mut(&delivery.consumer.0[..]) {
+                Some(ids) => ids.write_all(&id.name().0),
+                None if delivery.consumer.0 == *name => out.write_all(&id.name().0),
+                None => Ok(()),
+            })?;
         }
-        out.repeated(group.pending.iter(), |out, (id, delivery)| {
-            out.0.extend(id.name().0);
-            out.u64_le(delivery.at_ms);
-            out.length(delivery.times);
-        });
-        out.repeated(group.consumers.iter(), |out, (name, (seen_ms, pending))| {
-            out.string(name);
-            out.u64_le(*seen_ms);
-            out.repeated(pending.iter(), |out, id| out.0.extend(id.name().0));
-        });
-    });
+        Ok(())
+    }
+}
+
+fn write_id(id: EntryId, out: &mut dyn Write) -> io::Result<()> {
+    out.length(id.ms)?;
+    out.length(id.seq)
+}
+
+/// Returns whether any item has an ambiguous length.
+fn write_nodes(elements: &Spool, dialect: Dialect, out: &mut dyn Write) -> io::Result<bool> {
+    let mut is_ambiguous = false;
+    let mut write_node = |entries: &[Entry]| {
+        let Some((first_id, _)) = entries.first() else { return Ok(()) };
+        let pack = node(entries, dialect.pads_lengths);
+        is_ambiguous |= pack.has_ambiguous_length;
+        out.string(&first_id.name().0)?;
+        out.string(&pack.into_bytes())
+    };
+    let mut nodes = Nodes::default();
+    elements.visit(0, elements.count, &mut |_, element| write_node(&nodes.push(&element).unwrap_or_default()))?;
+    write_node(&nodes.entries)?;
+    Ok(is_ambiguous)
+}
+
+/// Writes the cells of [`Contents::Stream`](crate::keyspace::dump::Contents::Stream). Returns whether any has an ambiguous length.
+pub(super) fn write(elements: &Spool, dialect: Dialect, out: &mut dyn Write) -> io::Result<bool> {
+    let has_counters = dialect.version >= super::DEFAULT_VERSION;
+    let outline = Outline::of(elements)?;
+    let state = outline.state.unwrap_or(State::NONE);
+    out.length(outline.nodes)?;
+    let is_ambiguous = write_nodes(elements, dialect, out)?;
+    out.length(outline.length)?;
+    write_id(outline.last_id.map_or(state.last, |top| top.max(state.last)), out)?;
+    if has_counters {
+        write_id(outline.first_id.unwrap_or(EntryId::MIN), out)?;
+        write_id(state.max_deleted, out)?;
+        out.length(outline.length.saturating_add(state.removed))?;
+    }
+    out.length(outline.groups.len() as u64)?;
+    for (name, group) in &outline.groups {
+        let (last, read) = group.progress.expect("groups without it are left out");
+        out.string(name)?;
+        write_id(last, out)?;
+        if has_counters {
+            out.length(read.unwrap_or(u64::MAX))?;
+        }
+        out.length(group.pending)?;
+        group.visit_pending(elements, &mut |id, delivery| {
+            out.write_all(&id.name().0)?;
+            out.u64_le(delivery.at_ms)?;
+            out.length(delivery.times)
+        })?;
+        group.write_consumers(elements, out)?;
+    }
+    Ok(is_ambiguous)
 }
