@@ -14,7 +14,7 @@
 //! | `admin` | Connection, pub/sub and server commands |
 //! | `transactions` | `MULTI`, `EXEC` and `WATCH` |
 //! | `procedures` | Executes calls on the coordinator |
-//! | `map_reduce`, `slot_calls` | Jobs over all keys; the coordinator's part of a slot move |
+//! | `map_reduce`, `slot_calls`, `snapshot_calls` | Jobs over all keys; the coordinator's part of a slot move |
 //! | `scripting` | Lua scripts and functions |
 //! | `data` | The commands of each Redis type |
 //! | `one_state`, `monitoring`, `eviction` | Joined requests; output for `MONITOR`; candidates for eviction |

@@ -55,7 +55,7 @@ pub(crate) fn long() -> Outcome {
     let mut others = in_background(&format!("{OPTIMIZE} {OPTIMIZED}"));
     others.args(["--skip", LAWS_PROGRAMS]);
     let mut small_models = in_background(&format!("{OPTIMIZE} --test models"));
-    small_models.args(["causal_order::", "terms::"]);
+    small_models.args(["causal_order::", "slot_moves::", "terms::"]);
     let unit_tests = tests(&format!("{TEST} {UNOPTIMIZED} --"));
     let laws_programs = tests(&format!("{TEST} --test all -- {LAWS_PROGRAMS}"));
     let failures = std::thread::scope(|scope| {

@@ -25,7 +25,7 @@ impl Disk {
     }
 
     /// Replays the log, as after a crash, and starts a core.
-    pub(crate) fn open(&mut self, actor: Actor, settings: Settings, partition: PartitionId) -> Core {
+    pub(crate) fn open(&mut self, actor: Actor, settings: Settings, partitions: &[PartitionId]) -> Core {
         let mut replay = Replay::default();
         for change in Changes::new(&self.log).iter() {
             replay.apply(change, &mut |change| self.store.change(change));
@@ -36,7 +36,7 @@ impl Disk {
         self.log.clear();
         self.last_batch = BatchSeq::default();
         self.covered_bytes = None;
-        let mut core = Core::new(actor, settings, [partition].into_iter(), &self.store).expect("the store reads");
+        let mut core = Core::new(actor, settings, partitions.iter().copied(), &self.store).expect("the store reads");
         if !self.takes_batches {
             core.use_wal(&self.store).expect("the store reads");
             core.set_table_limit(TABLE_BYTES);

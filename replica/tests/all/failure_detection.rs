@@ -165,7 +165,7 @@ fn write_takes_a_detour_to_a_coordinator_that_only_its_own_node_has_lost() {
         let partition =
             PartitionId::all().find(|it| view.replicas(*it).serving[..2] == [id(0), id(1)]).expect("one of many");
         let (mut disk, mut actions) = (Disk::default(), Vec::new());
-        let mut core = disk.open(Actor { node: id(1), incarnation: Incarnation(1) }, Settings::default(), partition);
+        let mut core = disk.open(Actor { node: id(1), incarnation: Incarnation(1) }, Settings::default(), &[partition]);
         let mut turn = core.turn(Now { mono_ms: 20_000, wall_ms: 1_767_225_600_000 }, &disk.store, &mut actions);
         turn.handle(Event::View(view));
         turn.handle(Event::Client(

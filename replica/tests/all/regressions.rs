@@ -55,7 +55,7 @@ impl Replica {
         let mut disk = Disk::default();
         let actor = Actor { node: node(n), incarnation: Incarnation(1) };
         let settings = Settings { answer_bytes, stream_bytes_per_s: u64::MAX, ..Settings::default() };
-        let core = disk.open(actor, settings, partition());
+        let core = disk.open(actor, settings, &[partition()]);
         let mut replica = Self { id: node(n), core, disk, now_ms: 0, wall_ms: 1, has_bootstrapped: false };
         replica.handle(Event::View(view(node(n), ready, all)));
         replica

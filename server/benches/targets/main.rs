@@ -20,6 +20,7 @@ mod memory;
 #[path = "../../tests/support/resp_client.rs"]
 mod resp_client;
 mod servers;
+mod slot_moves;
 mod zones;
 
 use std::io::Write as _;
@@ -66,6 +67,7 @@ fn main() {
     zones::run(&chosen, &scratch.path().join("zones"));
     documents::run(&chosen, &scratch.path().join("documents"));
     feeds::run(&chosen, &scratch.path().join("feeds"));
+    slot_moves::run(&chosen, &scratch.path().join("moves"));
     costs::run(&chosen, &scratch.path().join("costs"));
 }
 

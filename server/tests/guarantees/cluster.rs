@@ -123,8 +123,10 @@ pub struct Outcome {
 
 /// The last three nodes own the one partition, in their order.
 pub struct Cluster {
-    node: Arc<Node>,
-    partition: PartitionId,
+    pub node: Arc<Node>,
+    pub partition: PartitionId,
+    /// Another partition with the same owners, for keys that move.
+    pub spare: PartitionId,
     replicas: Vec<Replica>,
     /// The nodes that are cut off from the rest.
     pub isolated: Vec<usize>,
@@ -176,19 +178,28 @@ impl Cluster {
         let (node, size) = (NODE.with(Arc::clone), skews_ms.len());
         let (partition, all) = (node.slots.partition_of(b"k"), (0..size).map(id).collect::<Vec<_>>());
         let owners = view(id(0), size, all.clone(), Zones::new()).replicas(partition).serving.clone();
+        let whole = view(id(0), size, all.clone(), Zones::new());
+        let spare =
+            PartitionId::all().find(|it| *it != partition && whole.replicas(*it) == whole.replicas(partition)).unwrap();
         let ids = all.iter().filter(|id| !owners.contains(id)).chain(&owners);
         // The node's caches outlive a cluster, and rely on dots that never repeat.
         let first_run = NEXT_INCARNATION.replace(NEXT_INCARNATION.get() + Self::MAX_RESTARTS as u32 + 1);
         let replica = |(id, skew_ms): (&NodeId, &u64)| {
             let actor = Actor { node: *id, incarnation: Incarnation(first_run) };
             let mut disk = if paths.log { Disk::default() } else { Disk::for_batches() };
-            Replica { actor, core: core(actor, settings, partition, &mut disk, &node), disk, skew_ms: *skew_ms }
+            Replica {
+                actor,
+                core: core(actor, settings, &[partition, spare], &mut disk, &node),
+                disk,
+                skew_ms: *skew_ms,
+            }
         };
         let replicas = ids.zip(skews_ms).map(replica).collect();
         let (cut, queue, batches) = Default::default();
         let mut cluster = Self {
             node,
             partition,
+            spare,
             replicas,
             isolated: cut,
             zones,
@@ -237,7 +248,7 @@ impl Cluster {
         self.side(node).into_iter().filter(|other| other + 3 >= self.replicas.len()).collect()
     }
 
-    fn view(&self, node: usize) -> Arc<View> {
+    pub fn view(&self, node: usize) -> Arc<View> {
         let alive = self.side(node).into_iter().map(|other| self.replicas[other].actor.node).collect();
         let zone = |(at, replica): (usize, &Replica)| (replica.actor.node, (at % self.zones).to_string());
         let zones = self.replicas.iter().enumerate().map(zone).filter(|_| self.zones > 1).collect();
@@ -270,7 +281,7 @@ impl Cluster {
     pub fn restart(&mut self, node: usize) {
         let replica = &mut self.replicas[node];
         replica.actor.incarnation.0 += 1;
-        replica.core = core(replica.actor, self.settings, self.partition, &mut replica.disk, &self.node);
+        replica.core = core(replica.actor, self.settings, &[self.partition, self.spare], &mut replica.disk, &self.node);
         self.network.lose_in_flight(|link| link.to == node);
         self.announce_links();
     }
@@ -471,6 +482,22 @@ impl Cluster {
         std::mem::take(&mut self.answers).into_values().collect()
     }
 
+    /// Sends a request of a move, of which the specification hears nothing.
+    pub fn ask(&mut self, node: usize, request: Request) -> Answer {
+        let answer = self.submit(node, vec![request]).remove(0);
+        self.batches.retain(|batch| batch.is_sweep);
+        answer
+    }
+
+    /// Lets the coordinator execute a request just after it was cut off, and before any node has noticed that.
+    pub fn ask_and_cut(&mut self, request: Request) -> Answer {
+        let coordinator = self.replicas.len() - 3;
+        self.isolated = vec![coordinator];
+        let answer = self.ask(coordinator, Request { timeout_ms: Some(200), ..request });
+        self.split(&[coordinator]);
+        answer
+    }
+
     fn submit_short(&mut self, node: usize, request: Request) -> Result<Brief, Box<Answer>> {
         self.short_request = Some(RequestId(self.requests + 1));
         let mut answers = self.submit(node, vec![request]);
@@ -567,8 +594,8 @@ fn is_replication(message: &Message) -> bool {
     matches!(message, Delta(..) | DeltaHeld(..) | Clock(..) | Pull(..) | Missing(..))
 }
 
-fn core(actor: Actor, settings: Settings, partition: PartitionId, disk: &mut Disk, node: &Arc<Node>) -> Core {
-    disk.open(actor, settings, partition).with_procedures(Arc::new(Commands::of(node)))
+fn core(actor: Actor, settings: Settings, partitions: &[PartitionId], disk: &mut Disk, node: &Arc<Node>) -> Core {
+    disk.open(actor, settings, partitions).with_procedures(Arc::new(Commands::of(node)))
 }
 
 /// A reply without its nesting. Of an error only the code is kept.

@@ -85,6 +85,11 @@ const MIXED: usize = 7;
 const GENERIC: &str = "PEXPIRE @ $t; PEXPIRE @ $t; PEXPIRE @ $t; EXPIRE @ $n; PEXPIREAT @ $T; EXPIREAT @ $S; PERSIST @; DEL @; \
                        DEL @; UNLINK @; RENAME @ %; RENAMENX @ %; COPY @ % REPLACE; MOVE @ <other>";
 
+/// Iterates over the keys of all scenarios, without their tag.
+pub fn key_names() -> impl Iterator<Item = String> {
+    FAMILIES.iter().flat_map(|Family(letter, ..)| [0, 1].map(|number| format!("{letter}{number}")))
+}
+
 fn pick<'t>(rng: &mut Rng, list: &'t str) -> &'t str {
     rng.choice(list.split("; ").collect::<Vec<_>>()).unwrap()
 }

@@ -12,6 +12,7 @@ mod cluster;
 mod disk;
 mod documents;
 mod generate;
+mod moves;
 mod network;
 mod paths;
 mod scenario;

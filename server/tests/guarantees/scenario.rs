@@ -11,6 +11,7 @@
 //! lose c                 until the next cut, restart or eviction, c loses half of the messages that no reply waits for
 //! miss c                 c misses the next write, and cannot fetch it before `cut c`
 //! policy volatile-lru    the eviction policy of all nodes
+//! move SEED              all keys go to another partition and back, with faults unless the seed is 0; it ends a netsplit
 //! evict a KEY            a is out of memory, and picks this key
 //! ```
 
@@ -34,6 +35,7 @@ pub enum Line {
     Miss(usize),
     Policy(String),
     Evict(usize, String),
+    Move(u64),
 }
 
 #[derive(Clone)]
@@ -51,7 +53,7 @@ pub struct Scenario {
 pub struct Mismatch(usize, Vec<String>, Vec<String>);
 
 /// How long nodes take to notice a cut, or to catch up.
-const SETTLE_MS: u64 = 2_200;
+pub const SETTLE_MS: u64 = 2_200;
 /// How long anti-entropy takes to repeat an exchange that was lost.
 const RETRY_MS: u64 = 6_000;
 const COMMAND_MS: u64 = 10;
@@ -69,6 +71,7 @@ impl Scenario {
             Some(("restart", name)) => Line::Restart(node(name)),
             Some(("lose", name)) => Line::Lose(node(name)),
             Some(("miss", name)) => Line::Miss(node(name)),
+            Some(("move", seed)) => Line::Move(seed.parse().unwrap()),
             Some(("policy", policy)) => Line::Policy(policy.to_owned()),
             Some(("evict", rest)) => Line::Evict(node(rest), rest[2..].to_owned()),
             Some((name, rest)) => {
@@ -98,6 +101,7 @@ impl Scenario {
             Line::Restart(node) => format!("restart {}", name(node)),
             Line::Lose(node) => format!("lose {}", name(node)),
             Line::Miss(node) => format!("miss {}", name(node)),
+            Line::Move(seed) => format!("move {seed}"),
             Line::Policy(policy) => format!("policy {policy}"),
             Line::Evict(node, key) => format!("evict {} {key}", name(node)),
         };
@@ -220,6 +224,15 @@ impl Run {
             Line::Policy(policy) => {
                 self.cluster.set_policy(policy);
                 0
+            }
+            Line::Move(seed) => {
+                self.stop_losing()?;
+                // The other zones get a local write later.
+                self.advance(COMMAND_MS)?;
+                let other = std::mem::take(&mut self.sides[1]);
+                self.sides[0].merge(other);
+                crate::moves::there_and_back(&mut self.cluster, *seed);
+                COMMAND_MS
             }
             Line::Evict(node, key) => return self.evict(*node, key),
         };

@@ -72,6 +72,7 @@ mod scripts;
 mod sessions;
 mod shared_cluster;
 mod slot_moves;
+mod snapshots;
 mod standalone;
 mod streams;
 mod support;

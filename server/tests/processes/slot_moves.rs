@@ -1,5 +1,7 @@
 //! Keys move into one slot and back while they are in use: on request, and for commands that need it.
 
+mod in_transit;
+
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -22,7 +24,7 @@ fn fill(client: &mut Client, keys: usize) {
     assert!(client.pipeline(&commands).iter().all(|reply| reply == "OK"));
 }
 
-fn cut_off(node: &Process, name: &str, other: &Process) {
+pub(crate) fn cut_off(node: &Process, name: &str, other: &Process) {
     node.client().run(&format!("DOT.FAULT CUT {name}"));
     node.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
     other.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n0").count() == 1);
@@ -117,9 +119,9 @@ fn move_that_loses_its_driver_or_another_node_leaves_every_key_once_and_can_be_r
         driver.send(&request(&["DOT.SLOTS", change, "ALL"]));
         nodes[1].client().until("DOT.SLOTS STATUS", |status| status.contains(change) && !status.contains("draining"));
         nodes[victim].kill();
-        // The others go on without it, unless it was lost in the moment of the commit.
-        let reply = nodes[1].client().run("GET k:7");
-        assert!(reply == "7" || reply.contains(&format!("waits for {name}")), "{reply}");
+        // The others go on without it.
+        nodes[1].client().until(&format!("DOT.SLOTS {change} ALL"), |reply| reply == "OK");
+        assert_eq!(nodes[1].client().run("GET k:7"), "7");
         nodes[victim] = Process::serve(&data.path().join(name), &["--join", &nodes[1].peer_address()]);
         assert_eq!(
             nodes[1].client().until("DEL k:0", |reply| reply.len() == 1).parse::<u8>().unwrap() > 0,
@@ -137,18 +139,25 @@ fn move_that_loses_its_driver_or_another_node_leaves_every_key_once_and_can_be_r
 
 #[test]
 #[ignore = "long: needs an optimized server"]
-fn move_waits_for_all_nodes_and_takes_the_writes_of_a_netsplit_along() {
+fn majority_moves_keys_and_the_writes_of_a_netsplit_follow() {
     let data = tempfile::tempdir().unwrap();
     let nodes = chained_nodes(data.path(), ["a", "b", "c", "d"], |_| vec!["--faults"]);
     let [mut a, mut b] = [nodes[0].client(), nodes[1].client()];
     cut_off(&nodes[0], "a", &nodes[1]);
     // It owns three quarters of these, and stands in for the others.
     (0..40).for_each(|n| assert_eq!(a.run(&format!("DOT.WITH W 1 SET k:{n} {n}")), "OK"));
-    assert!(b.run("DOT.SLOTS GATHER ALL").starts_with("NOQUORUM a is unreachable"));
+    assert!(a.run("DOT.SLOTS GATHER ALL").contains("keys move only while most nodes are up"));
+    assert_eq!(b.run_all("INCRBY n 5; DOT.SLOTS GATHER ALL; INCR n"), "5; OK; 6");
+    assert_eq!(a.run("DOT.WITH W 1 INCRBY n 10"), "10");
+    let status = String::from_utf8(dotted(&["status", "--node", &nodes[1].address]).stdout).unwrap();
+    assert!(
+        status.contains("moved between slots without a,") && status.contains("are kept in one slot on"),
+        "{status}"
+    );
     a.run("DOT.FAULT HEAL");
-    b.until("DOT.SLOTS GATHER ALL", |reply| reply == "OK");
-    (0..40).for_each(|n| assert_eq!(b.run(&format!("GET k:{n}")), n.to_string()));
-    assert_eq!(b.run("DBSIZE"), "40");
+    (0..40).for_each(|n| drop(b.until(&format!("GET k:{n}"), |value| value == n.to_string())));
+    b.until("GET n", |value| value == "16");
+    b.until("DBSIZE", |count| count == "41");
 }
 
 #[test]
@@ -254,7 +263,7 @@ fn rules_survive_a_restart_and_a_backup() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(&data.path().join("a"), &["--one-slot"]);
     assert_eq!(
-        node.client().run_all("MSET a:1 1 b:1 2; DOT.SLOTS SPREAD ALL; DOT.SLOTS GATHER PREFIX a:"),
+        node.client().run_all("MSET a:1 1 b:1 2; DOT.SLOTS SPREAD ALL; DOT.SLOTS GATHER AUTOMATIC PREFIX a:"),
         "OK; OK; OK"
     );
     node.kill();
@@ -263,6 +272,9 @@ fn rules_survive_a_restart_and_a_backup() {
     stdout_of(&dotted(&["backup", &file, "--node", &node.address]));
     stdout_of(&dotted(&["restore", &file, "--node", &restored.address]));
     for mut client in [node.client(), restored.client()] {
+        assert_eq!(values_of(&client.run("DOT.SLOTS STATUS"), "automatic"), ["1"]);
+        client.run("DOT.SLOTS GATHER PREFIX a:");
+        assert_eq!(values_of(&client.run("DOT.SLOTS STATUS"), "automatic"), ["0"]);
         assert_eq!((client.run("MGET a:1 b:1"), client.info("gathered")), ("1\n2".to_owned(), "PREFIX a:".to_owned()));
     }
 }

@@ -10,6 +10,7 @@ mod change_feed;
 mod moves;
 mod removals;
 mod retired_incarnations;
+mod slot_moves;
 mod stand_ins;
 mod terms;
 

@@ -22,6 +22,12 @@ impl Keys<'_, '_> {
         self.pending_write.env.term.map(u64::from)
     }
 
+    /// Makes the next call begin a term after this one, unless it is in that.
+    pub fn end_terms_before(&mut self, term: u64) {
+        let latest = &mut self.partitions.current_mut().latest_term;
+        *latest = term.max(*latest);
+    }
+
     /// Looks at the `count` stored keys that follow a name. Returns those that pass a test and have anything to export, and the last
     /// one that it has looked at, if more may follow.
     pub fn exportable_keys(

@@ -82,7 +82,7 @@ impl Nodes {
         let read_budget = ReadBudget::default();
         let node = |id: &NodeId| {
             let mut disk = empty.clone();
-            let core = disk.open(Actor { node: *id, incarnation: Incarnation(1) }, settings, partition());
+            let core = disk.open(Actor { node: *id, incarnation: Incarnation(1) }, settings, &[partition()]);
             let core = core.with_procedures(Arc::clone(&procedures)).with_scales(read_budget.clone());
             Node { id: *id, core, disk, last_written: BatchSeq(0), last_flushed: BatchSeq(0) }
         };
@@ -216,7 +216,7 @@ impl Nodes {
         incarnation.0 += 1;
         let (actor, node) = (Actor { node: self.nodes[at].id, incarnation: *incarnation }, &mut self.nodes[at]);
         (node.last_written, node.last_flushed) = (BatchSeq(0), BatchSeq(0));
-        node.core = node.disk.open(actor, self.settings, partition()).with_procedures(Arc::clone(&self.procedures));
+        node.core = node.disk.open(actor, self.settings, &[partition()]).with_procedures(Arc::clone(&self.procedures));
         self.up(&self.up.clone());
     }
 

@@ -145,7 +145,12 @@ impl Ledger {
 
     /// Once this write is acknowledged in a term, every later ledger agrees on which receipts are void.
     pub(super) fn write(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
-        self.stamp.term = self.stamp.term.max(keys.term().unwrap_or(0));
+        // A deposed coordinator's ledger must lose, also after it has received that of its successor.
+        if keys.term().is_some_and(|term| term < self.stamp.term) {
+            keys.end_terms_before(self.stamp.term);
+            return Err(Failure::Application("TRYAGAIN another node has coordinated a partition meanwhile".into()));
+        }
+        self.stamp.term = keys.term().unwrap_or(self.stamp.term);
         write_note(LEDGER, self, keys)
     }
 

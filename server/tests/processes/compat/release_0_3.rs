@@ -12,7 +12,7 @@ use client::json;
 
 use super::{Release, current, extract, keep_data, release_0_2, serve};
 use crate::device_sync::{HTTP, url};
-use crate::support::stdout_of;
+use crate::support::{Process, stdout_of};
 
 const RELEASE: Release = Release::V0_3;
 
@@ -69,4 +69,42 @@ fn data_freshly_written_by_0_3_opens_without_loss() {
 #[ignore = "needs the builds of the releases"]
 fn devices_and_nodes_sync_with_those_of_0_3() {
     release_0_2::check_mixed_sync(RELEASE);
+}
+
+#[test]
+#[ignore = "needs the builds of the releases"]
+fn keys_that_were_stranded_by_a_restored_node_come_home_after_the_upgrade() {
+    let data = tempfile::tempdir().unwrap();
+    let start = |program: &Path, name: &str, seed: Option<&Process>| {
+        let seed = seed.map(Process::peer_address);
+        serve(program, &data.path().join(name), &seed.iter().flat_map(|seed| ["--join", seed]).collect::<Vec<_>>())
+    };
+    let old = RELEASE.program("dotted");
+    let mut a = start(&old, "a", None);
+    let mut b = start(&old, "b", Some(&a));
+    b.client().until("DOT.STATUS", |status| status.contains("ready\n1"));
+    a.client().until("DOT.WITH PW 2 INCR order:n", |reply| reply == "1");
+    a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 2);
+    b.terminate();
+    b.wait();
+    stdout_of(&Command::new("cp").current_dir(data.path()).args(["-r", "b", "copy"]).output().unwrap());
+    b = start(&old, "b", Some(&a));
+    a.client().until("DOT.SLOTS GATHER PREFIX order:", |reply| reply == "OK");
+    a.client().until("DOT.SLOTS STATUS", |status| status.contains("state\ndone"));
+    for node in [&mut a, &mut b] {
+        node.terminate();
+        node.wait();
+    }
+
+    b = start(&old, "copy", None);
+    b.client().until("SET order:1 paid", |reply| reply == "OK");
+    assert_eq!(b.client().run("INCRBY order:n 10"), "11");
+    a = start(&old, "a", Some(&b));
+    b.client().until("MGET order:1 order:n", |values| values == "(nil)\n1");
+    a.kill();
+    b.kill();
+
+    a = start(current(), "a", None);
+    let _b = start(current(), "copy", Some(&a));
+    a.client().until("MGET order:1 order:n", |values| values == "paid\n11");
 }

@@ -1,0 +1,174 @@
+//! Moves all keys to another partition and back, in the middle of scenarios. The specification knows nothing of moves.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use fastrand::Rng;
+use futures_util::FutureExt as _;
+use replica::{Answer, ByteString, Failure, Namespace, Operation, PartitionId, Request, View};
+use server::command::{Mover, Transport};
+
+use crate::cluster::Cluster;
+use crate::scenario::{Line, SETTLE_MS, Scenario};
+use crate::{generate, in_parallel};
+
+/// One direction of a move, with faults before some of its requests.
+struct Leg<'c> {
+    cluster: RefCell<&'c mut Cluster>,
+    source: PartitionId,
+    target: PartitionId,
+    rng: RefCell<Rng>,
+    faults: std::cell::Cell<u8>,
+}
+
+/// A node that sends the requests of a leg.
+struct Sender<'l, 'c>(&'l Leg<'c>, usize);
+
+impl Transport for Sender<'_, '_> {
+    async fn ask(&self, request: Request) -> Answer {
+        let Self(leg, node) = *self;
+        let fault = if leg.faults.get() > 0 { leg.rng.borrow_mut().u8(..12) } else { u8::MAX };
+        let is_whole = leg.cluster.borrow().isolated.is_empty();
+        leg.faults.set(leg.faults.get() - u8::from(fault < 4));
+        match fault {
+            0 => return Answer::Failed(Failure::NotAnOwner),
+            // Another mover overtakes this one.
+            1 => drop(leg.transfer(node)),
+            2 | 3 if is_whole && matches!(request.operation, Operation::Write(_)) => {
+                return leg.cluster.borrow_mut().ask_and_cut(request);
+            }
+            _ => {}
+        }
+        leg.cluster.borrow_mut().ask(node, request)
+    }
+
+    fn view(&self) -> Arc<View> {
+        self.0.cluster.borrow().view(self.1)
+    }
+}
+
+fn stored_names() -> Vec<ByteString> {
+    let mut names = Vec::new();
+    for tag in ["{t}", "{far}"] {
+        for key in generate::key_names() {
+            names.extend(
+                Namespace::all().take(2).map(|database| database.stored(format!("{tag}{key}").as_bytes()).into()),
+            );
+        }
+    }
+    names
+}
+
+impl Leg<'_> {
+    fn transfer(&self, node: usize) -> Result<(), String> {
+        let server = Arc::clone(&self.cluster.borrow().node);
+        let mut mover = Mover::new(&server, Sender(self, node));
+        // From one cell at a time to all keys at once.
+        mover.batch_bytes = [1, 200, 100_000][self.rng.borrow_mut().usize(..3)];
+        mover.transfer(self.source, self.target, &stored_names()).now_or_never().unwrap()
+    }
+
+    fn run(&self) {
+        let in_majority = || (0..).find(|node| !self.cluster.borrow().isolated.contains(node)).unwrap();
+        let has_faults = self.faults.get() > 0;
+        assert!((0..10).any(|_| self.transfer(in_majority()).is_ok()), "a majority can move keys");
+        self.faults.set(0);
+        let isolated = self.cluster.borrow().isolated.first().copied();
+        if let Some(isolated) = isolated {
+            if has_faults {
+                // It borrows the keys, if it reaches an owner.
+                let _ = self.transfer(isolated);
+            }
+            self.cluster.borrow_mut().split(&[]);
+            self.cluster.borrow_mut().advance(2 * SETTLE_MS);
+            self.transfer(0).or_else(|_| self.transfer(0)).unwrap();
+        }
+        let server = Arc::clone(&self.cluster.borrow().node);
+        Mover::new(&server, Sender(self, 0)).repair(self.target, |_| true).now_or_never().unwrap().unwrap();
+        let left = self.cluster.borrow_mut().ask(0, Request::new(self.source, "", Operation::Count));
+        assert!(matches!(left, Answer::Count(0, _)), "{left:?}");
+    }
+}
+
+pub fn there_and_back(cluster: &mut Cluster, seed: u64) {
+    for (source, target) in [(cluster.partition, cluster.spare), (cluster.spare, cluster.partition)] {
+        let rng = Rng::with_seed(seed ^ cluster.now_ms()).into();
+        Leg { cluster: RefCell::new(cluster), source, target, rng, faults: if seed == 0 { 0 } else { 3 }.into() }.run();
+    }
+}
+
+/// Checks generated scenarios whose lines `edit` has replaced, given the nodes that are cut off.
+fn check(seeds: u64, edit: impl Fn(Line, &[usize], &mut Rng) -> Vec<Line> + Sync) {
+    let failures = in_parallel(seeds::range(seeds), 3, |seed| {
+        let mut scenario = generate::scenario(seed);
+        let mut rng = Rng::with_seed(seed);
+        let mut cut = Vec::new();
+        for line in std::mem::take(&mut scenario.lines) {
+            match &line {
+                Line::Cut(nodes) => cut.clone_from(nodes),
+                Line::Heal => cut.clear(),
+                _ => {}
+            }
+            scenario.lines.extend(edit(line, &cut, &mut rng));
+        }
+        scenario.check().is_err().then(|| scenario.shrunk())
+    });
+    assert!(failures.is_empty(), "\n{}", failures.join("\n"));
+}
+
+/// Faults take time, in which the specification would have to follow the expiry of keys in two places.
+fn has_ttl(line: &Line) -> bool {
+    matches!(line, Line::Run { command, .. } if ["EXPIRE", "SETEX", " PX ", "RESTORE"].iter().any(|word| command.contains(word)))
+}
+
+#[test]
+fn moves_change_no_reply() {
+    check(
+        200,
+        |line, cut, rng| if cut.is_empty() && rng.u8(..12) == 0 { vec![line, Line::Move(0)] } else { vec![line] },
+    );
+}
+
+#[test]
+fn failed_and_overtaken_transfers_change_no_reply() {
+    check(100, |line, _, rng| match line {
+        _ if has_ttl(&line) => Vec::new(),
+        Line::Heal => vec![line, Line::Move(rng.u64(1..1_000))],
+        _ => vec![line],
+    });
+}
+
+/// A move counts as a write of what it takes along, so the removals of a node that misses it are left out.
+#[test]
+fn what_a_node_adds_while_it_misses_a_move_arrives_once() {
+    const ADDING: [&str; 8] = ["INCR", "DECR", "HINCRBY", "ZINCRBY", "SADD", "RPUSH", "LPUSH", "XADD"];
+    check(150, |line, cut, rng| match &line {
+        _ if has_ttl(&line) => Vec::new(),
+        Line::Run { node, command, .. }
+            if cut.contains(node) && !ADDING.iter().any(|name| command.starts_with(name)) =>
+        {
+            Vec::new()
+        }
+        Line::Evict(..) => Vec::new(),
+        Line::Heal => vec![Line::Move(rng.u64(..2) * rng.u64(..1_000))],
+        _ => vec![line],
+    });
+}
+
+#[test]
+fn ttls_and_overwrites_of_a_node_that_misses_a_move_arrive() {
+    let text = "== late 3
+a: SET {t}s0 lock PX 900000
+a: SET {t}s1 old
+a: HSET {t}h0 p v
+cut c
+c: PEXPIREAT {t}s0 1900000000000
+c: SET {t}s1 new
+c: HPEXPIREAT {t}h0 1900000000001 FIELDS 1 p
+move 0
+a: PEXPIRETIME {t}s0 => 1900000000000
+a: GET {t}s1 => \"new\"
+a: HPEXPIRETIME {t}h0 FIELDS 1 p => 1900000000001";
+    let scenario = Scenario::parse(text);
+    scenario.check().unwrap_or_else(|fault| panic!("{}", scenario.text(&fault)));
+}
