@@ -485,7 +485,8 @@ impl Cluster {
     /// Sends a request of a move, of which the specification hears nothing.
     pub fn ask(&mut self, node: usize, request: Request) -> Answer {
         let answer = self.submit(node, vec![request]).remove(0);
-        self.batches.retain(|batch| batch.is_sweep);
+        let is_of_move = |change: &Change| change.place.key().is_some_and(|key| key.ends_with(b"\0moves"));
+self.batches.retain(|batch| !batch.changes.iter().any(is_of_move));
         answer
     }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crate::device_sync::until;
 use crate::support::{
-    Client, Process, Redis, chained_nodes, dotted, error_of, in_memory, logged_in, stdout_of, three_nodes, until_synced,
+    Client, Process, Redis, chained_nodes, dotted, error_of, in_memory, stdout_of, three_nodes, until_synced,
 };
 
 const ACCOUNTS: usize = 3_000;

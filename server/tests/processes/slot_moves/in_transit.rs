@@ -100,7 +100,9 @@ fn node_that_is_cut_off_during_a_move_goes_on_serving_and_nothing_is_doubled() {
     assert_eq!(driver.receive_text(), "OK");
     a.run("DOT.FAULT HEAL");
     let expected = each("16; two three; 4102444800000");
-    crate::device_sync::until(|| nodes[1].client().run_all(&each("GET n:#; LRANGE l:# 0 -1; PEXPIRETIME lock:#")) == expected);
+    crate::device_sync::until(|| {
+        nodes[1].client().run_all(&each("GET n:#; LRANGE l:# 0 -1; PEXPIRETIME lock:#")) == expected
+    });
     a.until("DBSIZE", |count| count == (KEYS + 120).to_string());
 }
 
