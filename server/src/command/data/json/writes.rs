@@ -19,6 +19,8 @@ use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
 use crate::resp::Reply;
 
+const ONLY_AT_ROOT: &str = "ERR new objects must be created at the root";
+
 /// Builds the row of a command that reads and writes one document.
 pub(super) const fn editing(
     (name, event): (&'static str, &'static str),
@@ -90,7 +92,7 @@ fn write_at(
     let mut document = open(key, keys, node)?;
     let mut edits = Plan::new(node);
     if !document.exists() && !path.is_root() && may_create {
-        return Err(Reply::error("ERR new objects must be created at the root").into());
+        return Err(Reply::error(ONLY_AT_ROOT).into());
     }
     // A device creates the key before it uploads its first edit, which may never come.
     let is_blank = !may_replace && document.json().is_bottom();
@@ -132,6 +134,13 @@ fn mset(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) ->
     let parse =
         |at| Ok((arguments.get(at), Path::parse(arguments.get(at + 1))?, parse_json(arguments.get(at + 2), node)?));
     let writes = (1..arguments.len()).step_by(3).map(parse).collect::<Result<Vec<_>, Reply>>()?;
+    // A failure after the first write rolls back a whole script or transaction, so the keys are checked before it.
+    let mut checked = std::collections::BTreeSet::new();
+    for (key, path, _) in writes.iter().filter(|(key, ..)| checked.insert(*key)) {
+        if !open(key, keys, node)?.exists() && !path.is_root() {
+            return Err(Reply::error(ONLY_AT_ROOT).into());
+        }
+    }
     let events = keys.events();
     for (key, path, value) in &writes {
         let refused = match set_value((key, path), value, (true, true), keys, node) {
