@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::Filter;
-use crate::servers::{connect, dotted, wait_for, words};
+use crate::servers::{connect, dotted, words};
 
 const KEYS: usize = 1_000_000;
 /// Each is sent by a client of its own, with a random number in it.

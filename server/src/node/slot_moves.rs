@@ -98,6 +98,7 @@ impl Node {
     /// Applies the slot rules and moves of the cluster metadata, and keeps the rules in the data directory.
     pub(super) fn apply_slots(&self, decisions: &Decisions) {
         let ballot = self.slots.known().state.ballot();
+        let proposed = self.slots.known().state.open_proposal().map(|proposal| proposal.ballot);
         let was_in_transit = self.slots.is_in_transit();
         let roster = roster(&self.view());
         self.slots.apply(decisions, &roster);
@@ -116,7 +117,14 @@ impl Node {
             };
             kept.unwrap_or_else(|why| disk::exit_on_failure(&EngineError::from(why)));
         }
-        if committed.is_some() {
+        if let Some((rules, history)) = &committed {
+            // The node has missed the change, or was restored from an older copy. The others need not know that it has used old rules.
+            if proposed != Some(rules.ballot) {
+                self.slot_moves.strays.suspect_all();
+            }
+            if self.slots.is_in_transit() {
+                tracing::info!("keys are moving between slots: {}", history.description);
+            }
             self.sync.rooms.note_new_view();
             self.wake_feed_readers();
         }

@@ -13,7 +13,7 @@ import time
 import redis
 
 PORT, FRAMEWORK = int(sys.argv[1]), sys.argv[2]
-# On a loaded machine, a slot move can hold a command for longer than redis-py's default timeout.
+# On a loaded machine, a command can take longer than redis-py's default timeout while nodes join.
 PATIENT = {"socket_timeout": 60}
 client = redis.Redis(port=PORT, **PATIENT)
 

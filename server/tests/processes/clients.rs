@@ -52,6 +52,16 @@ fn python_job_queues_and_rate_limiters_work_on_three_nodes() {
 }
 
 #[test]
+#[ignore = "needs Celery, RQ, dramatiq, huey and limits"]
+fn python_job_queues_start_on_a_new_cluster_with_a_node_down() {
+    let data = tempfile::tempdir().expect("a directory");
+    let [first, second, _third] = three_nodes(data.path());
+    drop(first);
+    second.client().until("DOT.LAYOUT SHOW", |shown| shown.contains("alive\n0"));
+    run("python3", "frameworks.py", &[port(&second)]);
+}
+
+#[test]
 #[ignore = "needs BullMQ"]
 fn bullmq_works_on_three_nodes_with_or_without_a_hash_tag() {
     let data = tempfile::tempdir().expect("a directory");

@@ -9,7 +9,7 @@ use client::{Options, Status};
 
 use crate::device_sync::{HTTP, TIMEOUT, open, until, url};
 use crate::support::{
-    Client, Process, chained_nodes, dotted, in_memory, request, sibling_values, stdout_of, three_nodes,
+    Client, Process, Restartable, chained_nodes, dotted, in_memory, request, sibling_values, stdout_of, three_nodes,
     three_nodes_with, until_synced, values_of,
 };
 
@@ -158,6 +158,29 @@ fn majority_moves_keys_and_the_writes_of_a_netsplit_follow() {
     (0..40).for_each(|n| drop(b.until(&format!("GET k:{n}"), |value| value == n.to_string())));
     b.until("GET n", |value| value == "16");
     b.until("DBSIZE", |count| count == "41");
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn writes_of_a_node_that_is_restored_from_before_a_move_follow() {
+    let mut cluster = Restartable::start(&[]);
+    let data = cluster.data_of(2);
+    let copy = data.with_extension("copy");
+    cluster.stop(2);
+    stdout_of(&std::process::Command::new("cp").arg("-r").args([&data, &copy]).output().unwrap());
+    cluster.resume(2);
+    until_synced(&cluster.nodes.each_ref());
+    assert_eq!(cluster.nodes[0].client().run("DOT.SLOTS GATHER PREFIX k:"), "OK");
+    (0..3).for_each(|at| cluster.stop(at));
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(&copy, &data).unwrap();
+    cluster.resume(2);
+    let mut restored = cluster.nodes[2].client();
+    (0..40).for_each(|n| drop(restored.until(&format!("DOT.WITH W 1 SET k:{n} {n}"), |reply| reply == "OK")));
+    (0..2).for_each(|at| cluster.resume(at));
+    let mut other = cluster.nodes[0].client();
+    (0..40).for_each(|n| drop(other.until(&format!("GET k:{n}"), |value| value == n.to_string())));
+    other.until("DBSIZE", |count| count == "40");
 }
 
 #[test]

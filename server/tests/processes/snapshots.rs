@@ -45,6 +45,7 @@ fn with_bank(node: &Process, tag: &str, work: impl FnOnce()) {
 }
 
 fn assert_adds_up(mut copy: Client, tag: &str) {
+    copy.until("DBSIZE", |reply| !reply.starts_with("LOADING"));
     let sum = |values: String| values.lines().map(|value| value.parse::<i64>().expect("a number")).sum::<i64>();
     let keys = (0..ACCOUNTS).map(|n| format!("{tag}account:{n}")).collect::<Vec<_>>().join(" ");
     let count = sum(copy.run(&format!("GET {tag}count")));
@@ -208,6 +209,7 @@ fn every_length_at_which_an_encoding_changes_loads_in_the_named_server() {
         stdout_of(&backup(&node, &file, &["--rdb-target", target]));
         let server = Redis::start(program, data.path());
         let mut loaded = server.client();
+        loaded.until("DBSIZE", |reply| !reply.starts_with("LOADING"));
         reads.iter().for_each(|read| assert!(loaded.run(read) == client.run(read), "{target}: {read}"));
         // The current servers also have TTLs of fields.
         client.run_all("HSET session a 1 b 2; HPEXPIREAT session 4102444800000 FIELDS 1 a");

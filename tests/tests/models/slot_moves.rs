@@ -241,19 +241,28 @@ const ALL_GUARDS: Transfers = Transfers { without: None, calls: 4, terms: 3 };
 
 #[test]
 fn every_write_is_delivered_once() {
-    assert_holds(ALL_GUARDS);
+    assert_holds(Transfers { calls: 3, ..ALL_GUARDS });
 }
 
-#[test]
-fn every_guard_is_needed() {
-    for (guard, property) in [
-        (Guard::ProbeReceipts, NOT_DOUBLED),
-        (Guard::CompareStamps, NOT_DOUBLED),
-        (Guard::RemoveOnlyExported, NOT_LOST),
-        (Guard::UndoVoidReceipts, NOT_DOUBLED),
-        (Guard::DecideInTerm, NOT_LOST),
-        (Guard::LatestTermCounts, NOT_LOST),
-    ] {
-        assert_fails(Transfers { without: Some(guard), ..ALL_GUARDS }, property);
+mod exhaustive {
+    use super::*;
+
+    #[test]
+    fn every_write_is_delivered_once() {
+        assert_holds(ALL_GUARDS);
+    }
+
+    #[test]
+    fn every_guard_is_needed() {
+        for (guard, property) in [
+            (Guard::ProbeReceipts, NOT_DOUBLED),
+            (Guard::CompareStamps, NOT_DOUBLED),
+            (Guard::RemoveOnlyExported, NOT_LOST),
+            (Guard::UndoVoidReceipts, NOT_DOUBLED),
+            (Guard::DecideInTerm, NOT_LOST),
+            (Guard::LatestTermCounts, NOT_LOST),
+        ] {
+            assert_fails(Transfers { without: Some(guard), ..ALL_GUARDS }, property);
+        }
     }
 }

@@ -7,12 +7,14 @@ use replica::{ByteString, PartitionId};
 use tokio::sync::Semaphore;
 
 use crate::command::slot_moves::ledger::Scope;
-use crate::command::slot_moves::transfer::{Failed, Mover};
+use crate::command::slot_moves::transfer::{BATCH_KEYS, Failed, Mover};
 use crate::node::Node;
 
 /// The number of partitions that are searched at once, and of transfers. Those of a gather all go to one worker, which also serves clients.
 const SEARCHES_AT_ONCE: usize = 8;
-const TRANSFERS_AT_ONCE: usize = 2;
+const TRANSFERS_AT_ONCE: usize = 8;
+/// A transfer of full batches counts as this many.
+const FULL_WEIGHT: usize = 4;
 /// The size of the names that are collected before they are moved, so that each of a thousand targets gets a batch.
 const LISTED_BYTES: usize = 4 << 20;
 const NAME_BYTES: usize = 32;
@@ -80,7 +82,8 @@ impl<'n> Searcher<'n> {
     }
 
     async fn transfer(&self, source: PartitionId, target: PartitionId, names: Vec<ByteString>) -> Result<(), Failed> {
-        let _permit = self.transfers.acquire().await;
+        let _permit =
+            self.transfers.acquire_many((FULL_WEIGHT * names.len()).div_ceil(BATCH_KEYS).min(FULL_WEIGHT) as u32).await;
         self.mover.transfer(source, target, &names).await
     }
 

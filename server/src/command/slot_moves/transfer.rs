@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use replica::{Answer, ByteString, CellId, Context, Operation, PartitionId, Quorum, QuorumKind, Request, View};
+use replica::{Answer, ByteString, CellId, Context, Operation, PartitionId, QuorumKind, Request, View};
 use serde::de::DeserializeOwned;
 
 use crate::command::slot_moves::calls::{Piece, Probed, Remains, TransferCall};
@@ -92,23 +92,27 @@ impl<'n, T: Transport> Mover<'n, T> {
         let view = self.transport.view();
         let majority = view.replicas(partition).majority();
         let owners = majority.min(reachable_owners(partition, &view) as u8);
-        let decides = matches!(call, TransferCall::Deliver { .. } | TransferCall::Decide(_));
+
         if owners == 0 {
             return Err(format!("no owner of partition {partition} is reachable"));
         }
-        let is_durable = decides || matches!(call, TransferCall::Remove(_));
+        let is_durable =
+            matches!(call, TransferCall::Deliver { .. } | TransferCall::Decide(_) | TransferCall::Remove(_));
         if is_durable && !roster(&view).has_majority() {
             return Err("most nodes are unreachable".to_owned());
         }
         let mut request = Request::new(partition, "", call.to_operation(self.period));
         request.timeout_ms = Some(REQUEST_TIMEOUT_MS);
-        request.quorum = Quorum { owners: Some(owners), on_disk: is_durable.then_some(owners), ..Quorum::default() };
+        request.quorum.owners = Some(owners);
         // A majority of the nodes need not have most owners of each partition. Stand-ins then take their place.
         if owners == majority {
             request.quorum.kind = QuorumKind::Strict;
-            if decides {
-                put_in_term(&mut request);
-            }
+        }
+        // A step must not outlast the one before it in a crash. The votes of a term are on disk.
+        if is_durable && owners == majority && !view.is_alone() {
+            put_in_term(&mut request);
+        } else if is_durable && !self.node.options.promises_no_disk() {
+            request.quorum.on_disk = Some(owners);
         }
         Ok(request)
     }

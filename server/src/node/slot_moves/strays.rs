@@ -30,6 +30,10 @@ impl Strays {
         self.has_suspects.notify_one();
     }
 
+    pub(crate) fn suspect_all(&self) {
+        PartitionId::all().for_each(|partition| self.suspect(partition, true));
+    }
+
     /// Returns whether a key that is found in a partition must be brought home.
     pub(crate) fn is_stray(&self, name: &[u8], partition: PartitionId, known: &Known) -> bool {
         known.rules().partition(name) != partition && (!self.has_application || known.was_home(name, partition))

@@ -104,7 +104,10 @@ async fn perform(duty: &Duty, node: &Arc<Node>) -> Result<(), String> {
         Duty::Search(search) => {
             let outcome = search_all(node).await;
             node.report_on_slots(|report| report.failure = outcome.clone().err())?;
-            outcome?;
+            if outcome.is_err() {
+                sleep(PERIOD / 2).await;
+                return outcome;
+            }
             decide_if(is_due, protocol::SEARCH, &protocol::encode(search), node)
         }
     }

@@ -1,6 +1,6 @@
 //! Clusters of `dotted` processes.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::process::{Process, dotted};
@@ -97,11 +97,23 @@ impl Restartable {
     }
 
     pub(crate) fn restart(&mut self, at: usize) {
+        self.stop(at);
+        self.resume(at);
+        self.until_all_are_alive();
+    }
+
+    pub(crate) fn data_of(&self, at: usize) -> PathBuf {
+        self.data.path().join(Self::NAMES[at])
+    }
+
+    pub(crate) fn stop(&mut self, at: usize) {
         self.nodes[at].terminate();
         assert!(self.nodes[at].wait().success());
+    }
+
+    pub(crate) fn resume(&mut self, at: usize) {
         let own = ["--name", Self::NAMES[at], "--workers", "1", "--listen", &self.nodes[at].address];
-        self.nodes[at] = Process::serve(&self.data.path().join(Self::NAMES[at]), &[&own, self.flags].concat());
-        self.until_all_are_alive();
+        self.nodes[at] = Process::serve(&self.data_of(at), &[&own, self.flags].concat());
     }
 
     fn until_all_are_alive(&self) {

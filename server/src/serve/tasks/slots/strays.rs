@@ -20,7 +20,7 @@ pub(super) async fn run(node: &Node) {
     let strays = &node.slot_moves.strays;
     // Strays may have arrived just before the last stop, or under a release that left them where they were.
     if node.slots.version() > 0 {
-        PartitionId::all().for_each(|partition| strays.suspect(partition, true));
+        strays.suspect_all();
     }
     // The partitions that must be looked at again when the move has ended.
     let mut postponed = BTreeMap::<PartitionId, bool>::new();
