@@ -15,7 +15,7 @@ use crate::model::place::{CellId, CellKind};
 use crate::operation::{CELL_BYTES, Observed};
 use crate::partition::Partition;
 use crate::partition::cursor::RecordCursor;
-use crate::partition::expiry::{Ttls, hide_expired};
+use crate::partition::expiry::{Ttls, hide_expired, is_expiry_record};
 use crate::partition::open::{OpenCell, OpenKey};
 use crate::partition::pending::PendingWrite;
 use crate::record::{self, CellState};
@@ -120,14 +120,33 @@ struct Values {
     earlier: Vec<(Dot, Hlc)>,
     /// The old and the new dot of each imported one.
     renamed: Vec<(Dot, Dot)>,
-    /// The value that stands for a counter without a base. It gets the TTL of the increments.
-    total: Option<Dot>,
+    /// The [`Label::Total`] that this import has made.
+    total: Option<(Dot, Hlc)>,
+    /// Those of earlier imports.
+    earlier_totals: Vec<(Dot, Hlc)>,
 }
 
 impl Values {
     fn of(live: &Cell) -> Self {
         let values = live.iter().filter(|(dot, entry)| number::value(dot, entry).is_some());
-        Self { earlier: values.map(|(dot, entry)| (*dot, entry.at)).collect(), ..Self::default() }
+        let totals = live.iter().filter(|(dot, entry)| Label::Total.is_on(dot, entry));
+        let dated = |(dot, entry): (&Dot, &Entry)| (*dot, entry.at);
+        Self { earlier: values.map(dated).collect(), earlier_totals: totals.map(dated).collect(), ..Self::default() }
+    }
+
+    /// Returns the totals that get a TTL, because it would apply to their increments.
+    fn totals_under(&self, dot: &Dot, ttl: &Entry, ttls: &Ttls) -> Context {
+        let ms = expiry_ms(dot, ttl);
+        let is_set = if Label::field_ttl(dot, ttl).is_some() {
+            !Label::KeptTtl.is_on(dot, ttl) && !is_expiry_record(dot, ttl)
+        } else {
+            Label::KeyTtl.is_on(dot, ttl)
+        };
+        let is_in_force = ms.is_some() && ms == ttls.key_ms();
+        let totals =
+            self.total.iter().filter(|_| is_set || is_in_force).chain(self.earlier_totals.iter().filter(|_| is_set));
+        // An increment outlasts a TTL that had run out before it.
+        totals.filter(|(_, at)| *at <= ttl.at || ms.is_none_or(|ms| at.millis() < ms)).map(|(dot, _)| *dot).collect()
     }
 
     fn rename(&mut self, dot: &Dot, entry: &Entry, new: Dot) {
@@ -298,7 +317,8 @@ impl Import<'_, '_> {
                 let draft = Draft::value(counted_at.max(base.at), total, Draft::of(dot, base).labels);
                 values.rename(dot, base, self.add(draft, Context::new()));
             } else {
-                values.total = Some(self.add(Draft::value(counted_at, total, Vec::new()), Context::new()));
+                values.total =
+                    Some((self.add(Draft::value(counted_at, total, vec![Label::Total]), Context::new()), counted_at));
             }
             return values;
         }
@@ -325,9 +345,9 @@ impl Import<'_, '_> {
 
             // A TTL without labels applies to everything.
             if Label::all(dot, entry).next().is_some() {
-                let is_of_increments = ttls.key_ms().is_some() && ttls.key_ms() == expiry_ms(dot, entry);
-                draft.labels.extend(values.named_by(dot, entry).dots().map(Label::ValueTtl));
-                draft.labels.extend(values.total.filter(|_| is_of_increments).map(Label::ValueTtl));
+                let mut named = values.named_by(dot, entry);
+                named.union(&values.totals_under(dot, entry, &ttls));
+                draft.labels.extend(named.dots().map(Label::ValueTtl));
                 if draft.labels.is_empty() {
                     continue;
                 }

@@ -42,6 +42,8 @@ pub enum Label<A> {
     FieldTtl(Option<u64>),
     /// A value that a coordinator wrote in this term. It never shows beside a value of a later term.
     Term(u64),
+    /// A number that stands for the increments of a counter without a base value. A TTL that is set for one is set for the other.
+    Total,
 }
 
 const TAGS: u64 = 16;
@@ -62,6 +64,7 @@ impl<A: Actor> Label<A> {
             Label::Addend => (4, own, 0),
             Label::ValueTtl(value) => (5, value, 0),
             Label::Origin(value) => (9, value, 0),
+            Label::Total => (12, own, 0),
             Label::KeyTtl => (6, own, 0),
             Label::KeptTtl => (7, own, 0),
             Label::Term(term) => (11, own, i64::try_from(*term).unwrap_or(i64::MAX)),
@@ -86,6 +89,7 @@ impl<A: Actor> Label<A> {
                 2 => Label::Greatest,
                 3 => Label::Least,
                 4 => Label::Addend,
+                12 => Label::Total,
                 6 => Label::KeyTtl,
                 7 => Label::KeptTtl,
                 11 => Label::Term(u64::try_from(mark.total.whole()).ok()?),
