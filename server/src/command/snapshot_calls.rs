@@ -9,7 +9,7 @@ use crate::glob;
 use crate::keyspace::document::Documents;
 use crate::keyspace::slots::protocol::encode;
 use crate::node::Node;
-use crate::node::frozen::MAX_SNAPSHOTS;
+use crate::node::frozen::{MAX_SNAPSHOTS, MAX_SNAPSHOTS_IF_RESTRICTED};
 use crate::request::slot_call::{Cell, Page};
 use crate::request::snapshot::{KeyCounts, SNAPSHOT_LOST, SnapshotCall};
 use crate::resp::Reply;
@@ -32,7 +32,7 @@ pub(super) fn execute(call: &[u8], keys: &Keys<'_, '_>, node: &Node) -> Result<R
         frozen.read(store, read)
     };
     Ok(Reply::bulk(match call {
-        SnapshotCall::Freeze => encode(&freeze(id, keys, node)?),
+        SnapshotCall::Freeze { is_restricted } => encode(&freeze(id, is_restricted, keys, node)?),
         SnapshotCall::Scan { database, pattern, after } => {
             let is_wanted = |name: &[u8]| {
                 let (of, key) = Namespace::split(name);
@@ -48,7 +48,13 @@ pub(super) fn execute(call: &[u8], keys: &Keys<'_, '_>, node: &Node) -> Result<R
     }))
 }
 
-fn freeze(id: u64, keys: &Keys<'_, '_>, node: &Node) -> Result<Vec<(PartitionId, KeyCounts)>, Failure> {
+fn freeze(
+    id: u64,
+    is_restricted: bool,
+    keys: &Keys<'_, '_>,
+    node: &Node,
+) -> Result<Vec<(PartitionId, KeyCounts)>, Failure> {
+    let max_open = if is_restricted { MAX_SNAPSHOTS_IF_RESTRICTED } else { MAX_SNAPSHOTS };
     let store = node.disk.snapshot().map_err(StoreError::from)?;
     let partitions = if keys.has_all_partitions() { PartitionId::all().collect() } else { vec![keys.partition()] };
     let mut counts = Vec::new();
@@ -60,8 +66,8 @@ fn freeze(id: u64, keys: &Keys<'_, '_>, node: &Node) -> Result<Vec<(PartitionId,
             continue;
         }
         counts.push((partition, keys.census(false)?.map(|count| count.keys)));
-        if !node.frozen.add(id, partition, keys.freeze(), store.clone()) {
-            return Err(Failure::Application(format!("ERR a node has {MAX_SNAPSHOTS} snapshots open already").into()));
+        if !node.frozen.add(id, partition, keys.freeze(), store.clone(), max_open) {
+            return Err(Failure::Application(format!("ERR a node has {max_open} snapshots open already").into()));
         }
     }
     Ok(counts)

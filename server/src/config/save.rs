@@ -63,14 +63,17 @@ impl FromStr for RdbTarget {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let invalid = || "expected redis or valkey, alone or with a version from 5 on, as in redis-7.2".to_owned();
+        let invalid = || {
+            "expected redis or valkey, alone or with a major and a minor version from 5.0 on, as in redis-7.2"
+                .to_owned()
+        };
         let text = text.trim().to_ascii_lowercase();
         let mut parts = text.split(['-', '.']);
         let server = parts.next().filter(|server| ["redis", "valkey"].contains(server)).ok_or_else(invalid)?;
         let numbers: Vec<u16> = parts.map(str::parse).collect::<Result<_, _>>().map_err(|_| invalid())?;
         let version = match numbers[..] {
             [] => None,
-            [major @ (5..)] => Some((major, 0)),
+            // Minor versions have changed the format, so a major version alone says too little.
             [major @ (5..), minor] | [major @ (5..), minor, _] => Some((major, minor)),
             _ => return Err(invalid()),
         };

@@ -10,6 +10,8 @@ use crate::storage::disk::core_disk::Stored;
 
 /// A snapshot keeps replaced records in memory and on disk, so there are few, and an unused one ends.
 pub(crate) const MAX_SNAPSHOTS: usize = 8;
+/// Restricted users leave room for the saves of the node and of its operator.
+pub(crate) const MAX_SNAPSHOTS_IF_RESTRICTED: usize = 6;
 pub(crate) const LEASE: Duration = Duration::from_secs(120);
 
 pub(crate) type FrozenPartition = Arc<Mutex<(Frozen, Stored)>>;
@@ -29,9 +31,9 @@ impl FrozenPartitions {
     }
 
     /// Returns whether there was room for it.
-    pub(crate) fn add(&self, id: u64, partition: PartitionId, frozen: Frozen, store: Stored) -> bool {
+    pub(crate) fn add(&self, id: u64, partition: PartitionId, frozen: Frozen, store: Stored, max_open: usize) -> bool {
         let mut all = self.lock();
-        if all.len() >= MAX_SNAPSHOTS && !all.contains_key(&id) {
+        if all.len() >= max_open && !all.contains_key(&id) {
             return false;
         }
         let held = all.entry(id).or_insert_with(|| Held { partitions: BTreeMap::new(), used_at: Instant::now() });

@@ -26,7 +26,9 @@ pub(crate) type KeyCounts = [u64; Namespace::COUNT];
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum SnapshotCall {
     /// Freezes the partitions that the call has, and returns the [`KeyCounts`] of those that were ever written.
-    Freeze,
+    Freeze {
+        is_restricted: bool,
+    },
     /// Returns some keys after a stored name with their first pages, and the name to go on from.
     Scan {
         database: Namespace,

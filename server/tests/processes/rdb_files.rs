@@ -94,7 +94,7 @@ fn bgsave_writes_the_keys_of_the_cluster_and_names_what_redis_cannot_hold() {
     assert_eq!(Process::serve(copy.path(), &[]).client().run_all(read), "two [1]; 4102444800000; OK; 4102444800001");
     let file = copy.path().join("old.rdb");
     let backup = dotted(&["backup", text(&file), "--rdb-version", "10", "--node", &nodes[0].address]);
-    assert!(error_of(&backup).contains("which need RDB version 12: h") && file.exists());
+    assert!(error_of(&backup).contains("(RDB version 12) or Valkey 9: h") && file.exists());
     assert!(
         error_of(&dotted(&["restore", text(&file), "--node", &nodes[0].address])).contains("`dotted import` loads")
     );

@@ -142,6 +142,9 @@ fn snapshots_are_few_show_only_readable_keys_and_end_with_their_connection() {
             .count(),
         1
     );
+    others.truncate(5);
+    until(|| node.client().info("open_snapshots") == "6");
+    assert!(node.client().run_all("AUTH ann pw; DOT.SNAPSHOT OPEN").contains("6 snapshots open"));
     drop(others);
     until(|| node.client().info("open_snapshots") == "1");
 }
@@ -215,6 +218,7 @@ fn every_length_at_which_an_encoding_changes_loads_in_the_named_server() {
         client.run_all("HSET session a 1 b 2; HPEXPIREAT session 4102444800000 FIELDS 1 a");
         reads.push("HPEXPIRETIME session FIELDS 2 a b".to_owned());
     }
+    assert!(error_of(&backup(&node, &file, &["--rdb-target", "valkey-9"])).contains("a major and a minor version"));
     assert!(
         error_of(&backup(&node, &file, &["--rdb-target", "valkey-8.1"])).contains("without the TTLs of their fields")
     );

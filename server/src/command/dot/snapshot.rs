@@ -58,10 +58,11 @@ fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
 /// Replies with the number of keys in each database.
 fn open(session: &mut Session, node: &Arc<Node>) -> Result<Step, Reply> {
     node.require(Capabilities::SNAPSHOTS, "has no snapshots")?;
+    let call = SnapshotCall::Freeze { is_restricted: session.restricted_user().is_some() };
     let opened = Rc::clone(session.snapshot.insert(Rc::new(OnceCell::new())));
     let node = Arc::clone(node);
     Ok(Step::Wait(Box::pin(async move {
-        let snapshot = match freeze(&node).await {
+        let snapshot = match freeze(&call, &node).await {
             Ok(snapshot) => opened.get_or_init(|| snapshot),
             Err(refused) => return refused,
         };
@@ -71,16 +72,15 @@ fn open(session: &mut Session, node: &Arc<Node>) -> Result<Step, Reply> {
     })))
 }
 
-async fn freeze(node: &Arc<Node>) -> Result<Snapshot, Reply> {
+async fn freeze(call: &SnapshotCall, node: &Arc<Node>) -> Result<Snapshot, Reply> {
     let _pass = node.pass(&Footprint::AllAtHome, Some(MOVE_WAIT_MS)).await?;
     let mut snapshot = Snapshot::new(node);
     let partitions: Vec<PartitionId> = PartitionId::all().take(node.slots.partitions().into()).collect();
-    let mut requests: Vec<Request> =
-        partitions.iter().map(|partition| snapshot.request(*partition, &SnapshotCall::Freeze)).collect();
+    let mut requests: Vec<Request> = partitions.iter().map(|partition| snapshot.request(*partition, call)).collect();
     if node.spans_slots() {
         requests.truncate(1);
         requests[0].operation =
-            CrossSlot { partitions, may_write: false, call: &snapshot.encode(&SnapshotCall::Freeze).0 }.to_operation();
+            CrossSlot { partitions, may_write: false, call: &snapshot.encode(call).0 }.to_operation();
     } else {
         // A quorum read makes a coordinator fetch the acknowledged writes that it lacks.
         let read = Operation::Read(Read::Call(snapshot.encode(&SnapshotCall::Renew)));

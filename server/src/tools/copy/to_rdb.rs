@@ -27,7 +27,8 @@ const HIDDEN_TYPES: &str = "keys saved with only the type that they show, as Red
 const DOCUMENTS: &str = "JSON documents saved as strings";
 const OLD_SKETCHES: &str = "HyperLogLogs of an earlier release saved as strings that Redis cannot count";
 const LATE_ENTRIES: &str = "streams whose groups will miss the unread entries below their last id";
-const FIELD_TTLS: &str = "hashes saved without the TTLs of their fields, which need RDB version 12";
+const FIELD_TTLS: &str =
+    "hashes saved without the TTLs of their fields, which need Redis 7.4 (RDB version 12) or Valkey 9";
 const FUNCTIONS: &str = "function libraries not saved, as they need RDB version 10";
 const AMBIGUOUS_STREAMS: &str =
     "streams that crash either current servers or those before Redis 8.8 and Valkey 9.1, so name yours with rdb-target";
