@@ -19,6 +19,9 @@ pub(crate) fn footprint(arguments: &Arguments<'_>, session: &Session, node: &Nod
     match (&session.transaction, resolve(&arguments)) {
         (Some(transaction), _) if arguments.is(0, "EXEC") => footprint_of_exec(&transaction.commands, session, node),
         (None, Ok(command)) => match command.name {
+            "DBSIZE" | "RANDOMKEY" | "SCAN" | "KEYS" | "DOT.CONFLICTS" if node.slots.known().has_returning_node() => {
+                Footprint::AllAtHome
+            }
             "DBSIZE" | "RANDOMKEY" | "FLUSHDB" | "FLUSHALL" => Footprint::AnyKey(Vec::new()),
             "SCAN" | "KEYS" | "DOT.CONFLICTS" if node.slots.known().scan_order().is_some() => {
                 Footprint::AnyKey(Vec::new())

@@ -185,6 +185,38 @@ fn writes_of_a_node_that_is_restored_from_before_a_move_follow() {
 
 #[test]
 #[ignore = "long: needs an optimized server"]
+fn late_increment_expires_with_its_counter() {
+    let data = tempfile::tempdir().unwrap();
+    let nodes = three_nodes(data.path());
+    let [mut a, mut b, _] = nodes.each_ref().map(Process::client);
+    a.run("DOT.WITH W 3 INCR n");
+    cut_off(&nodes[0], "a", &nodes[1]);
+    assert_eq!(a.run("INCR n"), "2");
+    assert_eq!(b.run_all("DOT.SLOTS GATHER ALL; EXPIRE n 5"), "OK; 1");
+    a.run("DOT.FAULT HEAL");
+    b.until("GET n", |value| value == "(nil)");
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
+fn keys_are_listed_and_counted_while_a_node_that_missed_their_move_returns() {
+    let mut cluster = Restartable::start(&[]);
+    let mut client = cluster.nodes[1].client();
+    assert_eq!(client.run("DOT.SLOTS GATHER PREFIX k:"), "OK");
+    fill(&mut client, 500);
+    until_synced(&cluster.nodes.each_ref());
+    cluster.stop(2);
+    assert_eq!(client.run("DOT.SLOTS SPREAD ALL"), "OK");
+    cluster.resume(2);
+    client.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 3);
+    for _ in 0..5 {
+        assert_eq!(client.run("DBSIZE"), "500");
+        assert_eq!(client.run("KEYS *").lines().count(), 500);
+    }
+}
+
+#[test]
+#[ignore = "long: needs an optimized server"]
 fn scripts_moves_and_watched_transactions_gather_their_keys_and_run_once() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());

@@ -48,6 +48,7 @@ const FLUSH_ROUND_KEYS: u64 = 2_000;
 /// budget.
 const PAGES_PER_ROUND: usize = 8;
 const MAX_PAGE_KEYS: u32 = 100_000;
+const CATCH_UP_WAIT_MS: u32 = 30_000;
 /// The width of a key's hash.
 const HASH_BITS: u32 = 48;
 
@@ -136,9 +137,17 @@ fn dbsize(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
             Reply::Integer(found_in(&answers).map(count).sum::<i64>().max(0)).into()
         });
     }
-    Step::ask_all(per_partition_of_database(session, node, &census(false, node)), move |answers, node| {
+    count_keys(database, per_partition_of_database(session, node, &census(false, node)), node)
+}
+
+fn count_keys(database: Namespace, requests: Vec<Request>, node: &Node) -> Step {
+    let again = node.slots.known().state.has_absent_node().then(|| requests.clone());
+    ask(requests, move |answers, node| {
+        if let Some(requests) = again.filter(|_| node.slots.known().has_returning_node()) {
+            return after_catch_up(node, move |node| count_keys(database, requests, node));
+        }
         let keys: u64 = answers.iter().map(|answer| key_count_in(database, answer)).sum();
-        first_refusal(&answers, node).unwrap_or(Reply::Integer(keys as i64))
+        first_refusal(&answers, node).unwrap_or(Reply::Integer(keys as i64)).into()
     })
 }
 
@@ -189,6 +198,22 @@ fn keys_like(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>)
     listing.step(node)
 }
 
+/// Goes on with a listing once a node that has returned in the middle of it has the keys that moved without it.
+fn after_catch_up(node: &Arc<Node>, resume: impl FnOnce(&Arc<Node>) -> Step + 'static) -> Step {
+    let node = Arc::clone(node);
+    Step::Wait(Box::pin(async move {
+        // A further change of the rules waits for this command, so the wait has a limit.
+        match node.pass(&Footprint::AllAtHome, Some(CATCH_UP_WAIT_MS)).await {
+            Ok(pass) => {
+                resume(&node)
+                    .run_to_reply(Caller { pass: Some(pass), ..Caller::default() }, Budget::of(&node), &node)
+                    .await
+            }
+            Err(refused) => refused,
+        }
+    }))
+}
+
 /// `KEYS` in progress. It reads a few pages at a time, and keeps only the keys that match.
 struct Listing {
     database: Namespace,
@@ -211,6 +236,10 @@ impl Listing {
         let at_once = if self.moving_keys.is_some() { 1 } else { PAGES_PER_ROUND };
         let pages = self.pending_pages.split_off(self.pending_pages.len().saturating_sub(at_once));
         ask(pages.clone(), move |answers, node| {
+            if node.slots.known().has_returning_node() {
+                self.pending_pages.extend(pages);
+                return after_catch_up(node, |node| self.step(node));
+            }
             let taken = pages.into_iter().zip(answers).try_for_each(|(page, answer)| self.add(page, answer, node));
             taken.map_or_else(Step::Reply, |()| self.step(node))
         })

@@ -1,20 +1,27 @@
 //! Searches partitions for the keys that belong elsewhere, and brings them home.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use replica::{ByteString, PartitionId};
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
 
 use crate::command::slot_moves::ledger::Scope;
-use crate::command::slot_moves::transfer::{BATCH_KEYS, Failed, Mover};
+use crate::command::slot_moves::transfer::{Failed, Mover};
 use crate::node::Node;
 
 /// The number of partitions that are searched at once, and of transfers. Those of a gather all go to one worker, which also serves clients.
 const SEARCHES_AT_ONCE: usize = 8;
 const TRANSFERS_AT_ONCE: usize = 8;
-/// A transfer of full batches counts as this many.
-const FULL_WEIGHT: usize = 4;
+/// The most keys of a transfer, and the number of small transfers that a full one counts as.
+const TRANSFER_KEYS: usize = 128;
+const FULL_WEIGHT: usize = 2;
+/// After this many keys, batches go one at a time, with pauses. A client's own fetch takes six requests, and each could wait for a batch.
+const UNPACED_KEYS: usize = 5_000;
+const MAX_PAUSE: Duration = Duration::from_millis(50);
 /// The size of the names that are collected before they are moved, so that each of a thousand targets gets a batch.
 const LISTED_BYTES: usize = 4 << 20;
 const NAME_BYTES: usize = 32;
@@ -29,11 +36,13 @@ pub(crate) async fn for_each<I, F: Future<Output = Result<(), Failed>>>(
 pub(crate) struct Searcher<'n> {
     mover: Mover<'n, &'n Node>,
     transfers: Semaphore,
+    /// The number of keys whose transfer has begun.
+    keys: AtomicUsize,
 }
 
 impl<'n> Searcher<'n> {
     pub(crate) fn new(node: &'n Node) -> Self {
-        Self { mover: Mover::new(node, node), transfers: Semaphore::new(TRANSFERS_AT_ONCE) }
+        Self { mover: Mover::new(node, node), transfers: Semaphore::new(TRANSFERS_AT_ONCE), keys: AtomicUsize::new(0) }
     }
 
     /// Brings home all keys that former rules have put elsewhere.
@@ -52,7 +61,19 @@ impl<'n> Searcher<'n> {
             node.slot_moves.progress(period.rules, |progress| progress.partitions += 1);
             Ok(())
         };
-        for_each(sources, &search).await
+        for_each(sources, &search).await?;
+
+        // Keys are listed and counted from one copy, and the copies of a node that has missed the move lack them.
+        if node.slots.known().has_returning_node() {
+            let catch_up = async |partition| {
+                let events = self.mover.events(partition).await?;
+                self.mover.list(partition, None, &events).await.map(drop)
+            };
+            let targets: BTreeSet<_> =
+                former.iter().flat_map(|rules| node.slots.known().rules().partitions_unlike(rules)).collect();
+            for_each(targets, &catch_up).await?;
+        }
+        Ok(())
     }
 
     /// Brings home the strays that any reachable replica of a partition has.
@@ -82,9 +103,17 @@ impl<'n> Searcher<'n> {
     }
 
     async fn transfer(&self, source: PartitionId, target: PartitionId, names: Vec<ByteString>) -> Result<(), Failed> {
-        let _permit =
-            self.transfers.acquire_many((FULL_WEIGHT * names.len()).div_ceil(BATCH_KEYS).min(FULL_WEIGHT) as u32).await;
-        self.mover.transfer(source, target, &names).await
+        for names in names.chunks(TRANSFER_KEYS) {
+            let is_paced = self.keys.fetch_add(names.len(), Ordering::Relaxed) >= UNPACED_KEYS;
+            let weight = if is_paced { TRANSFERS_AT_ONCE } else { (FULL_WEIGHT * names.len()).div_ceil(TRANSFER_KEYS) };
+            let _permit = self.transfers.acquire_many(weight as u32).await;
+            let began = Instant::now();
+            self.mover.transfer(source, target, names).await?;
+            if is_paced {
+                sleep((began.elapsed() / 2).min(MAX_PAUSE)).await;
+            }
+        }
+        Ok(())
     }
 
     /// See [`Mover::repair`].

@@ -24,7 +24,7 @@ use crate::request::error::refusal;
 use crate::resp::Reply;
 
 /// The most keys of a batch, and about its size. Its partition serves no client while it is stored.
-pub(super) const BATCH_KEYS: usize = 256;
+const BATCH_KEYS: usize = 256;
 const BATCH_BYTES: usize = 48 * 1024;
 /// A single value can be large.
 pub(super) const REQUEST_TIMEOUT_MS: u32 = 30_000;

@@ -101,6 +101,11 @@ impl Known {
             .then(|| losing.iter().rev().copied().chain(others).chain(gaining.iter().copied()).collect())
     }
 
+    /// Returns whether a node that has missed the last moves is catching up.
+    pub(crate) fn has_returning_node(&self) -> bool {
+        self.is_in_transit && self.state.period().finished_searches > 0
+    }
+
     /// Returns whether a command must wait for the other nodes.
     pub(crate) fn holds(&self, footprint: &Footprint) -> bool {
         match footprint {

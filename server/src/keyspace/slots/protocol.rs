@@ -245,6 +245,11 @@ impl State {
         !self.history.former.is_empty() && self.search.as_ref().is_none_or(|search| !search.absent.is_disjoint(nodes))
     }
 
+    /// Returns whether the last search has ended without some node.
+    pub(crate) fn has_absent_node(&self) -> bool {
+        self.search.as_ref().is_some_and(|search| !search.absent.is_empty())
+    }
+
     pub(crate) fn next_duty(&self, roster: &Roster) -> Option<Duty> {
         if !self.has_applied(roster.me) {
             return Some(Duty::ReportRules);

@@ -8,7 +8,7 @@ use replica::{
 };
 
 use crate::command::data::key_pages;
-use crate::command::data::keys::{HASH_BITS, key_count_in, keys_in};
+use crate::command::data::keys::{HASH_BITS, after_catch_up, key_count_in, keys_in};
 use crate::command::limits::check_pattern;
 use crate::command::requests::{ask, partition_request, try_ask};
 use crate::glob;
@@ -178,6 +178,9 @@ impl KeyScan {
         });
         let requests = requests.collect();
         ask(requests, move |answers, node| {
+            if node.slots.known().has_returning_node() {
+                return after_catch_up(node, move |_| self.step(at_once, template));
+            }
             let mut is_within_partition = false;
             for (partition, answer) in ids.iter().zip(answers) {
                 let (keys, next) = match answer {
@@ -235,9 +238,11 @@ impl KeyScan {
         let ids = self.partitions.split_off(self.partitions.len().saturating_sub(at_once.max(MIN_COUNTED_PARTITIONS)));
         let census = Request { operation: Operation::Census { with_ttls: false }, ..template.clone() };
         let requests = ids.iter().map(|partition| Request { partition: *partition, ..census.clone() }).collect();
-        try_ask(requests, move |answers, _| {
+        try_ask(requests, move |answers, node| {
+            let may_be_stale = node.slots.known().has_returning_node();
             let others = self.partitions.len();
-            let counted = ids.iter().zip(&answers).filter(|(_, answer)| key_count_in(self.database, answer) > 0);
+            let counted =
+                ids.iter().zip(&answers).filter(|(_, answer)| may_be_stale || key_count_in(self.database, answer) > 0);
             self.partitions.extend(counted.map(|(partition, _)| *partition));
             self.uncounted = others;
             self.step(ids.len() * 2, template)
