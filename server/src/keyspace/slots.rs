@@ -1,7 +1,7 @@
 //! Maps keys to slots and partitions. As in Redis Cluster, the slot is a hash of the key or of its `{tag}`. Rules can put
 //! a prefix, a database or all keys into one slot, so that a command, script or transaction can take any of them.
 //!
-//! [`protocol`] describes how the rules change.
+//! `protocol` describes how the rules change.
 
 mod known;
 pub(crate) mod legacy;
