@@ -213,6 +213,8 @@ impl World<'_> {
         assert!(seq > batch_before || batch.is_empty(), "each batch has a new number");
         // Retiring incarnations fills gaps in the clock, which may cover events that were lost with a disk.
         let new_dots = core.clock(partition()).map_or_else(Context::new, |clock| clock.minus(&before));
+        // A queued clear can run in the turn that brings the events which it has waited for.
+        self.dots_known_before_clear.union(&new_dots);
         if new_dots.stretches().any(|(first, _)| first.actor.node == self.nodes[n].id) {
             self.last_minted_ms = self.now_ms;
         }
