@@ -38,7 +38,8 @@ pub struct CargoCell {
     pub id: CellId,
     /// Its entries.
     pub state: CellState,
-    has_expired_entries: bool,
+    /// Whether some entries have expired, or a number will before its increments.
+    expires_in_parts: bool,
 }
 
 impl Cargo {
@@ -274,7 +275,20 @@ fn pack(cell: OpenCell, ttls: &Ttls, now_ms: u64) -> CargoCell {
         hide_expired(ttls, cell.id.kind, &mut shown, now_ms);
         shown != state
     };
-    CargoCell { id: cell.id, state, has_expired_entries }
+    let expires_in_parts = has_expired_entries
+        || match cell.id.kind {
+            CellKind::Value => has_short_lived_base(&state.live, ttls),
+            CellKind::Field => Ttls::of_field(&state.live).is_some_and(|ttls| has_short_lived_base(&state.live, &ttls)),
+            _ => false,
+        };
+    CargoCell { id: cell.id, state, expires_in_parts }
+}
+
+/// Returns whether increments would outlast the value that they add to.
+fn has_short_lived_base(live: &Cell, ttls: &Ttls) -> bool {
+    let mut expiries =
+        live.iter().filter_map(|(dot, entry)| ttls.value_ms(dot, entry).filter(|_| number::is_base(dot, entry)));
+    expiries.any(|base_ms| ttls.key_ms().is_none_or(|ms| ms > base_ms))
 }
 
 /// A cell that receives entries.
@@ -310,7 +324,7 @@ impl Import<'_, '_> {
 
         // A counter becomes one value where it can. Two imports of that show as one, whereas two sets of increments add up.
         let is_one_number = written.len() < 2 && written.iter().all(|(dot, entry)| number::is_base(dot, entry));
-        let may_fold = is_one_number && !self.cell.was_present && !incoming.has_expired_entries;
+        let may_fold = is_one_number && !self.cell.was_present && !incoming.expires_in_parts;
         if may_fold && let Some(counted_at) = increments.iter().map(|increment| increment.at).max() {
             let total = reading::winner(live).unwrap_or_default().into_owned();
             if let Some((dot, base)) = written.first() {
