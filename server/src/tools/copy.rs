@@ -58,7 +58,7 @@ pub(super) struct Outcome {
     pub(super) skipped_existing: u64,
     pub(super) overwritten: u64,
     pub(super) losses: Losses,
-    /// What only some servers will load.
+    /// Warnings about keys that only some servers can load.
     pub(super) caveats: Losses,
     /// The database in which the replication stream after a snapshot starts.
     pub(super) stream_database: u32,

@@ -40,7 +40,7 @@ struct Call {
     delivered: Set,
 }
 
-/// What a replica of the target has applied.
+/// The state of one replica of the target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct View {
     calls: Set,

@@ -198,7 +198,7 @@ fn keys_like(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>)
     listing.step(node)
 }
 
-/// Goes on with a listing once a node that has returned in the middle of it has the keys that moved without it.
+/// Waits until a node that has missed a move has caught up, and then resumes a listing or count.
 fn after_catch_up(node: &Arc<Node>, resume: impl FnOnce(&Arc<Node>) -> Step + 'static) -> Step {
     let node = Arc::clone(node);
     Step::Wait(Box::pin(async move {

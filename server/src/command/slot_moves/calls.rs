@@ -24,7 +24,7 @@ pub(super) struct Piece {
     groups: groups::Progress,
 }
 
-/// What a partition has of some keys.
+/// The result of a probe: the ledger's state, and those of the keys that the partition stores.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Probed {
     pub(super) stamp: Stamp,
@@ -32,7 +32,7 @@ pub(super) struct Probed {
     pub(super) found: Vec<ByteString>,
 }
 
-/// What transfers have left in a partition.
+/// A partition's transfer records that still need cleanup.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Remains {
     pub(super) has_receipt: bool,

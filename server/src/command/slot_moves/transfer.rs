@@ -6,7 +6,7 @@
 //! 4. Remove exactly the exported entries from the source. Whatever arrives there later is concurrent, and takes the same way.
 //! 5. Drop the receipt.
 //!
-//! Whoever finds a receipt takes the last two steps. (Model: `tests/tests/models/slot_moves.rs`.)
+//! A node that finds a receipt takes the last two steps. (Model: `tests/tests/models/slot_moves.rs`.)
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -66,7 +66,7 @@ pub(crate) struct Progress {
     pub(crate) bytes: u64,
 }
 
-/// What a node declares.
+/// A node's gossiped status in a move.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Report {
     /// The proposal on whose keys it has no command in flight.
@@ -111,7 +111,7 @@ impl Roster {
     }
 }
 
-/// What a node must do next.
+/// A node's next protocol step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Duty {
     ReportRules,

@@ -73,7 +73,7 @@ pub(crate) enum Outcome {
     Aborted,
 }
 
-/// What a node must do next.
+/// A node's next protocol step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Duty {
     Vote(Vote),

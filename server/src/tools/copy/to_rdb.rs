@@ -137,7 +137,7 @@ impl Writer<'_> {
     }
 }
 
-/// What Redis commands show of a key.
+/// The part of a key that Redis commands return.
 struct Shown {
     /// The first kind that was exported.
     kind: Option<CellKind>,

@@ -123,7 +123,7 @@ struct Group {
     pending_offset: u64,
 }
 
-/// What a first pass finds of a stream.
+/// A stream's metadata, collected in a pass before its entries are written.
 #[derive(Default)]
 struct Outline {
     nodes: u64,
