@@ -18,6 +18,7 @@ mod previous_owners;
 mod read_budget;
 mod receive;
 mod replicate;
+mod retractions;
 mod sole_writes;
 mod streams;
 mod transaction;
@@ -93,6 +94,8 @@ pub struct Core {
     view: Option<Arc<View>>,
     /// Whether the view has this node as the only member, and as the owner of every partition.
     is_only_node: bool,
+    /// See [`Core::set_moves_keys`].
+    moves_keys: bool,
     partitions: Partitions,
     /// The records of the partitions that are in memory.
     table: RefCell<Table>,
@@ -210,6 +213,7 @@ impl Core {
             settings,
             view: None,
             is_only_node: false,
+            moves_keys: false,
             table: RefCell::new(Table::new(partitions.iter().map(|partition| partition.id))),
             output: Output::default(),
             partitions: Partitions::new(partitions),

@@ -90,7 +90,11 @@ impl Partition {
         let path = if path.is_empty() { record::hashed_key_record(self.id, open.hashed()) } else { path };
         let record = (!open.record.is_empty()).then(|| key::pack(&open.record, &mut self.actors));
         let grown = open.size_delta_bytes + record.as_ref().map_or(0, |record| size_of(&path, record));
-        let growth = Growth { bytes: grown, cells: open.record.cell_count as i64 - open.old_cell_count as i64 };
+        let mut growth = Growth { bytes: grown, cells: open.record.cell_count as i64 - open.old_cell_count as i64 };
+        if open.key == feed::RETRACTIONS {
+            self.has_new_retractions = record.is_some();
+            growth = Growth { bytes: 0, cells: 0 };
+        }
         self.count_change(
             txn,
             &KeyChange {
@@ -251,7 +255,7 @@ impl Partition {
         }
         open.record.cell_count = (open.record.cell_count + u64::from(keep)).saturating_sub(u64::from(cell.is_stored));
         let path = record::hashed_cell(self.id, open.hashed(), &cell.id);
-        if cell.id.kind == CellKind::Note && feed::is_hidden(&open.key) {
+        if cell.id.kind == CellKind::Note && feed::is_hidden(&open.key) && open.key != feed::RETRACTIONS {
             self.reindex_feed_entry(txn, (&open.key, &cell.id.name), &path, &cell.state);
         }
         open.size_delta_bytes -= cell.old_bytes;

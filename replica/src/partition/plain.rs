@@ -20,6 +20,7 @@ use crate::operation::Found;
 use crate::pack::plain::{self, Head, Payload, Single};
 use crate::partition::Partition;
 use crate::partition::open::size_of;
+use crate::partition::removed::fingerprint;
 use crate::record;
 use crate::store::{Hint, Txn};
 
@@ -41,6 +42,8 @@ pub(super) struct PlainKey {
     head: Head,
     /// The dot of its string, and its tally if it is a counter.
     value: Option<(Dot, Option<Tally>)>,
+    /// The [fingerprint](Partition::fingerprint_of) of its string.
+    fingerprint: u64,
     ttl: Option<Ttl>,
 }
 
@@ -56,6 +59,7 @@ struct Stored {
 struct Ttl {
     dot: Dot,
     ms: u64,
+    fingerprint: u64,
     record: Stored,
 }
 
@@ -137,6 +141,16 @@ fn count_of(dot: &Dot, tally: &Tally) -> Option<i64> {
 }
 
 impl Partition {
+    /// Returns what is [recorded](super::removed) when an entry is removed.
+    #[inline]
+    fn fingerprint_of(&self, single: &Single<'_>) -> u64 {
+        match single.payload {
+            _ if !self.removed.is_recording => 0,
+            Payload::Value(bytes) | Payload::Labelled(bytes, _) => fingerprint(single.at, bytes),
+            Payload::Member | Payload::Tally(_) => fingerprint(single.at, b""),
+        }
+    }
+
     /// Opens a key unless it is open. Returns whether it is plain, with nothing expired.
     #[inline]
     pub(super) fn open_plain(
@@ -170,6 +184,7 @@ impl Partition {
             let parsed = plain::read_key(record, &self.actors, &mut open.head, |single| {
                 let tally = if let Payload::Tally(tally) = single.payload { Some(*tally) } else { None };
                 open.value = Some((single.dot, tally));
+                open.fingerprint = self.fingerprint_of(single);
                 is_plain = matches!(single.payload, Payload::Value(_))
                     || tally.is_some_and(|it| count_of(&single.dot, &it).is_some());
                 value.into_iter().for_each(|value| *value = value_of(single));
@@ -202,13 +217,16 @@ impl Partition {
         let (ttl, hint) = txn.find(path, |record| {
             let bytes = size_of(path, record?);
             plain::read_cell(record?, &self.actors, |single| match single.payload {
-                Payload::Labelled(text, mark) if *mark == label.to_mark(&single.dot) => {
-                    Some((single.dot, u64::try_from(reading::parse_integer(text)?).ok()?, bytes))
-                }
+                Payload::Labelled(text, mark) if *mark == label.to_mark(&single.dot) => Some((
+                    single.dot,
+                    u64::try_from(reading::parse_integer(text)?).ok()?,
+                    self.fingerprint_of(single),
+                    bytes,
+                )),
                 _ => None,
             })?
         })?;
-        Ok(ttl.map(|(dot, ms, bytes)| Ttl { dot, ms, record: Stored { hint, bytes } }))
+        Ok(ttl.map(|(dot, ms, fingerprint, bytes)| Ttl { dot, ms, fingerprint, record: Stored { hint, bytes } }))
     }
 
     /// Returns the digest of a key, if it is plain with nothing expired.

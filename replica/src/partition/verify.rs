@@ -16,6 +16,7 @@ use crate::error::StoreError;
 use crate::hash_tree::{FANOUT, HashTree, LEAVES, first_hash_of};
 use crate::id::{Cell, Dot, Entry, NodeId, Seen};
 use crate::message::{Change, KeyState, Ticket};
+use crate::model::feed;
 use crate::model::namespace::{KeysByNamespace, Namespace};
 use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::ByteString;
@@ -419,6 +420,9 @@ impl Partition {
             record.cell_count = cell_count;
             record.digest = digest;
             self.close(txn, open);
+        }
+        if key == feed::RETRACTIONS {
+            return Ok((digest, is_present, (0, 0)));
         }
         if decodes && counts.of(CellKind::Score) >= EAGER_INDEX_SCORES {
             self.with_rank_index(txn, key, CellKind::Score, |_| ())?;

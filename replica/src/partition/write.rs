@@ -391,6 +391,7 @@ impl Partition {
         let mut seen = self.meta.clock.clone();
         seen.union(&open.record.residual);
         let resets = self.observe_cells(txn, open, put, &mut seen)?;
+        self.record_removed_in_key(txn, open, &seen, &resets)?;
         let change = Change { place: Place::Key(open.key.clone()), dot: self.mint(), entry: None, seen };
         self.remove_seen_in_key(txn, open, &change.seen)?;
         self.add_to_clock(txn, change.dot, change.place.borrowed());
@@ -512,6 +513,11 @@ impl Partition {
         seen: Context,
         pending: &mut PendingWrite,
     ) {
+        // A tally replaces only its own predecessor.
+        if self.removed.is_recording && !matches!(content, Some(Content::Tally(_))) {
+            let marks = content.as_ref().map_or(&[][..], Content::seen);
+            self.record_removed_in_cell(&open.key, &cell.id, &cell.state.live, &seen, marks);
+        }
         let mut entry = content.map(|content| Entry { at: pending.env.timestamp, content });
         if let Some(entry) = &mut entry {
             self.caches.watches.note_write(&cell.id, &cell.state.live, &entry.content);

@@ -457,12 +457,14 @@ impl Cluster {
         | Message::DeltaWritten(.., changes)
         | Message::Relay(.., changes) = message
             && changes.iter().all(|change| change.dot.actor == self.replicas[node].actor)
-            && self.batches.iter().all(|batch| batch.changes != *changes)
+            && let changes = Vec::from_iter(changes.iter().filter(|change| !is_retraction(change)).cloned())
+            && !changes.is_empty()
+            && self.batches.iter().all(|batch| batch.changes != changes)
         {
             let is_sweep =
                 matches!(message, Message::Delta(Ticket::NOBODY, ..)) && !(self.zones > 1 && self.is_request);
             let (wall_ms, now_ms) = (self.wall_ms(node), self.now_ms);
-            self.batches.push(Batch { node, wall_ms, now_ms, changes: changes.clone(), is_sweep });
+            self.batches.push(Batch { node, wall_ms, now_ms, changes, is_sweep });
         }
     }
 
@@ -595,8 +597,14 @@ fn is_replication(message: &Message) -> bool {
     matches!(message, Delta(..) | DeltaHeld(..) | Clock(..) | Pull(..) | Missing(..))
 }
 
+fn is_retraction(change: &Change) -> bool {
+    change.place.key().is_some_and(|key| key.ends_with(b"\xff\0removed"))
+}
+
 fn core(actor: Actor, settings: Settings, partitions: &[PartitionId], disk: &mut Disk, node: &Arc<Node>) -> Core {
-    disk.open(actor, settings, partitions).with_procedures(Arc::new(Commands::of(node)))
+    let mut core = disk.open(actor, settings, partitions).with_procedures(Arc::new(Commands::of(node)));
+    core.set_moves_keys(true);
+    core
 }
 
 /// A reply without its nesting. Of an error only the code is kept.

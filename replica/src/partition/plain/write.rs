@@ -21,6 +21,7 @@ use crate::partition::open::{Growth, size_of};
 use crate::partition::pending::PendingWrite;
 use crate::partition::plain::{PlainKey, Stored, Ttl, count_of};
 use crate::partition::rank_index::{EAGER_INDEX_SCORES, SortKey};
+use crate::partition::removed::Identity;
 use crate::store::Txn;
 
 /// The result of a write, without its events.
@@ -62,6 +63,7 @@ pub(in crate::partition) struct PlainWrite<'w, 's> {
 #[derive(Clone, Copy, Default)]
 struct OldCell {
     dot: Option<Dot>,
+    fingerprint: u64,
     record: Stored,
     sort_key: SortKey,
 }
@@ -139,6 +141,22 @@ impl<'w, 's> PlainWrite<'w, 's> {
         self.open.ttl.is_none_or(|ttl| self.partition.is_alone() && ttl.ms > self.pending.env.timestamp.millis())
     }
 
+    #[inline]
+    fn record_removed(&mut self, cell: (CellKind, &[u8]), dot: &Dot, fingerprint: u64) {
+        self.partition.record_removed(self.key, cell, dot, Identity { id: fingerprint, ..Identity::default() });
+    }
+
+    /// Records that the next event removes the key's string and its TTL.
+    #[inline]
+    fn record_removed_string(&mut self) {
+        if let Some((dot, _)) = self.open.value {
+            self.record_removed((CellKind::Value, b""), &dot, self.open.fingerprint);
+        }
+        if let Some(ttl) = self.open.ttl {
+            self.record_removed((CellKind::Deadline, b""), &ttl.dot, ttl.fingerprint);
+        }
+    }
+
     /// Adds one of this node's events to the clock.
     #[inline]
     fn add_event(&mut self, dot: Dot, place: PlaceRef<'_>) {
@@ -188,6 +206,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
         }
         let tally = |single: &Single<'_>| if let Payload::Tally(tally) = single.payload { Some(*tally) } else { None };
         open.value = value.map(|single| (single.dot, tally(single)));
+        open.fingerprint = value.map_or(0, |single| partition.fingerprint_of(single));
         let (path, record) = open.buffer.split_at(open.path_len);
         let bytes = if is_kept { size_of(path, record) } else { 0 };
         let with_value = |digest: u64, dot: Option<&Dot>| digest ^ dot_digest((CellKind::Value, b""), [dot, None]);
@@ -248,7 +267,12 @@ impl<'w, 's> PlainWrite<'w, 's> {
         let record = self.store_cell(cell, &old_cell.unwrap_or_default(), single.as_ref());
         self.partition.reindex_ttl(self.txn, self.key, old.map(|ttl| ttl.ms), new.map(|(_, ms)| ms));
         self.open.head.has_ttl = new.is_some();
-        self.open.ttl = new.zip(single).map(|((_, ms), single)| Ttl { dot: single.dot, ms, record });
+        self.open.ttl = new.zip(single).map(|((_, ms), single)| Ttl {
+            dot: single.dot,
+            ms,
+            fingerprint: self.partition.fingerprint_of(&single),
+            record,
+        });
     }
 
     /// Replaces the key with a string, and gives that a TTL.
@@ -259,6 +283,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
         (self.is_replaceable() && expiry_ms.is_none_or(is_valid)).then_some(())?;
         let old = self.open.value.map(|(dot, _)| dot);
         let had_ttl = self.open.ttl.is_some();
+        self.record_removed_string();
         if had_ttl {
             self.remove_all();
         }
@@ -273,6 +298,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
     fn remove_string(&mut self) -> Option<Applied> {
         self.is_replaceable().then_some(())?;
         let Some((old, _)) = self.open.value else { return Some(Applied::default()) };
+        self.record_removed_string();
         if self.open.ttl.is_some() {
             self.remove_all();
             self.replace_ttl(None);
@@ -361,18 +387,33 @@ impl<'w, 's> PlainWrite<'w, 's> {
         let is_indexed = partition.caches.rank_indexes.borrow().has(self.key, kind);
         let path = self.open.cell_path(kind, name);
         let (old, hint) = self.txn.find(path, |record| {
-            let Some(record) = record else { return Some((None, 0, SortKey::Unranked)) };
+            let Some(record) = record else { return Some((None, 0, 0, SortKey::Unranked)) };
             plain::read_cell(record, &partition.actors, |single| {
                 let sort_key = if is_indexed { sort_key(kind, single)? } else { SortKey::Unknown };
                 let is_accepted = !matches!(single.payload, Payload::Labelled(..)) && accept(partition, single);
-                is_accepted.then_some((Some(single.dot), size_of(path, record), sort_key))
+                is_accepted.then_some((
+                    Some(single.dot),
+                    partition.fingerprint_of(single),
+                    size_of(path, record),
+                    sort_key,
+                ))
             })?
         })?;
-        Ok(old.map(|(dot, bytes, sort_key)| OldCell { dot, record: Stored { hint, bytes }, sort_key }))
+        Ok(old.map(|(dot, fingerprint, bytes, sort_key)| OldCell {
+            dot,
+            fingerprint,
+            record: Stored { hint, bytes },
+            sort_key,
+        }))
     }
 
     /// Replaces a cell of a collection, whose path is in the buffer.
     fn change_cell(&mut self, cell: (CellKind, &[u8]), old: &OldCell, new: Option<Payload<'_>>) {
+        if let Some(dot) = &old.dot
+            && !matches!(new, Some(Payload::Tally(_)))
+        {
+            self.record_removed(cell, dot, old.fingerprint);
+        }
         let single = self.replace(cell, old.dot, new);
         self.store_in_collection(cell, old, single.as_ref());
     }
