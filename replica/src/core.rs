@@ -14,6 +14,7 @@ mod interface;
 mod jobs;
 mod live_holders;
 mod moves;
+mod patches;
 mod previous_owners;
 mod read_budget;
 mod receive;
@@ -96,6 +97,9 @@ pub struct Core {
     is_only_node: bool,
     /// See [`Core::set_moves_keys`].
     moves_keys: bool,
+    /// See [`Core::send_patches`].
+    sends_patches: bool,
+    deferred_patches: BTreeMap<PartitionId, std::collections::VecDeque<patches::DeferredPatch>>,
     partitions: Partitions,
     /// The records of the partitions that are in memory.
     table: RefCell<Table>,
@@ -214,6 +218,8 @@ impl Core {
             view: None,
             is_only_node: false,
             moves_keys: false,
+            sends_patches: false,
+            deferred_patches: BTreeMap::new(),
             table: RefCell::new(Table::new(partitions.iter().map(|partition| partition.id))),
             output: Output::default(),
             partitions: Partitions::new(partitions),

@@ -139,6 +139,7 @@ pub use message::{
 #[doc(hidden)]
 pub use model::namespace::Namespace;
 #[doc(hidden)]
+pub use model::patch::Patch;
 pub use model::place::{CellId, CellKind, Counts, Place};
 #[doc(hidden)]
 pub use model::position::Position;

@@ -23,6 +23,7 @@ const LOGS_PER_TICK: usize = 8;
 impl Core {
     /// Runs one anti-entropy round for a partition.
     pub(super) fn sync_partition(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+        self.resume_patches(step, partition);
         let Some(view) = self.view.clone().filter(|_| !self.jobs.is_busy(partition)) else { return };
         self.query_previous_owners(step, &view, partition);
         self.store_retractions(step, partition);

@@ -236,6 +236,7 @@ impl Partition {
         id: CellId,
         pending: &mut PendingWrite,
     ) -> Result<(), StoreError> {
+        open.restore_value();
         let mut cell = self.load_cell(txn, open, id.clone())?;
         let mut shown = cell.state.clone();
         hide_field(&mut shown, pending.now_ms());

@@ -16,12 +16,11 @@ use crate::model::feed;
 use crate::model::place::{CellId, CellKind};
 use crate::partition::Partition;
 use crate::partition::cursor::CellCursor;
+use crate::partition::large_value::END_BYTES;
 use crate::partition::open::OpenKey;
 use crate::record;
 use crate::store::Txn;
 
-/// A fingerprint covers this much of each end of a value. It must only tell apart values of one cell with one timestamp.
-const FINGERPRINT_BYTES: usize = 64;
 /// The removal of a larger key is recorded only while the node is cut off, because it otherwise reads no cells.
 const MAX_RECORDED_CELLS: u64 = 1_024;
 
@@ -34,13 +33,13 @@ pub(super) struct Identity {
     pub(super) amount: Decimal,
 }
 
+/// It covers only the ends of a long value, since it must only tell apart values of one cell with one timestamp.
 #[inline]
 pub(super) fn fingerprint(at: Hlc, value: &[u8]) -> u64 {
-    if value.len() <= 2 * FINGERPRINT_BYTES {
+    if value.len() < 2 * END_BYTES {
         return xxh3_64_with_seed(value, at.0);
     }
-    let of_start = xxh3_64_with_seed(&value[..FINGERPRINT_BYTES], at.0);
-    xxh3_64_with_seed(&value[value.len() - FINGERPRINT_BYTES..], of_start ^ value.len() as u64)
+    xxh3_64_with_seed(&value[value.len() - END_BYTES..], xxh3_64_with_seed(&value[..END_BYTES], at.0))
 }
 
 /// Returns the id of the increments of a run after a counter. It fits a label, and the next number stands for what a retraction leaves.

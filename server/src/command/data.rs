@@ -15,6 +15,7 @@ pub(super) mod key_pages;
 pub(super) mod keys;
 pub(super) mod lcs;
 pub(super) mod lists;
+mod operands;
 pub(crate) mod renames;
 mod scan;
 pub(super) mod sets;

@@ -103,7 +103,7 @@ pub fn there_and_back(cluster: &mut Cluster, seed: u64) {
 }
 
 /// Checks generated scenarios whose lines `edit` has replaced, given the nodes that are cut off.
-fn check(seeds: u64, edit: impl Fn(Line, &[usize], &mut Rng) -> Vec<Line> + Sync) {
+pub fn check(seeds: u64, edit: impl Fn(Line, &[usize], &mut Rng) -> Vec<Line> + Sync) {
     let failures = in_parallel(seeds::range(seeds), 3, |seed| {
         let mut scenario = generate::scenario(seed);
         let mut rng = Rng::with_seed(seed);

@@ -46,6 +46,8 @@ pub enum Label<A> {
     Run(u64),
     /// The counter of the last increment in a [`Run`](Label::Run).
     RunEnd(u64),
+    /// In a message between replicas: the changes to the value that this one replaces. It is never stored.
+    Patch,
 }
 
 const TAGS: u64 = 16;
@@ -69,6 +71,7 @@ impl<A: Actor> Label<A> {
             Label::Run(id) => (13, own, i64::try_from(*id).unwrap_or(i64::MAX)),
             Label::RunEnd(counter) => (14, own, i64::try_from(*counter).unwrap_or(i64::MAX)),
             Label::KeyTtl => (6, own, 0),
+            Label::Patch => (15, own, 0),
             Label::KeptTtl => (7, own, 0),
             Label::Term(term) => (11, own, i64::try_from(*term).unwrap_or(i64::MAX)),
             Label::FieldTtl(ms) => (10, own, ms.map_or(0, |ms| i64::try_from(ms).unwrap_or(i64::MAX).max(1))),
@@ -95,6 +98,7 @@ impl<A: Actor> Label<A> {
                 13 => Label::Run(u64::try_from(mark.total.whole()).ok()?),
                 14 => Label::RunEnd(u64::try_from(mark.total.whole()).ok()?),
                 6 => Label::KeyTtl,
+                15 => Label::Patch,
                 7 => Label::KeptTtl,
                 11 => Label::Term(u64::try_from(mark.total.whole()).ok()?),
                 8 => Label::Expired(Hlc(u64::try_from(mark.total.whole()).ok()?)),

@@ -6,15 +6,15 @@ mod remote;
 use std::borrow::Cow;
 
 use crdt::rules::Label;
-use crdt::{Decimal, Mark, Tally};
+use crdt::{Decimal, Mark, Tally, reading};
 
 use crate::error::StoreError;
-use crate::id::Dot;
+use crate::id::{Actor, Dot};
 use crate::message::Change;
 use crate::model::place::{CellId, CellKind, Place, PlaceRef, dot_digest};
 use crate::operation::{Write, Written};
 use crate::pack::delta::PlainChange;
-use crate::pack::plain::{self, Payload, Single};
+use crate::pack::plain::{self, Head, Payload, Single};
 use crate::partition::Partition;
 use crate::partition::cells::KeyChange;
 use crate::partition::open::{Growth, size_of};
@@ -23,6 +23,7 @@ use crate::partition::plain::{PlainKey, Stored, Ttl, count_of};
 use crate::partition::rank_index::{EAGER_INDEX_SCORES, SortKey};
 use crate::partition::removed::Identity;
 use crate::store::Txn;
+use crate::wal::splice::MIN_SPLICED_BYTES;
 
 /// The result of a write, without its events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,6 +58,8 @@ pub(in crate::partition) struct PlainWrite<'w, 's> {
     before: (bool, u64, u64),
     /// The growth of its cells' records.
     grown_bytes: i64,
+    /// Whether it has stored cells since the key's record.
+    is_unsaved: bool,
 }
 
 /// A cell of a collection before a write.
@@ -82,7 +85,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
             && partition.meta.residual.is_empty()
             && partition.open_plain(txn, open, key, pending.now_ms())?;
         let before = (open.kind().is_some(), open.head.digest, open.head.cell_count);
-        Ok(is_plain.then_some(Self { partition, txn, open, key, pending, before, grown_bytes: 0 }))
+        Ok(is_plain.then_some(Self { partition, txn, open, key, pending, before, grown_bytes: 0, is_unsaved: false }))
     }
 
     /// Executes as much of a write as is plain. Returns the result of that, and the rest.
@@ -98,6 +101,12 @@ impl<'w, 's> PlainWrite<'w, 's> {
             Write::Set(value) => return Ok(whole(self.set(value, None))),
             Write::RemoveKey => return Ok(whole(self.remove_string())),
             Write::Increment(id, by) => return self.increment(id, *by).map(whole),
+            Write::Put(CellKind::Deadline, cells) => {
+                return Ok(whole(match &cells[..] {
+                    [(name, text)] if name.0.is_empty() => self.expire(&text.0)?,
+                    _ => None,
+                }));
+            }
             Write::Put(CellKind::Member, _) => return Ok(whole(None)),
             Write::Put(kind, cells) => self
                 .change_cells(*kind, cells.iter().map(|(name, value)| (&name.0[..], Some(Payload::Value(&value.0)))))?,
@@ -138,7 +147,9 @@ impl<'w, 's> PlainWrite<'w, 's> {
     /// Returns whether the key's TTL, if any, covers a write to a counter or collection as it is.
     #[inline]
     fn keeps_ttl(&self) -> bool {
-        self.open.ttl.is_none_or(|ttl| self.partition.is_alone() && ttl.ms > self.pending.env.timestamp.millis())
+        self.open.ttl.map_or(!self.open.head.has_ttl, |ttl| {
+            self.partition.is_alone() && ttl.ms > self.pending.env.timestamp.millis()
+        })
     }
 
     #[inline]
@@ -229,6 +240,9 @@ impl<'w, 's> PlainWrite<'w, 's> {
         );
         txn.edit_at(path, is_kept.then_some(record), open.record.hint);
         open.record.bytes = bytes;
+        self.before = (open.kind().is_some(), open.head.digest, open.head.cell_count);
+        self.grown_bytes = 0;
+        self.is_unsaved = false;
     }
 
     /// Returns whether the key is absent, or a string that can be replaced with its TTL.
@@ -237,7 +251,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
         let PlainKey { head, value, ttl, .. } = &*self.open;
         head.cell_count == u64::from(head.has_ttl)
             && value.is_none_or(|(dot, tally)| Self::can_replace(self.partition, &dot, tally.is_some()))
-            && ttl.is_none_or(|ttl| Self::can_replace(self.partition, &ttl.dot, false))
+            && ttl.map_or(!head.has_ttl, |ttl| Self::can_replace(self.partition, &ttl.dot, false))
     }
 
     /// Adds the event that removes a whole key.
@@ -253,15 +267,15 @@ impl<'w, 's> PlainWrite<'w, 's> {
         self.add_event(dot, PlaceRef::Key(key));
     }
 
-    /// Replaces the TTL cell, whose old entry is already removed by an event.
-    fn replace_ttl(&mut self, new: Option<(Dot, u64)>) {
+    /// Replaces the TTL cell. Its old entry is `replaced`, unless an event has already removed it.
+    fn replace_ttl(&mut self, replaced: Option<Dot>, new: Option<(&Label<Actor>, u64)>) {
         let old = self.open.ttl.take();
         let cell = (CellKind::Deadline, &b""[..]);
         let mut digits = itoa::Buffer::new();
-        let mark = new.map(|(value, _)| Label::ValueTtl(value).to_mark(&self.partition.mint()));
+        let mark = new.map(|(label, _)| label.to_mark(&self.partition.mint()));
         let payload =
             new.zip(mark.as_ref()).map(|((_, ms), mark)| Payload::Labelled(digits.format(ms).as_bytes(), mark));
-        let single = payload.and_then(|payload| self.replace(cell, None, Some(payload)));
+        let single = payload.and_then(|payload| self.replace(cell, replaced, Some(payload)));
         self.open.cell_path(CellKind::Deadline, b"");
         let old_cell = old.map(|ttl| OldCell { dot: Some(ttl.dot), record: ttl.record, ..OldCell::default() });
         let record = self.store_cell(cell, &old_cell.unwrap_or_default(), single.as_ref());
@@ -289,10 +303,41 @@ impl<'w, 's> PlainWrite<'w, 's> {
         }
         let new = self.replace((CellKind::Value, b""), old.filter(|_| !had_ttl), Some(Payload::Value(value)));
         if had_ttl || expiry_ms.is_some() {
-            self.replace_ttl(new.map(|single| single.dot).zip(expiry_ms));
+            self.replace_ttl(None, new.map(|single| Label::ValueTtl(single.dot)).as_ref().zip(expiry_ms));
         }
         self.save(old, new.as_ref());
         Some(Applied::changed(1 + u64::from(expiry_ms.is_some())))
+    }
+
+    /// Gives an existing key a TTL. The general code does that without copying a large string.
+    fn expire(&mut self, text: &[u8]) -> Result<Option<Applied>, StoreError> {
+        let env = &self.pending.env;
+        let ms = reading::parse_integer(text)
+            .and_then(|ms| u64::try_from(ms).ok())
+            .filter(|ms| env.allows_per_value_ttls && *ms > env.wall_ms);
+        let old = self.open.ttl;
+        let is_plain = old.map_or(!self.open.head.has_ttl, |ttl| Self::can_replace(self.partition, &ttl.dot, false))
+            && self.open.record.bytes < MIN_SPLICED_BYTES as i64;
+        let (true, Some(ms), Some(label)) = (is_plain, ms, self.open.ttl_label()) else { return Ok(None) };
+
+        // The key's record is written again with its new digest.
+        let mut value = None;
+        if self.open.value.is_some() {
+            self.open.buffer[0] = b'K';
+            self.txn.read(&self.open.buffer[..self.open.path_len], |record| {
+                plain::read_key(record?, &self.partition.actors, &mut Head::default(), |single| {
+                    value = Some(single.to_entry())
+                })
+            })?;
+        }
+        let single = self.open.value.zip(value.as_ref()).and_then(|((dot, _), entry)| Single::of(dot, entry));
+        assert_eq!(single.is_some(), self.open.value.is_some(), "the open key's value is plain");
+        if let Some(old) = old {
+            self.record_removed((CellKind::Deadline, b""), &old.dot, old.fingerprint);
+        }
+        self.replace_ttl(old.map(|ttl| ttl.dot), Some((&label, ms)));
+        self.save(single.map(|single| single.dot), single.as_ref());
+        Ok(Some(Applied::changed(old.is_none().into())))
     }
 
     fn remove_string(&mut self) -> Option<Applied> {
@@ -301,7 +346,7 @@ impl<'w, 's> PlainWrite<'w, 's> {
         self.record_removed_string();
         if self.open.ttl.is_some() {
             self.remove_all();
-            self.replace_ttl(None);
+            self.replace_ttl(None, None);
         } else {
             self.replace((CellKind::Value, b""), Some(old), None);
         }
