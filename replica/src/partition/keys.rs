@@ -295,7 +295,7 @@ impl<'a, 's> Keys<'a, 's> {
         if self.read(key, &Read::Summary)?.kind.is_none() {
             return Ok(0);
         }
-        self.partitions.current().read_digest(self.txn, &self.locate(key)?, &Read::All)
+        self.partitions.current().read_digest(self.txn, &self.locate(key)?, &Read::Summary)
     }
 
     /// Makes the [version](Keys::version) of a key exact for the next five minutes, for the writes of this node.

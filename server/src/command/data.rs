@@ -19,6 +19,7 @@ mod operands;
 pub(crate) mod renames;
 mod scan;
 pub(super) mod sets;
+mod sizes;
 pub(super) mod sorted;
 pub(super) mod sorting;
 pub(crate) mod stores;

@@ -21,7 +21,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "telemetry",
             "net",
             "os",
-            "resp error glob cold",
+            "resp error glob cold allocator",
         ],
     ),
     (

@@ -173,7 +173,7 @@ pub(super) fn with_part(
     node: &Arc<Node>,
     reply: impl Fn(Option<&[u8]>) -> Reply,
 ) -> Step {
-    read_on_keys(arguments, via, node, &|keys| with_string(keys, arguments.get(1), &reply))
+    read_on_keys(arguments.get(1), arguments, via, node, &|keys| with_string(keys, arguments.get(1), &reply))
 }
 
 fn get(arguments: &Arguments<'_>, via: Via<'_>, node: &Arc<Node>) -> Step {
@@ -271,9 +271,9 @@ pub(crate) fn set_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, 
     let (key, value) = (arguments.get(1), arguments.get(2));
     let options = SetOptions::parse(arguments, 3)?;
     let expiry_ms = options.expiry_ms(arguments, keys.now_ms(), "set")?;
-    let before = if options.returns_old || options.comparison.is_some() { string(keys, key)? } else { None };
+    let before = if options.returns_old { string(keys, key)? } else { None };
     let is_refused = match options.comparison {
-        Some(comparison) => !comparison.holds(before.as_deref(), arguments)?,
+        Some(comparison) => !with_string(keys, key, |value| comparison.holds(value, arguments))??,
         None => options.refuses(keys, key)?,
     };
     if !is_refused {
@@ -305,7 +305,7 @@ fn msetex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> 
 }
 
 fn delifeq(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let is_equal = string(keys, arguments.get(1))?.as_deref() == Some(arguments.get(2));
+    let is_equal = with_string(keys, arguments.get(1), |value| value == Some(arguments.get(2)))?;
     if is_equal {
         keys.apply(arguments.get(1), &Write::RemoveKey)?;
     }

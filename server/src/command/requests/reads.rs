@@ -215,14 +215,14 @@ fn send_value_read(
     })
 }
 
-/// Runs the rest of a read-only handler on its first key, which [takes the command there](forward_read) if need be.
+/// Runs the rest of a read-only handler on its key, which [takes the command there](forward_read) if need be.
 pub(crate) fn read_on_keys(
+    key: &[u8],
     arguments: &Arguments<'_>,
     via: Via<'_>,
     node: &Arc<Node>,
     work: &dyn Fn(&Keys<'_, '_>) -> Done,
 ) -> Step {
-    let key = arguments.get(1);
     match via {
         Via::Session(session) => forward_read_with(key, arguments, session, node, &|keys| {
             work(keys).or_else(|refused| refused.into_reply(node))

@@ -44,6 +44,9 @@ pub(crate) async fn run<F: Future<Output = ()> + 'static>(
     serve: Serve<F>,
     ready: impl FnOnce(),
 ) -> Result<(), Error> {
+    if let Some(prepare) = crate::os::memory::ON_WORKER_START.get() {
+        prepare();
+    }
     let worker = WorkerRef(Rc::new(RefCell::new(Worker::new(index, node, shards)?)), Rc::default());
     ready();
     let mut ticks = tokio::time::interval(Duration::from_millis(TICK_MS));

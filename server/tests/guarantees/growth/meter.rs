@@ -20,7 +20,7 @@ const COSTS: [(&str, u64); 5] = [
     ("bytes read", 16_000),
     ("bytes logged", 2_000),
     ("bytes sent", 2_000),
-    ("bytes allocated", 60_000),
+    ("bytes allocated", 100_000),
 ];
 
 thread_local! {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use crdt::hub::{Device, Opening, Subscription, Task};
 use replica::{
     Action, Actor, Answer, ByteString, Core, Event, Message, Now, PartitionId, Request, RequestId, Settings, TICK_MS,
     View,
@@ -33,6 +34,9 @@ pub struct Nodes {
     answers: BTreeMap<RequestId, Answer>,
     requests: u64,
     now_ms: u64,
+    /// The next requests of a device that is in sync with `k`, and has made one edit.
+    pull: Vec<u8>,
+    push: Vec<u8>,
 }
 
 impl Nodes {
@@ -41,7 +45,17 @@ impl Nodes {
         let partition = node.slots.partition_of(b"k");
         let view_of = |me| cluster::view(me, size, (0..size).map(cluster::id).collect(), BTreeMap::new());
         let (replicas, in_flight, answers) = Default::default();
-        let mut nodes = Self { node, partition, replicas, in_flight, answers, requests: 0, now_ms: 0 };
+        let mut nodes = Self {
+            node,
+            partition,
+            replicas,
+            in_flight,
+            answers,
+            requests: 0,
+            now_ms: 0,
+            pull: Vec::new(),
+            push: Vec::new(),
+        };
         let incarnation = new_incarnation(1);
         for owner in &view_of(cluster::id(0)).replicas(partition).serving {
             let mut view = View::clone(&view_of(*owner));
@@ -141,35 +155,54 @@ impl Nodes {
     fn begin(&self, command: &str) -> Step {
         let word = |word: &str| match word {
             "<dump>" => Dump { contents: Contents::String("v".into()), deadline_ms: None }.to_bytes().into(),
+            "<pull>" => self.pull.clone().into(),
+            "<push>" => self.push.clone().into(),
             word => word.replace('\u{a0}', " ").into(),
         };
         let words: Vec<ByteString> = command.split(' ').map(word).collect();
-        command::run(&Arguments::kept(&words), &mut Session::without_connection(), &self.node)
+        let mut session = Session::without_connection();
+        // It refuses to run without a connection.
+        session.id = command.starts_with("DOT.XREAD").into();
+        command::run(&Arguments::kept(&words), &mut session, &self.node)
     }
 
     fn reply(&mut self, through: usize, command: &str, other_write: Option<&Request>) -> Reply {
         let mut step = self.begin(command);
         let reply = loop {
             step = match step {
-                Step::Reply(Reply::Error(why)) => {
-                    break {
-                        eprintln!("XX {command:.80}: {why}");
-                        Reply::Null
-                    };
-                }
+                Step::Reply(Reply::Error(why)) => panic!("{command:.80}: {why}"),
                 Step::Reply(reply) => break reply,
                 Step::Ask(requests, finish) => finish(self.ask(through, requests, other_write), &self.node),
-                _ => {
-                    break {
-                        eprintln!("XX {command} waits");
-                        Reply::Null
-                    };
-                }
+                _ => panic!("{command} waits"),
             }
         };
         self.settle();
         self.answers.clear();
         reply
+    }
+
+    pub fn sync_device(&mut self) {
+        let secret = u128::from(self.requests).to_le_bytes();
+        let mut device = Device::open(crdt::Memory::default(), || START_MS, move || Ok(secret)).unwrap();
+        let mut subscription = Subscription::default();
+        device.connect(b"k");
+        self.push.clear();
+        for round in 0..4 {
+            if round == 3 {
+                device.edit(|doc| doc.key("edits").add(1)).unwrap();
+            }
+            for message in device.poll() {
+                if let Some(Opening::Open(_, opened)) = Opening::of(&message).unwrap() {
+                    subscription = opened;
+                } else if let Task::Push(push) = subscription.receive(&message).unwrap() {
+                    self.push = push;
+                }
+            }
+            self.pull = subscription.pull();
+            let Reply::Bulk(answer) = self.run("DOT.PULL k <pull>") else { panic!("a pull has no answer") };
+            subscription.answered(&answer).into_iter().for_each(|message| device.receive(&message));
+        }
+        assert!(!self.push.is_empty());
     }
 
     pub fn run(&mut self, command: &str) -> Reply {
