@@ -38,6 +38,5 @@
 
 pub(crate) mod feed;
 pub(crate) mod namespace;
-pub(crate) mod patch;
 pub(crate) mod place;
 pub(crate) mod position;

@@ -192,7 +192,6 @@ impl Core {
             timeout_ms,
             has_session: false,
             is_in_term: false,
-            compares_states: false,
             exposure: Exposure::Events,
             forwarder,
             placement_digest: self.view.as_ref().map_or(0, |view| view.placement),

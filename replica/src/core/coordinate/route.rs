@@ -243,7 +243,6 @@ impl Core {
             required_quorum: need,
             timeout_ms,
             has_session,
-            compares_states: false,
             is_in_term: false,
             exposure,
             forwarder,

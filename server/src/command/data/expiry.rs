@@ -98,7 +98,8 @@ impl ExpiryUnit {
 
 /// Returns a key's expiry time, in Unix milliseconds.
 pub(crate) fn expiry_of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<u64>, Refused> {
-    Ok(keys.expiry_ms(key)?)
+    let found = keys.read(key, &Read::Summary)?;
+    Ok(found.kind.and(found.deadline_ms))
 }
 
 /// Sets a key's expiry time.
